@@ -154,6 +154,16 @@ impl Admin {
         }
     }
 
+    /// Sets the number of replicas of a topic's partitions. An even factor is rounded up. Returns once the change is
+    /// committed. The partitions then move in the background, and keep serving.
+    ///
+    /// # Errors
+    /// If the topic does not exist, the cluster has too few nodes, or the broker cannot be reached.
+    pub async fn set_replication_factor(&self, name: &str, factor: u16) -> Result<(), ClientError> {
+        check_topic_name(name)?;
+        self.alter_configs(name, &[("replication.factor".to_owned(), Some(factor.to_string()))]).await
+    }
+
     async fn add_partitions(&self, name: &str, count: u32, validate_only: bool) -> Result<(), ClientError> {
         let topic = CreatePartitionsTopic { name, count: clamped(count), assignments: None };
         let request = CreatePartitionsRequest { topics: [topic].into(), validate_only, ..Default::default() };

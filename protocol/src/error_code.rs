@@ -87,6 +87,7 @@ codes! {
     TopicAlreadyExists = 36, false, "a topic of this name exists";
     InvalidPartitions = 37, false, "the partition count is not legal";
     InvalidReplicationFactor = 38, false, "the replication factor is not legal here";
+    InvalidReplicaAssignment = 39, false, "a partition cannot have these replicas";
     InvalidConfig = 40, false, "a topic configuration is not known or its value not legal";
     NotController = 41, true, "the metadata has no leader now: a majority of the nodes must run";
     InvalidRequest = 42, false, "the request is malformed";
@@ -107,6 +108,7 @@ codes! {
     InvalidRecord = 87, false, "the batch failed the broker's validation";
     ProducerFenced = 90, false, "the producer was fenced by a newer one";
     UnknownTopicId = 100, true, "the broker does not know the topic id";
+    UnknownNode = 102, false, "the cluster has no node with this id";
     FencedMemberEpoch = 110, false, "the member's epoch is fenced: the member must rejoin";
     UnreleasedInstanceId = 111, false, "another member has the instance id and has not left";
     UnsupportedAssignor = 112, false, "the broker does not support the assignor";

@@ -59,6 +59,18 @@ ids! {
     /// Id of the replicas in one data directory: the node in the lower 32 bits, and above them how many directories the
     /// node has had. It is never reused.
     ReplicaId(u64);
+    /// Number of a set of formats and messages. A cluster uses those of its level, so that binaries of different
+    /// versions can be its nodes.
+    FeatureLevel(u16);
+}
+
+impl FeatureLevel {
+    /// The level of a cluster that has never raised it.
+    pub const FIRST: FeatureLevel = FeatureLevel(1);
+    /// Partitions move, and nodes leave.
+    pub const MOVES: FeatureLevel = FeatureLevel(2);
+    /// The highest level that this binary supports. It supports all lower ones.
+    pub const NEWEST: FeatureLevel = Self::MOVES;
 }
 
 impl SetId {

@@ -55,8 +55,8 @@ pub use durability::Durability;
 pub use error_code::ErrorCode;
 pub use group_description::{AssignedTopic, GroupDescription, MemberDescription};
 pub use ids::{
-    CorrelationId, DirectoryId, Incarnation, LeaderEpoch, MemberEpoch, MetadataVersion, NodeId, Offset, PartitionId,
-    PartitionIndex, ProducerEpoch, ProducerId, ReplicaId, SetId, ShardIndex, TopicId,
+    CorrelationId, DirectoryId, FeatureLevel, Incarnation, LeaderEpoch, MemberEpoch, MetadataVersion, NodeId, Offset,
+    PartitionId, PartitionIndex, ProducerEpoch, ProducerId, ReplicaId, SetId, ShardIndex, TopicId,
 };
 pub use offset_spec::OffsetSpec;
 pub use producer::{ProducerStamp, Sequence};

@@ -90,6 +90,10 @@ pub enum Mutation {
     MessagesNotScreened,
     /// A node founds a cluster although the members of its old one call it (rule G25).
     SecondCluster,
+    /// The first epoch in a new home is the last one of the old home (rule V6).
+    SwitchKeepsEpoch,
+    /// A leader continues at the offset that it staged in an earlier stay (rule V8).
+    StagedIsTrusted,
 }
 
 thread_local! {

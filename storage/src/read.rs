@@ -335,7 +335,7 @@ pub(crate) async fn wait_durable(core: &Core, id: PartitionId, offset: Offset) {
         let moved = {
             let partition = handle.borrow();
             if partition.high_watermark() > offset
-                || partition.phase == Phase::Dropped
+                || partition.phase != Phase::Open
                 || core.lifecycle.is_poisoned()
                 || core.lifecycle.is_stopping()
             {

@@ -12,6 +12,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{DigestResponse, Write};
 use ouzel_protocol::producer::restamp;
 use ouzel_protocol::{
@@ -106,7 +107,9 @@ impl Store {
         let mut partition = partition.0.borrow_mut();
         check_batch(&self.0, &partition, header.total_bytes())?;
         assert!(epoch >= partition.leader_epoch, "epochs never fall (rule G10)");
-        let next = partition.staged.map_or(partition.end_offset, |(_, end)| end);
+        // Another home may have appended batches since (rule V8).
+        let is_current = |end: &Offset| *end > partition.end_offset || Mutation::StagedIsTrusted.is_active();
+        let next = partition.staged.map(|(_, end)| end).filter(is_current).unwrap_or(partition.end_offset);
         let first = admit_producer(&self.0, &mut partition, header, next).map_err(|error| match error {
             // This error says that the batch is stored, but it may be only staged (rule G15).
             StorageError::DuplicateSequence { partition: id, producer, expected, got }
@@ -275,6 +278,14 @@ impl Store {
         let core = &self.0;
         Ack { core: core.clone(), index: core.journal.next_index() - 1, durability: Durability::Disk }.await?;
         write_checkpoint(core, core.journal.before_oldest()).await
+    }
+
+    /// Waits until everything that is in the logs of this shard now is durable. Cancel-safe.
+    ///
+    /// # Errors
+    /// The log is poisoned or closed.
+    pub async fn flush(&self) -> Result<(), StorageError> {
+        Ack { core: self.0.clone(), index: self.0.journal.hurry(), durability: Durability::Disk }.await.map(drop)
     }
 
     /// Returns a placeholder batch for each batch that a partition would recognise as a retry, in the order of the log.

@@ -79,7 +79,8 @@ impl Store {
         limit_segment_descriptors(&self.0, descriptors);
     }
 
-    /// Opens a partition that has no record yet. Its files are created by its first write-back.
+    /// Opens a partition that has no record yet. Its files are created by its first write-back. The id
+    /// may be that of a partition whose drop has ended.
     pub fn open_partition(&self, id: PartitionId, config: PartitionConfig) {
         if !self.has_partition(id) {
             self.0.partitions.add(Partition::new(id, config, self.0.cache.ledger()));

@@ -250,9 +250,20 @@ async fn propose(
     topic: &str,
     done: &str,
 ) -> Result<String, Refusal> {
+    propose_about(admin, &client, command, &format!("topic {topic}"), done).await
+}
+
+/// Does the same as [`propose`], for any subject.
+pub(super) async fn propose_about(
+    admin: &Admin,
+    client: &HttpClient,
+    command: Command,
+    subject: &str,
+    done: &str,
+) -> Result<String, Refusal> {
     let requester = client.requester();
     let response = admin.calls().one_slow(ShardIndex(0), |shard| shard.propose(requester, command)).await;
-    let refusal = |code, message| failed(&format!("topic {topic}"), done, Failure { code, message });
+    let refusal = |code, message| failed(subject, done, Failure { code, message });
     response.map_err(|why| refusal(None, why.to_string()))?.map_err(|(error, why)| refusal(Some(error), why))
 }
 

@@ -36,6 +36,8 @@ pub(super) async fn cluster(State(admin): State<Arc<Admin>>) -> HandlerResult {
     Ok(json_of(&json!({
         "health": verdict(&health),
         "cluster_id": view.image.cluster_id().map(|cluster_id| cluster_id.to_string()),
+        "feature_level": view.image.level().0,
+        "moves": view.image.move_count(),
         "topics": view.image.topics().count(),
         "partitions": view.image.partition_count(),
         "under_replicated_partitions": health.total(|topic| topic.under_replicated),
@@ -84,6 +86,7 @@ fn member(view: &View, node: NodeId) -> Value {
     json!({
         "id": node.0,
         "live": view.leaders.is_live(node),
+        "copies": view.image.copy_count(node),
         "rack": view.image.members().get(&node).and_then(|member| member.registration.rack.as_deref()),
         "kafka": view.address(node, ListenerProtocol::Kafka),
         "native": view.address(node, ListenerProtocol::Native),

@@ -19,6 +19,7 @@ mod health;
 mod history;
 mod limits;
 mod metrics;
+mod moves;
 mod open_connections;
 mod process;
 mod records;

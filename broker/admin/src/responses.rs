@@ -39,7 +39,9 @@ impl Refusal {
     pub(super) fn of_code(error: ErrorCode, what: impl Into<String>, why: impl Into<String>) -> Self {
         let status = match error {
             ErrorCode::TopicAlreadyExists | ErrorCode::NonEmptyGroup => StatusCode::CONFLICT,
-            ErrorCode::UnknownTopicOrPartition | ErrorCode::GroupIdNotFound => StatusCode::NOT_FOUND,
+            ErrorCode::UnknownTopicOrPartition | ErrorCode::GroupIdNotFound | ErrorCode::UnknownNode => {
+                StatusCode::NOT_FOUND
+            }
             error if error.is_retriable() => StatusCode::SERVICE_UNAVAILABLE,
             ErrorCode::Unknown | ErrorCode::StorageError => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::BAD_REQUEST,

@@ -12,7 +12,7 @@ use axum::routing::{get, post};
 use super::responses::Refusal;
 use super::{
     Admin, changes, cluster, configuration, connections, console, group_summaries, groups, guard, health, history,
-    metrics, records, topics, verifications,
+    metrics, moves, records, topics, verifications,
 };
 
 /// The paths that supervisors request.
@@ -25,6 +25,10 @@ pub(super) fn router(admin: Arc<Admin>) -> Router {
     let api = Router::new()
         .route("/cluster", get(cluster::cluster))
         .route("/cluster/groups", get(group_summaries::all))
+        .route("/cluster/moves", get(moves::list))
+        .route("/cluster/balance", post(moves::balance))
+        .route("/cluster/upgrade", post(moves::upgrade))
+        .route("/cluster/nodes/{node}/departure", post(moves::depart))
         .route("/history", get(history::list))
         .route("/shards", get(cluster::shards))
         .route("/topics", get(topics::list).post(changes::create))

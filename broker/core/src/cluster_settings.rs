@@ -17,6 +17,8 @@ const HALF_AN_HOUR_MS: i64 = 30 * 60 * 1_000;
 #[expect(missing_docs, reason = "the broker's table of settings explains each one")]
 pub enum ClusterKey {
     AutoCreate,
+    Balance,
+    BalanceRate,
     ConsumerHeartbeatMs,
     ConsumerSessionMs,
     GroupSizeMax,
@@ -57,7 +59,7 @@ impl ClusterKey {
     /// Formats a value for people.
     pub fn text(self, value: u64) -> String {
         match (self, value) {
-            (Self::AutoCreate, _) => (value > 0).to_string(),
+            (Self::AutoCreate | Self::Balance, _) => (value > 0).to_string(),
             (Self::ReplicationFactor, 0) => "auto".to_owned(),
             _ => value.to_string(),
         }
@@ -82,6 +84,8 @@ impl ClusterKey {
         let time = Domain::Time(1, INT_MAX);
         match self {
             Self::AutoCreate => ("auto.create.topics.enable", 1, Domain::Switch),
+            Self::Balance => ("balance.enable", 1, Domain::Switch),
+            Self::BalanceRate => ("balance.bytes.per.second", 100 << 20, Domain::Bytes(1_024, i64::MAX)),
             Self::ConsumerHeartbeatMs => ("group.consumer.heartbeat.interval.ms", 5_000, short_time(1)),
             Self::ConsumerSessionMs => ("group.consumer.session.timeout.ms", 45_000, short_time(1)),
             Self::GroupSizeMax => ("group.max.size", 1_000, Domain::Number(1, 10_000)),

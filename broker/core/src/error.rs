@@ -2,7 +2,7 @@
 //! a record or snapshot. The server maps these errors to the codes of the wire protocols.
 
 use ouzel_protocol::native::{DecodeError, Reader};
-use ouzel_protocol::{ClusterId, Incarnation, NodeId, TopicId};
+use ouzel_protocol::{ClusterId, FeatureLevel, Incarnation, NodeId, TopicId};
 
 use crate::state_kind::StateKind;
 
@@ -32,6 +32,22 @@ pub enum MetadataError {
          need five, and there is no higher factor"
     )]
     InvalidReplicationFactor { got: u16, nodes: usize },
+    #[error("a partition cannot have the replicas {nodes:?}: {detail}")]
+    InvalidAssignment { nodes: Vec<u32>, detail: String },
+    #[error("node {node} is no member of the cluster")]
+    UnknownNode { node: NodeId },
+    #[error("node {node} cannot leave: {detail}")]
+    NodeNeeded { node: NodeId, detail: String },
+    #[error(
+        "this needs feature level {needed}, and the cluster has {level}: give all nodes the new binary, and run `ouzel \
+         cluster upgrade`"
+    )]
+    LevelTooLow { needed: FeatureLevel, level: FeatureLevel },
+    #[error(
+        "the cluster has feature level {level}, and this binary supports {} at most: install a newer ouzel",
+        FeatureLevel::NEWEST
+    )]
+    LevelTooHigh { level: FeatureLevel },
     /// There is no such topic setting. `known` has the settings that share a word with the requested name, or all
     /// settings if none does.
     #[error("unknown topic config {key:?}: known keys are {known}")]

@@ -4,6 +4,7 @@
 //! All is well only on evidence: every node has responded to this survey without a fault, and every replica set has a
 //! leader that reports all replicas as in sync. Earlier news can describe a problem, but never remove one.
 
+mod moves;
 mod nodes;
 mod sets;
 #[cfg(test)]
@@ -52,6 +53,7 @@ pub fn judge(survey: Survey<'_>) -> Health {
     let nodes = nodes::judge(survey, &sets, &mut findings);
     let topics = topics::judge(survey, &sets, &mut findings);
     sets.judge(&mut findings);
+    moves::judge(survey, &mut findings);
     let Findings { problems, warnings } = findings;
     let health = Health { verdict: String::new(), problems, warnings, nodes, topics };
     Health { verdict: verdict(survey, &health), ..health }

@@ -8,6 +8,8 @@
 //! |---|---|
 //! | `metadata` | Checks commands, turns them into records and applies the records: topics, partitions, nodes. |
 //! | `replica` | Replicates the log of a replica set, elects its leader and changes its members. |
+//! | `planner` | Chooses the partitions that move, and their targets. |
+//! | `driver` | Chooses the next step of each move. |
 //! | `health` | Judges a cluster by the reports of its nodes. |
 //! | `comparison` | Compares the replicas of a partition by their digests, and names those that differ. |
 //! | `topic_config` | Defines all topic settings and the rules that follow from them. |
@@ -19,11 +21,13 @@
 
 mod cluster_settings;
 pub mod comparison;
+pub mod driver;
 mod endpoint;
 mod error;
 pub mod health;
 pub mod limits;
 pub mod metadata;
+pub mod planner;
 pub mod replica;
 mod state_kind;
 mod topic_config;
@@ -32,8 +36,11 @@ pub use cluster_settings::{ClusterKey, ClusterSettings};
 pub use endpoint::{Endpoint, ListenerProtocol};
 pub use error::MetadataError;
 pub use metadata::{BatchLimits, LargestBatch};
+pub use metadata::{Cause, Departure, Home, Move, MoveRecord, NodeTraits, Phase};
 pub use metadata::{Command, MetadataImage, NodeState, Partition, Placement, Record, ShardMove, Topic};
-pub use metadata::{DifferingSetting, Member, NodesDue, Registration, ReplicaSet, decode_entry, encode_entry};
+pub use metadata::{
+    DifferingSetting, Member, NodesDue, Registration, ReplicaSet, Survivor, decode_entry, encode_entry,
+};
 pub use state_kind::{StateKind, heap_bytes};
 pub use topic_config::{CompactionRules, ConfigEntry, ConfigKind, ConfigOrigin, ConfigWarning};
 pub use topic_config::{TopicConfig, TopicRules, TopicSetting};

@@ -33,6 +33,10 @@ pub const PRODUCER_ID_MAX: u64 = i64::MAX as u64;
 pub const SHARD_COUNT_MAX: u16 = 256;
 /// Largest number of records in one entry of the metadata log.
 pub const ENTRY_RECORD_COUNT_MAX: usize = 1_024;
+/// Largest number of moves in one command or record.
+pub const MOVE_COUNT_MAX: usize = 4_096;
+/// Replica sets for each shard of the cluster at which no further manual assignment gets a set of its own.
+pub const SHARD_SET_COUNT_MAX: usize = 64;
 /// Largest number of settings in one command or record.
 pub const CONFIG_ENTRY_COUNT_MAX: usize = 128;
 /// Longest name or value of a setting, in bytes, unless the value is a list.

@@ -7,6 +7,7 @@
 //! topic. Never does I/O and never draws an id at random: topic ids are part of the command.
 
 mod apply;
+mod assignment;
 mod batch_limits;
 mod cluster;
 #[cfg(test)]
@@ -16,26 +17,34 @@ mod counts;
 mod entry;
 mod factor;
 mod footprint;
+mod index;
 pub mod internal;
+mod moves;
+mod node_traits;
 mod placement;
 mod propose;
 mod record;
+mod roster;
 mod sets;
 mod settings;
 mod snapshot;
+mod succession;
+mod tagged;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ouzel_protocol::peer::Members;
 use ouzel_protocol::{
-    ClusterId, Incarnation, LeaderEpoch, MetadataVersion, NodeId, PartitionId, PartitionIndex, ProducerId, SetId,
-    ShardIndex, TopicId,
+    ClusterId, FeatureLevel, Incarnation, LeaderEpoch, MetadataVersion, NodeId, PartitionId, PartitionIndex,
+    ProducerId, SetId, ShardIndex, TopicId,
 };
 use rpds::RedBlackTreeMapSync;
 
 use self::batch_limits::MemberLimits;
 use self::counts::Counts;
+use self::index::Index;
+use self::moves::Moves;
+use self::node_traits::Roster;
 use self::settings::Sources;
 use crate::limits;
 use crate::topic_config::{ConfigWarning, TopicConfig};
@@ -45,13 +54,19 @@ pub use cluster::{Member, Registration, ReplicaSet};
 pub use command::Command;
 pub use entry::{decode_entry, encode_entry};
 pub use factor::NodesDue;
+pub use moves::{Cause, Home, Move, MoveRecord, Phase};
+pub use node_traits::{Departure, NodeTraits};
 pub use record::{Placement, Record, ShardMove};
+pub(crate) use sets::{Groups, rotation};
 pub use settings::DifferingSetting;
+pub use succession::Survivor;
 
 /// All metadata at one version. Equal images respond to the same command with the same record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MetadataImage {
     version: MetadataVersion,
+    /// `None` at the first level.
+    raised_level: Option<FeatureLevel>,
     cluster_id: Option<ClusterId>,
     next_partition_id: u64,
     next_producer_id: u64,
@@ -65,14 +80,17 @@ pub struct MetadataImage {
     nodes: BTreeMap<NodeId, NodeState>,
     topics: RedBlackTreeMapSync<TopicId, Arc<Topic>>,
     names: RedBlackTreeMapSync<Arc<str>, TopicId>,
+    index: Index,
+    moves: Moves,
     /// Number of partitions by leader and shard.
     shard_sizes: Counts<(NodeId, ShardIndex)>,
     partition_count: usize,
     /// Memory of all topics without their partitions.
     topic_bytes: usize,
     members: Arc<BTreeMap<NodeId, Member>>,
+    roster: Arc<Roster>,
     batch_limits: Arc<MemberLimits>,
-    /// The replica sets by their ids.
+    /// The replica sets by their ids. A retired one has no nodes.
     sets: Arc<Vec<ReplicaSet>>,
     /// Number of partitions by replica set.
     set_sizes: Counts<SetId>,
@@ -95,7 +113,10 @@ pub struct Topic {
     pub topic_id: TopicId,
     /// Name, unique among existing topics.
     pub name: String,
+    /// The copies of new partitions. Those of the others are moved to this number, unless they are pinned.
     pub replication_factor: u16,
+    /// Set if nobody has named the factor. It then rises when the cluster grows.
+    pub has_default_factor: bool,
     pub config: TopicConfig,
     pub partitions: Vec<Partition>,
 }
@@ -106,7 +127,7 @@ pub struct Topic {
 pub struct Partition {
     /// Storage id: unique in the cluster and never reused (rule J6).
     pub partition_id: PartitionId,
-    /// The leader's shard that owns the partition.
+    /// The leader's shard that owns the partition. In a cluster it is a slot, which is read modulo the node's shards.
     pub shard: ShardIndex,
     /// The leading node, if there is one.
     pub leader: Option<NodeId>,
@@ -116,12 +137,18 @@ pub struct Partition {
     pub ownership_epoch: u32,
     /// The replica set; `None` if the leader has the only copy.
     pub set: Option<SetId>,
+    /// Set if somebody has chosen its nodes. Only a drain moves it then.
+    pub is_pinned: bool,
 }
 
 impl Topic {
     /// Returns a warning for each setting of the topic that ouzel does not obey as written.
     pub fn warnings(&self) -> Vec<ConfigWarning> {
         self.config.warnings(self.replication_factor)
+    }
+
+    fn partition_ids(&self) -> impl Iterator<Item = PartitionId> {
+        self.partitions.iter().map(|partition| partition.partition_id)
     }
 
     /// Returns the partition at `index`.
@@ -144,6 +171,11 @@ impl MetadataImage {
     /// Returns the number of records that were applied to reach this image.
     pub fn version(&self) -> MetadataVersion {
         self.version
+    }
+
+    /// Returns the feature level of the cluster.
+    pub fn level(&self) -> FeatureLevel {
+        self.raised_level.unwrap_or(FeatureLevel::FIRST)
     }
 
     /// Returns the id of the cluster; `None` before its first start.
@@ -176,26 +208,24 @@ impl MetadataImage {
         &self.members
     }
 
-    /// Returns the replica set with this id.
+    /// Returns the replica set with this id, unless it is retired.
     pub fn set(&self, id: SetId) -> Option<&ReplicaSet> {
-        self.sets.get(id.0 as usize)
+        self.sets.get(id.0 as usize).filter(|set| !set.nodes.is_empty())
+    }
+
+    /// Returns whether a replica set has ended.
+    pub fn is_retired(&self, id: SetId) -> bool {
+        self.sets.get(id.0 as usize).is_some_and(|set| set.nodes.is_empty())
     }
 
     /// Returns all replica sets, that of the metadata first.
     pub fn sets(&self) -> impl Iterator<Item = (SetId, &ReplicaSet)> {
-        (0..).map(SetId).zip(self.sets.iter())
+        (0..).map(SetId).zip(self.sets.iter()).filter(|(_, set)| !set.nodes.is_empty())
     }
 
     /// Returns the number of partitions in a replica set.
     pub fn set_size(&self, id: SetId) -> usize {
         self.set_sizes.get(id)
-    }
-
-    /// Returns the members that a replica set should have. The first 1, 3 or 5 nodes vote.
-    pub fn plan(&self, set: &ReplicaSet) -> Members {
-        let mut voters: Vec<_> = set.nodes.iter().map(|node| self.members[node].id).collect();
-        let learners = voters.split_off(((voters.len() - 1) | 1).min(5));
-        Members { voters, learners }
     }
 
     /// Returns the nodes that store a partition of this image, the preferred leader first.
@@ -205,8 +235,24 @@ impl MetadataImage {
 
     /// Returns the shard that stores a partition of this image on a node that runs `shards` shards.
     pub fn shard_on(&self, partition: &Partition, node: NodeId, shards: u16) -> Option<ShardIndex> {
-        let slot = partition.set.and_then(|id| self.set(id)).map_or(partition.shard.0, |set| set.slot);
-        self.replicas(partition).contains(&node).then_some(ShardIndex(slot % shards))
+        self.replicas(partition).contains(&node).then(|| ShardIndex(self.slot(partition) % shards))
+    }
+
+    /// Returns the number that selects the shard of a partition on each node.
+    pub fn slot(&self, partition: &Partition) -> u16 {
+        partition.set.and_then(|id| self.set(id)).map_or(partition.shard.0, |set| set.slot)
+    }
+
+    /// Returns the key under which a partition without replicas is counted.
+    fn shard_of(&self, partition: &Partition) -> Option<(NodeId, ShardIndex)> {
+        let leader = partition.leader?;
+        Some((leader, ShardIndex(partition.shard.0 % self.nodes[&leader].shards)))
+    }
+
+    /// Returns whether a partition without replicas can have this leader and this shard.
+    fn has_shard(&self, leader: Option<NodeId>, shard: ShardIndex) -> bool {
+        let slots = |state: NodeState| if self.members.is_empty() { state.shards } else { limits::SHARD_COUNT_MAX };
+        leader.is_none_or(|leader| self.node(leader).is_some_and(|state| shard.0 < slots(state)))
     }
 
     /// Returns whether a partition can be in this set, or in none.
@@ -217,7 +263,7 @@ impl MetadataImage {
     /// Returns whether a replica set has nodes, all of them members and none twice.
     fn is_sound(&self, set: &ReplicaSet) -> bool {
         let known = self.members.keys().filter(|node| set.nodes.contains(node)).count();
-        known > 0 && known == set.nodes.len()
+        known > 0 && known == set.nodes.len() && set.slot < limits::SHARD_COUNT_MAX
     }
 
     /// Returns the incarnation for the next start of `node`. After the last possible incarnation it stays the same, and
@@ -244,6 +290,13 @@ impl MetadataImage {
     /// Returns one partition of a topic.
     pub fn partition(&self, topic_id: TopicId, index: PartitionIndex) -> Option<&Partition> {
         self.topics.get(&topic_id)?.partition(index)
+    }
+
+    /// Returns the partition with this storage id.
+    pub fn locate(&self, id: PartitionId) -> Option<(&Arc<Topic>, PartitionIndex, &Partition)> {
+        let (topic_id, index) = self.index.find(id)?;
+        let topic = self.topics.get(&topic_id)?;
+        Some((topic, index, topic.partition(index).filter(|partition| partition.partition_id == id)?))
     }
 
     /// Returns every partition of every topic, ordered by topic id and index.
@@ -293,13 +346,13 @@ impl MetadataImage {
             for partition in &topic.partitions {
                 assert!(ids.insert(partition.partition_id), "partition id {} is used twice", partition.partition_id);
                 assert!(partition.partition_id.0 < self.next_partition_id, "partition id from the future");
-                if let Some(leader) = partition.leader {
-                    let node = self.nodes.get(&leader).expect("leaders are known nodes");
-                    assert!(partition.shard.0 < node.shards, "partition {} lies on no shard", partition.partition_id);
-                    shard_sizes.raise((leader, partition.shard));
-                }
+                let id = partition.partition_id;
+                assert!(self.has_shard(partition.leader, partition.shard), "partition {id} lies on no shard");
+                assert_eq!(self.locate(id).map(|(.., found)| found), Some(partition), "the index has each partition");
+                self.shard_of(partition).into_iter().for_each(|shard| shard_sizes.raise(shard));
             }
         }
+        assert!(self.moves().all(|(id, moving)| self.is_possible(id, moving)), "moves fit their partitions");
         assert_eq!(ids.len(), self.partition_count, "partitions are counted");
         let topic_bytes: usize = self.topics.values().map(|topic| topic.own_bytes()).sum();
         assert_eq!(topic_bytes, self.topic_bytes, "the memory of topics is counted");

@@ -266,6 +266,11 @@ impl Replica {
         self.committed().saturating_sub(self.everywhere)
     }
 
+    /// Returns the number of voters that the metadata wants.
+    pub fn planned_count(&self) -> usize {
+        self.plan.voters.len()
+    }
+
     /// Sets the members that the metadata wants.
     pub fn set_plan(&mut self, plan: Members) {
         self.plan = plan;
@@ -438,12 +443,18 @@ impl Replica {
     /// Does the periodic work of a leader: changes one member, or begins to hand over.
     fn lead(&mut self) {
         let Some(leadership) = &mut self.leadership else { return };
-        let must_leave = self.elections.is_retired || !self.elections.is_fit;
+        let is_metadata = self.config.set == SetId::METADATA;
+        let is_dismissed = is_metadata && self.plan.learners.contains(&self.config.id);
+        let must_leave = self.elections.is_retired || !self.elections.is_fit || is_dismissed;
         leadership.consider_handover(&mut self.node, &self.plan, must_leave, self.now_ms);
         let is_in_sync = |id| leadership.is_in_sync(id, self.now_ms);
         if !self.node.raft.has_pending_conf()
-            && let Some(change) =
-                membership::next(self.config.id, &self.node.store().state.members, &self.plan, is_in_sync)
+            && let Some(change) = membership::next(
+                self.config.id,
+                &self.node.store().state.members,
+                (&self.plan, is_metadata),
+                is_in_sync,
+            )
         {
             // A leader that does not serve tries again at its next tick.
             let _ = self.append(&LogEntry { term: 0, is_membership: true, body: Payload::new(change) });

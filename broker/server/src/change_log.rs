@@ -4,9 +4,9 @@
 use std::fmt::{Display, Write};
 use std::net::SocketAddr;
 
-use ouzel_broker_core::{Command, ConfigOrigin, MetadataImage};
-use ouzel_protocol::ErrorCode;
+use ouzel_broker_core::{Command, ConfigOrigin, Departure, MetadataImage};
 use ouzel_protocol::units::counted;
+use ouzel_protocol::{ErrorCode, PartitionId};
 
 use crate::limits::CLIENT_NAME_BYTES_MAX;
 
@@ -75,9 +75,38 @@ pub(crate) fn in_words(command: &Command, image: &MetadataImage) -> String {
         Command::AlterCluster { configs } => {
             format!("alter the cluster{}", settings(configs.iter().map(|(key, value)| (key, value.as_ref()))))
         }
+        Command::CreateAssigned { name, replicas, configs, .. } => {
+            let settings = settings(configs.iter().map(|(key, value)| (key, Some(value))));
+            format!("create topic {name}, {} on named nodes{settings}", counted(replicas.len(), "partition"))
+        }
+        Command::AddAssigned { name, replicas, .. } => {
+            format!("alter topic {name}, add {} on named nodes", counted(replicas.len(), "partition"))
+        }
+        Command::SetFactor { name, factor } => format!("alter topic {name}, replication factor {factor}"),
+        Command::RaiseLevel { level } => format!("raise the feature level to {level}"),
+        Command::SetDeparture { node, departure: Some(Departure::Drain) } => format!("drain node {node}"),
+        Command::SetDeparture { node, departure: Some(Departure::Removal) } => format!("remove node {node}"),
+        Command::SetDeparture { node, departure: None } => format!("keep node {node}"),
+        Command::SetThrottle { node, sending, receiving } => {
+            let rate = |rate: &Option<u64>| rate.map_or("no limit".to_owned(), |rate| format!("{rate} B/s"));
+            format!("throttle moves from node {node} to {}, and to it to {}", rate(sending), rate(receiving))
+        }
+        Command::QueueMoves { cause, targets } => {
+            format!("move {}; cause: {cause}", partitions_in_words(image, targets.iter().map(|(id, _)| *id)))
+        }
+        Command::CancelMoves { partitions, .. } => {
+            format!("cancel the moves of {}", partitions_in_words(image, partitions.iter().copied()))
+        }
         // No client sends the other commands.
         other => format!("{other:?}"),
     }
+}
+
+/// Returns the number of partitions, and the topic of the first.
+fn partitions_in_words(image: &MetadataImage, mut ids: impl ExactSizeIterator<Item = PartitionId>) -> String {
+    let count = counted(ids.len(), "partition");
+    let first = ids.next().and_then(|id| image.locate(id));
+    first.map_or(count.clone(), |(topic, index, _)| format!("{count}, first {index} of topic {}", topic.name))
 }
 
 fn settings<'a>(settings: impl Iterator<Item = (&'a String, Option<&'a String>)>) -> String {

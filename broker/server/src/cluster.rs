@@ -12,6 +12,7 @@ mod log_starts;
 pub(crate) mod member;
 pub(crate) mod metadata_copy;
 mod metadata_set;
+pub(crate) mod moves;
 mod proposing;
 mod records;
 mod relay;
@@ -19,7 +20,6 @@ pub(crate) mod repair;
 mod strangers;
 pub(crate) mod tombstones;
 
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ use ouzel_broker_core::replica::{Replica, ReplicaConfig, Role, TICK_MS, first_st
 use ouzel_broker_core::{MetadataImage, ReplicaSet};
 use ouzel_protocol::SetId;
 use ouzel_protocol::peer::Message;
-use ouzel_runtime::{Inbox, Listener, timeout_at};
+use ouzel_runtime::{Inbox, Listener, TaskHandle, timeout_at};
 use ouzel_storage::StoredSet;
 
 use crate::replication::local::LocalReplica;
@@ -57,6 +57,8 @@ pub(crate) fn start(
         member.spawn(join::announce_start(Rc::clone(member)));
         member.spawn(gossip::watch_metadata(Rc::clone(member)));
         member.spawn(batch_limits::report(Rc::clone(member)));
+        member.spawn(moves::report_disk(Rc::clone(member)));
+        member.spawn(moves::driver::drive(Rc::clone(member)));
         member.spawn(relay::keep_detours(Rc::clone(member), |member| Message::Gossip(gossip::news(&member.state))));
         metadata_set::machine(&member.state, controller)
     });
@@ -65,6 +67,7 @@ pub(crate) fn start(
     member.spawn(gossip::spread(Rc::clone(member)));
     member.state.shard.spawn(repair::run(Rc::clone(&member.state)));
     member.spawn(log_starts::follow(Rc::clone(member)));
+    member.spawn_in_background(moves::copier::follow(Rc::clone(member)));
     member.spawn(tick(Rc::clone(member)));
 }
 
@@ -105,12 +108,19 @@ async fn follow_metadata(member: Rc<Member>, mut metadata: Option<Rc<dyn Machine
     let state = &member.state;
     let mut stored = state.store.stored_sets();
     let puller = Puller::new(state);
-    let mut dialed = BTreeSet::new();
     loop {
         let image = state.topics.image();
         if let Some(reason) = member.displaced_by(&image) {
             return member.leave(reason);
         }
+        let retired: Vec<_> = member.replica_tasks.borrow_mut().extract_if(.., |id, _| image.is_retired(*id)).collect();
+        for (id, tasks) in retired {
+            tasks.iter().for_each(TaskHandle::cancel);
+            let replica = state.replicas.borrow_mut().remove(&id).expect("it was started");
+            member.changes.forget(id);
+            state.shard.spawn(async move { replica.end().await });
+        }
+        connect::forget_removed(&member, &image);
         let is_here =
             |set: &ReplicaSet| set.nodes.contains(&state.node) && set.shard(state.links.len() as u16) == state.index;
         for (id, set) in image.sets().filter(|(_, set)| is_here(set)) {
@@ -121,13 +131,10 @@ async fn follow_metadata(member: Rc<Member>, mut metadata: Option<Rc<dyn Machine
                 start_replica(&member, &image, (id, set), stored.remove(&id), machine);
             }
             let replica = state.replica(id).expect("it was started");
-            replica.event(|replica| replica.set_plan(image.plan(set)));
+            replica.event(|replica| replica.set_plan(image.plan(id)));
             for node in set.nodes.iter().copied().filter(|node| *node != state.node) {
                 let peer = (node, set.shard(image.members()[&node].registration.shards()));
-                replica.links.borrow_mut().insert(node, member.link(peer));
-                if dialed.insert(peer) {
-                    member.spawn(connect::dial(Rc::clone(&member), peer));
-                }
+                replica.links.borrow_mut().insert(node, connect::kept_link(&member, peer));
             }
         }
         state.topics.until(|| state.topics.version() > image.version()).await;
@@ -147,9 +154,9 @@ fn start_replica(
     let config =
         ReplicaConfig { set: id, id: member.id, pending_bytes_max, window_bytes_max: pools.window_bytes_max() };
     let log = stored.map_or_else(|| Some((first_state(member.id, &set.founders), Vec::new())), StoredSet::into_log);
-    let replica = log.and_then(|(stored, entries)| Replica::new(config, stored, entries, image.plan(set)));
+    let replica = log.and_then(|(stored, entries)| Replica::new(config, stored, entries, image.plan(id)));
     let replica = replica.expect("recovery leaves only sound logs");
     let (local, tasks) = tasks::start(&state.shard, &state.store, config, pools.share(), replica, machine);
-    member.tasks.borrow_mut().extend(tasks);
     state.replicas.borrow_mut().insert(id, local);
+    member.replica_tasks.borrow_mut().insert(id, tasks);
 }

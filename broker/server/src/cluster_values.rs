@@ -17,6 +17,8 @@ pub(crate) fn of_node(
     for key in ClusterKey::ALL.iter().copied() {
         let value = match key {
             ClusterKey::AutoCreate => defaults.auto_create.into(),
+            ClusterKey::Balance => defaults.balances.into(),
+            ClusterKey::BalanceRate => defaults.balance_rate,
             ClusterKey::ConsumerHeartbeatMs => groups.consumer.heartbeat_interval_ms.into(),
             ClusterKey::ConsumerSessionMs => groups.consumer.session_timeout_ms.into(),
             ClusterKey::GroupSizeMax => groups.member_count_max as u64,

@@ -86,6 +86,16 @@ pub(crate) fn partitions_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("partitions")
 }
 
+/// Returns the directory of the snapshots of groups.
+pub(crate) fn groups_dir(data_dir: &Path) -> PathBuf {
+    data_dir.join("groups")
+}
+
+/// Returns the snapshot of the groups in one partition.
+pub(crate) fn group_snapshot(data_dir: &Path, partition_id: ouzel_protocol::PartitionId) -> PathBuf {
+    groups_dir(data_dir).join(format!("{:016x}.snapshot", partition_id.0))
+}
+
 pub(crate) fn spare_inodes_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("spare-inodes")
 }

@@ -59,6 +59,8 @@ pub enum StartError {
     OnlyCopyDamaged { path: PathBuf, topics: String },
     #[error("cannot join the cluster: {0}")]
     Join(String),
+    #[error("node {node} was removed from its cluster: to join again, start it with an empty data directory")]
+    Removed { node: NodeId },
     /// Another cluster has a member at this node's peer address (rule G25).
     #[error("{0}")]
     Claimed(String),

@@ -141,9 +141,14 @@ pub(crate) fn of_metadata(error: &MetadataError) -> ErrorCode {
         MetadataError::UnknownConfig { .. }
         | MetadataError::InvalidConfig { .. }
         | MetadataError::FixedSetting { .. } => ErrorCode::InvalidConfig,
-        MetadataError::LimitReached { .. } | MetadataError::MemoryFull { .. } | MetadataError::OnlyReplica { .. } => {
-            ErrorCode::PolicyViolation
-        }
+        MetadataError::InvalidAssignment { .. } => ErrorCode::InvalidReplicaAssignment,
+        MetadataError::UnknownNode { .. } => ErrorCode::UnknownNode,
+        MetadataError::LimitReached { .. }
+        | MetadataError::MemoryFull { .. }
+        | MetadataError::OnlyReplica { .. }
+        | MetadataError::NodeNeeded { .. }
+        | MetadataError::LevelTooLow { .. }
+        | MetadataError::LevelTooHigh { .. } => ErrorCode::PolicyViolation,
         MetadataError::NoNode => ErrorCode::LeaderNotAvailable,
         // The next attempt draws another id, or names the present member.
         MetadataError::TopicIdTaken { .. } | MetadataError::Replaced { .. } => ErrorCode::Overloaded,
@@ -282,6 +287,11 @@ mod tests {
             E::LimitReached { .. } => E::LimitReached { what: "topics", limit: 1 }, false;
             E::MemoryFull { .. } => E::MemoryFull { needed: 2, left: 1 }, false;
             E::NoNode => E::NoNode, true;
+            E::InvalidAssignment { .. } => E::InvalidAssignment { nodes: Vec::new(), detail: name() }, false;
+            E::UnknownNode { .. } => E::UnknownNode { node: NodeId(0) }, false;
+            E::NodeNeeded { .. } => E::NodeNeeded { node: NodeId(0), detail: name() }, false;
+            E::LevelTooLow { .. } => E::LevelTooLow { needed: 2.into(), level: 1.into() }, false;
+            E::LevelTooHigh { .. } => E::LevelTooHigh { level: 9.into() }, false;
             // The next attempt draws another id.
             E::TopicIdTaken { .. } => E::TopicIdTaken { topic_id }, true;
             E::StaleIncarnation { .. } => E::StaleIncarnation {

@@ -256,9 +256,13 @@ pub(crate) async fn follow_leaders(groups: Rc<Groups>) {
     let state = &groups.state;
     loop {
         let leaders = state.topics.leaders();
+        let version = state.topics.version();
         drop_outdated(&groups);
         offsets_topic(state).map(|topic| begin_all(&groups, &topic));
-        state.topics.until(|| !Arc::ptr_eq(&state.topics.leaders(), &leaders)).await;
+        state
+            .topics
+            .until(|| !Arc::ptr_eq(&state.topics.leaders(), &leaders) || state.topics.version() > version)
+            .await;
     }
 }
 

@@ -75,6 +75,7 @@ pub use node::recovery::{PreviousShutdown, RecoverySummary};
 #[cfg(feature = "sim")]
 #[doc(hidden)]
 pub use node::simulated::{SimulatedNode, SimulatedShard};
+pub use node::survivor::{Inventory, RecoverError, SurvivingCopy, recover_cluster};
 pub use node::{Broker, RunningBroker, ServeError, StartAdmin, serve};
 pub use ouzel_broker_core::{Endpoint, ListenerProtocol};
 pub use ouzel_storage::RecoveryProgress;

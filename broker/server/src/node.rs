@@ -21,6 +21,7 @@ pub(crate) mod simulated;
 mod spare_inodes;
 mod steps;
 pub(crate) mod supervise;
+pub(crate) mod survivor;
 
 use std::any::Any;
 use std::io;

@@ -146,6 +146,14 @@ const OF_BROKERS: &[Setting] = &[
     Setting::of_cluster("default.replication.factor", number("replicas", 1, 5), "auto")
         .explain("Replicas of a topic that is created without a factor; in a cluster, the topic waits for enough nodes")
         .why("auto is 3 if the cluster has three nodes or `join` promises them, and otherwise 1"),
+    Setting::of_cluster("balance.enable", Kind::Switch, "true")
+        .explain(
+            "Whether partitions move by themselves when nodes have unequal shares; drains and new copies always do",
+        )
+        .why("A node that joins should take its share without a command"),
+    Setting::of_cluster("balance.bytes.per.second", number("bytes", 1_024, i64::MAX as u64), "104857600")
+        .explain("Most bytes that balancing copies to one node in a second")
+        .why("Balancing is never urgent, so it leaves most of a disk and of a fast link to clients"),
     Setting::of_cluster("log.retention.check.interval.ms", number("ms", 1, KAFKA_INT_MAX), "300000")
         .explain("Longest pause between two runs of retention, and how long new records with old timestamps stay")
         .why("Kafka's default, five minutes; with up to 10,000 partitions, retention runs every second"),

@@ -72,11 +72,22 @@ pub struct TopicDefaults {
     pub replication_factor: u16,
     /// Longest pause between two runs of retention, and its grace, in milliseconds (`log.retention.check.interval.ms`).
     pub retention_check_ms: u64,
+    /// Whether partitions move by themselves to even out the nodes (`balance.enable`).
+    pub balances: bool,
+    /// The limit for these moves into one node (`balance.bytes.per.second`).
+    pub balance_rate: u64,
 }
 
 impl Default for TopicDefaults {
     fn default() -> Self {
-        Self { auto_create: true, partitions: 1, replication_factor: 0, retention_check_ms: 300_000 }
+        Self {
+            auto_create: true,
+            partitions: 1,
+            replication_factor: 0,
+            retention_check_ms: 300_000,
+            balances: true,
+            balance_rate: 100 << 20,
+        }
     }
 }
 

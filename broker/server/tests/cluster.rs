@@ -4,6 +4,8 @@
 mod compacted;
 #[path = "cluster/nodes.rs"]
 mod nodes;
+#[path = "cluster/recovery.rs"]
+mod recovery;
 #[path = "cluster/repair.rs"]
 mod repair;
 #[path = "cluster/settings.rs"]
@@ -68,7 +70,7 @@ fn every_node_describes_the_whole_cluster() {
     };
     let creatable = CreatableTopic { name: "t", num_partitions: -1, replication_factor: -1, ..Default::default() };
     assert_eq!(create(creatable.clone(), true), (KafkaError::NONE, 3));
-    let assignments = [CreatableAssignment { partition_index: 0, broker_ids: [2].into() }].into();
+    let assignments = [CreatableAssignment { partition_index: 0, broker_ids: [1, 2].into() }].into();
     assert_eq!(create(CreatableTopic { assignments, ..creatable }, false).0, KafkaError::INVALID_REPLICA_ASSIGNMENT);
     let topic = nodes.create("t", 6, &[]);
     let expected = [0, 1, 2].map(|node| format!("{node} {} rack-{node}", support::kafka::address(nodes.broker(node))));
@@ -428,7 +430,7 @@ async fn the_offsets_of_a_topic_that_is_deleted_while_their_group_has_no_coordin
 #[test]
 fn peer_ports_refuse_strangers_and_client_ports_refuse_peers() {
     let nodes = Nodes::new([1; 3]);
-    let hello = peer::Hello { cluster_id: 7, replica: None, shard: ShardIndex(0), features: 0 };
+    let hello = peer::Hello { cluster_id: 7, replica: None, shard: ShardIndex(0), level: 2.into() };
     let mut of_peer = Vec::new();
     let mut of_client = Vec::new();
     peer::encode_frame(&mut peer::Message::Hello(hello), &mut of_peer);

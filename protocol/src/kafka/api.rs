@@ -102,13 +102,16 @@ apis! {
     DescribeLogDirs             = 35, 1..=5,   Some(1..=5),   2,       DATA_ELEMENTS_MAX;
     CreatePartitions            = 37, 0..=3,   Some(0..=3),   2,       ADMIN_ELEMENTS_MAX;
     DeleteGroups                = 42, 0..=3,   Some(0..=3),   2,       ADMIN_ELEMENTS_MAX;
+    ElectLeaders                = 43, 0..=2,   Some(0..=2),   2,       DATA_ELEMENTS_MAX;
     IncrementalAlterConfigs     = 44, 0..=1,   Some(0..=1),   1,       ADMIN_ELEMENTS_MAX;
+    AlterPartitionReassignments = 45, 0..=1,   Some(0..=1),   0,       DATA_ELEMENTS_MAX;
     ListPartitionReassignments  = 46, 0..=0,   Some(0..=0),   0,       DATA_ELEMENTS_MAX;
     OffsetDelete                = 47, 0..=0,   Some(0..=0),   NEVER,   DATA_ELEMENTS_MAX;
     DescribeQuorum              = 55, 0..=2,   Some(0..=2),   0,       FEW_ELEMENTS_MAX;
     UpdateFeatures              = 57, 0..=2,   Some(0..=2),   0,       FEW_ELEMENTS_MAX;
     DescribeCluster             = 60, 0..=2,   Some(0..=2),   0,       FEW_ELEMENTS_MAX;
     DescribeProducers           = 61, 0..=0,   Some(0..=0),   0,       DATA_ELEMENTS_MAX;
+    UnregisterBroker            = 64, 0..=0,   Some(0..=0),   0,       FEW_ELEMENTS_MAX;
     ConsumerGroupHeartbeat      = 68, 0..=1,   Some(0..=1),   0,       DATA_ELEMENTS_MAX;
     ConsumerGroupDescribe       = 69, 0..=1,   Some(0..=1),   0,       DATA_ELEMENTS_MAX;
     ListConfigResources         = 74, 0..=1,   Some(0..=1),   0,       ADMIN_ELEMENTS_MAX;
@@ -189,13 +192,12 @@ mod tests {
          1  0  0  0  0";
 
     /// The keys of the APIs that are not offered in Kafka's newest version, by the feature that they need.
-    const GAPS: [(&str, &[i16]); 10] = [
+    const GAPS: [(&str, &[i16]); 9] = [
         ("transactions", &[22, 24, 25, 26, 27, 28, 65, 66]),
         ("SASL and SCRAM", &[17, 36, 50, 51]),
         ("quotas", &[48, 49]),
         ("delegation tokens", &[38, 39, 40, 41]),
         ("several log directories", &[34]),
-        ("moves of partitions", &[43, 45, 64]),
         ("KRaft's voters and controllers", &[80, 81, 94]),
         ("client telemetry", &[71, 72]),
         ("share groups", &[76, 77, 78, 79, 83, 84, 85, 86, 87, 90, 91, 92]),

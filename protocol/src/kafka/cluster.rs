@@ -1,4 +1,4 @@
-//! DescribeCluster (60), DescribeLogDirs (35) and ListPartitionReassignments (46): the cluster as operators see it.
+//! DescribeCluster (60) and DescribeLogDirs (35): the cluster as operators see it.
 //! Owns their layouts. Any core.
 //!
 //! Changes by version. DescribeCluster: 1 brokers or controllers; 2 fenced brokers. DescribeLogDirs: 2 flexible; 3 an
@@ -94,42 +94,5 @@ structures! {
         offset_lag: i64 => 0..;
         /// Whether this replica is to replace the one in another directory.
         is_future_key: bool => 0..;
-    }
-}
-
-structures! {
-    /// The partitions whose reassignments to list.
-    ListPartitionReassignmentsRequest<'a> {
-        timeout_ms: i32 => 0.., default 60_000;
-        /// Topics; null for all.
-        topics: Option<Array<'a, ReassignmentsTopic<'a>>> => 0.., default None;
-    }
-
-    /// Partitions of one topic.
-    ReassignmentsTopic<'a> {
-        name: &'a str => 0..;
-        partition_indexes: Array<'a, i32> => 0..;
-    }
-
-    /// The reassignments in progress.
-    ListPartitionReassignmentsResponse<'a> {
-        throttle_time_ms: i32 => 0.., ignorable true;
-        error_code: KafkaError => 0..;
-        error_message: Option<&'a str> => 0.., default Some("");
-        topics: Array<'a, MovingTopic<'a>> => 0..;
-    }
-
-    /// The reassignments of one topic.
-    MovingTopic<'a> {
-        name: &'a str => 0..;
-        partitions: Array<'a, MovingPartition<'a>> => 0..;
-    }
-
-    /// The reassignment of one partition.
-    MovingPartition<'a> {
-        partition_index: i32 => 0..;
-        replicas: Array<'a, i32> => 0..;
-        adding_replicas: Array<'a, i32> => 0..;
-        removing_replicas: Array<'a, i32> => 0..;
     }
 }

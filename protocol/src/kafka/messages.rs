@@ -124,13 +124,16 @@ messages! {
     DescribeLogDirs: DescribeLogDirsRequest<'a>, DescribeLogDirsResponse<'a>;
     CreatePartitions: CreatePartitionsRequest<'a>, CreatePartitionsResponse<'a>;
     DeleteGroups: DeleteGroupsRequest<'a>, DeleteGroupsResponse<'a>;
+    ElectLeaders: ElectLeadersRequest<'a>, ElectLeadersResponse<'a>;
     IncrementalAlterConfigs: IncrementalAlterConfigsRequest<'a>, IncrementalAlterConfigsResponse<'a>;
+    AlterPartitionReassignments: AlterPartitionReassignmentsRequest<'a>, AlterPartitionReassignmentsResponse<'a>;
     ListPartitionReassignments: ListPartitionReassignmentsRequest<'a>, ListPartitionReassignmentsResponse<'a>;
     OffsetDelete: OffsetDeleteRequest<'a>, OffsetDeleteResponse<'a>;
     DescribeQuorum: DescribeQuorumRequest<'a>, DescribeQuorumResponse<'a>;
     UpdateFeatures: UpdateFeaturesRequest<'a>, UpdateFeaturesResponse<'a>;
     DescribeCluster: DescribeClusterRequest, DescribeClusterResponse<'a>;
     DescribeProducers: DescribeProducersRequest<'a>, DescribeProducersResponse<'a>;
+    UnregisterBroker: UnregisterBrokerRequest, UnregisterBrokerResponse<'a>;
     ConsumerGroupHeartbeat: ConsumerGroupHeartbeatRequest<'a>, ConsumerGroupHeartbeatResponse<'a>;
     ConsumerGroupDescribe: ConsumerGroupDescribeRequest<'a>, ConsumerGroupDescribeResponse<'a>;
     ListConfigResources: ListConfigResourcesRequest<'a>, ListConfigResourcesResponse<'a>;

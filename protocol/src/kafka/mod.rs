@@ -45,6 +45,7 @@ mod metadata;
 mod produce;
 mod quorum;
 mod reader;
+mod reassignments;
 mod records;
 mod row_writer;
 #[cfg(any(test, feature = "samples"))]
@@ -75,6 +76,7 @@ pub use list_offsets::*;
 pub use metadata::*;
 pub use produce::*;
 pub use quorum::*;
+pub use reassignments::*;
 pub use topic_partitions::*;
 pub use topics::*;
 

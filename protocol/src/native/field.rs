@@ -10,8 +10,8 @@ use crate::cluster_id::ClusterId;
 use crate::durability::Durability;
 use crate::error_code::ErrorCode;
 use crate::ids::{
-    DirectoryId, Incarnation, LeaderEpoch, MetadataVersion, NodeId, Offset, PartitionId, PartitionIndex, ProducerId,
-    ReplicaId, SetId, ShardIndex, TopicId,
+    DirectoryId, FeatureLevel, Incarnation, LeaderEpoch, MetadataVersion, NodeId, Offset, PartitionId, PartitionIndex,
+    ProducerId, ReplicaId, SetId, ShardIndex, TopicId,
 };
 use crate::kafka::DecodeError;
 
@@ -76,6 +76,7 @@ macro_rules! ids {
 ids! {
     ClusterId(u128),
     DirectoryId(u128),
+    FeatureLevel(u16),
     Incarnation(u64),
     LeaderEpoch(u32),
     MetadataVersion(u64),

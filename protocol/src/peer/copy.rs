@@ -1,7 +1,7 @@
 //! The bodies of the calls with which a node copies committed records from another one.
 
 use super::message::Extent;
-use crate::ids::{PartitionId, ProducerId, SetId};
+use crate::ids::{MetadataVersion, PartitionId, ProducerId, SetId};
 use crate::native::table::structures;
 use crate::native::{DecodeError, Field, Reader};
 
@@ -19,6 +19,8 @@ structures! {
 
     /// A request for committed records.
     CopyRequest = "copy request" {
+        /// The source must have this version of the metadata.
+        version: MetadataVersion;
         bytes_max: usize;
         partitions: Vec<Extent>;
     }

@@ -3,7 +3,7 @@
 //! | Bytes | Header field |
 //! |---|---|
 //! | 0..2 | magic `OP` |
-//! | 2..4 | version = 2 |
+//! | 2..4 | version = 3 |
 //! | 4..8 | bytes behind the header |
 //! | 8..12 | bytes of the message |
 //! | 12..16 | CRC-32C of the message, which has the length and the CRC-32C of each payload |
@@ -19,7 +19,8 @@ use crate::native::{DecodeError, Field, Reader};
 /// Size of the header of a frame.
 pub const PEER_HEADER_BYTES: usize = 16;
 /// The version that this code speaks.
-pub const PEER_VERSION: u16 = 2;
+pub const PEER_VERSION: u16 = 3;
+const EXPECTED: &str = "3: nodes from before feature levels cannot run beside this one";
 const MAGIC: u16 = u16::from_le_bytes(*b"OP");
 
 /// The header of a received frame.
@@ -38,7 +39,8 @@ impl PeerHeader {
     /// The sender speaks another protocol or version, or the frame is too large.
     pub fn parse(bytes: &[u8], body_bytes_max: usize) -> Result<Self, DecodeError> {
         let mut reader = Reader::new("frame of a peer", bytes);
-        for (what, wanted, expected) in [("magic", MAGIC, "the protocol of peers"), ("version", PEER_VERSION, "2")] {
+        for (what, wanted, expected) in [("magic", MAGIC, "the protocol of peers"), ("version", PEER_VERSION, EXPECTED)]
+        {
             let got: u16 = reader.read(what)?;
             if got != wanted {
                 return Err(reader.unknown(what, expected, got));
@@ -127,7 +129,7 @@ mod tests {
         let mut frame = Vec::new();
         encode_frame(&mut message, &mut frame);
         message.payloads().for_each(|payload| frame.extend_from_slice(payload.bytes()));
-        assert_eq!(frame[..12], *b"OP\x02\0\x1b\0\0\0\x12\0\0\0");
+        assert_eq!(frame[..12], *b"OP\x03\0\x1b\0\0\0\x12\0\0\0");
         assert_eq!(frame[16..], *b"\x06\x07\0\0\0\0\0\0\0\x03\x09\0\0\0\x83\x92\x06\xe3123456789");
         assert_eq!(decode(&frame), Some(message));
         for bit in 0..8 * frame.len() {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::crc::crc32c;
 use crate::error_code::ErrorCode;
-use crate::ids::{MetadataVersion, NodeId, Offset, PartitionId, ReplicaId, SetId, ShardIndex};
+use crate::ids::{FeatureLevel, MetadataVersion, NodeId, Offset, PartitionId, ReplicaId, SetId, ShardIndex};
 use crate::native::table::structures;
 use crate::native::{DecodeError, Field, Reader};
 
@@ -105,6 +105,14 @@ choices! {
         12: LogStarts;
         /// Has a [`Verdict`](super::Verdict). The response is empty.
         13: Verdict;
+        /// Has a [`MoveRequest`](super::MoveRequest). The response is a list of [`SizedExtent`](super::SizedExtent).
+        14: Extents;
+        /// Is empty. The response is a list of [`MoveProgress`](super::MoveProgress).
+        15: Progress;
+        /// Has a [`MoveRequest`](super::MoveRequest). The response is a list of [`SealedEnd`](super::SealedEnd).
+        16: End;
+        /// Has an [`ArriveRequest`](super::ArriveRequest). The response is empty.
+        17: Arrive;
     }
 }
 
@@ -117,14 +125,14 @@ structures! {
         /// `None` if the sender only wants to join.
         replica: Option<ReplicaId>;
         shard: ShardIndex;
-        /// One bit for each optional kind of message that the sender understands. There is none yet.
-        features: u64;
+        /// The highest level that the sender's binary supports.
+        level: FeatureLevel;
     }
 
     /// The reason why a connection is closed.
     Refusal {
-        /// Set if another data directory has taken the place of the receiver.
-        is_replaced: bool;
+        /// Set if the receiver must stop: it was replaced or removed, or its binary is too old.
+        is_final: bool;
         reason: String, cut TEXT_BYTES_MAX;
     }
 
@@ -256,6 +264,8 @@ structures! {
         in_sync: Vec<NodeId>;
         /// Committed entries that the slowest replica lacks.
         lag_entries: u64;
+        /// The version of the set's last seal or switch that the leader knows. Older metadata cannot use this status.
+        changed: MetadataVersion;
     }
 
     /// A request to a peer.

@@ -2,29 +2,34 @@
 //!
 //! | Field | Type |
 //! |---|---|
-//! | kind | u8: 1 batch, 2 log start |
+//! | kind | u8: 1 batch, 2 log start, 3 deletion, 4 fence |
 //! | partition | u64 |
 //! | kind 1: length, and the batch as it is stored | u32, bytes |
 //! | kind 2: the new log start | u64 |
+//! | kind 3: the new log start, and the leader epoch | u64, u32 |
+//! | kind 4: the version of the seal | u64 |
 
 use crate::batch::{BATCH_HEADER_BYTES, BatchHeader, parse_header};
-use crate::ids::{Offset, PartitionId};
+use crate::ids::{LeaderEpoch, MetadataVersion, Offset, PartitionId};
 use crate::native::{DecodeError, Field, Reader};
 
 const BATCH: u8 = 1;
 const LOG_START: u8 = 2;
+const DELETION: u8 = 3;
+const FENCE: u8 = 4;
 
 /// One change of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names say it")]
 pub enum Operation<'a> {
     /// A batch with its final offset and epoch. `position` is its place in the body.
-    Batch {
-        header: BatchHeader,
-        bytes: &'a [u8],
-        position: usize,
-    },
+    Batch { header: BatchHeader, bytes: &'a [u8], position: usize },
+    /// A log start in the response of a replica.
     LogStart(Offset),
+    /// A log start that the leader of this epoch has decided.
+    Deletion(Offset, LeaderEpoch),
+    /// The partition, and perhaps others, was sealed at this version of the metadata (rule V1).
+    Fence(MetadataVersion),
 }
 
 /// Appends a batch, with `header` in place of its own.
@@ -42,6 +47,18 @@ pub fn write_log_start(partition: PartitionId, offset: Offset, out: &mut Vec<u8>
     LOG_START.write(out);
     partition.write(out);
     offset.write(out);
+}
+
+/// Appends a leader's decision on a new log start.
+pub fn write_deletion(partition: PartitionId, offset: Offset, epoch: LeaderEpoch, out: &mut Vec<u8>) {
+    (DELETION, partition).write(out);
+    (offset, epoch).write(out);
+}
+
+/// Appends a fence.
+pub fn write_fence(partition: PartitionId, seal: MetadataVersion, out: &mut Vec<u8>) {
+    (FENCE, partition).write(out);
+    seal.write(out);
 }
 
 /// Returns the operations of a body. The caller must stop at the first error.
@@ -63,6 +80,8 @@ fn read_operation<'a>(reader: &mut Reader<'a>) -> Result<(PartitionId, Operation
             Ok((partition, Operation::Batch { header, bytes, position }))
         }
         LOG_START => Ok((partition, Operation::LogStart(reader.read("log start")?))),
-        _ => Err(reader.unknown("kind", "1 or 2", kind)),
+        DELETION => Ok((partition, Operation::Deletion(reader.read("log start")?, reader.read("epoch")?))),
+        FENCE => Ok((partition, Operation::Fence(reader.read("seal")?))),
+        _ => Err(reader.unknown("kind", "1 to 4", kind)),
     }
 }

@@ -44,6 +44,9 @@ pub(crate) async fn raise_log_start(
     let handle = core.partitions.find(id)?;
     let entry = {
         let partition = handle.borrow();
+        if partition.phase != Phase::Open {
+            return Err(StorageError::UnknownPartition { partition: id });
+        }
         if to > partition.high_watermark() {
             return Err(partition.out_of_range(to, partition.high_watermark()));
         }

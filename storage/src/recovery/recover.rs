@@ -41,7 +41,7 @@
 //! |---|---|---|
 //! | a | partition that the metadata does not know yet | as for a live one: old metadata must not destroy records |
 //! | b | partition dropped | skip |
-//! | c | commit below the partition's `replay_from` or its last drop | skip: carried or dropped since |
+//! | c | commit below the partition's `replay_from` or its last drop; a drop before the checkpoint that has the partition | skip: carried or dropped since |
 //! | d | fragment without its first | skip if its bytes are in synced segments, else refuse |
 //! | e | data wholly below the segment's valid bytes | skip: already in the segment |
 //! | f | data across that boundary | keep the part behind it |

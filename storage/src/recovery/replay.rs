@@ -51,6 +51,8 @@ pub(crate) struct Replay<'a> {
     live: &'a BTreeMap<PartitionId, PartitionConfig>,
     assigned: AssignedIds,
     last_drops: &'a BTreeMap<PartitionId, u64>,
+    /// The partitions that were dropped and opened again before the checkpoint.
+    returned: BTreeSet<PartitionId>,
     /// The first commit of the last gap so far. After a gap, entries may miss earlier records.
     last_gap: Option<u64>,
     partitions: BTreeMap<PartitionId, ReplayedPartition>,
@@ -74,7 +76,9 @@ impl<'a> Replay<'a> {
             .filter(|partition| !is_dropped(partition.partition, live, assigned))
             .map(|partition| Ok((partition.partition, restore(partition)?)))
             .collect();
+        let has_returned = |id: &_| last_drops.get(id).is_some_and(|drop| *drop <= checkpoint.durable_sequence);
         Ok(Self {
+            returned: checkpoint.partitions.iter().map(|partition| partition.partition).filter(has_returned).collect(),
             fs: shard.fs(),
             data_dir: data_dir.to_owned(),
             limits: config.producers,
@@ -124,6 +128,9 @@ impl<'a> Replay<'a> {
             let partition = self.partitions.entry(id).or_insert_with(|| ReplayedPartition::empty(id, 0));
             partition.is_replicated = self.live.get(&id).is_some_and(|config| config.is_replicated);
             let last_drop = self.last_drops.get(&id).copied().unwrap_or(0);
+            if commit.sequence <= last_drop && self.returned.contains(&id) {
+                continue; // row c: the checkpoint has a later copy of the partition
+            }
             if commit.sequence >= last_drop {
                 partition.note_end(&header, commit.sequence);
             }

@@ -112,6 +112,8 @@ pub(crate) enum Phase {
     Open,
     /// The partition was dropped and accepts nothing any more.
     Dropped,
+    /// The drop is durable. No checkpoint has the partition from now on, because its id may return (rule J6).
+    Gone,
 }
 
 /// A partition that its owner shard uses in several tasks.
@@ -130,7 +132,7 @@ pub(crate) struct Partition {
     pub(crate) end_offset: Offset,
     /// Offset after the last durable batch.
     pub(crate) durable_end: Offset,
-    /// Set once a replica set has applied a batch.
+    /// Set if the last batch was committed elsewhere: by a replica set, or by the source of a move.
     pub(crate) is_replica: bool,
     /// The replica set that leads here, and the offset of the next batch that it stages.
     pub(crate) staged: Option<(SetId, Offset)>,

@@ -52,6 +52,8 @@ pub(crate) fn append(
     assert!(reservation.bytes() >= batch.len());
     let mut partition = handle.borrow_mut();
     check_batch(core, &partition, batch.len())?;
+    // The partition may have moved here. Its copy was durable at the switch (rule V3).
+    partition.is_replica = false;
     let durability = partition.config.durability;
     let log_start = partition.log_start;
     let base_offset = partition.end_offset;

@@ -11,7 +11,7 @@ use ouzel_runtime::{AlignedBuf, OpenMode};
 use crate::core::Core;
 use crate::error::{IoContext, StorageError};
 use crate::format::checkpoint::{Checkpoint, PartitionCheckpoint, SegmentCheckpoint};
-use crate::state::partition::{Partition, align_up};
+use crate::state::partition::{Partition, Phase, align_up};
 
 /// Writes the state of every partition into the older checkpoint slot. Replay then starts after file `number`.
 pub(crate) async fn write_checkpoint(core: &Rc<Core>, number: u64) -> Result<(), StorageError> {
@@ -56,6 +56,7 @@ async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageErr
                 .partitions
                 .all()
                 .iter()
+                .filter(|handle| handle.borrow().phase != Phase::Gone)
                 .map(|handle| partition_checkpoint(core, &handle.borrow(), number))
                 .collect(),
         };

@@ -27,6 +27,7 @@ use crate::error::{IoContext, StorageError};
 use crate::format::commit::EntryKind;
 use crate::journal::{Effect, JournalFile, LOOK_AHEAD};
 use crate::space::capacity::EntryTotals;
+use crate::state::partition::Phase;
 use crate::write::direct::{plan_direct_writes, write_directly};
 use sync_way::SyncWay;
 
@@ -374,7 +375,8 @@ fn apply(core: &Rc<Core>, effect: Effect) {
             // must contain it.
             EntryKind::LogStart if Mutation::LateLogStart.is_active() => {}
             EntryKind::LogStart => partition.log_start = partition.log_start.max(effect.end_offset),
-            EntryKind::Drop | EntryKind::SetEntry | EntryKind::SetState | EntryKind::ReplicatedDirectWrite => {}
+            EntryKind::Drop => partition.phase = Phase::Gone,
+            EntryKind::SetEntry | EntryKind::SetState | EntryKind::ReplicatedDirectWrite => {}
         }
         if effect.batches > 0 {
             core.write_back.note_grown(&mut partition);

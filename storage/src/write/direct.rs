@@ -159,7 +159,7 @@ async fn write_for_partition(core: &Core, direct: &DirectWrite) -> Result<(), St
     let to = align_down(direct.end);
     let (id, position, parts) = {
         let partition = direct.partition.borrow();
-        if partition.phase == Phase::Dropped {
+        if partition.phase != Phase::Open {
             return Err(StorageError::UnknownPartition { partition: partition.id });
         }
         let segment = partition.segments.iter().rfind(|segment| segment.base == direct.segment_base);

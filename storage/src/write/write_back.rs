@@ -100,7 +100,7 @@ async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition) -> Result<u6
         let bytes_max = pace(core, partition).await;
         let (piece, id, start, written_before) = {
             let partition = partition.borrow();
-            if partition.phase == Phase::Dropped {
+            if partition.phase != Phase::Open {
                 return Ok(total);
             }
             let Some(piece) = partition.next_write_back(bytes_max) else { return Ok(total) };

@@ -6,3 +6,4 @@ mod compaction;
 mod damage;
 mod model;
 mod repair;
+mod returns;

@@ -251,6 +251,7 @@ pub(crate) enum TopicCommand {
     Describe(TopicNameArgs),
     /// Add partitions or change the configuration of a topic
     #[command(after_help = "Examples:\n  ouzel topic alter orders --partitions 12\n  \
+                            ouzel topic alter orders --replication-factor 3\n  \
                             ouzel topic alter orders --config ouzel.durability=written\n  \
                             ouzel topic alter orders --config ouzel.durability=      back to the default")]
     Alter(TopicAlterArgs),
@@ -324,7 +325,7 @@ pub(crate) struct TopicCreateArgs {
 
 /// `ouzel topic alter`.
 #[derive(Debug, Args)]
-#[command(group = clap::ArgGroup::new("change").required(true).multiple(true).args(["partitions", "configs"]))]
+#[command(group = clap::ArgGroup::new("change").required(true).multiple(true).args(["partitions", "replication_factor", "configs"]))]
 pub(crate) struct TopicAlterArgs {
     /// Name of the topic
     #[arg(value_name = "TOPIC")]
@@ -332,6 +333,9 @@ pub(crate) struct TopicAlterArgs {
     /// New number of partitions; it can only grow
     #[arg(short, long, value_name = "N", value_parser = partition_count())]
     pub(crate) partitions: Option<u32>,
+    /// New number of replicas: 1, 3 or 5; 2 and 4 are rounded up. The partitions move in the background
+    #[arg(short, long, value_name = "R", value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) replication_factor: Option<u16>,
     /// Configuration to change, may be repeated; an empty value restores the default, and [] is an empty list
     #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = parse_pair)]
     pub(crate) configs: Vec<(String, String)>,

@@ -2,6 +2,8 @@
 //! their counters since its start. This module only formats; the broker judges and counts. Runs on the main thread.
 
 mod child;
+pub(crate) mod moves;
+pub(crate) mod recover;
 pub(crate) mod replication;
 pub(crate) mod settings;
 pub(crate) mod trial;

@@ -27,6 +27,36 @@ pub(crate) enum ClusterCommand {
     #[command(after_help = "Examples:\n  ouzel cluster verify\n  ouzel cluster verify orders --admin 10.0.0.7:9191 \
                             --json\n  ouzel cluster verify orders --repair")]
     Verify(VerifyArgs),
+    /// Move all partitions off a node, and wait until it has none; it stays a member, and gets no new ones
+    #[command(after_help = "Examples:\n  ouzel cluster drain 2\n  ouzel cluster drain 2 --cancel")]
+    Drain(DepartureArgs),
+    /// Drain a node, running or dead, and take it out of the cluster; its process then ends
+    #[command(after_help = "Examples:\n  ouzel cluster remove 2\n  ouzel cluster remove 2 --no-wait")]
+    Remove(DepartureArgs),
+    /// Even out copies and leaders now, and wait until the partitions have moved
+    #[command(after_help = "Examples:\n  ouzel cluster balance --dry-run\n  ouzel cluster balance")]
+    Balance(BalanceArgs),
+    /// Show the share of each node, and the partitions that move
+    #[command(after_help = "Examples:\n  ouzel cluster moves\n  ouzel cluster moves --json")]
+    Moves(AdminArgs),
+    /// Raise the feature level once all nodes have the new binary; older binaries cannot return afterwards
+    #[command(after_help = "Example:\n  ouzel cluster upgrade")]
+    Upgrade(AdminArgs),
+    /// Make a new cluster of one stopped node or its backup, after the others are lost; first shows what may be lost
+    #[command(after_help = "Examples:\n  ouzel cluster recover --data-dir /var/lib/ouzel\n  \
+                            ouzel cluster recover --data-dir /var/lib/ouzel --accept-loss")]
+    Recover(RecoverArgs),
+}
+
+/// `ouzel cluster recover`.
+#[derive(Debug, Args)]
+pub(crate) struct RecoverArgs {
+    /// Data directory of the surviving node, or a copy of it
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data_dir: PathBuf,
+    /// Recover, and give up the data that this directory lacks; without this option, the command only shows that data
+    #[arg(long)]
+    pub(crate) accept_loss: bool,
 }
 
 /// The admin port that a command reads.
@@ -75,6 +105,35 @@ pub(crate) struct VerifyArgs {
     /// Replace the records that differ by those of a replica that agrees with the majority
     #[arg(long)]
     pub(crate) repair: bool,
+    #[command(flatten)]
+    pub(crate) port: AdminArgs,
+}
+
+/// `ouzel cluster drain` and `ouzel cluster remove`.
+#[derive(Debug, Args)]
+pub(crate) struct DepartureArgs {
+    /// Id of the node
+    #[arg(value_name = "NODE")]
+    pub(crate) node: u32,
+    /// Let the node stay, and take partitions again
+    #[arg(long)]
+    pub(crate) cancel: bool,
+    /// Return at once; the cluster goes on by itself
+    #[arg(long)]
+    pub(crate) no_wait: bool,
+    #[command(flatten)]
+    pub(crate) port: AdminArgs,
+}
+
+/// `ouzel cluster balance`.
+#[derive(Debug, Args)]
+pub(crate) struct BalanceArgs {
+    /// Only show the moves
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Return at once; the cluster goes on by itself
+    #[arg(long)]
+    pub(crate) no_wait: bool,
     #[command(flatten)]
     pub(crate) port: AdminArgs,
 }

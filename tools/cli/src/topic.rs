@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail, ensure};
 use ouzel_broker_core::metadata::internal::is_internal;
 use ouzel_client::{Admin, ClientError, ErrorCode, NewTopic, Replicas, TopicChange};
 use ouzel_protocol::native::{DescribeTopicResponse, DescribedPartition, TopicHealth};
-use ouzel_protocol::{PartitionIndex, TopicId, check_topic_name};
+use ouzel_protocol::{PartitionIndex, check_topic_name};
 use serde_json::{Map, Value, json};
 
 use crate::args::{BrokerArgs, TopicAlterArgs, TopicCommand, TopicCreateArgs};
@@ -113,7 +113,7 @@ async fn create(admin: &Admin, name: &str, args: &TopicCreateArgs, json: bool) -
     match admin.create_topic(topic).await {
         Ok(topic_id) => {
             let mut warnings = warnings_after_change(admin, name).await;
-            warnings.extend(rounded_factor(admin, topic_id, args.replication_factor).await);
+            warnings.extend(rounded_factor(args.replication_factor));
             if json {
                 let topic_id = topic_id.to_string();
                 return print_json(
@@ -146,10 +146,10 @@ async fn warnings_after_change(admin: &Admin, name: &str) -> Warnings {
     })
 }
 
-/// Returns a warning if a new topic has more replicas than were requested.
-async fn rounded_factor(admin: &Admin, topic_id: TopicId, requested: Option<u16>) -> Option<(String, String)> {
+/// Returns a warning if a topic gets more replicas than were requested.
+fn rounded_factor(requested: Option<u16>) -> Option<(String, String)> {
     let requested = requested.filter(|factor| factor.is_multiple_of(2))?;
-    let factor = admin.replicas(topic_id).await.ok()?.values().next()?.nodes.len();
+    let factor = requested + 1;
     Some(("replication.factor".to_owned(), format!("the replication factor {requested} is rounded up to {factor}")))
 }
 
@@ -262,9 +262,15 @@ pub(crate) fn config_change((key, value): (String, String)) -> (String, Option<S
 }
 
 async fn alter(admin: &Admin, args: TopicAlterArgs, json: bool) -> Result<()> {
-    let configs = args.configs.into_iter().map(config_change).collect();
-    admin.alter_topic(&args.topic, TopicChange { partitions: args.partitions, configs }).await?;
-    let warnings = warnings_after_change(admin, &args.topic).await;
+    let configs: Vec<_> = args.configs.into_iter().map(config_change).collect();
+    if let Some(factor) = args.replication_factor {
+        admin.set_replication_factor(&args.topic, factor).await?;
+    }
+    if args.replication_factor.is_none() || args.partitions.is_some() || !configs.is_empty() {
+        admin.alter_topic(&args.topic, TopicChange { partitions: args.partitions, configs }).await?;
+    }
+    let mut warnings = warnings_after_change(admin, &args.topic).await;
+    warnings.extend(rounded_factor(args.replication_factor));
     if json {
         return print_json(&json!({ "topic": args.topic, "altered": true, "warnings": warnings }));
     }

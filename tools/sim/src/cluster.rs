@@ -15,6 +15,8 @@ mod events;
 #[cfg(test)]
 mod health_scripts;
 mod ledger;
+mod mover;
+mod moves;
 mod nemesis;
 mod nodes;
 mod progress;
@@ -66,9 +68,15 @@ pub(crate) struct Options {
     /// Let a follower catch up while producers keep this many partitions as busy as they can, instead of random faults.
     #[arg(long, value_name = "PARTITIONS", conflicts_with_all = ["catch_up", "deadlines"])]
     busy: Option<u32>,
+    /// Move partitions all the time, and aim the faults at their seals.
+    #[arg(long, conflicts_with_all = ["catch_up", "deadlines", "busy"])]
+    moves: bool,
     /// Break each rule in turn; passes only if every fault is caught.
-    #[arg(long, conflicts_with_all = ["seed", "seeds", "seconds", "catch_up", "deadlines", "busy"])]
+    #[arg(long, conflicts_with_all = ["seed", "seeds", "seconds", "catch_up", "deadlines", "busy", "moves"])]
     mutations: bool,
+    /// Break only this rule; may be repeated.
+    #[arg(long, value_name = "MUTATION", requires = "mutations")]
+    only: Vec<Mutation>,
     /// Seeds that are played at the same time.
     #[arg(long, default_value_t = 2)]
     threads: usize,
@@ -81,13 +89,14 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<bool> {
         anyhow::ensure!(mutation::IS_AVAILABLE && cfg!(panic = "unwind"), "--mutations needs the dev profile");
         return Ok(std::thread::scope(|scope| {
             let search = |fault| scope.spawn(move || is_caught(fault, options));
-            let searches: Vec<_> = Simulator::Cluster.mutations().map(search).collect();
+            let is_wanted = |fault: &Mutation| options.only.is_empty() || options.only.contains(fault);
+            let searches: Vec<_> = Simulator::Cluster.mutations().filter(is_wanted).map(search).collect();
             searches.into_iter().all(|search| search.join().unwrap_or(false))
         }));
     }
     let begun = Instant::now();
     let totals = Mutex::new((0_u64, 0, Counts::new()));
-    let is_random = !options.catch_up && !options.deadlines && options.busy.is_none();
+    let is_random = !options.catch_up && !options.deadlines && !options.moves && options.busy.is_none();
     let count = options.seconds.map_or(options.seeds, |_| u64::MAX);
     let range = options.first..options.first.saturating_add(count);
     let seeds = Mutex::new(options.seed.into_iter().chain(range.take_while(|_| options.seed.is_none())));
@@ -127,10 +136,14 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<bool> {
 fn is_caught(fault: Mutation, options: &Options) -> bool {
     // Random seeds have too little load for a brake.
     let needs_load = matches!(fault, Mutation::CatchUpWithoutBrake | Mutation::BrakeWithoutLimit);
-    let options = &Options { busy: needs_load.then_some(BUSY_PARTITIONS), ..options.clone() };
+    let moves = matches!(fault, Mutation::SwitchKeepsEpoch | Mutation::StagedIsTrusted);
+    let options = &Options { busy: needs_load.then_some(BUSY_PARTITIONS), moves, ..options.clone() };
     let seed = (options.first..options.first + MUTATION_SEEDS).find(|seed| play(*seed, Some(fault), options).is_none());
     let is_caught = seed.is_some_and(|seed| play(seed, None, options).is_some());
-    println!("{fault}: {}", if is_caught { "caught" } else { "NOT CAUGHT" });
+    match seed.filter(|_| is_caught) {
+        Some(seed) => println!("{fault}: caught by seed {seed}"),
+        None => println!("{fault}: NOT CAUGHT"),
+    }
     is_caught
 }
 
@@ -145,11 +158,12 @@ fn play_checked(seed: u64, options: &Options) -> Option<Counts> {
 
 /// Returns the hash of the trace and the counts of events; `None` after a panic.
 fn play(seed: u64, fault: Option<Mutation>, options: &Options) -> Option<(u64, Counts)> {
-    let Options { catch_up, deadlines, busy, .. } = *options;
+    let Options { catch_up, deadlines, busy, moves, .. } = *options;
     let scenario = move |seed| match busy {
         Some(partitions) => busy::play(seed, partitions),
         None if catch_up => catch_up::play(seed),
         None if deadlines => deadlines::play(seed),
+        None if moves => moves::play(seed),
         None => round::play(seed),
     };
     let name = fault.map_or(format!("seed {seed}"), |fault| format!("seed {seed} with {fault}"));

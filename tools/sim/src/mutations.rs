@@ -69,6 +69,8 @@ impl Simulator {
             | Mutation::DamageSentAsGap
             | Mutation::RepairWithoutCopy
             | Mutation::TombstoneLeavesEarly
+            | Mutation::SwitchKeepsEpoch
+            | Mutation::StagedIsTrusted
             | Mutation::AckAfterLostTerm => Self::Cluster,
         }
     }

@@ -11,6 +11,8 @@ pub(super) fn write(text: &mut Text, view: &View) {
     text.family(&table::NODES).sample(&[], members.len().max(1));
     text.family(&table::NODES_DOWN).sample(&[], members.keys().filter(|node| !view.leaders.is_live(**node)).count());
     text.family(&table::SETS_LEADERLESS).sample(&[], view.sets().filter(|set| set.leader.is_none()).count());
+    text.family(&table::MOVES).sample(&[], view.image.move_count());
+    text.family(&table::LEVEL).sample(&[], usize::from(view.image.level().0));
     let led: Vec<SetSummary> = view.sets().filter(|set| set.leader == Some(view.node.0)).collect();
     let mut each = |metric: &'static Metric, value: fn(&SetSummary) -> u64| {
         let mut family = text.family(metric);

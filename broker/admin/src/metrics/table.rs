@@ -66,6 +66,8 @@ metrics! {
     ONE_COPY = Gauge "ouzel_cluster_single_copy_partitions" [] "Partitions of topics with replication factor 1.";
     SETS_LEADERLESS = Gauge "ouzel_cluster_leaderless_replica_sets" []
         "Replica sets without a leader, including that of the metadata, as this node sees the cluster.";
+    MOVES = Gauge "ouzel_cluster_moves" [] "Partitions that move to other nodes, or wait for that.";
+    LEVEL = Gauge "ouzel_cluster_feature_level" [] "The feature level of the cluster.";
     SET_PARTITIONS = Gauge "ouzel_replica_set_partitions" ["set"]
         "Partitions of a replica set. Only the leader has the series of a set. Set 0 has the metadata.";
     SET_TERM = Gauge "ouzel_replica_set_term" ["set"] "Term of the set's leader; it rises with every election.";

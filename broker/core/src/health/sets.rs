@@ -40,8 +40,8 @@ impl Sets {
             let of_disk = |fault: &Fault| matches!(fault, Fault::DiskFull | Fault::DiskHangs | Fault::DiskFails(_));
             writing.extend((!report.faults.iter().any(of_disk)).then_some(*node));
         }
-        let health = |(id, set)| {
-            let voters = survey.image.plan(set).voters.into_iter().map(|voter| voter.node());
+        let health = |(id, _)| {
+            let voters = survey.image.plan(id).voters.into_iter().map(|voter| voter.node());
             // A silent leader may still serve. Its silence is a problem of its own.
             let of_silent =
                 || survey.heard.get(&id).filter(|news| news.leader.is_some_and(|node| survey.is_silent(node)));

@@ -21,6 +21,7 @@ struct Cluster {
 impl Cluster {
     fn whole(count: u32) -> Self {
         let mut image = MetadataImage::new();
+        run(&mut image, Command::RaiseLevel { level: ouzel_protocol::FeatureLevel::NEWEST });
         let linked: BTreeSet<_> = (0..count).map(NodeId).collect();
         linked.iter().for_each(|node| join(&mut image, *node));
         for (name, replication_factor) in [("three", 3), ("one", 1)] {
@@ -31,8 +32,8 @@ impl Cluster {
         }
         let statuses = image.sets().map(|(set, of_set)| {
             let leader = Some(of_set.nodes[0]);
-            let in_sync = image.plan(of_set).voters.iter().map(|voter| voter.node()).collect();
-            (set, SetStatus { set, term: 2, sequence: 1, leader, in_sync, lag_entries: 0 })
+            let in_sync = image.plan(set).voters.iter().map(|voter| voter.node()).collect();
+            (set, SetStatus { set, term: 2, sequence: 1, leader, in_sync, lag_entries: 0, changed: Default::default() })
         });
         let heard: BTreeMap<_, _> = statuses.collect();
         let report = |node: &NodeId| {

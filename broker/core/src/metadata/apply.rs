@@ -6,11 +6,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::{Incarnation, LeaderEpoch, MetadataVersion, NodeId, PartitionId, ShardIndex, TopicId};
+use ouzel_protocol::{
+    FeatureLevel, Incarnation, LeaderEpoch, MetadataVersion, NodeId, PartitionId, ShardIndex, TopicId,
+};
 
 use super::cluster::{Member, ReplicaSet};
 use super::record::{Placement, Record, ShardMove};
-use super::{MetadataImage, NodeState, Partition, Topic};
+use super::{MetadataImage, NodeState, Partition, Topic, internal};
 use crate::error::MetadataError;
 use crate::limits;
 use crate::topic_config::TopicConfig;
@@ -28,6 +30,9 @@ impl MetadataImage {
             Record::SettingsFounded { settings } => self.settings.founded.as_ref() != Some(settings),
             Record::BatchLimitsSet { node, limits } => self.batch_limits(*node) != Some(*limits),
             Record::NodeRegistered { member } => self.members.get(&member.id.node()) != Some(member),
+            Record::LevelRaised { level } => *level > self.level(),
+            Record::NodeAltered { node, traits } => self.traits(*node) != *traits,
+            Record::Moved(step) => step.count() > 0,
             _ => true,
         }
     }
@@ -35,19 +40,31 @@ impl MetadataImage {
     /// Applies one committed record and moves to the next version. A record that was not proposed for this version
     /// changes nothing.
     pub fn apply(&mut self, record: &Record) -> Result<(), MetadataError> {
-        let Some(next_version) = self.version.0.checked_add(1) else {
+        let Some(next_version) = self.version.0.checked_add(1).map(MetadataVersion) else {
             return Err(self.does_not_fit("versions are exhausted".to_owned()));
         };
         match record {
             Record::NodeStarted { node, incarnation, shards, moves } => {
                 self.apply_start(*node, *incarnation, *shards, moves)?;
+                self.distrust_moves(*node, next_version);
+            }
+            Record::TopicCreated { replication_factor: 0, .. } if self.level() < FeatureLevel::MOVES => {
+                return Err(self.does_not_fit("a default factor is above the feature level".to_owned()));
             }
             Record::TopicCreated { topic_id, name, replication_factor, config, leader_epoch, partitions } => {
                 let partitions = self.new_partitions(partitions, *leader_epoch)?;
                 let name = name.clone();
                 let config = config.clone().following(&self.topic_defaults);
-                let replication_factor = *replication_factor;
-                self.apply_create(Topic { topic_id: *topic_id, name, replication_factor, config, partitions })?;
+                let is_named = *replication_factor > 0;
+                let copies = partitions.first().map_or(0, |first| self.replicas(first).len() as u16);
+                self.apply_create(Topic {
+                    topic_id: *topic_id,
+                    replication_factor: if is_named { *replication_factor } else { copies },
+                    has_default_factor: !is_named || internal::is_internal(&name),
+                    name,
+                    config,
+                    partitions,
+                })?;
             }
             Record::TopicDeleted { topic_id } => self.apply_delete(*topic_id)?,
             Record::TopicAltered { topic_id, config, leader_epoch, added } => {
@@ -68,7 +85,20 @@ impl MetadataImage {
             Record::SettingsFounded { settings } => {
                 self.change_settings(|known| known.founded = Some(settings.clone()));
             }
-            Record::NodeRegistered { member } => self.apply_register(member)?,
+            Record::NodeRegistered { member } => self.apply_register(member, next_version)?,
+            Record::LevelRaised { level } if *level <= self.level() => {
+                return Err(self.does_not_fit(format!("the level cannot become {level}")));
+            }
+            Record::LevelRaised { level } => self.raised_level = Some(*level),
+            Record::FactorSet { .. } | Record::NodeAltered { .. } | Record::NodeRemoved { .. } | Record::Moved(_)
+                if self.level() < FeatureLevel::MOVES =>
+            {
+                return Err(self.does_not_fit("the record is above the feature level".to_owned()));
+            }
+            Record::FactorSet { topic_id, factor } => self.apply_factor(*topic_id, *factor)?,
+            Record::NodeAltered { node, traits } => self.apply_traits(*node, *traits)?,
+            Record::NodeRemoved { node } => self.apply_removal(*node)?,
+            Record::Moved(step) => self.apply_moves(step, next_version)?,
             Record::BatchLimitsSet { node, .. } if !self.members.contains_key(node) => {
                 return Err(self.does_not_fit(format!("node {node} is no member")));
             }
@@ -88,11 +118,11 @@ impl MetadataImage {
                 self.next_producer_id = next;
             }
         }
-        self.version = MetadataVersion(next_version);
+        self.version = next_version;
         Ok(())
     }
 
-    fn does_not_fit(&self, detail: String) -> MetadataError {
+    pub(super) fn does_not_fit(&self, detail: String) -> MetadataError {
         MetadataError::DoesNotFit { version: self.version.0, detail }
     }
 
@@ -101,10 +131,14 @@ impl MetadataImage {
     }
 
     /// Adds or replaces a member. Every node has a replica of the metadata, and the first one founds that set.
-    fn apply_register(&mut self, member: &Member) -> Result<(), MetadataError> {
+    fn apply_register(&mut self, member: &Member, version: MetadataVersion) -> Result<(), MetadataError> {
         let node = member.id.node();
-        if !member.registration.is_sound() || self.members.get(&node).is_some_and(|known| known.id > member.id) {
+        let known = self.members.get(&node).map(|known| known.id);
+        if !member.registration.is_sound() || known > Some(member.id) || self.removed(node) >= Some(member.id) {
             return Err(self.does_not_fit(format!("node {node} cannot register as {}", member.id)));
+        }
+        if known != Some(member.id) {
+            self.distrust_moves(node, version);
         }
         if Arc::make_mut(&mut self.members).insert(node, member.clone()).is_none() {
             let sets = Arc::make_mut(&mut self.sets);
@@ -150,11 +184,11 @@ impl MetadataImage {
             return Err(self.does_not_fit(format!("partition {stranger} is not led by node {node}")));
         }
         self.topics = topics;
+        self.nodes.insert(node, NodeState { incarnation, shards });
         (self.shard_sizes, self.set_sizes) = Default::default();
         for topic in self.topics.clone().values() {
             self.count_in(&topic.partitions);
         }
-        self.nodes.insert(node, NodeState { incarnation, shards });
         Ok(())
     }
 
@@ -173,7 +207,7 @@ impl MetadataImage {
             partition.ownership_epoch = partition.ownership_epoch.checked_add(1).ok_or_else(exhausted)?;
             partition.shard = shard;
         }
-        if partition.shard.0 >= shards {
+        if partition.shard.0 >= shards && self.members.is_empty() {
             return Err(self.does_not_fit(format!("partition {} would have no shard", partition.partition_id)));
         }
         if Mutation::EpochNotRaised.is_active() {
@@ -190,6 +224,7 @@ impl MetadataImage {
         }
         self.add_partitions(&topic.partitions);
         self.topic_bytes += topic.own_bytes();
+        self.index.add(topic.topic_id, topic.partition_ids());
         self.names.insert_mut(Arc::from(&*topic.name), topic.topic_id);
         self.topics.insert_mut(topic.topic_id, Arc::new(topic));
         Ok(())
@@ -204,13 +239,10 @@ impl MetadataImage {
         for partition in &topic.partitions {
             let above = LeaderEpoch(partition.leader_epoch.0 + 1).min(limits::FIRST_LEADER_EPOCH_MAX);
             self.first_leader_epoch = self.first_leader_epoch.max(above);
-            if let Some(set) = partition.set {
-                self.set_sizes.lower(set);
-            }
-            if let Some(leader) = partition.leader {
-                self.shard_sizes.lower((leader, partition.shard));
-            }
+            self.moves.remove(partition.partition_id);
         }
+        self.index.remove(topic.partition_ids());
+        self.count_out(&topic.partitions);
         Ok(())
     }
 
@@ -228,6 +260,9 @@ impl MetadataImage {
         topic.config = config;
         self.topic_bytes += topic.own_bytes();
         topic.partitions.extend(&added);
+        if !added.is_empty() {
+            self.index.add(topic_id, topic.partition_ids());
+        }
         self.add_partitions(&added);
         Ok(())
     }
@@ -245,8 +280,20 @@ impl MetadataImage {
             if let Some(set) = partition.set {
                 self.set_sizes.raise(set);
             }
-            if let Some(leader) = partition.leader {
-                self.shard_sizes.raise((leader, partition.shard));
+            if let Some(shard) = self.shard_of(partition) {
+                self.shard_sizes.raise(shard);
+            }
+        }
+    }
+
+    /// Undoes [`Self::count_in`].
+    pub(super) fn count_out(&mut self, partitions: &[Partition]) {
+        for partition in partitions {
+            if let Some(set) = partition.set {
+                self.set_sizes.lower(set);
+            }
+            if let Some(shard) = self.shard_of(partition) {
+                self.shard_sizes.lower(shard);
             }
         }
     }
@@ -262,14 +309,20 @@ impl MetadataImage {
         }
         let mut partitions = Vec::with_capacity(placements.len());
         for (placement, next_partition_id) in placements.iter().zip(self.next_partition_id..) {
-            let Placement { partition_id, shard, leader, set } = *placement;
-            let shards = leader.and_then(|leader| self.node(leader)).map(|state| state.shards);
-            let is_placed = leader.is_none() || shards.is_some_and(|shards| shard.0 < shards);
-            let is_placed = is_placed && self.admits(set, leader);
+            let Placement { partition_id, shard, leader, set, is_pinned } = *placement;
+            let is_placed = self.has_shard(leader, shard) && self.admits(set, leader);
             if partition_id.0 != next_partition_id || !is_placed || next_partition_id >= limits::PARTITION_ID_MAX {
                 return Err(self.does_not_fit(format!("partition {partition_id} cannot be placed on shard {shard}")));
             }
-            partitions.push(Partition { partition_id, shard, leader, leader_epoch, ownership_epoch: 0, set });
+            partitions.push(Partition {
+                partition_id,
+                shard,
+                leader,
+                leader_epoch,
+                ownership_epoch: 0,
+                set,
+                is_pinned,
+            });
         }
         Ok(partitions)
     }

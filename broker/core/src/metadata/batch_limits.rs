@@ -39,6 +39,15 @@ pub(super) struct MemberLimits {
 impl MemberLimits {
     pub(super) fn set(&mut self, node: NodeId, limits: BatchLimits) {
         self.of_nodes.insert(node, limits);
+        self.find_largest();
+    }
+
+    pub(super) fn remove(&mut self, node: NodeId) {
+        self.of_nodes.remove(&node);
+        self.find_largest();
+    }
+
+    fn find_largest(&mut self) {
         let all = |setting, bytes: fn(&BatchLimits) -> u32| {
             let nodes = self.of_nodes.iter();
             nodes.map(move |(node, limits)| LargestBatch { bytes: bytes(limits) as usize, node: *node, setting })

@@ -5,6 +5,7 @@
 use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::{DirectoryId, NodeId, ReplicaId, ShardIndex};
 
+use super::tagged::fields;
 use crate::endpoint::{Endpoint, ListenerProtocol};
 
 /// The facts that a node tells its cluster at every start.
@@ -60,23 +61,6 @@ impl ReplicaSet {
     pub fn shard(&self, shards: u16) -> ShardIndex {
         ShardIndex(self.slot % shards)
     }
-}
-
-/// Encodes structures as their fields in this order.
-macro_rules! fields {
-    ($($name:ident: $($field:ident),*;)*) => {$(
-        impl Field for $name {
-            const BYTES_MIN: usize = 8;
-
-            fn read(reader: &mut Reader<'_>, _: &'static str) -> Result<Self, DecodeError> {
-                Ok(Self { $($field: reader.read(stringify!($field))?),* })
-            }
-
-            fn write(&self, out: &mut Vec<u8>) {
-                $(self.$field.write(out);)*
-            }
-        }
-    )*};
 }
 
 fields! {

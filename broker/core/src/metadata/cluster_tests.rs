@@ -71,9 +71,10 @@ fn assert_golden(bytes: &[u8], golden: &str) {
 
 #[track_caller]
 fn assert_few_partners(image: &MetadataImage) {
+    let usable = Groups::of(image, 3, &BTreeSet::new()).usable();
     for node in image.members().keys() {
-        let own = image.sets().skip(1).filter(|(_, set)| set.nodes.contains(node));
-        let partners: BTreeSet<_> = own.flat_map(|(_, set)| &set.nodes).filter(|other| *other != node).collect();
+        let own = usable.iter().map(|id| image.set(*id).unwrap()).filter(|set| set.nodes.contains(node));
+        let partners: BTreeSet<_> = own.flat_map(|set| &set.nodes).filter(|other| *other != node).collect();
         assert!((2..=4).contains(&partners.len()), "node {node} of {} has {partners:?}", image.members().len());
     }
 }
@@ -131,7 +132,7 @@ fn a_damaged_snapshot_of_a_cluster_never_yields_a_broken_image() {
         damaged[bit / 8] ^= 1 << (bit % 8);
         if let Ok(other) = MetadataImage::decode_snapshot(&damaged) {
             other.assert_invariants();
-            assert!(other.sets().all(|(_, set)| !other.plan(set).voters.is_empty()));
+            assert!(other.sets().all(|(id, _)| !other.plan(id).voters.is_empty()));
             assert_ne!(other, image, "bit {bit} means nothing");
         }
     }
@@ -164,7 +165,7 @@ fn a_late_request_to_join_does_not_displace_its_successor() {
 fn one_three_or_five_nodes_vote_on_the_metadata() {
     for (nodes, voters) in (1..).zip([1, 1, 3, 3, 5, 5, 5]) {
         let image = cluster(nodes);
-        let plan = image.plan(image.set(SetId::METADATA).unwrap());
+        let plan = image.plan(SetId::METADATA);
         assert_eq!((plan.voters.len(), plan.learners.len()), (voters, nodes as usize - voters));
     }
 }
@@ -183,7 +184,7 @@ fn the_replicas_of_a_set_are_in_different_racks() {
 }
 
 #[test]
-fn a_node_has_at_most_four_partners_also_if_nodes_join_one_by_one() {
+fn new_partitions_give_a_node_at_most_four_partners_also_if_nodes_join_one_by_one() {
     // The second stride gives the ids in no order.
     for (founders, stride) in (3..=12).flat_map(|founders| [(founders, 1), (founders, 7)]) {
         let mut image = MetadataImage::new();

@@ -2,10 +2,14 @@
 //! Their rules are in `propose.rs`.
 
 use ouzel_protocol::native::{DecodeError, Field, Reader};
-use ouzel_protocol::{ClusterId, Incarnation, NodeId, ReplicaId, TopicId};
+use ouzel_protocol::{
+    ClusterId, FeatureLevel, Incarnation, LeaderEpoch, MetadataVersion, NodeId, PartitionId, ReplicaId, SetId, TopicId,
+};
 
 use super::batch_limits::BatchLimits;
 use super::cluster::Registration;
+use super::{Cause, Departure};
+use crate::limits::{MOVE_COUNT_MAX, NODE_COUNT_MAX, TOPIC_PARTITION_COUNT_MAX};
 
 /// A request to change the metadata. The caller supplies newly drawn ids and facts about its host. In `configs`, `None`
 /// returns a setting to its default.
@@ -43,9 +47,96 @@ pub enum Command {
     RegisterNode { node: NodeId, registration: Registration, replaces: Option<ReplicaId>, may_lose: bool },
     /// Reports the largest batches that the settings of a member allow.
     SetBatchLimits { node: NodeId, limits: BatchLimits },
+    /// Raises the feature level. The caller has checked that all nodes support it.
+    RaiseLevel { level: FeatureLevel },
+    /// Creates a topic with one partition for each list of nodes.
+    CreateAssigned { name: String, topic_id: TopicId, replicas: Vec<Vec<NodeId>>, configs: Vec<(String, String)> },
+    /// Adds one partition for each list of nodes, so that the topic has `partitions` in all.
+    AddAssigned { name: String, partitions: u32, replicas: Vec<Vec<NodeId>> },
+    /// Names the replication factor of a topic. Its partitions then move to as many nodes.
+    SetFactor { name: String, factor: u16 },
+    /// Begins the departure of a node, or ends it with `None`.
+    SetDeparture { node: NodeId, departure: Option<Departure> },
+    /// Reports the size of a member's disk.
+    SetDiskSize { node: NodeId, bytes: u64 },
+    /// Limits the moves from a node and to it, in bytes per second.
+    SetThrottle { node: NodeId, sending: Option<u64>, receiving: Option<u64> },
+    /// Removes a node that is drained for that.
+    RemoveNode { node: NodeId },
+    /// Gives partitions targets. Only a reassignment replaces an earlier move.
+    QueueMoves { cause: Cause, targets: Vec<(PartitionId, Vec<NodeId>)> },
+    /// Cancels the moves that have not changed since the version `seen`.
+    CancelMoves { seen: MetadataVersion, partitions: Vec<PartitionId> },
+    /// Begins such moves. The caller has checked rule V7.
+    BeginMoves { seen: MetadataVersion, partitions: Vec<PartitionId> },
+    /// Seals such moves.
+    SealMoves { seen: MetadataVersion, partitions: Vec<PartitionId> },
+    /// Lifts a seal.
+    ReopenMoves { seal: MetadataVersion, partitions: Vec<PartitionId> },
+    /// Switches the partitions of a seal, each with its last epoch. The caller has checked rule V3.
+    EndMoves { seal: MetadataVersion, epochs: Vec<(PartitionId, LeaderEpoch)> },
+    /// Ends those of the sets that are empty. None has a term above `term_max`.
+    RetireSets { sets: Vec<SetId>, term_max: u64 },
 }
 
 impl Command {
+    /// Returns the feature level that the command needs.
+    pub(super) fn level(&self) -> FeatureLevel {
+        match self {
+            Self::CreateTopic { .. }
+            | Self::DeleteTopic { .. }
+            | Self::DeleteTopicById { .. }
+            | Self::AlterTopic { .. }
+            | Self::AlterCluster { .. }
+            | Self::FoundSettings { .. }
+            | Self::NodeStarted { .. }
+            | Self::NameCluster { .. }
+            | Self::AllocateProducerIds { .. }
+            | Self::RegisterNode { .. }
+            | Self::SetBatchLimits { .. }
+            | Self::RaiseLevel { .. } => FeatureLevel::FIRST,
+            Self::CreateAssigned { .. }
+            | Self::AddAssigned { .. }
+            | Self::SetFactor { .. }
+            | Self::SetDeparture { .. }
+            | Self::SetDiskSize { .. }
+            | Self::SetThrottle { .. }
+            | Self::RemoveNode { .. }
+            | Self::QueueMoves { .. }
+            | Self::CancelMoves { .. }
+            | Self::BeginMoves { .. }
+            | Self::SealMoves { .. }
+            | Self::ReopenMoves { .. }
+            | Self::EndMoves { .. }
+            | Self::RetireSets { .. } => FeatureLevel::MOVES,
+        }
+    }
+
+    /// Returns whether the command adds partitions.
+    pub fn adds_partitions(&self) -> bool {
+        matches!(
+            self,
+            Self::CreateTopic { .. }
+                | Self::AlterTopic { partitions: Some(_), .. }
+                | Self::CreateAssigned { .. }
+                | Self::AddAssigned { .. }
+        )
+    }
+
+    /// Returns the number of moves or sets that the command names.
+    pub(super) fn move_count(&self) -> usize {
+        match self {
+            Self::QueueMoves { targets, .. } => targets.len(),
+            Self::CancelMoves { partitions, .. }
+            | Self::BeginMoves { partitions, .. }
+            | Self::SealMoves { partitions, .. }
+            | Self::ReopenMoves { partitions, .. } => partitions.len(),
+            Self::EndMoves { epochs, .. } => epochs.len(),
+            Self::RetireSets { sets, .. } => sets.len(),
+            _ => 0,
+        }
+    }
+
     /// Returns whether the command can be encoded.
     pub fn is_encodable(&self) -> bool {
         let fits = |text: &String| text.len() <= ouzel_protocol::native::limits::STRING_BYTES_MAX;
@@ -53,14 +144,23 @@ impl Command {
         let all_fit = |configs: &[(String, Option<String>)]| {
             few(configs.len()) && configs.iter().all(|(key, value)| fits(key) && value.iter().all(fits))
         };
+        let pairs_fit = |configs: &[(String, String)]| {
+            few(configs.len()) && configs.iter().all(|(key, value)| fits(key) && fits(value))
+        };
+        let lists_fit = |replicas: &[Vec<NodeId>]| {
+            replicas.len() <= TOPIC_PARTITION_COUNT_MAX as usize
+                && replicas.iter().all(|nodes| nodes.len() <= NODE_COUNT_MAX)
+        };
         match self {
-            Self::CreateTopic { name, configs, .. } => {
-                fits(name) && few(configs.len()) && configs.iter().all(|(key, value)| fits(key) && fits(value))
+            Self::CreateTopic { name, configs, .. } => fits(name) && pairs_fit(configs),
+            Self::CreateAssigned { name, replicas, configs, .. } => {
+                fits(name) && lists_fit(replicas) && pairs_fit(configs)
             }
-            Self::DeleteTopic { name } => fits(name),
+            Self::AddAssigned { name, replicas, .. } => fits(name) && lists_fit(replicas),
+            Self::DeleteTopic { name } | Self::SetFactor { name, .. } => fits(name),
             Self::AlterTopic { name, configs, .. } => fits(name) && all_fit(configs),
             Self::AlterCluster { configs } => all_fit(configs),
-            _ => true,
+            _ => self.move_count() <= MOVE_COUNT_MAX,
         }
     }
 }
@@ -106,4 +206,19 @@ encodings! {
     10 RegisterNode: node, registration, replaces, may_lose;
     11 SetBatchLimits: node, limits;
     12 FoundSettings: node, configs;
+    13 RaiseLevel: level;
+    14 CreateAssigned: name, topic_id, replicas, configs;
+    15 AddAssigned: name, partitions, replicas;
+    16 SetFactor: name, factor;
+    17 SetDeparture: node, departure;
+    18 SetDiskSize: node, bytes;
+    19 SetThrottle: node, sending, receiving;
+    20 RemoveNode: node;
+    21 QueueMoves: cause, targets;
+    22 CancelMoves: seen, partitions;
+    23 BeginMoves: seen, partitions;
+    24 SealMoves: seen, partitions;
+    25 ReopenMoves: seal, partitions;
+    26 EndMoves: seal, epochs;
+    27 RetireSets: sets, term_max;
 }

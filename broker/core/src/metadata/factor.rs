@@ -1,7 +1,11 @@
-//! The replication factor of a new topic, and the nodes for which the topic must wait. A topic keeps its factor, so a
-//! cluster that still forms must not choose a low one.
+//! The replication factor of a new topic, and the nodes for which the topic must wait. A cluster that still forms must
+//! not choose a low factor, because the first records would have one copy.
 
-use super::{MetadataImage, internal};
+use std::sync::Arc;
+
+use ouzel_protocol::{FeatureLevel, TopicId};
+
+use super::{MetadataImage, Partition, Topic, internal};
 use crate::cluster_settings::ClusterKey;
 use crate::error::MetadataError;
 use crate::limits::REPLICATION_FACTOR_DEFAULT;
@@ -20,7 +24,7 @@ impl MetadataImage {
     /// Returns the replication factor that a new topic requests if it does not name one.
     pub fn replication_factor_default(&self) -> u16 {
         match self.setting(ClusterKey::ReplicationFactor) {
-            0 => automatic(self.members.len()),
+            0 => automatic(self.staying().count()),
             factor => factor as u16,
         }
     }
@@ -29,18 +33,48 @@ impl MetadataImage {
     /// majority of two or four replicas survives no more failures than one replica fewer.
     pub fn replication_factor(&self, topic: &str, requested: u16) -> Result<u16, MetadataError> {
         let factor = match requested {
-            0 if internal::is_internal(topic) => automatic(self.members.len()),
+            0 if internal::is_internal(topic) => automatic(self.staying().count()),
             0 => self.replication_factor_default(),
             named => named,
         };
         match factor {
             1 => Ok(1),
-            2 | 3 if self.members.len() >= 3 => Ok(3),
-            4 | 5 if self.members.len() >= 5 => Ok(5),
-            got => {
-                Err(MetadataError::InvalidReplicationFactor { got, nodes: self.members.len().max(self.nodes.len()) })
+            2 | 3 if self.staying().count() >= 3 => Ok(3),
+            4 | 5 if self.staying().count() >= 5 => Ok(5),
+            got => Err(MetadataError::InvalidReplicationFactor { got, nodes: self.staying().count().max(1) }),
+        }
+    }
+
+    /// Returns whether a new topic with this requested factor gains copies when the cluster grows.
+    pub(super) fn is_default_factor(&self, topic: &str, requested: u16) -> bool {
+        let is_automatic = internal::is_internal(topic) || self.setting(ClusterKey::ReplicationFactor) == 0;
+        requested == 0 && is_automatic && self.level() >= FeatureLevel::MOVES
+    }
+
+    /// Returns the number of copies that a partition should have.
+    pub fn copies_wanted(&self, topic: &Topic, partition: &Partition) -> usize {
+        if partition.is_pinned {
+            let target = self.move_of(partition.partition_id).map(|moving| &moving.nodes[..]);
+            return target.unwrap_or_else(|| self.replicas(partition)).len();
+        }
+        let is_growing = topic.has_default_factor && topic.replication_factor == 1;
+        usize::from(if is_growing { automatic(self.staying().take(3).count()) } else { topic.replication_factor })
+    }
+
+    /// Names the factor of a topic. That ends the moves and the pins of its partitions, which have an older wish.
+    pub(super) fn apply_factor(&mut self, topic_id: TopicId, factor: u16) -> Result<(), MetadataError> {
+        if self.topic(topic_id).is_none() || !matches!(factor, 1 | 3 | 5) {
+            return Err(self.does_not_fit(format!("topic {topic_id} cannot get the factor {factor}")));
+        }
+        let topic = Arc::make_mut(self.topics.get_mut(&topic_id).expect("it was found"));
+        (topic.replication_factor, topic.has_default_factor) = (factor, false);
+        topic.partitions.iter_mut().for_each(|partition| partition.is_pinned = false);
+        for id in topic.partitions.iter().map(|partition| partition.partition_id).collect::<Vec<_>>() {
+            if self.move_of(id).is_some_and(|moving| moving.nodes.len() != usize::from(factor)) {
+                self.moves.remove(id);
             }
         }
+        Ok(())
     }
 
     /// Returns the number of nodes that must have joined before this topic is created; `None` if it need not wait. An

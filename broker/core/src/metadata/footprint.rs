@@ -1,7 +1,7 @@
 //! The memory that topics and their partitions take on a node, and the check of a record against a limit for it. Owns
 //! the estimates. Changes nothing.
 
-use ouzel_protocol::{NodeId, ShardIndex};
+use ouzel_protocol::NodeId;
 
 use super::{MetadataImage, Partition, Record, Topic, internal};
 use crate::error::MetadataError;
@@ -20,11 +20,7 @@ const COPY_BYTES: usize = 1024 - PARTITION_BYTES;
 impl MetadataImage {
     /// Returns the memory that topics and partitions take on `node`, in bytes.
     pub fn memory_bytes(&self, node: NodeId) -> usize {
-        let shards = (0..self.node(node).map_or(0, |state| state.shards)).map(ShardIndex);
-        let alone: usize = shards.map(|shard| self.partition_count_on(node, shard)).sum();
-        let sets = self.sets().filter(|(_, set)| set.nodes.contains(&node));
-        let replicated: usize = sets.map(|(id, _)| self.set_size(id)).sum();
-        self.topic_bytes + self.partition_count * PARTITION_BYTES + (alone + replicated) * COPY_BYTES
+        self.topic_bytes + self.partition_count * PARTITION_BYTES + self.copy_count(node) * COPY_BYTES
     }
 
     /// Checks that a proposed record leaves [`memory_bytes`](Self::memory_bytes) within `bytes_max` on every node.

@@ -8,11 +8,11 @@ use ouzel_protocol::{NodeId, PartitionId, SetId, ShardIndex, TopicId};
 
 use super::record::{Placement, ShardMove};
 use super::sets::Groups;
-use super::{MetadataImage, Topic};
+use super::{MetadataImage, ReplicaSet, Topic};
 
 /// Places `count` new partitions of a topic. First spreads the topic's own partitions, then those of the whole cluster.
 ///
-/// The nodes in `down` get none. The caller has checked that another node has started.
+/// The nodes in `down` get none, nor do those that leave. The caller has checked that another node has started.
 pub(super) fn place(
     image: &MetadataImage,
     topic: Option<&Topic>,
@@ -22,14 +22,13 @@ pub(super) fn place(
     // For each shard: partitions of this topic, and partitions of all topics. The lowest node and shard wins a tie.
     let mut load: BTreeMap<(NodeId, ShardIndex), (usize, usize)> = image
         .nodes()
-        .filter(|(node, _)| !down.contains(node))
+        .filter(|(node, _)| !down.contains(node) && image.traits(*node).departure.is_none())
         .flat_map(|(node, state)| (0..state.shards).map(move |shard| (node, ShardIndex(shard))))
         .map(|(node, shard)| ((node, shard), (0, image.partition_count_on(node, shard))))
         .collect();
     assert!(!load.is_empty(), "proposals without a node are refused before placement");
     for partition in topic.map_or(&[][..], |topic| &topic.partitions) {
-        let Some(leader) = partition.leader else { continue };
-        if let Some((of_topic, _)) = load.get_mut(&(leader, partition.shard)) {
+        if let Some((of_topic, _)) = image.shard_of(partition).and_then(|shard| load.get_mut(&shard)) {
             *of_topic += 1;
         }
     }
@@ -39,7 +38,7 @@ pub(super) fn place(
             load.iter_mut().min_by_key(|(place, counts)| (**counts, **place)).expect("there is a place");
         counts.0 += 1;
         counts.1 += 1;
-        placements.push(Placement { partition_id, shard: place.1, leader: Some(place.0), set: None });
+        placements.push(Placement { partition_id, shard: place.1, leader: Some(place.0), set: None, is_pinned: false });
     }
     placements
 }
@@ -51,27 +50,61 @@ pub(super) fn place_in_sets(
     count: u32,
     groups: &Groups<'_>,
 ) -> Vec<Placement> {
-    let sets = groups.usable().into_iter();
-    let mut load: BTreeMap<SetId, (usize, usize)> = sets.map(|id| (id, (0, image.set_size(id)))).collect();
-    for set in topic.iter().flat_map(|topic| &topic.partitions).filter_map(|partition| partition.set) {
-        load.entry(set).and_modify(|(of_topic, _)| *of_topic += 1);
+    let mut loads = SetLoads { weights: image.weights(), ..SetLoads::default() };
+    image.sets().skip(1).for_each(|(id, set)| loads.add(id, set, (0, image.set_size(id))));
+    for id in topic.iter().flat_map(|topic| &topic.partitions).filter_map(|partition| partition.set) {
+        loads.add(id, &image.sets[id.0 as usize], (1, 0));
     }
-    // Some nodes are the preferred leader of more sets than others, so the load of the node counts first.
-    let leader = |set: SetId| image.sets[set.0 as usize].nodes[0];
-    let mut led: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
-    for (set, (of_topic, all)) in &load {
-        let sum = led.entry(leader(*set)).or_default();
-        *sum = (sum.0 + of_topic, sum.1 + all);
+    let mut led: BTreeMap<NodeId, Vec<(SetId, &ReplicaSet)>> = BTreeMap::new();
+    for (id, set) in groups.usable().into_iter().map(|id| (id, &image.sets[id.0 as usize])) {
+        led.entry(set.nodes[0]).or_default().push((id, set));
     }
-    let place = |id| {
-        let (node, sum) = led.iter_mut().min_by_key(|(node, sum)| (**sum, **node)).expect("there is a set");
-        *sum = (sum.0 + 1, sum.1 + 1);
-        let own = load.iter_mut().filter(|(set, _)| leader(**set) == *node);
-        let (set, counts) = own.min_by_key(|(set, counts)| (**counts, **set)).expect("the node leads a set");
-        *counts = (counts.0 + 1, counts.1 + 1);
-        Placement { partition_id: PartitionId(id), shard: ShardIndex(0), leader: None, set: Some(*set) }
+    let place = |partition_id| {
+        let (_, own) = led.iter().min_by_key(|(node, _)| loads.share(&loads.led, **node)).expect("there is a set");
+        let (id, set) = *own.iter().min_by_key(|(id, set)| loads.rank(*id, set)).expect("the node leads a set");
+        loads.add(id, set, (1, 1));
+        Placement { partition_id, shard: ShardIndex(0), leader: None, set: Some(id), is_pinned: false }
     };
-    (image.next_partition_id().0..).take(count as usize).map(place).collect()
+    (image.next_partition_id().0..).map(PartitionId).take(count as usize).map(place).collect()
+}
+
+/// Partitions of one topic, and partitions of all topics.
+type Load = (usize, usize);
+
+/// The loads that decide on the set of a new partition.
+#[derive(Default)]
+struct SetLoads {
+    weights: BTreeMap<NodeId, u64>,
+    led: BTreeMap<NodeId, Load>,
+    copies: BTreeMap<NodeId, Load>,
+    led_in_slot: BTreeMap<(NodeId, u16), Load>,
+    slots: BTreeMap<u16, Load>,
+    sets: BTreeMap<SetId, Load>,
+}
+
+impl SetLoads {
+    fn add(&mut self, id: SetId, set: &ReplicaSet, added: Load) {
+        let raise = |load: &mut Load| *load = (load.0 + added.0, load.1 + added.1);
+        raise(self.led.entry(set.nodes[0]).or_default());
+        raise(self.led_in_slot.entry((set.nodes[0], set.slot)).or_default());
+        raise(self.slots.entry(set.slot).or_default());
+        raise(self.sets.entry(id).or_default());
+        set.nodes.iter().for_each(|node| raise(self.copies.entry(*node).or_default()));
+    }
+
+    /// Returns the load of a node in relation to its weight.
+    fn share(&self, loads: &BTreeMap<NodeId, Load>, node: NodeId) -> Load {
+        let scaled = |count: usize| count * 10_000 / self.weights[&node] as usize;
+        (scaled(loads[&node].0), scaled(loads[&node].1))
+    }
+
+    /// Returns a key that orders the sets of one leader: by the copies of their nodes, then by the use of their slot.
+    fn rank(&self, id: SetId, set: &ReplicaSet) -> impl Ord + use<> {
+        let shares = set.nodes.iter().map(|node| self.share(&self.copies, *node));
+        let copies = shares.fold((0, 0), |sum, share| (sum.0 + share.0, sum.1 + share.1));
+        let of_leader = self.led_in_slot[&(set.nodes[0], set.slot)];
+        (copies, of_leader.0, self.slots[&set.slot].0, of_leader.1, self.sets[&id], id)
+    }
 }
 
 /// Returns the moves that spread the partitions of `node` evenly over `shards`, topic by topic. Returns none if the
@@ -79,7 +112,8 @@ pub(super) fn place_in_sets(
 /// segments (rule J7).
 pub(super) fn rebalance(image: &MetadataImage, node: NodeId, shards: u16) -> Vec<ShardMove> {
     let Some(known) = image.node(node) else { return Vec::new() };
-    if known.shards == shards {
+    // In a cluster, a partition keeps its slot.
+    if known.shards == shards || !image.members().is_empty() {
         return Vec::new();
     }
     // Topics are ordered by id, so that equal images lead to the same moves on every node.
@@ -93,10 +127,6 @@ pub(super) fn rebalance(image: &MetadataImage, node: NodeId, shards: u16) -> Vec
     order
         .into_iter()
         .zip(targets)
-        // A member of a cluster has opened its partitions already, where `MetadataImage::shard_on` says.
-        .map(|(partition, target)| {
-            (partition, if image.members().is_empty() { target } else { ShardIndex(partition.2.0 % shards) })
-        })
         .filter(|((_, _, shard), target)| shard != target)
         .map(|((_, partition_id, _), shard)| ShardMove { partition_id, shard })
         .collect()

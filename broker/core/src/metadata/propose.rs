@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::{Incarnation, NodeId, PartitionId, ReplicaId, TopicId, check_topic_name};
+use ouzel_protocol::{FeatureLevel, Incarnation, NodeId, PartitionId, ReplicaId, TopicId, check_topic_name};
 
 use super::cluster::{Member, Registration};
 use super::record::{Placement, Record, ShardMove};
@@ -14,6 +14,15 @@ use crate::cluster_settings::ClusterKey;
 use crate::error::MetadataError;
 use crate::limits;
 use crate::topic_config::TopicConfig;
+
+/// The way in which new partitions get their nodes.
+#[derive(Clone, Copy)]
+enum Choice<'a> {
+    /// The cluster chooses, and avoids these nodes because they are down.
+    Avoiding(&'a BTreeSet<NodeId>),
+    /// The caller has named the nodes of each partition.
+    Assigned(&'a [Vec<NodeId>]),
+}
 
 impl MetadataImage {
     /// Returns the record that carries out `command` while all nodes are up.
@@ -31,36 +40,54 @@ impl MetadataImage {
         next.decide(command, down)
     }
 
-    /// Returns a record that must be applied before that of `command`: the replica sets that new partitions lack.
+    /// Returns a record that must be applied before that of `command`: the replica sets that its partitions lack.
     pub fn prerequisite(&self, command: &Command, down: &BTreeSet<NodeId>) -> Option<Record> {
         let size = match command {
             Command::CreateTopic { name, replication_factor, .. } => self.replication_factor(name, *replication_factor),
             Command::AlterTopic { name, partitions: Some(_), .. } => {
                 self.replication_factor(name, self.topic_named(name)?.replication_factor)
             }
+            Command::CreateAssigned { replicas, .. } | Command::AddAssigned { replicas, .. } => {
+                return self.sets_of_assigned(replicas);
+            }
+            Command::BeginMoves { seen, partitions } => return self.sets_for(*seen, partitions),
             _ => return None,
         };
-        let sets = Groups::of(self, size.ok().filter(|size| *size > 1)?.into(), down).missing();
-        (!sets.is_empty()).then_some(Record::SetsFounded { sets })
+        Groups::of(self, size.ok().filter(|size| *size > 1)?.into(), down).missing()
     }
 
     fn decide(&self, command: Command, down: &BTreeSet<NodeId>) -> Result<Record, MetadataError> {
         if self.version.0 == u64::MAX {
             return Err(MetadataError::LimitReached { what: "metadata versions", limit: usize::MAX });
         }
+        if command.level() > self.level() {
+            return Err(MetadataError::LevelTooLow { needed: command.level(), level: self.level() });
+        }
+        if command.move_count() > limits::MOVE_COUNT_MAX {
+            return Err(MetadataError::LimitReached { what: "moves in one change", limit: limits::MOVE_COUNT_MAX });
+        }
         match command {
             Command::RegisterNode { node, registration, replaces, may_lose } => {
                 self.propose_member(node, registration, replaces, may_lose)
             }
             Command::CreateTopic { name, topic_id, partitions, replication_factor, configs } => {
-                self.propose_create(name, topic_id, partitions, replication_factor, &configs, down)
+                self.propose_create(name, topic_id, (partitions, replication_factor), &configs, Choice::Avoiding(down))
+            }
+            Command::CreateAssigned { name, topic_id, replicas, configs } => {
+                let counts = (replicas.len() as u32, replicas.first().map_or(1, Vec::len) as u16);
+                self.propose_create(name, topic_id, counts, &configs, Choice::Assigned(&replicas))
+            }
+            Command::AddAssigned { name, partitions, replicas } => {
+                self.propose_alter(&name, Some(partitions), &[], Choice::Assigned(&replicas))
             }
             Command::DeleteTopic { name } => Ok(Record::TopicDeleted { topic_id: self.existing(&name)?.topic_id }),
             Command::DeleteTopicById { topic_id } => match self.topic(topic_id) {
                 Some(_) => Ok(Record::TopicDeleted { topic_id }),
                 None => Err(MetadataError::UnknownTopicId { topic_id }),
             },
-            Command::AlterTopic { name, partitions, configs } => self.propose_alter(&name, partitions, &configs, down),
+            Command::AlterTopic { name, partitions, configs } => {
+                self.propose_alter(&name, partitions, &configs, Choice::Avoiding(down))
+            }
             Command::AlterCluster { configs } => {
                 check_config_count(configs.len())?;
                 self.propose_settings(&configs)
@@ -74,6 +101,27 @@ impl MetadataImage {
                 Some(cluster_id) => Err(MetadataError::ClusterNamed { cluster_id }),
             },
             Command::AllocateProducerIds { count } => self.propose_producer_ids(count),
+            Command::RaiseLevel { level } if level > FeatureLevel::NEWEST => Err(MetadataError::LevelTooHigh { level }),
+            Command::RaiseLevel { level } => Ok(Record::LevelRaised { level }),
+            Command::SetFactor { name, factor } => {
+                let topic_id = self.existing(&name)?.topic_id;
+                Ok(Record::FactorSet { topic_id, factor: self.replication_factor(&name, factor)? })
+            }
+            Command::SetDeparture { node, departure } => self.propose_traits(node, |to| to.departure = departure),
+            Command::SetDiskSize { node, bytes } => self.propose_traits(node, |to| to.disk_bytes = Some(bytes)),
+            Command::SetThrottle { node, sending, receiving } => {
+                self.propose_traits(node, |to| (to.sending_rate, to.receiving_rate) = (sending, receiving))
+            }
+            Command::RemoveNode { node } => self.propose_removal(node),
+            Command::QueueMoves { cause, targets } => self.propose_targets(cause, targets).map(Record::Moved),
+            Command::CancelMoves { seen, partitions } => {
+                Ok(Record::Moved(self.propose_cancellation(seen, &partitions)))
+            }
+            Command::BeginMoves { seen, partitions } => Ok(Record::Moved(self.propose_begin(seen, &partitions))),
+            Command::SealMoves { seen, partitions } => Ok(Record::Moved(self.propose_seal(seen, &partitions))),
+            Command::ReopenMoves { seal, partitions } => Ok(Record::Moved(self.propose_reopening(seal, &partitions))),
+            Command::EndMoves { seal, epochs } => Ok(Record::Moved(self.propose_switch(seal, &epochs))),
+            Command::RetireSets { sets, term_max } => Ok(Record::Moved(self.propose_retirement(&sets, term_max))),
         }
     }
 
@@ -98,7 +146,9 @@ impl MetadataImage {
                 known.id.next()
             }
             Some(_) => return Err(MetadataError::Replaced { node }),
-            None if self.members.len() < limits::NODE_COUNT_MAX => ReplicaId::first(node),
+            None if self.members.len() < limits::NODE_COUNT_MAX => {
+                self.removed(node).map_or(ReplicaId::first(node), ReplicaId::next)
+            }
             None => return Err(MetadataError::LimitReached { what: "nodes", limit: limits::NODE_COUNT_MAX }),
         };
         Ok(Record::NodeRegistered { member: Member { id, registration } })
@@ -135,10 +185,9 @@ impl MetadataImage {
         &self,
         name: String,
         topic_id: TopicId,
-        partitions: u32,
-        replication_factor: u16,
+        (partitions, requested): (u32, u16),
         configs: &[(String, String)],
-        down: &BTreeSet<NodeId>,
+        choice: Choice<'_>,
     ) -> Result<Record, MetadataError> {
         if let Err(refusal) = check_topic_name(&name) {
             return Err(MetadataError::IllegalTopicName { name, detail: refusal.to_string() });
@@ -159,12 +208,16 @@ impl MetadataImage {
         if self.nodes.is_empty() {
             return Err(MetadataError::NoNode);
         }
-        let replication_factor = self.replication_factor(&name, replication_factor)?;
+        let factor = match choice {
+            Choice::Avoiding(_) => self.replication_factor(&name, requested)?,
+            Choice::Assigned(_) => requested,
+        };
         let count = match partitions {
             0 => self.setting(ClusterKey::Partitions) as u32,
             requested => requested,
         };
-        let partitions = self.place_partitions(None, replication_factor, count, down)?;
+        let partitions = self.place_partitions(None, factor, count, choice)?;
+        let replication_factor = if self.is_default_factor(&name, requested) { 0 } else { factor };
         let leader_epoch = self.first_leader_epoch;
         Ok(Record::TopicCreated { topic_id, name, replication_factor, config, leader_epoch, partitions })
     }
@@ -174,7 +227,7 @@ impl MetadataImage {
         name: &str,
         partitions: Option<u32>,
         configs: &[(String, Option<String>)],
-        down: &BTreeSet<NodeId>,
+        choice: Choice<'_>,
     ) -> Result<Record, MetadataError> {
         let topic = self.existing(name)?;
         internal::check_alter(topic, partitions, configs)?;
@@ -188,7 +241,7 @@ impl MetadataImage {
             None => Vec::new(),
             Some(requested) => {
                 let replicas = self.replication_factor(name, topic.replication_factor)?;
-                self.place_partitions(Some(topic), replicas, requested, down)?
+                self.place_partitions(Some(topic), replicas, requested, choice)?
             }
         };
         let leader_epoch = self.first_leader_epoch;
@@ -212,7 +265,7 @@ impl MetadataImage {
         topic: Option<&Topic>,
         replicas: u16,
         requested: u32,
-        down: &BTreeSet<NodeId>,
+        choice: Choice<'_>,
     ) -> Result<Vec<Placement>, MetadataError> {
         let present = topic.map_or(0, |topic| topic.partitions.len() as u32);
         if requested <= present || requested > limits::TOPIC_PARTITION_COUNT_MAX {
@@ -229,7 +282,15 @@ impl MetadataImage {
                 limit: limits::PARTITION_ID_MAX as usize,
             });
         }
-        if self.nodes.keys().all(|node| down.contains(node)) {
+        let down = match choice {
+            Choice::Avoiding(down) => down,
+            Choice::Assigned(lists) if lists.len() == missing as usize => return self.place_assigned(lists),
+            Choice::Assigned(lists) => {
+                let fitting = present + lists.len() as u32;
+                return Err(MetadataError::InvalidPartitions { got: requested, min: fitting, max: fitting });
+            }
+        };
+        if self.nodes.keys().all(|node| down.contains(node) || self.traits(*node).departure.is_some()) {
             return Err(MetadataError::NoNode);
         }
         Ok(match replicas {
@@ -291,261 +352,4 @@ fn check_config_count(count: usize) -> Result<(), MetadataError> {
 }
 
 #[cfg(test)]
-mod tests {
-    use ouzel_protocol::{ClusterId, ShardIndex};
-
-    use super::*;
-
-    const NODE: NodeId = NodeId(0);
-
-    fn started(shards: u16) -> MetadataImage {
-        let mut image = MetadataImage::new();
-        commit(&mut image, Command::NodeStarted { node: NODE, incarnation: Incarnation(1), shards });
-        image
-    }
-
-    fn commit(image: &mut MetadataImage, command: Command) -> Record {
-        let record = image.propose(command).expect("a legal command");
-        image.apply(&record).expect("a proposed record applies");
-        image.assert_invariants();
-        record
-    }
-
-    fn create(name: &str, topic_id: u128, partitions: u32) -> Command {
-        let name = name.to_owned();
-        Command::CreateTopic {
-            name,
-            topic_id: TopicId(topic_id),
-            partitions,
-            replication_factor: 0,
-            configs: Vec::new(),
-        }
-    }
-
-    #[test]
-    fn a_setting_that_has_its_value_already_changes_nothing() {
-        let mut image = started(1);
-        let set = |value: &str| vec![("retention.ms".to_owned(), Some(value.to_owned()))];
-        commit(&mut image, create("orders", 1, 1));
-        let alter = |value| Command::AlterTopic { name: "orders".to_owned(), partitions: None, configs: set(value) };
-        let altered = image.propose(alter("1d")).expect("legal");
-        assert!(image.is_changed_by(&altered));
-        image.apply(&altered).expect("fits");
-        assert!(!image.is_changed_by(&image.propose(alter("86400000")).expect("legal")));
-        assert!(image.is_changed_by(&image.propose(alter("2d")).expect("legal")));
-        let cluster = |value| Command::AlterCluster { configs: vec![("log.retention.ms".to_owned(), value)] };
-        assert!(!image.is_changed_by(&image.propose(cluster(None)).expect("legal")));
-        assert!(image.is_changed_by(&image.propose(cluster(Some("1".to_owned()))).expect("legal")));
-    }
-
-    #[test]
-    fn the_longest_lists_fit_into_records_and_snapshots() {
-        let mut image = started(1);
-        let list = Some("0".repeat(limits::CONFIG_LIST_BYTES_MAX));
-        let configs = vec![("leader.replication.throttled.replicas".to_owned(), list)];
-        let fitting = limits::LONG_LIST_BYTES_MAX / limits::CONFIG_LIST_BYTES_MAX;
-        let alter =
-            |id: usize| Command::AlterTopic { name: id.to_string(), partitions: None, configs: configs.clone() };
-        commit(&mut image, create("0", 9_999, 1));
-        for id in 1..=fitting {
-            for command in [create(&id.to_string(), id as u128, 1), alter(id)] {
-                let record = image.propose(command).expect("there is room");
-                image.apply(&Record::decode(&record.encode()).expect("our own record")).expect("fits");
-            }
-        }
-        assert!(matches!(image.propose(alter(0)), Err(MetadataError::LimitReached { .. })));
-        MetadataImage::decode_snapshot(&image.encode_snapshot()).expect("our own snapshot");
-    }
-
-    #[test]
-    fn partitions_of_a_new_topic_are_spread_over_the_shards_and_get_the_next_ids() {
-        let mut image = started(2);
-        let record = commit(&mut image, create("orders", 7, 3));
-        let place = |id, shard| Placement {
-            partition_id: PartitionId(id),
-            shard: ShardIndex(shard),
-            leader: Some(NODE),
-            set: None,
-        };
-        let Record::TopicCreated { partitions, .. } = record else { panic!("{record:?}") };
-        assert_eq!(partitions, [place(0, 0), place(1, 1), place(2, 0)]);
-        let record = commit(&mut image, create("bills", 8, 2));
-        let Record::TopicCreated { partitions, .. } = record else { panic!("{record:?}") };
-        assert_eq!(partitions, [place(3, 1), place(4, 0)], "the emptier shard first, then the topic's own spread");
-    }
-
-    #[test]
-    fn ids_of_dropped_partitions_are_never_used_again() {
-        let mut image = started(1);
-        commit(&mut image, create("orders", 7, 3));
-        commit(&mut image, Command::DeleteTopic { name: "orders".to_owned() });
-        assert_eq!(image.partition_count(), 0);
-        commit(&mut image, create("orders", 9, 1));
-        assert_eq!(image.topic_named("orders").map(|topic| topic.partitions[0].partition_id), Some(PartitionId(3)));
-    }
-
-    #[test]
-    fn a_topic_that_is_created_again_starts_above_every_epoch_its_name_had() {
-        let mut image = started(1);
-        commit(&mut image, create("orders", 7, 3));
-        for incarnation in 2..5 {
-            commit(&mut image, Command::NodeStarted { node: NODE, incarnation: Incarnation(incarnation), shards: 1 });
-        }
-        let epochs = |image: &MetadataImage| -> Vec<u32> {
-            let orders = image.topic_named("orders").expect("it is there");
-            orders.partitions.iter().map(|partition| partition.leader_epoch.0).collect()
-        };
-        assert_eq!(epochs(&image), [3, 3, 3]);
-        commit(&mut image, Command::DeleteTopic { name: "orders".to_owned() });
-        // Only the snapshot still knows of the deletion.
-        let mut image = MetadataImage::decode_snapshot(&image.encode_snapshot()).expect("our own snapshot");
-        commit(&mut image, create("orders", 8, 1));
-        assert_eq!(epochs(&image), [4]);
-        let more = Command::AlterTopic { name: "orders".to_owned(), partitions: Some(3), configs: Vec::new() };
-        commit(&mut image, more);
-        assert_eq!(epochs(&image), [4, 4, 4], "partitions 1 and 2 were there under this name too");
-        commit(&mut image, Command::DeleteTopic { name: "orders".to_owned() });
-        commit(&mut image, create("orders", 9, 1));
-        assert_eq!(epochs(&image), [5], "also without a start between");
-    }
-
-    #[test]
-    fn deletions_leave_leader_epochs_for_starts() {
-        let mut image = started(1);
-        image.first_leader_epoch = limits::FIRST_LEADER_EPOCH_MAX;
-        for topic_id in 1..4 {
-            commit(&mut image, create("orders", topic_id, 1));
-            commit(&mut image, Command::DeleteTopic { name: "orders".to_owned() });
-        }
-        commit(&mut image, create("orders", 4, 1));
-        commit(&mut image, Command::NodeStarted { node: NODE, incarnation: Incarnation(2), shards: 1 });
-    }
-
-    #[test]
-    fn deleting_by_id_spares_the_topic_that_took_the_name() {
-        let mut image = started(1);
-        commit(&mut image, create("orders", 7, 1));
-        commit(&mut image, Command::DeleteTopicById { topic_id: TopicId(7) });
-        commit(&mut image, create("orders", 8, 1));
-        let again = image.propose(Command::DeleteTopicById { topic_id: TopicId(7) });
-        assert_eq!(again, Err(MetadataError::UnknownTopicId { topic_id: TopicId(7) }));
-        assert_eq!(image.topic_named("orders").map(|topic| topic.topic_id), Some(TopicId(8)));
-    }
-
-    #[test]
-    fn no_producer_id_is_taken_twice() {
-        let mut image = started(1);
-        let take = |image: &mut MetadataImage, count| match commit(image, Command::AllocateProducerIds { count }) {
-            Record::ProducerIdBlock { first, count } => (first.0, count),
-            other => panic!("{other:?}"),
-        };
-        assert_eq!(take(&mut image, 1000), (0, 1000));
-        assert_eq!(take(&mut image, 7), (1000, 7));
-        assert_eq!(image.next_producer_id().0, 1007);
-        assert!(image.propose(Command::AllocateProducerIds { count: 0 }).is_err());
-        let again = Record::ProducerIdBlock { first: ouzel_protocol::ProducerId(1000), count: 7 };
-        assert!(image.apply(&again).is_err(), "a block that was taken");
-    }
-
-    #[test]
-    fn a_cluster_is_named_once() {
-        let mut image = started(1);
-        let name = |bits| Command::NameCluster { cluster_id: ClusterId::from_random(bits) };
-        commit(&mut image, name(7));
-        let known = ClusterId::from_random(7);
-        assert_eq!(image.cluster_id(), Some(known));
-        for again in [7, 8] {
-            assert_eq!(image.propose(name(again)), Err(MetadataError::ClusterNamed { cluster_id: known }));
-        }
-        assert!(image.apply(&Record::ClusterNamed { cluster_id: ClusterId::from_random(8) }).is_err());
-        assert_eq!(image.cluster_id(), Some(known));
-    }
-
-    #[test]
-    fn every_start_raises_the_epoch_of_every_partition_the_node_leads() {
-        let mut image = started(2);
-        commit(&mut image, create("orders", 7, 4));
-        for incarnation in 2..5 {
-            let before: Vec<_> = image.partitions().map(|(_, _, partition)| partition.leader_epoch).collect();
-            commit(&mut image, Command::NodeStarted { node: NODE, incarnation: Incarnation(incarnation), shards: 2 });
-            for ((_, _, partition), before) in image.partitions().zip(before) {
-                assert_eq!(partition.leader_epoch.0, before.0 + 1);
-            }
-        }
-    }
-
-    #[test]
-    fn another_number_of_shards_moves_partitions_evenly_and_raises_their_ownership() {
-        let mut image = started(1);
-        commit(&mut image, create("orders", 7, 6));
-        for (incarnation, shards) in [(2, 4u16), (3, 3), (4, 1), (5, 2)] {
-            let before: Vec<_> = image.partitions().map(|(_, _, partition)| *partition).collect();
-            commit(&mut image, Command::NodeStarted { node: NODE, incarnation: Incarnation(incarnation), shards });
-            let mut counts = vec![0usize; usize::from(shards)];
-            for ((_, _, now), before) in image.partitions().zip(before) {
-                counts[usize::from(now.shard.0)] += 1;
-                assert_eq!(now.ownership_epoch - before.ownership_epoch, u32::from(now.shard != before.shard));
-            }
-            let min = counts.iter().min();
-            let max = counts.iter().max();
-            assert!(max.zip(min).is_some_and(|(max, min)| max - min <= 1), "{counts:?}");
-        }
-    }
-
-    #[test]
-    fn impossible_commands_are_refused_with_the_reason() {
-        let mut image = started(1);
-        commit(&mut image, create("orders", 7, 3));
-        let alter = |partitions, configs| Command::AlterTopic { name: "orders".to_owned(), partitions, configs };
-        let with = |replication_factor, configs| Command::CreateTopic {
-            name: "new".to_owned(),
-            topic_id: TopicId(9),
-            partitions: 1,
-            replication_factor,
-            configs,
-        };
-        let text = |text: &str| text.to_owned();
-        let settings = |key, value| Command::AlterCluster { configs: vec![(text(key), Some(text(value)))] };
-        let cases = [
-            (create("orders", 8, 1), "topic orders already exists"),
-            (create("new", 7, 1), "is taken"),
-            (create("a/b", 8, 1), "illegal topic name"),
-            (create("..", 8, 1), "illegal topic name"),
-            (create("", 8, 1), "illegal topic name"),
-            (create("new", 8, 10_001), "invalid partition count 10001"),
-            (with(2, Vec::new()), "replication factor 2"),
-            (with(0, vec![(text("colour"), text("red"))]), "unknown topic config"),
-            (with(0, vec![(text("segment.bytes"), text("12"))]), "illegal value"),
-            (Command::DeleteTopic { name: text("bills") }, "topic bills does not exist"),
-            (Command::DeleteTopicById { topic_id: TopicId(8) }, "has the id"),
-            (alter(Some(3), Vec::new()), "expected 4 to 10000"),
-            (alter(Some(0), Vec::new()), "partition count 0"),
-            (alter(None, vec![(text("colour"), Some(text("red")))]), "unknown topic config"),
-            (settings("log.dirs", "/tmp"), "cannot be set while the cluster runs"),
-            (settings("num.partitions", "0"), "from 1 to 10000"),
-            (settings("log.retention.ms", "soon"), "a time like"),
-            (Command::NodeStarted { node: NODE, incarnation: Incarnation(1), shards: 1 }, "already recorded"),
-            (Command::NodeStarted { node: NODE, incarnation: Incarnation(2), shards: 0 }, "shard count 0"),
-            (Command::NodeStarted { node: NODE, incarnation: Incarnation(2), shards: 257 }, "shard count 257"),
-        ];
-        for (command, expected) in cases {
-            let refusal = image.propose(command.clone()).expect_err(expected).to_string();
-            assert!(refusal.contains(expected), "{command:?}: {refusal:?} does not say {expected:?}");
-        }
-        let nowhere = MetadataImage::new().propose(create("orders", 7, 1));
-        assert_eq!(nowhere, Err(MetadataError::NoNode));
-    }
-
-    #[test]
-    fn altering_adds_partitions_and_keeps_the_old_ones() {
-        let mut image = started(2);
-        commit(&mut image, create("orders", 7, 2));
-        let before = image.topic_named("orders").expect("it was created").partitions.clone();
-        let configs = vec![("ouzel.durability".to_owned(), Some("written".to_owned()))];
-        commit(&mut image, Command::AlterTopic { name: "orders".to_owned(), partitions: Some(5), configs });
-        let topic = image.topic_named("orders").expect("it is still there");
-        assert_eq!(topic.partitions.len(), 5);
-        assert_eq!(topic.partitions[..2], before[..]);
-        assert_eq!(topic.config.rules().durability, ouzel_protocol::Durability::Written);
-    }
-}
+mod tests;

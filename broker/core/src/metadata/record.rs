@@ -5,7 +5,7 @@
 //! | Field | Type | Meaning |
 //! |---|---|---|
 //! | version | u16 | 2; version 1 had no leader epochs: partitions started at 0 |
-//! | kind | u8 | 1 node started, 2 topic created, 3 topic deleted, 4 topic altered, 5 producer ids taken, 6 cluster named, 8 and 13 cluster configured, 9 node registered, 10 replica sets founded, 11 batch limits set, 12 settings founded; 7 is an entry of several records |
+//! | kind | u8 | 1 node started, 2 topic created, 3 topic deleted, 4 topic altered, 5 producer ids taken, 6 cluster named, 8 and 13 cluster configured, 9 node registered, 10 replica sets founded, 11 batch limits set, 12 settings founded, 14 level raised; at level 2: 15 factor set, 16 node altered, 17 node removed, 18 moves; 7 is an entry of several records |
 //! | node, incarnation, shards, moves | u32, u64, u16, u32 x (partition id u64, shard u16) | kind 1 |
 //! | topic id, name, replication factor, configs, leader epoch, partitions | u128, text, u16, configs, u32, placements | kind 2 |
 //! | topic id | u128 | kind 3 |
@@ -17,18 +17,26 @@
 //! | replica sets | u32 x set, see `cluster.rs` | kind 10 |
 //! | node, largest batch of its memory and of its journal | u32, u32, u32 | kind 11 |
 //! | topic defaults, other settings | configs, configs | kinds 12 and 13 |
+//! | feature level | u16 | kind 14 |
+//! | topic id, factor | u128, u16 | kind 15 |
+//! | node, traits | u32, see `node_traits.rs` | kind 16 |
+//! | node | u32 | kind 17 |
+//! | step | see `moves.rs` | kind 18 |
 //!
 //! text = u16 length and UTF-8. configs = u32 x (key text, value text), all overrides of the topic. placements = u32 x
 //! (partition id u64, shard u16, leader u32 with `u32::MAX` for none). In the placement of a replicated partition, the
-//! shard is `u16::MAX`, and the replica set stands in place of the leader. Nothing may follow the last field.
+//! shard is `u16::MAX`, and the replica set stands in place of the leader. From level 2 on, bit 14 of the shard is
+//! inverted for a pinned partition, and the replication factor 0 stands for the default. Nothing may follow the last
+//! field.
 
 use ouzel_protocol::native::{Field, Reader, write_text};
 use ouzel_protocol::{
-    ClusterId, Incarnation, LeaderEpoch, NodeId, PartitionId, ProducerId, SetId, ShardIndex, TopicId,
+    ClusterId, FeatureLevel, Incarnation, LeaderEpoch, NodeId, PartitionId, ProducerId, SetId, ShardIndex, TopicId,
 };
 
 use super::batch_limits::BatchLimits;
 use super::cluster::{Member, ReplicaSet};
+use super::{MoveRecord, NodeTraits};
 use crate::cluster_settings::{ClusterKey, ClusterSettings};
 use crate::error::{MetadataError, malformed};
 use crate::limits;
@@ -51,6 +59,12 @@ const SETS_FOUNDED: u8 = 10;
 const BATCH_LIMITS_SET: u8 = 11;
 const SETTINGS_FOUNDED: u8 = 12;
 const CLUSTER_CONFIGURED: u8 = 13;
+const LEVEL_RAISED: u8 = 14;
+const FACTOR_SET: u8 = 15;
+const NODE_ALTERED: u8 = 16;
+const NODE_REMOVED: u8 = 17;
+const MOVED: u8 = 18;
+const PINNED: u16 = 1 << 14;
 const REPLICATED: ShardIndex = ShardIndex(u16::MAX);
 const NO_NODE: u32 = u32::MAX;
 const MOVE_BYTES: usize = 10;
@@ -68,6 +82,7 @@ pub enum Record {
     TopicCreated {
         topic_id: TopicId,
         name: String,
+        /// 0 if nobody has named it. The partitions show it then.
         replication_factor: u16,
         config: TopicConfig,
         /// Leader epoch of its partitions: above every epoch that a deleted topic of the same name had.
@@ -100,6 +115,16 @@ pub enum Record {
     SetsFounded { sets: Vec<ReplicaSet> },
     /// The settings of a member allow other batches than before.
     BatchLimitsSet { node: NodeId, limits: BatchLimits },
+    /// The cluster uses the formats and messages of this level from now on.
+    LevelRaised { level: FeatureLevel },
+    /// The replication factor of a topic was named.
+    FactorSet { topic_id: TopicId, factor: u16 },
+    /// A member has other traits.
+    NodeAltered { node: NodeId, traits: NodeTraits },
+    /// A node is no member any more.
+    NodeRemoved { node: NodeId },
+    /// Moves have taken a step.
+    Moved(MoveRecord),
 }
 
 /// The id, shard and leader of a new partition.
@@ -111,6 +136,7 @@ pub struct Placement {
     pub shard: ShardIndex,
     pub leader: Option<NodeId>,
     pub set: Option<SetId>,
+    pub is_pinned: bool,
 }
 
 /// A move of a partition to another shard.
@@ -127,6 +153,7 @@ impl Record {
         match self {
             Self::TopicCreated { topic_id, .. }
             | Self::TopicDeleted { topic_id }
+            | Self::FactorSet { topic_id, .. }
             | Self::TopicAltered { topic_id, .. } => Some(*topic_id),
             Self::NodeStarted { .. }
             | Self::ProducerIdBlock { .. }
@@ -135,6 +162,10 @@ impl Record {
             | Self::SetsFounded { .. }
             | Self::BatchLimitsSet { .. }
             | Self::SettingsFounded { .. }
+            | Self::LevelRaised { .. }
+            | Self::NodeAltered { .. }
+            | Self::NodeRemoved { .. }
+            | Self::Moved(_)
             | Self::ClusterConfigured { .. } => None,
         }
     }
@@ -210,6 +241,14 @@ impl Record {
                 SETTINGS_FOUNDED.write(out);
                 write_settings(settings, out);
             }
+            Self::LevelRaised { level } => (LEVEL_RAISED, *level).write(out),
+            Self::FactorSet { topic_id, factor } => (FACTOR_SET, (*topic_id, *factor)).write(out),
+            Self::NodeAltered { node, traits } => (NODE_ALTERED, (*node, *traits)).write(out),
+            Self::NodeRemoved { node } => (NODE_REMOVED, *node).write(out),
+            Self::Moved(step) => {
+                MOVED.write(out);
+                step.write(out);
+            }
         }
         bytes
     }
@@ -267,10 +306,24 @@ impl Record {
             NODE_REGISTERED => Self::NodeRegistered { member: reader.read("member")? },
             BATCH_LIMITS_SET => Self::BatchLimitsSet { node: reader.read("node")?, limits: reader.read("limits")? },
             SETS_FOUNDED => Self::SetsFounded { sets: reader.read("replica sets")? },
+            LEVEL_RAISED => Self::LevelRaised { level: read_level(&mut reader)? },
+            FACTOR_SET => Self::FactorSet { topic_id: reader.read("topic id")?, factor: reader.read("factor")? },
+            NODE_ALTERED => Self::NodeAltered { node: reader.read("node")?, traits: reader.read("traits")? },
+            NODE_REMOVED => Self::NodeRemoved { node: reader.read("node")? },
+            MOVED => Self::Moved(reader.read("step of moves")?),
             kind => return Err(malformed(&reader, format!("unknown kind {kind}"))),
         };
         reader.finish()?;
         Ok(record)
+    }
+}
+
+/// Reads a raised level. A binary that does not support it can read nothing behind it.
+pub(super) fn read_level(reader: &mut Reader<'_>) -> Result<FeatureLevel, MetadataError> {
+    match reader.read("feature level")? {
+        level if level > FeatureLevel::NEWEST => Err(MetadataError::LevelTooHigh { level }),
+        level if level > FeatureLevel::FIRST => Ok(level),
+        level => Err(malformed(reader, format!("no level is raised to {level}"))),
     }
 }
 
@@ -355,20 +408,24 @@ fn read_first_epoch(reader: &mut Reader<'_>, version: u16) -> Result<LeaderEpoch
 
 pub(super) fn write_placement(placement: &Placement, out: &mut Vec<u8>) {
     placement.partition_id.write(out);
-    match placement.set {
-        Some(set) => (REPLICATED, set).write(out),
-        None => (placement.shard, placement.leader.unwrap_or(NodeId(NO_NODE))).write(out),
-    }
+    let (shard, number) = match placement.set {
+        Some(set) => (REPLICATED, set.0),
+        None => (placement.shard, placement.leader.map_or(NO_NODE, |leader| leader.0)),
+    };
+    (if placement.is_pinned { shard.0 ^ PINNED } else { shard.0 }, number).write(out);
 }
 
 pub(super) fn read_placement(reader: &mut Reader<'_>) -> Result<Placement, MetadataError> {
     let partition_id = reader.read("partition id")?;
-    let shard = reader.read("shard")?;
+    let stored: u16 = reader.read("shard")?;
     let number = reader.read("leader")?;
-    Ok(match shard {
-        REPLICATED => Placement { partition_id, shard: ShardIndex(0), leader: None, set: Some(SetId(number)) },
-        _ => Placement { partition_id, shard, leader: (number != NO_NODE).then_some(NodeId(number)), set: None },
-    })
+    // Without a pin, the two highest bits are equal.
+    let is_pinned = (stored ^ stored >> 1) & PINNED != 0;
+    let (shard, leader, set) = match ShardIndex(if is_pinned { stored ^ PINNED } else { stored }) {
+        REPLICATED => (ShardIndex(0), None, Some(SetId(number))),
+        shard => (shard, (number != NO_NODE).then_some(NodeId(number)), None),
+    };
+    Ok(Placement { partition_id, shard, leader, set, is_pinned })
 }
 
 fn write_placements(placements: &[Placement], out: &mut Vec<u8>) {
@@ -386,8 +443,13 @@ mod tests {
     use super::*;
 
     fn samples() -> Vec<(Record, &'static str)> {
-        let placement =
-            Placement { partition_id: PartitionId(5), shard: ShardIndex(1), leader: Some(NodeId(3)), set: None };
+        let placement = Placement {
+            partition_id: PartitionId(5),
+            shard: ShardIndex(1),
+            leader: Some(NodeId(3)),
+            set: None,
+            is_pinned: false,
+        };
         let config = TopicConfig::from_entries([("segment.bytes", "1048576")]).expect("legal");
         vec![
             (

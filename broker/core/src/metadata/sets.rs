@@ -1,131 +1,110 @@
-//! Chooses the nodes of new replica sets, and the sets that take new partitions, as pure functions.
+//! Chooses the groups of nodes that take partitions, and their replica sets, as pure functions.
 //!
-//! Nodes form small groups. A failure of all nodes in a group loses data, so there are as few groups as possible: each
-//! new one takes a node that has none, and the nodes that then have the fewest partners. Nodes that are up count more
-//! than that, and racks count still more.
+//! A failure of all nodes in a group loses data, so there are few groups. The nodes form a ring in which racks
+//! alternate, and each node begins one group with its successors. So a node has four partners in groups of three, and
+//! all nodes are in equally many groups. Nodes that are up count more than the ring, and racks count still more.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
 use ouzel_protocol::{NodeId, SetId};
 
-use super::MetadataImage;
-use super::cluster::ReplicaSet;
+use super::{MetadataImage, Record};
 
 /// The nodes of a group, ordered by id.
 type Group = Vec<NodeId>;
 
-/// The groups of one size.
-pub(super) struct Groups<'a> {
+/// The groups of one size that take partitions.
+pub(crate) struct Groups<'a> {
     image: &'a MetadataImage,
-    size: usize,
-    down: &'a BTreeSet<NodeId>,
-    /// Each group with the number of slots for which it has sets.
-    slots: BTreeMap<Group, u16>,
-    /// The nodes that share a group with each node, itself included.
-    partners: BTreeMap<NodeId, BTreeSet<NodeId>>,
+    pub(crate) groups: BTreeSet<Group>,
 }
 
 impl<'a> Groups<'a> {
-    /// Finds the groups of `size` nodes. There must be that many members.
-    pub(super) fn of(image: &'a MetadataImage, size: usize, down: &'a BTreeSet<NodeId>) -> Self {
-        let partners = image.members.keys().map(|node| (*node, [*node].into())).collect();
-        let mut groups = Self { image, size, down, slots: BTreeMap::new(), partners };
-        for (_, set) in groups.sets() {
-            groups.add(group_of(set), set.slot.saturating_add(1));
+    /// Finds the groups of `size` nodes with the fewest nodes down. There are none if too few nodes stay.
+    pub(crate) fn of(image: &'a MetadataImage, size: usize, down: &BTreeSet<NodeId>) -> Self {
+        let ring = ring(image);
+        let walks = |down| -> BTreeSet<Group> {
+            (0..ring.len()).filter(|_| size <= ring.len()).map(|first| walk(image, &ring, first, size, down)).collect()
+        };
+        let none = BTreeSet::new();
+        let mut groups = walks(&none);
+        if !down.is_empty() {
+            let detours = walks(down);
+            let fewest = detours.iter().map(|group| down_in(group, down)).min();
+            let is_best = |group: &Group| Some(down_in(group, down)) <= fewest;
+            groups = if groups.iter().any(is_best) { groups } else { detours };
+            groups.retain(is_best);
         }
-        groups
+        Self { image, groups }
     }
 
-    /// Returns the sets that take new partitions: those with the fewest nodes down, except for the slots that their
-    /// nodes no longer have.
-    pub(super) fn usable(&self) -> Vec<SetId> {
-        let fewest = self.fewest_down();
-        let is_usable = |set: &ReplicaSet| self.down_in(&set.nodes) == fewest && set.slot < self.shards(&set.nodes);
-        self.sets().filter(|(_, set)| is_usable(set)).map(|(id, _)| id).collect()
+    /// Returns the sets that take new partitions.
+    pub(crate) fn usable(&self) -> Vec<SetId> {
+        let known = self.image.sets_by_place();
+        self.places().iter().filter_map(|(nodes, slot)| known.get(&(&nodes[..], *slot)).copied()).collect()
     }
 
-    /// Returns the sets that are missing for new partitions. Each node that is up needs a group, one group must be as
-    /// whole as possible, and each usable group needs a slot for each shard.
-    pub(super) fn missing(mut self) -> Vec<ReplicaSet> {
-        let up: Vec<NodeId> = self.partners.keys().copied().filter(|node| !self.down.contains(node)).collect();
-        for first in &up {
-            if self.partners[first].len() == 1 {
-                self.add(self.choose(*first), 0);
+    /// Returns the record that founds the sets that are missing for new partitions.
+    pub(super) fn missing(&self) -> Option<Record> {
+        self.image.found(self.places().iter().map(|(nodes, slot)| (&nodes[..], *slot)))
+    }
+
+    /// Returns nodes and slot of each set. Every node of a group leads in every slot. It needs sets with different
+    /// successors, so that two nodes share its load when it fails. On a ring, its groups provide those.
+    fn places(&self) -> Vec<(Vec<NodeId>, u16)> {
+        let mut places = Vec::new();
+        for group in &self.groups {
+            for is_reversed in [false, true].into_iter().take(if self.groups.len() == 1 { 2 } else { 1 }) {
+                for slot in 0..self.image.slot_count(group) {
+                    places.extend(group.iter().map(|leader| (rotation(group, *leader, is_reversed), slot)));
+                }
             }
         }
-        if self.fewest_down() > 0
-            && let Some(first) = up.iter().min_by_key(|node| self.partners[*node].len())
-            && let Some(better) = Some(self.choose(*first)).filter(|group| self.down_in(group) < self.fewest_down())
-        {
-            self.add(better, 0);
-        }
-        let fewest = self.fewest_down();
-        let usable = self.slots.iter().filter(|(group, _)| self.down_in(group) == fewest);
-        usable.flat_map(|(group, slots)| self.rotations(group, *slots..self.shards(group))).collect()
-    }
-
-    fn sets(&self) -> impl Iterator<Item = (SetId, &'a ReplicaSet)> + use<'a> {
-        let size = self.size;
-        self.image.sets().skip(1).filter(move |(_, set)| set.nodes.len() == size)
-    }
-
-    fn add(&mut self, group: Group, slots: u16) {
-        group.iter().for_each(|node| self.partners.entry(*node).or_default().extend(&group));
-        let known = self.slots.entry(group).or_default();
-        *known = slots.max(*known);
-    }
-
-    /// Returns the best group for a node. A group without a majority is the worst, because it cannot elect a leader.
-    fn choose(&self, first: NodeId) -> Group {
-        let rack = |node: &NodeId| self.image.members[node].registration.rack.as_deref();
-        let mut group = vec![first];
-        while group.len() < self.size {
-            let free = self.partners.iter().filter(|(node, _)| !group.contains(node));
-            let best = free.min_by_key(|(node, partners)| {
-                let is_down = self.down.contains(node);
-                let loses_majority = is_down && self.down_in(&group) >= self.size / 2;
-                let same_rack = group.iter().filter(|other| rack(node).is_some() && rack(other) == rack(node)).count();
-                let strangers = group.iter().filter(|other| !partners.contains(other)).count();
-                (loses_majority, same_rack, is_down, partners.len() + strangers, strangers, Reverse(**node))
-            });
-            group.push(*best.expect("there are enough members").0);
-        }
-        group.sort_unstable();
-        group
-    }
-
-    /// Returns the sets of one group for some slots. Each shard leads two with different successors, so that two nodes
-    /// share the load of a failed one.
-    fn rotations(&self, group: &[NodeId], slots: Range<u16>) -> Vec<ReplicaSet> {
-        let mut sets = Vec::new();
-        for step in [1, self.size - 1] {
-            for (slot, first) in slots.clone().flat_map(|slot| (0..self.size).map(move |first| (slot, first))) {
-                let nodes: Vec<NodeId> = (0..self.size).map(|rank| group[(first + rank * step) % self.size]).collect();
-                let founders = nodes.iter().map(|node| self.image.members[node].id).collect();
-                sets.push(ReplicaSet { nodes, slot, founders });
-            }
-        }
-        sets
-    }
-
-    /// Returns the shards of the largest node.
-    fn shards(&self, nodes: &[NodeId]) -> u16 {
-        nodes.iter().map(|node| self.image.members[node].registration.shards()).max().unwrap_or(1)
-    }
-
-    fn down_in(&self, nodes: &[NodeId]) -> usize {
-        nodes.iter().filter(|node| self.down.contains(node)).count()
-    }
-
-    fn fewest_down(&self) -> usize {
-        self.slots.keys().map(|group| self.down_in(group)).min().unwrap_or(usize::MAX)
+        places
     }
 }
 
-fn group_of(set: &ReplicaSet) -> Group {
-    let mut nodes = set.nodes.clone();
-    nodes.sort_unstable();
+/// Returns the nodes of a group in the order of one of its sets.
+pub(crate) fn rotation(group: &[NodeId], leader: NodeId, is_reversed: bool) -> Vec<NodeId> {
+    let mut nodes = group.to_vec();
+    nodes.sort_unstable_by_key(|node| (*node < leader, *node));
+    if is_reversed {
+        nodes[1..].reverse();
+    }
     nodes
+}
+
+/// Returns the nodes that stay: the first of each rack, then the second of each, and so on.
+fn ring(image: &MetadataImage) -> Vec<NodeId> {
+    let mut counts = BTreeMap::new();
+    let mut ranked = Vec::new();
+    for node in image.staying() {
+        let rack = image.members[&node].registration.rack.as_deref();
+        let count = counts.entry(rack).or_insert(0);
+        *count += 1;
+        ranked.push((*count, rack, node));
+    }
+    ranked.sort_unstable();
+    ranked.into_iter().map(|(.., node)| node).collect()
+}
+
+/// Returns the best group that begins at a position of the ring. A group without a majority is the worst, because it
+/// cannot elect a leader.
+fn walk(image: &MetadataImage, ring: &[NodeId], first: usize, size: usize, down: &BTreeSet<NodeId>) -> Group {
+    let mut group = Vec::with_capacity(size);
+    while group.len() < size {
+        let rank = |node: &NodeId| {
+            let is_down = down.contains(node);
+            (is_down && down_in(&group, down) >= size / 2, image.rack_mates(*node, &group), is_down)
+        };
+        let free = || ring[first..].iter().chain(&ring[..first]).copied().filter(|node| !group.contains(node));
+        let best = free().find(|node| rank(node) == (false, 0, false)).or_else(|| free().min_by_key(rank));
+        group.push(best.expect("there are enough members"));
+    }
+    group.sort_unstable();
+    group
+}
+
+fn down_in(nodes: &[NodeId], down: &BTreeSet<NodeId>) -> usize {
+    nodes.iter().filter(|node| down.contains(node)).count()
 }

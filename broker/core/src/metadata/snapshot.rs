@@ -4,6 +4,7 @@
 //!
 //! | Field | Type |
 //! |---|---|
+//! | 9, feature level | u16, u16; only if the level was raised |
 //! | 8, batch limits | u16, u32 x (node u32, two limits as in a record); only if a member has reported them |
 //! | version | u16: 7 with the settings of a founder, 6 with members only, otherwise 5 |
 //! | metadata version, next partition id, next producer id | u64, u64, u64; version 1 had no producer ids |
@@ -16,6 +17,8 @@
 //! | topics | u32 x topic, in the order of their ids |
 //! | topic | topic id u128, name text, replication factor u16, configs, partitions u32 x partition |
 //! | partition | partition id u64, shard u16, leader u32, leader epoch u32, ownership epoch u32 |
+//! | topics with the default factor, removed members | u32 x topic id, u32 x replica id; from level 2 on, as all below |
+//! | traits, changes of sets, moves | u32 x (node, traits), u32 x (set, version), u32 x (partition id, move) |
 //!
 //! `record.rs` describes text, configs and leader. A snapshot that contradicts itself is refused: ids out of order, a
 //! repeated name or partition id, a partition on a shard that does not exist. Nothing may follow the last field.
@@ -24,20 +27,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ouzel_protocol::native::{Field, Reader};
-use ouzel_protocol::{LeaderEpoch, NodeId, PartitionId};
+use ouzel_protocol::{FeatureLevel, LeaderEpoch, NodeId, PartitionId, ReplicaId, SetId, TopicId};
 
 use super::batch_limits::BatchLimits;
 use super::cluster::Member;
 use super::record::{
-    Placement, read_cluster_id, read_config, read_name, read_placement, read_settings, read_topic_defaults,
+    Placement, read_cluster_id, read_config, read_level, read_name, read_placement, read_settings, read_topic_defaults,
     write_config, write_placement, write_settings, write_topic_defaults,
 };
-use super::{MetadataImage, NodeState, Partition, Topic};
+use super::{MetadataImage, NodeState, NodeTraits, Partition, Topic, internal};
 use crate::error::{MetadataError, malformed};
 use crate::limits;
 
 /// The version of the limits of batches. A snapshot of another version follows them.
 const VERSION_OF_LIMITS: u16 = 8;
+/// The version of the feature level, which comes first.
+const VERSION_OF_LEVEL: u16 = 9;
 const VERSION: u16 = 7;
 const VERSION_WITHOUT_FOUNDER: u16 = 6;
 const VERSION_WITHOUT_MEMBERS: u16 = 5;
@@ -54,6 +59,9 @@ impl MetadataImage {
     pub fn encode_snapshot(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         let out = &mut bytes;
+        if let Some(level) = self.raised_level {
+            (VERSION_OF_LEVEL, level).write(out);
+        }
         if !self.batch_limits.of_nodes.is_empty() {
             VERSION_OF_LIMITS.write(out);
             Vec::from_iter(self.batch_limits.of_nodes.clone()).write(out);
@@ -91,11 +99,14 @@ impl MetadataImage {
             write_config(&topic.config, out);
             topic.partitions.len().write(out);
             for partition in &topic.partitions {
-                let Partition { partition_id, shard, leader, set, .. } = *partition;
-                write_placement(&Placement { partition_id, shard, leader, set }, out);
+                let Partition { partition_id, shard, leader, set, is_pinned, .. } = *partition;
+                write_placement(&Placement { partition_id, shard, leader, set, is_pinned }, out);
                 partition.leader_epoch.write(out);
                 partition.ownership_epoch.write(out);
             }
+        }
+        if self.level() >= FeatureLevel::MOVES {
+            write_moves(self, out);
         }
         bytes
     }
@@ -106,7 +117,11 @@ impl MetadataImage {
     /// [`MetadataError::Malformed`]: the bytes are damaged, or a newer version wrote them.
     pub fn decode_snapshot(bytes: &[u8]) -> Result<Self, MetadataError> {
         let mut reader = Reader::new("metadata snapshot", bytes);
-        let (batch_limits, version) = match reader.read("version")? {
+        let (raised_level, version) = match reader.read("version")? {
+            VERSION_OF_LEVEL => (Some(read_level(&mut reader)?), reader.read("version")?),
+            version => (None, version),
+        };
+        let (batch_limits, version) = match version {
             VERSION_OF_LIMITS => (reader.read("batch limits")?, reader.read("version")?),
             version => (Vec::new(), version),
         };
@@ -116,6 +131,7 @@ impl MetadataImage {
         let mut image = Self {
             version: reader.read("metadata version")?,
             next_partition_id: reader.read("next partition id")?,
+            raised_level,
             ..Self::default()
         };
         if version >= VERSION_WITHOUT_CLUSTER {
@@ -162,12 +178,50 @@ impl MetadataImage {
             image.partition_count += topic.partitions.len();
             image.topic_bytes += topic.own_bytes();
             image.count_in(&topic.partitions);
+            image.index.add(topic.topic_id, topic.partition_ids());
             image.names.insert_mut(Arc::from(&*topic.name), topic.topic_id);
             image.topics.insert_mut(topic.topic_id, Arc::new(topic));
+        }
+        if image.level() >= FeatureLevel::MOVES {
+            read_moves(&mut reader, &mut image)?;
         }
         reader.finish()?;
         Ok(image)
     }
+}
+
+/// Writes the state that level 2 has added.
+fn write_moves(image: &MetadataImage, out: &mut Vec<u8>) {
+    let with_default = image.topics.values().filter(|topic| topic.has_default_factor);
+    Vec::from_iter(with_default.map(|topic| topic.topic_id)).write(out);
+    Vec::from_iter(image.roster.removed.values().copied()).write(out);
+    Vec::from_iter(image.roster.traits.clone()).write(out);
+    Vec::from_iter(image.moves.set_changes.iter().map(|(set, version)| (*set, *version))).write(out);
+    Vec::from_iter(image.moves().map(|(id, moving)| (id, moving.clone()))).write(out);
+}
+
+fn read_moves(reader: &mut Reader<'_>, image: &mut MetadataImage) -> Result<(), MetadataError> {
+    for topic_id in reader.read::<Vec<TopicId>>("topics with the default factor")? {
+        let topic = image.topics.get_mut(&topic_id).ok_or_else(|| malformed(reader, "the topic does not exist"))?;
+        Arc::make_mut(topic).has_default_factor = true;
+    }
+    let removed: Vec<ReplicaId> = reader.read("removed members")?;
+    let roster = Arc::make_mut(&mut image.roster);
+    roster.removed.extend(removed.into_iter().map(|id| (id.node(), id)));
+    roster.traits.extend(reader.read::<Vec<(NodeId, NodeTraits)>>("traits")?);
+    if !roster.traits.keys().all(|node| image.members.contains_key(node)) {
+        return Err(malformed(reader, "a node with traits is no member"));
+    }
+    for (set, version) in reader.read::<Vec<_>>("changes of sets")? {
+        image.moves.set_changes.insert_mut(set, version);
+    }
+    for (id, moving) in reader.read::<Vec<_>>("moves")? {
+        if !image.is_possible(id, &moving) {
+            return Err(malformed(reader, format!("the move of partition {id} is invalid")));
+        }
+        image.moves.put(id, moving);
+    }
+    Ok(())
 }
 
 /// Returns the first leader epoch for a snapshot of an older version, which does not contain it. In these versions
@@ -209,7 +263,7 @@ fn read_members(reader: &mut Reader<'_>, image: &mut MetadataImage) -> Result<()
         && members.iter().all(|member| member.registration.is_sound());
     image.members = Arc::new(members.into_iter().map(|member| (member.id.node(), member)).collect());
     image.sets = Arc::new(reader.read("replica sets")?);
-    if !are_sound || image.sets.is_empty() || !image.sets.iter().all(|set| image.is_sound(set)) {
+    if !are_sound || image.set(SetId::METADATA).is_none() || !image.sets().all(|(_, set)| image.is_sound(set)) {
         return Err(malformed(reader, "members and replica sets contradict each other"));
     }
     Ok(())
@@ -230,30 +284,32 @@ fn read_topic(
     }
     let mut partitions = Vec::with_capacity(count);
     for _ in 0..count {
-        let Placement { partition_id, shard, leader, set } = read_placement(reader)?;
+        let Placement { partition_id, shard, leader, set, is_pinned } = read_placement(reader)?;
         let partition = Partition {
             partition_id,
             shard,
             leader,
             set,
+            is_pinned,
             leader_epoch: reader.read("leader epoch")?,
             ownership_epoch: reader.read("ownership epoch")?,
         };
-        let shards = partition.leader.and_then(|leader| image.node(leader)).map(|state| state.shards);
-        let is_placed = partition.leader.is_none() || shards.is_some_and(|shards| partition.shard.0 < shards);
-        let is_placed = is_placed && image.admits(set, leader) && partition.leader_epoch.0 <= limits::LEADER_EPOCH_MAX;
+        let is_placed = image.has_shard(leader, shard)
+            && image.admits(set, leader)
+            && partition.leader_epoch.0 <= limits::LEADER_EPOCH_MAX;
         let is_new = partition_ids.insert(partition.partition_id);
         if !is_placed || !is_new || partition.partition_id.0 >= image.next_partition_id {
             return Err(malformed(reader, format!("partition {} of topic {name} is invalid", partition.partition_id)));
         }
         partitions.push(partition);
     }
-    Ok(Topic { topic_id, name, replication_factor, config, partitions })
+    let has_default_factor = image.level() < FeatureLevel::MOVES && internal::is_internal(&name);
+    Ok(Topic { topic_id, name, replication_factor, has_default_factor, config, partitions })
 }
 
 #[cfg(test)]
 mod tests {
-    use ouzel_protocol::{ClusterId, Incarnation, TopicId};
+    use ouzel_protocol::{ClusterId, Incarnation};
 
     use super::*;
     use crate::metadata::Command;

@@ -9,19 +9,20 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use futures_util::future;
+use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::native::DecodeError;
 use ouzel_protocol::peer::{Call, Hello, Message, Refusal, Request};
-use ouzel_protocol::{ErrorCode, SetId, ShardIndex};
+use ouzel_protocol::{ErrorCode, FeatureLevel, NodeId, SetId, ShardIndex};
 use ouzel_runtime::{Listener, Socket, timeout_at};
 
-use super::member::{Member, Peer, REPLACED};
+use super::member::{Member, Peer, REMOVED, REPLACED};
 use super::repair::others;
 use super::{
-    comparing, copy, founding, gossip, join, log_starts, metadata_copy, proposing, relay, strangers, tombstones,
+    comparing, copy, founding, gossip, join, log_starts, metadata_copy, moves, proposing, relay, strangers, tombstones,
 };
 use crate::health;
 use crate::peers::lane::Lane;
-use crate::peers::link::response;
+use crate::peers::link::{Link, response};
 use crate::peers::session::Session;
 use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
 
@@ -77,6 +78,7 @@ async fn greet(member: &Rc<Member>, mut wire: Wire, greeting: Rc<Socket>) -> io:
     match (theirs.replica, Lane::confirmed_by(&next), next) {
         (Some(replica), Some(lane), _) if strangers::may_link(&member.state, replica).await => {
             drop((greeting, greeted));
+            member.levels.borrow_mut().insert(replica.node(), theirs.level);
             serve(member, (replica.node(), theirs.shard), lane, wire).await;
             Ok(())
         }
@@ -93,26 +95,56 @@ fn hello(member: &Member) -> Message {
         cluster_id: state.cluster_id().0,
         replica: Some(member.id),
         shard: state.index,
-        features: 0,
+        level: FeatureLevel::NEWEST,
     })
 }
 
 fn refusal(member: &Member, theirs: &Hello) -> Option<Refusal> {
     let state = &member.state;
-    let refuse = |reason| Some(Refusal { is_replaced: false, reason });
+    let refuse = |reason| Some(Refusal { is_final: false, reason });
     if theirs.cluster_id != state.cluster_id().0 && (theirs.cluster_id != 0 || theirs.replica.is_some()) {
         return refuse(format!("node {} belongs to another cluster, {}", state.node, state.cluster_id()));
     }
+    let image = state.topics.image();
+    let dismiss = |reason: &str| Some(Refusal { is_final: true, reason: reason.to_owned() });
+    if theirs.level < image.level() {
+        return dismiss(&format!(
+            "the cluster has feature level {}, and this binary supports {} at most: install a newer ouzel",
+            image.level(),
+            theirs.level
+        ));
+    }
     let replica = theirs.replica?;
-    if state.topics.image().members().get(&replica.node()).is_some_and(|known| known.id > replica) {
-        return Some(Refusal { is_replaced: true, reason: REPLACED.to_owned() });
+    if image.removed(replica.node()) >= Some(replica) {
+        return dismiss(REMOVED);
+    }
+    if image.members().get(&replica.node()).is_some_and(|known| known.id > replica) {
+        return dismiss(REPLACED);
     }
     if replica.node() == state.node { refuse(format!("both nodes have the id {}", state.node)) } else { None }
 }
 
-/// Keeps a link connected. Tells the replicas if the port refuses after a connection has ended. That happens once for
-/// each connection, so a firewall causes no elections.
-pub(super) async fn dial(member: Rc<Member>, peer: Peer) {
+/// Returns the link to a peer, and keeps it connected from now on.
+pub(super) fn kept_link(member: &Rc<Member>, peer: Peer) -> Rc<Link> {
+    if member.dialed.borrow_mut().insert(peer) {
+        member.spawn(dial(Rc::clone(member), peer));
+    }
+    member.link(peer)
+}
+
+/// Ends the links to the nodes that were removed. Their next hellos are refused.
+pub(super) fn forget_removed(member: &Member, image: &MetadataImage) {
+    let is_gone = |node: NodeId| image.removed(node).is_some() && !image.members().contains_key(&node);
+    member.links.borrow().iter().filter(|(peer, _)| is_gone(peer.0)).for_each(|(_, link)| link.close());
+    member.versions.borrow_mut().retain(|node, _| !is_gone(*node));
+    if let Some(metadata) = member.state.replica(SetId::METADATA) {
+        metadata.links.borrow_mut().retain(|node, _| !is_gone(*node));
+    }
+}
+
+/// Keeps a link connected until its node is removed. Tells the replicas if the port refuses after a connection has
+/// ended. That happens once for each connection, so a firewall causes no elections.
+async fn dial(member: Rc<Member>, peer: Peer) {
     let state = &member.state;
     let link = member.link(peer);
     let mut sessions = 0;
@@ -120,7 +152,7 @@ pub(super) async fn dial(member: Rc<Member>, peer: Peer) {
     let mut pause = PAUSE_MIN;
     let mut is_reported = true;
     let mut is_logged = false;
-    loop {
+    while state.topics.image().members().contains_key(&peer.0) {
         while link.is_taken() {
             link.ended.notified().await;
         }
@@ -153,6 +185,7 @@ pub(super) async fn dial(member: Rc<Member>, peer: Peer) {
         state.shard.sleep(pause).await;
         pause = (pause * 3 / 2).min(PAUSE_MAX);
     }
+    member.dialed.borrow_mut().remove(&peer);
 }
 
 /// Opens the control lane and the bulk lane. Returns `None` if no link is wanted after all.
@@ -169,7 +202,8 @@ async fn open_lanes(member: &Member, peer: Peer, is_probe: bool) -> io::Result<O
 /// Connects and exchanges hellos. Returns `None` if no connection is wanted after all.
 async fn open(member: &Member, peer: Peer, lane: Lane, is_probe: bool) -> io::Result<Option<Wire>> {
     let image = member.state.topics.image();
-    let (host, ports) = image.members()[&peer.0].registration.peer_address();
+    let Some(known) = image.members().get(&peer.0) else { return Ok(None) };
+    let (host, ports) = known.registration.peer_address();
     let Some(port) = ports.get(usize::from(peer.1.0)) else { return Ok(None) };
     let mut wire = Wire::connect(&member.state.shard, host, *port).await?;
     if is_probe {
@@ -181,9 +215,12 @@ async fn open(member: &Member, peer: Peer, lane: Lane, is_probe: bool) -> io::Re
     };
     match wire.receive(HELLO_BYTES_MAX).await? {
         Message::Hello(_) if member.link(peer).is_taken() => Ok(None),
-        Message::Hello(theirs) if is_expected(&theirs) => wire.send(lane.confirmation()).await.map(|()| Some(wire)),
-        Message::Refusal(Refusal { is_replaced, reason }) => {
-            if is_replaced {
+        Message::Hello(theirs) if is_expected(&theirs) => {
+            member.levels.borrow_mut().insert(peer.0, theirs.level);
+            wire.send(lane.confirmation()).await.map(|()| Some(wire))
+        }
+        Message::Refusal(Refusal { is_final, reason }) => {
+            if is_final {
                 member.leave(&reason);
             }
             Err(io::Error::other(reason))
@@ -269,6 +306,9 @@ fn handle(member: &Rc<Member>, peer: Peer, session: &Rc<Session>, message: Messa
                     Call::Relay => relay::handle(&member, body.bytes()).await.unwrap_or_else(malformed),
                     Call::Digests | Call::Verdict => {
                         comparing::replica::handle(&member.state, call, body.bytes()).await
+                    }
+                    Call::Extents | Call::Progress | Call::End | Call::Arrive => {
+                        moves::calls::handle(&member.state, call, body.bytes()).await
                     }
                     Call::Join => Err((ErrorCode::InvalidRequest, "a member cannot join".to_owned())),
                 };

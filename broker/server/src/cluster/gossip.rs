@@ -31,7 +31,7 @@ pub(super) fn hear(member: &Member, from: NodeId, news: Gossip) {
     member.links_of_others.borrow_mut().insert(from, news.linked);
     member.version_heard.notify_all();
     let own = news.sets.into_iter().filter(|status| status.leader.is_none_or(|node| node == from));
-    member.state.topics.hear(|leaders| leaders.merge(own));
+    member.state.topics.hear_of(own);
 }
 
 /// Keeps [`Leaders::is_informed`](crate::shard::leaders::Leaders::is_informed) true to the facts. Runs on shard 0.
@@ -62,7 +62,7 @@ pub(super) async fn spread(member: Rc<Member>) {
             let known = Arc::clone(&leaders);
             let merge = async move |there: Rc<ShardState>| {
                 there.topics.hear(|leaders| {
-                    leaders.merge(known.statuses.values().cloned());
+                    leaders.merge(&there.topics.image(), known.statuses.values().cloned());
                     if there.index != ShardIndex(0) {
                         leaders.is_informed = known.is_informed;
                         leaders.linked.clone_from(&known.linked);

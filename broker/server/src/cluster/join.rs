@@ -10,7 +10,7 @@ use futures_util::future::{Either, select};
 use ouzel_broker_core::{BatchLimits, Command, MetadataError, MetadataImage, Registration};
 use ouzel_protocol::native::{FRAME_BYTES_MAX, Field, Reader};
 use ouzel_protocol::peer::{Call, Hello, Message, Payload, Request};
-use ouzel_protocol::{ErrorCode, NodeId, ReplicaId, SetId, ShardIndex};
+use ouzel_protocol::{ErrorCode, FeatureLevel, NodeId, ReplicaId, SetId, ShardIndex};
 use ouzel_runtime::{Listener, Shard, timeout_at};
 
 use super::batch_limits;
@@ -71,7 +71,7 @@ impl Applicant<'_> {
             return self.ask_all(shard).await;
         }
         let replica = self.list.is_first.then(|| ReplicaId::first(self.node));
-        let hello = Hello { cluster_id: 0, replica, shard: ShardIndex(0), features: 0 };
+        let hello = Hello { cluster_id: 0, replica, shard: ShardIndex(0), level: FeatureLevel::NEWEST };
         match select(pin!(self.ask_all(shard)), pin!(greet_as_empty(shard, listener, hello))).await {
             Either::Left((image, _)) => image,
             Either::Right((never, _)) => match never {},
@@ -144,8 +144,17 @@ impl Applicant<'_> {
             return refused(ErrorCode::PolicyViolation, flaw);
         }
         let cluster_id = self.known.cluster_id().map_or(0, |id| id.0);
-        wire.send(Message::Hello(Hello { cluster_id, replica: None, shard: ShardIndex(0), features: 0 })).await?;
+        wire.send(Message::Hello(Hello {
+            cluster_id,
+            replica: None,
+            shard: ShardIndex(0),
+            level: FeatureLevel::NEWEST,
+        }))
+        .await?;
         match wire.receive(HELLO_BYTES_MAX).await? {
+            Message::Refusal(refusal) if refusal.is_final => {
+                return refused(ErrorCode::PolicyViolation, refusal.reason);
+            }
             Message::Refusal(refusal) => {
                 let reason = format!("{}; only an empty data directory can join it", refusal.reason);
                 return refused(ErrorCode::InvalidRequest, reason);
@@ -194,12 +203,12 @@ pub(super) async fn admit(
     // The old member never votes again, and only a majority without it can replace it.
     let image = state.topics.image();
     let leaders = state.topics.leaders();
-    for (id, set) in image.sets().filter(|(_, set)| set.nodes.contains(&node)) {
+    for (id, _) in image.sets().filter(|(_, set)| set.nodes.contains(&node)) {
         let in_sync = leaders.leader(id).map_or(&[][..], |_| &leaders.statuses[&id].in_sync);
         // A first join may have been interrupted. The metadata set has fewer voters then than it plans.
         let is_unused = id == SetId::METADATA && image.node(node).is_none();
         if !is_unused
-            && in_sync.iter().filter(|other| leaders.is_live(**other)).count() <= image.plan(set).voters.len() / 2
+            && in_sync.iter().filter(|other| leaders.is_live(**other)).count() <= image.plan(id).voters.len() / 2
         {
             return Err((
                 ErrorCode::NotEnoughReplicas,
@@ -216,16 +225,16 @@ pub(super) async fn admit(
 pub(super) async fn announce_start(member: Rc<Member>) {
     let state = &member.state;
     let node = member.state.node;
-    let registered = || state.topics.image().members()[&node].registration.clone();
-    let registration = state.addresses.registration(registered().directory_id, member.rack.clone());
+    let registered = || state.topics.image().members().get(&node).map(|own| own.registration.clone());
+    let Some(known) = registered() else { return };
+    let registration = state.addresses.registration(known.directory_id, member.rack.clone());
+    let is_registered = || registered().is_none_or(|known| known == registration);
     let start = Command::NodeStarted { node, incarnation: state.topics.incarnation, shards: registration.shards() };
     let mut is_logged = false;
-    while !state.topics.leaders().is_started || registered() != registration {
+    while !state.topics.leaders().is_started || !is_registered() {
         let register =
             Command::RegisterNode { node, registration: registration.clone(), replaces: None, may_lose: false };
-        if let Err((_, reason)) =
-            propose(state, if registered() == registration { start.clone() } else { register }).await
-        {
+        if let Err((_, reason)) = propose(state, if is_registered() { start.clone() } else { register }).await {
             if !std::mem::replace(&mut is_logged, true) {
                 tracing::warn!(
                     reason,

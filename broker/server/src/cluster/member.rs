@@ -1,11 +1,11 @@
 //! The state that the cluster's tasks on one shard share.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use ouzel_broker_core::MetadataImage;
-use ouzel_protocol::{ClusterId, MetadataVersion, NodeId, ReplicaId, ShardIndex};
+use ouzel_protocol::{ClusterId, FeatureLevel, MetadataVersion, NodeId, ReplicaId, SetId, ShardIndex};
 use ouzel_runtime::sync::{Event, Notify, Semaphore};
 use ouzel_runtime::{Instant, TaskHandle};
 
@@ -19,6 +19,7 @@ pub(super) type Peer = (NodeId, ShardIndex);
 
 pub(super) const REPLACED: &str =
     "another data directory has joined the cluster with this node id; only an empty one can replace it";
+pub(super) const REMOVED: &str = "this node was removed from the cluster; only an empty data directory can join again";
 
 /// One shard as a member of the cluster: its links to other nodes, and its tasks.
 pub(crate) struct Member {
@@ -29,6 +30,10 @@ pub(crate) struct Member {
     /// The bytes that this shard had appended when a peer last asked for a copy of records.
     pub(super) appended_at_copy: Cell<u64>,
     pub(super) links: RefCell<BTreeMap<Peer, Rc<Link>>>,
+    /// The peers to which a task keeps the link connected.
+    pub(super) dialed: RefCell<BTreeSet<Peer>>,
+    /// The highest feature level that each other node has named in its last hello.
+    pub(super) levels: RefCell<BTreeMap<NodeId, FeatureLevel>>,
     /// The version of the metadata that each other node has reported. Shard 0 only.
     pub(super) versions: RefCell<BTreeMap<NodeId, MetadataVersion>>,
     /// The links that each other node has reported. Shard 0 only.
@@ -40,6 +45,7 @@ pub(crate) struct Member {
     /// One permit: the leader decides a change only when all earlier ones are applied.
     pub(super) deciding: Semaphore,
     pub(super) tasks: RefCell<Vec<TaskHandle>>,
+    pub(super) replica_tasks: RefCell<BTreeMap<SetId, [TaskHandle; 4]>>,
     /// The other cluster whose member has called last.
     pub(super) claimed_by: Cell<Option<ClusterId>>,
     /// Ends the shard, and with it the broker.
@@ -56,12 +62,15 @@ impl Member {
             changes: Rc::default(),
             appended_at_copy: Cell::new(0),
             links: RefCell::default(),
+            dialed: RefCell::default(),
+            levels: RefCell::default(),
             versions: RefCell::default(),
             links_of_others: RefCell::default(),
             relayed_at: RefCell::default(),
             version_heard: Notify::new(),
             deciding: Semaphore::new(1),
             tasks: RefCell::default(),
+            replica_tasks: RefCell::default(),
             claimed_by: Cell::new(None),
             failed: Rc::clone(failed),
         })
@@ -76,9 +85,15 @@ impl Member {
         }));
     }
 
+    /// Starts a task that runs until the stop, and takes turns with clients.
+    pub(super) fn spawn_in_background(&self, task: impl Future<Output = ()> + 'static) {
+        self.tasks.borrow_mut().push(self.state.shard.spawn(task));
+    }
+
     /// Ends all replicas. Call it before the log is closed.
     pub(crate) fn stop(&self) {
         self.tasks.take().iter().for_each(TaskHandle::cancel);
+        self.replica_tasks.take().values().flatten().for_each(TaskHandle::cancel);
         self.state.replicas.take();
     }
 
@@ -90,6 +105,9 @@ impl Member {
     pub(super) fn displaced_by(&self, image: &MetadataImage) -> Option<&'static str> {
         let node = self.state.node;
         let incarnation = self.state.topics.incarnation;
+        if image.removed(node) >= Some(self.id) {
+            return Some(REMOVED);
+        }
         if image.members().get(&node).is_none_or(|member| member.id != self.id) {
             return Some(REPLACED);
         }

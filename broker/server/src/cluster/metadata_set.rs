@@ -74,6 +74,6 @@ impl Machine for Metadata {
     }
 
     fn announce(&self, status: SetStatus) {
-        self.state.topics.hear(|leaders| leaders.merge([status]));
+        self.state.topics.hear_of([status]);
     }
 }

@@ -92,11 +92,9 @@ async fn forward(member: &Rc<Member>, commands: Vec<Command>) -> Result<Outcomes
     let (version, outcomes) =
         read_outcomes(&response, commands.len()).map_err(|error| (ErrorCode::Unknown, error.to_string()))?;
     state.topics.until(|| state.published.get() >= version).await;
-    if commands
-        .iter()
-        .any(|command| matches!(command, Command::CreateTopic { .. } | Command::AlterTopic { partitions: Some(_), .. }))
-    {
-        let has_leaders = || state.topics.leaders().statuses.len() >= state.topics.image().sets().count();
+    if commands.iter().any(Command::adds_partitions) {
+        let has_leaders =
+            || state.topics.image().sets().all(|(id, _)| state.topics.leaders().statuses.contains_key(&id));
         // Clients retry if the first elections take longer.
         let _ = timeout_at(&state.shard, state.shard.now() + SPREAD_WAIT, state.topics.until(has_leaders)).await;
     }
@@ -140,10 +138,12 @@ async fn decide(member: &Member, commands: Vec<Command>) -> PeerResponse {
     if earlier.committed().await.is_err() || !hold.is_confirmed(&replica).await {
         return Err(leaderless());
     }
+    let checks: Vec<_> = commands.iter().map(|command| check_level(member, command)).collect();
+    let commands = commands.into_iter().zip(&checks).filter_map(|(command, check)| check.is_ok().then_some(command));
     let base = state.topics.version();
     let mut draft = Draft::of(&state.topics.image());
     let term_max = state.topics.leaders().statuses.values().map(|status| status.term).max().unwrap_or(0);
-    let decided = draft.decide_all(state, commands, term_max);
+    let mut decided = draft.decide_all(state, commands.collect(), term_max).into_iter();
     let version = draft.image.version();
     if !draft.records.is_empty() {
         let write = |body: &mut Vec<u8>| {
@@ -157,13 +157,33 @@ async fn decide(member: &Member, commands: Vec<Command>) -> PeerResponse {
     spread(member, version).await;
     let mut response = Vec::new();
     version.write(&mut response);
-    for outcome in decided {
-        let refused = |error| (error_map::of_metadata(&error), error.to_string().into_bytes());
-        let (code, bytes) = outcome.map_or_else(refused, |record| (ErrorCode::None, record.encode()));
+    for check in checks {
+        let refused = |error| (error_map::of_metadata(&error), error.to_string());
+        let outcome = check.and_then(|()| decided.next().expect("each command has an outcome").map_err(refused));
+        let (code, bytes) =
+            outcome.map_or_else(|(code, text)| (code, text.into_bytes()), |record| (ErrorCode::None, record.encode()));
         (code, bytes.len()).write(&mut response);
         response.extend(bytes);
     }
     Ok(Bytes::from(response))
+}
+
+/// Refuses to raise the feature level unless every other node has a link, and has named that level in its hello.
+fn check_level(member: &Member, command: &Command) -> Result<(), (ErrorCode, String)> {
+    let state = &member.state;
+    let image = state.topics.image();
+    let &Command::RaiseLevel { level } = command else { return Ok(()) };
+    for node in image.members().keys().filter(|node| **node != state.node && level > image.level()) {
+        let reason = match member.levels.borrow().get(node).filter(|_| state.topics.leaders().linked.contains(node)) {
+            None => format!("node {node} is down, so its version is unknown: start it"),
+            Some(theirs) if *theirs < level => {
+                format!("node {node} supports only level {theirs}: give it the new binary")
+            }
+            Some(_) => continue,
+        };
+        return Err((ErrorCode::PolicyViolation, reason));
+    }
+    Ok(())
 }
 
 /// Waits a while until every node that can be reached has a version, because the client may ask any of them next.

@@ -7,24 +7,21 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
-use ouzel_protocol::SetId;
+use ouzel_broker_core::Phase;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{Call, ListRequest, Manifest, Operation, SetStatus, Snapshot, operations};
-use ouzel_runtime::timeout_at;
+use ouzel_protocol::{BatchHeader, LeaderEpoch, PartitionId, SetId};
 use ouzel_storage::BatchOrigin;
 
 use crate::cluster::copy::changes::Changes;
-use crate::cluster::copy::pull::{Puller, raise_log_starts, unless_deleted};
+use crate::cluster::copy::pull::{Puller, Terms, raise_log_starts, unless_deleted};
+use crate::cluster::copy::source::await_metadata;
 use crate::cluster::member::Member;
 use crate::replication::machine::{ApplyError, Machine, Source};
 use crate::shard::state::ShardState;
-
-/// Longest wait for the metadata of a manifest.
-const METADATA_WAIT: Duration = Duration::from_secs(1);
 
 struct Records {
     state: Rc<ShardState>,
@@ -62,14 +59,15 @@ impl Machine for Records {
     ) -> LocalBoxFuture<'a, Result<(), ApplyError>> {
         Box::pin(async move {
             let Manifest { token, partitions, .. } = self.list(&sources[0], snapshot.index).await?;
-            let pulled = self.puller.pull(sources, &partitions).await;
+            let terms = Terms { version: self.state.topics.image().set_changed(self.set), rate: &|| None };
+            let pulled = self.puller.pull(sources, &partitions, terms).await;
             self.changes.forget(self.set);
             pulled.inspect(|()| self.copied.set(Some(token)))
         })
     }
 
     fn announce(&self, status: SetStatus) {
-        self.state.topics.hear(|leaders| leaders.merge([status]));
+        self.state.topics.hear_of([SetStatus { changed: self.state.topics.image().set_changed(self.set), ..status }]);
     }
 }
 
@@ -81,9 +79,15 @@ impl Records {
         ListRequest { set: self.set, index, copied: self.copied.take() }.encode(&mut request);
         let response = leader.link.call(Call::List, request).await.map_err(|(_, text)| ApplyError::Leader(text))?;
         let manifest = Manifest::decode(&response)?;
-        let version = manifest.version;
-        let reached = timeout_at(&state.shard, state.shard.now() + METADATA_WAIT, state.topics.reached(version)).await;
-        reached.map_err(|_| ApplyError::Leader(format!("this node waits for version {version} of the metadata")))?;
+        await_metadata(state, manifest.version).await.map_err(|(_, text)| ApplyError::Leader(text))?;
+        let image = state.topics.image();
+        // A start may have lost a copy that had arrived. The metadata of that start lifts the seal, or has the switch.
+        let is_unsure = !state.topics.leaders().is_started
+            && image.begun_moves().any(|(_, moving)| moving.phase == Phase::Sealed && moving.set == Some(self.set));
+        // An older list omits partitions (rule V4).
+        if manifest.version < image.set_changed(self.set) || is_unsure {
+            return Err(ApplyError::Leader("partitions have moved since its list of them".to_owned()));
+        }
         Ok(manifest)
     }
 
@@ -100,6 +104,9 @@ impl Records {
                 })
                 .await;
             match operation {
+                Operation::Batch { header: BatchHeader { leader_epoch: epoch, .. }, .. }
+                | Operation::Deletion(_, epoch)
+                    if self.is_late(id, epoch) => {}
                 Operation::Batch { mut header, bytes, position } => {
                     if Mutation::BatchAppliedTwice.is_active() {
                         header.base_offset = state.store.end_offset(id).unwrap_or(header.base_offset);
@@ -107,9 +114,16 @@ impl Records {
                     let origin = BatchOrigin { set: self.set, index, position, bytes: bytes.len() };
                     unless_deleted(state.store.apply(id, &header, bytes, Some(origin)).await)?;
                 }
-                Operation::LogStart(offset) => log_starts.push((id, offset)),
+                Operation::Deletion(offset, _) | Operation::LogStart(offset) => log_starts.push((id, offset)),
+                // Every later leader has applied this, so it knows the seal (rule V1).
+                Operation::Fence(seal) => state.topics.reached(seal).await,
             }
         }
         raise_log_starts(&state.store, log_starts).await
+    }
+
+    /// Returns whether an operation is from an earlier stay of its partition in this set (rule V5).
+    fn is_late(&self, id: PartitionId, epoch: LeaderEpoch) -> bool {
+        self.state.topics.image().locate(id).is_some_and(|(.., partition)| epoch < partition.leader_epoch)
     }
 }

@@ -55,7 +55,13 @@ impl TombstoneWaits {
         let waits = std::mem::take(&mut self.0);
         let mut ends = BTreeMap::new();
         let mut questions: BTreeMap<SetId, Vec<CompactedPartition>> = BTreeMap::new();
+        let image = state.topics.image();
         for (set, partition) in due.filter(|_| !Mutation::TombstoneLeavesEarly.is_active()) {
+            let is_settled = image.locate(partition).is_some_and(|(.., now)| now.set == Some(set));
+            if !is_settled || image.begun_move(partition).is_some() {
+                ends.insert(partition, Offset::ZERO);
+                continue;
+            }
             let own = state.store.compaction_progress(partition);
             let wait = waits.get(&partition).copied();
             ends.insert(partition, wait.map_or(Offset::ZERO, |wait| wait.end));
@@ -66,7 +72,6 @@ impl TombstoneWaits {
                 questions.entry(set).or_default().push(CompactedPartition { partition, awaited });
             }
         }
-        let image = state.topics.image();
         let requests = questions.iter().flat_map(|(set, all)| all.chunks(PARTITION_COUNT_MAX).map(|some| (*set, some)));
         let lowest = join_all(requests.map(|(set, some)| lowest_compacted_to(state, &image, set, some))).await;
         for (asked, end) in questions.values().flatten().zip(lowest.into_iter().flatten()) {

@@ -142,6 +142,9 @@ impl CoordinatorRef {
         let set = self.state().topics.owned(self.coordinator.at).ok().and_then(|partition| partition.set);
         if let Some(replica) = set.and_then(|set| self.state().replica(set)) {
             replica.drained().await;
+        } else if !self.state().topics.image().members().is_empty() {
+            // A seal may have ended that coordinator. If the log is poisoned, the first append fails.
+            let _ = self.state().store.flush().await;
         }
         let groups = {
             let _turn = self.groups.loading.acquire(1).await;

@@ -192,7 +192,8 @@ pub(super) async fn remove(state: &ShardState, partitions: Vec<PartitionId>) {
     }
 }
 
-/// Removes snapshots that earlier starts left behind for deleted partitions. One shard does this for the whole node.
+/// Removes snapshots that earlier starts left behind for partitions that are deleted or have moved. One shard does
+/// this for the whole node.
 pub(super) async fn remove_strays(state: &ShardState) {
     let directory = file::directory(state.store.data_dir());
     let Ok(entries) = state.shard.fs().read_dir(&directory).await else { return };
@@ -200,7 +201,9 @@ pub(super) async fn remove_strays(state: &ShardState) {
     // it.
     let topic = super::offsets_topic(state);
     let partitions = topic.iter().flat_map(|topic| &topic.partitions);
-    let known: BTreeSet<PartitionId> = partitions.map(|partition| partition.partition_id).collect();
+    let image = state.topics.image();
+    let here = partitions.filter(|partition| image.replicas(partition).contains(&state.node));
+    let known: BTreeSet<PartitionId> = here.map(|partition| partition.partition_id).collect();
     let found = entries.iter().filter_map(|entry| file::partition_of(&entry.name));
     let strays = found.filter(|id| !known.contains(id)).collect();
     remove(state, strays).await;

@@ -1,14 +1,17 @@
 //! The calls that another thread can send to one shard. Each goes into the shard's admin queue at once, or is refused.
 //! No call blocks. The caller sets its own time limit, and gives a call up by dropping the receiver.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ouzel_broker_core::Command;
-use ouzel_protocol::ErrorCode;
+use ouzel_protocol::peer::MoveProgress;
+use ouzel_protocol::{ErrorCode, NodeId, PartitionId};
 use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_runtime::{Mailbox, SendError};
 
 use crate::change_log::Requester;
+use crate::cluster::moves;
 use crate::groups::Groups;
 use crate::groups::errors::CoordinatorError;
 use crate::handle::reading::{self, ReadPart, ReadStart};
@@ -148,6 +151,11 @@ impl ShardHandle {
         self.send(Call::<ShardParts>::in_task(async move |here| {
             metadata_changes::change(&here.state, &requester, command).await
         }))
+    }
+
+    /// Requests the progress of each new copy of a move. Only shard 0 has links to all nodes.
+    pub fn move_progress(&self) -> PendingResponse<BTreeMap<(PartitionId, NodeId), MoveProgress>> {
+        self.send(Call::<ShardParts>::in_task(async |here| moves::calls::progress(&here.state).await))
     }
 
     /// Begins to compare the replicas of one topic, or of all. With `repairs`, replicas that differ are rewritten. Only

@@ -71,9 +71,9 @@ impl View {
 
     /// Returns all replica sets, that of the metadata first.
     pub fn sets(&self) -> impl Iterator<Item = SetSummary> {
-        self.image.sets().map(|(id, set)| {
+        self.image.sets().map(|(id, _)| {
             let status = self.leaders.statuses.get(&id);
-            let voters = self.image.plan(set).voters.into_iter().map(|voter| voter.node());
+            let voters = self.image.plan(id).voters.into_iter().map(|voter| voter.node());
             let keeps_up =
                 |node: &NodeId| self.leaders.is_live(*node) && status.is_some_and(|known| known.in_sync.contains(node));
             SetSummary {

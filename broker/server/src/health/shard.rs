@@ -51,7 +51,7 @@ pub(crate) fn backlog(state: &ShardState) -> Option<String> {
     }
     let is_in_sync = |id| leaders.leader(id).is_some() && leaders.statuses[&id].in_sync.contains(&state.node);
     let behind = sets_here(state, &image)
-        .filter(|(id, set)| votes(state, &image, set) && (!is_in_sync(*id) || replica_fault(state, *id).is_some()))
+        .filter(|(id, _)| votes(state, &image, *id) && (!is_in_sync(*id) || replica_fault(state, *id).is_some()))
         .count();
     (behind > 0).then(|| format!("shard {} is behind in {}", state.index, counted(behind, "replica set")))
 }
@@ -69,7 +69,7 @@ fn faults(state: &ShardState) -> Vec<Fault> {
         faults.extend(image.differing_settings().iter().map(Reason::from).map(Fault::SettingDiffers));
     }
     for (id, set) in sets_here(state, &image) {
-        faults.extend(replica_fault(state, id).filter(|_| votes(state, &image, set)));
+        faults.extend(replica_fault(state, id).filter(|_| votes(state, &image, id)));
         faults.extend(unlinked(state, &image, (id, set)).into_iter().map(Fault::Unreachable));
     }
     let damaged: BTreeSet<_> = state.store.damaged_ranges().iter().map(|damage| damage.partition).collect();
@@ -85,7 +85,7 @@ fn sets_here<'a>(state: &ShardState, image: &'a MetadataImage) -> impl Iterator<
 }
 
 /// Returns whether this node should vote in a set. Further nodes follow the metadata without a vote.
-fn votes(state: &ShardState, image: &MetadataImage, set: &ReplicaSet) -> bool {
+fn votes(state: &ShardState, image: &MetadataImage, set: SetId) -> bool {
     image.plan(set).voters.iter().any(|voter| voter.node() == state.node)
 }
 

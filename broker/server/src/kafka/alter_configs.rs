@@ -18,6 +18,9 @@ use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
+/// The key that changes the replication factor of a topic, as in Redpanda. It must be the only one.
+const FACTOR: &str = "replication.factor";
+
 /// Keys with their new values. `None` returns a key to its default.
 type Changes = Vec<(String, Option<String>)>;
 
@@ -96,14 +99,20 @@ fn to_alter(
             let config = known_topic(state, name)?.config.clone();
             let names = TopicConfig::settings().iter().map(|setting| setting.name).collect();
             let configs = changes(&Subject { config, find: TopicConfig::setting, names })?;
-            Ok(Command::AlterTopic { name: name.to_owned(), partitions: None, configs })
+            match &configs[..] {
+                [(key, Some(text))] if key == FACTOR => {
+                    Ok(Command::SetFactor { name: name.to_owned(), factor: positive(key, text)? })
+                }
+                _ => Ok(Command::AlterTopic { name: name.to_owned(), partitions: None, configs }),
+            }
         }
         // These settings are the same on all brokers, so a change for one broker changes all.
         resource_type::BROKER if name.is_empty() || name.parse() == Ok(metadata::node(state.node)) => {
             let config = TopicConfig::clone(state.topics.image().topic_defaults());
             let names = ClusterSettings::defaults().map(|(name, _)| name).collect();
             let configs = changes(&Subject { config, find: TopicConfig::setting_of_broker, names })?;
-            Ok(Command::AlterCluster { configs })
+            let of_throttle = if name.is_empty() { None } else { throttle(state, &configs)? };
+            Ok(of_throttle.unwrap_or(Command::AlterCluster { configs }))
         }
         resource_type::BROKER => {
             let this_node = metadata::node(state.node);
@@ -112,6 +121,34 @@ fn to_alter(
         resource_type::BROKER_LOGGER => invalid("The log levels of this broker are read at its start.".to_owned()),
         other => invalid(format!("Unsupported resource type: {other}")),
     }
+}
+
+/// Returns the command for changes of this node's throttles, if they change nothing else.
+fn throttle(state: &ShardState, changes: &Changes) -> Result<Option<Command>, Refusal> {
+    let image = state.topics.image();
+    let before = image.traits(state.node);
+    let (mut sending, mut receiving) = (before.sending_rate, before.receiving_rate);
+    for (key, text) in changes {
+        let rate = || text.as_deref().map(|text| positive(key, text)).transpose();
+        match key.as_str() {
+            "leader.replication.throttled.rate" => sending = rate()?,
+            "follower.replication.throttled.rate" => receiving = rate()?,
+            // A node has one data directory.
+            "replica.alter.log.dirs.io.max.bytes.per.second" => {}
+            _ => return Ok(None),
+        }
+    }
+    // A single node moves nothing.
+    let changes = (sending, receiving) != (before.sending_rate, before.receiving_rate) && !image.members().is_empty();
+    let nothing = Command::AlterCluster { configs: Vec::new() };
+    Ok(Some(if changes { Command::SetThrottle { node: state.node, sending, receiving } } else { nothing }))
+}
+
+fn positive<T: TryFrom<u64>>(key: &str, text: &str) -> Result<T, Refusal> {
+    let number = text.trim().parse().ok().filter(|number| *number > 0).and_then(|number: u64| number.try_into().ok());
+    number.ok_or_else(|| {
+        Refusal::new(KafkaError::INVALID_CONFIG, format!("{key} needs a positive number, not {text:?}."))
+    })
 }
 
 /// Returns the changes of AlterConfigs: it removes every override that the request does not contain.

@@ -1,11 +1,14 @@
-//! DescribeCluster and ListPartitionReassignments. No partition ever moves to other nodes.
+//! DescribeCluster and UnregisterBroker.
 
+use ouzel_broker_core::{Command, Departure};
+use ouzel_protocol::NodeId;
 use ouzel_protocol::kafka::{
     AUTHORIZED_OPERATIONS_NONE, ClusterBroker, DescribeClusterRequest, DescribeClusterResponse, KafkaError,
-    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
+    UnregisterBrokerRequest, UnregisterBrokerResponse,
 };
 
 use super::metadata::{self, CLUSTER_OPERATIONS};
+use super::refusal::{change_all, error_code, error_message};
 use crate::connection::advertised_nodes::{advertised_nodes, registered_nodes};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
@@ -58,13 +61,12 @@ pub(super) fn describe(connection: &KafkaConnection, request: &KafkaRequest, tic
     ticket.respond(connection, &response)
 }
 
-pub(super) fn list_reassignments(
-    connection: &KafkaConnection,
-    request: &KafkaRequest,
-    ticket: Ticket,
-) -> HandlerResult {
-    let _: ListPartitionReassignmentsRequest<'_> = request.message()?;
-    let response =
-        ListPartitionReassignmentsResponse { error_message: None, ..ListPartitionReassignmentsResponse::default() };
-    ticket.respond(connection, &response)
+/// Begins the removal of a node. It stays a member until its partitions have moved.
+pub(super) async fn unregister(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+    let body: UnregisterBrokerRequest = request.message()?;
+    let command =
+        Command::SetDeparture { node: NodeId(body.broker_id.cast_unsigned()), departure: Some(Departure::Removal) };
+    let outcomes = change_all(&connection.state, request.requester(connection), vec![Ok(((), command))], false).await;
+    let (error_code, error_message) = (error_code(&outcomes[0]), error_message(&outcomes[0]));
+    ticket.respond(connection, &UnregisterBrokerResponse { error_code, error_message, throttle_time_ms: 0 })
 }

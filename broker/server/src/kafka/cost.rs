@@ -34,6 +34,7 @@ fn row_bytes(api: ApiKey) -> (usize, usize) {
         | ApiKey::DescribeLogDirs
         | ApiKey::DescribeProducers
         | ApiKey::ListPartitionReassignments
+        | ApiKey::ElectLeaders
         | ApiKey::DeleteRecords => (256, STATUS_PARTITION_BYTES),
         ApiKey::FindCoordinator
         | ApiKey::DescribeGroups
@@ -43,6 +44,8 @@ fn row_bytes(api: ApiKey) -> (usize, usize) {
         | ApiKey::DescribeTopicPartitions
         | ApiKey::SyncGroup
         | ApiKey::LeaveGroup => (640, 128),
+        // A partition may have a command and a message.
+        ApiKey::AlterPartitionReassignments => (256, 1024),
         // A row stands for all settings of a topic.
         ApiKey::CreateTopics | ApiKey::AlterConfigs => (5120, 256),
         // Enough for a command, its outcome and an error message of the greatest length.

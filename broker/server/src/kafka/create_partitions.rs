@@ -67,8 +67,16 @@ fn to_add(state: &ShardState, topic_request: &CreatePartitionsTopic<'_>) -> Resu
             );
             return refused(KafkaError::INVALID_REPLICA_ASSIGNMENT, message);
         }
-        for assignment in assignments {
-            replicas::check(state, &assignment.broker_ids)?;
+        let replicas = assignments.iter().map(|assignment| replicas::check(state, &assignment.broker_ids));
+        let replicas: Vec<_> = replicas.collect::<Result<_, _>>()?;
+        if replicas.iter().any(|nodes| nodes.len() != usize::from(topic.replication_factor)) {
+            let message =
+                format!("Each new partition needs {} replica(s), as the others have.", topic.replication_factor);
+            return refused(KafkaError::INVALID_REPLICA_ASSIGNMENT, message);
+        }
+        if !state.topics.image().members().is_empty() {
+            let partitions = u32::try_from(wanted).unwrap_or(u32::MAX);
+            return Ok(Command::AddAssigned { name: topic_request.name.to_owned(), partitions, replicas });
         }
     }
     Ok(Command::AlterTopic {

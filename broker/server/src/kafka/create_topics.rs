@@ -1,13 +1,13 @@
 //! CreateTopics: each topic is checked on its own and has its own outcome; all are created together.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ouzel_broker_core::{ClusterKey, Command, ConfigEntry, TopicConfig};
 use ouzel_protocol::kafka::{
     CreatableTopic, CreateTopicsRequest, CreateTopicsResponse, CreatedConfig, CreatedTopic, KafkaError, RowWriter,
 };
-use ouzel_protocol::{TopicId, check_topic_name};
+use ouzel_protocol::{NodeId, TopicId, check_topic_name};
 
 use super::metadata::creates_on_first_use;
 use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
@@ -123,14 +123,20 @@ fn to_create(
         // Scripts search for this text.
         return Err(Refusal::new(KafkaError::TOPIC_ALREADY_EXISTS, format!("Topic '{name}' already exists.")));
     }
-    let (partitions, replication_factor) = counts(state, topic_request)?;
+    let replicas = assigned(state, topic_request)?;
+    let of_assigned = replicas.first().map(|nodes| Ok((replicas.len() as u32, nodes.len() as u16)));
+    let (partitions, replication_factor) = of_assigned.unwrap_or_else(|| counts(state, topic_request))?;
     let configs = configs(topic_request)?;
     let topic_id = TopicId(state.shard.random().max(1));
     let entries = configs.iter().map(|(key, value)| (key.as_str(), value.as_str()));
     // Illegal settings are refused when the command is proposed, with a message of their own.
     let effective = TopicConfig::from_entries(entries).unwrap_or_default();
     let effective = effective.following(state.topics.image().topic_defaults());
-    let command = Command::CreateTopic { name: name.to_owned(), topic_id, partitions, replication_factor, configs };
+    let command = if replicas.is_empty() || state.topics.image().members().is_empty() {
+        Command::CreateTopic { name: name.to_owned(), topic_id, partitions, replication_factor, configs }
+    } else {
+        Command::CreateAssigned { name: name.to_owned(), topic_id, replicas, configs }
+    };
     forming::check(state, &command).map_err(|(code, message)| Refusal::new(error_map::kafka(code), message))?;
     let created = NewTopic {
         topic_id: if validate_only { TopicId(0) } else { topic_id },
@@ -148,9 +154,6 @@ fn to_create(
 
 /// Returns the number of partitions and of replicas for a new topic. 0 replicas stand for the default.
 fn counts(state: &ShardState, topic_request: &CreatableTopic<'_>) -> Result<(u32, u16), Refusal> {
-    if !topic_request.assignments.is_empty() {
-        return Ok((assigned(state, topic_request)?, 1));
-    }
     let partitions = match topic_request.num_partitions {
         BROKERS_CHOICE => state.topics.setting(ClusterKey::Partitions) as u32,
         count => u32::try_from(count).ok().filter(|count| *count > 0).ok_or_else(|| {
@@ -168,9 +171,12 @@ fn counts(state: &ShardState, topic_request: &CreatableTopic<'_>) -> Result<(u32
     Ok((partitions, replication_factor))
 }
 
-/// Returns the number of partitions that a client placed by hand. Their indexes must begin at 0 and have no gap, and
-/// each partition must be on this node.
-fn assigned(state: &ShardState, topic_request: &CreatableTopic<'_>) -> Result<u32, Refusal> {
+/// Returns the nodes of each partition, if a client has placed them by hand. Their indexes must begin at 0 and have no
+/// gap.
+fn assigned(state: &ShardState, topic_request: &CreatableTopic<'_>) -> Result<Vec<Vec<NodeId>>, Refusal> {
+    if topic_request.assignments.is_empty() {
+        return Ok(Vec::new());
+    }
     let refused = |error, message: String| Err(Refusal::new(error, message));
     for (is_given, what) in [
         (topic_request.num_partitions != BROKERS_CHOICE, "numPartitions"),
@@ -181,20 +187,19 @@ fn assigned(state: &ShardState, topic_request: &CreatableTopic<'_>) -> Result<u3
             return refused(KafkaError::INVALID_REQUEST, message);
         }
     }
-    let mut indices = BTreeSet::new();
+    let mut indices = BTreeMap::new();
     for assignment in &topic_request.assignments {
-        replicas::check(state, &assignment.broker_ids)?;
-        if !indices.insert(assignment.partition_index) {
+        if indices.insert(assignment.partition_index, replicas::check(state, &assignment.broker_ids)?).is_some() {
             let index = assignment.partition_index;
             let message = format!("Found multiple manual partition assignments for partition {index}");
             return refused(KafkaError::INVALID_REPLICA_ASSIGNMENT, message);
         }
     }
-    if !indices.iter().copied().eq((0..).take(indices.len())) {
+    if !indices.keys().copied().eq((0..).take(indices.len())) {
         let message = "partitions should be a consecutive 0-based integer sequence".to_owned();
         return refused(KafkaError::INVALID_REPLICA_ASSIGNMENT, message);
     }
-    Ok(u32::try_from(indices.len()).unwrap_or(u32::MAX))
+    Ok(indices.into_values().collect())
 }
 
 fn configs(topic_request: &CreatableTopic<'_>) -> Result<Vec<(String, String)>, Refusal> {

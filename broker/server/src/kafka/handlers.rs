@@ -11,8 +11,9 @@ use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::kafka::{
     acls, alter_configs, api_versions, cluster, config_resources, cost, create_partitions, create_topics,
-    delete_records, delete_topics, describe_configs, describe_producers, features, groups, init_producer_id,
-    leader_epoch, list_offsets, log_dirs, metadata, over_budget, quorum, topic_partitions,
+    delete_records, delete_topics, describe_configs, describe_producers, elect_leaders, features, groups,
+    init_producer_id, leader_epoch, list_offsets, log_dirs, metadata, over_budget, quorum, reassignments,
+    topic_partitions,
 };
 use crate::shard::work_memory::Growth;
 
@@ -70,7 +71,10 @@ async fn dispatch(connection: &KafkaConnection, request: &KafkaRequest, mut tick
         ApiKey::UpdateFeatures => features::update(connection, request, ticket),
         ApiKey::DescribeCluster => cluster::describe(connection, request, ticket),
         ApiKey::DescribeLogDirs => log_dirs::handle(connection, request, ticket).await,
-        ApiKey::ListPartitionReassignments => cluster::list_reassignments(connection, request, ticket),
+        ApiKey::ListPartitionReassignments => reassignments::list(connection, request, ticket),
+        ApiKey::AlterPartitionReassignments => reassignments::alter(connection, request, ticket).await,
+        ApiKey::ElectLeaders => elect_leaders::handle(connection, request, ticket).await,
+        ApiKey::UnregisterBroker => cluster::unregister(connection, request, ticket).await,
         _ => Err(ConnectionError::Protocol("an api without a handler")),
     }
 }
@@ -118,5 +122,8 @@ fn is_always_change(api: ApiKey) -> bool {
             | ApiKey::AlterConfigs
             | ApiKey::IncrementalAlterConfigs
             | ApiKey::DeleteRecords
+            | ApiKey::AlterPartitionReassignments
+            | ApiKey::ElectLeaders
+            | ApiKey::UnregisterBroker
     )
 }

@@ -211,7 +211,7 @@ pub(super) fn partition_metadata<'a>(
     let image = state.topics.image();
     let leaders = state.topics.leaders();
     let present = leaders.resolve(&image, partition);
-    let replicas = image.replicas(partition).iter().copied();
+    let replicas = image.assigned(partition);
     let leader = present.leader.filter(|leader| nodes.iter().any(|advertised| advertised.id == *leader)).map(node);
     MetadataPartition {
         error_code: if leader.is_some() { KafkaError::NONE } else { KafkaError::LEADER_NOT_AVAILABLE },

@@ -97,6 +97,12 @@ impl<'a> Refused<'a> {
             ApiKey::ListPartitionReassignments => {
                 self.whole(refused!(ListPartitionReassignmentsResponse { error_message }))
             }
+            ApiKey::AlterPartitionReassignments => {
+                self.whole(refused!(AlterPartitionReassignmentsResponse { error_message }))
+            }
+            ApiKey::ElectLeaders if self.request.version == 0 => self.elections(),
+            ApiKey::ElectLeaders => self.whole(refused!(ElectLeadersResponse)),
+            ApiKey::UnregisterBroker => self.whole(refused!(UnregisterBrokerResponse { error_message })),
             ApiKey::OffsetDelete => self.whole(refused!(OffsetDeleteResponse)),
             ApiKey::DescribeQuorum => self.whole(refused!(DescribeQuorumResponse)),
             ApiKey::UpdateFeatures => self.whole(refused!(UpdateFeaturesResponse { error_message })),
@@ -254,6 +260,16 @@ impl<'a> Refused<'a> {
             let rows =
                 topic.partition_indexes.iter().map(|partition_index| refused!(ProducersPartition { partition_index }));
             writer.push_nested(around!(ProducersTopicResponse.partitions, name: topic.name), rows)
+        })
+    }
+
+    /// Version 0 has no error code of its own.
+    fn elections(&self) -> RefusalResult {
+        let body: ElectLeadersRequest<'a> = self.request.message()?;
+        let Some(topics) = body.topic_partitions else { return Ok(None) };
+        self.write(around!(ElectLeadersResponse.replica_election_results), topics.iter(), |writer, topic| {
+            let rows = topic.partitions.iter().map(|partition_id| refused!(ElectionResult { partition_id }));
+            writer.push_nested(around!(ElectionResults.partition_result, topic: topic.topic), rows)
         })
     }
 

@@ -31,7 +31,7 @@ impl Refusal {
         Self { error, message }
     }
 
-    fn of_metadata(error: &MetadataError) -> Self {
+    pub(super) fn of_metadata(error: &MetadataError) -> Self {
         Self::new(error_map::kafka(error_map::of_metadata(error)), error.to_string())
     }
 }

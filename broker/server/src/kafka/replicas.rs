@@ -1,19 +1,23 @@
-//! Replicas that a client places by hand. A single node accepts only itself. A cluster accepts no assignment, because
-//! partitions share replica sets, whose nodes the cluster chooses. Owns the check.
+//! Replicas that a client places by hand. A single node accepts only itself. Owns the check.
 
+use ouzel_protocol::NodeId;
 use ouzel_protocol::kafka::{Array, KafkaError};
 
 use super::metadata;
 use super::refusal::Refusal;
 use crate::shard::state::ShardState;
 
-/// Checks the nodes that a client has chosen for a partition.
-pub(super) fn check(state: &ShardState, nodes: &Array<'_, i32>) -> Result<(), Refusal> {
-    if !state.topics.image().members().is_empty() {
-        let message = "This cluster places replicas by itself: leave out the manual partition assignment.";
-        return Err(Refusal::new(KafkaError::INVALID_REPLICA_ASSIGNMENT, message));
+/// Nodes of a list that are looked at. No partition has that many.
+const NODE_COUNT_MAX: usize = 6;
+
+/// Checks the nodes that a client has chosen for a partition, and returns them.
+pub(super) fn check(state: &ShardState, nodes: &Array<'_, i32>) -> Result<Vec<NodeId>, Refusal> {
+    let image = state.topics.image();
+    if image.members().is_empty() {
+        return check_single(metadata::node(state.node), nodes).map(|()| vec![state.node]);
     }
-    check_single(metadata::node(state.node), nodes)
+    let nodes: Vec<_> = nodes.iter().take(NODE_COUNT_MAX).map(|node| NodeId(node.cast_unsigned())).collect();
+    image.check_new_assignment(&nodes).map(|()| nodes).map_err(|error| Refusal::of_metadata(&error))
 }
 
 fn check_single(this_node: i32, nodes: &Array<'_, i32>) -> Result<(), Refusal> {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ouzel_broker_core::replica::{Loss, first_state, state_after_loss, state_of_sole_voter_after_loss};
-use ouzel_broker_core::{MetadataImage, ReplicaSet};
+use ouzel_broker_core::{MetadataImage, Partition, Phase, ReplicaSet};
 use ouzel_protocol::{NodeId, ReplicaId, SetId};
 use ouzel_storage::{CommittedStart, LossPolicy, RecoveryResult, StoredSet};
 
@@ -32,7 +32,12 @@ pub(super) fn give_up_lost_records(
     recovered: &mut RecoveryResult,
 ) -> Result<bool, StartError> {
     let losses: BTreeMap<_, _> = recovered.report.lost.iter().map(|lost| (lost.partition, lost)).collect();
-    let alone = image.partitions().filter(|(.., partition)| partition.set.is_none());
+    // A sealed move may have made this copy the only one.
+    let is_alone = |partition: &Partition| match image.move_of(partition.partition_id) {
+        Some(moving) if moving.phase == Phase::Sealed && moving.nodes == [setup.node] => true,
+        _ => partition.leader == Some(setup.node),
+    };
+    let alone = image.partitions().filter(|(.., partition)| is_alone(partition));
     let alone: Vec<_> = alone
         .filter_map(|(topic, index, partition)| {
             Some((topic.name.as_str(), index.0, *losses.get(&partition.partition_id)?))
@@ -91,7 +96,7 @@ pub(super) fn doubt_replicas(
         let has_hole = short.contains(&set_id)
             || damage.is_some_and(|damage| !damage.is_end_of(set_id))
             || recovered.sets.get(&set_id).is_some_and(|stored| !stored.is_sound());
-        let is_old_journal = is_outgrown(id, image, set, recovered.sets.get(&set_id));
+        let is_old_journal = is_outgrown(id, image, (set_id, set), recovered.sets.get(&set_id));
         let loss = match has_hole {
             false if damage.is_none() && !is_old_image && !is_old_journal => continue,
             false => Loss::LastWrites,
@@ -102,7 +107,7 @@ pub(super) fn doubt_replicas(
         let stored = recovered.sets.entry(set_id).or_default();
         let last_entry = stored.last_entry();
         let state = stored.state.take().unwrap_or_else(|| first_state(id, &set.founders));
-        if image.plan(set).voters == [id] {
+        if image.plan(set_id).voters == [id] {
             *stored = StoredSet { state: Some(state_of_sole_voter_after_loss(id, state)), ..StoredSet::default() };
             continue;
         }
@@ -113,9 +118,14 @@ pub(super) fn doubt_replicas(
 
 /// Returns whether a founder is the only voter by its journal, although the other voters have started. Zeroes may have
 /// replaced the end of that journal, and the founder would then lead without them.
-fn is_outgrown(id: ReplicaId, image: &MetadataImage, set: &ReplicaSet, stored: Option<&StoredSet>) -> bool {
+fn is_outgrown(
+    id: ReplicaId,
+    image: &MetadataImage,
+    (set_id, set): (SetId, &ReplicaSet),
+    stored: Option<&StoredSet>,
+) -> bool {
     let state = stored.and_then(|stored| stored.state.as_ref());
-    let planned = image.plan(set).voters;
+    let planned = image.plan(set_id).voters;
     *state.map_or(&set.founders, |state| &state.members.voters) == [id]
         && planned.len() > 1
         && planned.iter().all(|voter| image.node(voter.node()).is_some())
@@ -125,5 +135,6 @@ fn sets_with_lost_records(image: &MetadataImage, recovered: &RecoveryResult) -> 
     let lost = recovered.report.lost.iter().filter(|lost| lost.from < lost.end);
     let lost: BTreeSet<_> = lost.map(|lost| lost.partition).collect();
     let short = image.partitions().filter(|(.., partition)| lost.contains(&partition.partition_id));
-    short.filter_map(|(.., partition)| partition.set).collect()
+    let target = |partition: &Partition| image.move_of(partition.partition_id)?.set;
+    short.flat_map(|(.., partition)| partition.set.into_iter().chain(target(partition))).collect()
 }

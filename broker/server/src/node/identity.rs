@@ -55,6 +55,9 @@ pub(crate) async fn establish(
     let path = setup.data_dir.clone();
     let members = controller.image().members();
     file.state().map_or(Ok(()), |state| check(&state, setup, controller.image()))?;
+    if !members.contains_key(&setup.node) && controller.image().removed(setup.node).is_some() {
+        return Err(StartError::Removed { node: setup.node });
+    }
     if !members.is_empty() && setup.cluster.peer.is_none() {
         return Err(StartError::PeerMissing { path });
     }

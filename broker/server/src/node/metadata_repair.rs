@@ -1,6 +1,7 @@
 //! Replaces a metadata log that is damaged, missing or too old with the metadata of another node (rule G18). A node
 //! without peers is refused instead. Runs on shard 0 before the broker serves.
 
+use ouzel_broker_core::MetadataError;
 use ouzel_protocol::MetadataVersion;
 use ouzel_runtime::{Listener, Shard};
 use ouzel_storage::format::node_state::NodeState;
@@ -77,6 +78,6 @@ impl MetadataRepair<'_> {
 fn is_damage(error: &OpenError) -> bool {
     match error {
         OpenError::Log(error) => error.is_damage(),
-        OpenError::Records(_) => true,
+        OpenError::Records(error) => !matches!(error, MetadataError::LevelTooHigh { .. }),
     }
 }

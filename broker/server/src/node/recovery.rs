@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ouzel_broker_core::{Command, MetadataImage};
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::{ClusterId, Incarnation, PartitionId, SetId};
+use ouzel_protocol::{ClusterId, FeatureLevel, Incarnation, PartitionId, SetId};
 use ouzel_runtime::Shard;
 use ouzel_storage::{
     AssignedIds, CommittedStart, NodeStateFile, PartitionConfig, RecoveredShard, RecoveryProgress, RecoveryResult,
@@ -155,10 +155,12 @@ pub(crate) async fn recover(
     let journals = report.damaged.values().filter(|_| !image.members().is_empty());
     let damaged = (journals.map(|journal| journal.directory.clone()).collect(), set_aside);
     // The start is proposed twice: here to place the partitions, and again when it is committed. The partitions do not
-    // change in between.
-    let command = start_command(setup, incarnation);
+    // change in between. In a cluster they keep their slots.
+    let start = image.propose(start_command(setup, incarnation))?;
     let mut started = image.clone();
-    started.apply(&started.propose(command)?)?;
+    if image.members().is_empty() {
+        started.apply(&start)?;
+    }
     let free_bytes = shard.fs().free_bytes(&setup.data_dir).await.unwrap_or(0);
     let is_space_short = free_bytes < u64::from(setup.shards) * setup.store.journal_bytes_max;
     Ok((NodeRecovery { summary, incarnation, shards: by_shard(setup, &started, recovered), is_space_short }, damaged))
@@ -182,9 +184,9 @@ fn check_metadata(image: &MetadataImage, recovered: &RecoveryResult) -> Result<(
 fn by_shard(setup: &ShardSetup, image: &MetadataImage, mut recovered: RecoveryResult) -> Vec<RecoveredShard> {
     let mut shards: Vec<_> = (0..setup.shards).map(|_| RecoveredShard::default()).collect();
     for (topic, _, partition) in image.partitions() {
-        let Some(shard) = image.shard_on(partition, setup.node, setup.shards) else { continue };
+        let Some(shard) = image.holding_shard(partition, setup.node, setup.shards) else { continue };
         let state = recovered.partitions.remove(&partition.partition_id).expect("every live partition is recovered");
-        shards[usize::from(shard.0)].partitions.push((state, partition_config(&topic.config, partition)));
+        shards[usize::from(shard.0)].partitions.push((state, partition_config(image, topic, partition, setup.node)));
     }
     for (id, set) in image.sets() {
         shards[usize::from(set.shard(setup.shards).0)].sets.extend(recovered.sets.remove_entry(&id));
@@ -224,6 +226,8 @@ pub(crate) async fn name_cluster(shard: &Shard, controller: &mut Controller) -> 
     if controller.image().cluster_id().is_some() {
         return Ok(());
     }
+    // No older binary has seen a new cluster.
+    commit(controller, Command::RaiseLevel { level: FeatureLevel::NEWEST }).await?;
     commit(controller, Command::NameCluster { cluster_id: ClusterId::from_random(shard.random()) }).await
 }
 
@@ -291,8 +295,8 @@ fn start_command(setup: &ShardSetup, incarnation: Incarnation) -> Command {
 fn live_partitions(setup: &ShardSetup, image: &MetadataImage) -> BTreeMap<PartitionId, PartitionConfig> {
     image
         .partitions()
-        .filter(|(_, _, partition)| image.replicas(partition).contains(&setup.node))
-        .map(|(topic, _, partition)| (partition.partition_id, partition_config(&topic.config, partition)))
+        .filter(|(_, _, partition)| image.holding_shard(partition, setup.node, setup.shards).is_some())
+        .map(|(topic, _, partition)| (partition.partition_id, partition_config(image, topic, partition, setup.node)))
         .collect()
 }
 

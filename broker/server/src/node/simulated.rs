@@ -154,16 +154,19 @@ impl SimulatedShard {
     /// Returns the first reason why this shard does not see a whole cluster.
     pub fn flaw(&self) -> Option<String> {
         let leaders = self.0.topics.leaders();
-        let of_sets = self.image().sets().find_map(|(id, set)| {
+        let of_sets = self.image().sets().find_map(|(id, _)| {
             let status = leaders.statuses.get(&id);
-            let is_whole = leaders.leader(id).is_some() && status?.in_sync.len() == self.image().plan(set).voters.len();
+            let is_whole = leaders.leader(id).is_some() && status?.in_sync.len() == self.image().plan(id).voters.len();
             let replica = self.0.replica(id);
             let is_damaged = replica
                 .as_ref()
                 .is_some_and(|replica| replica.role() == Role::Damaged || replica.state().is_in_doubt());
             (!is_whole || is_damaged).then(|| format!("set {} (damaged: {is_damaged}) has {status:?}", id.0))
         });
-        of_sets.or_else(|| (!leaders.is_started).then(|| "the cluster does not know a start".to_owned()))
+        let of_moves = || self.image().moves().next().map(|(id, moving)| format!("partition {id} moves: {moving:?}"));
+        of_sets
+            .or_else(of_moves)
+            .or_else(|| (!leaders.is_started).then(|| "the cluster does not know a start".to_owned()))
     }
 
     /// Returns the health of the cluster, as `ouzel cluster status` does.

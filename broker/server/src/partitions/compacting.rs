@@ -142,6 +142,9 @@ async fn look(
                 false => Some(Offset(u64::MAX)),
             };
             let Some(tombstones_end) = tombstones_end else { continue };
+            // The new copy of a move may have an old value (rule G21).
+            let is_moving = image.begun_move(partition.partition_id).is_some();
+            let tombstones_end = if is_moving { Offset::ZERO } else { tombstones_end };
             let rules = Compaction {
                 dirty_ratio_min: f64::from(rules.dirty_ratio_min_ppm) / 1e6,
                 lag_ms_min: rules.lag_ms_min,

@@ -10,7 +10,7 @@ use std::rc::Rc;
 
 use futures_util::future::join_all;
 use ouzel_broker_core::Partition;
-use ouzel_protocol::peer::{write_batch, write_log_start};
+use ouzel_protocol::peer::{write_batch, write_deletion};
 use ouzel_protocol::{
     BatchHeader, Durability, ErrorCode, LeaderEpoch, Offset, OffsetSpec, PartitionId, ProducerId, SetId,
 };
@@ -136,6 +136,11 @@ fn append_reserved(
     taken: Instant,
 ) -> Result<DispatchedBatch, ErrorCode> {
     let partition = state.topics.owned(request.at)?;
+    // The partition may have moved during the wait (rule V8).
+    let reserved = if let AppendReservation::Set(set) = reservation { Some(set) } else { None };
+    if reserved != partition.set {
+        return Err(ErrorCode::NotLeader);
+    }
     let handle = state.store.find(partition.partition_id).map_err(|error| refused(state, &error))?;
     let to = Destination { partition, handle: &handle, copies_min: request.copies_min };
     append_to(state, reservation, to, (&request.header, &request.batch), request.log_append_ms, taken)
@@ -152,6 +157,17 @@ pub(crate) fn append_to(
     taken: Instant,
 ) -> Result<DispatchedBatch, ErrorCode> {
     let epoch = to.partition.leader_epoch;
+    // A partition takes any sequence from a producer that it does not know, so it would not notice the gap.
+    let has_just_refused = || {
+        state.topics.was_just_sealed(to.partition.partition_id, taken)
+            || to.partition.set.and_then(|set| state.replica(set)).is_some_and(|replica| replica.has_just_refused())
+    };
+    if header.base_sequence > 0
+        && header.producer().is_some_and(|stamp| !to.handle.knows(stamp.id))
+        && has_just_refused()
+    {
+        return Err(ErrorCode::NotEnoughReplicas);
+    }
     let (base_offset, max_timestamp, log_start, ack) = match reservation {
         AppendReservation::Set(set) => propose(state, set, &to, header, batch)?,
         AppendReservation::Journal(reservation) => {
@@ -185,15 +201,10 @@ fn propose(
 ) -> Result<(Offset, i64, Offset, PendingAck), ErrorCode> {
     let replica = state.replica(set).ok_or(ErrorCode::NotLeader)?;
     replica.check_space()?;
-    if to.copies_min > 1 && replica.state().keeping_up_count() < to.copies_min {
+    // As in Kafka, no more replicas are needed than the partition has.
+    let copies_min = to.copies_min.min(replica.state().planned_count());
+    if copies_min > 1 && replica.state().keeping_up_count() < copies_min {
         return Err(replica.refuse());
-    }
-    // A partition takes any sequence from a producer that it does not know, so it would not notice the gap.
-    if header.base_sequence > 0
-        && replica.has_just_refused()
-        && header.producer().is_some_and(|stamp| !to.handle.knows(stamp.id))
-    {
-        return Err(ErrorCode::NotEnoughReplicas);
     }
     let (staged, mut proposed) = replica.propose(batch.len(), |body| {
         let staged = state.store.stage(set, to.handle, to.partition.leader_epoch, header);
@@ -203,7 +214,7 @@ fn propose(
         }
         Ok(staged)
     })?;
-    proposed.copies_min = to.copies_min;
+    proposed.copies_min = copies_min;
     Ok((staged.header.base_offset, staged.header.max_timestamp, staged.log_start, PendingAck::Majority(proposed)))
 }
 
@@ -214,8 +225,11 @@ pub(crate) async fn propose_log_start(
     id: PartitionId,
     to: Offset,
 ) -> Result<(), ErrorCode> {
+    let present = state.topics.image().locate(id).map(|(.., partition)| state.topics.resolve(partition));
+    let present = present.filter(|now| (now.leader, now.set) == (Some(state.node), Some(set)));
+    let epoch = present.ok_or(ErrorCode::NotLeader)?.leader_epoch;
     let ((), proposed) = state.replica(set).ok_or(ErrorCode::NotLeader)?.propose(0, |body| {
-        write_log_start(id, to, body);
+        write_deletion(id, to, epoch, body);
         Ok(())
     })?;
     proposed.committed().await
@@ -338,7 +352,7 @@ async fn delete_records_of(
     at: PartitionRef,
     to: Option<Offset>,
 ) -> Result<Offset, ErrorCode> {
-    let (partition, topic) = state.topics.owned_with_topic(at)?;
+    let (_, topic) = state.topics.owned_with_topic(at)?;
     if topic.is_internal() {
         return Err(ErrorCode::InvalidTopic);
     }
@@ -348,7 +362,8 @@ async fn delete_records_of(
         return Err(ErrorCode::PolicyViolation);
     }
     // Without a confirmation, the high watermark may be an old one.
-    let id = hold.confirmed(state, at).await?.partition_id;
+    let partition = hold.confirmed(state, at).await?;
+    let id = partition.partition_id;
     let code = |error: StorageError| error_map::of_storage(&error);
     let high_watermark = state.store.durable_end(id).map_err(code)?;
     let to = to.unwrap_or(high_watermark);
@@ -358,7 +373,10 @@ async fn delete_records_of(
     if let Some(set) = partition.set {
         propose_log_start(state, set, id, to).await?;
     }
-    state.store.advance_log_start(id, to).await.map_err(code)
+    let log_start = state.store.advance_log_start(id, to).await.map_err(code)?;
+    // The end of a move may lack a log start that is raised here after the seal.
+    let is_included = partition.set.is_some() || state.topics.owned(at) == Ok(partition);
+    if is_included { Ok(log_start) } else { Err(ErrorCode::NotLeader) }
 }
 
 /// Returns the status of partitions, for descriptions.

@@ -198,7 +198,7 @@ fn end_of_placeholders(pieces: &[Bytes]) -> Option<Offset> {
 pub(crate) async fn park(state: &ShardState, partitions: &[(PartitionRef, Offset)], deadline: Instant) {
     type WaitFuture<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
     let mut waiting: Vec<WaitFuture<'_>> = Vec::with_capacity(partitions.len() + 3);
-    if !state.replicas.borrow().is_empty() {
+    if !state.topics.image().members().is_empty() {
         waiting.push(Box::pin(state.topics.resigned.notified()));
     }
     waiting.push(Box::pin(state.stopping.wait()));

@@ -2,8 +2,10 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ouzel_protocol::{ErrorCode, OffsetSpec};
+use ouzel_runtime::timeout_at;
 
 use crate::partition_requests::{OffsetOutcome, PartitionRef, PartitionStatus};
 use crate::partitions::owner;
@@ -12,12 +14,20 @@ use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 use crate::shard::topic_table::Route;
 
+/// Longest wait of a request for the end of a seal.
+const SEAL_WAIT: Duration = Duration::from_millis(250);
+
 /// Returns the owners of partitions. If this shard does not know a partition, it asks shard 0 once for the newest
-/// metadata (rule Q1).
+/// metadata (rule Q1). Waits a while for sealed partitions, because a refusal would make their clients back off.
 pub(crate) async fn routes(
     state: &ShardState,
     partitions: impl Iterator<Item = PartitionRef> + Clone,
 ) -> Vec<Result<Route, ErrorCode>> {
+    let is_open = || !partitions.clone().any(|at| state.topics.is_sealed(at));
+    if !is_open() {
+        // After the time-out, the sealed partitions have no leader.
+        let _ = timeout_at(&state.shard, state.shard.now() + SEAL_WAIT, state.topics.until(is_open)).await;
+    }
     let routes: Vec<_> = partitions.clone().map(|at| state.topics.route(at)).collect();
     let is_unknown =
         |error: &ErrorCode| matches!(error, ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition);

@@ -324,9 +324,9 @@ async fn check_whole(
     Ok(AppendRequest { at, header, batch, copies_min: copies_min(topic, acks), log_append_ms })
 }
 
-/// Returns the replicas that must have a batch. As in Kafka, that is at most the replication factor.
+/// Returns the replicas that must have a batch. Its owner asks for no more than the partition has.
 fn copies_min(topic: &Topic, acks: i8) -> usize {
-    if acks < 0 { topic.config.rules().in_sync_min.min(topic.replication_factor.into()) } else { 1 }
+    if acks < 0 { topic.config.rules().in_sync_min } else { 1 }
 }
 
 /// Checks a batch on the connection's shard, before its owner gets it.

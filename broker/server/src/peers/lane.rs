@@ -24,7 +24,8 @@ impl Lane {
             Message::Raft(raft) if raft.kind == RaftKind::Append => raft.set == SetId::METADATA,
             Message::Raft(raft) => raft.kind != RaftKind::Snapshot,
             Message::Request(request) => {
-                matches!(request.call, Call::Propose | Call::Compacted | Call::Relay | Call::Report)
+                let is_of_move = matches!(request.call, Call::Extents | Call::Progress | Call::End | Call::Arrive);
+                is_of_move || matches!(request.call, Call::Propose | Call::Compacted | Call::Relay | Call::Report)
             }
             // Relayed messages keep their order, because their sender cannot see that one of them waits.
             _ => return Self::Control,

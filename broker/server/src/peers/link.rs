@@ -125,6 +125,12 @@ impl Link {
         session
     }
 
+    /// Ends both connections.
+    pub(crate) fn close(&self) {
+        self.sessions.take().iter().flatten().for_each(|session| session.abort());
+        self.ended.notify_all();
+    }
+
     /// Carries messages until the connection ends. Returns the reason. This node has `shards` shards.
     pub(crate) async fn run(
         &self,
@@ -152,8 +158,7 @@ impl Link {
         };
         sender.cancel();
         if self.has(session) {
-            self.sessions.take().iter().flatten().for_each(|session| session.abort());
-            self.ended.notify_all();
+            self.close();
         }
         reason
     }

@@ -5,10 +5,12 @@ use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
-use ouzel_broker_core::replica::{ENTRY_BYTES_TARGET, Replica, ReplicaConfig, Role};
+use ouzel_broker_core::replica::{ENTRY_BYTES_TARGET, Replica, ReplicaConfig, Role, first_state};
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::{LogEntry, Message, Operation, Payload, RaftKind, RaftMessage, SetStatus, operations};
-use ouzel_protocol::{ErrorCode, NodeId, ReplicaId, SetId};
+use ouzel_protocol::peer::{
+    LogEntry, Message, Operation, Payload, RaftKind, RaftMessage, SetStatus, Write, operations,
+};
+use ouzel_protocol::{ErrorCode, MetadataVersion, NodeId, ReplicaId, SetId};
 use ouzel_runtime::Shard;
 use ouzel_runtime::sync::Notify;
 use ouzel_storage::Store;
@@ -34,6 +36,8 @@ pub(crate) struct LocalReplica {
     pub(crate) links: RefCell<BTreeMap<NodeId, Rc<Link>>>,
     pub(super) proposals: RefCell<Proposals>,
     role: Cell<Role>,
+    /// Set once the set is retired.
+    is_ended: Cell<bool>,
     /// As of the last tick.
     is_braking: Cell<bool>,
     /// Whether the replica was in doubt at the last tick, and whether it had found a majority in doubt.
@@ -78,6 +82,7 @@ impl LocalReplica {
             links: RefCell::default(),
             proposals: RefCell::default(),
             role: Cell::new(Role::Following),
+            is_ended: Cell::new(false),
             is_braking: Cell::new(false),
             doubt: Cell::default(),
             refused_ms: Cell::new(0),
@@ -190,6 +195,18 @@ impl LocalReplica {
         }
     }
 
+    /// Ends the replica of a retired set. Its tasks must have ended. Only its state stays in the journal, until the
+    /// next start.
+    pub(crate) async fn end(&self) {
+        self.is_ended.set(true);
+        self.event(Replica::damage);
+        let write = Write::State { state: first_state(self.config.id, &[]), is_snapshot: true };
+        // A log that is poisoned or closed is replayed by a start that knows of the retirement.
+        if let Ok(reservation) = self.store.reserve_for_set(write.bytes_max()).await {
+            self.store.write_for_set(reservation, self.config.set, write, false);
+        }
+    }
+
     /// Changes the state machine, and does everything that follows.
     pub(crate) fn event<T>(&self, change: impl FnOnce(&mut Replica) -> T) -> T {
         let mut replica = self.replica.borrow_mut();
@@ -255,6 +272,7 @@ impl LocalReplica {
                 tracing::info!(set, term, "leading a replica set");
                 self.announce();
             }
+            Role::Damaged if self.is_ended.get() => {}
             Role::Damaged if self.state().has_diverged() => tracing::error!(
                 set,
                 "a replica is out of service: it has committed records that the other nodes have lost; save this data \
@@ -281,6 +299,7 @@ impl LocalReplica {
                     Some((last, at_ms)) if now_ms < at_ms + LAG_NEWS_MS => last.lag_entries,
                     _ => self.state().lag_entries(),
                 },
+                changed: MetadataVersion(0),
             },
         };
         if announced.as_ref().is_none_or(|(last, _)| *last != status)

@@ -32,7 +32,7 @@ pub(crate) trait Machine {
         MetadataVersion(0)
     }
 
-    /// Notes that this replica leads, has resigned, or has news of its followers.
+    /// Notes that this replica leads, has resigned, or has news of its followers. The machine fills in `changed`.
     fn announce(&self, status: SetStatus);
 }
 

@@ -38,7 +38,7 @@ struct Pool {
     used_bytes: Cell<usize>,
 }
 
-/// The part of one replica in the pools. Replicas end only with their shard.
+/// The part of one replica in the pools.
 pub(crate) struct PoolShare {
     pub(super) pools: Rc<ReplicaPools>,
     of_pending: Cell<usize>,
@@ -120,6 +120,13 @@ impl PoolShare {
         replace(&self.of_pending, &self.pools.pending.used_bytes, of_pending);
         replace(&self.of_windows, &self.pools.windows.used_bytes, window_bytes + pending_bytes - of_pending);
         replace(&self.unapplied_bytes, &self.pools.unapplied_bytes, pending_bytes);
+    }
+}
+
+impl Drop for PoolShare {
+    fn drop(&mut self) {
+        self.note((0, 0));
+        self.pools.replica_count.update(|count| count - 1);
     }
 }
 

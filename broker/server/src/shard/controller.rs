@@ -348,5 +348,10 @@ fn record_in_words(record: &Record) -> String {
         Record::TopicAltered { topic_id, added, .. } => {
             format!("topic {topic_id} altered, {} added", counted(added.len(), "partition"))
         }
+        Record::LevelRaised { level } => format!("the feature level is {level}"),
+        Record::FactorSet { topic_id, factor } => format!("topic {topic_id} has the replication factor {factor}"),
+        Record::NodeAltered { node, traits } => format!("node {node} altered: {traits:?}"),
+        Record::NodeRemoved { node } => format!("node {node} removed"),
+        Record::Moved(step) => step.to_string(),
     }
 }

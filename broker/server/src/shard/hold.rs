@@ -52,6 +52,8 @@ impl Hold {
                 None => true,
             };
             match state.topics.owned(at) {
+                // The partition has moved, and stayed with this node.
+                Ok(partition) if partition.set != set => {}
                 Ok(partition) if is_confirmed => return Ok(partition),
                 Ok(_) => return Err(ErrorCode::NotLeader),
                 // This node has resigned, and may win the election.
@@ -65,13 +67,14 @@ impl Hold {
         replica.is_confirmed(self.begun, self.begun + HOLD_MAX).await
     }
 
-    /// Waits while a partition has no leader, but enough nodes to elect one.
+    /// Waits while a partition is sealed, or has no leader but enough nodes to elect one.
     pub(crate) async fn until_elected(self, state: &ShardState, at: PartitionRef) {
         let is_decided = || {
             let image = state.topics.image();
             let set = image.partition(at.topic_id, at.partition).and_then(|partition| partition.set);
             let set = set.and_then(|id| Some((id, image.set(id)?)));
-            state.stopping.is_set() || set.is_none_or(|(id, set)| !state.topics.leaders().elects(id, set))
+            let elects = set.is_some_and(|(id, set)| state.topics.leaders().elects(id, set));
+            state.stopping.is_set() || !(elects || state.topics.is_sealed(at))
         };
         if !is_decided() {
             // After the time-out, the caller finds no leader.

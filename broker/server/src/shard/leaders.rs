@@ -6,7 +6,7 @@ use ouzel_broker_core::limits::LEADER_EPOCH_MAX;
 use ouzel_broker_core::replica::FIRST_TERM;
 use ouzel_broker_core::{MetadataImage, Partition, ReplicaSet};
 use ouzel_protocol::peer::SetStatus;
-use ouzel_protocol::{LeaderEpoch, NodeId, SetId};
+use ouzel_protocol::{LeaderEpoch, NodeId, SetId, ShardIndex};
 
 /// One shard's view of the cluster: which nodes it reaches, and who leads each replica set.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,15 +25,22 @@ pub struct Leaders {
     pub(crate) departed: BTreeSet<NodeId>,
     /// The last known state of each set.
     pub statuses: BTreeMap<SetId, SetStatus>,
+    /// The statuses that wait for newer metadata (rule V6).
+    early: BTreeMap<SetId, SetStatus>,
 }
 
 impl Leaders {
     pub(crate) fn new(node: NodeId, shards: u16, is_started: bool) -> Self {
-        let linked = Default::default();
-        let relayed = Default::default();
-        let departed = Default::default();
-        let statuses = Default::default();
-        Self { own: (node, shards), is_started, is_informed: true, linked, relayed, departed, statuses }
+        Self {
+            own: (node, shards),
+            is_started,
+            is_informed: true,
+            linked: BTreeSet::new(),
+            relayed: BTreeSet::new(),
+            departed: BTreeSet::new(),
+            statuses: BTreeMap::new(),
+            early: BTreeMap::new(),
+        }
     }
 
     /// Returns whether `node` is this node, or is reached from it.
@@ -61,29 +68,34 @@ impl Leaders {
         self.statuses.get(&set)?.leader.filter(|node| self.is_live(*node))
     }
 
-    /// Adds statuses, except those that are older than the known ones.
-    pub(crate) fn merge(&mut self, statuses: impl IntoIterator<Item = SetStatus>) {
-        for status in statuses {
-            if self
-                .statuses
-                .get(&status.set)
-                .is_none_or(|known| (known.term, known.sequence) < (status.term, status.sequence))
+    /// Adds statuses, except those that are older than the known ones. Those that need metadata after `image` wait
+    /// for a later call. Forgets retired sets.
+    pub(crate) fn merge(&mut self, image: &MetadataImage, statuses: impl IntoIterator<Item = SetStatus>) {
+        for status in std::mem::take(&mut self.early).into_values().chain(statuses) {
+            let known = if status.changed > image.version() { &mut self.early } else { &mut self.statuses };
+            if known.get(&status.set).is_none_or(|known| (known.term, known.sequence) < (status.term, status.sequence))
             {
-                self.statuses.insert(status.set, status);
+                known.insert(status.set, status);
             }
         }
+        self.statuses.retain(|set, _| !image.is_retired(*set));
     }
 
     /// Returns a partition of `image` with its present leader, the leader's shard, and the leader epoch (rule G10).
     pub fn resolve(&self, image: &MetadataImage, partition: &Partition) -> Partition {
-        let Some(set) = partition.set else {
-            let serves = |node: &NodeId| if *node == self.own.0 { self.is_started } else { self.is_live(*node) };
-            return Partition { leader: partition.leader.filter(serves), ..*partition };
-        };
+        // The next home may not reach the epochs of later terms (rule V6).
+        if image.seal(partition.partition_id).is_some() {
+            return Partition { leader: None, shard: ShardIndex(0), ..*partition };
+        }
         let shard_on = |node| {
             let shards =
                 if node == self.own.0 { self.own.1 } else { image.members().get(&node)?.registration.shards() };
             image.shard_on(partition, node, shards)
+        };
+        let Some(set) = partition.set else {
+            let serves = |node: &NodeId| if *node == self.own.0 { self.is_started } else { self.is_live(*node) };
+            let shard = partition.leader.and_then(shard_on).unwrap_or(partition.shard);
+            return Partition { leader: partition.leader.filter(serves), shard, ..*partition };
         };
         let terms = self.statuses.get(&set).map_or(0, |status| status.term.saturating_sub(FIRST_TERM));
         let epoch = terms.saturating_add(partition.leader_epoch.0.into()).min(LEADER_EPOCH_MAX.into());

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use futures_util::future::select;
 use ouzel_broker_core::{MetadataImage, Partition};
-use ouzel_protocol::{ClusterId, ErrorCode, Incarnation, MetadataVersion, NodeId, SetId, ShardIndex};
+use ouzel_protocol::peer::MoveProgress;
+use ouzel_protocol::{ClusterId, ErrorCode, Incarnation, MetadataVersion, NodeId, PartitionId, SetId, ShardIndex};
 use ouzel_runtime::sync::{Event, Notify, Semaphore};
 use ouzel_runtime::{Instant, Shard};
 use ouzel_storage::Store;
@@ -55,6 +56,8 @@ pub(crate) struct ShardState {
     pub(crate) replicas: RefCell<BTreeMap<SetId, Rc<LocalReplica>>>,
     /// The memory of their entries.
     pub(crate) replica_pools: Rc<ReplicaPools>,
+    /// The partitions that move to this shard.
+    pub(crate) arrivals: RefCell<BTreeMap<PartitionId, MoveProgress>>,
     /// The version of the metadata that all shards have applied. Only shard 0 of a cluster keeps it.
     pub(crate) published: Cell<MetadataVersion>,
     /// The links to all shards of this node, by index.
@@ -117,6 +120,7 @@ impl ShardState {
             store,
             replicas: RefCell::default(),
             replica_pools: ReplicaPools::new(&setup.store),
+            arrivals: RefCell::default(),
             published: Cell::new(image.version()),
             topics: TopicTable::new(setup, incarnation, image),
             links: shard_addresses.into_iter().map(ShardLink::new).collect(),

@@ -5,12 +5,15 @@
 //! The controller on shard 0 sends it one version after another through the publish queue.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::join_all;
-use ouzel_broker_core::{ClusterKey, LargestBatch, MetadataImage, Partition, Topic, TopicConfig};
+use ouzel_broker_core::{ClusterKey, LargestBatch, MetadataImage, Partition, Topic};
+use ouzel_protocol::peer::SetStatus;
 use ouzel_protocol::{ErrorCode, Incarnation, MetadataVersion, NodeId, PartitionId, ShardIndex, TopicId};
+use ouzel_runtime::Instant;
 use ouzel_runtime::sync::Notify;
 use ouzel_storage::{PartitionConfig, Store};
 
@@ -19,6 +22,9 @@ use crate::partition_requests::PartitionRef;
 use crate::setup::ShardSetup;
 use crate::shard::controller_messages::Shortfall;
 use crate::shard::leaders::Leaders;
+
+/// Time after a refusal in which requests may arrive that the producer sent before it learned of the refusal.
+const PIPELINE: Duration = Duration::from_secs(1);
 
 /// The image that this shard serves from.
 #[derive(Debug)]
@@ -30,9 +36,11 @@ pub(crate) struct TopicTable {
     /// This start of the node.
     pub(crate) incarnation: Incarnation,
     leaders: RefCell<Arc<Leaders>>,
+    /// The time at which each partition here has lost its seal, for the last second.
+    unsealed: RefCell<BTreeMap<PartitionId, Instant>>,
     /// Signals a new image or new leaders.
     pub(crate) changed: Notify,
-    /// Signals that this node has lost a leadership.
+    /// Signals that this node has lost a leadership, or that a partition was sealed.
     pub(crate) resigned: Notify,
 }
 
@@ -50,7 +58,17 @@ impl TopicTable {
         let leaders = RefCell::new(Arc::new(Leaders::new(node, shards, has_start(&image, node, incarnation))));
         let changed = Default::default();
         let resigned = Default::default();
-        Self { node, shard, shards, incarnation, image: RefCell::new(image), leaders, changed, resigned }
+        Self {
+            node,
+            shard,
+            shards,
+            incarnation,
+            image: RefCell::new(image),
+            leaders,
+            unsealed: RefCell::default(),
+            changed,
+            resigned,
+        }
     }
 
     /// Returns the leaders that this shard has heard of. The pointer changes only with the content.
@@ -72,6 +90,23 @@ impl TopicTable {
         }
     }
 
+    /// Notes news of replica sets.
+    pub(crate) fn hear_of(&self, statuses: impl IntoIterator<Item = SetStatus>) {
+        self.hear(|leaders| leaders.merge(&self.image(), statuses));
+    }
+
+    /// Returns whether a partition is sealed.
+    pub(crate) fn is_sealed(&self, at: PartitionRef) -> bool {
+        let image = self.image.borrow();
+        image.move_count() > 0
+            && image.partition(at.topic_id, at.partition).is_some_and(|one| image.seal(one.partition_id).is_some())
+    }
+
+    /// Returns whether a batch may be overtaking one that a seal has refused.
+    pub(crate) fn was_just_sealed(&self, id: PartitionId, now: Instant) -> bool {
+        self.unsealed.borrow().get(&id).is_some_and(|at| now < *at + PIPELINE)
+    }
+
     /// Waits until a condition on the image or the leaders holds. Cancel-safe.
     pub(crate) async fn until(&self, holds: impl Fn() -> bool) {
         while !holds() {
@@ -84,7 +119,8 @@ impl TopicTable {
         self.leaders.borrow().resolve(&self.image.borrow(), partition)
     }
 
-    /// Returns whether this shard stores a partition of the metadata, as its leader or as a follower.
+    /// Returns whether this shard stores a partition of the metadata, as its leader or as a follower. The copy of
+    /// a move does not count.
     pub(crate) fn stores(&self, partition: &Partition) -> bool {
         self.image.borrow().shard_on(partition, self.node, self.shards) == Some(self.shard)
     }
@@ -152,30 +188,39 @@ impl TopicTable {
         if is_ours { Ok(partition) } else { Err(ErrorCode::NotLeader) }
     }
 
-    /// Applies the next image, in which the topics `changed`: opens the partitions that this shard now owns, publishes
-    /// the image, then drops deleted partitions. A partition is open before a request can name it, and refuses requests
-    /// before it is dropped.
+    /// Applies the next image, in which the topics `changed`: opens the partitions that this shard now holds, publishes
+    /// the image, then drops those that are deleted or have moved. A partition is open before a request can name it,
+    /// and refuses requests before it is dropped.
     ///
     /// Returns the partitions that could not be dropped. The image is published all the same, because it is committed.
     /// The next start removes the rest.
-    pub(crate) async fn act_on(&self, image: Arc<MetadataImage>, changed: &[TopicId], store: &Store) -> Vec<Shortfall> {
-        if image.node(self.node) != self.image.borrow().node(self.node) {
-            // An earlier start with other shards may be committed late. The next start finds it in the metadata log.
-            let old = self.image();
-            let stays = |(topic, index, new): (&Arc<Topic>, _, _)| {
-                old.partition(topic.topic_id, index).is_none_or(|old| self.stores(old) == self.stores(new))
-            };
-            assert!(image.partitions().all(stays), "partitions have moved to other shards: start this node again");
-        }
-        let plan = Plan::between(&self.image(), &image, changed, (self.node, self.shards), self.shard);
+    pub(crate) async fn act_on(
+        &self,
+        image: Arc<MetadataImage>,
+        changed: &[TopicId],
+        store: &Store,
+        now: Instant,
+    ) -> Vec<Shortfall> {
+        let old = self.image();
+        let plan = Plan::between(&old, &image, changed, (self.node, self.shards), self.shard);
         for (partition_id, config) in plan.opened {
             store.open_partition(partition_id, config);
         }
         for (partition_id, config) in plan.configured {
             store.set_config(partition_id, config).expect("a partition that this shard owns is open");
         }
-        self.hear(|leaders| leaders.is_started = has_start(&image, self.node, self.incarnation));
-        *self.image.borrow_mut() = image;
+        let unsealed =
+            old.begun_moves().map(|(id, _)| id).filter(|id| old.seal(*id).is_some() && store.has_partition(*id));
+        self.unsealed.borrow_mut().retain(|_, at| now < *at + PIPELINE);
+        self.unsealed.borrow_mut().extend(unsealed.map(|id| (id, now)));
+        if image.begun_moves().any(|(id, _)| image.seal(id) > old.seal(id) && store.has_partition(id)) {
+            self.resigned.notify_all();
+        }
+        *self.image.borrow_mut() = Arc::clone(&image);
+        self.hear(|leaders| {
+            leaders.is_started = has_start(&image, self.node, self.incarnation);
+            leaders.merge(&image, []);
+        });
         self.changed.notify_all();
         let mut shortfalls = Vec::new();
         for some in plan.dropped.chunks(limits::DROP_COUNT_MAX) {
@@ -211,45 +256,47 @@ impl Plan {
         (node, shards): (NodeId, u16),
         shard: ShardIndex,
     ) -> Self {
-        let mut plan = Self::default();
-        let is_ours = |partition: &&Partition| new.shard_on(partition, node, shards) == Some(shard);
-        let ours = |topic: Option<&Arc<Topic>>| -> BTreeSet<PartitionId> {
-            let partitions = topic.map_or(&[][..], |topic| &topic.partitions);
-            partitions.iter().filter(is_ours).map(|partition| partition.partition_id).collect()
+        let here = |image: &MetadataImage, id| {
+            let (topic, _, partition) = image.locate(id)?;
+            let is_held = image.holding_shard(partition, node, shards) == Some(shard);
+            is_held.then(|| (topic.topic_id, partition_config(image, topic, partition, node)))
         };
         // A topic may have changed more than once.
-        for topic_id in changed.iter().copied().collect::<BTreeSet<_>>() {
-            let before = old.topic(topic_id);
-            let now = new.topic(topic_id);
-            let known = ours(before);
-            let Some(topic) = now else {
-                plan.dropped.extend(known.into_iter().map(|partition_id| (topic_id, partition_id)));
-                continue;
-            };
-            let config_changed = before.is_some_and(|before| before.config != topic.config);
-            for partition in topic.partitions.iter().filter(is_ours) {
-                let partition_id = partition.partition_id;
-                let config = partition_config(&topic.config, partition);
-                if !known.contains(&partition_id) {
-                    plan.opened.push((partition_id, config));
-                } else if config_changed {
-                    plan.configured.push((partition_id, config));
-                }
+        let changed: BTreeSet<_> = changed.iter().collect();
+        let concerned = [old, new].into_iter().flat_map(|image| {
+            let topics = changed.iter().filter_map(|topic_id| image.topic(**topic_id));
+            let held = topics
+                .flat_map(|topic| &topic.partitions)
+                .filter(move |one| image.shard_on(one, node, shards) == Some(shard));
+            held.map(|partition| partition.partition_id).chain(image.begun_moves().map(|(id, _)| id))
+        });
+        let mut plan = Self::default();
+        for id in concerned.collect::<BTreeSet<_>>() {
+            match (here(old, id), here(new, id)) {
+                (None, Some((_, config))) => plan.opened.push((id, config)),
+                (Some(before), Some(now)) if before != now => plan.configured.push((id, now.1)),
+                (Some((topic_id, _)), None) => plan.dropped.push((topic_id, id)),
+                _ => {}
             }
         }
         plan
     }
 }
 
-/// Returns the settings of a partition in the form that storage takes.
-pub(crate) fn partition_config(config: &TopicConfig, partition: &Partition) -> PartitionConfig {
-    let rules = config.rules();
+/// Returns the settings of a node's copy of a partition in the form that storage takes.
+pub(crate) fn partition_config(
+    image: &MetadataImage,
+    topic: &Topic,
+    partition: &Partition,
+    node: NodeId,
+) -> PartitionConfig {
+    let rules = topic.config.rules();
     PartitionConfig {
         durability: rules.durability,
         flush_interval_ms: rules.flush_interval_ms,
         segment_bytes: rules.segment_bytes,
         batch_bytes_max: rules.message_bytes_max,
-        is_replicated: partition.set.is_some(),
+        is_replicated: partition.set.is_some() || image.is_arriving(partition, node),
     }
 }
 

@@ -3,19 +3,20 @@
 
 use ouzel_broker::RunningBroker;
 use ouzel_protocol::kafka::{
-    AclCreation, AclFilter, AlterConfigsRequest, AlterConfigsResponse, ApiKey, CreatableAssignment, CreatableConfig,
-    CreatableTopic, CreateAclsRequest, CreateAclsResponse, CreatePartitionsAssignment, CreatePartitionsRequest,
+    AclCreation, AclFilter, AlterConfigsRequest, AlterConfigsResponse, AlterPartitionReassignmentsRequest,
+    AlterPartitionReassignmentsResponse, ApiKey, CreatableAssignment, CreatableConfig, CreatableTopic,
+    CreateAclsRequest, CreateAclsResponse, CreatePartitionsAssignment, CreatePartitionsRequest,
     CreatePartitionsResponse, CreatePartitionsTopic, CreateTopicsRequest, CreateTopicsResponse, DeletableTopic,
     DeleteAclsRequest, DeleteAclsResponse, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse,
     DeleteRecordsTopic, DeleteTopicsRequest, DeleteTopicsResponse, DescribeAclsRequest, DescribeAclsResponse,
     DescribeClusterRequest, DescribeClusterResponse, DescribeConfigsRequest, DescribeConfigsResponse,
     DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeProducersRequest, DescribeProducersResponse,
     DescribeQuorumRequest, DescribeQuorumResponse, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, KafkaError, ListConfigResourcesRequest,
-    ListConfigResourcesResponse, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
-    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, MetadataRequest, MetadataResponse,
-    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
-    config_source,
+    ElectLeadersRequest, ElectLeadersResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+    KafkaError, ListConfigResourcesRequest, ListConfigResourcesResponse, ListOffsetsPartition, ListOffsetsRequest,
+    ListOffsetsResponse, ListOffsetsTopic, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
+    MetadataRequest, MetadataResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
+    UnregisterBrokerRequest, UnregisterBrokerResponse, UpdateFeaturesRequest, UpdateFeaturesResponse, config_source,
 };
 use ouzel_protocol::{Codec, TopicId};
 
@@ -238,6 +239,9 @@ fn every_offered_version_gets_a_response_in_that_version() {
         CreatePartitionsRequest<'_> => CreatePartitionsResponse<'_>;
         IncrementalAlterConfigsRequest<'_> => IncrementalAlterConfigsResponse<'_>;
         ListPartitionReassignmentsRequest<'_> => ListPartitionReassignmentsResponse<'_>;
+        AlterPartitionReassignmentsRequest<'_> => AlterPartitionReassignmentsResponse<'_>;
+        ElectLeadersRequest<'_> => ElectLeadersResponse<'_>;
+        UnregisterBrokerRequest => UnregisterBrokerResponse<'_>;
         DescribeClusterRequest => DescribeClusterResponse<'_>;
         DescribeQuorumRequest<'_> => DescribeQuorumResponse<'_>;
         UpdateFeaturesRequest<'_> => UpdateFeaturesResponse<'_>;

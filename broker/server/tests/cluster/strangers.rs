@@ -50,7 +50,7 @@ fn a_lane_ends_if_the_other_one_does_not_come() {
 
 /// Returns a hello without an id, for the cluster of the node at `address`.
 fn hello_for(address: SocketAddr) -> Hello {
-    let hello = Hello { cluster_id: 0, replica: None, shard: ShardIndex(0), features: 0 };
+    let hello = Hello { cluster_id: 0, replica: None, shard: ShardIndex(0), level: 2.into() };
     let mut asking = support::raw(address);
     send(&mut asking, [Message::Hello(hello)]);
     let Some(Message::Hello(theirs)) = receive(&mut asking) else { panic!("a node greets a node that may join") };

@@ -40,6 +40,8 @@ impl EffectiveSettings {
         self.set_number("num.partitions", &mut config.topic_defaults.partitions);
         self.set_number("default.replication.factor", &mut config.topic_defaults.replication_factor);
         self.set_number("log.retention.check.interval.ms", &mut config.topic_defaults.retention_check_ms);
+        config.topic_defaults.balances = self.switch("balance.enable");
+        self.set_number("balance.bytes.per.second", &mut config.topic_defaults.balance_rate);
         config.topic_config = self.topic_config();
         let groups = &mut config.groups;
         self.set_number("group.initial.rebalance.delay.ms", &mut groups.initial_rebalance_delay_ms);

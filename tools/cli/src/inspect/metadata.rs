@@ -190,6 +190,11 @@ fn describe(record: &Record) -> String {
         Record::TopicAltered { topic_id, added, .. } => {
             format!("topic {topic_id} altered: {} added", counted(added.len(), "partition"))
         }
+        Record::LevelRaised { level } => format!("feature level raised to {level}"),
+        Record::FactorSet { topic_id, factor } => format!("topic {topic_id} altered: replication factor {factor}"),
+        Record::NodeAltered { node, traits } => format!("node {node} altered: {traits:?}"),
+        Record::NodeRemoved { node } => format!("node {node} removed"),
+        Record::Moved(step) => step.to_string(),
     }
 }
 

@@ -4,7 +4,7 @@
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::common::{Broker, RunningCommand, SMALL, commands, directory, run_with_input, stdout_of};
+use crate::common::{Broker, RunningCommand, SMALL, commands, directory, run, run_with_input, stderr_of, stdout_of};
 
 fn object(line: &str) -> Value {
     let value: Value = serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
@@ -21,7 +21,7 @@ struct Target<'a> {
 
 /// Returns one run of every command that ends by itself: the words that name the command, and its arguments. In this
 /// order, each command finds the topics, records and groups that it needs. `admin.rs` tests `cluster try --json`,
-/// and `round_trip.rs` the commands that change profiles.
+/// and `round_trip.rs` the commands that change profiles. Those that take nodes away have a test of their own.
 fn runs(Target { bootstrap, admin, data_dir }: &Target<'_>, scratch: &str) -> Vec<(&'static str, Vec<String>)> {
     let ask = ["--bootstrap", bootstrap];
     let apart = [&["--data-dir", scratch, "--shards", "1"], SMALL].concat();
@@ -43,6 +43,9 @@ fn runs(Target { bootstrap, admin, data_dir }: &Target<'_>, scratch: &str) -> Ve
         of("cluster config", &[], &ask),
         of("cluster status", &["--admin", admin, "--wait", "30"], &[]),
         of("cluster verify", &["--admin", admin], &[]),
+        of("cluster moves", &["--admin", admin], &[]),
+        of("cluster balance", &["--admin", admin, "--dry-run"], &[]),
+        of("cluster upgrade", &["--admin", admin], &[]),
         of("top", &["--admin", admin, "--interval-ms", "100"], &[]),
         of("bench produce", &["--records", "100"], &ask),
         of("bench consume", &["--records", "100"], &ask),
@@ -66,7 +69,14 @@ fn run_every_command(target: &Target<'_>, flags: &[&str]) -> Vec<(&'static str, 
     let runs = runs(target, scratch.to_str().expect("text"));
 
     let mut tried: Vec<&str> = runs.iter().map(|(name, _)| *name).chain(["serve", "cluster try"]).collect();
-    tried.extend(["profile set", "profile use", "profile delete"]);
+    tried.extend([
+        "profile set",
+        "profile use",
+        "profile delete",
+        "cluster drain",
+        "cluster remove",
+        "cluster recover",
+    ]);
     tried.sort_unstable();
     let all: Vec<String> = commands().iter().map(|words| words.join(" ")).collect();
     let is_leaf = |name: &&String| !all.iter().any(|other| other.starts_with(&format!("{name} ")));
@@ -110,6 +120,30 @@ fn every_command_works_against_three_nodes() {
     assert_every_command_prints_objects(&target(0, &data_dirs[0]));
     let outputs = run_every_command(&target(2, &data_dirs[1]), &[]);
     assert!(outputs.iter().any(|(name, text)| *name == "top" && text.contains("node 2 (one of 3)")), "{outputs:?}");
+}
+
+#[test]
+fn the_commands_that_take_nodes_away_print_objects() {
+    let directory = directory();
+    let path = directory.path().to_str().expect("text");
+    let mut trial = RunningCommand::start(&["cluster", "try", "--json", "--data-dir", path]);
+    let ready = object(&trial.line());
+    let admin = ready["nodes"][0]["admin"].as_str().expect("an address");
+    let bootstrap = ready["native"].as_str().expect("addresses");
+    stdout_of(&run(&["topic", "alter", "demo", "--replication-factor", "1", "--bootstrap", bootstrap]));
+    for command in ["drain", "remove"] {
+        object(&stdout_of(&run(&["cluster", command, "2", "--admin", admin, "--json"])));
+    }
+    let data_dir = format!("{path}/node-0");
+    let recover = ["cluster", "recover", "--data-dir", &data_dir, "--json", "--accept-loss"];
+    assert!(stderr_of(&run(&recover)).contains("in use"));
+    let pid = i32::try_from(trial.pid()).ok().and_then(Pid::from_raw).expect("a process");
+    kill_process(pid, Signal::TERM).expect("it runs");
+    trial.rest();
+
+    assert_eq!(run(&recover[..5]).status.code(), Some(1));
+    let objects: Vec<_> = stdout_of(&run(&recover)).lines().map(object).collect();
+    assert_eq!((&objects[0]["other_nodes"], &objects[1]["recovered"]), (&[1].into(), &true.into()));
 }
 
 #[test]

@@ -24,7 +24,9 @@ pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
         "peer-commands" => super::metadata::cluster_commands().write(&mut body),
         "peer-manifest" => Manifest { version: MetadataVersion(4), token: 7, partitions }.write(&mut body),
         "peer-list-request" => ListRequest { set: SetId(1), index: 4, copied: Some(7) }.write(&mut body),
-        "peer-copy-request" => CopyRequest { bytes_max: 4096, partitions }.write(&mut body),
+        "peer-copy-request" => {
+            CopyRequest { version: MetadataVersion(4), bytes_max: 4096, partitions }.write(&mut body)
+        }
         "peer-report" => report().write(&mut body),
         _ => return None,
     }
@@ -79,11 +81,18 @@ fn messages() -> Vec<Message> {
         })
     };
     let snapshot = Snapshot { index: 4, term: 2, members: state().members, content: body.clone() };
-    let status =
-        SetStatus { set, term: 3, sequence: 1, leader: Some(NodeId(1)), in_sync: vec![NodeId(1)], lag_entries: 2 };
+    let status = SetStatus {
+        set,
+        term: 3,
+        sequence: 1,
+        leader: Some(NodeId(1)),
+        in_sync: vec![NodeId(1)],
+        lag_entries: 2,
+        changed: MetadataVersion(3),
+    };
     vec![
-        Message::Hello(Hello { cluster_id: 7, replica: Some(REPLICA), shard: ShardIndex(1), features: 0 }),
-        Message::Refusal(Refusal { is_replaced: true, reason: "replaced".to_owned() }),
+        Message::Hello(Hello { cluster_id: 7, replica: Some(REPLICA), shard: ShardIndex(1), level: 2.into() }),
+        Message::Refusal(Refusal { is_final: true, reason: "replaced".to_owned() }),
         Message::Ping,
         raft(RaftKind::Append, vec![entry(), entry()], None),
         raft(RaftKind::Snapshot, Vec::new(), Some(snapshot)),

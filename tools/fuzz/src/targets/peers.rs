@@ -36,6 +36,8 @@ pub(super) fn operations(bytes: &[u8]) -> bool {
     for (partition, operation) in peer::operations(bytes).flatten() {
         match operation {
             Operation::LogStart(offset) => peer::write_log_start(partition, offset, &mut written),
+            Operation::Deletion(offset, epoch) => peer::write_deletion(partition, offset, epoch, &mut written),
+            Operation::Fence(seal) => peer::write_fence(partition, seal, &mut written),
             Operation::Batch { header, bytes: batch, position } => {
                 assert!(bytes[position..].starts_with(batch), "a batch is not at its position");
                 peer::write_batch(partition, &header, batch, &mut written);

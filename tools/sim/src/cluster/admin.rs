@@ -87,6 +87,7 @@ pub(super) async fn change(clients: &Clients, nodes: &Processes, command: Comman
         {
             let Some(error) = outcome.err().filter(|error| *error != done) else { return };
             assert!(error.is_retriable(), "{command:?} was refused with {error:?}");
+            tracing::debug!(?command, ?error, "command refused");
         }
         clients.pause(20).await;
     }

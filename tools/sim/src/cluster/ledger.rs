@@ -50,7 +50,8 @@ pub(super) struct Ledger {
     pub(super) kind: Kind,
     pub(super) topic_id: TopicId,
     pub(super) partition: PartitionIndex,
-    pub(super) replicas: u16,
+    /// Set if the partition has one replica, or may have at some time.
+    pub(super) may_be_single: bool,
     pub(super) floor: Floor,
     /// The highest log start that was asked for.
     pub(super) log_start_max: u64,
@@ -80,7 +81,7 @@ impl Ledger {
             kind,
             topic_id,
             partition,
-            replicas,
+            may_be_single: replicas == 1,
             floor,
             log_start_max,
             is_void,

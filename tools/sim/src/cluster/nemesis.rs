@@ -69,19 +69,32 @@ impl Fault {
 
 /// Begins a fault, if possible while a batch is on its way.
 pub(super) fn strike(cluster: &mut Cluster, rng: &mut SmallRng, fault: Fault) -> Casualty {
-    let count = cluster.node_count();
-    if matches!(fault, Fault::EmptyDisk | Fault::DamagedFile) {
-        // Only a majority of the other nodes can replace or restore a member.
-        if count < 3 {
-            return Casualty::None;
-        }
-        heal(cluster, rng);
-        cluster.expect(Cluster::flaw);
+    if !prepare(cluster, rng, fault) {
+        return Casualty::None;
     }
     let sent = cluster.clients.sent.get();
     cluster.world.run_until(Duration::from_millis(100), || cluster.clients.sent.get() != sent);
     cluster.world.run_for(Duration::from_micros(rng.random_range(0..4_000)));
-    let node = if rng.random() { cluster.clients.sent.get().1 } else { rng.random_range(0..count) };
+    let node = if rng.random() { cluster.clients.sent.get().1 } else { rng.random_range(0..cluster.node_count()) };
+    inflict(cluster, rng, fault, node)
+}
+
+/// Makes the cluster able to survive a fault. Returns false if it is too small for that.
+pub(super) fn prepare(cluster: &mut Cluster, rng: &mut SmallRng, fault: Fault) -> bool {
+    if matches!(fault, Fault::EmptyDisk | Fault::DamagedFile) {
+        // Only a majority of the other nodes can replace or restore a member.
+        if cluster.node_count() < 3 {
+            return false;
+        }
+        heal(cluster, rng);
+        cluster.expect(Cluster::flaw);
+    }
+    true
+}
+
+/// Begins a prepared fault at once.
+pub(super) fn inflict(cluster: &mut Cluster, rng: &mut SmallRng, fault: Fault, node: usize) -> Casualty {
+    let count = cluster.node_count();
     let other = (node + rng.random_range(1..count.max(2))) % count;
     tracing::info!(node, other, "fault: {fault:?}");
     let machines = cluster.machines.clone();
@@ -231,7 +244,7 @@ fn damage_file(cluster: &mut Cluster, rng: &mut SmallRng, node: usize) {
 
 /// Starts a node that may have lost its partitions without replicas.
 fn start_with_loss(cluster: &mut Cluster, rng: &mut SmallRng, node: usize) {
-    for ledger in cluster.clients.ledgers.borrow().iter().filter(|ledger| ledger.borrow().replicas == 1) {
+    for ledger in cluster.clients.ledgers.borrow().iter().filter(|ledger| ledger.borrow().may_be_single) {
         ledger.borrow_mut().is_void = true;
     }
     cluster.accepts_loss = true;

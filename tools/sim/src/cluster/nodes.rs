@@ -145,6 +145,8 @@ impl Cluster {
         config.cluster.join = seeds.map(|seed| (native_address(seed).ip().to_string(), PEER_PORT)).collect();
         config.cluster.peer = Some(SocketAddr::new(native.ip(), PEER_PORT));
         config.topic_defaults.retention_check_ms = 200;
+        // The last checks need partitions that stay where they are.
+        config.topic_defaults.balances = false;
         tracing::info!(node, shards, "start");
         let process = SimulatedNode::start(&mut self.world, self.machines[node], &config, &size.store);
         // Only a shard without a reserve may fail to start on a full disk (docs/decisions/0009).
@@ -224,7 +226,6 @@ impl Cluster {
         for ledger in self.clients.ledgers.take().iter().filter(|ledger| !ledger.borrow().is_void) {
             self.expect(|cluster| cluster.lag(&ledger.borrow()));
             let replicas = self.replicas(&ledger.borrow());
-            assert_eq!(replicas.len(), usize::from(ledger.borrow().replicas));
             let known: Vec<_> = replicas.iter().map(|(shard, id)| remembered(&shard.store(), *id)).collect();
             assert!(known.iter().all(|one| *one == known[0]), "replicas would recognise different retries: {known:?}");
             drop(replicas);
@@ -257,6 +258,11 @@ impl Cluster {
 
     fn lag(&self, ledger: &Ledger) -> Option<String> {
         let replicas = self.replicas(ledger);
+        let image = replicas[0].0.image();
+        let wanted = image.replicas(image.locate(replicas[0].1).expect("a topic stays").2);
+        if replicas.len() != wanted.len() {
+            return Some(format!("{:?} belongs on {wanted:?}, but has {} copies", ledger.kind, replicas.len()));
+        }
         let log_start_max =
             replicas.iter().map(|(shard, id)| range(&shard.store(), *id).0).fold(ledger.floor.log_start, u64::max);
         replicas.iter().find_map(|(shard, id)| {

@@ -14,7 +14,7 @@ use super::clients::Load;
 use super::ledger::Kind;
 use super::nemesis::{self, Fault};
 use super::nodes::{Cluster, ShardSize};
-use super::{admin, comparisons, progress};
+use super::{admin, comparisons, mover, progress};
 
 const KIB: usize = 1024;
 /// Most seeds have three nodes, because larger clusters take longer.
@@ -30,6 +30,9 @@ pub(super) fn play(seed: u64) -> u64 {
     let pause_ms = if rng.random_ratio(1, 10) { 15..80 } else { 150..500 };
     let large_every = if has_direct_writes(seed) && seed.is_multiple_of(4) { 1 } else { 10 };
     let load = Load::Random { pause_ms_max: topics as u64 * rng.random_range(pause_ms), large_every };
+    if seed.is_multiple_of(3) && cluster.node_count() > 1 {
+        mover::start(&cluster, 1_200);
+    }
     for &kind in KINDS.sample(rng, topics) {
         let nodes = Rc::clone(&cluster.nodes);
         cluster.clients.spawn(async move |clients| admin::run_topic(&clients, &nodes, kind, load).await);

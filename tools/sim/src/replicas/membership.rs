@@ -50,7 +50,7 @@ impl Membership {
     }
 
     pub(super) fn plan(&self) -> Members {
-        self.image.plan(self.replica_set())
+        self.image.plan(self.set)
     }
 
     /// Returns whether `members` are those of the plan, in any order.

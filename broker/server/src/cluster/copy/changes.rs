@@ -11,7 +11,7 @@ use std::time::Duration;
 use ouzel_broker_core::replica::Role;
 use ouzel_protocol::native::DecodeError;
 use ouzel_protocol::peer::{Extent, ListRequest, Manifest, operations};
-use ouzel_protocol::{ErrorCode, NodeId, Offset, PartitionId, SetId};
+use ouzel_protocol::{ErrorCode, MetadataVersion, NodeId, Offset, PartitionId, SetId};
 use ouzel_runtime::Instant;
 
 use crate::peers::link::PeerResponse;
@@ -26,6 +26,8 @@ pub(crate) struct Changes(RefCell<BTreeMap<SetId, BTreeMap<NodeId, Watch>>>);
 /// The partitions that have changed since the manifest with this token.
 struct Watch {
     token: u64,
+    /// The version of the metadata in that manifest.
+    version: MetadataVersion,
     until: Instant,
     changed: BTreeSet<PartitionId>,
 }
@@ -56,10 +58,18 @@ impl Changes {
             return Ok(Err((ErrorCode::NotLeader, text)));
         }
         let token = state.shard.random() as u64;
-        let watch = Watch { token, until: state.shard.now() + WATCH_TIME, changed: BTreeSet::new() };
+        let watch = Watch {
+            token,
+            version: state.topics.version(),
+            until: state.shard.now() + WATCH_TIME,
+            changed: BTreeSet::new(),
+        };
         let last = self.0.borrow_mut().entry(set).or_default().insert(node, watch);
         let image = state.topics.image();
-        let changed = last.filter(|last| Some(last.token) == copied).map(|last| last.changed);
+        // A partition that has moved into the set has changed without an entry.
+        let last = last.filter(|last| Some(last.token) == copied && last.version >= image.set_changed(set));
+        let is_in_set = |id: &PartitionId| image.locate(*id).is_some_and(|(.., partition)| partition.set == Some(set));
+        let changed = last.map(|last| last.changed.into_iter().filter(is_in_set).collect::<Vec<_>>());
         let listed = changed.unwrap_or_else(|| {
             let ours = image.partitions().filter(|(_, _, partition)| partition.set == Some(set));
             ours.map(|(_, _, partition)| partition.partition_id).collect()

@@ -3,14 +3,15 @@
 //! Each response says which of its producers the source still remembers. Only those are remembered here, so the
 //! producers of a long history displace no live ones, and a copy may end after any response.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use ouzel_protocol::peer::{Call, CopyRequest, CopyResponse, Extent, Operation, operations};
-use ouzel_protocol::{NodeId, Offset, PartitionId};
+use ouzel_protocol::{MetadataVersion, NodeId, Offset, PartitionId};
+use ouzel_runtime::Instant;
 use ouzel_runtime::sync::Semaphore;
 use ouzel_storage::{StorageError, Store};
 
@@ -20,6 +21,7 @@ use crate::shard::state::ShardState;
 
 /// Time that a response should take beyond the shortest one.
 const COPY_TIME: Duration = Duration::from_millis(100);
+const THROTTLE_LOOK: Duration = Duration::from_millis(20);
 /// Partitions in one request for records.
 const EXTENT_COUNT_MAX: usize = 1024;
 /// Log starts in one commit.
@@ -31,10 +33,22 @@ const RESPONSE_COUNT_MAX: usize = 2;
 pub(crate) struct Puller {
     state: Rc<ShardState>,
     turns: RefCell<BTreeMap<NodeId, Rc<Semaphore>>>,
+    /// The time until which earlier responses have used up the rate.
+    throttled_until: Cell<Instant>,
+}
+
+/// The conditions of a copy.
+#[derive(Clone, Copy)]
+pub(crate) struct Terms<'a> {
+    /// The version of the metadata that a source must have.
+    pub(crate) version: MetadataVersion,
+    /// Returns the present limit in bytes per second, if there is one.
+    pub(crate) rate: &'a dyn Fn() -> Option<u64>,
 }
 
 /// The state of one call of [`Puller::pull`].
-struct Pull {
+struct Pull<'a> {
+    terms: Terms<'a>,
     /// The size of the next response.
     bytes_max: usize,
     /// The time of the fastest response.
@@ -44,18 +58,28 @@ struct Pull {
 
 impl Puller {
     pub(crate) fn new(state: &Rc<ShardState>) -> Rc<Self> {
-        Rc::new(Self { state: Rc::clone(state), turns: RefCell::default() })
+        Rc::new(Self {
+            state: Rc::clone(state),
+            turns: RefCell::default(),
+            throttled_until: Cell::new(state.shard.now()),
+        })
     }
 
     /// Copies records until each partition has the end and the log start of its extent. Skips deleted partitions. Asks
     /// a later source only if the first one is reachable, but has nothing to send. Cancel-safe.
-    pub(crate) async fn pull(&self, sources: &[Source], extents: &[Extent]) -> Result<(), ApplyError> {
+    pub(crate) async fn pull(
+        &self,
+        sources: &[Source],
+        extents: &[Extent],
+        terms: Terms<'_>,
+    ) -> Result<(), ApplyError> {
         let store = &self.state.store;
         // A full disk may need this space for the copy.
         let reachable =
             |extent: &Extent| Some((extent.partition, extent.from.min(store.end_offset(extent.partition).ok()?)));
         raise_log_starts(store, extents.iter().filter_map(reachable).collect()).await?;
-        let mut pull = Pull { bytes_max: COPY_BYTES_MIN, shortest: Duration::MAX, has_forgotten_producers: false };
+        let mut pull =
+            Pull { terms, bytes_max: COPY_BYTES_MIN, shortest: Duration::MAX, has_forgotten_producers: false };
         let copied = self.copy(&mut pull, sources, extents).await;
         if pull.has_forgotten_producers {
             store.save_producers().await?;
@@ -64,7 +88,7 @@ impl Puller {
         raise_log_starts(store, extents.iter().map(|extent| (extent.partition, extent.from)).collect()).await
     }
 
-    async fn copy(&self, pull: &mut Pull, sources: &[Source], extents: &[Extent]) -> Result<(), ApplyError> {
+    async fn copy(&self, pull: &mut Pull<'_>, sources: &[Source], extents: &[Extent]) -> Result<(), ApplyError> {
         let mut waiting = VecDeque::from(extents.to_vec());
         let mut asked = Vec::new();
         loop {
@@ -92,15 +116,26 @@ impl Puller {
     }
 
     /// Sends one request, and stores the response. Fails unless a partition has grown or is gone.
-    async fn ask(&self, pull: &mut Pull, source: &Source, extents: &[Extent]) -> Result<(), ApplyError> {
+    async fn ask(&self, pull: &mut Pull<'_>, source: &Source, extents: &[Extent]) -> Result<(), ApplyError> {
         let new_turns = || Rc::new(Semaphore::new(RESPONSE_COUNT_MAX));
         let turns = Rc::clone(self.turns.borrow_mut().entry(source.node).or_insert_with(new_turns));
+        let shard = &self.state.shard;
+        // Short pauses notice a changed rate.
+        while (pull.terms.rate)().is_some() && shard.now() < self.throttled_until.get() {
+            shard.sleep_until(self.throttled_until.get().min(shard.now() + THROTTLE_LOOK)).await;
+        }
         let _turn = turns.acquire(1).await;
+        let rate = (pull.terms.rate)();
+        let bytes_max = rate.map_or(pull.bytes_max, |rate| pull.bytes_max.min(rate.try_into().unwrap_or(usize::MAX)));
         let mut request = Vec::new();
-        CopyRequest { bytes_max: pull.bytes_max, partitions: extents.to_vec() }.encode(&mut request);
+        CopyRequest { version: pull.terms.version, bytes_max, partitions: extents.to_vec() }.encode(&mut request);
         let begun = self.state.shard.now();
         let response = source.link.call(Call::Copy, request).await.map_err(|(_, text)| ApplyError::Leader(text))?;
         let took = self.state.shard.now() - begun;
+        if let Some(rate) = rate {
+            let share = Duration::from_secs_f64(response.len() as f64 / rate.max(1) as f64);
+            self.throttled_until.update(|until| until.max(begun) + share);
+        }
         pull.shortest = pull.shortest.min(took);
         let fitting = fitting_bytes(response.len(), took, pull.shortest);
         pull.bytes_max = fitting.clamp(COPY_BYTES_MIN, copy_bytes_max(&self.state));
@@ -111,7 +146,7 @@ impl Puller {
         Ok(())
     }
 
-    async fn import(&self, pull: &mut Pull, response: CopyResponse<'_>) -> Result<(), ApplyError> {
+    async fn import(&self, pull: &mut Pull<'_>, response: CopyResponse<'_>) -> Result<(), ApplyError> {
         let store = &self.state.store;
         let live: BTreeMap<_, _> =
             response.producers.iter().map(|producer| ((producer.partition, producer.id), producer.idle_ms)).collect();
@@ -123,6 +158,7 @@ impl Puller {
                     pull.has_forgotten_producers |= idle_ms == Some(None);
                     store.import(id, &header, bytes, idle_ms.flatten()).await
                 }
+                (_, Operation::Deletion(..) | Operation::Fence(_)) => Ok(()),
             })?;
         }
         Ok(())

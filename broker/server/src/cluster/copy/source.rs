@@ -2,13 +2,15 @@
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use ouzel_protocol::native::DecodeError;
 use ouzel_protocol::peer::{
     CopyRequest, CopyResponse, Extent, LiveProducer, Operation, operations, write_batch, write_log_start,
 };
-use ouzel_protocol::{NodeId, Offset, PartitionId, batches};
+use ouzel_protocol::{ErrorCode, MetadataVersion, NodeId, Offset, PartitionId, batches};
+use ouzel_runtime::timeout_at;
 use ouzel_storage::{StorageError, Store};
 
 use crate::cluster::member::Member;
@@ -23,6 +25,8 @@ pub(super) const COPY_BYTES_MIN: usize = 1024 * 1024;
 const COPY_GAIN: u64 = 4;
 /// Smallest limit for the responses to a node that has many shards for each shard of this one.
 const SHARED_BYTES_MIN: usize = 64 * 1024;
+/// Longest wait for the metadata of another node.
+const METADATA_WAIT: Duration = Duration::from_secs(1);
 /// Partitions that one request reads at once.
 const READ_COUNT_MAX: usize = 32;
 
@@ -32,7 +36,10 @@ pub(super) fn copy_bytes_max(state: &ShardState) -> usize {
 
 /// Handles the request of a node for records. Any replica can, because its partitions have only committed records.
 pub(crate) async fn handle(member: &Member, node: NodeId, request: &[u8]) -> Result<PeerResponse, DecodeError> {
-    let CopyRequest { bytes_max, partitions } = CopyRequest::decode(request)?;
+    let CopyRequest { version, bytes_max, partitions } = CopyRequest::decode(request)?;
+    if let Err(refusal) = await_metadata(&member.state, version).await {
+        return Ok(Err(refusal));
+    }
     let bytes_max = bytes_max.min(response_bytes_max(member, node));
     Ok(match read_all(&member.state, &partitions, bytes_max).await {
         Ok(mut response) => {
@@ -40,6 +47,14 @@ pub(crate) async fn handle(member: &Member, node: NodeId, request: &[u8]) -> Res
             Ok(response.into())
         }
         Err(error) => Err((error_map::of_storage(&error), error.to_string())),
+    })
+}
+
+/// Waits a while until this shard has the version of the metadata that another node relies on. Cancel-safe.
+pub(crate) async fn await_metadata(state: &ShardState, version: MetadataVersion) -> Result<(), (ErrorCode, String)> {
+    let reached = timeout_at(&state.shard, state.shard.now() + METADATA_WAIT, state.topics.reached(version)).await;
+    reached.map_err(|_| {
+        (ErrorCode::RequestTimedOut, format!("node {} lacks version {version} of the metadata", state.node))
     })
 }
 
@@ -105,7 +120,7 @@ async fn read_one(
 fn live_producers(store: &Store, body: &[u8]) -> Vec<LiveProducer> {
     let producer = |(partition, operation): (PartitionId, Operation<'_>)| match operation {
         Operation::Batch { header, .. } => Some((partition, header.producer()?.id)),
-        Operation::LogStart(_) => None,
+        _ => None,
     };
     let producers: BTreeSet<_> = operations(body).map_while(Result::ok).filter_map(producer).collect();
     let live = |(partition, id)| Some(LiveProducer { partition, id, idle_ms: store.producer_idle_ms(partition, id)? });
@@ -123,7 +138,7 @@ async fn read(
 ) -> Result<(), StorageError> {
     let id = extent.partition;
     let mut next = extent.from;
-    let end = store.end_offset(extent.partition)?;
+    let end = store.durable_end(extent.partition)?;
     let log_start = store.log_start(id)?;
     // The asker fills gaps, so it gets only offsets that this replica can prove (rule G19).
     let proven = store.read_proven(id, next.max(log_start)..end, bytes_max, at_least_one).await?;

@@ -12,6 +12,7 @@ use ouzel_storage::format::{FormatError, padded_to_block};
 
 use super::super::records::RecordError;
 use super::format::{HEADER_BYTES, SnapshotHeader, equal};
+pub(super) use crate::data_dir::{group_snapshot as path, groups_dir as directory};
 use crate::limits;
 
 /// The reason why a snapshot was not written or cannot be used.
@@ -37,14 +38,6 @@ impl SnapshotError {
     pub(super) fn is_full(&self) -> bool {
         matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::StorageFull)
     }
-}
-
-pub(super) fn directory(data_dir: &Path) -> PathBuf {
-    data_dir.join("groups")
-}
-
-pub(super) fn path(data_dir: &Path, partition_id: PartitionId) -> PathBuf {
-    directory(data_dir).join(format!("{:016x}.snapshot", partition_id.0))
 }
 
 pub(super) fn unfinished_path(data_dir: &Path, partition_id: PartitionId) -> PathBuf {

@@ -1,0 +1,148 @@
+//! The decisions of the driver, which runs all moves on the leader of the metadata. Each is a pure function of the
+//! metadata and of news that may be old. Old news can delay a move, but never harm its records.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ouzel_protocol::peer::SetStatus;
+use ouzel_protocol::{MetadataVersion, NodeId, PartitionId, SetId};
+
+use crate::limits::MOVE_COUNT_MAX;
+use crate::metadata::Groups;
+use crate::{Cause, Command, Departure, Home, MetadataImage, Move, Partition, Phase};
+
+/// Moves that have begun and name one node.
+const NODE_MOVE_COUNT_MAX: usize = 1_024;
+/// Partitions of one home in a seal, and homes in a seal. They all wait if the metadata loses its majority.
+const SEALED_COUNT_MAX: usize = 256;
+const SEALED_HOME_COUNT_MAX: usize = 8;
+
+const _: () = assert!(SEALED_COUNT_MAX * SEALED_HOME_COUNT_MAX <= MOVE_COUNT_MAX);
+
+/// The knowledge of the leader of the metadata.
+pub struct Situation<'a> {
+    /// The metadata.
+    pub image: &'a MetadataImage,
+    /// The members that it does not reach.
+    pub down: &'a BTreeSet<NodeId>,
+    /// The version of the metadata on which all shards of each node have acted.
+    pub published: &'a BTreeMap<NodeId, MetadataVersion>,
+    /// The last news of each replica set.
+    pub statuses: &'a BTreeMap<SetId, SetStatus>,
+}
+
+impl Situation<'_> {
+    /// Returns the command that begins the next moves. Their nodes must have dropped any earlier copy (rule V7).
+    pub fn begin(&self) -> Option<Command> {
+        let mut counts = BTreeMap::<NodeId, usize>::new();
+        for node in self.image.begun_moves().flat_map(|(_, moving)| &moving.nodes) {
+            *counts.entry(*node).or_default() += 1;
+        }
+        let mut takes_turn = |moving: &Move| {
+            let has_room = moving.nodes.iter().all(|node| counts.get(node) < Some(&NODE_MOVE_COUNT_MAX));
+            moving.nodes.iter().filter(|_| has_room).for_each(|node| *counts.entry(*node).or_default() += 1);
+            has_room
+        };
+        let begun = self.image.queued_moves().filter(|(id, moving)| {
+            self.is_known(moving) && self.leader(self.partition(*id)).is_some() && takes_turn(moving)
+        });
+        let partitions: Vec<_> = begun.map(|(id, _)| id).take(MOVE_COUNT_MAX).collect();
+        (!partitions.is_empty()).then(|| Command::BeginMoves { seen: self.image.version(), partitions })
+    }
+
+    /// Returns the command that seals the moves that can end at once. `is_ready` says that of a new copy on a node.
+    pub fn seal(
+        &self,
+        may_seal: impl Fn(PartitionId) -> bool,
+        is_ready: impl Fn(PartitionId, NodeId) -> bool,
+    ) -> Option<Command> {
+        let mut homes = BTreeMap::<_, Vec<_>>::new();
+        for (id, moving) in
+            self.image.begun_moves().filter(|(id, moving)| moving.phase == Phase::Copying && may_seal(*id))
+        {
+            let partition = self.partition(id);
+            let keeps_up = |node: &NodeId| match partition.set {
+                _ if self.image.is_arriving(partition, *node) => is_ready(id, *node),
+                Some(set) => self.statuses.get(&set).is_some_and(|status| status.in_sync.contains(node)),
+                None => true,
+            };
+            let can_serve = moving.set.is_none_or(|set| self.leader_of(set).is_some());
+            if self.is_known(moving)
+                && self.leader(partition).is_some()
+                && can_serve
+                && moving.nodes.iter().all(keeps_up)
+            {
+                homes.entry(self.image.home(partition)).or_default().push(id);
+            }
+        }
+        let some =
+            homes.into_values().take(SEALED_HOME_COUNT_MAX).flat_map(|ids| ids.into_iter().take(SEALED_COUNT_MAX));
+        let partitions: Vec<_> = some.collect();
+        (!partitions.is_empty()).then(|| Command::SealMoves { seen: self.image.version(), partitions })
+    }
+
+    /// Returns the sealed partitions, by their seal and their home.
+    pub fn sealed(&self) -> BTreeMap<(MetadataVersion, Option<Home>), Vec<PartitionId>> {
+        let mut sealed = BTreeMap::<_, Vec<_>>::new();
+        for (id, moving) in self.image.begun_moves().filter(|(_, moving)| moving.phase == Phase::Sealed) {
+            sealed.entry((moving.since, self.image.home(self.partition(id)))).or_default().push(id);
+        }
+        sealed
+    }
+
+    /// Returns the node that leads the home of a partition, if it runs.
+    pub fn leader(&self, partition: &Partition) -> Option<NodeId> {
+        partition.set.map_or(partition.leader.filter(|node| !self.down.contains(node)), |set| self.leader_of(set))
+    }
+
+    /// Returns the command that cancels the moves to nodes that leave, and the planner's moves to `lost` nodes.
+    /// Balancing gives way to a drain.
+    pub fn cancel(&self, lost: &BTreeSet<NodeId>) -> Option<Command> {
+        let image = self.image;
+        let leaves = |node: &NodeId| image.traits(*node).departure.is_some();
+        let is_pointless = |(id, moving): &(PartitionId, &Move)| match moving.cause {
+            _ if moving.nodes.iter().any(leaves) => true,
+            Cause::Reassignment => false,
+            Cause::Balance if image.replicas(self.partition(*id)).iter().any(leaves) => true,
+            Cause::Drain if !image.replicas(self.partition(*id)).iter().any(leaves) => true,
+            _ => moving.nodes.iter().any(|node| lost.contains(node)),
+        };
+        let partitions: Vec<_> = image.moves().filter(is_pointless).map(|(id, _)| id).take(MOVE_COUNT_MAX).collect();
+        (!partitions.is_empty()).then(|| Command::CancelMoves { seen: image.version(), partitions })
+    }
+
+    /// Returns the command that retires the empty sets that new partitions would not use.
+    pub fn retire(&self) -> Option<Command> {
+        let mut idle = self.image.idle_sets();
+        for down in [self.down, &BTreeSet::new()] {
+            for size in [3, 5] {
+                Groups::of(self.image, size, down).usable().iter().for_each(|id| _ = idle.remove(id));
+            }
+        }
+        let sets: Vec<_> = idle.into_iter().take(MOVE_COUNT_MAX).collect();
+        let term_max = sets.iter().filter_map(|id| self.statuses.get(id)).map(|status| status.term).max().unwrap_or(0);
+        (!sets.is_empty()).then_some(Command::RetireSets { sets, term_max })
+    }
+
+    /// Returns the command that removes a node which has nothing left. `voters` are those of the metadata.
+    pub fn remove(&self, voters: &[NodeId]) -> Option<Command> {
+        let is_due = |node: &NodeId| {
+            self.image.traits(*node).departure == Some(Departure::Removal)
+                && !voters.contains(node)
+                && self.image.is_vacated(*node)
+        };
+        self.image.members().keys().copied().find(is_due).map(|node| Command::RemoveNode { node })
+    }
+
+    /// Returns whether all nodes of a target run, and have acted on the last step of its move.
+    fn is_known(&self, moving: &Move) -> bool {
+        moving.nodes.iter().all(|node| !self.down.contains(node) && self.published.get(node) >= Some(&moving.since))
+    }
+
+    fn leader_of(&self, set: SetId) -> Option<NodeId> {
+        self.statuses.get(&set)?.leader.filter(|node| !self.down.contains(node))
+    }
+
+    fn partition(&self, id: PartitionId) -> &Partition {
+        self.image.locate(id).expect("a move has a partition").2
+    }
+}

@@ -1,0 +1,103 @@
+//! Lists of nodes that somebody names for a partition: their checks, and the sets that they need.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ouzel_protocol::{NodeId, PartitionId, SetId, ShardIndex};
+
+use super::{MetadataImage, Placement, Record, ReplicaSet};
+use crate::error::MetadataError;
+use crate::limits;
+
+/// The nodes of a home in their order, and its slot.
+pub(super) type Place<'a> = (&'a [NodeId], u16);
+
+impl MetadataImage {
+    /// Checks that a partition can get these nodes.
+    pub fn check_new_assignment(&self, nodes: &[NodeId]) -> Result<(), MetadataError> {
+        self.check_assignment(nodes)?;
+        match nodes.iter().find(|node| self.traits(**node).departure.is_some()) {
+            Some(node) => Err(refusal(nodes, format!("node {node} is drained"))),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn check_assignment(&self, nodes: &[NodeId]) -> Result<(), MetadataError> {
+        let is_known = |node: &&NodeId| self.nodes.contains_key(node) && self.members.contains_key(node);
+        let detail = if let Some(node) = nodes.iter().find(|node| !is_known(node)) {
+            format!("no such broker is registered: {node}")
+        } else if nodes.iter().collect::<BTreeSet<_>>().len() < nodes.len() {
+            "a broker appears more than once".to_owned()
+        } else if !matches!(nodes.len(), 1 | 3 | 5) {
+            "it needs 1, 3 or 5, because a majority of them must have each record".to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(refusal(nodes, detail))
+    }
+
+    /// Places the next partitions on these nodes. The caller has founded the sets of [`Self::sets_of_assigned`].
+    pub(super) fn place_assigned(&self, replicas: &[Vec<NodeId>]) -> Result<Vec<Placement>, MetadataError> {
+        for nodes in replicas {
+            self.check_new_assignment(nodes)?;
+            if nodes.len() != replicas[0].len() {
+                return Err(refusal(nodes, format!("the first partition has {}", replicas[0].len())));
+            }
+        }
+        self.check_set_count(std::iter::empty())?;
+        let known = self.sets_by_place();
+        let place = |(id, (nodes, slot)): (u64, Place<'_>)| {
+            let set = known.get(&(nodes, slot)).copied();
+            let (leader, slot) = if set.is_some() { (None, 0) } else { (Some(nodes[0]), slot) };
+            Placement { partition_id: PartitionId(id), shard: ShardIndex(slot), leader, set, is_pinned: true }
+        };
+        Ok((self.next_partition_id..).zip(self.places(replicas)).map(place).collect())
+    }
+
+    /// Returns the sets that the next partitions lack for these nodes.
+    pub(super) fn sets_of_assigned(&self, replicas: &[Vec<NodeId>]) -> Option<Record> {
+        replicas.iter().try_for_each(|nodes| self.check_assignment(nodes)).ok()?;
+        self.found(self.places(replicas))
+    }
+
+    /// Gives the next partitions their slots. Those of each leader take turns.
+    fn places<'a>(&self, replicas: &'a [Vec<NodeId>]) -> impl Iterator<Item = Place<'a>> {
+        let mut turns = BTreeMap::new();
+        replicas.iter().map(move |nodes| {
+            let turn = turns.entry(nodes[0]).or_insert(self.next_partition_id);
+            *turn = turn.wrapping_add(1);
+            (&nodes[..], (*turn % u64::from(self.slot_count(nodes))) as u16)
+        })
+    }
+
+    /// Returns the shards of the largest of these members.
+    pub(super) fn slot_count(&self, nodes: &[NodeId]) -> u16 {
+        nodes.iter().map(|node| self.members[node].registration.shards()).max().unwrap_or(1)
+    }
+
+    /// Returns the record that founds a set for each place that lacks one, in their order.
+    pub(super) fn found<'a>(&'a self, places: impl Iterator<Item = Place<'a>>) -> Option<Record> {
+        let mut known: BTreeSet<_> = self.sets_by_place().into_keys().collect();
+        let set = |(nodes, slot): Place<'_>| {
+            let founders = nodes.iter().map(|node| self.members[node].id).collect();
+            ReplicaSet { nodes: nodes.to_vec(), slot, founders }
+        };
+        let sets: Vec<_> = places.filter(|place| place.0.len() > 1 && known.insert(*place)).map(set).collect();
+        (!sets.is_empty()).then_some(Record::SetsFounded { sets })
+    }
+
+    pub(super) fn sets_by_place(&self) -> BTreeMap<Place<'_>, SetId> {
+        self.sets().skip(1).map(|(id, set)| ((&set.nodes[..], set.slot), id)).collect()
+    }
+
+    /// Fails if the shards would have too many sets with these places.
+    pub(super) fn check_set_count<'a>(&'a self, places: impl Iterator<Item = Place<'a>>) -> Result<(), MetadataError> {
+        let all: BTreeSet<_> = self.sets_by_place().into_keys().chain(places).collect();
+        let shards: usize = self.members.values().map(|member| usize::from(member.registration.shards())).sum();
+        let limit = limits::SHARD_SET_COUNT_MAX * shards;
+        if all.len() <= limit { Ok(()) } else { Err(MetadataError::LimitReached { what: "lists of replicas", limit }) }
+    }
+}
+
+fn refusal(nodes: &[NodeId], detail: String) -> MetadataError {
+    MetadataError::InvalidAssignment { nodes: nodes.iter().take(8).map(|node| node.0).collect(), detail }
+}

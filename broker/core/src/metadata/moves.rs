@@ -1,0 +1,170 @@
+//! The moves of partitions between homes (rules V in `docs/rules.md`). Owns their state and their records.
+//! The metadata has all state of a move, so any leader of the metadata can continue it.
+//!
+//! ```text
+//! queued -> copying <-> sealed -> ended
+//! ```
+
+mod apply;
+mod propose;
+mod queries;
+
+use std::fmt;
+
+use ouzel_protocol::native::{DecodeError, Field, Reader};
+use ouzel_protocol::units::counted;
+use ouzel_protocol::{LeaderEpoch, MetadataVersion, NodeId, PartitionId, SetId};
+use rpds::RedBlackTreeMapSync;
+
+use super::tagged::{fields, variants};
+
+/// The place of a partition's copies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Home {
+    /// This node has the only copy, in this slot.
+    Node(NodeId, u16),
+    /// The nodes of this set have the copies.
+    Set(SetId),
+}
+
+/// The move of one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Move {
+    /// The nodes of the target, the preferred leader first.
+    pub nodes: Vec<NodeId>,
+    /// The set of these nodes; `None` for one node, and while the move is queued.
+    pub set: Option<SetId>,
+    /// The reason for the move.
+    pub cause: Cause,
+    /// The state of the move.
+    pub phase: Phase,
+    /// The version at which the phase began.
+    pub since: MetadataVersion,
+}
+
+/// The state of a move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
+#[strum(serialize_all = "lowercase")]
+pub enum Phase {
+    /// The move waits for its turn. The new nodes have no copy, or drop an old one.
+    Queued,
+    /// The new nodes copy the records.
+    Copying,
+    /// Nobody serves the partition, so that its end is final.
+    Sealed,
+}
+
+/// The reason for a move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::Display)]
+#[strum(serialize_all = "lowercase")]
+pub enum Cause {
+    /// Somebody has named the nodes.
+    Reassignment,
+    /// The partition has another number of copies than its topic.
+    Factor,
+    /// A node of the partition leaves.
+    Drain,
+    /// Its copies could be in more racks.
+    Racks,
+    /// The nodes have unequal shares of copies or leaders.
+    Balance,
+}
+
+/// A committed change of moves, or of the sets that they have emptied.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the names of the fields suffice")]
+pub enum MoveRecord {
+    /// Partitions have new targets. A target that is the home already only ends the earlier move.
+    Queued { cause: Cause, targets: Vec<(PartitionId, Vec<NodeId>)> },
+    /// The partitions stay in their homes.
+    Cancelled { partitions: Vec<PartitionId> },
+    /// The new nodes begin to copy.
+    Begun { sets: Vec<(PartitionId, Option<SetId>)> },
+    /// Nobody serves the partitions from this version on.
+    Sealed { partitions: Vec<PartitionId> },
+    /// The seals are lifted.
+    Reopened { partitions: Vec<PartitionId> },
+    /// The targets are the homes now, with these first epochs.
+    Ended { epochs: Vec<(PartitionId, LeaderEpoch)> },
+    /// Empty sets have ended. None had a term above `term_max`.
+    SetsRetired { sets: Vec<SetId>, term_max: u64 },
+}
+
+/// All moves. Shards look only at those that have begun, which are few.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Moves {
+    queued: RedBlackTreeMapSync<PartitionId, Move>,
+    begun: RedBlackTreeMapSync<PartitionId, Move>,
+    /// The version of the last seal in each set, or of the last switch from or to it.
+    pub(super) set_changes: RedBlackTreeMapSync<SetId, MetadataVersion>,
+}
+
+impl Moves {
+    pub(super) fn put(&mut self, id: PartitionId, moving: Move) {
+        self.remove(id);
+        if moving.phase == Phase::Queued { &mut self.queued } else { &mut self.begun }.insert_mut(id, moving);
+    }
+
+    pub(super) fn remove(&mut self, id: PartitionId) {
+        self.queued.remove_mut(&id);
+        self.begun.remove_mut(&id);
+    }
+}
+
+impl MoveRecord {
+    /// Returns the number of partitions or sets that the record changes.
+    pub fn count(&self) -> usize {
+        match self {
+            Self::Queued { targets, .. } => targets.len(),
+            Self::Cancelled { partitions } | Self::Sealed { partitions } | Self::Reopened { partitions } => {
+                partitions.len()
+            }
+            Self::Begun { sets } => sets.len(),
+            Self::Ended { epochs } => epochs.len(),
+            Self::SetsRetired { sets, .. } => sets.len(),
+        }
+    }
+}
+
+impl fmt::Display for MoveRecord {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let moves = counted(self.count(), "move");
+        match self {
+            Self::Queued { cause, .. } => write!(f, "{moves} queued; cause: {cause}"),
+            Self::Cancelled { .. } => write!(f, "{moves} cancelled"),
+            Self::Begun { .. } => write!(f, "{moves} begun"),
+            Self::Sealed { .. } => write!(f, "{moves} sealed"),
+            Self::Reopened { .. } => write!(f, "{moves} reopened"),
+            Self::Ended { .. } => write!(f, "{moves} ended"),
+            Self::SetsRetired { sets, .. } => write!(f, "{} retired", counted(sets.len(), "replica set")),
+        }
+    }
+}
+
+variants! {
+    Phase {
+        1 Queued;
+        2 Copying;
+        3 Sealed;
+    }
+    Cause {
+        1 Reassignment;
+        2 Factor;
+        3 Drain;
+        4 Racks;
+        5 Balance;
+    }
+    MoveRecord {
+        1 Queued: cause, targets;
+        2 Cancelled: partitions;
+        3 Begun: sets;
+        4 Sealed: partitions;
+        5 Reopened: partitions;
+        6 Ended: epochs;
+        7 SetsRetired: sets, term_max;
+    }
+}
+
+fields! {
+    Move: nodes, set, cause, phase, since;
+}

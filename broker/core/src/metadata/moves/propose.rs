@@ -1,0 +1,105 @@
+//! Turns the commands about moves into records. A command of the driver may be late, so the partitions whose moves have
+//! changed meanwhile are left out.
+
+use std::collections::BTreeSet;
+
+use ouzel_protocol::mutation::Mutation;
+use ouzel_protocol::{LeaderEpoch, MetadataVersion, NodeId, PartitionId, SetId};
+
+use super::{Cause, Move, MoveRecord, Phase};
+use crate::error::MetadataError;
+use crate::limits::LEADER_EPOCH_MAX;
+use crate::metadata::{MetadataImage, Record};
+
+impl MetadataImage {
+    pub(in crate::metadata) fn propose_targets(
+        &self,
+        cause: Cause,
+        mut targets: Vec<(PartitionId, Vec<NodeId>)>,
+    ) -> Result<MoveRecord, MetadataError> {
+        let is_requested = cause == Cause::Reassignment;
+        let mut seen = BTreeSet::new();
+        targets.retain(|(id, nodes)| {
+            let Some((.., partition)) = self.locate(*id).filter(|_| seen.insert(*id)) else { return false };
+            let is_free = self.move_of(*id).is_none() && (!partition.is_pinned || cause == Cause::Drain);
+            // A tool that repeats its request must not restart the copy.
+            let is_known = self.move_of(*id).is_some_and(|moving| moving.cause == cause && moving.nodes == *nodes);
+            if is_requested { !is_known } else { is_free && self.check_new_assignment(nodes).is_ok() }
+        });
+        if is_requested {
+            targets.iter().try_for_each(|(_, nodes)| self.check_new_assignment(nodes))?;
+            let slot = |id| self.locate(id).map_or(0, |(.., partition)| self.slot(partition));
+            let queued = self.queued_moves().map(|(id, moving)| (&moving.nodes[..], slot(id)));
+            self.check_set_count(queued.chain(targets.iter().map(|(id, nodes)| (&nodes[..], slot(*id)))))?;
+        }
+        Ok(MoveRecord::Queued { cause, targets })
+    }
+
+    pub(in crate::metadata) fn propose_cancellation(&self, seen: MetadataVersion, ids: &[PartitionId]) -> MoveRecord {
+        MoveRecord::Cancelled { partitions: self.unchanged(seen, ids).map(|(id, _)| id).collect() }
+    }
+
+    /// Returns the sets that the targets of these moves lack.
+    pub(in crate::metadata) fn sets_for(&self, seen: MetadataVersion, ids: &[PartitionId]) -> Option<Record> {
+        self.found(self.in_phase(Phase::Queued, seen, ids).map(|(id, moving)| (&moving.nodes[..], self.slot_of(id))))
+    }
+
+    pub(in crate::metadata) fn propose_begin(&self, seen: MetadataVersion, ids: &[PartitionId]) -> MoveRecord {
+        let known = self.sets_by_place();
+        let with_set = |(id, moving): (_, &Move)| (id, known.get(&(&moving.nodes[..], self.slot_of(id))).copied());
+        MoveRecord::Begun { sets: self.in_phase(Phase::Queued, seen, ids).map(with_set).collect() }
+    }
+
+    pub(in crate::metadata) fn propose_seal(&self, seen: MetadataVersion, ids: &[PartitionId]) -> MoveRecord {
+        MoveRecord::Sealed { partitions: self.in_phase(Phase::Copying, seen, ids).map(|(id, _)| id).collect() }
+    }
+
+    pub(in crate::metadata) fn propose_reopening(&self, seal: MetadataVersion, ids: &[PartitionId]) -> MoveRecord {
+        MoveRecord::Reopened { partitions: self.in_phase(Phase::Sealed, seal, ids).map(|(id, _)| id).collect() }
+    }
+
+    /// Proposes the switch of the partitions that still have this seal (rule V2). `epochs` has those of the source.
+    pub(in crate::metadata) fn propose_switch(
+        &self,
+        seal: MetadataVersion,
+        epochs: &[(PartitionId, LeaderEpoch)],
+    ) -> MoveRecord {
+        let mut seen = BTreeSet::new();
+        let first_epoch = |&(id, reported): &(PartitionId, LeaderEpoch)| {
+            let (.., partition) = self.locate(id).filter(|_| self.seal(id) == Some(seal) && seen.insert(id))?;
+            let step = u32::from(!Mutation::SwitchKeepsEpoch.is_active());
+            Some((id, LeaderEpoch(reported.max(partition.leader_epoch).0.saturating_add(step).min(LEADER_EPOCH_MAX))))
+        };
+        MoveRecord::Ended { epochs: epochs.iter().filter_map(first_epoch).collect() }
+    }
+
+    pub(in crate::metadata) fn propose_retirement(&self, sets: &[SetId], term_max: u64) -> MoveRecord {
+        let idle = self.idle_sets();
+        MoveRecord::SetsRetired { sets: idle.into_iter().filter(|id| sets.contains(id)).collect(), term_max }
+    }
+
+    /// Returns the sets of partitions that are neither a home nor a target.
+    pub(crate) fn idle_sets(&self) -> BTreeSet<SetId> {
+        let targets: BTreeSet<_> = self.begun_moves().filter_map(|(_, moving)| moving.set).collect();
+        self.sets().skip(1).map(|(id, _)| id).filter(|id| self.set_size(*id) == 0 && !targets.contains(id)).collect()
+    }
+
+    fn slot_of(&self, id: PartitionId) -> u16 {
+        self.slot(self.locate(id).expect("a move has a partition").2)
+    }
+
+    fn in_phase(
+        &self,
+        phase: Phase,
+        seen: MetadataVersion,
+        ids: &[PartitionId],
+    ) -> impl Iterator<Item = (PartitionId, &Move)> {
+        self.unchanged(seen, ids).filter(move |(_, moving)| moving.phase == phase)
+    }
+
+    /// Returns the moves that have not changed since the version `seen`, each once.
+    fn unchanged(&self, seen: MetadataVersion, ids: &[PartitionId]) -> impl Iterator<Item = (PartitionId, &Move)> {
+        let ids: BTreeSet<_> = ids.iter().copied().collect();
+        ids.into_iter().filter_map(move |id| Some((id, self.move_of(id).filter(|moving| moving.since <= seen)?)))
+    }
+}

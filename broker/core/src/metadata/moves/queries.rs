@@ -1,0 +1,84 @@
+//! The queries about moves, and about the nodes that hold a partition because of them.
+
+use ouzel_protocol::{MetadataVersion, NodeId, PartitionId, SetId, ShardIndex};
+
+use super::{Home, Move, Phase};
+use crate::metadata::{MetadataImage, Partition};
+
+impl MetadataImage {
+    /// Returns all moves, first those that have begun.
+    pub fn moves(&self) -> impl Iterator<Item = (PartitionId, &Move)> {
+        self.begun_moves().chain(self.queued_moves())
+    }
+
+    /// Returns the moves that copy or are sealed.
+    pub fn begun_moves(&self) -> impl Iterator<Item = (PartitionId, &Move)> {
+        self.moves.begun.iter().map(|(id, moving)| (*id, moving))
+    }
+
+    /// Returns the moves that wait for their turn.
+    pub fn queued_moves(&self) -> impl Iterator<Item = (PartitionId, &Move)> {
+        self.moves.queued.iter().map(|(id, moving)| (*id, moving))
+    }
+
+    /// Returns the number of all moves.
+    pub fn move_count(&self) -> usize {
+        self.moves.begun.size() + self.moves.queued.size()
+    }
+
+    /// Returns the move of a partition.
+    pub fn move_of(&self, id: PartitionId) -> Option<&Move> {
+        self.begun_move(id).or_else(|| self.moves.queued.get(&id))
+    }
+
+    /// Returns the move of a partition, if it has begun.
+    pub fn begun_move(&self, id: PartitionId) -> Option<&Move> {
+        self.moves.begun.get(&id)
+    }
+
+    /// Returns the version at which a partition was sealed, while it is.
+    pub fn seal(&self, id: PartitionId) -> Option<MetadataVersion> {
+        self.begun_move(id).filter(|moving| moving.phase == Phase::Sealed).map(|moving| moving.since)
+    }
+
+    /// Returns the version of the last seal in a set, or of the last switch from or to it.
+    pub fn set_changed(&self, id: SetId) -> MetadataVersion {
+        self.moves.set_changes.get(&id).copied().unwrap_or_default()
+    }
+
+    /// Returns the home of a partition.
+    pub fn home(&self, partition: &Partition) -> Option<Home> {
+        partition.set.map(Home::Set).or_else(|| Some(Home::Node(partition.leader?, partition.shard.0)))
+    }
+
+    /// Returns the replicas of a partition in Kafka's sense: during a move, the target and then the nodes that leave.
+    pub fn assigned<'a>(&'a self, partition: &'a Partition) -> impl Iterator<Item = NodeId> + Clone + 'a {
+        let target = self.move_of(partition.partition_id).map_or(&[][..], |moving| &moving.nodes);
+        target.iter().chain(self.replicas(partition).iter().filter(|node| !target.contains(node))).copied()
+    }
+
+    /// Returns whether a node copies a partition because of a move.
+    pub fn is_arriving(&self, partition: &Partition, node: NodeId) -> bool {
+        self.begun_move(partition.partition_id).is_some_and(|moving| moving.nodes.contains(&node))
+            && !self.replicas(partition).contains(&node)
+    }
+
+    /// Returns the shard on which a node has a partition open: in its home, or in the target of a move that has begun.
+    pub fn holding_shard(&self, partition: &Partition, node: NodeId, shards: u16) -> Option<ShardIndex> {
+        let holds = self.replicas(partition).contains(&node) || self.is_arriving(partition, node);
+        holds.then(|| ShardIndex(self.slot(partition) % shards))
+    }
+
+    /// Returns whether a move fits its partition, the members and the sets.
+    pub(in crate::metadata) fn is_possible(&self, id: PartitionId, moving: &Move) -> bool {
+        let Some((.., partition)) = self.locate(id) else { return false };
+        let is_target = |set| {
+            set != SetId::METADATA
+                && self.set(set).is_some_and(|set| set.nodes == moving.nodes && set.slot == self.slot(partition))
+        };
+        let needs_set = moving.phase != Phase::Queued && moving.nodes.len() > 1;
+        self.check_assignment(&moving.nodes).is_ok()
+            && self.home(partition).is_some()
+            && moving.set.map_or(!needs_set, |set| needs_set && is_target(set))
+    }
+}

@@ -1,0 +1,48 @@
+//! The facts about nodes that can change while they run, and the nodes that have left. `roster.rs` has the rules.
+
+use std::collections::BTreeMap;
+
+use ouzel_protocol::native::{DecodeError, Field, Reader};
+use ouzel_protocol::{NodeId, ReplicaId};
+
+use super::tagged::{fields, variants};
+
+/// The way in which a node leaves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Departure {
+    /// Its partitions move to other nodes, and it gets no new ones. It stays a member.
+    Drain,
+    /// It is drained, and then removed.
+    Removal,
+}
+
+/// The facts about a member that can change while it runs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct NodeTraits {
+    /// Set if the node leaves.
+    pub departure: Option<Departure>,
+    /// The size of its disk, once it has reported that.
+    pub disk_bytes: Option<u64>,
+    /// The limit for a move from this node, in bytes per second.
+    pub sending_rate: Option<u64>,
+    /// The limit for all moves to this node, in bytes per second.
+    pub receiving_rate: Option<u64>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Roster {
+    pub(super) traits: BTreeMap<NodeId, NodeTraits>,
+    /// The last member of each node that was removed. No id is used twice (rule G2).
+    pub(super) removed: BTreeMap<NodeId, ReplicaId>,
+}
+
+variants! {
+    Departure {
+        1 Drain;
+        2 Removal;
+    }
+}
+
+fields! {
+    NodeTraits: departure, disk_bytes, sending_rate, receiving_rate;
+}

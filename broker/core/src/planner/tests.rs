@@ -1,0 +1,143 @@
+//! Plans on clusters that grow and shrink. Each plan is carried out with the real records.
+
+use ouzel_protocol::{DirectoryId, FeatureLevel, Incarnation, LeaderEpoch, TopicId};
+
+use super::*;
+use crate::{Departure, Endpoint, ListenerProtocol, Record, Registration};
+
+fn run(image: &mut MetadataImage, command: Command) {
+    let down = BTreeSet::new();
+    for record in image.prerequisite(&command, &down).into_iter().chain([image.propose(command).unwrap()]) {
+        assert_eq!(Record::decode(&record.encode()).unwrap(), record);
+        image.apply(&record).unwrap();
+    }
+    image.assert_invariants();
+    assert_eq!(MetadataImage::decode_snapshot(&image.encode_snapshot()).unwrap(), *image);
+}
+
+fn join(image: &mut MetadataImage, node: u32, shards: u16, rack: Option<char>) {
+    let (listener, protocol) = ("p".to_owned(), ListenerProtocol::Peer);
+    let endpoints = vec![Endpoint { listener, protocol, host: None, port: 1, shard_ports: (0..shards).collect() }];
+    let registration = Registration { directory_id: DirectoryId(1), rack: rack.map(String::from), endpoints };
+    run(image, Command::RegisterNode { node: NodeId(node), registration, replaces: None, may_lose: false });
+    run(image, Command::NodeStarted { node: NodeId(node), incarnation: Incarnation(1), shards });
+}
+
+/// Returns a cluster of equal nodes, with topics of these sizes and the default factor.
+fn cluster(nodes: u32, topics: &[u32]) -> MetadataImage {
+    let mut image = MetadataImage::new();
+    run(&mut image, Command::RaiseLevel { level: FeatureLevel::NEWEST });
+    (0..nodes).for_each(|node| join(&mut image, node, 2, None));
+    for (id, &partitions) in (1..).zip(topics) {
+        let (name, topic_id, configs) = (format!("t{id}"), TopicId(id), Vec::new());
+        run(&mut image, Command::CreateTopic { name, topic_id, partitions, replication_factor: 0, configs });
+    }
+    image
+}
+
+/// Carries out one plan, and checks that no other follows. Returns the number of new copies.
+fn settle(image: &mut MetadataImage) -> usize {
+    let moves = plan(image, &BTreeSet::new(), Some(DRIFT));
+    let is_new = |one: &PlannedMove, node| !image.replicas(image.locate(one.partition).unwrap().2).contains(node);
+    let copied = moves.iter().map(|one| one.nodes.iter().filter(|node| is_new(one, node)).count()).sum();
+    let partitions: Vec<_> = moves.iter().map(|one| one.partition).collect();
+    let targets = moves.into_iter().map(|one| (one.partition, one.nodes)).collect();
+    run(image, Command::QueueMoves { cause: Cause::Drain, targets });
+    run(image, Command::BeginMoves { seen: image.version(), partitions: partitions.clone() });
+    run(image, Command::SealMoves { seen: image.version(), partitions: partitions.clone() });
+    let epochs = partitions.into_iter().map(|id| (id, LeaderEpoch(0))).collect();
+    run(image, Command::EndMoves { seal: image.version(), epochs });
+    assert_eq!((image.move_count(), plan(image, &BTreeSet::new(), Some(DRIFT))), (0, Vec::new()));
+    copied
+}
+
+/// Returns copies and leaderships of each node that stays, in one topic or in all.
+fn loads(image: &MetadataImage, name: Option<&str>) -> [Vec<usize>; 2] {
+    let homes = || image.partitions().filter(|(topic, ..)| name.is_none_or(|name| topic.name == name));
+    [Aspect::Copies, Aspect::Leaders].map(|aspect| {
+        let count =
+            |node| homes().filter(|(.., partition)| aspect.of(image.replicas(partition)).contains(&node)).count();
+        image.staying().map(count).collect()
+    })
+}
+
+#[track_caller]
+fn assert_even(image: &MetadataImage, name: Option<&str>) {
+    for load in loads(image, name) {
+        let mean = load.iter().sum::<usize>() as f64 / load.len() as f64;
+        assert!(load.iter().all(|count| (*count as f64 - mean).abs() <= 0.1 * mean), "{name:?}: {load:?}");
+    }
+}
+
+#[test]
+fn new_topics_are_even_on_any_number_of_nodes() {
+    for nodes in 3..=9 {
+        let image = cluster(nodes, &[120]);
+        assert_even(&image, None);
+        assert_eq!(plan(&image, &BTreeSet::new(), Some(DRIFT)), []);
+    }
+}
+
+#[test]
+fn nodes_that_join_get_their_share_with_few_needless_copies() {
+    for topics in [&[120, 50][..], &[1; 150]] {
+        for step in [1, 2, 4] {
+            let mut image = cluster(3, topics);
+            for first in (3..7).step_by(step) {
+                (first..first + step as u32).for_each(|node| join(&mut image, node, 2, None));
+                let copied = settle(&mut image);
+                let needed: usize = loads(&image, None)[0][first as usize..].iter().sum();
+                assert!(copied <= needed * 5 / 4, "{copied} copies for {needed}");
+                assert_even(&image, None);
+                assert_even(&image, (topics[0] > 1).then_some("t1"));
+            }
+        }
+    }
+}
+
+#[test]
+fn one_node_grows_to_three_copies_unless_the_factor_was_named() {
+    let mut image = cluster(1, &[30, 30]);
+    run(&mut image, Command::SetFactor { name: "t2".to_owned(), factor: 1 });
+    (1..3).for_each(|node| join(&mut image, node, 2, None));
+    assert_eq!(plan(&image, &[NodeId(2)].into(), Some(DRIFT)), []);
+    settle(&mut image);
+    assert_eq!(loads(&image, Some("t1")), [[30; 3], [10; 3]]);
+    assert_eq!(loads(&image, Some("t2")), [[10; 3], [10; 3]]);
+    assert_eq!(image.topics().map(|topic| topic.replication_factor).collect::<Vec<_>>(), [3, 1]);
+}
+
+#[test]
+fn a_drain_copies_each_partition_once_also_a_pinned_one_and_from_a_dead_node() {
+    for nodes in 4..=7 {
+        let mut image = cluster(nodes, &[120]);
+        let (name, replicas) = ("pinned".to_owned(), vec![[2, 0, 1].map(NodeId).to_vec(); 3]);
+        run(&mut image, Command::CreateAssigned { name, topic_id: TopicId(9), replicas, configs: Vec::new() });
+        let node = NodeId(2);
+        let copies = image.copy_count(node);
+        run(&mut image, Command::SetDeparture { node, departure: Some(Departure::Removal) });
+        assert_eq!(plan(&image, &[node].into(), None).len(), copies);
+        assert!(settle(&mut image) <= copies * 5 / 4);
+        assert_even(&image, Some("t1"));
+        let sets = image.sets().filter(|(_, set)| set.nodes.contains(&node)).map(|(id, _)| id).collect();
+        run(&mut image, Command::RetireSets { sets, term_max: 2 });
+        let old = image.members()[&node].id;
+        run(&mut image, Command::RemoveNode { node });
+        join(&mut image, 2, 2, None);
+        assert!(image.members()[&node].id > old);
+    }
+}
+
+#[test]
+fn racks_come_before_shares_and_cores_weigh() {
+    let mut image = cluster(0, &[]);
+    (0..3).for_each(|node| join(&mut image, node, 2, Some('a')));
+    let (name, topic_id, configs) = ("t".to_owned(), TopicId(1), Vec::new());
+    run(&mut image, Command::CreateTopic { name, topic_id, partitions: 90, replication_factor: 3, configs });
+    join(&mut image, 3, 6, Some('b'));
+    join(&mut image, 4, 6, Some('c'));
+    settle(&mut image);
+    let [copies, leaders] = loads(&image, None);
+    assert_eq!(copies[3..], [90, 90]);
+    assert!(leaders.iter().zip([10, 10, 10, 30, 30]).all(|(led, share)| led.abs_diff(share) <= 3), "{leaders:?}");
+}

@@ -1,0 +1,34 @@
+//! Moves partitions to other nodes (rules V in `docs/rules.md`). `driver.rs` takes the steps on the leader of the
+//! metadata, `copier.rs` copies the records on each new node, and `calls.rs` responds to both.
+
+pub(crate) mod calls;
+pub(super) mod copier;
+pub(super) mod driver;
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use ouzel_broker_core::Command;
+use ouzel_protocol::FeatureLevel;
+
+use super::member::Member;
+use crate::shard::metadata_changes::propose;
+
+const RETRY: Duration = Duration::from_millis(100);
+
+/// Tells the cluster the size of this node's disk, which limits its share. Runs on shard 0.
+pub(super) async fn report_disk(member: Rc<Member>) {
+    let state = &member.state;
+    let node = state.node;
+    state
+        .topics
+        .until(|| state.topics.leaders().is_started && state.topics.image().level() >= FeatureLevel::MOVES)
+        .await;
+    // Without the size, only the cores count.
+    let Ok(bytes) = state.shard.fs().total_bytes(state.store.data_dir()).await else { return };
+    while state.topics.image().traits(node).disk_bytes != Some(bytes)
+        && propose(state, Command::SetDiskSize { node, bytes }).await.is_err()
+    {
+        state.shard.sleep(RETRY).await;
+    }
+}

@@ -1,0 +1,91 @@
+//! ElectLeaders. A set hands its leadership to the preferred node by itself, once that has been in sync for five
+//! seconds. So this handler only waits for that. No replica that lacks records ever leads.
+
+use std::time::Duration;
+
+use ouzel_broker_core::{MetadataImage, Partition};
+use ouzel_protocol::kafka::{ElectLeadersRequest, ElectLeadersResponse, ElectionResult, ElectionResults, KafkaError};
+use ouzel_runtime::timeout_at;
+
+use super::reassignments::find;
+use crate::kafka::connection::KafkaConnection;
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::shard::leaders::Leaders;
+
+const PREFERRED: i8 = 0;
+const UNCLEAN: i8 = 1;
+/// Longest wait for a handover, in milliseconds.
+const WAIT_MS_MAX: i32 = 10_000;
+
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+    let body: ElectLeadersRequest<'_> = request.message()?;
+    let state = &connection.state;
+    if ![PREFERRED, UNCLEAN].contains(&body.election_type) {
+        return ticket.respond(
+            connection,
+            &ElectLeadersResponse { error_code: KafkaError::INVALID_REQUEST, ..Default::default() },
+        );
+    }
+    let image = state.topics.image();
+    let before = state.topics.leaders();
+    let first = |name: &str, index| {
+        find(&image, name, index).map(|partition| judge(&image, &before, partition, body.election_type))
+    };
+    let named: Vec<(&str, Vec<i32>)> = match &body.topic_partitions {
+        Some(topics) => topics.iter().map(|topic| (topic.topic, topic.partitions.iter().collect())).collect(),
+        // As in Kafka, the partitions that need no election are left out.
+        None => {
+            let needed = |name, count| {
+                (0..count)
+                    .filter(|index| first(name, *index) != Ok(KafkaError::ELECTION_NOT_NEEDED))
+                    .collect::<Vec<_>>()
+            };
+            let all = image.topics().map(|topic| (&*topic.name, needed(&topic.name, topic.partitions.len() as i32)));
+            all.filter(|(_, indexes)| !indexes.is_empty()).collect()
+        }
+    };
+    let outcome = |name: &str, index| match (first(name, index), find(&image, name, index)) {
+        (Ok(KafkaError::NONE), Ok(partition)) if is_preferred(&image, &state.topics.leaders(), partition) => {
+            KafkaError::NONE
+        }
+        (Ok(KafkaError::NONE), _) => KafkaError::REQUEST_TIMED_OUT,
+        (first, _) => first.unwrap_or_else(|refusal| refusal.error),
+    };
+    let waits = |(name, indexes): &(&str, Vec<i32>)| {
+        indexes.iter().any(|index| outcome(name, *index) == KafkaError::REQUEST_TIMED_OUT)
+    };
+    let deadline =
+        state.shard.now() + Duration::from_millis(body.timeout_ms.clamp(0, WAIT_MS_MAX).unsigned_abs().into());
+    // After the time-out, the response names the partitions that still wait.
+    let _ = timeout_at(&state.shard, deadline, state.topics.until(|| !named.iter().any(waits))).await;
+    let of_topic = |&(name, ref indexes): &(_, Vec<i32>)| {
+        let row = |index: &i32| ElectionResult {
+            partition_id: *index,
+            error_code: outcome(name, *index),
+            error_message: None,
+        };
+        ElectionResults { topic: name, partition_result: indexes.iter().map(row).collect() }
+    };
+    ticket.respond(
+        connection,
+        &ElectLeadersResponse { replica_election_results: named.iter().map(of_topic).collect(), ..Default::default() },
+    )
+}
+
+/// Returns the reason why an election cannot or need not happen, or no error.
+fn judge(image: &MetadataImage, leaders: &Leaders, partition: &Partition, election_type: i8) -> KafkaError {
+    let has_leader = leaders.resolve(image, partition).leader.is_some();
+    match election_type {
+        UNCLEAN if has_leader => KafkaError::ELECTION_NOT_NEEDED,
+        UNCLEAN => KafkaError::ELIGIBLE_LEADERS_NOT_AVAILABLE,
+        _ if is_preferred(image, leaders, partition) => KafkaError::ELECTION_NOT_NEEDED,
+        _ if has_leader && leaders.in_sync(image, partition).next() == image.replicas(partition).first().copied() => {
+            KafkaError::NONE
+        }
+        _ => KafkaError::PREFERRED_LEADER_NOT_AVAILABLE,
+    }
+}
+
+fn is_preferred(image: &MetadataImage, leaders: &Leaders, partition: &Partition) -> bool {
+    leaders.resolve(image, partition).leader == image.replicas(partition).first().copied()
+}

@@ -1,0 +1,132 @@
+//! AlterPartitionReassignments and ListPartitionReassignments. A move of any cause counts as a reassignment.
+
+use std::collections::BTreeMap;
+
+use ouzel_broker_core::limits::MOVE_COUNT_MAX;
+use ouzel_broker_core::{Cause, Command, MetadataImage, Partition};
+use ouzel_protocol::kafka::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, KafkaError,
+    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, MovingPartition, MovingTopic,
+    PartitionOutcome, ReassignedPartition, TopicOutcomes,
+};
+use ouzel_protocol::{NodeId, PartitionId, PartitionIndex};
+
+use super::refusal::{Refusal, change_all, error_code, error_message};
+use super::{metadata, replicas};
+use crate::kafka::connection::KafkaConnection;
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::shard::metadata_changes::refresh;
+use crate::shard::state::ShardState;
+
+/// A partition and its new nodes; `None` cancels its move.
+type Wish = (PartitionId, Option<Vec<NodeId>>);
+
+pub(super) async fn alter(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+    let body: AlterPartitionReassignmentsRequest<'_> = request.message()?;
+    let state = &connection.state;
+    refresh(state).await;
+    let image = state.topics.image();
+    let allow_replication_factor_change = body.allow_replication_factor_change;
+    let mut wishes = Vec::new();
+    for topic in &body.topics {
+        let rows = topic.partitions.iter();
+        wishes.extend(rows.map(|row| wish(state, topic.name, &row, allow_replication_factor_change)));
+    }
+    // A single node has only the assignment that it has.
+    let valid: Vec<_> = wishes.iter().flatten().filter(|_| !image.members().is_empty()).collect();
+    let (queued, cancelled): (Vec<&Wish>, Vec<&Wish>) = valid.into_iter().partition(|(_, nodes)| nodes.is_some());
+    let command = |some: &[&Wish]| match some[0].1 {
+        Some(_) => {
+            let targets = some.iter().map(|(id, nodes)| (*id, nodes.clone().unwrap_or_default())).collect();
+            Command::QueueMoves { cause: Cause::Reassignment, targets }
+        }
+        None => Command::CancelMoves { seen: u64::MAX.into(), partitions: some.iter().map(|(id, _)| *id).collect() },
+    };
+    let chunks: Vec<_> = queued.chunks(MOVE_COUNT_MAX).chain(cancelled.chunks(MOVE_COUNT_MAX)).collect();
+    let changes = chunks.iter().map(|some| Ok(((), command(some)))).collect();
+    let outcomes = change_all(state, request.requester(connection), changes, false).await;
+    let made = chunks.iter().zip(&outcomes).flat_map(|(some, outcome)| some.iter().map(move |(id, _)| (*id, outcome)));
+    let made: BTreeMap<_, _> = made.collect();
+
+    let mut wishes = wishes.iter();
+    let mut outcome = |row: ReassignedPartition<'_>| {
+        let (error_code, error_message) = match wishes.next().expect("each row has a wish") {
+            Ok((id, _)) => {
+                made.get(id).map_or((KafkaError::NONE, None), |made| (error_code(made), error_message(made)))
+            }
+            refused => (error_code(refused), error_message(refused)),
+        };
+        PartitionOutcome { partition_index: row.partition_index, error_code, error_message }
+    };
+    let topics = body.topics.iter();
+    let responses = topics.map(|topic| TopicOutcomes {
+        name: topic.name,
+        partitions: topic.partitions.iter().map(&mut outcome).collect(),
+    });
+    let response = AlterPartitionReassignmentsResponse {
+        allow_replication_factor_change,
+        error_message: None,
+        responses: responses.collect(),
+        ..AlterPartitionReassignmentsResponse::default()
+    };
+    ticket.respond(connection, &response)
+}
+
+fn wish(
+    state: &ShardState,
+    topic: &str,
+    row: &ReassignedPartition<'_>,
+    may_change_factor: bool,
+) -> Result<Wish, Refusal> {
+    let image = state.topics.image();
+    let partition = find(&image, topic, row.partition_index)?;
+    let id = partition.partition_id;
+    let Some(nodes) = &row.replicas else {
+        let idle =
+            || Refusal::new(KafkaError::NO_REASSIGNMENT_IN_PROGRESS, "No partition reassignment is in progress.");
+        return image.move_of(id).map(|_| (id, None)).ok_or_else(idle);
+    };
+    let nodes = replicas::check(state, nodes)?;
+    let present = image.move_of(id).map_or(image.replicas(partition), |moving| &moving.nodes).len();
+    if !may_change_factor && nodes.len() != present {
+        let message = format!("The replication factor is changed from {present} to {}.", nodes.len());
+        return Err(Refusal::new(KafkaError::INVALID_REPLICATION_FACTOR, message));
+    }
+    Ok((id, Some(nodes)))
+}
+
+/// Returns the partition that a request names.
+pub(super) fn find<'a>(image: &'a MetadataImage, topic: &str, index: i32) -> Result<&'a Partition, Refusal> {
+    let partition = image.topic_named(topic).and_then(|topic| topic.partition(PartitionIndex(index.cast_unsigned())));
+    partition.ok_or_else(|| Refusal::new(KafkaError::UNKNOWN_TOPIC_OR_PARTITION, "No such partition."))
+}
+
+pub(super) fn list(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+    let body: ListPartitionReassignmentsRequest<'_> = request.message()?;
+    let image = connection.state.topics.image();
+    let mut ids: Vec<PartitionId> = image.moves().map(|(id, _)| id).filter(|_| body.topics.is_none()).collect();
+    for topic in body.topics.iter().flatten() {
+        let named = topic.partition_indexes.iter().filter_map(|index| find(&image, topic.name, index).ok());
+        ids.extend(named.map(|partition| partition.partition_id));
+    }
+    ids.sort_unstable();
+    ids.dedup();
+    let mut topics = BTreeMap::<&str, Vec<_>>::new();
+    for (moving, (topic, index, partition)) in ids.into_iter().filter_map(|id| image.move_of(id).zip(image.locate(id)))
+    {
+        let present = image.replicas(partition);
+        let only_in = |nodes: &[NodeId], others: &[NodeId]| {
+            nodes.iter().filter(|node| !others.contains(node)).copied().map(metadata::node).collect()
+        };
+        topics.entry(&topic.name).or_default().push(MovingPartition {
+            partition_index: index.0.cast_signed(),
+            replicas: image.assigned(partition).map(metadata::node).collect(),
+            adding_replicas: only_in(&moving.nodes, present),
+            removing_replicas: only_in(present, &moving.nodes),
+        });
+    }
+    let topics =
+        topics.into_iter().map(|(name, partitions)| MovingTopic { name, partitions: partitions.into() }).collect();
+    ticket
+        .respond(connection, &ListPartitionReassignmentsResponse { error_message: None, topics, ..Default::default() })
+}

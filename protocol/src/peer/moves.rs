@@ -1,0 +1,49 @@
+//! The bodies of the calls that move partitions to other nodes. Their tables are their layouts.
+
+use super::message::Extent;
+use crate::ids::{LeaderEpoch, MetadataVersion, PartitionId};
+use crate::native::table::structures;
+
+structures! {
+    /// A question about partitions that move.
+    MoveRequest = "move request" {
+        /// The receiver must have this version of the metadata. For an end, it is the version of the seal.
+        version: MetadataVersion;
+        partitions: Vec<PartitionId>;
+    }
+
+    /// The committed records of a partition.
+    #[derive(Copy)]
+    SizedExtent {
+        extent: Extent;
+        bytes: u64;
+    }
+
+    /// The state of one node's new copy of a partition.
+    #[derive(Default)]
+    MoveProgress {
+        partition: PartitionId;
+        copied_bytes: u64;
+        /// The size at the source; 0 until the source has responded.
+        total_bytes: u64;
+        /// Set if the rest takes so little time that clients can wait for it.
+        is_ready: bool;
+        /// The reason why the last attempt has failed, for people. Empty after a success.
+        obstacle: String, cut TEXT_BYTES_MAX;
+    }
+
+    /// The final records of a sealed partition.
+    #[derive(Copy)]
+    SealedEnd {
+        extent: Extent;
+        /// The highest leader epoch that a client may have seen.
+        epoch: LeaderEpoch;
+    }
+
+    /// A request to respond once these records are on the receiver's disk.
+    ArriveRequest = "arrive request" {
+        /// The version of the seal.
+        seal: MetadataVersion;
+        partitions: Vec<Extent>;
+    }
+}

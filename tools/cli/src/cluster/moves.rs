@@ -1,0 +1,215 @@
+//! `ouzel cluster drain`, `remove`, `balance`, `moves` and `upgrade`. This module only asks and formats; the cluster
+//! moves the partitions, and goes on if the command is interrupted. Runs on the CLI's main thread.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use ouzel_bench::admin_port::Http;
+use ouzel_protocol::units::counted;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::DIFFERENT;
+use crate::cluster_args::{AdminArgs, BalanceArgs, DepartureArgs};
+use crate::connect::block_on;
+use crate::output::{listed, print_json, print_line, print_note, table};
+use crate::printable::printable;
+use crate::units::{human_age, human_bytes};
+
+const MOVES: &str = "/api/v1/cluster/moves";
+const POLL: Duration = Duration::from_millis(250);
+/// Time between two lines about the progress.
+const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+const BAR_WIDTH: usize = 20;
+/// Moves that a table shows.
+const ROW_COUNT_MAX: usize = 50;
+
+#[derive(Debug, Deserialize)]
+struct Moves {
+    count: usize,
+    moves: Vec<Move>,
+    #[serde(default)]
+    nodes: Vec<Node>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Move {
+    topic: String,
+    partition: u32,
+    from: Vec<u32>,
+    to: Vec<u32>,
+    cause: String,
+    phase: Option<String>,
+    copied_bytes: u64,
+    total_bytes: u64,
+    obstacle: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Node {
+    id: u32,
+    live: bool,
+    admin: Option<String>,
+    departure: Option<String>,
+    weight: u64,
+    copies: usize,
+    preferred_leaders: usize,
+}
+
+/// Runs `ouzel cluster drain`.
+pub(crate) fn drain(args: &DepartureArgs, json: bool) -> Result<()> {
+    block_on(depart(args, "drain", json))
+}
+
+/// Runs `ouzel cluster remove`.
+pub(crate) fn remove(args: &DepartureArgs, json: bool) -> Result<()> {
+    block_on(depart(args, "removal", json))
+}
+
+/// Runs `ouzel cluster balance`.
+pub(crate) fn balance(args: &BalanceArgs, json: bool) -> Result<()> {
+    block_on(async {
+        let mut http = Http::new(&args.port.address()?);
+        let body = http.post("/api/v1/cluster/balance", json!({ "dry_run": args.dry_run }).to_string()).await?;
+        let plan: Moves = parse(&body)?;
+        let waits = !args.dry_run && !args.no_wait;
+        if waits {
+            follow(&mut http, json, |now| Ok((now.count > 0).then_some(now.count))).await?;
+        }
+        let moves = counted(plan.count, "move");
+        match plan.count {
+            _ if json => print_json(&parse::<Value>(&body)?),
+            0 => print_line("no move would make the nodes more even"),
+            _ if args.dry_run => print_line(&format!("{}\n\n{moves}; nothing was changed", plan.table())),
+            _ => print_line(&format!("{moves} {}", if waits { "ended" } else { "queued" })),
+        }
+    })
+}
+
+/// Runs `ouzel cluster moves`.
+pub(crate) fn list(port: &AdminArgs, json: bool) -> Result<()> {
+    let body = block_on(async { Ok(Http::new(&port.address()?).get(MOVES).await?) })?;
+    if json {
+        return print_json(&parse::<Value>(&body)?);
+    }
+    let now: Moves = parse(&body)?;
+    let row = |node: &Node| {
+        let state = node.departure.as_deref().unwrap_or(if node.live { "up" } else { "down" });
+        let numbers = [node.weight as usize, node.copies, node.preferred_leaders].map(|number| number.to_string());
+        [node.id.to_string(), state.to_owned()].into_iter().chain(numbers).collect()
+    };
+    let nodes =
+        table(&["node", "state", "weight", "copies", "preferred leaders"], &[0, 2, 3, 4], now.nodes.iter().map(row));
+    print_line(&format!("{nodes}\n\n{}", if now.count == 0 { "no partition moves".to_owned() } else { now.table() }))
+}
+
+/// Runs `ouzel cluster upgrade`.
+pub(crate) fn upgrade(port: &AdminArgs, json: bool) -> Result<()> {
+    let post = async { Ok(Http::new(&port.address()?).post("/api/v1/cluster/upgrade", "{}".to_owned()).await?) };
+    let levels: Value = parse(&block_on(post)?)?;
+    match (&levels["level_before"], &levels["level"]) {
+        _ if json => print_json(&levels),
+        (before, level) if before == level => print_line(&format!("the cluster has feature level {level} already")),
+        (before, level) => print_line(&format!("raised the feature level from {before} to {level}")),
+    }
+}
+
+async fn depart(args: &DepartureArgs, way: &str, json: bool) -> Result<()> {
+    let id = args.node;
+    let address = args.port.address()?;
+    let mut http = Http::new(&address);
+    let before: Moves = parse(&http.get(MOVES).await?)?;
+    let path = format!("/api/v1/cluster/nodes/{id}/departure");
+    let body = http.post(&path, json!({ "departure": (!args.cancel).then_some(way) }).to_string()).await?;
+    if !args.cancel && !args.no_wait {
+        // A node that is removed ends, so another one must tell.
+        let own = parse::<Value>(&http.get("/api/v1/cluster").await?)?["nodes"][0]["id"] == id;
+        let mut others =
+            before.nodes.iter().filter(|node| own && node.id != id && node.live && node.departure.is_none());
+        let mut http =
+            others.find_map(|node| node.admin.as_deref()).filter(|_| way == "removal").map_or(http, Http::new);
+        let left = |now: &Moves| {
+            let Some(node) = now.nodes.iter().find(|node| node.id == id) else { return Ok(None) };
+            ensure!(node.departure.is_some(), "somebody has cancelled the departure of node {id}");
+            Ok((node.copies > 0 || way == "removal").then_some(node.copies))
+        };
+        follow(&mut http, json, left).await?;
+    }
+    let outcome = match way {
+        _ if args.cancel => "stays, and takes partitions again",
+        _ if args.no_wait => "leaves; `ouzel cluster moves` shows the progress",
+        "drain" => "has no partitions any more",
+        _ => "is removed",
+    };
+    if json { print_json(&parse::<Value>(&body)?) } else { print_line(&format!("node {id} {outcome}")) }
+}
+
+/// Shows the progress until `left` returns no number of partitions any more.
+async fn follow(http: &mut Http, json: bool, left: impl Fn(&Moves) -> Result<Option<usize>>) -> Result<()> {
+    let begun = Instant::now();
+    let mut shown = begun;
+    let mut total = 0;
+    loop {
+        let now: Moves = parse(&http.get(MOVES).await.context("the cluster goes on; repeat the command to wait")?)?;
+        let Some(left) = left(&now)? else { return Ok(()) };
+        total = total.max(left);
+        if shown.elapsed() >= PROGRESS_EVERY {
+            shown = Instant::now();
+            let progress = now.progress(left, total, begun.elapsed());
+            print_note(&if json { json!({ "progress": progress }).to_string() } else { progress });
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
+    serde_json::from_slice(body).context(DIFFERENT)
+}
+
+impl Moves {
+    /// Returns a bar, the time left and the first obstacle. A partition that is being copied counts by its bytes.
+    fn progress(&self, left: usize, total: usize, elapsed: Duration) -> String {
+        let sized = || self.moves.iter().filter(|one| one.total_bytes > 0);
+        let copied = sized().map(|one| one.copied_bytes).sum::<u64>() as f64;
+        let partly =
+            sized().count().min(left) as f64 * copied / sized().map(|one| one.total_bytes).sum::<u64>().max(1) as f64;
+        let share = if total == 0 { 1.0 } else { ((total - left) as f64 + partly) / total as f64 };
+        let bar = "#".repeat((share * BAR_WIDTH as f64) as usize);
+        let obstacle = self.moves.iter().find_map(|one| one.obstacle.as_deref());
+        let outlook = match obstacle {
+            Some(obstacle) => format!("; waiting, because {}", printable(obstacle)),
+            None if left > 0 && self.count == 0 => "; no move is possible yet: see `ouzel cluster status`".to_owned(),
+            None if share > 0.0 => {
+                format!(", about {} left", human_age((elapsed.as_millis() as f64 * (1.0 / share - 1.0)) as u64))
+            }
+            None => String::new(),
+        };
+        format!("[{bar:<BAR_WIDTH$}] {} of {total} partitions moved{outlook}", total - left)
+    }
+
+    fn table(&self) -> String {
+        let row = |one: &Move| {
+            let copied = format!("{} of {}", human_bytes(one.copied_bytes), human_bytes(one.total_bytes));
+            let phase = one.phase.as_deref().unwrap_or("planned");
+            let state = one.obstacle.as_deref().map_or(phase.to_owned(), |obstacle| format!("{phase}: {obstacle}"));
+            let copied = if one.total_bytes > 0 { copied } else { "-".to_owned() };
+            vec![
+                one.topic.clone(),
+                one.partition.to_string(),
+                listed(&one.from),
+                listed(&one.to),
+                one.cause.clone(),
+                copied,
+                state,
+            ]
+        };
+        let rows = self.moves.iter().take(ROW_COUNT_MAX).map(row);
+        let shown = table(&["topic", "partition", "from", "to", "cause", "copied", "state"], &[1, 5], rows);
+        match self.count.saturating_sub(ROW_COUNT_MAX) {
+            0 => shown,
+            more => format!("{shown}\nand {more} more"),
+        }
+    }
+}

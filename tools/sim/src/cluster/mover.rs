@@ -1,0 +1,55 @@
+//! Moves partitions at random while the faults strike: to any nodes and any factor, with cancellations and drains.
+
+use std::rc::Rc;
+
+use ouzel_broker_core::{Cause, Command, Departure};
+use ouzel_protocol::{ErrorCode, NodeId};
+
+use super::admin;
+use super::clients::Clients;
+use super::ledger::{Kind, Ledger};
+use super::nodes::{Cluster, Processes};
+use super::rot::ROTTING_NODE;
+
+/// Starts a mover. It runs until the clients end, and leaves no node drained.
+pub(super) fn start(cluster: &Cluster, pause_ms_max: u64) {
+    let nodes = Rc::clone(&cluster.nodes);
+    cluster.clients.has_mover.set(true);
+    cluster.clients.spawn(async move |clients| run(&clients, &nodes, pause_ms_max).await);
+}
+
+async fn run(clients: &Clients, nodes: &Processes, pause_ms_max: u64) {
+    let change = async |command| admin::change(clients, nodes, command, ErrorCode::None).await;
+    while !clients.is_ending.get() {
+        clients.pause(if clients.draw(2) == 0 { 100 } else { pause_ms_max }).await;
+        // The other nodes must suffice for every factor that a topic may get.
+        if matches!(clients.node_count, 4 | 6) && clients.draw(8) == 0 {
+            let node = NodeId(1 + clients.draw(clients.node_count as u64 - 1) as u32);
+            // A partition with one copy could move to the node whose segments rot.
+            if clients.ledgers.borrow().iter().all(|ledger| !ledger.borrow().may_be_single) {
+                change(Command::SetDeparture { node, departure: Some(Departure::Drain) }).await;
+                clients.pause(2_000).await;
+                change(Command::SetDeparture { node, departure: None }).await;
+            }
+        } else if let Some(command) = draw_move(clients, nodes) {
+            change(command).await;
+        }
+    }
+}
+
+fn draw_move(clients: &Clients, nodes: &Processes) -> Option<Command> {
+    let ledgers = clients.ledgers.borrow();
+    let mut ledger = ledgers.get(clients.draw(ledgers.len().max(1) as u64) as usize)?.borrow_mut();
+    let Ledger { kind, topic_id, partition, .. } = *ledger;
+    let image = nodes.shards().first()?.image();
+    // The check of progress needs a majority for its topics.
+    let id = image.partition(topic_id, partition).filter(|_| kind < Kind::Older)?.partition_id;
+    if image.move_of(id).is_some() && clients.draw(2) == 0 {
+        return Some(Command::CancelMoves { seen: u64::MAX.into(), partitions: vec![id] });
+    }
+    let factor = [1, 3, 3, 3, 5][clients.draw(5) as usize].min((clients.node_count - 1) | 1);
+    let mut free: Vec<_> = (0..clients.node_count).filter(|node| factor > 1 || *node != ROTTING_NODE).collect();
+    let target = (0..factor).map(|_| NodeId(free.swap_remove(clients.draw(free.len() as u64) as usize) as u32));
+    ledger.may_be_single |= factor == 1;
+    Some(Command::QueueMoves { cause: Cause::Reassignment, targets: vec![(id, target.collect())] })
+}
