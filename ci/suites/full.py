@@ -17,6 +17,8 @@ MUTATIONS = [
     simulator("sim-mutations-cluster", 100, "cluster --mutations"),
     on_dev("mutations-storage", 450, "ci/power-cut --mutations"),
 ]
+# On one node, these tools have nothing to move.
+MOVING_TOOLS = "--only confluent-kafka --only kafka-tools --feature reassign --feature 'leader election'"
 # The steps that a change is most likely to break come first.
 STEPS = [
     # The README's commands make the release build.
@@ -32,6 +34,7 @@ STEPS = [
     on_glommio("stall", 5, "ci/stall --short"),
     # ci/test has the first 500 seeds.
     simulator("sim-cluster", 210, "cluster --first 501 --seeds 500"),
+    simulator("sim-moves", 100, "cluster --moves --seeds 100"),
     simulator("sim-busy", 120, "cluster --busy 10000 --seeds 1"),
     *MUTATIONS,
     Step("dependent", 120, "ci/dependent"),
@@ -40,6 +43,9 @@ STEPS = [
     on_release("shortage", 150, "ci/shortage"),
     on_release("compaction", 40, "ci/crash --workload compaction --rounds 5"),
     on_release("cluster", 70, "ci/cluster --rounds 5 --faults kill,stop,term,power-cut,blackout"),
+    on_release("cluster-growth", 150, "ci/cluster --grow 1,3,5 --shrink 3"),
+    # The first run builds the older binary.
+    on_release("cluster-upgrade", 500, "ci/cluster --upgrade"),
     on_release("catch-up", 70, "ci/catch-up"),
     on_release("nemesis-planted", 70, "ci/nemesis --planted"),
     on_release("nemesis-faults", 210, "ci/nemesis --seed 1 --minutes 3 --nodes 3 --nodes 5 --jobs 2"),
@@ -47,6 +53,7 @@ STEPS = [
     on_release("clients-kill", 30, "ci/clients --kill"),
     on_release("groups-kill", 60, "ci/groups --kill --rounds 3"),
     on_release("clients", 135, "ci/clients"),
+    on_release("clients-moves", 40, f"ci/clients --nodes 3 {MOVING_TOOLS}"),
     on_release("groups", 135, "ci/groups"),
     on_release("log-life", 25, "ci/log-life"),
     on_release("ecosystem", 400, "ci/ecosystem"),

@@ -9,6 +9,7 @@ from suites import wire
 from suites.wire import CRC, array, text
 
 CREATE_TOPICS, DELETE_TOPICS, CREATE_PARTITIONS, INCREMENTAL_ALTER_CONFIGS = 19, 20, 37, 44
+ALTER_PARTITION_REASSIGNMENTS = 45
 TOPIC_RESOURCE, SET_OPERATION = 2, 0
 # Records of 1 KiB in a batch, and produce requests in flight.
 BATCH_RECORDS = 64
@@ -43,6 +44,26 @@ class Client(wire.Client):
         """Adds partitions to a topic, up to this total."""
         rows = [text(name) + struct.pack(">ii", partitions, -1)]
         self.change(CREATE_PARTITIONS, 1, array(rows) + struct.pack(">ib", wire.WITHIN_MS, 0), "name error message")
+
+    def reassign(self, topic, targets):
+        """Begins to move a topic. `targets` has the ids of the new nodes of each of up to 126 partitions."""
+        # This request has only flexible versions: compact lengths, and a zero byte for each list of tagged fields.
+        compact = lambda elements: bytes([len(elements) + 1]) + b"".join(elements)
+        rows = [struct.pack(">i", index) + compact([struct.pack(">i", node) for node in nodes]) + b"\0"
+                for index, nodes in enumerate(targets)]
+        topics = compact([compact([bytes([byte]) for byte in topic.encode()]) + compact(rows) + b"\0"])
+        reader = self.call(ALTER_PARTITION_REASSIGNMENTS, 0, b"\0" + struct.pack(">i", wire.WITHIN_MS) + topics + b"\0")
+
+        def expect_no_error():
+            error, length = reader.take("hB")
+            if error:
+                raise wire.Refused(f"error {error} for a reassignment of {topic}: {reader.bytes(200)}")
+            reader.bytes(length - 1)
+        reader.take("bi")
+        expect_no_error()
+        reader.bytes(reader.take("BB")[1] - 1)
+        for _ in range(reader.take("B") - 1):
+            reader.take("i"), expect_no_error(), reader.take("b")
 
     def change(self, api, version, body, fields):
         """Sends a request and checks every row of the response, which has these fields."""

@@ -1,6 +1,7 @@
 """A cluster of ouzel processes on loopback. A suite starts and stops it like one broker, and can reach each node."""
 import json
 import os
+import subprocess
 import time
 
 from suites import brokers, wire
@@ -9,27 +10,71 @@ from suites.results import until
 WHOLE_WITHIN_S = 60
 # Time between two looks at the state of a cluster.
 LOOK_S = 0.05
-REPLICAS_MAX = 3
-METADATA_SET = 0
+METADATA_SET, VOTERS_MAX = 0, 5
+# The words of `ouzel cluster status` when all is well.
+WELL = "all replicas are in sync"
 
 
 class Node(brokers.Ouzel):
     """A node that joins the `earlier` nodes. If it has a `disk` (vdisk.py), its data is on that disk."""
 
     def __init__(self, binary, directory, earlier, disk=None, **rest):
-        self.id, self.disk = len(earlier) + 1, disk
+        self.id, self.disk = earlier[-1].id + 1 if earlier else 1, disk
         super().__init__(binary, os.path.join(directory, f"node-{self.id}"), **rest)
         self.peer = f"127.0.0.1:{brokers.free_ports(self.shards)}"
-        join = ["--join", ",".join(node.peer for node in earlier)] if earlier else []
-        self.extra = ["--node-id", self.id, "--peer", self.peer, *join]
+        self.join(earlier)
         if disk:
             self.data = os.path.join(disk.mount, "data")
 
-    def replica_sets(self):
-        status, body = self.get("/api/v1/cluster")
+    def join(self, nodes):
+        """Sets the nodes that the next start names in `--join`."""
+        join = ["--join", ",".join(node.peer for node in nodes)] if nodes else []
+        self.extra = ["--node-id", self.id, "--peer", self.peer, *join]
+
+    def stand_alone(self):
+        """Makes the next start that of a broker without peers."""
+        self.extra = ["--node-id", self.id]
+
+    def end(self, is_clean=False):
+        """Ends the node on purpose, with SIGTERM if `is_clean`. A node that has ended by itself keeps its exit code."""
+        if self.runs():
+            if not is_clean:
+                self.kill()
+            elif not self.stop():
+                return
+            self.process = None
+
+    def has_failed(self):
+        return self.process is not None and not self.runs()
+
+    def last_words(self):
+        with open(self.log, errors="replace") as log:
+            lines = log.readlines()[-5:]
+        return " / ".join(line.strip()[:400] for line in lines if " INFO " not in line and " WARN " not in line)
+
+    def api(self, path, within_s=10):
+        """Returns the JSON of a path below /api/v1. Raises OSError if the node does not give it."""
+        status, body = self.get(f"/api/v1/{path}", within_s)
         if status != 200:
-            raise RuntimeError(f"node {self.id} responds with status {status}: {body}")
-        return json.loads(body)["replica_sets"]
+            raise OSError(f"node {self.id} responds to {path} with status {status}: {body.strip()[:300]}")
+        return json.loads(body)
+
+    def replica_sets(self):
+        return self.api("cluster")["replica_sets"]
+
+    def ask(self, *words, within_s):
+        """Runs a command of `ouzel cluster`. Returns the exit code and the output; the code is None after a timeout."""
+        try:
+            done = subprocess.run([self.binary, "cluster", *words], env={**os.environ, "OUZEL_ADMIN": self.admin, "OUZEL_BOOTSTRAP": self.native},
+                                  stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=within_s)
+        except subprocess.TimeoutExpired:
+            return None, f"no result within {within_s} s"
+        return done.returncode, done.stdout
+
+    def complaint(self, within_s):
+        """Returns the first lines of `ouzel cluster status`, or None if they say that all is well."""
+        output = self.ask("status", within_s=within_s)[1]
+        return None if WELL in output else f"the status of node {self.id} is: {' / '.join(output.splitlines()[:4])[:400]}"
 
     def leaders(self, topic):
         """Returns partition -> id of its leader, as this node tells it to Kafka's clients."""
@@ -40,12 +85,22 @@ class Node(brokers.Ouzel):
 class Cluster:
     """Several nodes. `bootstrap` and `native` list the addresses of all of them."""
 
+    node_kind = Node
+
     def __init__(self, binary, directory, count, disks=(), **rest):
-        self.name, self.nodes, self.replicas = f"ouzel on {count} nodes", [], min(count, REPLICAS_MAX)
-        for disk in disks or [None] * count:
-            self.nodes.append(Node(binary, directory, self.nodes, disk, **rest))
-        self.bootstrap = ",".join(node.bootstrap for node in self.nodes)
-        self.native = ",".join(node.native for node in self.nodes)
+        self.binary, self.directory, self.rest = binary, directory, rest
+        # A node that leaves is no longer among `nodes`, although it may still run.
+        self.name, self.nodes, self.leaving = f"ouzel on {count} nodes", [], []
+        for number in range(count):
+            self.add(*disks[number:number + 1])
+
+    @property
+    def bootstrap(self):
+        return ",".join(node.bootstrap for node in self.nodes)
+
+    @property
+    def native(self):
+        return ",".join(node.native for node in self.nodes)
 
     def __enter__(self):
         try:
@@ -60,6 +115,33 @@ class Cluster:
 
     def node(self, node_id):
         return next(node for node in self.nodes if node.id == node_id)
+
+    def others(self, *some):
+        return [node for node in self.nodes if node not in some]
+
+    def add(self, *disk):
+        """Adds a node that joins the others at its start. Returns it."""
+        self.nodes.append(self.node_kind(self.binary, self.directory, self.nodes, *disk, **self.rest))
+        return self.nodes[-1]
+
+    def let_leave(self, node):
+        """Stops counting on a node that is being removed."""
+        self.nodes.remove(node)
+        self.leaving.append(node)
+
+    def strangers(self):
+        """Returns the ids of the members that a node lists, and that are not among `nodes`."""
+        listed = {member["id"] for node in self.nodes for member in node.api("cluster/moves")["nodes"]}
+        return sorted(listed - {node.id for node in self.nodes})
+
+    def moving(self):
+        """Returns a description of the moves of partitions, or None if there are none."""
+        moves = self.nodes[0].api("cluster/moves")
+        return f"{moves['count']} partitions move, such as {moves['moves'][0]}" if moves["count"] else None
+
+    def replicas_of(self, topic):
+        """Returns the ids of the nodes that have each partition."""
+        return [partition["replicas"] for partition in self.nodes[0].api(f"topics/{topic}")["partitions"]]
 
     def start(self):
         """Starts the nodes that do not run. Returns the seconds until the cluster is whole."""
@@ -83,15 +165,20 @@ class Cluster:
         for each replica set, and all replicas are in sync.
         """
         self.expect_running()
-        views = []
+        views, voters = [], min((len(self.nodes) - 1) | 1, VOTERS_MAX)
         for node in self.nodes:
-            sets = node.replica_sets()
+            try:
+                sets = node.replica_sets()
+            except OSError as error:
+                return f"a node does not tell its state: {error}"
             for one in sets:
-                wanted = self.replicas if one["id"] == METADATA_SET else len(one["replicas"])
+                wanted = voters if one["id"] == METADATA_SET else len(one["replicas"])
                 if one["leader"] is None or len(one["in_sync"]) < wanted:
                     return f"node {node.id} reports {one}"
             views.append({one["id"]: (one["leader"], one["term"]) for one in sets})
-        return None if all(view and view == views[0] for view in views) else f"the nodes name these leaders and terms: {views}"
+        # A broker without peers has no replica sets.
+        is_agreed = len(views) == 1 or all(view and view == views[0] for view in views)
+        return None if is_agreed else f"the nodes name these leaders and terms: {views}"
 
     def wait_for_successors(self, away):
         """Waits until no other node names this node as a leader."""
@@ -121,12 +208,19 @@ class Cluster:
         """Runs an ouzel command against the last node. Returns its output."""
         return self.nodes[-1].run(*words, **rest)
 
+    def order(self, *words):
+        """Runs a command of `ouzel cluster` against the first node. Returns its output."""
+        status, output = self.nodes[0].ask(*map(str, words), within_s=brokers.COMMAND_WITHIN_S)
+        if status != 0:
+            raise RuntimeError(f"ouzel cluster {' '.join(map(str, words))} ended with {status}: {output[-1000:]}")
+        return output
+
     def stop(self):
         """Stops one node after the other. Returns whether all end with status 0."""
         return all([node.stop() for node in self.nodes])
 
     def kill(self):
-        for node in self.nodes:
+        for node in [*self.nodes, *self.leaving]:
             node.kill()
 
 

@@ -169,7 +169,8 @@ def run_features(asked, clients, results, prefix, base, logs):
                      if differs["feature"] == name and client.name in differs["clients"]]
             if wanted is not None:
                 wanted = wanted | {differs["step"]: differs["clients"][client.name] for _, differs in known}
-                wanted = {step: features.on_cluster(name, outcome, asked.nodes) for step, outcome in wanted.items()}
+                wanted = {step: features.on_cluster(name, step, outcome, asked.nodes)
+                          for step, outcome in wanted.items()}
             if not can:
                 results.cells.setdefault((client.name, name), "–")
             elif wanted is None:

@@ -8,6 +8,18 @@ import time
 from suites.hosts.records import expected
 
 FEATURES = {}
+COMPLETED = "Reassignment of partition TOPIC-0 is completed."
+# A rate in bytes per second, and records that take minutes at that rate.
+THROTTLE, THROTTLED_RECORDS = 1024, 4000
+# The outcomes on a cluster, where a throttled partition still moves. A single broker has nothing to move.
+WHILE_MOVING = {
+    ("reassign", "--list, throttled"): True,
+    ("reassign", "--verify, throttled"): ["Reassignment of partition TOPIC-0 is still in progress."],
+    ("reassign", "--cancel"): [
+        "Successfully cancelled partition reassignment for: TOPIC-0",
+        "None of the specified partition moves are active.Clearing broker-level throttles on BROKERS",
+        "Clearing topic-level throttles on topic TOPIC"],
+}
 
 
 def feature(function):
@@ -58,10 +70,11 @@ class Steps:
             return "error: " + re.sub(r"0x[0-9a-f]+|\b\d{5,}\b", "N", text.partition("\n")[0])[:160]
         return show(response["ok"])
 
-    def made(self, topic, partitions=2, **configs):
+    def made(self, topic, partitions=2, replicas=None, **configs):
         """Creates a topic for the next steps. The helper creates it, because the creation is not under test."""
         spelled = {name.replace("_", "."): value for name, value in configs.items()}
-        response = self.helper.call("create", topic=topic, partitions=partitions, replicas=self.helper.nodes, configs=spelled)
+        replicas = replicas or self.helper.nodes
+        response = self.helper.call("create", topic=topic, partitions=partitions, replicas=replicas, configs=spelled)
         if "error" in response:
             self.outcomes["topic made for it"] = self.outcome(response, str)
             return
@@ -72,8 +85,8 @@ class Steps:
                     break
                 time.sleep(0.05)
 
-    def filled(self, topic, count=200, partitions=1):
-        self.made(topic, partitions)
+    def filled(self, topic, count=200, partitions=1, replicas=None):
+        self.made(topic, partitions, replicas)
         response = self.helper.call("produce", topic=topic, count=count, seed=7, base=self.base, partitions=partitions)
         if "error" in response:
             self.outcomes["records made for it"] = self.outcome(response, str)
@@ -87,8 +100,12 @@ def partition_rows(found):
     return [[p["id"], p["replicas"], p["isr"], p["leader"] >= 0] for p in found["partitions"]]
 
 
-def on_cluster(name, outcome, nodes):
-    """Converts an outcome of a feature on one broker to the outcome on a cluster: more brokers and more replicas."""
+def on_cluster(name, step, outcome, nodes):
+    """Converts an outcome of a feature on one broker to the outcome on a cluster: more brokers, more replicas, and a
+    reassignment that takes time.
+    """
+    if (name, step) in WHILE_MOVING and nodes > 1:
+        return WHILE_MOVING[name, step]
     if name != "list and describe" or isinstance(outcome, (str, bool)):
         return outcome
     if isinstance(outcome, dict):
@@ -320,10 +337,54 @@ def extras(s):
     s.step("perf test", "perf", topic=s.topic(), count=2000, size=100)
     found = s.helper.call("describe", topic=s.topic()).get("ok", {"partitions": [{"leader": 0}]})
     s.step("log dirs", "log_dirs", topic=s.topic(), broker=found["partitions"][0]["leader"])
-    s.step("reassignments", "reassignments")
+    # A cluster balances itself now and then.
+    s.step("reassignments", "reassignments", until="No partition reassignments found.")
     s.step("name by id", "name_by_id", topic=s.topic())
     s.step("quorum", "quorum")
     s.step("endpoints", "endpoints")
+
+
+@feature
+def reassign(s):
+    """Moves a partition with one replica to another broker, if there is one, and cancels its way back."""
+    t, brokers = s.topic(), s.client.call("brokers").get("ok")
+    if not brokers:
+        return
+    s.filled(t, THROTTLED_RECORDS, replicas=1)
+    before = s.helper.call("read", topic=t, partitions=1)
+    home = s.client.call("placement", topic=t).get("ok", {}).get("replicas")
+    away = [next((broker for broker in brokers if [broker] != home), brokers[0])]
+    s.step("--generate", "reassign_generate", lambda found: found == [away], topic=t, brokers=away)
+    s.step("--execute", "reassign", action="execute", topic=t, replicas=away)
+    s.step("--verify", "reassign", lambda lines: lines[:1], [COMPLETED], action="verify", topic=t, replicas=away)
+    s.step("has moved", "placement", lambda found: found["replicas"] == away, True, topic=t)
+    s.step("--execute, throttled", "reassign", action="execute", topic=t, replicas=home,
+           options=["--throttle", THROTTLE])
+    s.step("--list, throttled", "reassignments", lambda printed: f"{t}-0" in printed)
+    s.step("--verify, throttled", "reassign", action="verify", topic=t, replicas=home, options=["--preserve-throttles"])
+    s.step("--cancel", "reassign", action="cancel", topic=t, replicas=home)
+    s.step("has stayed", "placement", lambda found: found["replicas"] == away, True, topic=t)
+    s.step("--cancel again", "reassign", action="cancel", topic=t, replicas=home)
+    s.step("a broker that is not there", "reassign", action="execute", topic=t, replicas=[77])
+    s.outcomes["has its records"] = "ok" in before and s.helper.call("read", topic=t, partitions=1) == before
+
+
+@feature
+def leader_election(s):
+    """Makes the last replica the preferred one, and elects it."""
+    t = s.topic()
+    if "ok" not in s.client.call("brokers"):
+        return
+    s.filled(t)
+    order = s.client.call("placement", topic=t).get("ok", {}).get("replicas", [])[::-1]
+    s.step("another order", "reassign", action="execute", topic=t, replicas=order)
+    s.step("has that order", "placement", lambda found: found["replicas"] == order, True, topic=t)
+    # Brokers also elect the preferred leader by themselves, so the tool may find nothing to do.
+    s.step("preferred", "elect", done, kind="preferred", topic=t)
+    s.step("the first replica leads", "placement", lambda found: [found["leader"]] == order[:1], True, topic=t)
+    s.step("preferred again", "elect", kind="preferred", topic=t)
+    s.step("unclean, with a leader", "elect", kind="unclean", topic=t)
+    s.step("a topic that is not there", "elect", kind="preferred", topic=s.topic("-absent"))
 
 
 def run(name, client, helper, prefix, base):

@@ -15,6 +15,19 @@ The gap of a round is the longest time without an acknowledgement in any one par
 Clients have their default settings, with these exceptions. Producers are idempotent. Back-offs that grow from round to
 round have a limit. If `stop` is among the faults, requests time out early: only a timeout reveals a frozen node, and
 the defaults are 30 s and more. kafkajs keeps its leader after a timeout, so it goes on only when the frozen node wakes.
+
+With --grow or --upgrade, there are no rounds. The load and the checks are those of ci/nemesis, but all clients keep
+their timeouts and back-offs, know only the nodes of the start, and must see no error.
+
+  --grow     nodes start with --join, and a single node restarts with it. Without a command, internal topics and topics
+             without a named factor must get three copies, and the copies and the leaders of each node must come within
+             10 % of the mean
+  --shrink   `ouzel cluster remove` takes the oldest nodes out. Then new nodes replace those that were there before the
+             last growth; the last of these is killed first
+  --upgrade  three nodes of an older binary are restarted with this one, one at a time; then `ouzel cluster upgrade`
+             runs, and a new node replaces an old one. A binary from before feature levels cannot run beside this one:
+             all nodes then stop at once, and the rolling restart follows at the old level
+
 The last line is `N passed, N failed, N skipped`.
 """
 import collections
@@ -50,7 +63,19 @@ def arguments():
     parser.add_argument("--bars", action="store_true", help="judge the gaps of librdkafka as well, on a quiet machine: after kill, "
                         "median < 0.5 s and max < 3 s; after stop, max < 2 s")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 31), help="the seed of an earlier run")
+    parser.add_argument("--grow", type=lambda text: list(map(int, text.split(","))), metavar="LIST",
+                        help="the numbers of nodes, such as 1,3,5")
+    parser.add_argument("--shrink", type=int, metavar="N", help="the number of nodes after the growth")
+    parser.add_argument("--upgrade", action="store_true", help="upgrade a cluster of an older binary")
+    parser.add_argument("--older", metavar="BINARY|REVISION", help="the older binary, or a commit that is built once, "
+                        "below target/older (default: the last commit with a lower feature level)")
     asked = parser.parse_args()
+    if asked.grow and not (asked.grow == sorted(set(asked.grow)) and asked.grow[0] > 0 and asked.grow[1:2] >= [NODES]):
+        parser.error(f"--grow needs two or more rising numbers, the second one at least {NODES}")
+    if asked.shrink is not None and not (asked.grow and NODES <= asked.shrink < asked.grow[-1]):
+        parser.error(f"--shrink needs --grow, and a number from {NODES} to below the last one of --grow")
+    if asked.older and not asked.upgrade:
+        parser.error("--older needs --upgrade")
     if unknown := set(asked.faults) - set(faults.FAULTS):
         parser.error(f"{', '.join(unknown)}: there are only {', '.join(faults.FAULTS)}")
     if asked.bars and LIBRDKAFKA not in (asked.only or CLIENTS):
@@ -67,6 +92,11 @@ def main():
         results.fail(why)
         return results.end()
     results.check(ledger.finds_planted_faults(), "the ledger finds planted faults")
+    if asked.grow or asked.upgrade:
+        # Only the interpreter of the environment has confluent-kafka.
+        from suites import elastic
+        elastic.play(asked, installed, results)
+        return results.end()
     plan = [asked.faults[number % len(asked.faults)] for number in range(asked.rounds)]
     cuts = sum(fault in faults.NEED_DISKS for fault in plan)
     if cuts and (why := vdisk.missing()):

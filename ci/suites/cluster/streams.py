@@ -22,7 +22,7 @@ class Stream:
 
     def start(self, timeout_ms, **settings):
         """Starts the load. If `timeout_ms` is None, the client keeps its default timeouts. librdkafka and Java take more
-        settings in the dictionaries `producer` and `consumer`.
+        settings in the dictionaries `producer` and `consumer`. With `has_defaults`, librdkafka keeps its back-offs.
         """
         self.host.start()
         self.call("stream", STARTED_WITHIN_S, topic=self.name, partitions=self.partitions, turn_ms=self.turn_ms, ledger=self.path,

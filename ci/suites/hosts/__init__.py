@@ -113,6 +113,13 @@ class Tools(Client):
             raise Refusal(found[1] if found else f"refused with status {response['ok']['status']}")
         return printed
 
+    def file_with(self, **fields):
+        """Writes the JSON file for the next run of a tool. Returns its path."""
+        path = self.log + ".json"
+        with open(path, "w") as file:
+            json.dump({"version": 1, **fields}, file)
+        return path
+
     def topics(self, *words):
         return self.tool("org.apache.kafka.tools.TopicCommand", "--bootstrap-server", "BOOTSTRAP", *words)
 
@@ -155,10 +162,7 @@ class Tools(Client):
         return int(found[1]) if found and found[1] else -1
 
     def do_delete_records(self, topic, partition, before):
-        asked = {"version": 1, "partitions": [{"topic": topic, "partition": partition, "offset": before}]}
-        path = self.log + ".json"
-        with open(path, "w") as file:
-            json.dump(asked, file)
+        path = self.file_with(partitions=[{"topic": topic, "partition": partition, "offset": before}])
         printed = self.tool("org.apache.kafka.tools.DeleteRecordsCommand", "--bootstrap-server", "BOOTSTRAP", "--offset-json-file", path)
         found = re.search(r"low_watermark: (\d+)", printed)
         if not found:
@@ -185,8 +189,39 @@ class Tools(Client):
                             "--include-fenced-brokers")
         return sorted(set(re.findall(r"\b(?:un)?fenced\b", printed)))
 
+    def do_brokers(self):
+        printed = self.tool("org.apache.kafka.tools.BrokerApiVersionsCommand", "--bootstrap-server", "BOOTSTRAP")
+        return sorted(map(int, re.findall(r"\(id: (\d+) ", printed)))
+
+    def do_placement(self, topic):
+        """Returns the leader and the replicas of partition 0."""
+        found = re.search(r"Partition: 0\tLeader: (\S+)\tReplicas: (\S+)", self.topics("--describe", "--topic", topic))
+        leader = int(found[1]) if found[1].isdigit() else None
+        return {"leader": leader, "replicas": list(map(int, found[2].split(",")))}
+
+    def reassign(self, *words):
+        return self.tool("org.apache.kafka.tools.reassign.ReassignPartitionsCommand", "--bootstrap-server", "BOOTSTRAP",
+                         *words)
+
     def do_reassignments(self):
-        return self.tool("org.apache.kafka.tools.reassign.ReassignPartitionsCommand", "--bootstrap-server", "BOOTSTRAP", "--list").strip()
+        return self.reassign("--list").strip()
+
+    def do_reassign_generate(self, topic, brokers):
+        """Returns the replicas that the tool proposes for each partition."""
+        printed = self.reassign("--generate", "--topics-to-move-json-file", self.file_with(topics=[{"topic": topic}]),
+                                "--broker-list", ",".join(map(str, brokers)))
+        proposed = json.loads(re.search(r"^Proposed .*\n(.*)", printed, re.M)[1])
+        return [row["replicas"] for row in proposed["partitions"]]
+
+    def do_reassign(self, action, topic, replicas, options=()):
+        """Runs `execute`, `verify` or `cancel` for partition 0. Returns the sentences of the tool."""
+        plan = self.file_with(partitions=[{"topic": topic, "partition": 0, "replicas": replicas}])
+        return sentences(self.reassign(f"--{action}", "--reassignment-json-file", plan, *options), topic)
+
+    def do_elect(self, kind, topic):
+        """Requests an election for partition 0. Returns the sentences of the tool."""
+        return sentences(self.tool("org.apache.kafka.tools.LeaderElectionCommand", "--bootstrap-server", "BOOTSTRAP",
+                                   "--election-type", kind, "--topic", topic, "--partition", 0), topic)
 
     def do_log_dirs(self, topic, broker):
         printed = self.tool("org.apache.kafka.tools.LogDirsCommand", "--bootstrap-server", "BOOTSTRAP", "--describe", "--topic-list", topic)
@@ -228,6 +263,13 @@ class Tools(Client):
             return None
         kind, time_ms, at, _, _ = found[0]
         return {"offset": at, "time_type": {"CreateTime": "create", "LogAppendTime": "append"}[kind], "timestamp": time_ms}
+
+
+def sentences(printed, topic):
+    """Returns the lines of a tool that report an outcome, without the name of the topic and the ids of brokers."""
+    beginnings = ("Success", "Reassignment of", "There is no", "None of", "Valid replica", "Clearing", "The inter")
+    lines = [line for line in printed.splitlines() if line.startswith(beginnings)]
+    return [re.sub(r"brokers? [\d,]+", "BROKERS", line.replace(topic, "TOPIC")).strip() for line in lines]
 
 
 class Refusal(Exception):

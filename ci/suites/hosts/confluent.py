@@ -20,11 +20,13 @@ STALE_RETRIES = 3
 
 def configuration(settings):
     found = {"bootstrap.servers": BOOTSTRAP, "group.id": settings.get("group", "in-no-group"), "enable.auto.commit": False,
-             "auto.offset.reset": "earliest", "fetch.wait.max.ms": 100, "reconnect.backoff.max.ms": 500,
-             "topic.metadata.refresh.interval.ms": 5000, "client.id": settings["name"]}
+             "auto.offset.reset": "earliest", "client.id": settings["name"]}
+    is_hasty = not settings.get("has_defaults")
+    if is_hasty:
+        found |= {"fetch.wait.max.ms": 100, "reconnect.backoff.max.ms": 500, "topic.metadata.refresh.interval.ms": 5000}
     if settings.get("protocol") == "consumer":
         found["group.protocol"] = "consumer"
-    else:
+    elif is_hasty:
         # Only for the classic protocol. In the new protocol the broker sets the session timeout.
         found |= {"session.timeout.ms": settings["session_ms"], "heartbeat.interval.ms": 500}
         if settings.get("assignor"):
@@ -239,11 +241,12 @@ class Verbs(Members):
 class Stream:
     """The producer and the consumer of ci/cluster. cluster/ledger.py describes their ledger."""
 
-    def __init__(self, topic, partitions, turn_ms, ledger, timeout_ms, producer=(), consumer=()):
+    def __init__(self, topic, partitions, turn_ms, ledger, timeout_ms, producer=(), consumer=(), has_defaults=False):
         self.topic, self.partitions, self.turn_s, self.ledger = topic, range(partitions), turn_ms / 1000, open(ledger, "ab", buffering=0)
         self.turns, self.ending = 0, threading.Event()
         # A successful connection does not reset this back-off. It would grow to 10 s over the rounds.
-        common = {"bootstrap.servers": BOOTSTRAP, "reconnect.backoff.max.ms": 500}
+        hasty = {} if has_defaults else {"reconnect.backoff.max.ms": 500}
+        common = {"bootstrap.servers": BOOTSTRAP, **hasty}
         early = {"socket.timeout.ms": timeout_ms} if timeout_ms else {}
         self.producer = Producer({**common, **early, "enable.idempotence": True, **dict(producer)})
         self.consumer = Consumer({**common, "group.id": "never-joined", "enable.auto.commit": False, "auto.offset.reset": "error", **dict(consumer)})

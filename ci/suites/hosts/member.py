@@ -68,7 +68,8 @@ def parts_of(place):
 class Members:
     """The commands `start` and `close` of a host program. `member(settings, ledger, closing)` is one member, which runs
     until the event `closing` is set. The settings are name, group, topics or pattern, session_ms, commit_ms, and
-    optionally instance, assignor, protocol and assign (place -> offset).
+    optionally instance, assignor, protocol and assign (place -> offset). With has_defaults, librdkafka keeps its own
+    timeouts and intervals.
     """
 
     def __init__(self):

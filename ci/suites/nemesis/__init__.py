@@ -10,6 +10,8 @@ producers, consumers, groups, and a compacted topic. One seed draws the faults, 
   index, metadata
   clock                     the time of day jumps by up to six hours, and back
 
+With --moves, partitions move during each fault: a node joins, is drained or is removed, or a topic is reassigned.
+
 A seed repeats the faults, but not the timing. Needs root and loop devices. The disks are in memory: a run of five minutes
 takes about 1.5 GiB. The last line is `N passed, N failed, N skipped`. See docs/testing.md.
 """
@@ -38,7 +40,7 @@ SCENARIOS = {"faults": "the faults above (default)",
 PROGRAMS = ["nft:nftables", "ip:iproute2", "tc:iproute2", "setpriv:util-linux", "faketime:faketime", "java:default-jdk-headless", "mvn:maven"]
 UNSHARE = ["unshare", "--net", "--mount"]
 
-Job = collections.namedtuple("Job", "binary scenario seed nodes minutes faults keep")
+Job = collections.namedtuple("Job", "binary scenario seed nodes minutes faults moves keep")
 
 
 def arguments():
@@ -49,6 +51,7 @@ def arguments():
     parser.add_argument("--minutes", type=float, default=5, help="time in which a run begins new faults (default: 5)")
     parser.add_argument("--jobs", type=int, default=1, help="runs at a time; two for each core at most (default: 1)")
     parser.add_argument("--faults", type=lambda text: text.split(","), default=list(faults.FAULTS), metavar="LIST", help="only these faults")
+    parser.add_argument("--moves", action="store_true", help="begin a move of partitions before each fault")
     parser.add_argument("--scenario", choices=SCENARIOS, default="faults", help="; ".join(f"{name}: {text}" for name, text in SCENARIOS.items()))
     parser.add_argument("--planted", action="store_const", dest="scenario", const="planted", help="the same as --scenario planted")
     parser.add_argument("--report", type=os.path.abspath, metavar="FILE", help="write a page with a timeline of each run")
@@ -71,7 +74,8 @@ def main():
         results.fail(why)
         return results.end()
     binary = command.ouzel(asked.profile)
-    jobs = [Job(binary, asked.scenario, asked.seed + number, nodes, asked.minutes, asked.faults, asked.keep)
+    jobs = [Job(binary, asked.scenario, asked.seed + number, nodes, asked.minutes, asked.faults, asked.moves,
+                asked.keep)
             for number in range(asked.seeds) for nodes in asked.nodes or [3]]
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with results.directory("nemesis", asked.keep) as directory:
@@ -135,15 +139,9 @@ class Runs:
             for line in child.stdout:
                 print(f"{name}: " * self.has_names + line, end="")
         with contextlib.suppress(FileNotFoundError), open(os.path.join(directory, OUTCOME), "rb") as file:
-            return name, self.judge(name, pickle.load(file))
+            outcome = pickle.load(file)
+            page.judge(f"{name} with {outcome.shards} shards: {len(outcome.faults)} faults", outcome, self.results)
+            return name, outcome
         if not self.is_ending:
             self.results.fail(f"{name}: the run has ended early, with {child.returncode}")
         return name, None
-
-    def judge(self, name, outcome):
-        with self.results.lock:
-            print(f"\n{name} with {outcome.shards} shards: {len(outcome.faults)} faults, {outcome.acked} acknowledged records")
-            print(f"\n{table(outcome.figures or page.fault_rows(outcome))}\n")
-            for check, fact in outcome.checks.items():
-                self.results.check(not outcome.texts(check), f"{check}: {outcome.verdict(check) or fact}")
-        return outcome

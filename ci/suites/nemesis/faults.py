@@ -18,8 +18,8 @@ SLOW_MEGABITS = (10, 20, 50)
 
 
 def minority(cluster, chance):
-    """Returns one node, or up to two of five."""
-    return chance.sample(cluster.nodes, chance.randint(1, len(cluster.nodes) // 2))
+    """Returns one node, or up to two of five or six."""
+    return chance.sample(cluster.nodes, chance.randint(1, (len(cluster.nodes) - 1) // 2))
 
 
 def ids(nodes):
@@ -127,7 +127,7 @@ def one_way(cluster, chance):
 def link(cluster, chance):
     """Cuts the link between two nodes. Every other time, one of them leads the metadata."""
     first, second = chance.sample(cluster.nodes, 2)
-    if chance.random() < 0.5 and (leader := cluster.nodes[0].replica_sets()[0]["leader"]) not in (None, second.id):
+    if chance.random() < 0.5 and (leader := cluster.nodes[0].replica_sets()[0]["leader"]) in ids(cluster.others(second)):
         first = cluster.node(leader)
     with blocking(cluster):
         separate([first], [second])

@@ -28,7 +28,7 @@ CHECKS = {
     "status": "the status does not say that all is well during a fault",
     "ended": "no node ends by itself",
     "progress": f"with a majority, no partition or group stalls for {STALL_S_MAX} s",
-    "healing": "the cluster is whole after each fault, without help",
+    "healing": "the cluster is whole after each fault, and its moves end, without help",
 }
 
 Violation = collections.namedtuple("Violation", "check text at", defaults=[None])
@@ -54,9 +54,13 @@ class Fault:
     held: float = 0
     ended: float = math.inf
     healed: float = math.inf
+    # Whether partitions move during the fault. Any three nodes may then have a partition.
+    has_moves: bool = False
 
     def takes_majority(self, replicas):
         away = self.nodes if self.away is None else self.away
+        if self.has_moves and len(away) > 1 and len(replicas) > 1:
+            return True
         return 2 * len(set(replicas) & set(away)) > len(replicas)
 
 

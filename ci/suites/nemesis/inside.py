@@ -42,4 +42,4 @@ def play(job, cluster, directory):
     if job.scenario == "silent-leader":
         return silent_leader.play(cluster, install.Installed(), directory)
     one = run.Run(cluster, install.Installed(), directory, job.seed)
-    return planted.play(one) if job.scenario == "planted" else one.play(job.faults, 60 * job.minutes)
+    return planted.play(one) if job.scenario == "planted" else one.play(job.faults, 60 * job.minutes, job.moves)

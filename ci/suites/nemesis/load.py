@@ -45,14 +45,19 @@ def stream(installed, client, name, bootstrap, directory, turn_ms=TURN_MS):
 class Groups:
     """Two groups of two members, in one process."""
 
-    def __init__(self, installed, bootstrap, directory):
+    def __init__(self, installed, bootstrap, directory, has_defaults):
         _, words, environment = hosts.kinds(installed)[LIBRDKAFKA]()
         self.host, self.members = stage.Host([*words, bootstrap], environment, os.path.join(directory, "members")), {}
         for protocol in ("classic", "consumer"):
             self.members[protocol] = [members.Member(f"{protocol}-{number}") for number in (1, 2)]
             for member in self.members[protocol]:
                 self.host.tell(member, do="start", name=member.name, group=protocol, protocol=protocol, topics=[LIBRDKAFKA],
-                               session_ms=SESSION_MS, commit_ms=1000)
+                               session_ms=SESSION_MS, commit_ms=1000, has_defaults=has_defaults)
+
+    def are_balanced(self):
+        """Returns whether each member has partitions, and each partition an owner in each group."""
+        shares = [[len(member.owned()) for member in found] for found in self.members.values()]
+        return all(all(counts) and sum(counts) == PARTITIONS for counts in shares)
 
     def behind(self, ends):
         return [f"group {group}, {text}" for group, found in self.members.items() for text in members.missing(found, ends)]
@@ -66,12 +71,13 @@ class Groups:
 class Records:
     """The producer of the topics `bulk` and `keys`, in a thread of its own during a `with` block."""
 
-    def __init__(self, bootstrap, chance):
+    def __init__(self, bootstrap, chance, has_defaults):
         self.chance, self.ending, self.wants_burst = chance, threading.Event(), threading.Event()
         self.ledgers = {topic: [ledger.Ledger(topic, index) for index in range(PARTITIONS)] for topic in (BULK, KEYS)}
         self.live_keys, self.refusals = [[] for _ in range(PARTITIONS)], []
-        self.producer = confluent_kafka.Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True, "socket.timeout.ms": TIMEOUT_MS,
-                                                  "reconnect.backoff.max.ms": 500, "log_level": 0})
+        hasty = {} if has_defaults else {"socket.timeout.ms": TIMEOUT_MS, "reconnect.backoff.max.ms": 500}
+        self.producer = confluent_kafka.Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True,
+                                                  "log_level": 0, **hasty})
         self.thread = threading.Thread(target=self.produce, daemon=True)
 
     def __enter__(self):

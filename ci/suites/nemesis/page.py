@@ -2,6 +2,7 @@
 from html import escape
 
 from suites.nemesis.history import PAUSE_S, STALL_S_MAX
+from suites.results import table
 
 # The sizes of a timeline, in pixels.
 WIDTH, LABELS, ROW = 1280, 230, 26
@@ -19,6 +20,15 @@ line { stroke: var(--line) } .fault { fill: var(--fault) } .healing { fill: var(
 """
 LEGEND = """Dark blue: a fault. Light blue: the time until the cluster is whole. Amber: a pause of a second or more in one
 partition or group. Dots: the status of a node, green if it says that all is well. Red: a violation. Point at a mark for details."""
+
+
+def judge(title, outcome, results):
+    """Prints the table of a run, and adds its checks to the results."""
+    with results.lock:
+        print(f"\n{title}, {outcome.acked} acknowledged records")
+        print(f"\n{table(outcome.figures or fault_rows(outcome))}\n")
+        for check, fact in outcome.checks.items():
+            results.check(not outcome.texts(check), f"{check}: {outcome.verdict(check) or fact}")
 
 
 def summary(outcomes):

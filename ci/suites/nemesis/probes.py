@@ -31,21 +31,26 @@ class Probes:
         self.topics, self.views = set(), {}
         # (topic, partition) -> pairs of the offset and the value of each acknowledged record.
         self.acked = {}
-        self.threads = [threading.Thread(target=self.watch, args=(node,), daemon=True) for node in cluster.nodes]
+        # Node -> its thread.
+        self.threads = {}
 
     def __enter__(self):
         self.add(TOPIC, self.cluster.replicas_of(TOPIC), time.monotonic())
         offsets = self.cluster.replicas_of(OFFSETS_TOPIC)
         for group in GROUPS:
             self.history.services[f"group {group}"] = Service(offsets[partition_of(group)], time.monotonic())
-        for thread in self.threads:
-            thread.start()
+        self.watch_new_nodes()
         return self
 
     def __exit__(self, *_):
         self.ending.set()
-        for thread in self.threads:
+        for thread in self.threads.values():
             thread.join()
+
+    def watch_new_nodes(self):
+        for node in self.cluster.others(*self.threads):
+            self.threads[node] = threading.Thread(target=self.watch, args=(node,), daemon=True)
+            self.threads[node].start()
 
     def add(self, topic, replicas, began):
         """Starts to write to a topic. `replicas` has the nodes of each partition. Returns the services."""
@@ -106,9 +111,11 @@ class Probes:
             self.history.commits[group].append(commit)
 
     def served(self, node, place, name):
-        """Notes a service, if a client can find it: another node must name this node as the leader too."""
+        """Notes a service, if a client can find it: if there are other nodes, one must name this node as the leader."""
         now = time.monotonic()
-        if any(other != node.id and now - at < STALL_S_MAX and leaders.get(place) == node.id for other, (at, leaders) in list(self.views.items())):
+        named = [leaders.get(place) for other, (at, leaders) in list(self.views.items())
+                 if other != node.id and now - at < STALL_S_MAX]
+        if node.id in named or self.cluster.nodes == [node]:
             self.history.services[name].served.append(now)
 
     @contextlib.contextmanager

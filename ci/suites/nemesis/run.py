@@ -1,12 +1,13 @@
 """One run with faults: the load, the faults that a seed draws, and the judgement."""
 import concurrent.futures
 import contextlib
+import functools
 import itertools
 import random
 import time
 
 from suites import kafka, keyed
-from suites.nemesis import faults, load, probes, records
+from suites.nemesis import faults, load, moves, probes, records
 from suites.nemesis.history import CHECKS, NOTICED_WITHIN_S, STALL_S_MAX, Call, History
 from suites.nemesis.outcome import Outcome
 from suites.results import until
@@ -16,6 +17,8 @@ NEW_TOPIC_AFTER_S = 3
 HOLD_S = (NEW_TOPIC_AFTER_S + STALL_S_MAX + 1, NEW_TOPIC_AFTER_S + STALL_S_MAX + 4)
 CALM_S = (1, 3)
 WHOLE_WITHIN_S = 90
+# Time limit for the end of a change of `moves` after its fault, and the longest time before the fault.
+MOVED_WITHIN_S, HEAD_START_S_MAX = 180, 0.5
 # Time limit for the clients to go on after the last fault. Their own timeouts are up to a minute.
 CLIENTS_WITHIN_S = 90
 # Time limit for the replicas to become equal after the load.
@@ -31,20 +34,32 @@ def plan(kinds, chance):
 
 
 class Run:
+    # Whether the clients keep their own timeouts and back-offs.
+    has_defaults = False
+    checks = CHECKS
+
     def __init__(self, cluster, installed, directory, seed):
         self.cluster, self.installed, self.directory, self.seed = cluster, installed, directory, seed
-        self.history, self.reader, self.topics = History(), kafka.Client(cluster.bootstrap), [probes.TOPIC, *load.TOPICS]
-        self.reader.settings["log_level"] = 0
-        self.probes, self.records = probes.Probes(cluster, self.history), load.Records(cluster.bootstrap, random.Random(seed))
+        self.history, self.topics = History(), [probes.TOPIC, *load.TOPICS]
+        self.probes = probes.Probes(cluster, self.history)
+        self.records = load.Records(cluster.bootstrap, random.Random(seed), self.has_defaults)
         self.streams = [load.stream(installed, client, client, cluster.bootstrap, directory) for client in load.CLIENTS]
         self.read_copy, self.settled_within_s = records.copy_of, SETTLED_WITHIN_S
 
-    def play(self, kinds, seconds):
+    @property
+    def reader(self):
+        """Returns a new client, which knows the present nodes."""
+        client = kafka.Client(self.cluster.bootstrap)
+        client.settings["log_level"] = 0
+        return client
+
+    def play(self, kinds, seconds, has_moves):
         """Returns the outcome of a run with faults of these kinds."""
+        play_round = functools.partial(self.moving_round, len(self.cluster.nodes)) if has_moves else self.round
         with self.loaded():
             for number, kind in enumerate(plan(kinds, random.Random(self.seed))):
                 # Each fault has its own chance, so that the files which a fault finds do not change the later faults.
-                if time.monotonic() > self.began + seconds or not self.round(number, kind, random.Random(f"{self.seed} {number}")):
+                if time.monotonic() > self.began + seconds or not play_round(number, kind, random.Random(f"{self.seed} {number}")):
                     break
         self.judge_records()
         self.judge_files()
@@ -57,8 +72,8 @@ class Run:
         with contextlib.ExitStack() as stack:
             for stream in self.streams:
                 stack.callback(stream.host.kill)
-                stream.start(load.TIMEOUT_MS)
-            self.groups = load.Groups(self.installed, self.cluster.bootstrap, self.directory)
+                stream.start(None if self.has_defaults else load.TIMEOUT_MS, has_defaults=self.has_defaults)
+            self.groups = load.Groups(self.installed, self.cluster.bootstrap, self.directory, self.has_defaults)
             stack.callback(self.groups.host.kill)
             for stream in self.streams:
                 stream.wait_for("read", 0)
@@ -69,22 +84,51 @@ class Run:
             self.end_clients()
 
     def create_topics(self):
-        count = len(self.cluster.nodes)
         with keyed.Client(self.cluster.bootstrap) as client:
-            client.create_topics([probes.TOPIC], 3 * count, load.COMMON.items(), replicas=3)
+            client.create_topics([probes.TOPIC], 3 * len(self.cluster.nodes), load.COMMON.items(),
+                                 self.factor_of(probes.TOPIC))
             for topic, settings in load.TOPICS.items():
-                client.create_topics([topic], load.PARTITIONS, settings.items(), replicas=count if topic == load.JAVA else 3)
+                client.create_topics([topic], load.PARTITIONS, settings.items(), self.factor_of(topic))
             until(0, lambda: client.find_coordinator(probes.GROUPS[0]))
         self.cluster.wait_until_whole()
+
+    def factor_of(self, topic):
+        return len(self.cluster.nodes) if topic == load.JAVA else 3
 
     def round(self, number, kind, chance):
         """Plays one fault. Returns whether the cluster is whole afterwards."""
         time.sleep(chance.uniform(*CALM_S))
+        return self.heal() and self.strike(number, kind, chance)
+
+    def moving_round(self, count, number, kind, chance):
+        """Plays one fault during a change of `moves`. Returns whether both have come to a good end."""
+        time.sleep(chance.uniform(*CALM_S))
         if not self.heal():
             return False
+        with moves.draw(self.cluster, count, chance)(self.cluster, chance) as (text, lack):
+            print(f"{time.monotonic() - self.began:4.0f} s  {text}")
+            self.probes.watch_new_nodes()
+            time.sleep(chance.uniform(0, HEAD_START_S_MAX))
+            if not self.strike(number, kind, chance, has_moves=True):
+                return False
+            if reason := self.outlast(lack):
+                self.history.note("healing", f"{text}, with no end in {MOVED_WITHIN_S} s: {reason}", time.monotonic())
+        return not reason
+
+    def outlast(self, lack):
+        """Waits for moves, until the function `lack` returns nothing. Returns None, or its last result."""
+        def look():
+            try:
+                return lack() or None
+            except OSError as error:
+                return str(error)
+        return until(None, look, MOVED_WITHIN_S, LOOK_S)
+
+    def strike(self, number, kind, chance, has_moves=False):
+        """Makes a fault in a whole cluster, and ends it. Returns whether the cluster is whole afterwards."""
         began, hold_s = time.monotonic(), chance.uniform(*HOLD_S)
         with faults.FAULTS[kind](self.cluster, chance) as fault:
-            fault.kind, fault.began, fault.held = kind, began, time.monotonic()
+            fault.kind, fault.began, fault.held, fault.has_moves = kind, began, time.monotonic(), has_moves
             self.history.faults.append(fault)
             print(f"{began - self.began:4.0f} s  {kind} of {fault.nodes}: {fault.text}")
             self.records.wants_burst.set()
@@ -174,4 +218,4 @@ class Run:
     def outcome(self):
         acked = sum(len(events) for stream in self.streams for events in stream.ledger.acked)
         acked += sum(log.acknowledged for log in itertools.chain(*self.records.ledgers.values())) + sum(map(len, self.probes.acked.values()))
-        return Outcome.of(self.history, CHECKS, self.began, self.ended, self.streams, acked)
+        return Outcome.of(self.history, self.checks, self.began, self.ended, self.streams, acked)

@@ -1,0 +1,99 @@
+"""A run in which an operator changes the cluster step by step, under the load and the checks of ci/nemesis."""
+import contextlib
+import time
+
+from suites.nemesis import load, probes, records, run
+from suites.nemesis.history import CHECKS, Fault
+from suites.results import some, until
+
+# Time limit for the end of a node that is removed.
+ENDED_WITHIN_S = 30
+# The factor of a topic that names none.
+DEFAULT_FACTOR = -1
+
+
+class Operation(run.Run):
+    """The steps that growth and upgrade share. A subclass has their order in `operate`."""
+
+    has_defaults = True
+    checks = {check: fact for check, fact in CHECKS.items() if check != "status"}
+
+    def __init__(self, cluster, installed, directory, seed, results):
+        super().__init__(cluster, installed, directory, seed)
+        self.results = results
+
+    def factor_of(self, topic):
+        return DEFAULT_FACTOR
+
+    def play(self, *plan):
+        """Returns the outcome of the run."""
+        with self.loaded():
+            if not until(True, self.groups.are_balanced):
+                raise RuntimeError(f"the members of the groups do not share the partitions; see {self.groups.host.log}")
+            calm_ns = time.monotonic_ns()
+            self.operate(*plan)
+        errors = [f"{member.name} at {event['t'] / 1e9 - self.began:.0f} s: {event['why']}"
+                  for found in self.groups.members.values() for member in found for event in member.said("refused")
+                  if event["t"] > calm_ns]
+        self.results.check(not errors, some(errors) or "no member of a group gets an error")
+        self.judge_records()
+        self.judge_files()
+        return self.outcome()
+
+    @contextlib.contextmanager
+    def step(self, kind, ids, away=()):
+        """Notes the block as a step. Afterwards the cluster must be whole, and all streams must go on."""
+        now = time.monotonic()
+        step = Fault(kind, list(ids), away=list(away), kind=kind, began=now, held=now)
+        self.history.faults.append(step)
+        print(f"{now - self.began:4.0f} s  {kind}: {' '.join(map(str, ids))}")
+        self.records.wants_burst.set()
+        yield
+        step.ended = time.monotonic()
+        self.cluster.wait_until_whole()
+        step.healed = time.monotonic()
+        for stream in self.streams:
+            stream.wait_for("acked", step.healed)
+            stream.wait_for("read", step.healed)
+
+    def expect(self, fact, fault):
+        """Checks that the function `fault` comes to return nothing, while no node ends."""
+        found = self.outlast(lambda: self.cluster.expect_running() or fault())
+        self.results.check(not found, f"{fact}: {found}" if found else fact)
+
+    def expect_copies(self, count, topics):
+        def fault():
+            return some([f"{topic}/{index} is on {ids}" for topic in topics
+                         for index, ids in enumerate(self.cluster.replicas_of(topic)) if len(ids) != count])
+        self.expect(f"the number of copies is {count} in {', '.join(topics)}", fault)
+
+    def all_topics(self):
+        return [*self.topics, probes.OFFSETS_TOPIC]
+
+    def stop(self, node):
+        if not node.stop():
+            raise RuntimeError(f"node {node.id} ended with {node.process.returncode} after SIGTERM; see {node.log}")
+
+    def join(self, count=1):
+        """Starts new nodes, all at once. A single node has no peer port, so it restarts with the list of all nodes."""
+        restarted = self.cluster.nodes[:1] if len(self.cluster.nodes) == 1 else []
+        with self.step("join", [self.cluster.add().id for _ in range(count)], away=[node.id for node in restarted]):
+            for node in restarted:
+                self.stop(node)
+                node.join(self.cluster.nodes)
+            self.probes.watch_new_nodes()
+            self.cluster.start()
+
+    def remove(self, node, is_dead=False):
+        """Removes a node with `ouzel cluster remove`. A node that runs must end by itself."""
+        with self.step("kill and remove" if is_dead else "remove", [node.id]):
+            if is_dead:
+                node.end()
+                self.cluster.let_leave(node)
+            self.cluster.order("remove", node.id)
+            if not is_dead:
+                self.cluster.let_leave(node)
+                self.results.check(not until(False, node.runs, ENDED_WITHIN_S), f"the process of node {node.id} ends")
+            self.expect(f"no node counts node {node.id} any more", self.cluster.strangers)
+        # The probes and the streams would not notice a copy that has lost old records.
+        self.note(records.bulk_faults(self.reader, self.records.ledgers[load.BULK]), time.monotonic())

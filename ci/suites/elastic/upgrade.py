@@ -1,0 +1,61 @@
+"""The steps of `ci/cluster --upgrade`."""
+import json
+
+from suites.elastic.operation import ENDED_WITHIN_S, Operation
+from suites.results import until
+
+
+class Upgrade(Operation):
+    def operate(self, binary):
+        cluster, older = self.cluster, self.cluster.binary
+        cluster.binary = binary
+        knows_levels = self.level() is not None
+        if not knows_levels:
+            print(f"{older} is from before feature levels, and cannot run beside this binary. So all nodes stop at "
+                  "once, and neither mixed binaries nor the refusal of a higher level are tested")
+            self.restart("stop all", cluster.nodes)
+        level = self.level()
+        for node in cluster.nodes:
+            self.restart("restart", [node])
+            if knows_levels and node is cluster.nodes[0]:
+                node.ask("upgrade", within_s=ENDED_WITHIN_S)
+                self.results.equal("the level stays while older nodes run", self.level(), level)
+        self.results.equal("the level stays without the command", self.level(), level)
+        with self.step("upgrade", []):
+            raised = json.loads(cluster.order("upgrade", "--json"))["level"]
+        self.expect(f"all nodes have level {raised}",
+                    lambda: [node.id for node in cluster.nodes if node.api("cluster")["feature_level"] != raised])
+        if raised == level:
+            print(f"both binaries have feature level {level}, so no rise of the level is tested")
+        elif knows_levels:
+            self.expect_refusal(older)
+        self.join()
+        self.remove(cluster.nodes[0])
+        self.expect_copies(3, self.all_topics())
+
+    def level(self):
+        """Returns the feature level, or None if the binary has none."""
+        return self.cluster.nodes[0].api("cluster").get("feature_level")
+
+    def restart(self, kind, nodes):
+        """Stops nodes with SIGTERM, and starts them with the binary under test."""
+        ids = [node.id for node in nodes]
+        with self.step(kind, ids, away=ids):
+            for node in nodes:
+                self.stop(node)
+                node.binary = self.cluster.binary
+            self.cluster.start()
+
+    def expect_refusal(self, older):
+        """Checks that the older binary ends on an upgraded directory, and that the node returns afterwards."""
+        node = self.cluster.nodes[-1]
+        with self.step("older binary", [node.id]):
+            self.stop(node)
+            node.binary = older
+            node.spawn()
+            until(False, node.runs, ENDED_WITHIN_S)
+            self.results.check(node.has_failed() and node.process.returncode == 1,
+                               f"the older binary refuses the upgraded directory: {node.last_words()}")
+            node.kill()
+            node.binary, node.process = self.cluster.binary, None
+            self.cluster.start()
