@@ -3,6 +3,7 @@
   restore   a node is backed up, all disks are lost, and the backup becomes a cluster of three again
   majority  two of three nodes are lost; the survivor becomes a cluster, and refuses an old member
   rescue    two of five nodes are lost, and with them the majority of some partitions and the only copy of others
+  damage    the journals of all three nodes are damaged at once; a rescue keeps the records before the damage
   racks     librdkafka, Java and the native client read in their own rack, and go on when its node ends
   cores     the nodes get more shards, and an old topic spreads over them under load
 
@@ -11,7 +12,7 @@
 from suites import command, install, nodes
 from suites.results import Results
 
-SCENARIOS = {"restore": 3, "majority": 3, "rescue": 5, "racks": 3, "cores": 3}
+SCENARIOS = {"restore": 3, "majority": 3, "rescue": 5, "damage": 3, "racks": 3, "cores": 3}
 SETTINGS = {"journal.bytes.max": "32MiB", "group.initial.rebalance.delay.ms": 0}
 
 
@@ -23,7 +24,7 @@ def main():
     install.Installed().use()
     from suites.runbooks import disasters, places
     plays = {"restore": disasters.restore, "majority": disasters.majority, "rescue": disasters.rescue,
-             "racks": places.racks, "cores": places.cores}
+             "damage": disasters.damage, "racks": places.racks, "cores": places.cores}
     binary = command.ouzel(asked.profile)
     for name in asked.only or SCENARIOS:
         print(f"\n{name}")

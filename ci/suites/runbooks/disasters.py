@@ -1,5 +1,6 @@
 """The procedures of docs/cluster-recovery.md."""
 import copy
+import glob
 import os
 import shutil
 
@@ -10,6 +11,7 @@ from suites.runbooks.records import Topic
 PAGE, GROUP = "cluster-recovery.md", "readers"
 # The page removes these nodes.
 LOST_IDS = (4, 5)
+BLOCK_BYTES = 4096
 
 
 def restore(cluster, results):
@@ -89,3 +91,33 @@ def rescue(cluster, results):
         single.expect_whole(results)
         results.equal("numbers of copies", set(map(len, cluster.replicas_of("orders"))), {3})
         results.equal("members that are left over", cluster.strangers(), [])
+
+
+def damage(cluster, results):
+    with cluster:
+        orders = Topic(cluster, "orders")
+        sound_count = len(orders.written[0])
+        orders.write(size=100)
+        # Later commits prove that the damaged ones were durable.
+        orders.write()
+        for node in cluster.nodes:
+            node.end()
+        for node in cluster.nodes:
+            for path in glob.glob(os.path.join(node.data, "journals", "*", "*.journal")):
+                erase_block(path, orders.written[0][sound_count][1])
+            node.spawn()
+        until(True, lambda: cluster.nodes[0].ask("rescue", within_s=30)[1].count("\n orders ") == len(orders.written))
+        cluster.order("rescue", "--accept-loss")
+        cluster.order("status", "--wait", 60)
+        # Each node has another order of commits, so some partitions keep more.
+        kept = orders.client().read_partitions("orders")
+        for index, records in orders.written.items():
+            del records[max(len(kept.get(index, [])), sound_count):]
+        orders.expect_whole(results)
+
+
+def erase_block(path, content):
+    """Overwrites the first block of a file that has this content with zeroes."""
+    with open(path, "r+b") as file:
+        if (position := file.read().find(content)) >= 0:
+            os.pwrite(file.fileno(), bytes(BLOCK_BYTES), position - position % BLOCK_BYTES)

@@ -5,6 +5,7 @@ use ouzel_protocol::peer::MoveOutlook;
 use ouzel_protocol::units::{counted, human_age, human_bytes};
 
 use super::{Findings, Survey};
+use crate::metadata::Departure;
 
 pub(super) fn judge(survey: Survey<'_>, findings: &mut Findings) {
     let image = survey.image;
@@ -18,8 +19,15 @@ pub(super) fn judge(survey: Survey<'_>, findings: &mut Findings) {
         let what = format!("{} under way{progress}", counted(image.move_count(), "move"));
         findings.warning(what, "`ouzel cluster moves` shows their progress and their obstacles");
     }
-    for node in image.members().keys().filter(|node| image.traits(**node).departure.is_some()) {
-        let what = format!("node {node} leaves, and has copies of {}", counted(image.copy_count(*node), "partition"));
+    for node in image.members().keys() {
+        let copy_count = image.copy_count(*node);
+        let copies = counted(copy_count, "partition");
+        let what = match image.traits(*node).departure {
+            None => continue,
+            Some(Departure::Drain) if copy_count == 0 => format!("node {node} is drained, and takes no partitions"),
+            Some(Departure::Drain) => format!("node {node} is being drained, and has copies of {copies}"),
+            Some(Departure::Removal) => format!("node {node} is being removed, and has copies of {copies}"),
+        };
         findings.warning(what, "to keep the node, run `ouzel cluster drain --cancel` with its id");
     }
 }

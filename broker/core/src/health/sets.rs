@@ -8,7 +8,7 @@ use ouzel_protocol::{NodeId, SetId};
 use super::{Findings, Survey, named};
 
 const LEADERLESS_ADVICE: &str = "start the nodes that are down; if they are lost, or too many have damaged disks, see \
-                                 their logs and docs/cluster-recovery.md";
+                                 their logs, `ouzel cluster rescue` and docs/cluster-recovery.md";
 
 /// All replica sets of a cluster.
 pub(super) struct Sets(BTreeMap<SetId, SetHealth>);
