@@ -16,11 +16,11 @@ import subprocess
 import threading
 import time
 
-from suites import catch_up, command, keyed, nodes, wire
+from suites import command, keyed, nodes, wire
 from suites.results import Results, until
 
-TOPIC, MIB = catch_up.TOPIC, 1 << 20
-ROUNDS, ENDED_WITHIN_S = 3, 900
+TOPIC, MIB = "load", 1 << 20
+ROUNDS, TOPIC_COUNT, ENDED_WITHIN_S = 3, 10, 900
 # The sizes of a whole run, and of a short one.
 SIZES = {"moves": (200, 20), "mib": (1024, 64), "partitions": (100_000, 2_000)}
 
@@ -102,6 +102,9 @@ def others(cluster, sizes):
     pairs, load = [], ["--rate", 2000, "--batch-bytes", "1KiB", "--seconds", 4]
     for _ in range(ROUNDS):
         cluster.order("drain", 4), cluster.order("drain", 4, "--cancel")
+        # The load generator follows no new leader.
+        wait_for_moves(cluster, 0.2)
+        cluster.wait_for_preferred_leaders()
         without = bench(cluster, "other", *load)["p99_us"]
         cluster.order("balance", "--no-wait")
         pairs.append((bench(cluster, "other", *load)["p99_us"], without))
@@ -139,11 +142,15 @@ def copy_s(directory, mib):
 
 
 def many(cluster, sizes):
-    count = sizes["partitions"]
-    cluster.run("topic", "create", TOPIC, "--partitions", count)
-    with catch_up.Load(cluster, count) as load:
-        if empty := until(0, lambda: load.ends.count(0), ENDED_WITHIN_S):
-            raise RuntimeError(f"{empty} partitions take no record")
+    count = sizes["partitions"] // TOPIC_COUNT
+    topics = [f"{TOPIC}-{number}" for number in range(TOPIC_COUNT)]
+    cluster.run("topic", "create", *topics, "--partitions", count)
+    cluster.wait_for_preferred_leaders()
+    for topic in topics:
+        bench(cluster, topic, "--records", 2 * count, "--record-bytes", 100, "--batch-bytes", 100,
+              "--batches-per-request", 50)
+        if empty := sum(one["end_offset"] == 0 for one in cluster.nodes[0].api(f"topics/{topic}", 60)["partitions"]):
+            raise RuntimeError(f"{empty} partitions of {topic} have no record")
     began = time.monotonic()
     cluster.add()
     cluster.start()

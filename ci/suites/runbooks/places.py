@@ -1,4 +1,4 @@
-"""Reads in a rack (docs/cluster-racks.md), and added cores (docs/cluster-changes.md)."""
+"""Reads in a rack (docs/cluster-racks.md), a partition that returns, and added cores (docs/cluster-changes.md)."""
 import collections
 import concurrent.futures
 import os
@@ -75,6 +75,38 @@ def lines_of(*words):
 
 
 READERS = {"librdkafka": read_with_librdkafka, "Java": read_with_java, "the native client": read_natively}
+
+
+def returns(cluster, results):
+    def drain(node_id):
+        cluster.order("drain", node_id)
+        cluster.wait_for_preferred_leaders()
+
+    def shards():
+        return not cluster.moving() and {row["shard"] for row in cluster.nodes[0].api(f"topics/{TOPIC}")["partitions"]}
+    for node in cluster.nodes:
+        node.shards = 1
+    with cluster:
+        cluster.run("cluster", "config", "balance.enable=false")
+        cluster.run("topic", "create", TOPIC, "--partitions", 12)
+        cluster.stop()
+        for node in cluster.nodes:
+            node.shards = 2
+        cluster.start()
+        drain(4)
+        # Large batches go straight into a segment, and the journal refers to it.
+        cluster.run("bench", "produce", "--topic", TOPIC, "--records", 48 * 512, "--batch-bytes", "512KiB")
+        cluster.run("cluster", "config", "balance.enable=true")
+        results.equal("shards with partitions", until({0, 1}, shards), {0, 1})
+        # The second stay has other files.
+        cluster.run("topic", "alter", TOPIC, "--config", "segment.bytes=1048576")
+        for staying, leaving in (4, 3), (3, 4):
+            cluster.order("drain", staying, "--cancel")
+            drain(leaving)
+        node = cluster.node(3)
+        node.end(is_clean=True)
+        done = subprocess.run([node.binary, "inspect", node.data, "--verify"], capture_output=True, text=True)
+        results.check(done.returncode == 0, done.stderr.strip() if done.returncode else "the files are sound")
 
 
 def cores(cluster, results):

@@ -51,7 +51,8 @@ pub(super) fn inspect(path: &Path, verify: bool) -> Result<Inspection> {
     let last = last_start(log.image.as_ref(), state);
     let incarnation = last.map(|start| start.incarnation);
     findings.extend(log.take_findings());
-    let (journals, retired) = read_journals(&path.join("journals"), incarnation)?;
+    let (mut journals, retired) = read_journals(&path.join("journals"), incarnation)?;
+    journals.iter_mut().for_each(Journal::forget_dropped);
     if retired > 0 {
         findings.notes.push(format!("{retired} journal(s) of other starts are obsolete and were not read"));
     }
@@ -257,13 +258,18 @@ fn verify_direct_writes(
     let covered: BTreeMap<_, _> = known.map(|known| (known.partition, known.end_offset)).collect();
     let mut payload = Vec::new();
     let mut of_sets = BTreeMap::new();
-    for (entry, fragment) in journal.commits.values().flat_map(|commit| &commit.direct_writes) {
+    let replay_sequence = journal.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.replay_sequence);
+    let entries =
+        journal.commits.iter().flat_map(|(at, commit)| commit.direct_writes.iter().map(move |one| (*at, one)));
+    for (sequence, (entry, fragment)) in entries {
         if entry.first_fragment {
             payload.clear();
         }
         payload.extend_from_slice(fragment);
         let is_kept = partitions.get(&entry.partition).is_some_and(|summary| entry.end_offset > summary.log_start);
-        let is_new = covered.get(&entry.partition).is_none_or(|end| entry.end_offset > *end);
+        // The checkpoint lacks a partition that another shard has taken over.
+        let is_new =
+            sequence >= replay_sequence && covered.get(&entry.partition).is_none_or(|end| entry.end_offset > *end);
         let blocks = match entry.kind {
             EntryKind::ReplicatedDirectWrite => {
                 let direct = ReplicatedDirectWriteRef::decode(&payload).ok();

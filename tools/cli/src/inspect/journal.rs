@@ -4,7 +4,7 @@
 //! Rule J4 tells damage from an old or torn write: from the start of replay to the highest commit known to be durable,
 //! every commit must exist, whole and chained. A later commit may be a write that was cut off.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -37,6 +37,18 @@ pub(super) struct FoundCommit {
     pub(super) log_starts: Vec<(PartitionId, Offset)>,
     /// References to direct writes or fragments of them, and the entries that apply batches.
     pub(super) direct_writes: Vec<(EntryHeader, Vec<u8>)>,
+    /// The partitions that the commit drops. The lists above have only their entries after the drop.
+    drops: Vec<PartitionId>,
+}
+
+impl FoundCommit {
+    fn forget(&mut self, is_dropped: impl Fn(PartitionId) -> bool) {
+        self.ends.retain(|(partition, _)| !is_dropped(*partition));
+        self.log_starts.retain(|(partition, _)| !is_dropped(*partition));
+        // The entry of a replica set counts only with the one that applies it.
+        self.direct_writes
+            .retain(|(entry, _)| entry.kind == EntryKind::ReplicatedDirectWrite || !is_dropped(entry.partition));
+    }
 }
 
 /// Contents of one journal directory.
@@ -50,6 +62,23 @@ pub(super) struct Journal {
     pub(super) file_count: usize,
     pub(super) file_bytes: u64,
     pub(super) findings: Findings,
+}
+
+impl Journal {
+    /// Forgets the state of each partition before its last drop, as replay does. A partition that has left a node may
+    /// return with the same id, and the files of its earlier stay are gone.
+    pub(super) fn forget_dropped(&mut self) {
+        let mut dropped = BTreeSet::new();
+        for (sequence, commit) in self.commits.iter_mut().rev() {
+            commit.forget(|partition| dropped.contains(&partition));
+            dropped.extend(commit.drops.iter().copied());
+            if let Some(checkpoint) = self.checkpoint.as_mut().filter(|_| !commit.drops.is_empty()) {
+                checkpoint
+                    .partitions
+                    .retain(|old| old.replay_from > *sequence || !commit.drops.contains(&old.partition));
+            }
+        }
+    }
 }
 
 /// Reads a journal directory and finds its damage.
@@ -160,10 +189,15 @@ fn found_commit(path: &Path, position: u64, commit: &Commit<'_>) -> FoundCommit 
         ends: Vec::new(),
         log_starts: Vec::new(),
         direct_writes: Vec::new(),
+        drops: Vec::new(),
     };
     for (entry, payload) in commit.entries().flatten() {
         if matches!(entry.kind, EntryKind::DirectWrite | EntryKind::ReplicatedDirectWrite | EntryKind::Applied) {
             found.direct_writes.push((entry, payload.to_vec()));
+        }
+        if entry.kind == EntryKind::Drop {
+            found.forget(|partition| partition == entry.partition);
+            found.drops.push(entry.partition);
         }
         if entry.kind == EntryKind::LogStart {
             found.log_starts.push((entry.partition, entry.base_offset));
