@@ -8,6 +8,7 @@
 The last line is `N passed, N failed, N skipped`. docs/benchmarks.md has results.
 """
 import contextlib
+import functools
 import itertools
 import json
 import os
@@ -147,9 +148,10 @@ def many(cluster, sizes):
     cluster.run("topic", "create", *topics, "--partitions", count)
     cluster.wait_for_preferred_leaders()
     for topic in topics:
-        bench(cluster, topic, "--records", 2 * count, "--record-bytes", 100, "--batch-bytes", 100,
-              "--batches-per-request", 50)
-        if empty := sum(one["end_offset"] == 0 for one in cluster.nodes[0].api(f"topics/{topic}", 60)["partitions"]):
+        # Without a rate, the first connection would send all records.
+        bench(cluster, topic, "--rate", count, "--seconds", 3, "--record-bytes", 100, "--batch-bytes", 100,
+              "--batches-per-request", 10)
+        if empty := until(0, functools.partial(empty_count, cluster, topic)):
             raise RuntimeError(f"{empty} partitions of {topic} have no record")
     began = time.monotonic()
     cluster.add()
@@ -158,6 +160,10 @@ def many(cluster, sizes):
     wait_for_moves(cluster, 1)
     copies = [node["copies"] for node in cluster.nodes[0].api("cluster/moves")["nodes"]]
     return f"{time.monotonic() - began:.0f} s after the start of the fourth node, the nodes have {copies} copies"
+
+
+def empty_count(cluster, topic):
+    return sum(one["end_offset"] == 0 for one in cluster.nodes[0].api(f"topics/{topic}", 60)["partitions"])
 
 
 SCENARIOS = {"pause": pause, "others": others, "drain": drain, "many": many}

@@ -23,7 +23,9 @@ def main():
                                memory=machines.isolate(directory), chance=random.Random(job.seed),
                                disk_bytes=DISK_BYTES + int(job.minutes * DISK_BYTES_PER_MINUTE),
                                sizes=machines.SMALL_SIZES if job.scenario in ("faults", "planted") else machines.DEFAULT_SIZES,
-                               has_false_clock=job.scenario == "faults" and "clock" in job.faults)
+                               has_false_clock=job.scenario == "faults" and "clock" in job.faults,
+                               # Without --moves, the checks rely on the first replicas of each partition.
+                               balances=job.moves)
     shards = [node.shards for node in cluster.nodes]
     try:
         with cluster, cluster.keeping_data(job.keep):

@@ -32,7 +32,7 @@ def isolate(directory):
 class Node(nodes.Node):
     """A node with ext4 on a loop device in memory. `chance` draws its shards, and one of the `sizes`."""
 
-    def __init__(self, binary, directory, earlier, memory, disk_bytes, sizes, has_false_clock, chance):
+    def __init__(self, binary, directory, earlier, memory, disk_bytes, sizes, has_false_clock, balances, chance):
         # Three nodes in a row have different numbers of shards.
         super().__init__(binary, directory, earlier, shards=chance.choice(sorted(set(SHARDS) - {node.shards for node in earlier[-2:]})))
         self.interface = network.Interface(self.id, memory)
@@ -40,7 +40,7 @@ class Node(nodes.Node):
         self.admin, self.native, self.peer = (f"{self.ip}:{port}" for port in (ADMIN_PORT, NATIVE_PORT, PEER_PORT))
         self.memory_mib_per_shard, self.journal_mib_per_shard = chance.choice(sizes)
         self.mount, self.clock = os.path.join(memory, f"disk-{self.id}"), has_false_clock and os.path.join(memory, f"clock-{self.id}")
-        self.data = os.path.join(self.mount, "data")
+        self.data, self.balances = os.path.join(self.mount, "data"), balances
         # The directories of the partitions in which a segment was damaged.
         self.damaged_partitions = set()
         os.mkdir(self.mount)
@@ -55,7 +55,8 @@ class Node(nodes.Node):
 
     def command(self):
         self.settings = {**SETTINGS, "memory.bytes.max": f"{self.shards * self.memory_mib_per_shard}MiB",
-                         "journal.bytes.max": f"{self.shards * self.journal_mib_per_shard}MiB"}
+                         "journal.bytes.max": f"{self.shards * self.journal_mib_per_shard}MiB",
+                         "balance.enable": str(self.balances).lower()}
         clock = ["env", f"LD_PRELOAD={glob.glob(FAKETIME)[0]}", f"FAKETIME_TIMESTAMP_FILE={self.clock}", "FAKETIME_CACHE_DURATION=1",
                  "FAKETIME_DONT_FAKE_MONOTONIC=1"] if self.clock else []
         # A paused node cannot notice that its standard input has ended.

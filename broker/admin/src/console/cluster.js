@@ -9,7 +9,7 @@ const MOVE_COUNT_MAX = 50;
 
 export function cluster() {
   const node = pending("the cluster");
-  const refresh = async () => fill(node, described(...await Promise.all([get("cluster"), get("cluster/moves")])));
+  const refresh = async () => fill(node, described(...await Promise.all([get("cluster"), get("cluster", "moves")])));
   return { title: "Cluster", node, refresh, every_ms: EVERY_MS };
 }
 
