@@ -65,7 +65,7 @@ pub(crate) fn start(
     member.spawn(follow_metadata(Rc::clone(member), metadata));
     member.spawn(connect::accept(Rc::clone(member), listener));
     member.spawn(gossip::spread(Rc::clone(member)));
-    member.state.shard.spawn(repair::run(Rc::clone(&member.state)));
+    member.state.shard.spawn(repair::run(Rc::clone(member)));
     member.spawn(log_starts::follow(Rc::clone(member)));
     member.spawn_in_background(moves::copier::follow(Rc::clone(member)));
     member.spawn(tick(Rc::clone(member)));

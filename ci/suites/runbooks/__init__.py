@@ -6,6 +6,7 @@
   damage    the journals of all three nodes are damaged at once; a rescue keeps the records before the damage
   racks     librdkafka, Java and the native client read in their own rack, and go on when its node ends
   returns   partitions change their shards, leave a node and return; `ouzel inspect --verify` finds no damage
+  arrival   a node loses the segments of a move that has not ended; it copies them again, and the move ends
   cores     the nodes get more shards, and an old topic spreads over them under load
 
 `ci/cluster --upgrade` follows the page on upgrades. The last line is `N passed, N failed, N skipped`.
@@ -13,7 +14,7 @@
 from suites import command, install, nodes
 from suites.results import Results
 
-SCENARIOS = {"restore": 3, "majority": 3, "rescue": 5, "damage": 3, "racks": 3, "returns": 4, "cores": 3}
+SCENARIOS = {"restore": 3, "majority": 3, "rescue": 5, "damage": 3, "racks": 3, "returns": 4, "arrival": 4, "cores": 3}
 SETTINGS = {"journal.bytes.max": "32MiB", "group.initial.rebalance.delay.ms": 0}
 
 
@@ -25,7 +26,8 @@ def main():
     install.Installed().use()
     from suites.runbooks import disasters, places
     plays = {"restore": disasters.restore, "majority": disasters.majority, "rescue": disasters.rescue,
-             "damage": disasters.damage, "racks": places.racks, "returns": places.returns, "cores": places.cores}
+             "damage": disasters.damage, "racks": places.racks, "returns": places.returns,
+             "arrival": places.arrival, "cores": places.cores}
     binary = command.ouzel(asked.profile)
     for name in asked.only or SCENARIOS:
         print(f"\n{name}")

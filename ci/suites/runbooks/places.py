@@ -1,6 +1,7 @@
-"""Reads in a rack (docs/cluster-racks.md), a partition that returns, and added cores (docs/cluster-changes.md)."""
+"""Reads in a rack (docs/cluster-racks.md), moves with obstacles, and added cores (docs/cluster-changes.md)."""
 import collections
 import concurrent.futures
+import glob
 import os
 import re
 import subprocess
@@ -107,6 +108,31 @@ def returns(cluster, results):
         node.end(is_clean=True)
         done = subprocess.run([node.binary, "inspect", node.data, "--verify"], capture_output=True, text=True)
         results.check(done.returncode == 0, done.stderr.strip() if done.returncode else "the files are sound")
+
+
+def arrival(cluster, results):
+    node = cluster.node(4)
+
+    def copied():
+        return glob.glob(os.path.join(node.data, "partitions", "*", "*.segment"))
+    with cluster:
+        cluster.run("cluster", "config", "balance.enable=false")
+        cluster.order("drain", node.id)
+        orders = Topic(cluster, TOPIC)
+        orders.write(2000, RECORD_BYTES)
+        cluster.order("drain", node.id, "--cancel")
+        cluster.run("cluster", "config", "balance.bytes.per.second=1048576")
+        cluster.order("balance", "--no-wait")
+        until(True, lambda: bool(copied()), every_s=0.01)
+        node.end(is_clean=True)
+        results.check(copied(), "a node stops during a copy, and loses the segments of it")
+        for path in copied():
+            os.remove(path)
+        cluster.nodes[0].run("cluster", "config", "balance.bytes.per.second=104857600")
+        cluster.start()
+        results.equal("moves that have not ended", until(None, lambda: cluster.moving() or None), None)
+        orders.expect_whole(results)
+        cluster.order("verify")
 
 
 def cores(cluster, results):

@@ -16,12 +16,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::select;
-use ouzel_broker_core::Topic;
+use ouzel_broker_core::{Partition, Topic};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{Extent, RepairRequest};
-use ouzel_protocol::{Offset, PartitionId, PartitionIndex, SetId};
+use ouzel_protocol::{Offset, PartitionId, PartitionIndex};
 use ouzel_storage::{DamagedRange, ProvenRange, RepairOutcome, StorageError};
 
+use crate::cluster::member::Member;
+use crate::cluster::moves::copier;
 use crate::shard::state::ShardState;
 
 use others::Found;
@@ -35,11 +37,11 @@ const REPORT_EVERY: Duration = Duration::from_secs(60);
 const COPY_WAIT: Duration = Duration::from_secs(60);
 const COPY_BYTES: usize = 1024 * 1024;
 
-/// A replicated partition with damage.
+/// A partition with damage that has copies on other nodes.
 struct Patient {
     topic: Arc<Topic>,
     index: PartitionIndex,
-    set: SetId,
+    partition: Partition,
 }
 
 /// The reasons why a repair has not ended.
@@ -54,13 +56,14 @@ enum Obstacle {
 type Reported = BTreeSet<(PartitionId, Obstacle)>;
 
 /// Repairs segments until the broker stops.
-pub(super) async fn run(state: Rc<ShardState>) {
+pub(super) async fn run(member: Rc<Member>) {
+    let state = &member.state;
     let mut pause = PAUSE_MIN;
     let mut reported = Reported::new();
     let mut reported_since = state.shard.now();
     while !state.stopping.is_set() {
         let damaged = state.store.damaged_ranges();
-        let patients = patients(&state, &damaged);
+        let patients = patients(state, &damaged);
         if patients.is_empty() {
             select(pin!(state.store.damage_changed()), pin!(state.stopping.wait())).await;
             pause = PAUSE_MIN;
@@ -72,7 +75,7 @@ pub(super) async fn run(state: Rc<ShardState>) {
         for damage in &damaged {
             // A repair needs space before it frees any. Consumers get the records of other replicas meanwhile.
             if let Some(patient) = patients.get(&damage.partition).filter(|_| !state.store.refuses_appends())
-                && repair(&state, patient, damage, &mut reported).await
+                && repair(&member, patient, damage, &mut reported).await
             {
                 pause = PAUSE_MIN;
             }
@@ -91,20 +94,33 @@ fn patients(state: &ShardState, damaged: &[DamagedRange]) -> BTreeMap<PartitionI
     let image = state.topics.image();
     let concerned = image.partitions().filter(|(_, _, partition)| ids.contains(&partition.partition_id));
     concerned
-        .filter_map(|(topic, index, partition)| {
-            Some((partition.partition_id, Patient { topic: Arc::clone(topic), index, set: partition.set? }))
+        .filter(|(_, _, partition)| partition.set.is_some() || image.is_arriving(partition, state.node))
+        .map(|(topic, index, partition)| {
+            (partition.partition_id, Patient { topic: Arc::clone(topic), index, partition: *partition })
         })
         .collect()
 }
 
+/// Asks the other replicas. The new copy of a move has none yet, so it asks its sources, and gives no records up.
+async fn ask(member: &Rc<Member>, partition: &Partition, request: RepairRequest) -> Found {
+    let state = &member.state;
+    let image = state.topics.image();
+    if let Some(set) = partition.set.filter(|_| !image.is_arriving(partition, state.node)) {
+        return others::ask(state, set, request, COPY_WAIT).await;
+    }
+    let links = Vec::from_iter(copier::sources(member, &image, partition).into_iter().map(|source| source.link));
+    others::ask_in_turn(state, &links, request, COPY_WAIT).await.map_or(Found::NotYet, Found::Proven)
+}
+
 /// Tries to repair one segment, and logs the outcome. Returns whether it has succeeded.
-async fn repair(state: &ShardState, patient: &Patient, damage: &DamagedRange, reported: &mut Reported) -> bool {
+async fn repair(member: &Rc<Member>, patient: &Patient, damage: &DamagedRange, reported: &mut Reported) -> bool {
+    let state = &member.state;
     let id = damage.partition;
     // The ends of the ranges that all replicas lack, by their first offsets.
     let lost = RefCell::new(BTreeMap::new());
     let copy = async |Range { start: from, end }: Range<Offset>| {
         let request = RepairRequest { bytes_max: COPY_BYTES, extent: Extent { partition: id, from, end } };
-        match others::ask(state, patient.set, request, COPY_WAIT).await {
+        match ask(member, &patient.partition, request).await {
             Found::Proven(proven) => Some(proven),
             Found::Nowhere { end } => {
                 lost.borrow_mut().insert(from, end);

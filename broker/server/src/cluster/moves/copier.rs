@@ -142,7 +142,7 @@ async fn round(
 }
 
 /// Returns the nodes of the home that have a link: the leader, then those in sync, then the others.
-fn sources(member: &Rc<Member>, image: &MetadataImage, partition: &Partition) -> Vec<Source> {
+pub(in crate::cluster) fn sources(member: &Rc<Member>, image: &MetadataImage, partition: &Partition) -> Vec<Source> {
     let leaders = member.state.topics.leaders();
     let leader = partition.set.and_then(|set| leaders.leader(set));
     let mut nodes = image.replicas(partition).to_vec();

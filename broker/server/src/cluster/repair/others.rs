@@ -1,6 +1,7 @@
 //! Both sides of the call for records that are damaged on the asker's disk. A repair asks, and so does a reader, which
 //! therefore never waits for the repair.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -71,6 +72,23 @@ pub(super) async fn ask(state: &ShardState, set: SetId, request: RepairRequest, 
     let Some(replica) = state.replica(set) else { return Found::NotYet };
     let other_count = state.topics.image().set(set).map_or(usize::MAX, |set| set.nodes.len() - 1);
     let links: Vec<_> = replica.links.borrow().values().cloned().collect();
+    match ask_in_turn(state, &links, request, wait).await {
+        Ok(proven) => Found::Proven(proven),
+        Err(lacking_ends) if lacking_ends.len() >= other_count => {
+            Found::Nowhere { end: lacking_ends.into_iter().fold(request.extent.end, Offset::min) }
+        }
+        Err(_) => Found::NotYet,
+    }
+}
+
+/// Returns the records of the first node that has them. The error has the end of the gap of each node that lacks them.
+/// Cancel-safe.
+pub(super) async fn ask_in_turn(
+    state: &ShardState,
+    links: &[Rc<Link>],
+    request: RepairRequest,
+    wait: Duration,
+) -> Result<ProvenRange, Vec<Offset>> {
     let deadline = state.shard.now() + wait;
     let mut unasked = links.iter();
     let mut calls = FuturesUnordered::new();
@@ -79,16 +97,13 @@ pub(super) async fn ask(state: &ShardState, set: SetId, request: RepairRequest, 
         calls.extend(unasked.next().map(|link| call(link, request)));
         let until = if unasked.len() > 0 { deadline.min(state.shard.now() + NEXT_AFTER) } else { deadline };
         match timeout_at(&state.shard, until, calls.next()).await {
-            Ok(Some(Some(RepairResponse::Proven { batches, end }))) => {
-                return Found::Proven(ProvenRange { batches, end });
-            }
+            Ok(Some(Some(RepairResponse::Proven { batches, end }))) => return Ok(ProvenRange { batches, end }),
             Ok(Some(Some(RepairResponse::Lacking { end }))) => lacking_ends.push(end),
             Ok(Some(None)) | Err(_) => {}
             Ok(None) => break,
         }
     }
-    let end = lacking_ends.iter().copied().fold(request.extent.end, Offset::min);
-    if lacking_ends.len() >= other_count { Found::Nowhere { end } } else { Found::NotYet }
+    Err(lacking_ends)
 }
 
 /// Returns the response of one replica, if it says something about the first offset.
