@@ -108,11 +108,15 @@ impl Core {
         }
     }
 
-    /// Grants the permits that fit now.
+    /// Grants the permits that fit now. The first batch that still waits may lack something else than when it began to
+    /// wait, because the budgets change.
     pub(crate) fn admit(&self) {
         self.permits.changes.admit(|_, bytes| self.has_journal_capacity(EntryTotals::one(bytes), 0));
         self.permits.batches.admit(|reserved, bytes| self.has_capacity(reserved, bytes, EntryTotals::one(bytes)));
         self.ask_for_space();
+        if self.lacks_memory() {
+            self.cache.work.notify_all();
+        }
     }
 
     /// Grants the permits that fit now, if anybody waits for one.

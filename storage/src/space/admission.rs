@@ -214,14 +214,15 @@ impl Admission {
         front.is_some_and(|bytes| judge(self.queue.reserved.get(), bytes))
     }
 
-    /// Grants permits from the front of the queue as long as there is capacity.
+    /// Grants permits from the front of the queue as long as there is capacity. Wakes a new front, so that it asks for
+    /// the capacity that it lacks.
     pub(crate) fn admit(&self, has_capacity: impl Fn(usize, usize) -> bool) {
-        loop {
-            let front = self.queue.waiting.borrow().front().map(|front| front.bytes);
-            match front {
-                Some(bytes) if has_capacity(self.queue.reserved.get(), bytes) => self.queue.grant_front(),
-                _ => return,
-            }
+        let granted = self.granted();
+        while self.front_wants(&has_capacity) {
+            self.queue.grant_front();
+        }
+        if self.granted() > granted {
+            self.queue.wake_front();
         }
     }
 

@@ -291,6 +291,41 @@ fn batches_that_wait_for_room_share_commits() {
     assert!(shared >= 80, "{shared} batches a commit: {stats:?}");
 }
 
+/// A small node catches up in many replica sets at once.
+#[test]
+fn batches_that_exceed_the_journal_are_all_copied() {
+    for seed in 0..40 {
+        let outcome = run_sim(seed, SimDisk::new(seed), |shard| async move {
+            let store = StoreConfig::for_shard(8 << 20, 16 << 20);
+            let sizes = Sizes { store, segment_bytes: 1 << 30, partitions: 12 };
+            let store = sizes.open(&shard, None, 1).await;
+            watch(&shard, &store, seed);
+            let mut rng = SmallRng::seed_from_u64(seed);
+            let copies = (0..sizes.partitions).map(|id| {
+                let (store, sleeper) = (store.clone(), shard.clone());
+                let delay = Duration::from_micros(rng.random_range(0..30_000));
+                let bytes = if rng.random_bool(0.7) { 4096 * KIB } else { rng.random_range(1..600 * KIB) };
+                let budget_bytes = rng.random_range(0..2 * sizes.store.cache_bytes_max);
+                shard.spawn(async move {
+                    sleeper.sleep(delay).await;
+                    let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
+                    builder.push(1_000, None, Some(&vec![7; bytes]), &[]);
+                    let batch = builder.build().expect("small");
+                    let header = parse_header(&batch).expect("own");
+                    // A body that the shard holds is taken from the budget of the cache.
+                    store.set_memory_budget(budget_bytes);
+                    store.import(PartitionId(id), &header, &batch, None).await.expect("imported");
+                    store.flush().await.expect("flushed");
+                })
+            });
+            for copy in copies.collect::<Vec<_>>() {
+                copy.join().await;
+            }
+        });
+        assert_eq!(outcome, SimOutcome::Done(()), "seed {seed}");
+    }
+}
+
 #[test]
 fn reads_in_progress_finish_while_their_segment_is_freed() {
     for seed in 0..10 {
