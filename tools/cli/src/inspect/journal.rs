@@ -72,10 +72,9 @@ impl Journal {
         for (sequence, commit) in self.commits.iter_mut().rev() {
             commit.forget(|partition| dropped.contains(&partition));
             dropped.extend(commit.drops.iter().copied());
-            if let Some(checkpoint) = self.checkpoint.as_mut().filter(|_| !commit.drops.is_empty()) {
-                checkpoint
-                    .partitions
-                    .retain(|old| old.replay_from > *sequence || !commit.drops.contains(&old.partition));
+            // A checkpoint from after a drop has the later stay.
+            if let Some(checkpoint) = self.checkpoint.as_mut().filter(|of| of.durable_sequence < *sequence) {
+                checkpoint.partitions.retain(|old| !commit.drops.contains(&old.partition));
             }
         }
     }
@@ -465,6 +464,7 @@ fn commit_json(commit: &FoundCommit) -> Value {
 #[cfg(test)]
 mod tests {
     use ouzel_protocol::{Incarnation, LeaderEpoch, ShardIndex};
+    use ouzel_storage::format::checkpoint::PartitionCheckpoint;
     use ouzel_storage::format::commit::{CommitHeaderFields, CommitWriter, EntryHeader};
 
     use super::*;
@@ -497,10 +497,8 @@ mod tests {
         (bytes, checksum)
     }
 
-    #[test]
-    fn a_damaged_last_commit_is_a_note_and_one_before_it_is_damage_both_with_partitions_and_offsets() {
-        let directory = tempfile::tempdir().expect("directory");
-        let checkpoint = Checkpoint {
+    fn checkpoint() -> Checkpoint {
+        Checkpoint {
             sets: Default::default(),
             generation: 1,
             journal_id: 11,
@@ -511,8 +509,43 @@ mod tests {
             replay_file: 1,
             durable_sequence: 0,
             partitions: Vec::new(),
-        };
-        let checkpoint = checkpoint.encode().expect("small");
+        }
+    }
+
+    #[test]
+    fn only_a_checkpoint_from_before_a_drop_loses_the_partition() {
+        for (durable_sequence, count) in [(1, 0), (2, 1)] {
+            let partitions = vec![PartitionCheckpoint {
+                partition: PartitionId(5),
+                ownership_epoch: 0,
+                leader_epoch: LeaderEpoch(0),
+                log_start: Offset(0),
+                end_offset: Offset(0),
+                replay_from: 0,
+                compacted_to: Offset(0),
+                delete_horizon_ms: None,
+                segments: Vec::new(),
+                producers: Vec::new(),
+            }];
+            let (bytes, _) = commit(2, 0);
+            let found = found_commit(Path::new("file"), 0, &parse_commit(&bytes).expect("whole"));
+            let mut journal = Journal {
+                directory: PathBuf::new(),
+                checkpoint: Some(Checkpoint { durable_sequence, partitions, ..checkpoint() }),
+                commits: [(2, FoundCommit { drops: vec![PartitionId(5)], ..found })].into(),
+                file_count: 1,
+                file_bytes: 0,
+                findings: Findings::default(),
+            };
+            journal.forget_dropped();
+            assert_eq!(journal.checkpoint.expect("kept").partitions.len(), count);
+        }
+    }
+
+    #[test]
+    fn a_damaged_last_commit_is_a_note_and_one_before_it_is_damage_both_with_partitions_and_offsets() {
+        let directory = tempfile::tempdir().expect("directory");
+        let checkpoint = checkpoint().encode().expect("small");
         std::fs::write(directory.path().join("checkpoint.1"), checkpoint).expect("written");
         let (first, checksum) = commit(1, 0);
         let (second, _) = commit(2, checksum);
