@@ -5,7 +5,7 @@
 //!
 //! | The next round | Brake |
 //! |---|---|
-//! | is long | *Pace*: producers get 3/4 of the rate of the copy, so each round is shorter than the last |
+//! | is long | *Pace*: producers get half the rate of the copy, so each round is half as long as the last |
 //! | is short | *Pin*: the window keeps the entries that the follower needs next, and producers wait while it is full |
 //!
 //! The pin stays until the follower keeps up by itself, because producers that have waited send a burst. The leader
@@ -115,14 +115,16 @@ impl CatchUp {
     /// Returns the brake after a round that has taken `took_ms` for `copied` bytes, while `appended` bytes came.
     fn next_brake(&self, copied: u64, appended: u64, took_ms: u64, now: Moment) -> Option<Brake> {
         let rate_min = self.brake.map_or(appended * 1_000 / took_ms / SLOWDOWN_MAX, |brake| brake.rate_min).max(1);
-        let rate = copied * 1_000 / took_ms * 3 / 4;
+        let copy_rate = copied * 1_000 / took_ms;
         let expected_ms = appended.saturating_mul(took_ms) / copied;
         let is_short = expected_ms <= PINNED_ROUND_MS_MAX;
+        let is_hopeless = copy_rate * 3 / 4 < rate_min;
         // The rate of a short round says little if the producers were slowed for it: most of its time is latency.
-        if rate < rate_min && !(is_short && self.brake.is_some()) && !Mutation::BrakeWithoutLimit.is_active() {
+        if is_hopeless && !(is_short && self.brake.is_some()) && !Mutation::BrakeWithoutLimit.is_active() {
             return None;
         }
         let until_ms = now.ms + 2 * expected_ms + HOLD_MS_MAX;
+        let rate = (copy_rate / 2).max(rate_min.min(copy_rate * 3 / 4));
         let pace = BrakeKind::Pace { rate, allowed_bytes: now.appended_bytes, until_ms };
         let kind = if is_short { BrakeKind::Pin { debt_ms: 0, held_ms: now.ms } } else { pace };
         Some(Brake { kind, rate_min, ticked: now })
