@@ -6,6 +6,7 @@
   keys      a compacted topic, in which each key is written, replaced and deleted, and never written again (ledger.py)
 """
 import functools
+import logging
 import os
 import threading
 import time
@@ -71,13 +72,17 @@ class Groups:
 class Records:
     """The producer of the topics `bulk` and `keys`, in a thread of its own during a `with` block."""
 
-    def __init__(self, bootstrap, chance, has_defaults):
+    def __init__(self, bootstrap, directory, chance, has_defaults):
         self.chance, self.ending, self.wants_burst = chance, threading.Event(), threading.Event()
         self.ledgers = {topic: [ledger.Ledger(topic, index) for index in range(PARTITIONS)] for topic in (BULK, KEYS)}
         self.live_keys, self.refusals = [[] for _ in range(PARTITIONS)], []
         hasty = {} if has_defaults else {"socket.timeout.ms": TIMEOUT_MS, "reconnect.backoff.max.ms": 500}
+        # The log tells why the producer has begun a new epoch, in which a node recognises no retry.
+        log, file = logging.Logger("records"), logging.FileHandler(os.path.join(directory, "records.log"))
+        file.setFormatter(logging.Formatter("%(asctime)s %(message)s"))
+        log.addHandler(file)
         self.producer = confluent_kafka.Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True,
-                                                  "log_level": 0, **hasty})
+                                                  "debug": "eos", "logger": log, **hasty})
         self.thread = threading.Thread(target=self.produce, daemon=True)
 
     def __enter__(self):

@@ -42,7 +42,7 @@ class Run:
         self.cluster, self.installed, self.directory, self.seed = cluster, installed, directory, seed
         self.history, self.topics = History(), [probes.TOPIC, *load.TOPICS]
         self.probes = probes.Probes(cluster, self.history)
-        self.records = load.Records(cluster.bootstrap, random.Random(seed), self.has_defaults)
+        self.records = load.Records(cluster.bootstrap, directory, random.Random(seed), self.has_defaults)
         self.streams = [load.stream(installed, client, client, cluster.bootstrap, directory) for client in load.CLIENTS]
         self.is_old = False
         self.read_copy, self.settled_within_s = records.copy_of, SETTLED_WITHIN_S

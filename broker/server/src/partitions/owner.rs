@@ -209,7 +209,15 @@ fn propose(
     }
     let (staged, mut proposed) = replica.propose(batch.len(), |body| {
         let staged = state.store.stage(set, to.handle, to.partition.leader_epoch, header);
-        let staged = staged.map_err(|error| refused(state, &error))?;
+        let staged = staged.map_err(|error| match error {
+            StorageError::OutOfOrderSequence { partition, producer, .. }
+                if state.store.producer_idle_ms(partition, producer).is_some_and(|ms| replica.expects_retry(ms)) =>
+            {
+                // At the proper error, librdkafka would begin a new epoch, and repeat batches in it.
+                ErrorCode::NotEnoughReplicas
+            }
+            error => refused(state, &error),
+        })?;
         if !staged.is_duplicate {
             write_batch(to.partition.partition_id, &staged.header, batch, body);
         }

@@ -25,6 +25,8 @@ use crate::replication::readers::Readers;
 const LAG_NEWS_MS: u64 = 1_000;
 /// Time after a refusal in which requests may arrive that the producer sent before it learned of the refusal.
 const PIPELINE_MS: u64 = 1_000;
+/// Time after a refusal or an election in which a producer usually sends its unacknowledged batches again.
+const RETRY_MS: u64 = 10_000;
 
 pub(crate) struct LocalReplica {
     pub(super) config: ReplicaConfig,
@@ -333,6 +335,13 @@ impl LocalReplica {
     /// Returns whether a batch may be overtaking one that was just refused.
     pub(crate) fn has_just_refused(&self) -> bool {
         self.now_ms() < self.refused_ms.get() + PIPELINE_MS
+    }
+
+    /// Returns whether a gap in the sequences of a producer may still close: a batch may have been refused since the
+    /// last one that was stored, `idle_ms` ago.
+    pub(crate) fn expects_retry(&self, idle_ms: u64) -> bool {
+        let since_ms = self.now_ms() - self.refused_ms.get();
+        since_ms <= idle_ms && since_ms < RETRY_MS
     }
 
     /// Returns whether the leader takes more operations now (rule G12).

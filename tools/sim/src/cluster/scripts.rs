@@ -149,6 +149,26 @@ fn a_leader_that_wakes_from_a_freeze_does_not_judge_the_sequence_of_a_batch() {
     });
 }
 
+/// The error `OutOfOrderSequence` would make librdkafka begin a new epoch, although it has batches to send again.
+#[test]
+fn a_new_leader_waits_for_the_missing_batch_of_a_producer_but_not_for_ever() {
+    play(|cluster| {
+        let ledger = create_topic(cluster, Kind::Plain);
+        let leader = await_leader(cluster, &ledger, None);
+        produce(cluster, &ledger, 0, leader, ErrorCode::None);
+        cluster.settle();
+        isolate(cluster, leader);
+        let successor = await_leader(cluster, &ledger, Some(leader));
+        cluster.clients.spawn(async move |clients| {
+            let errors = clients.overtake(&ledger, successor, Duration::from_secs(10)).await;
+            assert_eq!(errors, [ErrorCode::NotEnoughReplicas, ErrorCode::OutOfOrderSequence]);
+        });
+        cluster.world.run_for(Duration::from_secs(20));
+        await_clients(cluster);
+        cluster.world.heal_links();
+    });
+}
+
 /// Decision 39. The disks fill one after the other under load, so that the leader has entries without a majority.
 #[test]
 fn full_disks_stop_neither_reads_nor_the_deletion_of_records() {
