@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{self, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode, body::Incoming};
 use hyper_util::rt::TokioIo;
+use ouzel_client::{ClientSecurity, Login, Secret, Stream};
 use serde::Deserialize;
 use tokio::net::TcpStream;
 
@@ -32,6 +34,12 @@ pub enum HttpError {
     /// The connection ended, or the response is not HTTP.
     #[error("{address} closed the connection ({source}); check that it is the admin port")]
     Broken { address: String, source: Box<dyn std::error::Error + Send + Sync> },
+    /// The handshake of TLS has failed.
+    #[error("TLS with {address} failed: {reason}")]
+    Tls { address: String, reason: String },
+    /// The broker requires TLS or a login, or it refuses the login, or the user lacks a permission.
+    #[error("{address} denies access: {reason}")]
+    Denied { address: String, status: StatusCode, reason: String },
     /// The broker refuses the request, or the server is no broker. `said` is the reason in the response.
     #[error("{address} refuses {path} ({status}): {said}")]
     Refused { address: String, path: String, status: StatusCode, said: String },
@@ -94,6 +102,7 @@ struct Refusal {
 #[derive(Debug)]
 pub struct Http {
     address: String,
+    security: ClientSecurity,
     connection: Option<Connection>,
 }
 
@@ -108,7 +117,19 @@ struct Connection {
 impl Http {
     /// Returns a client that connects with its first request.
     pub fn new(address: &str) -> Http {
-        Http { address: address.to_string(), connection: None }
+        Http { address: address.to_string(), security: ClientSecurity::default(), connection: None }
+    }
+
+    /// Uses TLS and a login. Without TLS, the login is not sent, because HTTP would reveal its secret.
+    #[must_use]
+    pub fn with_security(self, security: &ClientSecurity) -> Http {
+        Http { security: security.clone(), connection: None, ..self }
+    }
+
+    /// Returns a client of another admin port, with the same TLS and login.
+    #[must_use]
+    pub fn at(&self, address: &str) -> Http {
+        Http::new(address).with_security(&self.security)
     }
 
     /// Returns the response body for `path`. After an error, the next call opens a new connection.
@@ -123,15 +144,44 @@ impl Http {
         self.send(path, Some(json.into())).await
     }
 
+    /// Sends a request with each secret of the login, until the broker accepts one.
     async fn send(&mut self, path: &str, json: Option<Bytes>) -> Result<Bytes, HttpError> {
+        let mut request = Request::new(Full::default());
+        if let Some(json) = json {
+            *request.method_mut() = Method::POST;
+            *request.body_mut() = Full::new(json);
+            request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+            request.headers_mut().insert("x-ouzel-console", HeaderValue::from_static("1"));
+        }
+        *request.uri_mut() = path.parse().expect("our own paths are paths");
+        let Some(login) = self.login().cloned() else { return self.send_once(&request).await };
+        let mut refused = None;
+        for secret in login.secrets().map_err(|reason| self.denied(StatusCode::UNAUTHORIZED, reason))? {
+            let value =
+                authorization(&login, &secret).map_err(|reason| self.denied(StatusCode::UNAUTHORIZED, reason))?;
+            request.headers_mut().insert(header::AUTHORIZATION, value);
+            match self.send_once(&request).await {
+                Err(error @ HttpError::Denied { status: StatusCode::UNAUTHORIZED, .. }) => refused = Some(error),
+                other => return other.inspect(|_| login.prefer(&secret)),
+            }
+        }
+        Err(refused.expect("a login has at least one secret"))
+    }
+
+    /// Returns the login, if TLS protects it.
+    fn login(&self) -> Option<&Login> {
+        self.security.tls.as_ref().and(self.security.login.as_ref())
+    }
+
+    async fn send_once(&mut self, request: &Request<Full<Bytes>>) -> Result<Bytes, HttpError> {
         // After a timeout, the late response may still arrive and would be taken for the next one. So a connection is
         // kept only if its request succeeds.
         let mut kept = self.connection.take();
         let within = Duration::from_millis(RESPONSE_MS_MAX);
-        let response = tokio::time::timeout(within, self.respond(&mut kept, path, json)).await;
+        let response = tokio::time::timeout(within, self.respond(&mut kept, request)).await;
         let (status, body) = response.map_err(|_| HttpError::Late { address: self.address.clone() })??;
         self.connection = kept;
-        if status == StatusCode::OK { Ok(body) } else { Err(self.refusal(path, status, &body)) }
+        if status == StatusCode::OK { Ok(body) } else { Err(self.refusal(&request.uri().to_string(), status, &body)) }
     }
 
     /// Returns the status of the node.
@@ -146,51 +196,42 @@ impl Http {
     async fn respond(
         &self,
         kept: &mut Option<Connection>,
-        path: &str,
-        json: Option<Bytes>,
+        request: &Request<Full<Bytes>>,
     ) -> Result<(StatusCode, Bytes), HttpError> {
         // The server closes a connection that is idle for some seconds. That is no error: the request is sent again on
         // a new one.
         if let Some(connection) = kept
-            && let Ok(response) = self.ask(connection, path, json.clone()).await
+            && let Ok(response) = connection.ask(request).await
         {
             return self.read(response).await;
         }
         let connection = kept.insert(self.connect().await?);
-        let response = self.ask(connection, path, json).await.map_err(|source| self.broken(source))?;
+        let response = connection.ask(request).await.map_err(|source| self.broken(source))?;
         self.read(response).await
     }
 
     async fn connect(&self) -> Result<Connection, HttpError> {
         let failed = |source| HttpError::Connect { address: self.address.clone(), source };
-        let stream = TcpStream::connect(&self.address).await.map_err(failed)?;
-        let peer = stream.peer_addr().map_err(failed)?;
+        let socket = TcpStream::connect(&self.address).await.map_err(failed)?;
+        let peer = socket.peer_addr().map_err(failed)?;
         // The zone of an IPv6 address is left out, because it has a meaning only on this host.
         let host = SocketAddr::new(peer.ip(), peer.port()).to_string();
         let host = HeaderValue::from_str(&host).expect("an address is a header");
+        let stream = self.start_tls(socket).await?;
         let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(|source| self.broken(source))?;
         // The task ends with the sender, and the sender gets its error too.
         tokio::spawn(connection);
         Ok(Connection { sender, host })
     }
 
-    async fn ask(
-        &self,
-        connection: &mut Connection,
-        path: &str,
-        json: Option<Bytes>,
-    ) -> Result<Response<Incoming>, hyper::Error> {
-        connection.sender.ready().await?;
-        let mut request = Request::new(Full::default());
-        if let Some(json) = json {
-            *request.method_mut() = Method::POST;
-            *request.body_mut() = Full::new(json);
-            request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-            request.headers_mut().insert("x-ouzel-console", HeaderValue::from_static("1"));
-        }
-        *request.uri_mut() = path.parse().expect("our own paths are paths");
-        request.headers_mut().insert(header::HOST, connection.host.clone());
-        connection.sender.send_request(request).await
+    async fn start_tls(&self, socket: TcpStream) -> Result<Stream, HttpError> {
+        let Some(tls) = &self.security.tls else { return Ok(Stream::Plain(socket)) };
+        let host = self.address.rsplit_once(':').map_or(&*self.address, |(host, _)| host);
+        let stream = tls.connect(host, socket).await.map_err(|error| HttpError::Tls {
+            address: self.address.clone(),
+            reason: format!("{error} (check --token-file, or --ca-file and --user)"),
+        })?;
+        Ok(Stream::Tls(Box::new(stream)))
     }
 
     async fn read(&self, response: Response<Incoming>) -> Result<(StatusCode, Bytes), HttpError> {
@@ -205,12 +246,48 @@ impl Http {
     }
 
     fn refusal(&self, path: &str, status: StatusCode, body: &[u8]) -> HttpError {
-        let said = serde_json::from_slice(body).map_or_else(
-            |_| "it is not an admin port of this version".to_string(),
-            |Refusal { what, why }| format!("{what}: {why}"),
-        );
-        HttpError::Refused { address: self.address.clone(), path: path.to_string(), status, said }
+        let said = serde_json::from_slice(body).map(|Refusal { what, why }| format!("{what}: {why}"));
+        let reason = match (status, self.login(), said) {
+            (StatusCode::UNAUTHORIZED, Some(_), _) => {
+                "the login has failed; check --token-file, or --user and its password".to_owned()
+            }
+            (StatusCode::UNAUTHORIZED | StatusCode::UPGRADE_REQUIRED, _, _) => {
+                "it requires TLS and a login; give --token-file, or --user and --ca-file".to_owned()
+            }
+            (StatusCode::FORBIDDEN, _, Ok(said)) => {
+                format!("{}; give --token-file, or a --user that has the permission", said.trim_end_matches('.'))
+            }
+            (_, _, said) => {
+                let said = said.unwrap_or_else(|_| "it is not an admin port of this version".to_string());
+                return HttpError::Refused { address: self.address.clone(), path: path.to_string(), status, said };
+            }
+        };
+        self.denied(status, reason)
     }
+
+    fn denied(&self, status: StatusCode, reason: String) -> HttpError {
+        HttpError::Denied { address: self.address.clone(), status, reason }
+    }
+}
+
+impl Connection {
+    async fn ask(&mut self, request: &Request<Full<Bytes>>) -> Result<Response<Incoming>, hyper::Error> {
+        self.sender.ready().await?;
+        let mut request = request.clone();
+        request.headers_mut().insert(header::HOST, self.host.clone());
+        self.sender.send_request(request).await
+    }
+}
+
+/// Returns the `Authorization` header for one secret of a login.
+fn authorization(login: &Login, secret: &Secret) -> Result<HeaderValue, String> {
+    let text = match login.passwords() {
+        Some((user, _)) => format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{}", secret.expose()))),
+        None => format!("Bearer {}", secret.expose()),
+    };
+    let mut value = HeaderValue::from_str(&text).map_err(|_| "the bearer token has control characters")?;
+    value.set_sensitive(true);
+    Ok(value)
 }
 
 #[cfg(test)]
@@ -246,10 +323,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_host_header_contains_the_address_and_not_the_name() {
+    async fn a_plain_request_has_the_address_as_its_host_and_no_password() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
-        let mut http = Http::new(&format!("localhost:{}", address.port()));
+        let security = ClientSecurity { tls: None, login: Some(Login::password("alice", "secret".into())) };
+        let mut http = Http::new(&format!("localhost:{}", address.port())).with_security(&security);
         let server = async {
             let (mut stream, _) = listener.accept().await.expect("a connection");
             let mut request = vec![0; 1024];
@@ -260,6 +338,7 @@ mod tests {
         let (response, request) = tokio::join!(http.get("/metrics"), server);
         response.expect("a response");
         assert!(request.lines().any(|line| line.to_ascii_lowercase() == format!("host: {address}")), "{request}");
+        assert!(!request.to_ascii_lowercase().contains("authorization"), "{request}");
     }
 
     #[tokio::test]
@@ -268,6 +347,12 @@ mod tests {
             ("HTTP/1.1 200 OK\r\nContent-Length: 9999999999\r\n\r\nhi", "closed the connection"),
             ("SSH-2.0-OpenSSH_9.2\r\n", "closed the connection"),
             ("HTTP/1.1 503 No\r\nContent-Length: 31\r\n\r\n{\"what\":\"no\",\"why\":\"it starts\"}", "no: it starts"),
+            ("HTTP/1.1 401 No\r\nContent-Length: 2\r\n\r\nhi", "give --token-file, or --user"),
+            ("HTTP/1.1 426 No\r\nContent-Length: 2\r\n\r\nhi", "give --token-file, or --user"),
+            (
+                "HTTP/1.1 403 No\r\nContent-Length: 28\r\n\r\n{\"what\":\"no\",\"why\":\"no ACL\"}",
+                "no ACL; give --token-file",
+            ),
             ("HTTP/1.1 404 No\r\nContent-Length: 2\r\n\r\nhi", "not an admin port"),
         ] {
             let address = server(response).await;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
+use ouzel_client::ClientSecurity;
 use ouzel_protocol::units::parse_bytes;
 use ouzel_protocol::{Codec, Dialect, Durability, TopicId};
 use serde::Serialize;
@@ -80,6 +81,12 @@ pub struct VerifyArgs {
     /// Keep the data and the logs even if the run passes
     #[arg(long)]
     pub(crate) keep: bool,
+    /// TLS and the login of the generator. The caller sets this field from its own flags.
+    #[arg(skip)]
+    pub security: ClientSecurity,
+    /// The token of a broker that the run starts. Without it, that broker inherits `OUZEL_TOKEN_FILE`.
+    #[arg(skip)]
+    pub token_file: Option<PathBuf>,
 }
 
 /// Flags all loads share.
@@ -92,6 +99,12 @@ pub struct LoadArgs {
     /// Take the brokers from this profile [env: OUZEL_PROFILE]
     #[arg(long, value_name = "PROFILE", conflicts_with = "embedded")]
     pub profile: Option<String>,
+    /// TLS and the login of the generator. The caller sets this field from its own flags.
+    #[arg(skip)]
+    pub security: ClientSecurity,
+    /// The token of a broker that the run starts. Without it, that broker inherits `OUZEL_TOKEN_FILE`.
+    #[arg(skip)]
+    pub token_file: Option<PathBuf>,
     /// Admin port of that broker, for the counters of its storage [env: OUZEL_ADMIN] [default: none, without them]
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "embedded")]
     pub(crate) admin: Option<String>,
@@ -180,6 +193,7 @@ impl LoadArgs {
             shards: self.shards,
             parent: self.dir.clone(),
             cpu: self.broker_cpu,
+            token_file: self.token_file.clone(),
             arguments: self.set.iter().flat_map(flag).collect(),
             ..EmbeddedOptions::new(own_binary()?)
         }))

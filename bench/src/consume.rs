@@ -42,7 +42,7 @@ pub fn run(args: &ConsumeArgs, progress: &Arc<Progress>) -> Result<Report> {
         if ranges.values().all(Range::is_empty) {
             bail!("topic {} is empty", session.topic.name);
         }
-        let workers = connect_workers(session.workers(load, true)).await?;
+        let workers = connect_workers(session.workers(load, true), &load.security).await?;
         let connections = workers.len();
         let run = Rc::new(Run::start(limits(load), progress.clone()));
         let settings = FetchSettings { topic_id: session.topic.topic_id, bytes_max, wait_ms_max: WAIT_MS_MAX };

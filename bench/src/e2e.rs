@@ -33,8 +33,8 @@ pub fn run(args: &EndToEndArgs, progress: &Arc<Progress>) -> Result<Report> {
         let mut session = Session::open(load).await?;
         let starts = session.topic.offsets(&session.admin, OffsetSpec::Latest).await?;
         let workers = session.workers(load, true);
-        let consuming = connect_workers(workers.clone()).await?;
-        let workers = connect_workers(workers).await?;
+        let consuming = connect_workers(workers.clone(), &load.security).await?;
+        let workers = connect_workers(workers, &load.security).await?;
         let connections = workers.len();
         let shared = Rc::new(Shared::new(connections));
         // Acknowledgements have a run of their own, because only records that arrive count for the result.

@@ -42,6 +42,8 @@ pub struct EmbeddedOptions {
     pub cpu: Option<usize>,
     /// The broker's data directory. `None` uses the run's own directory.
     pub data_dir: Option<PathBuf>,
+    /// The broker's token. With `None`, the broker inherits `OUZEL_TOKEN_FILE`, or is open.
+    pub token_file: Option<PathBuf>,
     /// Additional arguments for `serve`.
     pub arguments: Vec<OsString>,
     /// Additional environment variables.
@@ -57,6 +59,7 @@ impl EmbeddedOptions {
             parent: None,
             cpu: None,
             data_dir: None,
+            token_file: None,
             arguments: Vec::new(),
             environment: Vec::new(),
         }
@@ -245,6 +248,9 @@ impl Embedded {
         command.arg("--stop-with-stdin");
         if let Some(shards) = self.options.shards {
             command.arg("--shards").arg(shards.to_string());
+        }
+        if let Some(token_file) = &self.options.token_file {
+            command.arg("--token-file").arg(token_file);
         }
         command.args(&self.options.arguments).envs(self.options.environment.iter().map(|(name, value)| (name, value)));
         // The broker gets its own process group: Ctrl-C ends only the run, and the run then ends the broker.

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
+use ouzel_client::{ClientSecurity, Stream};
 use ouzel_protocol::native::{
     Api, FRAME_HEADER_BYTES, FetchPartition, FetchRequest, ProducePartition, ProduceRequest, ProduceResponse,
     request_frame,
@@ -23,7 +24,7 @@ use crate::payload::Payloads;
 use crate::process::Usage;
 use crate::session::Session;
 use crate::topic::Topic;
-use crate::wire::Wire;
+use crate::wire::{Wire, open_stream};
 
 /// Time between two bytes of a connection that sends or reads them one by one.
 const BYTE_EVERY: Duration = Duration::from_secs(1);
@@ -79,7 +80,7 @@ async fn hold(args: &HoldArgs) -> Result<HoldReport> {
     let session = Session::open(&args.load).await?;
     let pid = session.broker_pid;
     let usage = || pid.and_then(|pid| Usage::of(pid).ok()).unwrap_or_default();
-    let mut probe = Probe::open(&session.topic).await?;
+    let mut probe = Probe::open(&session.topic, &args.load.security).await?;
     probe.produce().await.context("the well-behaved connection's first produce")?;
     tokio::time::sleep(SETTLE).await;
     let before = usage();
@@ -92,7 +93,7 @@ async fn hold(args: &HoldArgs) -> Result<HoldReport> {
     let connections = args.load.connections(session.topic.shards);
     let mut opened = 0;
     for _ in 0..connections {
-        let Ok(stream) = open(&address, args.kind).await else { continue };
+        let Ok(stream) = open(&address, args.kind, &args.load.security).await else { continue };
         opened += 1;
         holders.spawn_local(keep(args.kind, stream, Rc::clone(&begin), ended.clone()));
     }
@@ -114,7 +115,7 @@ async fn hold(args: &HoldArgs) -> Result<HoldReport> {
         // Sends no produce requests, because the broker's idle CPU time is measured.
         tokio::time::sleep_until(until.into()).await;
     } else {
-        probe.run(until, &session.topic, &mut report).await;
+        probe.run(until, &session.topic, &args.load.security, &mut report).await;
     }
     let after = usage();
     report.seconds = started.elapsed().as_secs_f64();
@@ -135,12 +136,12 @@ fn is_quiet(kind: HoldKind) -> bool {
     matches!(kind, HoldKind::Idle | HoldKind::Silent | HoldKind::LongPoll)
 }
 
-/// Opens a connection. Sends the Hello unless the kind is silent.
-async fn open(address: &str, kind: HoldKind) -> Result<TcpStream> {
+/// Opens a connection. Unless the kind is silent, starts TLS, sends the Hello and logs in.
+async fn open(address: &str, kind: HoldKind, security: &ClientSecurity) -> Result<Stream> {
     if kind == HoldKind::Silent {
-        return Ok(TcpStream::connect(address).await?);
+        return Ok(Stream::Plain(TcpStream::connect(address).await?));
     }
-    Ok(Wire::connect(address).await?.into_stream())
+    open_stream(address, security).await
 }
 
 /// Returns the first bytes that each connection sends.
@@ -177,18 +178,18 @@ fn opening_bytes(args: &HoldArgs, topic: &Topic, end_offset: Offset) -> Result<V
 }
 
 /// Keeps one connection in its state. Returns `true` if the broker left it open until the end.
-async fn keep(kind: HoldKind, mut stream: TcpStream, begin: Rc<Vec<u8>>, mut ended: watch::Receiver<bool>) -> bool {
+async fn keep(kind: HoldKind, mut stream: Stream, begin: Rc<Vec<u8>>, mut ended: watch::Receiver<bool>) -> bool {
     let misbehave = async {
         match kind {
             HoldKind::Idle | HoldKind::Silent | HoldKind::HeaderOnly => {
-                stream.write_all(&begin).await?;
+                send(&mut stream, &begin).await?;
                 // This read returns when the broker closes the connection.
                 stream.read_u8().await.map(drop)
             }
             HoldKind::LongPoll => {
                 let mut sink = [0; 4096];
                 loop {
-                    stream.write_all(&begin).await?;
+                    send(&mut stream, &begin).await?;
                     if stream.read(&mut sink).await? == 0 {
                         return Ok(());
                     }
@@ -196,13 +197,13 @@ async fn keep(kind: HoldKind, mut stream: TcpStream, begin: Rc<Vec<u8>>, mut end
             }
             HoldKind::ByteASecond => {
                 for byte in begin.iter() {
-                    stream.write_u8(*byte).await?;
+                    send(&mut stream, &[*byte]).await?;
                     tokio::time::sleep(BYTE_EVERY).await;
                 }
                 Ok(())
             }
             HoldKind::SlowReader => {
-                stream.write_all(&begin).await?;
+                send(&mut stream, &begin).await?;
                 loop {
                     stream.read_u8().await?;
                     tokio::time::sleep(BYTE_EVERY).await;
@@ -218,6 +219,11 @@ async fn keep(kind: HoldKind, mut stream: TcpStream, begin: Rc<Vec<u8>>, mut end
     false
 }
 
+async fn send(stream: &mut Stream, bytes: &[u8]) -> std::io::Result<()> {
+    stream.write_all(bytes).await?;
+    stream.flush().await
+}
+
 /// The normal connection.
 struct Probe {
     wire: Wire,
@@ -225,14 +231,14 @@ struct Probe {
 }
 
 impl Probe {
-    async fn open(topic: &Topic) -> Result<Probe> {
+    async fn open(topic: &Topic, security: &ClientSecurity) -> Result<Probe> {
         let (partition, address) = topic.partitions.first().context("a topic has a partition")?;
         let mut builder = BatchBuilder::new(Dialect::Native, Codec::None, None);
         builder.push(0, None, Some(&Payloads::new(1).make(PROBE_BYTES)), &[]);
         let batch = Bytes::from(builder.build()?);
         let partition = ProducePartition { topic_id: topic.topic_id, partition: *partition, batch };
         let request = ProduceRequest { acks: -1, timeout_ms: 30_000, timings: false, partitions: vec![partition] };
-        Ok(Probe { wire: Wire::connect(address).await?, request })
+        Ok(Probe { wire: Wire::connect(address, security).await?, request })
     }
 
     async fn produce(&mut self) -> Result<()> {
@@ -244,7 +250,7 @@ impl Probe {
         }
     }
 
-    async fn run(&mut self, until: Instant, topic: &Topic, report: &mut HoldReport) {
+    async fn run(&mut self, until: Instant, topic: &Topic, security: &ClientSecurity, report: &mut HoldReport) {
         while Instant::now() < until {
             let sent = Instant::now();
             match self.produce().await {
@@ -254,7 +260,7 @@ impl Probe {
                 }
                 Err(_) => {
                     report.probe_errors += 1;
-                    if let Ok(again) = Probe::open(topic).await {
+                    if let Ok(again) = Probe::open(topic, security).await {
                         *self = again;
                     }
                 }

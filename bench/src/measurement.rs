@@ -8,7 +8,7 @@ use anyhow::{Result, bail};
 use ouzel_protocol::counters;
 use serde::Serialize;
 
-use crate::admin_port::{Http, NodeStatus};
+use crate::admin_port::{Http, HttpError, NodeStatus};
 use crate::load::Run;
 use crate::process::Usage;
 use crate::progress::Phase;
@@ -26,21 +26,21 @@ pub(crate) struct BrokerProbe<'a> {
 }
 
 impl BrokerProbe<'_> {
+    /// Returns the status of the node. Returns `None` without an admin port, or if that port denies access.
     async fn node(&mut self) -> Result<Option<NodeStatus>> {
-        Ok(match &mut self.status {
-            Some(status) => Some(status.node().await?),
-            None => None,
-        })
+        let Some(status) = &mut self.status else { return Ok(None) };
+        match status.node().await {
+            Err(HttpError::Denied { .. } | HttpError::Tls { .. }) => Ok(None),
+            other => Ok(Some(other?)),
+        }
     }
 
     /// Returns the rounds of the journal since the broker started.
     async fn wraps(&mut self) -> Result<f64> {
-        match self.node().await? {
-            Some(node) => Ok(wraps(&node)),
-            None => {
-                bail!("journal wraps are read from the broker's admin port; name it with --admin HOST:PORT")
-            }
-        }
+        let Some(status) = &mut self.status else {
+            bail!("journal wraps are read from the broker's admin port; name it with --admin HOST:PORT")
+        };
+        Ok(wraps(&status.node().await?))
     }
 }
 

@@ -25,7 +25,7 @@ pub fn run(args: &ProduceArgs, progress: &Arc<Progress>) -> Result<Report> {
     });
     block_on(async {
         let mut session = Session::open(load).await?;
-        let workers = connect_workers(workers(&session, load, args.skew)).await?;
+        let workers = connect_workers(workers(&session, load, args.skew), &load.security).await?;
         let connections = workers.len();
         let templates = Rc::new(Templates::build(load.shape())?);
         let run = Rc::new(Run::start(Limits { wraps, ..load.limits() }, progress.clone()));
@@ -73,7 +73,7 @@ fn workers(session: &Session, load: &LoadArgs, skew: Skew) -> Vec<Worker> {
 /// Writes `records` records to the session's topic at full speed.
 pub(crate) async fn fill(session: &mut Session, load: &LoadArgs, records: u64, progress: &Arc<Progress>) -> Result<()> {
     let limits = Limits { records: Some(records), ..Limits::default() };
-    let workers = connect_workers(session.workers(load, false)).await?;
+    let workers = connect_workers(session.workers(load, false), &load.security).await?;
     let templates = Rc::new(Templates::build(load.shape())?);
     let run = Rc::new(Run::start(limits, progress.clone()));
     let settings = ProduceSettings { idempotence: false, ..load.produce_settings(session.topic.topic_id) };

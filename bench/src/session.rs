@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
-use ouzel_client::{Admin, Client, ClientConfig};
+use ouzel_client::{Admin, Client, ClientSecurity};
 use tokio::task::{JoinSet, LocalSet};
 
 use crate::admin_port::Http;
@@ -17,7 +17,7 @@ use crate::measurement::{BrokerProbe, Cost, Measurement, measure};
 use crate::progress::Progress;
 use crate::report::{Report, cpu_s_per_gb, is_client_bound};
 use crate::topic::Topic;
-use crate::wire::Wire;
+use crate::wire::{Wire, client_config};
 
 /// The surroundings of a run.
 #[derive(Debug)]
@@ -28,6 +28,7 @@ pub(crate) struct Session {
     /// The process id of the broker, if it is known.
     pub(crate) broker_pid: Option<u32>,
     status: Option<Http>,
+    security: ClientSecurity,
 }
 
 impl Session {
@@ -41,11 +42,12 @@ impl Session {
         }
         let broker_pid = embedded.as_ref().map(Embedded::pid).or(args.broker_pid);
         let bootstrap = embedded.as_ref().map_or_else(|| args.bootstrap(), |own| own.bootstrap().to_owned());
-        let admin = connect(&bootstrap).await?;
+        let security = args.security.clone();
+        let admin = connect(&bootstrap, &security).await?;
         let topic = Topic::open(&admin, args).await?;
         let admin_port = embedded.as_ref().map_or_else(|| args.admin(), |own| own.admin().map(str::to_owned));
-        let status = admin_port.as_deref().map(Http::new);
-        Ok(Session { embedded, admin, topic, broker_pid, status })
+        let status = admin_port.map(|address| Http::new(&address).with_security(&security));
+        Ok(Session { embedded, admin, topic, broker_pid, status, security })
     }
 
     /// Plans the connections of a load; see [`Topic::workers`].
@@ -63,8 +65,8 @@ impl Session {
         let embedded = self.embedded.as_mut().context("only an embedded broker can be restarted")?;
         embedded.restart(None)?;
         self.broker_pid = Some(embedded.pid());
-        self.status = embedded.admin().map(Http::new);
-        self.admin = connect(embedded.bootstrap()).await?;
+        self.status = embedded.admin().map(|address| Http::new(address).with_security(&self.security));
+        self.admin = connect(embedded.bootstrap(), &self.security).await?;
         self.topic.relocate(&self.admin).await
     }
 
@@ -77,16 +79,15 @@ impl Session {
     }
 }
 
-async fn connect(bootstrap: &str) -> Result<Admin> {
-    let config = ClientConfig { name: "ouzel-bench".to_string(), ..ClientConfig::default() };
-    Ok(Client::connect(bootstrap, config).await?.admin())
+async fn connect(bootstrap: &str, security: &ClientSecurity) -> Result<Admin> {
+    Ok(Client::connect(bootstrap, client_config(security)).await?.admin())
 }
 
 /// Connects all workers before the clock starts.
-pub(crate) async fn connect_workers(workers: Vec<Worker>) -> Result<Vec<(Worker, Wire)>> {
+pub(crate) async fn connect_workers(workers: Vec<Worker>, security: &ClientSecurity) -> Result<Vec<(Worker, Wire)>> {
     let mut connected = Vec::with_capacity(workers.len());
     for worker in workers {
-        let wire = Wire::connect(&worker.address).await?;
+        let wire = Wire::connect(&worker.address, security).await?;
         connected.push((worker, wire));
     }
     Ok(connected)

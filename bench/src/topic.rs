@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, bail};
-use ouzel_client::{Admin, Durability, ErrorCode, NewTopic, Offset, OffsetSpec, PartitionIndex, TopicId};
+use ouzel_client::{Address, Admin, Durability, ErrorCode, NewTopic, Offset, OffsetSpec, PartitionIndex, TopicId};
 
 use crate::args::LoadArgs;
 use crate::load::Worker;
@@ -32,11 +32,13 @@ impl Topic {
         let name = args.topic.clone().unwrap_or_else(temporary_name);
         create(admin, &name, args).await?;
         let described = admin.describe_topic(&name).await?;
+        // A user without the permission DescribeConfigs sees no settings.
+        let unlisted = if described.configs.is_empty() { "unknown".to_owned() } else { Durability::Disk.to_string() };
         let durability = described
             .configs
             .iter()
             .find(|(key, _, _)| key == DURABILITY_KEY)
-            .map_or_else(|| Durability::Disk.to_string(), |(_, value, _)| value.clone());
+            .map_or(unlisted, |(_, value, _)| value.clone());
         if let Some(wanted) = args.durability
             && wanted.to_string() != durability
         {
@@ -107,8 +109,10 @@ async fn create(admin: &Admin, name: &str, args: &LoadArgs) -> Result<()> {
     if let Some(level) = args.durability {
         topic = topic.config(DURABILITY_KEY, level.to_string());
     }
+    // A user that cannot create topics may still use one that exists.
+    let may_exist = |code| matches!(code, Some(ErrorCode::TopicAlreadyExists | ErrorCode::TopicAuthorizationFailed));
     match admin.create_topic(topic).await {
-        Err(error) if args.topic.is_none() || error.code() != Some(ErrorCode::TopicAlreadyExists) => {
+        Err(error) if args.topic.is_none() || !may_exist(error.code()) => {
             Err(error).context("cannot create the topic of the run")
         }
         _ => Ok(()),
@@ -131,7 +135,7 @@ async fn locate(admin: &Admin, name: &str) -> Result<TopicLocation> {
             .find(|node| Some(node.node) == partition.leader)
             .with_context(|| format!("{name}-{} has no leader", partition.index))?;
         let port = node.shard_ports.get(usize::from(partition.shard.0)).copied().unwrap_or(node.port);
-        partitions.push((partition.index, format!("{}:{port}", node.host)));
+        partitions.push((partition.index, Address::new(node.host.as_str(), port).to_string()));
     }
     let shards = response.nodes.iter().map(|node| node.shard_ports.len()).sum::<usize>();
     Ok((topic.topic_id, partitions, u16::try_from(shards).unwrap_or(u16::MAX).max(1)))

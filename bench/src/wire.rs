@@ -1,20 +1,22 @@
-//! A plain connection with the native protocol. This module owns the socket, the handshake and the combined writes. It
-//! never retries, batches or reconnects, so that only the broker is measured. Runs on the generator's thread.
+//! A bare connection with the native protocol. This module owns the socket and the combined writes. It never retries,
+//! batches, reconnects or renews a login, so that only the broker is measured. Runs on the generator's thread.
 
+use std::fmt::Debug;
 use std::io::IoSlice;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use bytes::{Buf, Bytes, BytesMut};
+use ouzel_client::{Address, ClientConfig, ClientSecurity, OpenStream, Stream};
 use ouzel_protocol::kafka::{InitProducerIdRequest, InitProducerIdResponse};
 use ouzel_protocol::native::{
-    Api, ErrorResponse, FRAME_HEADER_BYTES, FrameHeader, HelloRequest, HelloResponse, PROTOCOL_VERSION,
-    decode_control_response, encode_control, request_frame,
+    Api, ErrorResponse, FRAME_HEADER_BYTES, FrameHeader, decode_control_response, encode_control, request_frame,
 };
 use ouzel_protocol::{CorrelationId, ErrorCode, ProducerId};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
+/// Time limit for TLS, the Hello and the login. It is long, because the broker may be under full load.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(120);
 /// Bytes that are reserved for a read.
 const READ_BYTES: usize = 256 * 1024;
 /// Parts of one vectored write at most. This is the limit of Linux (IOV_MAX).
@@ -23,7 +25,7 @@ const WRITE_PARTS_MAX: usize = 1024;
 /// Version in which Kafka's InitProducerId is sent.
 const INIT_PRODUCER_ID_VERSION: i16 = 4;
 
-/// A connection after the Hello.
+/// A connection after the Hello and the login.
 #[derive(Debug)]
 pub(crate) struct Wire {
     /// The half for responses.
@@ -36,43 +38,47 @@ pub(crate) struct Wire {
 /// The receiving half of a connection.
 #[derive(Debug)]
 pub(crate) struct FrameReader {
-    half: OwnedReadHalf,
+    half: Box<dyn ReadHalf>,
     buf: BytesMut,
 }
 
 /// The sending half of a connection.
 #[derive(Debug)]
 pub(crate) struct FrameWriter {
-    half: OwnedWriteHalf,
+    half: Box<dyn WriteHalf>,
+}
+
+trait ReadHalf: AsyncRead + Debug + Send + Sync + Unpin {}
+impl<T: AsyncRead + Debug + Send + Sync + Unpin> ReadHalf for T {}
+
+trait WriteHalf: AsyncWrite + Debug + Send + Sync + Unpin {}
+impl<T: AsyncWrite + Debug + Send + Sync + Unpin> WriteHalf for T {}
+
+/// Connects to `address` (`host:port`), sends the Hello and logs in. Returns the stream, for callers without frames.
+pub(crate) async fn open_stream(address: &str, security: &ClientSecurity) -> Result<Stream> {
+    let config = ClientConfig { connect_timeout: CONNECT_TIMEOUT, ..client_config(security) };
+    // A broker sends nothing without a request, so no bytes are unread.
+    Ok(OpenStream::connect(&Address::parse(address)?, &config).await?.stream)
+}
+
+/// Returns the settings of all connections of the generator. They have one name, so that one quota applies to all.
+pub(crate) fn client_config(security: &ClientSecurity) -> ClientConfig {
+    ClientConfig { name: "ouzel-bench".to_owned(), security: security.clone(), ..ClientConfig::default() }
 }
 
 impl Wire {
-    /// Connects to `address` (`host:port`) and sends the Hello.
-    pub(crate) async fn connect(address: &str) -> Result<Wire> {
-        let stream = TcpStream::connect(address)
-            .await
-            .with_context(|| format!("cannot connect to {address}; is a broker running there?"))?;
-        stream.set_nodelay(true)?;
-        let (read_half, write_half) = stream.into_split();
-        let reader = FrameReader { half: read_half, buf: BytesMut::with_capacity(READ_BYTES) };
-        let mut wire = Wire { reader, writer: FrameWriter { half: write_half }, next_correlation: 1 };
-        let request = HelloRequest {
-            version_min: PROTOCOL_VERSION,
-            version_max: PROTOCOL_VERSION,
-            features: 0,
-            client: concat!("ouzel-bench ", env!("CARGO_PKG_VERSION")).to_string(),
-        };
-        let body = wire
-            .call(Api::Hello, |out| request.encode(out))
-            .await
-            .with_context(|| format!("{address} did not respond like the native listener of an ouzel broker"))?;
-        HelloResponse::decode(&body)?;
-        Ok(wire)
+    /// Connects to `address` (`host:port`), sends the Hello and logs in.
+    pub(crate) async fn connect(address: &str, security: &ClientSecurity) -> Result<Wire> {
+        Ok(match open_stream(address, security).await? {
+            // The halves of a plain socket share no lock.
+            Stream::Plain(socket) => Wire::of_halves(socket.into_split()),
+            tls @ Stream::Tls(_) => Wire::of_halves(tokio::io::split(tls)),
+        })
     }
 
-    /// Returns the socket, for callers that no longer use frames. Drops received bytes that were not read.
-    pub(crate) fn into_stream(self) -> TcpStream {
-        self.reader.half.reunite(self.writer.half).expect("both halves are of this connection")
+    fn of_halves((read_half, write_half): (impl ReadHalf + 'static, impl WriteHalf + 'static)) -> Wire {
+        let reader = FrameReader { half: Box::new(read_half), buf: BytesMut::with_capacity(READ_BYTES) };
+        Wire { reader, writer: FrameWriter { half: Box::new(write_half) }, next_correlation: 1 }
     }
 
     /// Sends one request and waits for the body of its response. No other request may be in flight.
@@ -165,6 +171,6 @@ impl FrameWriter {
             }
             offset += written;
         }
-        Ok(())
+        self.half.flush().await.context("the connection broke")
     }
 }

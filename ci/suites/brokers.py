@@ -14,7 +14,7 @@ import urllib.error
 import urllib.request
 import uuid
 
-from suites import wire
+from suites import logins, wire
 from suites.program import Child
 
 READY_WITHIN_S = STOPPED_WITHIN_S = COMMAND_WITHIN_S = 120
@@ -164,8 +164,11 @@ class Ouzel(Broker):
 
     def get(self, path, within_s=30):
         """Requests a path from the admin port. Returns the status and the body of the response."""
+        login = logins.current()
+        request = urllib.request.Request(f"{'https' if login else 'http'}://{self.admin}{path}",
+                                         headers={"Authorization": login.basic()} if login else {})
         try:
-            with urllib.request.urlopen(f"http://{self.admin}{path}", timeout=within_s) as response:
+            with urllib.request.urlopen(request, timeout=within_s, context=login and login.tls_context()) as response:
                 return response.status, response.read().decode()
         except urllib.error.HTTPError as error:
             return error.code, error.read().decode()

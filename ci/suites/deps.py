@@ -16,25 +16,30 @@ from suites.results import Results
 ALLOWED = {
     "ouzel-protocol": "",
     "ouzel-runtime": "",
+    "ouzel-security": "ouzel-protocol",
     "ouzel-storage": "ouzel-runtime ouzel-protocol",
     "ouzel-broker-core": "ouzel-protocol",
     "ouzel-groups": "ouzel-protocol ouzel-broker-core",
-    "ouzel-broker": "ouzel-protocol ouzel-runtime ouzel-storage ouzel-broker-core ouzel-groups",
-    "ouzel-admin": "ouzel-protocol ouzel-runtime ouzel-broker-core ouzel-groups ouzel-broker ouzel-client",
-    "ouzel-client": "ouzel-protocol",
+    "ouzel-broker": "ouzel-protocol ouzel-security ouzel-runtime ouzel-storage ouzel-broker-core ouzel-groups",
+    "ouzel-admin": "ouzel-protocol ouzel-security ouzel-runtime ouzel-broker-core ouzel-groups ouzel-broker "
+                   "ouzel-client",
+    "ouzel-client": "ouzel-protocol ouzel-security",
     "ouzel-bench": "ouzel-client ouzel-protocol",
-    "ouzel": "ouzel-protocol ouzel-runtime ouzel-storage ouzel-broker-core ouzel-groups ouzel-broker ouzel-admin ouzel-client ouzel-bench",
+    "ouzel": "ouzel-protocol ouzel-security ouzel-runtime ouzel-storage ouzel-broker-core ouzel-groups ouzel-broker "
+             "ouzel-admin ouzel-client ouzel-bench",
     "ouzel-sim": "ouzel-broker ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol",
-    "ouzel-fuzz": "ouzel-broker ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol",
+    "ouzel-fuzz": "ouzel-broker ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol ouzel-security",
     "ouzel-vdisk": "",
 }
 # Further edges for tests and examples. The broker is tested through the real client and admin server.
 ALLOWED_IN_TESTS = {("ouzel-broker", "ouzel-client", "dev"), ("ouzel-broker", "ouzel-admin", "dev")}
 # The crates that users depend on.
-PUBLIC_CRATES = ("ouzel-client", "ouzel-protocol")
+PUBLIC_CRATES = ("ouzel-client", "ouzel-protocol", "ouzel-security")
 # The features that those crates may turn on. Cargo unifies features over a user's whole program, so a feature belongs
 # here only if it changes neither a format nor a result for the other users of its crate (rule F2).
 HARMLESS_FEATURES = {
+    "aws-lc-rs": "aws-lc-sys",
+    "base64": "default",
     "bytes": "default",
     "crc-fast": "std",
     "crc32c": "default",
@@ -44,6 +49,9 @@ HARMLESS_FEATURES = {
     "parking_lot": "default",
     "rand": "std thread_rng",
     "rkyv": "bytecheck std",
+    # Known cost: if a program also turns on `ring`, rustls has no default provider until the program installs one.
+    "rustls": "aws_lc_rs std tls12",
+    "rustls-native-certs": "default",
     "snap": "default",
     "strum": "default derive",
     "thiserror": "default",
@@ -54,7 +62,8 @@ HARMLESS_FEATURES = {
 }
 UNSAFE_CRATE = "ouzel-runtime"
 # A word in back quotes that looks like a path of this repository. It may be a glob.
-PATH = re.compile(r"(\.ci|bench|broker|ci|client|docs|protocol|runtime|storage|tools)/|[A-Za-z.-]+\.(md|toml|lock)$")
+PATH = re.compile(r"(\.ci|bench|broker|ci|client|docs|protocol|runtime|security|storage|tools)/"
+                  r"|[A-Za-z.-]+\.(md|toml|lock)$")
 
 
 def main():
@@ -102,9 +111,10 @@ def crate_faults(root):
 def feature_faults(package):
     """Yields the features that a public crate turns on in other crates, unless they are known to be harmless."""
     for used in package["dependencies"]:
-        if used["kind"] == "dev" or used.get("path"):
+        # Only the broker turns on optional dependencies.
+        if used["kind"] == "dev" or used["optional"]:
             continue
-        features = {*used["features"], *["default"] * used["uses_default_features"]}
+        features = {*used["features"], *["default"] * (used["uses_default_features"] and not used.get("path"))}
         for feature in sorted(features.difference(HARMLESS_FEATURES.get(used["name"], "").split())):
             yield f"{package['name']} turns on {used['name']}/{feature} for its users: see HARMLESS_FEATURES"
 
@@ -148,6 +158,8 @@ CASES = [
      "sed -i '/forbid(unsafe_code)/d' storage/src/lib.rs"),
     ("a feature that changes the archives of users", "ouzel-protocol turns on rkyv/unaligned",
      """sed -i '/^rkyv/s/"std"/"std", "unaligned"/' Cargo.toml"""),
+    ("the broker's part of security in the client", "ouzel-client turns on ouzel-security/server",
+     """sed -i '/^ouzel-security/s/true/true, features = ["server"]/' client/Cargo.toml"""),
     ("a path that is gone", "names storage/src/no_such_file.rs",
      "echo 'See `storage/src/no_such_file.rs`.' >> docs/architecture.md"),
     ("a lower folder that uses a higher one", "shard/state must not import from partitions/owner",

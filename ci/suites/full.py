@@ -1,7 +1,7 @@
 """Runs the checks that ci/test leaves out: ci/lint, the packages, the console, all mutations, and the suites against the
 release binary, also on glommio. Run it after ci/test, whose build it reuses, and before a large change is merged.
 
-Takes about 30 minutes on 2 cores once both builds exist. Installs its tools as ci/test does. The last line is
+Takes about 40 minutes on 2 cores once both builds exist. Installs its tools as ci/test does. The last line is
 `N passed, N failed, N skipped`. The exit code is 0 only if every step ran and passed. See docs/testing.md.
 """
 from suites import test, tier
@@ -41,6 +41,8 @@ STEPS = [
     on_release("console", 65, "ci/console"),
     on_release("disk-faults", 40, "ci/power-cut --real-only --rounds 2 --faults"),
     on_release("shortage", 150, "ci/shortage"),
+    on_release("security", 400, "ci/security"),
+    on_release("crash-secure", 25, "ci/crash --secure --rounds 6"),
     on_release("compaction", 40, "ci/crash --workload compaction --rounds 5"),
     on_release("cluster", 70, "ci/cluster --rounds 5 --faults kill,stop,term,power-cut,blackout"),
     on_release("cluster-growth", 150, "ci/cluster --grow 1,3,5 --shrink 3"),
@@ -52,6 +54,7 @@ STEPS = [
     on_release("nemesis-planted", 70, "ci/nemesis --planted"),
     on_release("nemesis-faults", 210, "ci/nemesis --seed 1 --minutes 3 --nodes 3 --nodes 5 --jobs 2"),
     on_release("nemesis-moves", 220, "ci/nemesis --seed 1 --minutes 3 --moves --upgrade"),
+    on_release("nemesis-secure", 100, "ci/nemesis --seed 2 --minutes 1 --secure"),
     on_release("nemesis-slow-links", 40, "ci/nemesis --scenario slow-links"),
     on_release("clients-kill", 30, "ci/clients --kill"),
     on_release("groups-kill", 60, "ci/groups --kill --rounds 3"),

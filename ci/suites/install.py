@@ -128,7 +128,7 @@ class Installed:
         """Returns the path of the program that uses kafka-go. go.mod and go.sum pin its versions."""
         need("go")
         source = os.path.join(HOSTS, "go")
-        with self.fresh("go", *(contents(os.path.join(source, name)) for name in ("go.mod", "go.sum", "main.go"))) as missing:
+        with self.fresh("go", *(contents(os.path.join(source, name)) for name in ("go.mod", "go.sum", "main.go", "login.go"))) as missing:
             if missing:
                 self.run(["go", "build", "-mod=readonly", "-o", self.path("go", "client"), "."], cwd=source,
                          env={**os.environ, "GOTOOLCHAIN": "local", "GOFLAGS": ""})

@@ -9,7 +9,7 @@ import time
 import confluent_kafka
 from confluent_kafka import TopicPartition, admin
 
-from suites import wire
+from suites import logins, wire
 
 WITHIN_S = 90
 
@@ -37,13 +37,14 @@ def of_group(method):
 
 
 class Client:
-    def __init__(self, bootstrap, replicas=1):
+    def __init__(self, bootstrap, replicas=1, login=None):
+        """`login` has the settings of a login. Without it, the client uses the login of this process, if any."""
         self.bootstrap, self.replicas = bootstrap, replicas
         # Otherwise the library reports each lost connection, also when a check kills the broker. Without rebootstrap:
         # after the loss of its last broker, librdkafka 2.16 would use a coordinator that it has given up, and every
         # request about a group would time out.
         self.settings = {"bootstrap.servers": bootstrap, "log_level": 2, "reconnect.backoff.max.ms": 500,
-                         "metadata.recovery.strategy": "none"}
+                         "metadata.recovery.strategy": "none", **(login or logins.librdkafka())}
         # Replaced admin clients stay, because other threads may wait for their responses.
         self.admins = []
         self.reconnect()

@@ -28,6 +28,7 @@ STEPS = [
     on_dev("groups", 70, f"ci/groups {FAST_MEMBERS}"),
     on_dev("cluster", 30, "ci/cluster --rounds 3 --only confluent-kafka --only native"),
     on_dev("log-life", 30, "ci/log-life"),
+    on_dev("security", 30, "ci/security --only migration"),
     on_dev("stall", 5, "ci/stall --short"),
     on_dev("shortage", 20, "ci/shortage --short"),
     on_dev("crash", 35, "ci/crash --rounds 6"),

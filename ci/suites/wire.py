@@ -4,7 +4,10 @@ with unchanged error codes.
 import socket
 import struct
 
+from suites import logins
+
 PRODUCE, FETCH, LIST_OFFSETS, METADATA, OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR, API_VERSIONS = 0, 1, 2, 3, 8, 9, 10, 18
+SASL_HANDSHAKE, SASL_AUTHENTICATE = 17, 36
 OFFSET_OUT_OF_RANGE, CORRUPT_MESSAGE = 1, 2
 # LEADER_NOT_AVAILABLE and NOT_LEADER_OR_FOLLOWER.
 NO_LEADER_HERE = (5, 6)
@@ -121,6 +124,22 @@ class Client:
         host, _, port = address.partition(",")[0].rpartition(":")
         self.socket = socket.create_connection((host, int(port)), timeout=within_s)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if login := logins.current():
+            self.secure(host, login)
+
+    def secure(self, host, login):
+        """Begins TLS and logs in with SCRAM."""
+        self.socket = login.tls_context().wrap_socket(self.socket, server_hostname=host)
+        self.ask(request(SASL_HANDSHAKE, 1, text(login.mechanism)))
+        login.scram(self.authenticate)
+
+    def authenticate(self, message):
+        """Sends a message of SASL. Returns the broker's message, or raises PermissionError."""
+        reader = self.ask(request(SASL_AUTHENTICATE, 1, struct.pack(">i", len(message)) + message.encode()))
+        error, reason = reader.take("h"), reader.text()
+        if error:
+            raise PermissionError(f"the login fails with error {error}: {reason}")
+        return reader.bytes(reader.take("i")).decode()
 
     def __enter__(self):
         return self

@@ -29,7 +29,7 @@ impl Client {
     /// used whenever no owner can be reached. Must be called within a tokio runtime with time and net enabled.
     ///
     /// # Errors
-    /// If no address is valid, or none of the brokers responds.
+    /// If no address is valid, none of the brokers responds, or TLS or the login fails.
     pub async fn connect(bootstrap: impl Into<Bootstrap>, config: ClientConfig) -> Result<Client, ClientError> {
         config.check()?;
         let bootstrap = bootstrap.into().parse()?;
@@ -63,7 +63,7 @@ impl Client {
         Ok(GroupConsumer::start(Arc::clone(&self.cluster), config))
     }
 
-    /// Returns the interface to administer topics and groups.
+    /// Returns the interface to administer topics, groups, users, ACLs and quotas.
     #[must_use]
     pub fn admin(&self) -> Admin {
         Admin::new(Arc::clone(&self.cluster))

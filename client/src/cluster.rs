@@ -113,19 +113,21 @@ impl Cluster {
         for address in responsive.chain(&self.bootstrap).chain(image.public_addresses()) {
             match self.connection(address).await {
                 Ok(connection) => return Ok(connection),
-                Err(error) => last = Some(error),
+                Err(error) => last = Some(more_telling(last, error)),
             }
         }
         Err(last.expect("the bootstrap list has at least one address"))
     }
 
     /// Returns a connection to `owner`, or to any broker if the owner cannot be reached: every shard of a node
-    /// accepts its requests, and other nodes refuse them with a code that leads to a refresh.
+    /// accepts its requests, and other nodes refuse them with a code that leads to a refresh. If the owner denies
+    /// access, returns that error, because no refresh would help.
     pub(crate) async fn connection_towards(&self, owner: Option<&Address>) -> Result<Connection, ClientError> {
-        if let Some(owner) = owner
-            && let Ok(connection) = self.connection_to_node(owner).await
-        {
-            return Ok(connection);
+        if let Some(owner) = owner {
+            let connected = self.connection_to_node(owner).await;
+            if connected.as_ref().err().is_none_or(ClientError::is_denied) {
+                return connected;
+            }
         }
         self.any_connection().await
     }
@@ -289,6 +291,11 @@ impl Retries {
         sleep(wait).await;
         Ok(())
     }
+}
+
+/// Chooses between the errors of two nodes. Prefers a denial, so that a node that is down does not hide it.
+fn more_telling(earlier: Option<ClientError>, later: ClientError) -> ClientError {
+    earlier.filter(ClientError::is_denied).unwrap_or(later)
 }
 
 type Indices = Vec<usize>;

@@ -8,6 +8,7 @@ use ouzel_protocol::{Codec, Dialect, Offset, PartitionIndex};
 use crate::backoff::Backoff;
 use crate::error::ClientError;
 use crate::partitioner::Partitioner;
+use crate::security::ClientSecurity;
 
 /// Settings of all connections of one [`Client`](crate::Client).
 #[derive(Debug, Clone)]
@@ -17,7 +18,9 @@ pub struct ClientConfig {
     /// The rack of the client, as `client.rack` in Kafka. Its consumers read at a replica in this rack if one is in
     /// sync, and otherwise at the leader. None.
     pub rack: Option<String>,
-    /// Time limit for connecting and the Hello together. 5 s.
+    /// TLS and the login. Neither.
+    pub security: ClientSecurity,
+    /// Time limit for connecting, TLS, the Hello and the login together. 5 s.
     pub connect_timeout: Duration,
     /// Time limit for the response to one request. 30 s.
     pub request_timeout: Duration,
@@ -37,6 +40,7 @@ impl Default for ClientConfig {
         ClientConfig {
             name: concat!("ouzel-client/", env!("CARGO_PKG_VERSION")).to_owned(),
             rack: None,
+            security: ClientSecurity::default(),
             connect_timeout: Duration::from_secs(5),
             request_timeout: Duration::from_secs(30),
             operation_timeout: Duration::from_secs(60),
@@ -56,7 +60,7 @@ impl ClientConfig {
         if self.name.len() > 256 {
             return Err(invalid("name", "longer than 256 bytes"));
         }
-        Ok(())
+        self.security.check()
     }
 }
 

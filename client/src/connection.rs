@@ -1,6 +1,8 @@
 //! One connection to one shard: a task that writes, a task that reads, and the requests in flight between them. This
-//! module handles Hello, correlation ids, timeouts and the end of the connection. It never chooses a broker and never
+//! module handles correlation ids, timeouts and the end of the connection. It never chooses a broker and never
 //! retries. Many requests may be in flight, and responses may arrive in any order.
+
+mod opening;
 
 use std::collections::{HashMap, VecDeque};
 use std::io::IoSlice;
@@ -10,22 +12,21 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use ouzel_protocol::CorrelationId;
 use ouzel_protocol::native::{
-    Api, DecodeError, ErrorResponse, FEATURE_FOLLOWER_READS, FRAME_BYTES_MAX, FetchRequest, FetchResponse, FrameHeader,
-    HelloRequest, HelloResponse, MetadataRequest, MetadataResponse, PROTOCOL_VERSION, ProduceRequest, ProduceResponse,
-    request_frame,
+    Api, DecodeError, ErrorResponse, FRAME_BYTES_MAX, FetchRequest, FetchResponse, FrameHeader, HelloResponse,
+    MetadataRequest, MetadataResponse, ProduceRequest, ProduceResponse, request_frame,
 };
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
+pub use self::opening::OpenStream;
 use crate::address::Address;
 use crate::config::ClientConfig;
 use crate::error::ClientError;
 use crate::inbound::next_frame;
+use crate::stream::Stream;
 
 /// Frames that wait to be written. If there are more, callers wait.
 const OUTGOING_MAX: usize = 1024;
@@ -48,6 +49,8 @@ pub struct Connection {
 struct Inner {
     address: Address,
     hello: HelloResponse,
+    /// See [`OpenStream::replace_at`].
+    replace_at: Option<Instant>,
     outgoing: mpsc::Sender<Outgoing>,
     in_flight: Arc<InFlight>,
     reader: AbortHandle,
@@ -164,18 +167,22 @@ fn refusal(what: &'static str, address: &Address, header: &FrameHeader, body: &[
 }
 
 impl Connection {
-    /// Connects and sends the Hello. Cancel-safe: dropping the future closes the connection.
+    /// Connects, sends the Hello and logs in. Cancel-safe: dropping the future closes the connection.
     ///
     /// # Errors
-    /// If nothing listens at the address, or the peer does not respond in time or does not speak this protocol.
+    /// If nothing listens at the address, if the peer does not respond in time or does not speak this protocol, or if
+    /// TLS or the login fails.
     pub async fn connect(address: Address, config: &ClientConfig) -> Result<Connection, ClientError> {
-        match timeout(config.connect_timeout, connect(&address, config)).await {
-            Ok(connected) => connected,
-            Err(_) => {
-                let after = config.connect_timeout;
-                Err(ClientError::Timeout { what: "connecting and hello", address, after })
-            }
-        }
+        let OpenStream { stream, hello, replace_at, unread } = OpenStream::connect(&address, config).await?;
+        let in_flight =
+            Arc::new(InFlight { address: address.clone(), state: Mutex::default(), ended: tokio::sync::Notify::new() });
+        let (outgoing, queue) = mpsc::channel(OUTGOING_MAX);
+        let reader = match stream {
+            // The halves of a plain socket share no lock.
+            Stream::Plain(socket) => spawn_tasks(socket.into_split(), unread, queue, &in_flight),
+            tls @ Stream::Tls(_) => spawn_tasks(tokio::io::split(tls), unread, queue, &in_flight),
+        };
+        Ok(Connection { inner: Arc::new(Inner { address, hello, replace_at, outgoing, in_flight, reader }) })
     }
 
     /// Returns the address of the peer.
@@ -190,10 +197,12 @@ impl Connection {
         &self.inner.hello
     }
 
-    /// Returns whether the connection has ended.
+    /// Returns whether the connection has ended, or its login expires soon. In the second case, requests in flight
+    /// still get their responses, but new requests belong on a new connection.
     #[must_use]
     pub fn is_ended(&self) -> bool {
         self.inner.in_flight.state.lock().ended.is_some()
+            || self.inner.replace_at.is_some_and(|at| at <= Instant::now())
     }
 
     /// Appends batches. With acks 0 there is no response: returns `None` once the request was written.
@@ -331,63 +340,18 @@ fn lost(address: &Address, reason: impl ToString) -> ClientError {
     ClientError::ConnectionLost { address: address.clone(), reason: reason.to_string() }
 }
 
-async fn connect(address: &Address, config: &ClientConfig) -> Result<Connection, ClientError> {
-    let failed = |error: std::io::Error| ClientError::Connect { address: address.clone(), reason: error.to_string() };
-    let mut stream = TcpStream::connect((&*address.host, address.port)).await.map_err(failed)?;
-    stream.set_nodelay(true).map_err(failed)?;
-    let mut buf = BytesMut::new();
-    let hello = hello(&mut stream, &mut buf, address, config).await?;
-    let in_flight =
-        Arc::new(InFlight { address: address.clone(), state: Mutex::default(), ended: tokio::sync::Notify::new() });
-    let (read, write) = stream.into_split();
-    let (outgoing, queue) = mpsc::channel(OUTGOING_MAX);
-    tokio::spawn(write_frames(write, queue, Arc::clone(&in_flight)));
-    let reader = tokio::spawn(read_frames(read, buf, Arc::clone(&in_flight))).abort_handle();
-    let inner = Inner { address: address.clone(), hello, outgoing, in_flight, reader };
-    Ok(Connection { inner: Arc::new(inner) })
+/// Starts the writer and the reader. Returns the handle of the reader.
+fn spawn_tasks(
+    (read, write): (impl AsyncRead + Unpin + Send + 'static, impl AsyncWrite + Unpin + Send + 'static),
+    unread: BytesMut,
+    queue: mpsc::Receiver<Outgoing>,
+    in_flight: &Arc<InFlight>,
+) -> AbortHandle {
+    tokio::spawn(write_frames(write, queue, Arc::clone(in_flight)));
+    tokio::spawn(read_frames(read, unread, Arc::clone(in_flight))).abort_handle()
 }
 
-async fn hello(
-    stream: &mut TcpStream,
-    buf: &mut BytesMut,
-    address: &Address,
-    config: &ClientConfig,
-) -> Result<HelloResponse, ClientError> {
-    let request = HelloRequest {
-        version_min: PROTOCOL_VERSION,
-        version_max: PROTOCOL_VERSION,
-        features: if config.rack.is_some() { FEATURE_FOLLOWER_READS } else { 0 },
-        client: config.name.clone(),
-    };
-    let frame = request_frame(Api::Hello, CorrelationId(0), |out| request.encode(out));
-    stream.write_all(&frame).await.map_err(|error| lost(address, error))?;
-    let (header, body) = loop {
-        let cut = next_frame(buf);
-        let cut = cut.map_err(|source| ClientError::Frame { address: address.clone(), source })?;
-        if let Some(frame) = cut {
-            break frame;
-        }
-        if stream.read_buf(buf).await.map_err(|error| lost(address, error))? == 0 {
-            return Err(lost(address, "closed during the hello: the broker is stopping, is full, or is not ouzel"));
-        }
-    };
-    if !header.is_response() || header.api != Api::Hello {
-        let problem = format!("hello request got a {:?} response", header.api);
-        return Err(ClientError::Protocol { address: address.clone(), problem });
-    }
-    if !header.error.is_none() {
-        return Err(refusal("hello", address, &header, &body));
-    }
-    let decoded = HelloResponse::decode(&body);
-    let response = decoded.map_err(|source| ClientError::Decode { address: address.clone(), source })?;
-    if response.version != PROTOCOL_VERSION {
-        let problem = format!("version {PROTOCOL_VERSION} offered, {} chosen", response.version);
-        return Err(ClientError::Protocol { address: address.clone(), problem });
-    }
-    Ok(response)
-}
-
-async fn read_frames(mut socket: OwnedReadHalf, mut buf: BytesMut, in_flight: Arc<InFlight>) {
+async fn read_frames(mut socket: impl AsyncRead + Unpin, mut buf: BytesMut, in_flight: Arc<InFlight>) {
     let address = in_flight.address.clone();
     let error = loop {
         match next_frame(&mut buf) {
@@ -410,7 +374,11 @@ async fn read_frames(mut socket: OwnedReadHalf, mut buf: BytesMut, in_flight: Ar
     in_flight.end(error);
 }
 
-async fn write_frames(mut socket: OwnedWriteHalf, mut queue: mpsc::Receiver<Outgoing>, in_flight: Arc<InFlight>) {
+async fn write_frames(
+    mut socket: impl AsyncWrite + Unpin,
+    mut queue: mpsc::Receiver<Outgoing>,
+    in_flight: Arc<InFlight>,
+) {
     let mut parts = VecDeque::new();
     let mut written = Vec::new();
     while let Some(first) = queue.recv().await {
@@ -438,7 +406,7 @@ async fn write_frames(mut socket: OwnedWriteHalf, mut queue: mpsc::Receiver<Outg
     let _ = socket.shutdown().await;
 }
 
-async fn write_parts(socket: &mut OwnedWriteHalf, parts: &mut VecDeque<Bytes>) -> std::io::Result<()> {
+async fn write_parts(socket: &mut (impl AsyncWrite + Unpin), parts: &mut VecDeque<Bytes>) -> std::io::Result<()> {
     while !parts.is_empty() {
         let mut sent = {
             let mut slices = [IoSlice::new(&[]); WRITE_PARTS];
@@ -460,7 +428,7 @@ async fn write_parts(socket: &mut OwnedWriteHalf, parts: &mut VecDeque<Bytes>) -
             }
         }
     }
-    Ok(())
+    socket.flush().await
 }
 
 #[cfg(test)]

@@ -47,6 +47,15 @@ pub(crate) mod version {
     /// Members draw their own ids, and can subscribe to a pattern.
     pub(crate) const CONSUMER_GROUP_HEARTBEAT: i16 = 1;
     pub(crate) const CONSUMER_GROUP_DESCRIBE: i16 = 1;
+    /// The messages of the login follow in SaslAuthenticate requests.
+    pub(crate) const SASL_HANDSHAKE: i16 = 1;
+    pub(crate) const SASL_AUTHENTICATE: i16 = 2;
+    /// Describes, creates and deletes ACLs.
+    pub(crate) const ACLS: i16 = 3;
+    /// Describes and alters quotas.
+    pub(crate) const CLIENT_QUOTAS: i16 = 1;
+    /// Describes and alters users.
+    pub(crate) const USER_SCRAM_CREDENTIALS: i16 = 0;
 }
 
 /// Maps Kafka's error code to this client's. Codes with the same meaning have the same number.
@@ -175,6 +184,15 @@ mod tests {
             (ApiKey::DescribeCluster, version::DESCRIBE_CLUSTER),
             (ApiKey::ConsumerGroupHeartbeat, version::CONSUMER_GROUP_HEARTBEAT),
             (ApiKey::ConsumerGroupDescribe, version::CONSUMER_GROUP_DESCRIBE),
+            (ApiKey::SaslHandshake, version::SASL_HANDSHAKE),
+            (ApiKey::SaslAuthenticate, version::SASL_AUTHENTICATE),
+            (ApiKey::DescribeAcls, version::ACLS),
+            (ApiKey::CreateAcls, version::ACLS),
+            (ApiKey::DeleteAcls, version::ACLS),
+            (ApiKey::DescribeClientQuotas, version::CLIENT_QUOTAS),
+            (ApiKey::AlterClientQuotas, version::CLIENT_QUOTAS),
+            (ApiKey::DescribeUserScramCredentials, version::USER_SCRAM_CREDENTIALS),
+            (ApiKey::AlterUserScramCredentials, version::USER_SCRAM_CREDENTIALS),
         ] {
             assert!(api.is_offered(version), "{api:?} {version}");
         }

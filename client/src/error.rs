@@ -16,6 +16,12 @@ pub enum ClientError {
     /// No connection could be made. The broker does not run there, or the network prevents it.
     #[error("cannot connect to {address}: {reason}; check that the broker runs and that the address is right")]
     Connect { address: Address, reason: String },
+    /// One side does not accept the other's certificate, or the peer does not speak TLS.
+    #[error("TLS with {address} failed: {reason}")]
+    Tls { address: Address, reason: String },
+    /// The broker refused the login, or it requires TLS or a login that the client does not have.
+    #[error("cannot log in at {address}: {reason}")]
+    Login { address: Address, reason: String },
     /// A connection ended with requests in flight. The broker may or may not have executed them.
     #[error("connection to {address} lost: {reason}")]
     ConnectionLost { address: Address, reason: String },
@@ -130,6 +136,17 @@ impl ClientError {
             | ClientError::Partition { code, .. } => code.is_retriable(),
             _ => false,
         }
+    }
+
+    /// Returns whether TLS or the login has failed, or an ACL is missing. No such error is retriable.
+    #[must_use]
+    pub fn is_denied(&self) -> bool {
+        use ErrorCode::{ClusterAuthorizationFailed, GroupAuthorizationFailed, TopicAuthorizationFailed};
+        matches!(self, ClientError::Tls { .. } | ClientError::Login { .. })
+            || matches!(
+                self.code(),
+                Some(TopicAuthorizationFailed | GroupAuthorizationFailed | ClusterAuthorizationFailed)
+            )
     }
 
     /// Returns whether newer metadata may solve the problem: the partition moved, the topic changed, or the node is

@@ -245,17 +245,9 @@ impl FetchState {
                 continue;
             }
             let known = image.topic(&assigned.topic);
-            let is_gone = match known {
-                Some(TopicState::Known(topic)) => assigned.topic_id.is_some_and(|meant| meant != topic.id),
-                Some(TopicState::Refused(code)) => {
-                    matches!(code, ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId)
-                }
-                None => false,
-            };
-            if is_gone {
+            if let Some(error) = known.and_then(|known| known.lasting_error(&assigned.topic, assigned.topic_id)) {
                 assigned.phase = Phase::Stopped;
-                let topic = assigned.topic.to_string();
-                self.errors.push_back(ClientError::UnknownTopic { topic });
+                self.errors.push_back(error);
                 continue;
             }
             let topic = match known {

@@ -144,6 +144,10 @@ impl Cluster {
         let mut offsets = HashMap::new();
         for topic in &response.only(&response.decode::<OffsetFetchResponse<'_>>()?.groups)?.topics {
             for partition in &topic.partitions {
+                // A hidden offset must not count as a missing one, or the consumer would reset its position.
+                if partition.error_code == KafkaError::TOPIC_AUTHORIZATION_FAILED {
+                    response.check(partition.error_code, None)?;
+                }
                 if let Ok(offset) = u64::try_from(partition.committed_offset) {
                     offsets.insert((topic.topic_id, partition_at(partition.partition_index)), Offset(offset));
                 }
@@ -215,7 +219,10 @@ impl Cluster {
         // The results of the response have the order of the request.
         let refused = commits.iter().find_map(|(_, at, _)| Some((*at, codes.next().filter(|code| !code.is_none())?)));
         let Some((at, code)) = refused else { return Ok(()) };
-        if !matches!(code, ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition) {
+        if !matches!(
+            code,
+            ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition | ErrorCode::TopicAuthorizationFailed
+        ) {
             // The error applies to the group, so every result has it.
             return Err(ClientError::Group { group: group.to_owned(), code, message: String::new() });
         }

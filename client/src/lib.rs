@@ -75,8 +75,30 @@
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! # TLS and logins
+//! A broker with a token requires both. `ouzel token authority` prints the authority of its certificates, and
+//! `ouzel user create` adds a user. See [`Login`] for bearer tokens, and [`Tls`] for client certificates.
+//! ```no_run
+//! use std::path::Path;
+//!
+//! use ouzel_client::{Client, ClientConfig, ClientSecurity, Login, Secret, Tls};
+//!
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! let security = ClientSecurity {
+//!     tls: Some(Tls::from_files(Some(Path::new("authority.pem")), None)?),
+//!     login: Some(Login::password("billing", Secret::read(Path::new("billing.password"))?)),
+//! };
+//! let client = Client::connect("broker.example:9192", ClientConfig { security, ..ClientConfig::default() }).await?;
+//! # Ok(())
+//! # }
+//! ```
+//! A producer needs Write on its topic. A consumer needs Read on its topic and on its group. The client does not retry
+//! after a failed login or a missing ACL: see [`ClientError::is_denied`]. If a login has a lifetime, the client
+//! replaces each connection before its login expires.
 #![forbid(unsafe_code)]
 
+mod access_admin;
 mod accumulator;
 mod address;
 mod admin;
@@ -106,16 +128,19 @@ mod producer;
 mod reassignments;
 mod record;
 mod replicas;
+mod security;
 mod sender;
+mod stream;
 #[cfg(test)]
 mod testing;
 
+pub use access_admin::UserDescription;
 pub use address::{Address, Bootstrap};
 pub use admin::{Admin, NewTopic, TopicChange};
 pub use client::Client;
 pub use cluster_settings::ClusterSetting;
 pub use config::{Acks, ClientConfig, ConsumerConfig, OutOfRange, Partitions, ProducerConfig, StartAt};
-pub use connection::Connection;
+pub use connection::{Connection, OpenStream};
 pub use consumed::{ConsumedHeader, ConsumedRecord};
 pub use consumer::Consumer;
 pub use delivery::{Delivery, RecordMetadata};
@@ -129,9 +154,13 @@ pub use producer::{Producer, ProducerStatus};
 pub use reassignments::Reassignment;
 pub use record::Record;
 pub use replicas::Replicas;
+pub use security::{ClientSecurity, Login, Tls};
+pub use stream::Stream;
 
 pub use ouzel_protocol as protocol;
 pub use ouzel_protocol::{
     AssignedTopic, Codec, Dialect, Durability, ErrorCode, GroupDescription, MemberDescription, Offset, OffsetSpec,
-    PartitionIndex, TopicId,
+    PartitionIndex, TopicId, access,
 };
+pub use ouzel_security::sasl::Mechanism;
+pub use ouzel_security::{Secret, rustls};

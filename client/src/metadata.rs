@@ -9,6 +9,7 @@ use ouzel_protocol::native::{MetadataResponse, NodeInfo, PartitionInfo, TopicInf
 use ouzel_protocol::{ErrorCode, LeaderEpoch, MetadataVersion, NodeId, PartitionIndex, TopicId};
 
 use crate::address::Address;
+use crate::error::ClientError;
 
 /// One version of the routing table. A version never changes: a newer one replaces it, and readers keep theirs.
 #[derive(Debug, Clone, Default)]
@@ -38,6 +39,22 @@ struct NodeAddresses {
 pub(crate) enum TopicState {
     Known(Arc<Topic>),
     Refused(ErrorCode),
+}
+
+impl TopicState {
+    /// Returns the error that ends all requests for the topic `name`: it is gone, it no longer has the id `meant`, or
+    /// no ACL allows it.
+    pub(crate) fn lasting_error(&self, name: &str, meant: Option<TopicId>) -> Option<ClientError> {
+        let gone = || ClientError::UnknownTopic { topic: name.to_owned() };
+        match self {
+            TopicState::Known(topic) => meant.is_some_and(|meant| meant != topic.id).then(gone),
+            TopicState::Refused(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId) => Some(gone()),
+            TopicState::Refused(code @ ErrorCode::TopicAuthorizationFailed) => {
+                Some(ClientError::Topic { topic: name.to_owned(), code: *code, message: String::new() })
+            }
+            TopicState::Refused(_) => None,
+        }
+    }
 }
 
 /// A topic and the owners of its partitions.

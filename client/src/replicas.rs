@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use ouzel_protocol::kafka::{Array, MetadataRequest, MetadataRequestTopic, MetadataResponse};
+use ouzel_protocol::kafka::{Array, KafkaError, MetadataRequest, MetadataRequestTopic, MetadataResponse};
 use ouzel_protocol::{NodeId, PartitionIndex, TopicId};
 
 use crate::admin::Admin;
@@ -23,12 +23,15 @@ impl Admin {
     /// Returns the replicas of each partition of a topic. A topic that the broker does not know has none.
     ///
     /// # Errors
-    /// If the broker cannot be reached within the operation timeout.
+    /// If no ACL allows the topic, or the broker cannot be reached within the operation timeout.
     pub async fn replicas(&self, topic_id: TopicId) -> Result<BTreeMap<PartitionIndex, Replicas>, ClientError> {
         let topics = Some(vec![MetadataRequestTopic { topic_id, name: None }].into());
         let request = MetadataRequest { topics, ..MetadataRequest::default() };
         let response = self.cluster().retried(|| self.cluster().ask(version::METADATA, &request)).await?;
         let topic = response.only(&response.decode::<MetadataResponse<'_>>()?.topics)?;
+        if topic.error_code == KafkaError::TOPIC_AUTHORIZATION_FAILED {
+            response.check(topic.error_code, None)?;
+        }
         let ids = |nodes: &Array<'_, i32>| nodes.iter().map(|node| NodeId(node.cast_unsigned())).collect();
         let partitions = topic.partitions.iter().map(|partition| {
             let replicas = Replicas { nodes: ids(&partition.replica_nodes), in_sync: ids(&partition.isr_nodes) };

@@ -16,7 +16,7 @@ use crate::config::Acks;
 use crate::control::version;
 use crate::delivery::BatchAck;
 use crate::error::ClientError;
-use crate::metadata::{MetadataImage, TopicState};
+use crate::metadata::MetadataImage;
 
 /// The state that a producer's handles, its sender and its requests share.
 pub(crate) struct Shared {
@@ -157,9 +157,10 @@ async fn send(shared: Arc<Shared>, dispatch: Dispatch) {
         let sent = batches.iter().zip(&failed).filter(|(_, failed)| failed.is_none());
         for ((sending, _), result) in sent.zip(&mut results) {
             if result.as_ref().is_err_and(is_unknown_topic)
-                && let Some(TopicState::Refused(ErrorCode::UnknownTopicOrPartition)) = image.topic(&sending.topic)
+                && let Some(error) =
+                    image.topic(&sending.topic).and_then(|known| known.lasting_error(&sending.topic, None))
             {
-                *result = Err(ClientError::UnknownTopic { topic: sending.topic.to_string() });
+                *result = Err(error);
             }
         }
     }

@@ -72,14 +72,14 @@ impl Peer {
     }
 }
 
-fn listen() -> (TcpListener, Address) {
+pub(crate) fn listen() -> (TcpListener, Address) {
     let listener = StdListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
     let port = listener.local_addr().unwrap().port();
     (TcpListener::from_std(listener).unwrap(), Address::new("127.0.0.1", port))
 }
 
-fn hello_response(shards: u16) -> HelloResponse {
+pub(crate) fn hello_response(shards: u16) -> HelloResponse {
     HelloResponse {
         version: 1,
         features: 0,
@@ -98,7 +98,7 @@ pub(crate) struct PeerStream {
 }
 
 impl PeerStream {
-    fn new(stream: TcpStream) -> PeerStream {
+    pub(crate) fn new(stream: TcpStream) -> PeerStream {
         stream.set_nodelay(true).unwrap();
         PeerStream { stream, buf: BytesMut::new() }
     }
@@ -126,7 +126,7 @@ impl PeerStream {
         while self.request().await.is_some() {}
     }
 
-    async fn hello(&mut self, response: &HelloResponse) {
+    pub(crate) async fn hello(&mut self, response: &HelloResponse) {
         let Some((header, body)) = self.request().await else { return };
         assert_eq!(header.api, Api::Hello);
         HelloRequest::decode(&body).unwrap();

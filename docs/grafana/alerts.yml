@@ -154,6 +154,20 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} uses over 70% of its memory for {{ $labels.kind }}'
           description: New groups and members are refused at 75%. Delete unused ones, or raise memory.bytes.max.
+      - alert: OuzelCertificateExpires
+        expr: ouzel_certificate_expiry_time_seconds - time() < 14 * 24 * 3600
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: A certificate of {{ $labels.instance }} expires within 14 days
+          description: Replace the file in tls.cert.file, and the node loads it. `ouzel security status` has the details.
+      - alert: OuzelLoginsFail
+        expr: rate(ouzel_failed_logins_total[5m]) > 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $value | humanize }} logins a second fail on {{ $labels.instance }}'
+          description: A client has an old password, or somebody guesses. The audit log has the addresses and the reasons.
       - alert: OuzelGroupFallsBehind
         expr: >-
           ouzel_consumergroup_lag_sum > 10000

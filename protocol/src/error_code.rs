@@ -82,7 +82,12 @@ codes! {
     UnknownMemberId = 25, false, "the group has no such member";
     InvalidSessionTimeout = 26, false, "the session timeout is out of range";
     RebalanceInProgress = 27, false, "the group is rebalancing";
+    TopicAuthorizationFailed = 29, false, "no ACL allows this on the topic; the broker's log names the missing one";
+    GroupAuthorizationFailed = 30, false, "no ACL allows this on the group; the broker's log names the missing one";
+    ClusterAuthorizationFailed = 31, false, "no ACL allows this on the cluster; the broker's log names the missing one";
     InvalidTimestamp = 32, false, "a record's timestamp is further from the broker's clock than the topic allows";
+    UnsupportedSaslMechanism = 33, false, "the broker does not offer this SASL mechanism";
+    IllegalSaslState = 34, false, "the broker does not expect this step of a login";
     UnsupportedVersion = 35, false, "the broker does not support this version of the request";
     TopicAlreadyExists = 36, false, "a topic of this name exists";
     InvalidPartitions = 37, false, "the partition count is not legal";
@@ -96,7 +101,10 @@ codes! {
     DuplicateSequence = 46, false, "the batch is a duplicate, and its offset is no longer known";
     InvalidProducerEpoch = 47, false, "the producer was replaced by one with a higher epoch";
     InvalidTransactionState = 48, false, "this broker does not support transactions";
+    TransactionalIdAuthorizationFailed = 53, false, "no ACL allows this transactional id";
+    SecurityDisabled = 54, false, "the broker runs without a cluster token, so it has no users and no ACLs";
     StorageError = 56, true, "the broker cannot write to or read from its disk";
+    SaslAuthenticationFailed = 58, false, "the login has failed";
     UnknownProducerId = 59, false, "the broker has no state for the producer";
     NonEmptyGroup = 68, false, "the group has members";
     GroupIdNotFound = 69, false, "there is no such group";
@@ -107,6 +115,8 @@ codes! {
     GroupSubscribedToTopic = 86, false, "a member of the group reads the topic";
     InvalidRecord = 87, false, "the batch failed the broker's validation";
     ProducerFenced = 90, false, "the producer was fenced by a newer one";
+    ResourceNotFound = 91, false, "there is no such user";
+    UnacceptableCredential = 93, false, "the name or the credential of the user is not legal";
     UnknownTopicId = 100, true, "the broker does not know the topic id";
     UnknownNode = 102, false, "the cluster has no node with this id";
     FencedMemberEpoch = 110, false, "the member's epoch is fenced: the member must rejoin";
@@ -119,6 +129,7 @@ codes! {
     ShardUnavailable = 1002, true, "the shard that owns the partition is not running";
     ShuttingDown = 1003, true, "the broker is shutting down";
     MissingKey = 1004, false, "a record without a key: a compacted topic cannot keep it";
+    TlsRequired = 1005, false, "the broker requires TLS";
     Unknown = 65535, false, "an unknown error code";
 }
 

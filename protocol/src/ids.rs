@@ -71,8 +71,10 @@ impl FeatureLevel {
     pub const MOVES: FeatureLevel = FeatureLevel(2);
     /// Partitions change their slots or are rescued, followers serve reads, and nodes report on moves and disks.
     pub const SLOTS: FeatureLevel = FeatureLevel(3);
+    /// The metadata has users, ACLs and quotas, and nodes report on their security.
+    pub const SECURITY: FeatureLevel = FeatureLevel(4);
     /// The highest level that this binary supports. It supports all lower ones.
-    pub const NEWEST: FeatureLevel = Self::SLOTS;
+    pub const NEWEST: FeatureLevel = Self::SECURITY;
 }
 
 impl SetId {

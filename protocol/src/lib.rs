@@ -14,6 +14,7 @@
 //! | `kafka` | Encodes and decodes Kafka's messages, in every version. |
 //! | `native` | Encodes and decodes the frames and messages of the native protocol. |
 //! | `peer` | Encodes and decodes the messages between the nodes of a cluster. |
+//! | `access` | Defines ACLs, stored passwords and quotas. |
 //! | `error_code` | Lists the error codes of the native protocol. |
 //! | `partitioning` | Selects the partition of a key. |
 //! | `cluster_id`, `durability`, `offset_spec`, `topic_name` | Define small values and check them. |
@@ -24,6 +25,7 @@
 //! | `mutation` | Lists the deliberate faults that test the tests. No released build has them. |
 #![forbid(unsafe_code)]
 
+pub mod access;
 pub mod batch;
 pub mod cluster_id;
 pub mod codec;

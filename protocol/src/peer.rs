@@ -10,6 +10,7 @@ mod moves;
 mod operations;
 mod repair;
 mod report;
+mod security;
 
 pub use compacted::{CompactedPartition, CompactedRequest, CompactedResponse};
 pub use copy::{CopyRequest, CopyResponse, ListRequest, LiveProducer};
@@ -23,3 +24,4 @@ pub use moves::{ArriveRequest, DiskUse, MoveOutlook, MoveProgress, MoveRequest, 
 pub use operations::{Operation, operations, write_batch, write_deletion, write_fence, write_log_start};
 pub use repair::{RepairRequest, RepairResponse};
 pub use report::{Fault, NodeReport, Reason, ReportRequest};
+pub use security::{SecurityReport, Violation};

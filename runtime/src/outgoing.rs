@@ -84,6 +84,11 @@ impl Outgoing {
         self.0.parts.len()
     }
 
+    /// Returns the memory ranges in order.
+    pub fn parts(&self) -> impl Iterator<Item = &[u8]> {
+        self.0.parts.iter().map(|part| part.bytes(&self.0.own))
+    }
+
     /// Lets `write` append bytes. It may also change earlier bytes of the vector, but must not shorten it.
     ///
     /// # Panics

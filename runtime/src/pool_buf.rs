@@ -36,7 +36,13 @@ impl PoolBuf {
     /// Returns a copy of these bytes, followed by those of `next`. Both buffers are returned.
     #[must_use]
     pub fn joined(self, next: Self) -> Self {
-        let bytes = [&*self, &*next].concat();
+        [&*self, &*next].concat().into()
+    }
+}
+
+/// Bytes on the heap, which no connection counts.
+impl From<Vec<u8>> for PoolBuf {
+    fn from(bytes: Vec<u8>) -> Self {
         let length = bytes.len();
         Self::without_owner(Piece::from_heap(bytes.into(), length))
     }

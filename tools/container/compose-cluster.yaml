@@ -1,5 +1,5 @@
 # Three nodes. Kafka clients use localhost:9092, 9093 and 9094 on this host, and ouzel-0:9092 to ouzel-2:9092 in other
-# services. See docs/containers.md.
+# services, with TLS and a login. OUZEL_TOKEN_FILE names the file of the cluster token. See docs/containers.md.
 name: ouzel-cluster
 x-node: &node
   image: localhost/ouzel:0.1.0
@@ -11,6 +11,7 @@ x-node: &node
     - --native=0.0.0.0:9192,host-native=0.0.0.0:19192
     - --join=ouzel-0,ouzel-1,ouzel-2
   security_opt: ["seccomp=./seccomp.json", "no-new-privileges"]
+  secrets: [ouzel-token]
   cap_drop: [ALL]
   read_only: true
   # Needs no majority, so that services that depend on a node can start while another node is down.
@@ -25,6 +26,7 @@ services:
     <<: *node
     environment:
       OUZEL_NODE_ID: "0"
+      OUZEL_TOKEN_FILE: /run/secrets/ouzel-token
       OUZEL_ADVERTISE: ouzel-0,host-kafka=127.0.0.1:9092,host-native=127.0.0.1:9192
     ports: ["127.0.0.1:9092:19092", "127.0.0.1:9191:9191", "127.0.0.1:9192-9194:19192-19194"]
     volumes: ["data-0:/var/lib/ouzel"]
@@ -32,6 +34,7 @@ services:
     <<: *node
     environment:
       OUZEL_NODE_ID: "1"
+      OUZEL_TOKEN_FILE: /run/secrets/ouzel-token
       OUZEL_ADVERTISE: ouzel-1,host-kafka=127.0.0.1:9093,host-native=127.0.0.1:9292
     ports: ["127.0.0.1:9093:19092", "127.0.0.1:9291:9191", "127.0.0.1:9292-9294:19192-19194"]
     volumes: ["data-1:/var/lib/ouzel"]
@@ -39,9 +42,14 @@ services:
     <<: *node
     environment:
       OUZEL_NODE_ID: "2"
+      OUZEL_TOKEN_FILE: /run/secrets/ouzel-token
       OUZEL_ADVERTISE: ouzel-2,host-kafka=127.0.0.1:9094,host-native=127.0.0.1:9392
     ports: ["127.0.0.1:9094:19092", "127.0.0.1:9391:9191", "127.0.0.1:9392-9394:19192-19194"]
     volumes: ["data-2:/var/lib/ouzel"]
+secrets:
+  ouzel-token:
+    # The file keeps its mode, and user 65532 must read it. So keep it readable, in a directory that is private.
+    file: "${OUZEL_TOKEN_FILE:?name the file of the cluster token, see docs/containers.md}"
 volumes:
   data-0:
   data-1:

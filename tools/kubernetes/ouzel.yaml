@@ -1,4 +1,5 @@
-# Three nodes, for Kubernetes 1.28 or newer. Kafka clients use ouzel:9092. See docs/containers.md.
+# Three nodes, for Kubernetes 1.28 or newer. Kafka clients use ouzel:9092, with TLS and a login.
+# The pods wait for the Secret ouzel-token with the cluster token. See docs/containers.md.
 apiVersion: v1
 kind: Service
 metadata:
@@ -68,12 +69,17 @@ spec:
                 fieldRef: { fieldPath: metadata.namespace }
             - name: DOMAIN
               value: ouzel-nodes.$(NAMESPACE).svc.cluster.local
+            # A variable and not a flag, so that the commands of `kubectl exec` log in with it too.
+            - name: OUZEL_TOKEN_FILE
+              value: /etc/ouzel-token/token
           args:
             - serve
             - --node-id=$(INDEX)
             - --advertise=ouzel-$(INDEX).$(DOMAIN)
             # With more replicas, list all of them.
             - --join=ouzel-0.$(DOMAIN),ouzel-1.$(DOMAIN),ouzel-2.$(DOMAIN)
+            # Clients check the name of the Service in the certificate.
+            - --set=tls.names=ouzel,ouzel.$(NAMESPACE),ouzel.$(NAMESPACE).svc,ouzel.$(NAMESPACE).svc.cluster.local
             - --shards=2
             - --set=memory.bytes.max=512MiB
           ports:
@@ -100,6 +106,11 @@ spec:
             capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: data, mountPath: /var/lib/ouzel }
+            # Without subPath, so that a rotated token reaches the running pods.
+            - { name: token, mountPath: /etc/ouzel-token, readOnly: true }
+      volumes:
+        - name: token
+          secret: { secretName: ouzel-token, defaultMode: 0440 }
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -119,7 +130,7 @@ spec:
   selector:
     matchLabels: { app.kubernetes.io/name: ouzel }
 ---
-# No port has authentication. Pods of this namespace reach the ports for clients, and only the nodes reach the others.
+# Pods of this namespace reach the ports for clients, and only the nodes reach the others.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use ouzel_client::{Admin, Client, ClientConfig, NewTopic, OffsetSpec};
+use ouzel_client::{Address, Admin, Client, ClientSecurity, NewTopic, OffsetSpec};
 use ouzel_protocol::native::{Api, FetchPartition, FetchRequest, FetchResponse};
 use ouzel_protocol::{Durability, LeaderEpoch, Offset, PartitionIndex, TopicId};
 use parking_lot::Mutex;
@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use super::ledger::{Ledger, Loss, LostRecords, Violation};
 use super::load::for_each_record;
 use crate::topic::DURABILITY_KEY;
-use crate::wire::Wire;
+use crate::wire::{Wire, client_config};
 
 /// The topics, one for each durability level.
 pub(super) const TOPICS: [(&str, Durability); 2] =
@@ -45,6 +45,8 @@ pub(super) struct Target {
 #[derive(Clone, Debug)]
 pub(super) struct Layout {
     pub(super) bootstrap: String,
+    /// TLS and the login of all connections.
+    pub(super) security: ClientSecurity,
     pub(super) partitions: Vec<Target>,
 }
 
@@ -54,8 +56,8 @@ pub(super) fn partition_names() -> Vec<(String, Durability)> {
     TOPICS.into_iter().flat_map(of_topic).collect()
 }
 
-pub(super) async fn create_topics(bootstrap: &str) -> Result<()> {
-    let admin = Client::connect(bootstrap, ClientConfig::default()).await?.admin();
+pub(super) async fn create_topics(bootstrap: &str, security: &ClientSecurity) -> Result<()> {
+    let admin = Client::connect(bootstrap, client_config(security)).await?.admin();
     for (name, durability) in TOPICS {
         let topic = NewTopic::named(name)
             .partitions(PARTITIONS)
@@ -71,8 +73,8 @@ pub(super) async fn create_topics(bootstrap: &str) -> Result<()> {
 }
 
 /// Requests the addresses of all partitions. Fails if a topic, a partition or a leader is missing.
-pub(super) async fn discover(bootstrap: &str) -> Result<Layout> {
-    let admin = Client::connect(bootstrap, ClientConfig::default()).await?.admin();
+pub(super) async fn discover(bootstrap: &str, security: &ClientSecurity) -> Result<Layout> {
+    let admin = Client::connect(bootstrap, client_config(security)).await?.admin();
     let response = admin.metadata(Some(TOPICS.iter().map(|(topic, _)| (*topic).to_owned()).collect())).await?;
     let mut partitions = Vec::new();
     for (topic, _) in TOPICS {
@@ -92,11 +94,11 @@ pub(super) async fn discover(bootstrap: &str) -> Result<Layout> {
                 topic_id: info.topic_id,
                 partition: index,
                 leader_epoch: metadata.leader_epoch,
-                address: format!("{}:{port}", node.host),
+                address: Address::new(node.host.as_str(), *port).to_string(),
             });
         }
     }
-    Ok(Layout { bootstrap: bootstrap.to_owned(), partitions })
+    Ok(Layout { bootstrap: bootstrap.to_owned(), security: security.clone(), partitions })
 }
 
 /// Reads every partition from its log start to its high watermark, from the shard that owns it, and compares the
@@ -107,14 +109,14 @@ pub(super) async fn check_everything(
     ledger: &Mutex<Ledger>,
     loss: Loss,
 ) -> Result<(Vec<Offset>, LostRecords)> {
-    let admin = Client::connect(layout.bootstrap.as_str(), ClientConfig::default()).await?.admin();
+    let admin = Client::connect(layout.bootstrap.as_str(), client_config(&layout.security)).await?.admin();
     let mut wires: HashMap<&str, Wire> = HashMap::new();
     let mut ends = Vec::new();
     ledger.lock().begin_pass();
     for (partition_index, target) in layout.partitions.iter().enumerate() {
         let address = target.address.as_str();
         if !wires.contains_key(address) {
-            wires.insert(address, Wire::connect(address).await?);
+            wires.insert(address, Wire::connect(address, &layout.security).await?);
         }
         let wire = wires.get_mut(address).context("it was opened above")?;
         let start = list_offset(&admin, target, OffsetSpec::Earliest).await?;
@@ -158,7 +160,7 @@ pub(super) async fn check_everything(
 /// Reads the start of every partition that is not empty. Others may produce meanwhile.
 pub(super) async fn read_starts(layout: &Layout, ledger: &Mutex<Ledger>) -> Result<()> {
     for (partition_index, target) in layout.partitions.iter().enumerate() {
-        let mut wire = Wire::connect(&target.address).await?;
+        let mut wire = Wire::connect(&target.address, &layout.security).await?;
         let (pieces, high_watermark) = fetch(&mut wire, target, Offset::ZERO).await?;
         let mut count = 0;
         for_each_record(&pieces, |epoch, record| {

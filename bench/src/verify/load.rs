@@ -239,7 +239,7 @@ impl Producer {
     }
 
     async fn open(&mut self, address: &str) -> Result<()> {
-        let Wire { reader, writer, .. } = Wire::connect(address).await?;
+        let Wire { reader, writer, .. } = Wire::connect(address, &self.shared.layout.security).await?;
         let line = ProducerConnection {
             writer,
             pending: PendingRequests::default(),
@@ -357,7 +357,7 @@ fn refuse(shared: &Shared, key: BatchKey, error: ErrorCode) -> Result<()> {
 /// Reads all partitions through the public port and enters the records into the ledger. They must never change
 /// (docs/rules.md J10).
 async fn watch(shared: &Shared, mut positions: Vec<Offset>) -> Result<()> {
-    let mut wire = Wire::connect(&shared.layout.bootstrap).await?;
+    let mut wire = Wire::connect(&shared.layout.bootstrap, &shared.layout.security).await?;
     // Continues until the connection breaks, even after the disk has died: records that are read then must not change
     // either.
     loop {

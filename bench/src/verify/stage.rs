@@ -70,6 +70,7 @@ impl<'a> Stage<'a> {
             shards: Some(shards),
             data_dir: disk.as_ref().map(|disk| disk.mount().join("data")),
             parent: Some(parent),
+            token_file: args.token_file.clone(),
             // The journal is small, so that it wraps.
             arguments: vec!["--set".into(), "journal.bytes.max=32MiB".into()],
             // A program reads the log, so it must have no colours.
@@ -81,8 +82,8 @@ impl<'a> Stage<'a> {
         let ends = vec![Offset::ZERO; names.len()];
         let ledger = Arc::new(Mutex::new(Ledger::new(seed, PRODUCERS, names)));
         let layout = runtime.block_on(async {
-            layout::create_topics(&bootstrap).await?;
-            layout::discover(&bootstrap).await
+            layout::create_topics(&bootstrap, &args.security).await?;
+            layout::discover(&bootstrap, &args.security).await
         })?;
         let stage = Stage {
             args,
@@ -175,7 +176,7 @@ impl<'a> Stage<'a> {
     /// Compares all records that the restarted broker stores with the ledger.
     pub(super) fn read_everything(&mut self, loss: Loss) -> Result<LostRecords> {
         let bootstrap = self.embedded.bootstrap().to_owned();
-        self.layout = self.within(layout::discover(&bootstrap))?;
+        self.layout = self.within(layout::discover(&bootstrap, &self.args.security))?;
         self.note_start()?;
         let (ends, lost) = self
             .within(layout::check_everything(&self.layout, &self.ledger, loss))

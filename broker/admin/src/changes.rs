@@ -1,24 +1,23 @@
 //! Changes over HTTP: of topics, of their records and of groups. Owns their JSON. Commands about topics are proposed on
 //! shard 0. Records and groups go through a client (`remote.rs`), so the checks for all clients apply.
 
-use std::collections::BTreeMap;
-use std::convert::Infallible;
-use std::net::SocketAddr;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::extract::{FromRequestParts, State};
-use axum::http::request::Parts;
-use axum::http::{StatusCode, header};
-use ouzel_broker::handle::Requester;
+use axum::extract::State;
+use axum::http::StatusCode;
 use ouzel_broker_core::Command;
-use ouzel_client::{Client, ClientError, ProducerConfig, Record, ResetTo};
+use ouzel_broker_core::access::Resource;
+use ouzel_client::{Client, ClientError, OffsetReset, ProducerConfig, Record, ResetTo};
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::{Offset, PartitionIndex, ShardIndex, TopicId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::Admin;
+use super::gate::HttpClient;
 use super::remote::{CLIENT_TIMEOUT, Failure, RemoteClient};
 use super::responses::{HandlerResult, PathParams, Refusal, json_of, with_status};
 use super::topics;
@@ -92,30 +91,9 @@ struct MovedOffset {
     to: u64,
 }
 
-/// The client of a request, for the log of changes.
-pub(super) struct HttpClient {
-    address: SocketAddr,
-    user_agent: String,
-}
-
-impl HttpClient {
-    pub(super) fn requester(&self) -> Requester {
-        Requester::new(self.address, "http", &self.user_agent)
-    }
-}
-
-impl<S: Sync> FromRequestParts<S> for HttpClient {
-    type Rejection = Infallible;
-
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
-        let address = *parts.extensions.get().expect("the server adds the address to each request");
-        let user_agent = parts.headers.get(header::USER_AGENT).and_then(|value| value.to_str().ok());
-        Ok(Self { address, user_agent: user_agent.unwrap_or_default().to_owned() })
-    }
-}
-
 pub(super) async fn create(State(admin): State<Arc<Admin>>, client: HttpClient, body: Bytes) -> HandlerResult {
     let NewTopic { topic, partitions, configs } = parse(&body, "create a topic")?;
+    client.authorizer.check_cluster_or_topic(Operation::Create, &topic)?;
     let topic_id = TopicId(rand::random::<u128>().max(1));
     let command = Command::CreateTopic {
         name: topic.clone(),
@@ -124,13 +102,13 @@ pub(super) async fn create(State(admin): State<Arc<Admin>>, client: HttpClient, 
         replication_factor: 0,
         configs: configs.into_iter().collect(),
     };
-    let shortfall = propose(&admin, client, command, &topic, "created").await?;
+    let shortfall = propose(&admin, &client, command, &topic, "created").await?;
     let created = json!({
         "topic": topic,
         "topic_id": topic_id.to_string(),
         "created": true,
         "shortfall": shortfall,
-        "warnings": warnings(&admin, &topic).await,
+        "warnings": warnings(&admin, &client, &topic).await,
     });
     Ok(with_status(StatusCode::CREATED, &created))
 }
@@ -141,7 +119,7 @@ pub(super) async fn delete(
     PathParams(topic): PathParams<String>,
 ) -> HandlerResult {
     let command = Command::DeleteTopic { name: topic.clone() };
-    let shortfall = propose(&admin, client, command, &topic, "deleted").await?;
+    let shortfall = propose(&admin, &client, command, &topic, "deleted").await?;
     Ok(json_of(&json!({ "topic": topic, "deleted": true, "shortfall": shortfall })))
 }
 
@@ -152,9 +130,15 @@ pub(super) async fn alter(
     body: Bytes,
 ) -> HandlerResult {
     let TopicChange { partitions, configs } = parse(&body, "change a topic")?;
+    if partitions.is_some() {
+        client.authorizer.check(Operation::Alter, Resource::topic(&topic))?;
+    }
+    if partitions.is_none() || !configs.is_empty() {
+        client.authorizer.check(Operation::AlterConfigs, Resource::topic(&topic))?;
+    }
     let command = Command::AlterTopic { name: topic.clone(), partitions, configs: configs.into_iter().collect() };
-    let shortfall = propose(&admin, client, command, &topic, "changed").await?;
-    let warnings = warnings(&admin, &topic).await;
+    let shortfall = propose(&admin, &client, command, &topic, "changed").await?;
+    let warnings = warnings(&admin, &client, &topic).await;
     Ok(json_of(&json!({ "topic": topic, "changed": true, "shortfall": shortfall, "warnings": warnings })))
 }
 
@@ -177,9 +161,28 @@ pub(super) async fn reset_group(
     body: Bytes,
 ) -> HandlerResult {
     let reset: Reset = parse(&body, "reset offsets")?;
-    let remote = RemoteClient::new(&admin, limits::ADMIN_TASK_MS_MAX).on_behalf_of(client.address);
-    let moved = remote.ask(|client| reset_offsets(client, &group, &reset)).await;
-    let mut moved = moved.map_err(|failure| failed(&format!("group {group}"), "reset", failure))?;
+    let may_read = |topic: &str| client.authorizer.check(Operation::Read, Resource::topic(topic));
+    reset.topic.as_deref().map_or(Ok(()), may_read)?;
+    let remote = RemoteClient::new(&admin, limits::ADMIN_TASK_MS_MAX).on_behalf_of(&client);
+    let not_reset = |failure| failed(&format!("group {group}"), "reset", failure);
+    let mut plan = remote.ask(|remote| plan_reset(remote, &group, &reset)).await.map_err(not_reset)?;
+    plan.retain(|change| client.authorizer.sees_topic(&change.at.topic));
+    let topics = BTreeSet::from_iter(plan.iter().map(|change| &*change.at.topic));
+    topics.iter().copied().try_for_each(may_read)?;
+    if !reset.dry_run && !plan.is_empty() {
+        remote.ask(|remote| async { remote.admin().reset_offsets(&group, &plan).await }).await.map_err(not_reset)?;
+        audit(
+            &client,
+            format_args!("set offsets of group {group} in topic {}", Vec::from_iter(topics).join(", topic ")),
+        );
+    }
+    let moved = plan.iter().map(|change| MovedOffset {
+        topic: change.at.topic.to_string(),
+        partition: change.at.partition.0,
+        from: change.from.map(|offset| offset.0),
+        to: change.to.0,
+    });
+    let mut moved = Vec::from_iter(moved);
     let left_out = moved.len().saturating_sub(limits::ADMIN_ROW_COUNT_MAX);
     moved.truncate(limits::ADMIN_ROW_COUNT_MAX);
     Ok(json_of(&json!({ "group": group, "dry_run": reset.dry_run, "offsets": moved, "left_out": left_out })))
@@ -190,9 +193,10 @@ pub(super) async fn delete_group(
     client: HttpClient,
     PathParams(group): PathParams<String>,
 ) -> HandlerResult {
-    let remote = RemoteClient::new(&admin, limits::ADMIN_TASK_MS_MAX).on_behalf_of(client.address);
+    let remote = RemoteClient::new(&admin, limits::ADMIN_TASK_MS_MAX).on_behalf_of(&client);
     let deleted = remote.ask(|client| async { client.admin().delete_group(&group).await }).await;
     deleted.map_err(|failure| failed(&format!("group {group}"), "deleted", failure))?;
+    audit(&client, format_args!("delete group {group}"));
     Ok(json_of(&json!({ "group": group, "deleted": true })))
 }
 
@@ -213,8 +217,8 @@ async fn send_record(
     producer.send(record).await.map(|sent| (sent.partition, sent.offset))
 }
 
-/// Plans a reset of a group without members. Commits the plan unless the reset is a dry run.
-async fn reset_offsets(client: &Client, group: &str, reset: &Reset) -> Result<Vec<MovedOffset>, ClientError> {
+/// Plans a reset of a group without members.
+async fn plan_reset(client: &Client, group: &str, reset: &Reset) -> Result<Vec<OffsetReset>, ClientError> {
     let to = match reset.to {
         ResetTarget::Earliest => ResetTo::Earliest,
         ResetTarget::Latest => ResetTo::Latest,
@@ -222,17 +226,7 @@ async fn reset_offsets(client: &Client, group: &str, reset: &Reset) -> Result<Ve
         ResetTarget::Timestamp(ms) => ResetTo::Timestamp(i64::try_from(ms).unwrap_or(i64::MAX)),
         ResetTarget::Shift(by) => ResetTo::Shift(by),
     };
-    let plan = client.admin().plan_offset_reset(group, reset.topic.as_deref().as_slice(), to).await?;
-    if !reset.dry_run {
-        client.admin().reset_offsets(group, &plan).await?;
-    }
-    let moved = plan.iter().map(|change| MovedOffset {
-        topic: change.at.topic.to_string(),
-        partition: change.at.partition.0,
-        from: change.from.map(|offset| offset.0),
-        to: change.to.0,
-    });
-    Ok(moved.collect())
+    client.admin().plan_offset_reset(group, reset.topic.as_deref().as_slice(), to).await
 }
 
 pub(super) fn parse<T: DeserializeOwned>(body: &[u8], purpose: &str) -> Result<T, Refusal> {
@@ -245,12 +239,12 @@ pub(super) fn parse<T: DeserializeOwned>(body: &[u8], purpose: &str) -> Result<T
 /// empty. If the response does not arrive in time, the change may still be made.
 async fn propose(
     admin: &Admin,
-    client: HttpClient,
+    client: &HttpClient,
     command: Command,
     topic: &str,
     done: &str,
 ) -> Result<String, Refusal> {
-    propose_about(admin, &client, command, &format!("topic {topic}"), done).await
+    propose_about(admin, client, command, &format!("topic {topic}"), done).await
 }
 
 /// Does the same as [`propose`], for any subject.
@@ -268,9 +262,16 @@ pub(super) async fn propose_about(
 }
 
 /// Returns the warnings for the settings of a topic that was just changed; `None` if they cannot be read.
-async fn warnings(admin: &Admin, topic: &str) -> Option<Map<String, Value>> {
+async fn warnings(admin: &Admin, client: &HttpClient, topic: &str) -> Option<Map<String, Value>> {
     let image = admin.calls().view().await.ok()?.image;
-    image.topic_named(topic).map(|topic| topics::warnings(topic))
+    image.topic_named(topic).filter(|_| client.sees_settings(topic)).map(|topic| topics::warnings(topic))
+}
+
+/// Records the person behind a change of the remote client. The coordinator records only the user of the token.
+fn audit(client: &HttpClient, change: std::fmt::Arguments<'_>) {
+    if client.authorizer.audited_principal().is_some() {
+        client.requester().log(change);
+    }
 }
 
 fn failed(subject: &str, done: &str, Failure { code, message }: Failure) -> Refusal {

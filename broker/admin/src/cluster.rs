@@ -15,13 +15,14 @@ use ouzel_protocol::native::{Finding, Health, TopicHealth};
 use serde_json::{Map, Value, json};
 
 use super::Admin;
+use super::gate::HttpClient;
 use super::responses::{HandlerResult, json_of};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 use crate::process;
 
 type SnapshotResult = Result<Box<ShardSnapshot>, NoResponse>;
 
-pub(super) async fn cluster(State(admin): State<Arc<Admin>>) -> HandlerResult {
+pub(super) async fn cluster(State(admin): State<Arc<Admin>>, client: HttpClient) -> HandlerResult {
     let mut calls = admin.calls();
     let view = calls.view().await?;
     let (health, responses) = join(admin.calls().health(&view, true), calls.all(ShardHandle::snapshot)).await;
@@ -34,7 +35,7 @@ pub(super) async fn cluster(State(admin): State<Arc<Admin>>) -> HandlerResult {
     let nodes = [own(&admin, &view, uptime_ms, &shards)].into_iter().chain(others);
     let nodes: Vec<Value> = nodes.map(|node| with_health(node, &health)).collect();
     Ok(json_of(&json!({
-        "health": verdict(&health),
+        "health": verdict(&health, &client),
         "cluster_id": view.image.cluster_id().map(|cluster_id| cluster_id.to_string()),
         "feature_level": view.image.level().0,
         "moves": view.image.move_count(),
@@ -48,12 +49,13 @@ pub(super) async fn cluster(State(admin): State<Arc<Admin>>) -> HandlerResult {
 }
 
 /// Returns the verdict with its reasons, and the names of the topics in each state.
-fn verdict(health: &Health) -> Value {
+fn verdict(health: &Health, client: &HttpClient) -> Value {
     let findings = |findings: &[Finding]| -> Value {
         findings.iter().map(|Finding { what, advice }| json!({ "what": what, "advice": advice })).collect()
     };
     let topics = |count: fn(&TopicHealth) -> u32| -> Value {
-        let affected = health.topics.iter().filter(|topic| count(topic) > 0);
+        let affected =
+            health.topics.iter().filter(|topic| count(topic) > 0 && client.authorizer.sees_topic(&topic.name));
         affected.take(ADMIN_ROW_COUNT_MAX).map(|topic| topic.name.as_str()).collect()
     };
     json!({

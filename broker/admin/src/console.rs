@@ -2,14 +2,12 @@
 //! their content types and the limits for browsers: nothing from another host, nothing inline, no display in a frame.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::Arc;
 
-use axum::Router;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::MethodFilter;
 
-use super::Admin;
+use super::gate::{Need, Routes};
 
 /// The content security policy: scripts, styles and requests of this server alone.
 const POLICY: &str =
@@ -58,15 +56,18 @@ assets! {
     "/console/settings.js" = "settings.js" as SCRIPT;
     "/console/reset.js" = "reset.js" as SCRIPT;
     "/console/groups.js" = "groups.js" as SCRIPT;
+    "/console/session.js" = "session.js" as SCRIPT;
+    "/console/access.js" = "access.js" as SCRIPT;
     "/console/shards.js" = "shards.js" as SCRIPT;
     "/console/configuration.js" = "configuration.js" as SCRIPT;
 }
 
-/// Returns a router that serves each file at its path.
-pub(super) fn pages() -> Router<Arc<Admin>> {
-    ASSETS.iter().fold(Router::new(), |router, asset| {
+/// Adds each file at its path. The files need no login, because they have its form.
+pub(super) fn pages(routes: Routes) -> Routes {
+    ASSETS.iter().fold(routes, |routes, asset| {
         let tag = tag(asset);
-        router.route(asset.path, get(async move |headers: HeaderMap| serve(asset, &tag, &headers)))
+        let handler = async move |headers: HeaderMap| serve(asset, &tag, &headers);
+        routes.add(MethodFilter::GET, asset.path, Need::Nothing, handler)
     })
 }
 

@@ -10,6 +10,7 @@ use ouzel_broker::handle::GroupDetail;
 use serde_json::{Value, json};
 
 use super::Admin;
+use super::gate::HttpClient;
 use super::groups::{Sources, lag, of_node};
 use super::remote::LOOK_MS_MAX;
 use super::responses::{HandlerResult, PathParams, Refusal, json_of};
@@ -18,27 +19,31 @@ use crate::limits::{ADMIN_LIST_BYTES_MAX, ADMIN_ROW_COUNT_MAX};
 /// Topics that the summary of one group names.
 const TOPIC_COUNT_MAX: usize = 8;
 
-pub(super) async fn all(State(admin): State<Arc<Admin>>) -> HandlerResult {
-    list(&admin, None).await
+pub(super) async fn all(State(admin): State<Arc<Admin>>, client: HttpClient) -> HandlerResult {
+    list(&admin, &client, None).await
 }
 
 /// Returns the groups that have offsets or members in a topic, with their lag in that topic.
-pub(super) async fn of_topic(State(admin): State<Arc<Admin>>, PathParams(topic): PathParams<String>) -> HandlerResult {
-    list(&admin, Some(&topic)).await
+pub(super) async fn of_topic(
+    State(admin): State<Arc<Admin>>,
+    client: HttpClient,
+    PathParams(topic): PathParams<String>,
+) -> HandlerResult {
+    list(&admin, &client, Some(&topic)).await
 }
 
-async fn list(admin: &Admin, topic: Option<&str>) -> HandlerResult {
-    let mut sources = Sources::new(admin).await?;
+async fn list(admin: &Admin, client: &HttpClient, topic: Option<&str>) -> HandlerResult {
+    let mut sources = Sources::new(admin, client).await?;
     if let Some(name) = topic {
         sources.view.image.topic_named(name).ok_or_else(|| Refusal::no_topic(name))?;
     }
-    let own = of_node(admin).await?;
+    let own = of_node(admin, client).await?;
     let mut is_complete = own.unread_count == 0 && own.group_count == own.groups.len();
     let mut names: BTreeSet<String> = own.groups.into_iter().map(|group| group.group_id).collect();
     if sources.view.image.members().len() > 1 {
         let listed = sources.remote.ask(|client| async { client.admin().list_groups(&[], &[]).await }).await;
         is_complete &= listed.is_ok() && sources.view.sets().all(|set| set.leader.is_some());
-        names.extend(listed.into_iter().flatten().map(|group| group.group_id));
+        names.extend(listed.into_iter().flatten().map(|group| group.group_id).filter(|name| client.sees_group(name)));
     }
     is_complete &= names.len() <= ADMIN_ROW_COUNT_MAX;
     let mut groups = Vec::new();

@@ -9,28 +9,29 @@ use axum::extract::State;
 use ouzel_broker::handle::{
     CoordinatorError, GroupDetail, GroupsSnapshot, PartitionCommit, PartitionRef, View, partition_of,
 };
-use ouzel_broker_core::Partition;
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
+use ouzel_broker_core::{MetadataImage, Partition};
 use ouzel_groups::TopicName;
 use ouzel_protocol::{AssignedTopic, MemberDescription, Offset, PartitionIndex, ShardIndex};
 use serde_json::{Value, json};
 
 use super::Admin;
+use super::gate::HttpClient;
 use super::remote::{LOOK_MS_MAX, RemoteClient};
 use super::responses::{HandlerResult, PathParams, Refusal, first_rows, json_of};
 use super::shards::ShardCalls;
 use super::topics::{of_topic, statuses};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 
-pub(super) async fn list(State(admin): State<Arc<Admin>>) -> HandlerResult {
-    let GroupsSnapshot { groups, group_count, unread_count, .. } = of_node(&admin).await?;
+pub(super) async fn list(State(admin): State<Arc<Admin>>, client: HttpClient) -> HandlerResult {
+    let GroupsSnapshot { groups, group_count, unread_count, .. } = of_node(&admin, &client).await?;
     let groups = first_rows(groups.iter().map(|group| json!(group)));
     let left_out = group_count - groups.len();
     Ok(json_of(&json!({ "groups": groups, "left_out": left_out, "coordinators_not_loaded": unread_count })))
 }
 
-/// Returns the groups that this node coordinates, sorted by id and without their offsets.
-pub(super) async fn of_node(admin: &Admin) -> Result<GroupsSnapshot, Refusal> {
+/// Returns the groups that this node coordinates and that the client may describe, sorted by id and without offsets.
+pub(super) async fn of_node(admin: &Admin, client: &HttpClient) -> Result<GroupsSnapshot, Refusal> {
     let responses = admin.calls().all(|shard| shard.groups(ADMIN_ROW_COUNT_MAX, 0)).await;
     let mut groups = Vec::new();
     let mut group_count = 0;
@@ -41,6 +42,7 @@ pub(super) async fn of_node(admin: &Admin) -> Result<GroupsSnapshot, Refusal> {
         group_count += of_shard.group_count;
         unread_count += of_shard.unread_count;
     }
+    group_count -= groups.extract_if(.., |group| !client.sees_group(&group.group_id)).count();
     groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
     groups.truncate(ADMIN_ROW_COUNT_MAX);
     Ok(GroupsSnapshot { groups, group_count, unread_count, offsets_left_out: 0 })
@@ -49,6 +51,7 @@ pub(super) async fn of_node(admin: &Admin) -> Result<GroupsSnapshot, Refusal> {
 /// The sources of one response about groups: the shards of this node, and the other nodes.
 pub(super) struct Sources<'a> {
     admin: &'a Admin,
+    client: &'a HttpClient,
     pub(super) view: View,
     pub(super) remote: RemoteClient<'a>,
     /// The high watermarks of the topics that were looked up.
@@ -56,13 +59,29 @@ pub(super) struct Sources<'a> {
 }
 
 impl<'a> Sources<'a> {
-    pub(super) async fn new(admin: &'a Admin) -> Result<Self, Refusal> {
+    pub(super) async fn new(admin: &'a Admin, client: &'a HttpClient) -> Result<Self, Refusal> {
         let view = admin.calls().view().await?;
-        Ok(Self { admin, view, remote: RemoteClient::new(admin, LOOK_MS_MAX), ends: BTreeMap::new() })
+        Ok(Self { admin, client, view, remote: RemoteClient::new(admin, LOOK_MS_MAX), ends: BTreeMap::new() })
     }
 
-    /// Asks the coordinator of a group.
+    /// Asks the coordinator of a group. Leaves out the topics that the client may not describe.
     pub(super) async fn group(&self, group_id: &str) -> Result<GroupDetail, Refusal> {
+        let GroupDetail { describe, mut committed, mut committed_count } = self.whole_group(group_id).await?;
+        let authorizer = self.client.authorizer.clone();
+        committed_count -= committed.extract_if(.., |commit| !authorizer.sees_topic(commit.topic.as_str())).count();
+        let describe = Box::new(move |image: &MetadataImage, count_max| {
+            let (mut described, left_out) = describe(image, count_max);
+            for member in &mut described.members {
+                member.topics.retain(|topic| authorizer.sees_topic(topic));
+                member.assignment.retain(|topic| authorizer.sees_topic(&topic.name));
+                member.target.retain(|topic| authorizer.sees_topic(&topic.name));
+            }
+            (described, left_out)
+        });
+        Ok(GroupDetail { describe, committed, committed_count })
+    }
+
+    async fn whole_group(&self, group_id: &str) -> Result<GroupDetail, Refusal> {
         let unknown =
             || Refusal::not_found(format!("there is no group {group_id}"), "it was deleted, or it never existed");
         let topic = self.view.image.topic_named(OFFSETS_TOPIC).ok_or_else(unknown)?;
@@ -112,9 +131,10 @@ impl<'a> Sources<'a> {
 
 pub(super) async fn describe(
     State(admin): State<Arc<Admin>>,
+    client: HttpClient,
     PathParams(group_id): PathParams<String>,
 ) -> HandlerResult {
-    let mut sources = Sources::new(&admin).await?;
+    let mut sources = Sources::new(&admin, &client).await?;
     let GroupDetail { describe, committed, committed_count } = sources.group(&group_id).await?;
     let (described, members_left_out) = describe(&sources.view.image, ADMIN_ROW_COUNT_MAX);
     let (rows, left_out) = rows(&described.members, &committed, committed_count);

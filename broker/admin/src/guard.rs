@@ -1,12 +1,12 @@
-//! Protection against pages of other sites. The admin server does not authenticate clients: a client that reaches its
-//! port may read and change everything. These checks only stop a page of another site that runs in such a client's
-//! browser. `routes.rs` selects the checks for each route:
+//! Protection against pages of other sites. Without a token, a client that reaches the port may read and change
+//! everything. With one, a browser sends its cookie for the pages of all ports of the host. These checks stop a page of
+//! another site that runs in such a browser. `routes.rs` selects the checks for each route:
 //!
 //! - `/metrics`, `/health`, `/ready` and `/api/v1`: `Origin`, if present, names this server, and the browser does not
 //!   say that the request is from a page of another site.
-//! - `/api/v1`: `Host` is an IP address, `localhost`, or the name in the setting `admin` or `advertise`. If another
-//!   site points its own name at this server (DNS rebinding), its pages send that name. The other routes accept any
-//!   name.
+//! - `/api/v1`: `Host` is an IP address, `localhost`, or a name in the setting `admin`, `advertise` or `tls.names`. If
+//!   another site points its own name at this server (DNS rebinding), its pages send that name. The other routes accept
+//!   any name.
 //! - Changes: the request has a header that no form can send, and a content type that no form has. Before a browser
 //!   sends such a request from a page of another site, it asks the server for permission. This server never gives it.
 
@@ -26,7 +26,7 @@ use super::responses::Refusal;
 const CONSOLE: HeaderName = HeaderName::from_static("x-ouzel-console");
 
 /// The header in which browsers say whether a request is from a page of the same site. Other clients do not send it.
-const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+pub(super) const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// Logs a warning if other machines can reach the admin server.
 pub(super) fn warn_of_others(listens: SocketAddr) {
@@ -35,7 +35,7 @@ pub(super) fn warn_of_others(listens: SocketAddr) {
             admin = %listens,
             "the admin port is not on the loopback interface and has no authentication: anyone who reaches it can \
              read every record and delete every topic; set `admin` to 127.0.0.1 and use a tunnel, `ssh -L \
-             {port}:127.0.0.1:{port} HOST`, or restrict access to the broker's operators",
+             {port}:127.0.0.1:{port} HOST`, or give the broker a cluster token",
             port = listens.port(),
         );
     }
@@ -61,7 +61,8 @@ pub(super) async fn own_pages(
     let listeners = admin.broker.addresses().listeners.iter().map(|listener| &listener.endpoint);
     let advertised = listeners.filter(|endpoint| endpoint.protocol == ListenerProtocol::Admin);
     let advertised = advertised.filter_map(|endpoint| endpoint.host.as_deref());
-    let names: Vec<&str> = configured.into_iter().chain(advertised).collect();
+    let certified = admin.tls_names.iter().map(String::as_str);
+    let names: Vec<&str> = configured.into_iter().chain(advertised).chain(certified).collect();
     check(request.method(), request.headers(), &names)?;
     Ok(next.run(request).await)
 }
@@ -84,8 +85,8 @@ fn check(method: &Method, headers: &HeaderMap, names: &[&str]) -> Result<(), Ref
     let host = text(headers, &header::HOST).unwrap_or_default();
     let is_configured = names.iter().any(|known| known.eq_ignore_ascii_case(name(host)));
     if !(is_address(name(host)) || name(host).eq_ignore_ascii_case("localhost") || is_configured) {
-        let why = "use an IP address, localhost, or the name in the setting `admin` or `advertise`: another site's \
-             name may have been pointed at this broker";
+        let why = "use an IP address, localhost, or a name in the setting `admin`, `advertise` or `tls.names`: another \
+             site's name may have been pointed at this broker";
         return Err(forbidden(format!("only metrics and the console's files are shown under the name {host}"), why));
     }
     check_site(headers)?;

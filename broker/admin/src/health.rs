@@ -26,6 +26,10 @@ pub(super) async fn health(State(admin): State<Arc<Admin>>) -> Response {
     let shards: Vec<Value> = (0..)
         .zip(&responses)
         .map(|(shard, response): (u16, _)| match response {
+            // The error of a write may have the name of a topic.
+            Ok(response) if response.state == "poisoned" && admin.logins.is_enforcing() => {
+                json!({ "shard": shard, "state": response.state, "reason": "see /api/v1/shards" })
+            }
             Ok(response) => json!({ "shard": shard, "state": response.state, "reason": response.reason }),
             Err(why) => json!({ "shard": shard, "state": "silent", "reason": why.to_string() }),
         })

@@ -4,30 +4,37 @@
 //! nodes as a client (`remote.rs`), and decodes records with schemas in a child process (`schemas.rs`).
 //!
 //! The server listens before recovery begins, so that monitoring sees a broker that starts and not one that is missing.
-//! It ends after the shards. Its router is made of parts (`routes.rs`): a new endpoint is a new part there.
+//! It ends after the shards. A new endpoint is a new row in `routes.rs`, which names its permission.
 #![forbid(unsafe_code)]
 
+mod access;
 mod changes;
 mod cluster;
 mod configuration;
 mod connections;
 mod console;
+mod fetch;
+mod gate;
 mod group_summaries;
 mod groups;
 mod guard;
 mod health;
 mod history;
 mod limits;
+mod logins;
 mod metrics;
 mod moves;
 mod open_connections;
+pub mod presets;
 mod process;
 mod records;
 mod remote;
 mod responses;
 mod routes;
 mod schemas;
+mod security;
 mod server;
+mod session;
 mod shards;
 mod topics;
 mod verifications;
@@ -44,6 +51,9 @@ use ouzel_broker::{BrokerConfig, ShownSetting};
 use ouzel_protocol::NodeId;
 use tokio::sync::oneshot;
 
+pub use fetch::fetch_url;
+pub use presets::preset;
+pub use remote::token_security;
 pub use schemas::{SCHEMA_DECODER_COMMAND, run_schema_decoder};
 use shards::ShardCalls;
 
@@ -52,6 +62,9 @@ use shards::ShardCalls;
 struct Admin {
     broker: BrokerHandle,
     node: NodeId,
+    logins: Arc<logins::Logins>,
+    /// The names of this host in the setting `tls.names`.
+    tls_names: Vec<String>,
     started: SystemTime,
     /// Set once the node was seen to have caught up with its cluster.
     has_caught_up: AtomicBool,
@@ -93,6 +106,8 @@ impl AdminServer {
             tokio::net::TcpListener::from_std(listener)?
         };
         let admin = Arc::new(Admin {
+            logins: Arc::new(logins::Logins::new(Arc::clone(broker.security()))),
+            tls_names: config.security.names.clone(),
             broker,
             node: config.node,
             started: SystemTime::now(),

@@ -44,6 +44,16 @@ pub(crate) const ADMIN_RECORD_HEADER_COUNT_MAX: usize = 256;
 pub(crate) const ADMIN_BATCH_OPENED_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Decompressed bytes after which no further batch is opened for a response.
 pub(crate) const ADMIN_OPENED_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Sessions of the console, and passwords that need no new check.
+pub(crate) const LOGIN_COUNT_MAX: usize = 1024;
+/// Time after which a session of the console ends, in seconds.
+pub(crate) const SESSION_S_MAX: u64 = 8 * 3600;
+/// Time that a client waits for the refusal of its password.
+pub(crate) const LOGIN_FAILURE_PAUSE_MS: u64 = 100;
+/// Bytes of a client's `User-Agent` that logs and lists keep.
+pub(crate) const USER_AGENT_BYTES_MAX: usize = 255;
+/// ACLs that one request adds or deletes.
+pub(crate) const ACL_CHANGE_COUNT_MAX: usize = 100;
 
 // A whole record fits into a response: no byte becomes more than two characters, and the JSON around a header has less
 // than 128.

@@ -16,6 +16,7 @@ mod groups;
 mod health;
 mod host;
 mod requests;
+mod security;
 mod shards;
 mod table;
 mod text;
@@ -32,6 +33,7 @@ use ouzel_broker::handle::{KeptTopics, NoResponse, ShardHandle, ShardSnapshot, S
 use ouzel_broker_core::MetadataImage;
 
 use super::Admin;
+use super::gate::HttpClient;
 use super::health::unready;
 use super::shards::ShardCalls;
 use crate::limits;
@@ -55,22 +57,23 @@ fn noted<T>(known: &Mutex<BTreeMap<usize, Arc<T>>>, responses: &[Result<Arc<T>, 
     known.values().cloned().collect()
 }
 
-/// Returns all metrics.
-pub(super) async fn respond(State(admin): State<Arc<Admin>>) -> Response {
+/// Returns all metrics, except those of topics and groups that the client may not describe.
+pub(super) async fn respond(State(admin): State<Arc<Admin>>, client: HttpClient) -> Response {
     let mut calls = admin.calls();
     let view = calls.view().await.ok();
     let reports = async { admin.calls().one_slow(view.as_ref()?.shard, |shard| shard.survey(false)).await.ok() };
-    let (mut text, reports) = join(of_node(&admin, calls, view.as_ref()), reports).await;
+    let (mut text, reports) = join(of_node(&admin, &client, calls, view.as_ref()), reports).await;
     health::write(&mut text, admin.node, reports.as_ref());
     text.family(&table::READY).sample(&[], u8::from(unready(&admin).await.is_none()));
     ([(header::CONTENT_TYPE, text::CONTENT_TYPE)], text.finish()).into_response()
 }
 
 /// Returns the metrics that need no other node.
-async fn of_node(admin: &Admin, mut calls: ShardCalls<'_>, view: Option<&View>) -> Text {
+async fn of_node(admin: &Admin, client: &HttpClient, mut calls: ShardCalls<'_>, view: Option<&View>) -> Text {
     let mut text = Text::default();
     node(&mut text, admin, view.map(|view| &*view.image));
     host::write(&mut text, admin.started);
+    security::write(&mut text, admin.broker.security().metrics());
     let responses = calls.all(ShardHandle::snapshot).await;
     let responses: Vec<_> = responses.into_iter().map(|response| response.map(Arc::from)).collect();
     let known = noted(&admin.snapshot_cache.shards, &responses);
@@ -84,9 +87,9 @@ async fn of_node(admin: &Admin, mut calls: ShardCalls<'_>, view: Option<&View>) 
         let kept = Arc::new(kept_topics(&view.image));
         let responses = calls.all(|shard| shard.topics(Arc::clone(&kept))).await;
         let responses: Vec<_> = responses.into_iter().map(|response| response.map(Arc::new)).collect();
-        topics::write(&mut text, &kept, &noted(&admin.snapshot_cache.topics, &responses));
+        topics::write(&mut text, client, &kept, &noted(&admin.snapshot_cache.topics, &responses));
         let lags = groups::ask(&mut calls, view).await;
-        groups::write(&mut text, &lags);
+        groups::write(&mut text, client, &lags);
         left_out(&mut text, &view.image, &lags);
     }
     text

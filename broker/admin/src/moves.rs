@@ -16,7 +16,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Admin;
-use super::changes::{HttpClient, parse, propose_about};
+use super::changes::{parse, propose_about};
+use super::gate::HttpClient;
 use super::responses::{HandlerResult, PathParams, Refusal, json_of};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 

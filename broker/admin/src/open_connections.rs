@@ -1,8 +1,10 @@
 //! The open connections of the admin server. Their number is bounded. If it is reached, a new connection replaces the
-//! oldest idle one, so idle connections cannot keep other clients out. Owns the count and the order of age. Runs on the
-//! admin thread.
+//! oldest idle one of the host that has the most, so one host cannot keep other clients out. Owns the count and the
+//! order of age. Runs on the admin thread.
 
-use std::collections::VecDeque;
+use std::cmp::Reverse;
+use std::collections::{HashMap, VecDeque};
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -11,7 +13,7 @@ use tokio::task::JoinHandle;
 /// All open connections.
 pub(super) struct OpenConnections {
     /// The oldest is the first.
-    open: VecDeque<(JoinHandle<()>, ActiveRequests)>,
+    open: VecDeque<(JoinHandle<()>, IpAddr, ActiveRequests)>,
     count_max: usize,
 }
 
@@ -20,23 +22,39 @@ impl OpenConnections {
         Self { open: VecDeque::new(), count_max }
     }
 
-    /// Runs `connection`. If too many are open, closes the oldest idle one. If none is idle, closes the new one
-    /// instead.
+    /// Runs `connection`. If too many are open, closes an idle one. If none is idle, closes the new one instead.
     pub(super) fn admit<F: Future<Output = ()> + Send + 'static>(
         &mut self,
+        client: IpAddr,
         connection: impl FnOnce(ActiveRequests) -> F,
     ) {
-        self.open.retain(|(task, _)| !task.is_finished());
+        self.open.retain(|(task, ..)| !task.is_finished());
         if self.open.len() >= self.count_max {
-            let Some(idle) = self.open.iter().position(|(_, active_requests)| !active_requests.is_busy()) else {
+            let Some(idle) = self.replaceable() else {
                 return;
             };
-            if let Some((task, _)) = self.open.remove(idle) {
+            if let Some((task, ..)) = self.open.remove(idle) {
                 task.abort();
             }
         }
         let active_requests = ActiveRequests::default();
-        self.open.push_back((tokio::spawn(connection(active_requests.clone())), active_requests));
+        self.open.push_back((tokio::spawn(connection(active_requests.clone())), host(client), active_requests));
+    }
+
+    /// Returns the index of the oldest idle connection of the host with the most idle ones.
+    fn replaceable(&self) -> Option<usize> {
+        let idle = || self.open.iter().enumerate().filter(|(_, (.., active_requests))| !active_requests.is_busy());
+        let mut counts = HashMap::<IpAddr, usize>::new();
+        idle().for_each(|(_, (_, host, _))| *counts.entry(*host).or_default() += 1);
+        idle().min_by_key(|(_, (_, host, _))| Reverse(counts[host])).map(|(index, _)| index)
+    }
+}
+
+/// Returns the part of an address that names a host. With IPv6, one host often has a whole network of 64 bits.
+fn host(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        address @ IpAddr::V4(_) => address,
     }
 }
 
@@ -70,13 +88,24 @@ mod tests {
     use super::*;
 
     const COUNT_MAX: usize = 16;
+    const HOST: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+
+    #[tokio::test]
+    async fn a_host_with_many_connections_replaces_only_its_own() {
+        let mut connections = OpenConnections::new(COUNT_MAX);
+        connections.admit(HOST, |_| std::future::pending());
+        for last in 0..100 {
+            connections.admit([0x2001, 0xdb8, 0, 0, 0, 0, 0, last].into(), |_| std::future::pending());
+        }
+        assert_eq!(connections.open.front().map(|(_, host, _)| *host), Some(HOST));
+    }
 
     #[tokio::test]
     async fn a_new_connection_replaces_the_oldest_idle_one() {
         let mut connections = OpenConnections::new(COUNT_MAX);
         let mut first = None;
         for _ in 0..COUNT_MAX {
-            connections.admit(|active_requests| {
+            connections.admit(HOST, |active_requests| {
                 let busy = first.is_none().then(|| active_requests.begin());
                 first.get_or_insert(active_requests);
                 async move {
@@ -85,15 +114,15 @@ mod tests {
                 }
             });
         }
-        connections.admit(|_| std::future::pending());
+        connections.admit(HOST, |_| std::future::pending());
         assert_eq!(connections.open.len(), COUNT_MAX);
         assert!(
-            connections.open.front().is_some_and(|(_, active_requests)| active_requests.is_busy()),
+            connections.open.front().is_some_and(|(.., active_requests)| active_requests.is_busy()),
             "the oldest asks something"
         );
         let guards: Vec<RequestGuard> =
-            connections.open.iter().map(|(_, active_requests)| active_requests.begin()).collect();
-        connections.admit(|_| -> std::future::Pending<()> { panic!("there is no place for it") });
+            connections.open.iter().map(|(.., active_requests)| active_requests.begin()).collect();
+        connections.admit(HOST, |_| -> std::future::Pending<()> { panic!("there is no place for it") });
         drop(guards);
     }
 }

@@ -21,6 +21,7 @@ use ouzel_runtime::remote_oneshot;
 use serde_json::{Value, json};
 
 use super::Admin;
+use super::gate::HttpClient;
 use super::remote::RemoteClient;
 use super::responses::{HandlerResult, PathParams, Refusal, json_of};
 use super::schemas::{DecodedPayload, Registry};
@@ -54,6 +55,7 @@ struct RecordPage<'a> {
 
 pub(super) async fn list(
     State(admin): State<Arc<Admin>>,
+    client: HttpClient,
     PathParams((name, partition)): PathParams<(String, u32)>,
     RawQuery(query): RawQuery,
 ) -> HandlerResult {
@@ -69,6 +71,9 @@ pub(super) async fn list(
         // If the offset has not moved, another read would not find more.
         let is_end = gathered.next >= part.high_watermark || gathered.next == part.from;
         if is_end || gathered.is_full() {
+            if gathered.scanned > 0 {
+                client.authorizer.audit_read(&name);
+            }
             return Ok(json_of(&json!({
                 "topic": name,
                 "partition": partition,
@@ -107,7 +112,7 @@ async fn read(
         let leader = view.resolve(placed).leader.and_then(|node| view.address(node, ListenerProtocol::Native));
         let leader = leader.ok_or_else(|| refused(&location, ErrorCode::LeaderNotAvailable))?;
         let remote = RemoteClient::new(admin, limits::ADMIN_TASK_MS_MAX);
-        remote.look(&location, |client| from_leader::read(client, &leader, &topic.name, at, from)).await?
+        remote.look(&location, |client| from_leader::read(&remote, client, &leader, &topic.name, at, from)).await?
     };
     let opened = gathered.open(&part).await;
     part.records.clear();

@@ -1,17 +1,24 @@
 //! The requests that the admin server sends as a client of the cluster. Owns their time limit. Each HTTP request has a
-//! client of its own, which connects on first use, so an idle admin server has no connections.
+//! client of its own, which connects on first use, so an idle admin server has no connections. The client
+//! is a superuser: check the permission of the person first.
 
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
-use ouzel_client::{Client, ClientConfig, ClientError};
+use ouzel_client::{Client, ClientConfig, ClientError, ClientSecurity, Login, Tls};
 use ouzel_protocol::ErrorCode;
+use ouzel_protocol::access::TOKEN_USER;
+use ouzel_security::server::authority::token_client_config;
+use ouzel_security::{Keyring, tls};
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout_at};
 
 use super::Admin;
+use super::gate::HttpClient;
 use super::responses::Refusal;
 
+/// The beginning of the client's name.
+pub(super) const CLIENT_NAME: &str = "ouzel-console";
 /// The time limit for the requests behind a description. Pages ask again after a failure.
 pub(super) const LOOK_MS_MAX: u64 = 3_000;
 /// Less than the admin server waits for a change, so that the reader gets the client's reason.
@@ -22,7 +29,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The client of one HTTP request.
 pub(super) struct RemoteClient<'a> {
     admin: &'a Admin,
-    config: ClientConfig,
+    name: String,
     client: OnceCell<Client>,
     ends: Instant,
 }
@@ -40,13 +47,26 @@ impl<'a> RemoteClient<'a> {
     /// Starts the time limit for all requests of this client.
     pub(super) fn new(admin: &'a Admin, within_ms: u64) -> Self {
         let ends = Instant::now() + Duration::from_millis(within_ms);
-        Self { admin, config: client_config(), client: OnceCell::new(), ends }
+        Self { admin, name: CLIENT_NAME.to_owned(), client: OnceCell::new(), ends }
     }
 
     /// Adds the address of the HTTP client to the name of this client, so that the log of changes has it.
-    pub(super) fn on_behalf_of(mut self, address: SocketAddr) -> Self {
-        self.config.name = format!("{} for {address}", self.config.name);
+    pub(super) fn on_behalf_of(mut self, client: &HttpClient) -> Self {
+        self.name = format!("{CLIENT_NAME} for {}", client.address);
         self
+    }
+
+    /// Returns the settings for a new connection. Until this node enforces security, other nodes may have no token.
+    pub(super) fn config(&self) -> ClientConfig {
+        let keys = self.admin.broker.security().keys().filter(|_| self.admin.logins.is_enforcing());
+        ClientConfig {
+            name: self.name.clone(),
+            connect_timeout: CONNECT_TIMEOUT,
+            request_timeout: CLIENT_TIMEOUT,
+            operation_timeout: CLIENT_TIMEOUT,
+            security: keys.map(|keys| token_security(&keys.keyring)).unwrap_or_default(),
+            ..ClientConfig::default()
+        }
     }
 
     /// Sends a request. A failure becomes a refusal that says that `subject` cannot be shown.
@@ -70,20 +90,22 @@ impl<'a> RemoteClient<'a> {
             address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
         }
         let late = |_| Failure { code: None, message: "a leader or coordinator did not respond in time".to_owned() };
-        let client = self.client.get_or_try_init(|| Client::connect(address.to_string(), self.config.clone()));
+        let client = self.client.get_or_try_init(|| Client::connect(address.to_string(), self.config()));
         let client = timeout_at(self.ends, client).await.map_err(late)??;
         timeout_at(self.ends, request(client)).await.map_err(late)?.map_err(Into::into)
     }
 }
 
-pub(super) fn client_config() -> ClientConfig {
-    ClientConfig {
-        name: "ouzel-console".to_owned(),
-        connect_timeout: CONNECT_TIMEOUT,
-        request_timeout: CLIENT_TIMEOUT,
-        operation_timeout: CLIENT_TIMEOUT,
-        ..ClientConfig::default()
+/// Returns the TLS and the login of a client that has the cluster token. They fit every node at any address, also
+/// during a rotation.
+#[must_use]
+pub fn token_security(keyring: &Keyring) -> ClientSecurity {
+    let mut login = Login::password(TOKEN_USER, keyring.oldest().node_password());
+    if keyring.tokens().len() > 1 {
+        login = login.or_password(keyring.newest().node_password());
     }
+    let tls = Tls::new(token_client_config(keyring)).with_server_name(tls::NODE_NAME);
+    ClientSecurity { tls: Some(tls), login: Some(login) }
 }
 
 impl From<ClientError> for Failure {

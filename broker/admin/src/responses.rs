@@ -6,7 +6,7 @@ use axum::extract::{FromRequestParts, Path};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use ouzel_broker::handle::NoResponse;
+use ouzel_broker::handle::{Denial, NoResponse};
 use ouzel_protocol::{ErrorCode, ShardIndex};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -63,6 +63,12 @@ impl Refusal {
 impl From<NoResponse> for Refusal {
     fn from(why: NoResponse) -> Self {
         Self::unavailable("no shard responds", why.to_string())
+    }
+}
+
+impl From<Denial> for Refusal {
+    fn from(denial: Denial) -> Self {
+        Self::of(StatusCode::FORBIDDEN, "no ACL allows this", denial.message)
     }
 }
 

@@ -1,5 +1,5 @@
-//! The routes of the admin server. Each part of the server has a router of its own. This file merges them and selects
-//! the checks for each.
+//! The routes of the admin server, each with the permission that it needs (`gate.rs`) and with its checks against other
+//! sites (`guard.rs`).
 
 use std::sync::Arc;
 
@@ -7,13 +7,21 @@ use axum::Router;
 use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::{from_fn, from_fn_with_state, map_response};
 use axum::response::Response;
-use axum::routing::{get, post};
+use axum::routing::MethodFilter;
+use ouzel_protocol::access::Operation::{Alter, Delete, Describe, DescribeConfigs, Read, Write};
 
+use super::gate::Need::{Cluster, Filtered, Grant, Group, InBody, Nothing, Session, Status, Topic};
+use super::gate::Routes;
 use super::responses::Refusal;
 use super::{
-    Admin, changes, cluster, configuration, connections, console, group_summaries, groups, guard, health, history,
-    metrics, moves, records, topics, verifications,
+    Admin, access, changes, cluster, configuration, connections, console, group_summaries, groups, guard, health,
+    history, metrics, moves, records, security, session, topics, verifications,
 };
+
+const GET: MethodFilter = MethodFilter::GET;
+const POST: MethodFilter = MethodFilter::POST;
+const PATCH: MethodFilter = MethodFilter::PATCH;
+const DELETE: MethodFilter = MethodFilter::DELETE;
 
 /// The paths that supervisors request.
 pub(super) const PROBES: [&str; 2] = [HEALTH, READY];
@@ -22,43 +30,60 @@ const READY: &str = "/ready";
 
 /// Returns the router for all parts of the server.
 pub(super) fn router(admin: Arc<Admin>) -> Router {
-    let api = Router::new()
-        .route("/cluster", get(cluster::cluster))
-        .route("/cluster/groups", get(group_summaries::all))
-        .route("/cluster/moves", get(moves::list))
-        .route("/cluster/balance", post(moves::balance))
-        .route("/cluster/rescue", post(moves::rescue))
-        .route("/cluster/upgrade", post(moves::upgrade))
-        .route("/cluster/nodes/{node}/departure", post(moves::depart))
-        .route("/history", get(history::list))
-        .route("/shards", get(cluster::shards))
-        .route("/topics", get(topics::list).post(changes::create))
-        .route("/topics/{topic}", get(topics::describe).patch(changes::alter).delete(changes::delete))
-        .route("/topics/{topic}/settings", get(topics::settings))
-        .route("/topics/{topic}/groups", get(group_summaries::of_topic))
-        .route("/topics/{topic}/records", post(changes::produce))
-        .route("/topics/{topic}/partitions/{partition}/records", get(records::list))
-        .route("/groups", get(groups::list))
-        .route("/groups/{group}", get(groups::describe).delete(changes::delete_group))
-        .route("/groups/{group}/reset", post(changes::reset_group))
-        .route("/verifications", post(verifications::begin))
-        .route("/verifications/{id}", get(verifications::report))
-        .route("/connections", get(connections::list))
-        .route("/configuration", get(configuration::list))
-        .route_layer(from_fn_with_state(Arc::clone(&admin), guard::own_pages));
-    let watched = Router::new()
-        .route("/metrics", get(metrics::respond))
-        .route(HEALTH, get(health::health))
-        .route(READY, get(health::ready))
-        .route_layer(from_fn(guard::no_other_site));
+    let watched = Routes::new(&admin)
+        .add(GET, "/metrics", Cluster(Describe), metrics::respond)
+        .add(GET, HEALTH, Nothing, health::health)
+        .add(GET, READY, Nothing, health::ready);
     Router::new()
-        .merge(watched)
-        .merge(console::pages())
-        .nest("/api/v1", api)
+        .merge(watched.finish().route_layer(from_fn(guard::no_other_site)))
+        .merge(console::pages(Routes::new(&admin)).finish())
+        .nest("/api/v1", api(&admin).finish().route_layer(from_fn_with_state(Arc::clone(&admin), guard::own_pages)))
         .fallback(unknown)
         .method_not_allowed_fallback(not_allowed)
         .layer(map_response(as_it_says))
         .with_state(admin)
+}
+
+fn api(admin: &Arc<Admin>) -> Routes {
+    Routes::new(admin)
+        .add(GET, "/cluster", Cluster(Describe), cluster::cluster)
+        .add(GET, "/cluster/groups", Filtered, group_summaries::all)
+        .add(GET, "/cluster/moves", Cluster(Describe), moves::list)
+        .add(POST, "/cluster/balance", Cluster(Alter), moves::balance)
+        .add(POST, "/cluster/rescue", Cluster(Alter), moves::rescue)
+        .add(POST, "/cluster/upgrade", Cluster(Alter), moves::upgrade)
+        .add(POST, "/cluster/nodes/{node}/departure", Cluster(Alter), moves::depart)
+        .add(GET, "/history", Cluster(Describe), history::list)
+        .add(GET, "/shards", Cluster(Describe), cluster::shards)
+        .add(GET, "/topics", Filtered, topics::list)
+        .add(POST, "/topics", InBody, changes::create)
+        .add(GET, "/topics/{topic}", Topic(Describe), topics::describe)
+        .add(PATCH, "/topics/{topic}", InBody, changes::alter)
+        .add(DELETE, "/topics/{topic}", Topic(Delete), changes::delete)
+        .add(GET, "/topics/{topic}/settings", Topic(DescribeConfigs), topics::settings)
+        .add(GET, "/topics/{topic}/groups", Topic(Describe), group_summaries::of_topic)
+        .add(POST, "/topics/{topic}/records", Topic(Write), changes::produce)
+        .add(GET, "/topics/{topic}/partitions/{partition}/records", Topic(Read), records::list)
+        .add(GET, "/groups", Filtered, groups::list)
+        .add(GET, "/groups/{group}", Group(Describe), groups::describe)
+        .add(DELETE, "/groups/{group}", Group(Delete), changes::delete_group)
+        .add(POST, "/groups/{group}/reset", Group(Read), changes::reset_group)
+        .add(POST, "/verifications", Cluster(Alter), verifications::begin)
+        .add(GET, "/verifications/{id}", Cluster(Alter), verifications::report)
+        .add(GET, "/connections", Cluster(Describe), connections::list)
+        .add(GET, "/configuration", Cluster(DescribeConfigs), configuration::list)
+        .add(GET, "/security", Status, security::status)
+        .add(POST, "/security/enforce", Grant, security::enforce)
+        .add(GET, "/users", Cluster(Describe), access::users)
+        .add(POST, "/users", Grant, access::create_user)
+        .add(PATCH, "/users/{user}", Grant, access::set_password)
+        .add(DELETE, "/users/{user}", Grant, access::delete_user)
+        .add(GET, "/acls", Cluster(Describe), access::acls)
+        .add(POST, "/acls", Grant, access::create_acls)
+        .add(DELETE, "/acls", Grant, access::delete_acls)
+        .add(GET, "/session", Session, session::describe)
+        .add(POST, "/session", Session, session::begin)
+        .add(DELETE, "/session", Nothing, session::end)
 }
 
 /// Forbids browsers to guess a content type other than the one in the response.
@@ -71,7 +96,7 @@ async fn unknown(uri: Uri) -> Refusal {
     Refusal::not_found(
         format!("nothing is served at {}", uri.path()),
         "valid paths are the console at /, /metrics, /health, /ready and, under /api/v1, cluster, shards, topics, \
-         groups, history, connections and configuration",
+         groups, history, connections, configuration, security, users and acls",
     )
 }
 

@@ -1,9 +1,10 @@
 //! The HTTP server of the admin port. Accepts connections, limits them, and passes requests to the router. Owns every
 //! limit: connections, concurrent requests, size and time of a header and of a body, time of a request, age of a
-//! connection. A request waits for its turn only after its body is read, so that a slow body delays no other request.
-//! The turn ends when the response is written (`server/delivery.rs`). Runs on the admin thread.
+//! connection. A request waits for its turn only after its body is read and its password is checked, so that neither
+//! delays another request. The turn ends when the response is written (`server/delivery.rs`). Runs on the admin thread.
 
 mod delivery;
+mod opening;
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -21,11 +22,13 @@ use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use ouzel_broker::handle::SecurityMode;
 use ouzel_broker::{ADMIN_CONNECTION_COUNT_MIN, LogLimit};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{sleep, timeout};
 
+use super::logins::{Logins, Origin};
 use super::open_connections::{ActiveRequests, OpenConnections};
 use super::responses::Refusal;
 use super::{Admin, guard, routes};
@@ -45,11 +48,13 @@ const _: () = assert!(3 * limits::ADMIN_REQUEST_COUNT_MAX + 2 * PROBE_COUNT_MAX 
 
 /// Handles requests until `ended` gets a message or its sender is dropped.
 pub(super) async fn serve(listener: TcpListener, admin: Arc<Admin>, mut ended: oneshot::Receiver<()>) {
-    if let Ok(listens) = listener.local_addr() {
+    if let Ok(listens) = listener.local_addr()
+        && admin.broker.security().mode() == SecurityMode::Open
+    {
         guard::warn_of_others(listens);
     }
     let mut open = OpenConnections::new(admin.broker.admin_connections_max());
-    let server = Server::new(routes::router(admin));
+    let server = Server::new(Arc::clone(&admin.logins), routes::router(admin));
     let started = std::time::Instant::now();
     let not_accepted = LogLimit::default();
     loop {
@@ -60,7 +65,7 @@ pub(super) async fn serve(listener: TcpListener, admin: Arc<Admin>, mut ended: o
             accepted = listener.accept() => accepted,
         };
         match accepted {
-            Ok((stream, _)) => open.admit(|active_requests| {
+            Ok((stream, address)) => open.admit(address.ip(), |active_requests| {
                 let age = Duration::from_millis(limits::ADMIN_CONNECTION_MS_MAX);
                 server.clone().connection(stream, active_requests, sleep(age))
             }),
@@ -77,6 +82,7 @@ pub(super) async fn serve(listener: TcpListener, admin: Arc<Admin>, mut ended: o
 
 #[derive(Clone)]
 struct Server {
+    logins: Arc<Logins>,
     router: Router,
     /// Concurrent requests. Each keeps its turn until its response is written.
     turns: Arc<Semaphore>,
@@ -86,9 +92,10 @@ struct Server {
 }
 
 impl Server {
-    fn new(router: Router) -> Self {
+    fn new(logins: Arc<Logins>, router: Router) -> Self {
         let turns = |count| Arc::new(Semaphore::new(count));
         Self {
+            logins,
             router,
             turns: turns(limits::ADMIN_REQUEST_COUNT_MAX),
             probe_turns: turns(PROBE_COUNT_MAX),
@@ -100,14 +107,15 @@ impl Server {
     /// one.
     async fn connection(self, stream: TcpStream, active_requests: ActiveRequests, aged: impl Future<Output = ()>) {
         let Ok(address) = stream.peer_addr() else { return };
+        let Some((stream, has_tls)) = opening::open(stream, address, &self.logins.security).await else { return };
+        let origin = Origin { address, has_tls };
         let (socket, handing) = Socket::new(stream, self.part);
-        let service = service_fn(move |mut request: Request<Incoming>| {
-            request.extensions_mut().insert(address);
+        let service = service_fn(move |request: Request<Incoming>| {
             let server = self.clone();
             let active_requests = active_requests.clone();
             let handing = handing.clone();
             async move {
-                let (response, guards) = server.respond(request, &active_requests).await;
+                let (response, guards) = server.respond(request, origin, &active_requests).await;
                 Ok::<_, Infallible>(response.map(|whole| Parts::of(whole, guards, handing)))
             }
         });
@@ -132,29 +140,49 @@ impl Server {
     /// Returns the response, and the guards to keep until it is written. The connection is busy once its request has
     /// its turn. Clients that send half a request or wait for their turn are idle, so they cannot keep a supervisor
     /// out.
-    async fn respond(self, request: Request<Incoming>, active_requests: &ActiveRequests) -> (Response, ResponseGuards) {
-        let Self { router, turns, probe_turns, .. } = self;
+    async fn respond(
+        self,
+        request: Request<Incoming>,
+        origin: Origin,
+        active_requests: &ActiveRequests,
+    ) -> (Response, ResponseGuards) {
         let path = request.uri().path().to_owned();
-        let turns = if routes::PROBES.contains(&path.as_str()) { probe_turns } else { turns };
+        let is_probe = routes::PROBES.contains(&path.as_str());
         let responded = timeout(Duration::from_millis(limits::ADMIN_REQUEST_MS_MAX), async {
-            let (head, body) = request.into_parts();
-            let body = match taken(body).await {
-                Ok(body) => body,
-                Err(refusal) => return (refusal.into_response(), (None, active_requests.begin())),
+            let (mut head, body) = request.into_parts();
+            let body = taken(body).await.map_err(IntoResponse::into_response)?;
+            if !is_probe && !origin.has_tls && self.logins.is_enforcing() {
+                return Err(tls_required().into_response());
+            }
+            let identity = if is_probe { None } else { self.logins.identify(origin, &head.headers).await? };
+            // A stranger gets only a refusal or a file of the console, and must not hold a turn by not reading it.
+            let is_stranger = identity.is_none() && self.logins.is_enforcing();
+            let turns = if is_probe { Some(self.probe_turns) } else { (!is_stranger).then_some(self.turns) };
+            let guards = match turns {
+                Some(turns) => turns.acquire_owned().await.ok().map(|turn| (turn, active_requests.begin())),
+                None => None,
             };
+            head.extensions.insert(origin);
+            if let Some(identity) = identity {
+                head.extensions.insert(identity);
+            }
             let request = Request::from_parts(head, Body::from(body));
-            let guards = (turns.acquire_owned().await.ok(), active_requests.begin());
-            let Ok(response) = TowerToHyperService::new(router).call(request).await;
-            (response, guards)
+            let Ok(response) = TowerToHyperService::new(self.router).call(request).await;
+            Ok((response, guards.filter(|_| !is_probe)))
         });
-        responded.await.unwrap_or_else(|_| {
-            let why = format!("there was no response within {} ms", limits::ADMIN_REQUEST_MS_MAX);
-            (
-                Refusal::unavailable(format!("{path} takes too long"), why).into_response(),
-                (None, active_requests.begin()),
-            )
-        })
+        match responded.await {
+            Ok(responded) => responded.unwrap_or_else(|refusal| (refusal, None)),
+            Err(_) => {
+                let why = format!("there was no response within {} ms", limits::ADMIN_REQUEST_MS_MAX);
+                (Refusal::unavailable(format!("{path} takes too long"), why).into_response(), None)
+            }
+        }
     }
+}
+
+fn tls_required() -> Refusal {
+    let why = "use https:// on the same port, and trust the authority that `ouzel token authority FILE` prints";
+    Refusal::of(StatusCode::UPGRADE_REQUIRED, "this broker needs TLS and a login", why)
 }
 
 /// Reads the whole body of a request, up to [`limits::ADMIN_BODY_BYTES_MAX`].
@@ -201,8 +229,12 @@ mod tests {
         (client, tokio::spawn(server.clone().connection(stream, active_requests, aged)))
     }
 
+    fn open() -> Arc<Logins> {
+        Arc::new(Logins::new(Arc::default()))
+    }
+
     fn large() -> Server {
-        Server::new(Router::new().route("/", get(async || vec![b'x'; LARGE_BYTES])))
+        Server::new(open(), Router::new().route("/", get(async || vec![b'x'; LARGE_BYTES])))
     }
 
     const QUESTION: &[u8] = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n";
@@ -248,14 +280,17 @@ mod tests {
         let go_on = Arc::new(Notify::new());
         let is_received = Arc::clone(&received);
         let goes_on = Arc::clone(&go_on);
-        let server = Server::new(Router::new().route(
-            "/",
-            get(async move || {
-                is_received.notify_one();
-                goes_on.notified().await;
-                "all of it"
-            }),
-        ));
+        let server = Server::new(
+            open(),
+            Router::new().route(
+                "/",
+                get(async move || {
+                    is_received.notify_one();
+                    goes_on.notified().await;
+                    "all of it"
+                }),
+            ),
+        );
         let (mut client, connection) = connected(&server, ActiveRequests::default(), async move {
             received.notified().await;
             go_on.notify_one();

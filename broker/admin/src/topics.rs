@@ -10,15 +10,17 @@ use ouzel_protocol::native::TopicHealth;
 use serde_json::{Map, Value, json};
 
 use super::Admin;
+use super::gate::HttpClient;
 use super::remote::{LOOK_MS_MAX, RemoteClient};
 use super::responses::{HandlerResult, PathParams, Refusal, json_of};
 use super::shards::ShardCalls;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 
-pub(super) async fn list(State(admin): State<Arc<Admin>>) -> HandlerResult {
+pub(super) async fn list(State(admin): State<Arc<Admin>>, client: HttpClient) -> HandlerResult {
     let mut calls = admin.calls();
     let view = calls.view().await?;
-    let health = calls.health(&view, false).await?;
+    let mut health = calls.health(&view, false).await?;
+    health.topics.retain(|topic| client.authorizer.sees_topic(&topic.name));
     let row = |topic: &TopicHealth| {
         json!({
             "topic": topic.name,
@@ -33,7 +35,11 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>) -> HandlerResult {
     Ok(json_of(&json!({ "topics": topics, "left_out": left_out })))
 }
 
-pub(super) async fn describe(State(admin): State<Arc<Admin>>, PathParams(name): PathParams<String>) -> HandlerResult {
+pub(super) async fn describe(
+    State(admin): State<Arc<Admin>>,
+    client: HttpClient,
+    PathParams(name): PathParams<String>,
+) -> HandlerResult {
     let mut calls = admin.calls();
     let view = calls.view().await?;
     let topic = view.image.topic_named(&name).ok_or_else(|| Refusal::no_topic(&name))?;
@@ -58,7 +64,10 @@ pub(super) async fn describe(State(admin): State<Arc<Admin>>, PathParams(name): 
             "state": state,
         })
     });
-    let mut described = json!({ "topic": topic.name, "topic_id": topic.topic_id.to_string(), "configs": configs(topic), "warnings": warnings(topic) });
+    let (configs, warnings) =
+        if client.sees_settings(&name) { (configs(topic), warnings(topic)) } else { Default::default() };
+    let topic_id = topic.topic_id.to_string();
+    let mut described = json!({ "topic": name, "topic_id": topic_id, "configs": configs, "warnings": warnings });
     // `json!` would copy all rows.
     described["partitions"] = partitions.collect();
     Ok(json_of(&described))

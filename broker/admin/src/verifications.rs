@@ -10,7 +10,8 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::Admin;
-use super::changes::{HttpClient, parse};
+use super::changes::parse;
+use super::gate::HttpClient;
 use super::responses::{HandlerResult, PathParams, Refusal, json_of};
 
 /// A verification to begin.

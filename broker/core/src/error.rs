@@ -80,6 +80,13 @@ pub enum MetadataError {
          to give up the records that are missing"
     )]
     OnlyReplica { node: NodeId, topics: String },
+    #[error("{detail}")]
+    InvalidUser { detail: String },
+    #[error("user {user} does not exist, or has no password for this mechanism")]
+    UnknownUser { user: String },
+    /// An ACL or a quota is illegal.
+    #[error("{detail}")]
+    InvalidAccess { detail: String },
     /// The id that was drawn for a new topic is taken. The caller can draw another one.
     #[error("topic id {topic_id} is taken")]
     TopicIdTaken { topic_id: TopicId },

@@ -7,6 +7,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | `metadata` | Checks commands, turns them into records and applies the records: topics, partitions, nodes. |
+//! | `access` | Holds users, ACLs and quotas, and decides who may do what. |
 //! | `replica` | Replicates the log of a replica set, elects its leader and changes its members. |
 //! | `planner` | Chooses the partitions that move, and their targets. |
 //! | `driver` | Chooses the next step of each move. |
@@ -21,6 +22,7 @@
 //! | `limits`, `error` | List the limits and errors of the metadata. |
 #![forbid(unsafe_code)]
 
+pub mod access;
 mod cluster_settings;
 pub mod comparison;
 pub mod driver;
@@ -34,6 +36,7 @@ pub mod planner;
 pub mod replica;
 pub mod rescue;
 mod state_kind;
+mod tagged;
 mod topic_config;
 
 pub use cluster_settings::{ClusterKey, ClusterSettings};

@@ -60,3 +60,16 @@ const _: () = assert!(CONFIG_LIST_BYTES_MAX <= ouzel_protocol::kafka::limits::ST
 const _: () = assert!(TOPIC_PARTITION_COUNT_MAX as usize <= PARTITION_COUNT_MAX);
 const _: () = assert!(PARTITION_COUNT_MAX <= ouzel_protocol::native::limits::PARTITIONS_MAX);
 const _: () = assert!(TOPIC_PARTITION_COUNT_DEFAULT >= 1 && REPLICATION_FACTOR_DEFAULT >= 1);
+
+/// Users with passwords.
+pub const USER_COUNT_MAX: usize = 10_000;
+/// ACLs.
+pub const ACL_COUNT_MAX: usize = 40_000;
+/// Users and client ids with quotas.
+pub const QUOTA_COUNT_MAX: usize = 10_000;
+/// Longest name of a user, a client id or a resource in an ACL or a quota, in bytes.
+pub const ACCESS_NAME_BYTES_MAX: usize = 512;
+
+// A snapshot has all of them in one list.
+const _: () =
+    assert!(USER_COUNT_MAX + ACL_COUNT_MAX + QUOTA_COUNT_MAX < ouzel_protocol::native::limits::PARTITIONS_MAX);

@@ -29,7 +29,6 @@ mod sets;
 mod settings;
 mod snapshot;
 mod succession;
-mod tagged;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,6 +45,7 @@ use self::index::Index;
 use self::moves::Moves;
 use self::node_traits::Roster;
 use self::settings::Sources;
+use crate::access::Access;
 use crate::limits;
 use crate::topic_config::{ConfigWarning, TopicConfig};
 
@@ -94,6 +94,7 @@ pub struct MetadataImage {
     sets: Arc<Vec<ReplicaSet>>,
     /// Number of partitions by replica set.
     set_sizes: Counts<SetId>,
+    access: Arc<Access>,
 }
 
 /// The state of a node.
@@ -176,6 +177,11 @@ impl MetadataImage {
     /// Returns the feature level of the cluster.
     pub fn level(&self) -> FeatureLevel {
         self.raised_level.unwrap_or(FeatureLevel::FIRST)
+    }
+
+    /// Returns the users, ACLs and quotas.
+    pub fn access(&self) -> &Arc<Access> {
+        &self.access
     }
 
     /// Returns the id of the cluster; `None` before its first start.

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use regex_automata::meta::Regex;
 use regex_automata::{Anchored, Input};
 use regex_syntax::ParserBuilder;
+use regex_syntax::hir::literal::Extractor;
 use regex_syntax::hir::{Hir, Look};
 
 use super::error::GroupError;
@@ -27,12 +28,7 @@ pub struct SubscriptionPattern {
 impl SubscriptionPattern {
     /// Parses and compiles a pattern.
     pub fn parse(text: &str) -> Result<SubscriptionPattern, GroupError> {
-        let invalid = |reason: String| GroupError::InvalidPattern { reason };
-        if text.len() > PATTERN_BYTES_MAX {
-            return Err(invalid(format!("{} bytes, the limit is {PATTERN_BYTES_MAX}", text.len())));
-        }
-        let mut parser = ParserBuilder::new().nest_limit(PATTERN_DEPTH_MAX).unicode(false).utf8(false).build();
-        let pattern = parser.parse(text).map_err(|error| invalid(short(&error)))?;
+        let pattern = syntax(text)?;
         // The anchors surround the parsed pattern, not its text: the text could close a group that we open.
         let whole = Hir::concat(vec![Hir::look(Look::Start), pattern, Hir::look(Look::End)]);
         let config = Regex::config()
@@ -47,6 +43,15 @@ impl SubscriptionPattern {
         Ok(SubscriptionPattern { text: Arc::from(text), regex })
     }
 
+    /// Returns texts such that every name that a pattern matches begins with one of them. Does not compile the pattern.
+    pub fn prefixes(text: &str) -> Result<Vec<String>, GroupError> {
+        let prefixes = Extractor::new().extract(&syntax(text)?);
+        let Some(literals) = prefixes.literals() else { return Ok(vec![String::new()]) };
+        let ascii =
+            |bytes: &[u8]| bytes.iter().take_while(|byte| byte.is_ascii()).map(|byte| char::from(*byte)).collect();
+        Ok(literals.iter().map(|literal| ascii(literal.as_bytes())).collect())
+    }
+
     /// Returns the pattern as the client wrote it.
     pub fn as_str(&self) -> &str {
         &self.text
@@ -56,6 +61,18 @@ impl SubscriptionPattern {
     pub fn fits(&self, topic: &str) -> bool {
         self.regex.is_match(Input::new(topic).anchored(Anchored::Yes))
     }
+}
+
+fn syntax(text: &str) -> Result<Hir, GroupError> {
+    if text.len() > PATTERN_BYTES_MAX {
+        return Err(invalid(format!("{} bytes, the limit is {PATTERN_BYTES_MAX}", text.len())));
+    }
+    let mut parser = ParserBuilder::new().nest_limit(PATTERN_DEPTH_MAX).unicode(false).utf8(false).build();
+    parser.parse(text).map_err(|error| invalid(short(&error)))
+}
+
+fn invalid(reason: String) -> GroupError {
+    GroupError::InvalidPattern { reason }
 }
 
 /// Returns the last line of a parser's report, which has the reason. The lines before it draw the pattern.

@@ -79,6 +79,13 @@ impl BrokerConfig {
         self.advertised_by(listener).is_some_and(|advertised| !is_loopback(&advertised.host))
     }
 
+    /// Returns the names of the listeners that other hosts can reach.
+    #[must_use]
+    pub fn exposed_listeners(&self) -> Vec<String> {
+        let exposed = self.planned_listeners().into_iter().filter(|one| !one.bind.ip().to_canonical().is_loopback());
+        exposed.map(|listener| listener.name).collect()
+    }
+
     /// Returns the entry of this listener, or else the common one.
     fn advertised_by(&self, listener: &str) -> Option<&AdvertisedAddress> {
         let entry = |name: Option<&str>| self.advertised.iter().find(|entry| entry.listener.as_deref() == name);

@@ -9,37 +9,62 @@ use ouzel_protocol::units::counted;
 use ouzel_protocol::{ErrorCode, PartitionId};
 
 use crate::limits::CLIENT_NAME_BYTES_MAX;
+use crate::security::audit::AuditLine;
+use crate::security::authorizer::Authorizer;
 
-/// The client of a request. Nobody has checked its name.
+/// The client of a request. Nobody has checked its name, only its principal.
 #[derive(Clone, Debug)]
 pub struct Requester {
     address: SocketAddr,
     protocol: &'static str,
     name: String,
+    /// Set on a node that keeps an audit log.
+    principal: Option<String>,
 }
 
 impl Requester {
     /// Describes a client. `name` is its `client.id`, or its user agent.
     pub fn new(address: SocketAddr, protocol: &'static str, name: &str) -> Self {
-        Self { address, protocol, name: name[..name.floor_char_boundary(CLIENT_NAME_BYTES_MAX)].to_owned() }
+        let name = name[..name.floor_char_boundary(CLIENT_NAME_BYTES_MAX)].to_owned();
+        Self { address, protocol, name, principal: None }
+    }
+
+    /// Returns the client with its principal. Its changes then go to the audit log, if the node keeps one.
+    #[must_use]
+    pub fn authorized_by(self, authorizer: &Authorizer) -> Self {
+        Self { principal: authorizer.audited_principal().map(str::to_owned), ..self }
     }
 
     /// Logs a change that was made.
     pub fn log(&self, change: impl Display) {
-        self.write("administrative change", &change);
+        self.write(true, &change);
     }
 
     /// Logs a change unless it was refused. After a timeout, a change may still be made.
     pub(crate) fn log_outcome(&self, change: impl Display, error: Option<ErrorCode>) {
         match error {
             None => self.log(change),
-            Some(ErrorCode::RequestTimedOut) => self.write("administrative change with an unknown outcome", &change),
+            Some(ErrorCode::RequestTimedOut) => self.write(false, &change),
             Some(_) => {}
         }
     }
 
-    fn write(&self, kind: &str, change: &dyn Display) {
-        let Self { address, protocol, name } = self;
+    fn write(&self, is_done: bool, change: &dyn Display) {
+        let Self { address, protocol, name, principal } = self;
+        if let Some(principal) = principal {
+            let line = AuditLine {
+                event: "change",
+                result: if is_done { "done" } else { "unknown" },
+                principal,
+                address: *address,
+                client_id: name,
+                operation: &change.to_string(),
+                resource: None,
+                reason: None,
+            };
+            return line.write();
+        }
+        let kind = if is_done { "administrative change" } else { "administrative change with an unknown outcome" };
         // Clients choose the names of groups, and the values of settings.
         tracing::info!(%address, %protocol, client = ?name, "{kind}: {}", change.to_string().escape_debug());
     }
@@ -101,6 +126,7 @@ pub(crate) fn in_words(command: &Command, image: &MetadataImage) -> String {
             format!("rescue {}, and accept the loss", partitions_in_words(image, homes.iter().map(|(id, _)| *id)))
         }
         Command::RetireSets { sets, .. } => format!("give up {}", counted(sets.len(), "replica set")),
+        Command::AlterAccess { change } => change.to_string(),
         // No client sends the other commands.
         other => format!("{other:?}"),
     }

@@ -22,6 +22,7 @@ use crate::descriptors::DescriptorNeeds;
 use crate::host_size::HostSize;
 use crate::limits::{RECV_BUFFER_BYTES_MIN, SHARD_JOURNAL_BYTES_MIN, SHARD_MEMORY_BYTES_MIN};
 use crate::node_pools::NodePools;
+use crate::security::config::SecurityConfig;
 use crate::setup::{ClientLimits, ClusterConfig, ShardSetup, TopicDefaults};
 use crate::size_limits::SizeLimits;
 use crate::state_memory::StateMemory;
@@ -80,6 +81,8 @@ pub struct BrokerConfig {
     pub executor: ExecutorKind,
     /// Limits after which connections are refused or closed.
     pub clients: ClientLimits,
+    /// TLS, logins and ACLs.
+    pub security: SecurityConfig,
     /// Defaults for topics that a Kafka client creates without these values.
     pub topic_defaults: TopicDefaults,
     /// Topic settings that apply if neither the topic nor the cluster has set them.
@@ -150,6 +153,7 @@ impl BrokerConfig {
             spin_us: 0,
             executor: ExecutorKind::default(),
             clients: ClientLimits::default(),
+            security: SecurityConfig::default(),
             topic_defaults: TopicDefaults::default(),
             topic_config: TopicConfig::default(),
             groups: GroupConfig::default(),
@@ -390,6 +394,7 @@ impl BrokerConfig {
             work_budget: WorkBudget::new(self.shard_bytes(), self.shards),
             size_limits: self.size_limits(),
             limits: self.clients,
+            security: Arc::default(),
             settings: self.cluster_settings().expect("the settings have passed the check"),
             connections: Arc::default(),
             work_excess: RemoteLock::default(),

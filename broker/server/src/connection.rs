@@ -11,6 +11,8 @@ pub(crate) mod advertised_nodes;
 pub(crate) mod connections;
 pub(crate) mod count;
 pub(crate) mod frame_reader;
+pub(crate) mod gate;
+pub(crate) mod opening;
 pub(crate) mod request;
 pub(crate) mod response_queue;
 pub(crate) mod watch;
@@ -28,10 +30,11 @@ use futures_util::future::{Either, select};
 use ouzel_protocol::ErrorCode;
 use ouzel_protocol::native::{FrameHeader, error_frame};
 use ouzel_runtime::sync::{Event, Permit, Semaphore};
-use ouzel_runtime::{Instant, PeerProgress, Socket, TaskHandle, counting};
+use ouzel_runtime::{Instant, PeerProgress, TaskHandle, counting};
 
 use crate::addresses::BoundListener;
 use crate::connection::frame_reader::FrameReader;
+use crate::connection::gate::Gate;
 use crate::connection::request::{BodyPermits, ReceivedRequest, RequestResources};
 use crate::connection::response_queue::ResponseQueue;
 use crate::connection::watch::{ReceiveState, Watch};
@@ -40,6 +43,7 @@ use crate::limits;
 use crate::shard::memory::BodyGrant;
 use crate::shard::state::ShardState;
 use crate::shard::work_memory::{OverBudget, WorkGrant};
+use crate::transport::Transport;
 use crate::wire_protocol::WireProtocol;
 
 /// State that the tasks of one connection share.
@@ -65,9 +69,13 @@ pub(crate) struct Connection {
     pub(crate) response_bytes: Semaphore,
     /// One permit. The only fetch of this connection that waits in the shard's queue for memory holds it.
     pub(crate) response_turn: Semaphore,
+    /// Set while the reader handles a request itself, in its own slot.
+    pub(crate) is_handling: Cell<bool>,
     /// Whether the last fetch read from disk.
     pub(crate) reads_disk: Cell<bool>,
-    socket: Socket,
+    /// The client's login, permissions and quotas.
+    pub(crate) gate: Rc<Gate>,
+    transport: Transport,
     watch: Watch,
     slots: Semaphore,
     bulk_slots: Semaphore,
@@ -80,14 +88,14 @@ impl Connection {
     /// Creates the state of a connection. `came_by` is the index of its listener.
     pub(crate) fn new(
         state: &Rc<ShardState>,
-        socket: &Socket,
-        peer: SocketAddr,
+        transport: &Transport,
+        gate: Rc<Gate>,
         came_by: usize,
         protocol: WireProtocol,
     ) -> Rc<Self> {
         Rc::new(Self {
             state: Rc::clone(state),
-            peer,
+            peer: transport.socket.peer(),
             came_by,
             protocol,
             opened: state.shard.now(),
@@ -97,8 +105,10 @@ impl Connection {
             closed: Event::new(),
             response_bytes: Semaphore::new(limits::CONNECTION_RESPONSE_BYTES_MAX),
             response_turn: Semaphore::new(1),
+            is_handling: Cell::new(false),
             reads_disk: Cell::new(false),
-            socket: socket.clone(),
+            gate,
+            transport: transport.clone(),
             watch: Watch::new(),
             slots: Semaphore::new(limits::CONNECTION_REQUEST_COUNT_MAX),
             bulk_slots: Semaphore::new(limits::CONNECTION_BULK_COUNT_MAX),
@@ -109,15 +119,15 @@ impl Connection {
 
     /// Returns the state for a native client on the same socket. Call it before the first request is read.
     pub(crate) fn to_native(&self) -> Rc<Self> {
-        Self::new(&self.state, &self.socket, self.peer, self.came_by, WireProtocol::Native)
+        Self::new(&self.state, &self.transport, Rc::clone(&self.gate), self.came_by, WireProtocol::Native)
     }
 
     /// Starts the task that sends responses. [`Connection::finish`] waits for its end.
     pub(crate) fn start_sending(self: &Rc<Self>) -> TaskHandle {
         let connection = Rc::clone(self);
         self.state.shard.spawn(async move {
-            let Self { state, responses, socket, watch, protocol, .. } = &*connection;
-            if let Err(error) = responses.send(state, *protocol, socket, watch).await {
+            let Self { state, responses, transport, watch, protocol, .. } = &*connection;
+            if let Err(error) = responses.send(state, *protocol, transport, watch).await {
                 connection.fail(&error);
             }
         })
@@ -187,11 +197,14 @@ impl Connection {
         self.responses.rank_task(&self.state.shard);
     }
 
-    /// Waits until another request may be in flight. Fails once the connection is closed, so that requests that still
-    /// arrive are not handled.
+    /// Waits until another request may be in flight, and for the client's quotas. Fails once the connection is closed,
+    /// so that requests that still arrive are not handled.
     pub(crate) async fn acquire_slot(&self) -> Result<Permit, ConnectionError> {
         self.rank_task();
         let slot = self.slots.acquire(1).await;
+        if let Some(pause) = self.gate.take_pause() {
+            Box::pin(self.unless_closed(self.state.stops_within(pause))).await?;
+        }
         if self.closed.is_set() { Err(ConnectionError::Closed) } else { Ok(slot) }
     }
 
@@ -222,12 +235,12 @@ impl Connection {
     /// Returns how much the client has sent and acknowledged, as the kernel counts it. All zero if the connection is
     /// gone.
     pub(crate) fn peer_progress(&self) -> PeerProgress {
-        self.socket.peer_progress().unwrap_or_default()
+        self.transport.peer_progress().unwrap_or_default()
     }
 
     /// Ends the connection at once, because the broker stops.
     pub(crate) fn shut(&self) {
-        self.socket.shutdown();
+        self.transport.socket.shutdown();
     }
 
     /// Waits for a resource of the shard, such as memory, unless the connection is closed meanwhile. The request of a
@@ -282,16 +295,21 @@ impl Connection {
             // A client that disconnects is no error.
             let is_lost =
                 matches!(error, ConnectionError::Socket(_) | ConnectionError::Cut { .. } | ConnectionError::Closed);
-            if is_lost || !self.state.lines.closed.admits(self.state.shard.now()) {
+            if matches!(error, ConnectionError::NoTls | ConnectionError::NoLogin) {
+                self.state.security.login_failed(self.peer, &self.gate.authorizer().client_id, "none", None, error);
+            } else if is_lost || !self.state.lines.closed.admits(self.state.shard.now()) {
                 tracing::debug!(shard, peer = %self.peer, fault = %error, "connection closed");
-            } else if matches!(error, ConnectionError::Idle) {
+            } else if matches!(
+                error,
+                ConnectionError::Idle | ConnectionError::SessionExpired | ConnectionError::Revoked
+            ) {
                 tracing::info!(shard, peer = %self.peer, fault = %error, "connection closed");
             } else {
                 tracing::warn!(shard, peer = %self.peer, fault = %error, "connection closed");
             }
         }
         if matches!(error, ConnectionError::Slow(_)) {
-            self.socket.abort();
+            self.transport.socket.abort();
         }
         self.end();
     }
@@ -303,7 +321,7 @@ impl Connection {
             work();
         }
         self.responses.close();
-        self.socket.shutdown();
+        self.transport.socket.shutdown();
     }
 }
 

@@ -26,6 +26,16 @@ pub(crate) enum ConnectionError {
     KafkaHeader(#[from] HeaderError),
     #[error("protocol violated: {0}")]
     Protocol(&'static str),
+    #[error("the client speaks TLS, and this node has none: connect without TLS, or give the node --token-file")]
+    UnexpectedTls,
+    #[error("the client speaks no TLS: give it the settings that `ouzel profile export` prints")]
+    NoTls,
+    #[error("the client has not logged in: give it the settings that `ouzel profile export` prints")]
+    NoLogin,
+    #[error("the client has not logged in again before its session expired")]
+    SessionExpired,
+    #[error("the password of the client's user was changed or deleted")]
+    Revoked,
     /// The client sent no request for too long.
     #[error("idle for too long")]
     Idle,

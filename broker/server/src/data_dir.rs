@@ -10,7 +10,7 @@ use ouzel_runtime::{Fs, private};
 use crate::error::StartError;
 
 /// The names of all that ouzel creates directly in a data directory.
-pub(crate) const ENTRIES: [&str; 11] = [
+pub(crate) const ENTRIES: [&str; 13] = [
     "clean-stop",
     "clean-stop.new",
     "disk-probe",
@@ -22,6 +22,8 @@ pub(crate) const ENTRIES: [&str; 11] = [
     "partitions",
     "reserve",
     "spare-inodes",
+    "token",
+    "token.link",
 ];
 
 /// A data directory that this process has locked.

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use ouzel_broker_core::MetadataError;
 use ouzel_protocol::{ClusterId, MetadataVersion, NodeId, PartitionId};
 use ouzel_runtime::ProbeError;
+use ouzel_security::SecurityError;
 use ouzel_storage::StorageError;
 
 use crate::config::ImpossibleSetting;
@@ -77,6 +78,21 @@ pub enum StartError {
     /// A shard ended while the broker started. The shard has logged its own error.
     #[error("shard {shard} exited during startup")]
     ShardEnded { shard: u16 },
+    #[error("{0}")]
+    Security(#[from] SecurityError),
+    #[error("cannot start the threads for logins: {0}")]
+    SecurityThread(#[source] io::Error),
+    #[error(
+        "this data directory belongs to a cluster that enforces security: give --token-file, or --secure if the first \
+         start had that"
+    )]
+    TokenMissing,
+    #[error(
+        "this node has run with a token: give --token-file, or --secure if that start had it. To open the node to \
+         everybody, delete {}",
+        link.display()
+    )]
+    TokenLeftOut { link: PathBuf },
     #[error("cannot receive signals: {0}")]
     Signals(#[source] io::Error),
 }

@@ -77,6 +77,7 @@ pub(crate) fn kafka(code: ErrorCode) -> KafkaError {
         ErrorCode::Overloaded | ErrorCode::DiskFull => KafkaError::NOT_ENOUGH_REPLICAS,
         ErrorCode::ShardUnavailable | ErrorCode::ShuttingDown => KafkaError::LEADER_NOT_AVAILABLE,
         ErrorCode::MissingKey => KafkaError::INVALID_RECORD,
+        ErrorCode::TlsRequired => KafkaError::SASL_AUTHENTICATION_FAILED,
         ErrorCode::Unknown => KafkaError::UNKNOWN_SERVER_ERROR,
         code => KafkaError(i16::try_from(code.to_wire()).unwrap_or(KafkaError::UNKNOWN_SERVER_ERROR.0)),
     }
@@ -122,6 +123,7 @@ pub(crate) fn of_fetch(code: ErrorCode, topics_by: TopicNaming) -> KafkaError {
         | ErrorCode::UnknownTopicOrPartition
         | ErrorCode::UnknownTopicId
         | ErrorCode::NotLeader
+        | ErrorCode::TopicAuthorizationFailed
         | ErrorCode::StorageError => kafka(code),
         // At this code, the consumer looks for the leader again and retries.
         code if code.is_retriable() => KafkaError::NOT_LEADER_OR_FOLLOWER,
@@ -142,6 +144,9 @@ pub(crate) fn of_metadata(error: &MetadataError) -> ErrorCode {
         | MetadataError::InvalidConfig { .. }
         | MetadataError::FixedSetting { .. } => ErrorCode::InvalidConfig,
         MetadataError::InvalidAssignment { .. } => ErrorCode::InvalidReplicaAssignment,
+        MetadataError::InvalidUser { .. } => ErrorCode::UnacceptableCredential,
+        MetadataError::UnknownUser { .. } => ErrorCode::ResourceNotFound,
+        MetadataError::InvalidAccess { .. } => ErrorCode::InvalidRequest,
         MetadataError::UnknownNode { .. } => ErrorCode::UnknownNode,
         MetadataError::LimitReached { .. }
         | MetadataError::MemoryFull { .. }
@@ -289,6 +294,9 @@ mod tests {
             E::NoNode => E::NoNode, true;
             E::InvalidAssignment { .. } => E::InvalidAssignment { nodes: Vec::new(), detail: name() }, false;
             E::UnknownNode { .. } => E::UnknownNode { node: NodeId(0) }, false;
+            E::InvalidUser { .. } => E::InvalidUser { detail: String::new() }, false;
+            E::UnknownUser { .. } => E::UnknownUser { user: String::new() }, false;
+            E::InvalidAccess { .. } => E::InvalidAccess { detail: String::new() }, false;
             E::NodeNeeded { .. } => E::NodeNeeded { node: NodeId(0), detail: name() }, false;
             E::LevelTooLow { .. } => E::LevelTooLow { needed: 2.into(), level: 1.into() }, false;
             E::LevelTooHigh { .. } => E::LevelTooHigh { level: 9.into() }, false;
@@ -371,9 +379,10 @@ mod tests {
         }
         assert_eq!(of_fetch(ErrorCode::UnknownTopicId, TopicNaming::Id), KafkaError::UNKNOWN_TOPIC_ID);
         for &code in ErrorCode::ALL {
-            // KAFKA_STORAGE_ERROR is 56. Our other codes above 3 map to NOT_LEADER_OR_FOLLOWER (6) or to unknown (-1).
+            // TOPIC_AUTHORIZATION_FAILED is 29, and KAFKA_STORAGE_ERROR is 56. Our other codes above 3 map to
+            // NOT_LEADER_OR_FOLLOWER (6) or to unknown (-1).
             let KafkaError(number) = of_fetch(code, TopicNaming::Name);
-            assert!(matches!(number, -1 | 0 | 1 | 2 | 3 | 6 | 56), "{code:?} is told as {number}");
+            assert!(matches!(number, -1 | 0 | 1 | 2 | 3 | 6 | 29 | 56), "{code:?} is told as {number}");
         }
     }
 }

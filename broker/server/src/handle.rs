@@ -27,6 +27,10 @@ pub use crate::limits::{
     ACCEPT_RETRY_MS, ADMIN_QUEUE_COUNT_MAX, ADMIN_READ_BYTES_MAX, ADMIN_RESPONSE_MS_MAX, ADMIN_ROW_COUNT_MAX,
 };
 pub use crate::partition_requests::{PartitionRef, PartitionStatus};
+pub use crate::security::authorizer::{Authorizer, Denial};
+pub use crate::security::keys::Keys;
+pub use crate::security::node_security::{Security, SecurityMetrics, SecurityMode};
+pub use crate::security::violations::Lack;
 pub use crate::shard::leaders::Leaders;
 pub use crate::shard::metrics::{MetricsSnapshot, ProtocolMetrics, Stage};
 pub use crate::shard::status::ShardStatus;
@@ -42,6 +46,7 @@ pub struct BrokerHandle(Arc<SharedState>);
 #[derive(Debug)]
 struct SharedState {
     addresses: Addresses,
+    security: Arc<Security>,
     admin_connections_max: usize,
     shards: OnceLock<Vec<ShardHandle>>,
     is_stopping: AtomicBool,
@@ -65,6 +70,11 @@ impl BrokerHandle {
         &self.0.addresses
     }
 
+    /// Returns the keys of the node, and its checks of logins and permissions.
+    pub fn security(&self) -> &Arc<Security> {
+        &self.0.security
+    }
+
     /// Returns how many connections the admin server may have: its part of the limit of open files.
     pub fn admin_connections_max(&self) -> usize {
         self.0.admin_connections_max
@@ -86,9 +96,9 @@ impl BrokerHandle {
         self.0.shards.get().map_or(&[], Vec::as_slice)
     }
 
-    pub(crate) fn new(addresses: Addresses, admin_connections_max: usize) -> Self {
+    pub(crate) fn new(addresses: Addresses, security: Arc<Security>, admin_connections_max: usize) -> Self {
         let is_stopping = AtomicBool::new(false);
-        Self(Arc::new(SharedState { addresses, admin_connections_max, shards: OnceLock::new(), is_stopping }))
+        Self(Arc::new(SharedState { addresses, security, admin_connections_max, shards: OnceLock::new(), is_stopping }))
     }
 
     /// Publishes the shards. Call it once, when the listeners of all shards are open.
@@ -110,7 +120,7 @@ mod tests {
     fn a_broker_starts_then_serves_then_stops() {
         let native = ([127, 0, 0, 1], 0).into();
         let addresses = Addresses { native, shards: Vec::new(), kafka: None, admin: None, listeners: Vec::new() };
-        let broker = BrokerHandle::new(addresses, 1);
+        let broker = BrokerHandle::new(addresses, Arc::default(), 1);
         assert_eq!(broker.phase(), Phase::Starting);
         broker.mark_serving(Vec::new());
         assert_eq!(broker.phase(), Phase::Serving);

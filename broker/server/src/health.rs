@@ -4,5 +4,6 @@
 //! Each step waits a little longer than the step below it, so that a fault is blamed on the part that has it.
 
 pub(crate) mod node;
+pub(crate) mod security;
 pub(crate) mod shard;
 pub(crate) mod survey;

@@ -30,19 +30,23 @@ mod leader_epoch;
 mod leader_hint;
 mod list_offsets;
 mod log_dirs;
+mod login_state;
 mod metadata;
 pub(crate) mod names;
-mod over_budget;
 mod oversized;
 mod produce;
 mod quorum;
+mod quotas;
 mod reassignments;
 mod refusal;
+mod refused_response;
 mod replicas;
 pub(crate) mod request;
 mod response_order;
 mod row_response;
+mod sasl;
 mod topic_partitions;
+mod users;
 
 use std::rc::Rc;
 
@@ -50,6 +54,7 @@ use ouzel_protocol::ErrorCode;
 use ouzel_protocol::kafka::limits::FRAME_BYTES_MAX;
 use ouzel_protocol::kafka::{ApiKey, ApiVersionsResponse, FRAME_LENGTH_BYTES, HeaderError, append_response};
 
+use crate::api_table;
 use crate::connection::frame_reader::FrameReader;
 use crate::connection::read_request;
 use crate::connection::request::{ReceivedRequest, RequestResources};
@@ -57,6 +62,7 @@ use crate::connection_error::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::fetch::PendingFetch;
 use crate::kafka::request::{Header, KafkaRequest, Ticket};
+use crate::limits::LOGIN_FRAME_BYTES_MAX;
 use crate::wire_protocol::{RequestKind, WireProtocol};
 
 /// Handles requests until the client ends the connection.
@@ -70,8 +76,13 @@ pub(crate) async fn read_requests(
         let slot = connection.acquire_slot().await?;
         let Some(bytes) = frames.kafka_frame(&state.shard, connection.watch()).await? else { return Ok(()) };
         // Kafka closes the connection too. Such a length is usually the beginning of another protocol.
-        if bytes > FRAME_BYTES_MAX {
-            return Err(ConnectionError::TooLarge { got: bytes, max: FRAME_BYTES_MAX });
+        let max = if connection.gate.awaits_login() { LOGIN_FRAME_BYTES_MAX } else { FRAME_BYTES_MAX };
+        if bytes > max {
+            return Err(if connection.gate.lacks_tls() {
+                ConnectionError::NoTls
+            } else {
+                ConnectionError::TooLarge { got: bytes, max }
+            });
         }
         state.metrics.received(WireProtocol::Kafka, FRAME_LENGTH_BYTES + bytes);
         let started = state.shard.now();
@@ -109,7 +120,15 @@ pub(crate) async fn read_requests(
             continue;
         }
         connection.response_order.turn_of(request.slot).await;
+        connection.is_handling.set(true);
         handlers::handle(connection, &request, ticket).await?;
+        connection.is_handling.set(false);
+        if connection.login.is_bare() {
+            Box::pin(sasl::exchange_bare(connection, frames)).await?;
+        }
+        if connection.login.has_failed() {
+            return Ok(());
+        }
     }
 }
 
@@ -122,6 +141,7 @@ fn try_handle(
     // The loop reports an invalid header.
     let Ok(header) = Header::parse(connection, frame) else { return Ok(Some(request)) };
     let mut request = ReceivedRequest { header: Some(header), ..request };
+    connection.gate.admit(api_table::of_kafka(header.api).0)?;
     request.resources.asks(RequestKind::Kafka(header.api));
     match header.api {
         ApiKey::Produce => produce::try_dispatch(connection, header, request, frame),
@@ -141,6 +161,7 @@ async fn refuse_oversized(
     resources.body = Some(permits);
     resources.asks(RequestKind::Kafka(ApiKey::Produce));
     let header = Header::parse(connection, &frame)?;
+    connection.gate.admit(api_table::of_kafka(header.api).0)?;
     let request = KafkaRequest { header, frame, received: connection.state.shard.now() };
     produce::dispatch(connection, request, resources, Some(ErrorCode::MessageTooLarge)).await
 }

@@ -13,19 +13,21 @@
 //! | `kafka` | Handles the requests of Kafka's protocol. |
 //! | `groups` | Runs the coordinators of consumer groups. |
 //! | `partitions` | Appends and reads, here or at the owner of a partition. Runs storage's background work. |
-//! | `connection` | Reads frames and sends responses; closes clients that are too slow. |
+//! | `connection` | Reads frames and sends responses; checks each request; closes clients that are too slow. |
 //! | `cluster` | Joins a cluster, starts replicas and links, applies their entries, and spreads who leads. |
 //! | `health` | Finds the faults of this node, and gathers the reports of all nodes for a verdict. |
 //! | `shard` | Holds the state of one shard, and carries calls between shards. Runs the controller on shard 0. |
 //! | `replication` | Connects a replica to the journal and to the links. |
 //! | `peers` | Carries messages to the shards of other nodes. |
+//! | `security` | Holds keys and quotas, checks logins and permissions, and writes the audit log. |
 //!
-//! Files outside of folders are below all of them: settings and limits, addresses, errors, data that shards exchange,
-//! and small helpers.
+//! Files outside of folders are below all of them but `security`: settings and limits, addresses, errors, the
+//! transport, data that shards exchange, and small helpers.
 #![forbid(unsafe_code)]
 
 mod addresses;
 mod advertise;
+mod api_table;
 mod budget;
 mod change_log;
 mod cluster;
@@ -45,6 +47,7 @@ mod join_list;
 mod kafka;
 mod limits;
 mod listeners;
+mod lobby;
 mod log_limit;
 mod loopback;
 mod native;
@@ -55,11 +58,14 @@ mod partitions;
 mod peers;
 pub mod privacy;
 mod replication;
+mod security;
 mod settings;
 mod setup;
 mod shard;
 mod size_limits;
 mod state_memory;
+mod tls_stream;
+mod transport;
 mod wire_protocol;
 mod work_budget;
 
@@ -79,6 +85,9 @@ pub use node::survivor::{Inventory, RecoverError, SurvivingCopy, recover_cluster
 pub use node::{Broker, RunningBroker, ServeError, StartAdmin, serve};
 pub use ouzel_broker_core::{Endpoint, ListenerProtocol};
 pub use ouzel_storage::RecoveryProgress;
+pub use security::audit::AUDIT_TARGET;
+pub use security::config::{BearerConfig, SecurityConfig, TokenSource, token_link};
+pub use security::keys::write_token_file;
 pub use settings::{Kind, SETTINGS, Scope, Setting};
 pub use setup::{ClientLimits, ClusterConfig, TopicDefaults};
 pub use size_limits::SizeLimits;

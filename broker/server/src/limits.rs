@@ -101,6 +101,14 @@ pub(crate) const SPARE_BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// Default for the time until a native client's Hello must have arrived.
 pub(crate) const HELLO_WAIT_MS_MAX: u64 = 10_000;
+/// Largest frame of a client that has not logged in, in bytes.
+pub(crate) const LOGIN_FRAME_BYTES_MAX: usize = 64 * 1024;
+/// Connections of a shard that have not logged in, at most.
+pub(crate) const LOBBY_COUNT_MAX: usize = 512;
+/// Time before the response to a failed login. It slows guessing down.
+pub(crate) const FAILED_LOGIN_PAUSE: Duration = Duration::from_millis(100);
+/// Longest pause of a connection for its quota. The rest of the debt causes further pauses.
+pub(crate) const THROTTLE_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Default for the time in which a client must send a whole frame or take its responses. The time that follows from
 /// [`PEER_BYTES_PER_MS_MIN`] is added.
 pub(crate) const PEER_WAIT_MS_MAX: u64 = 30_000;

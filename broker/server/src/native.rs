@@ -17,11 +17,13 @@ mod produce;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ouzel_broker_core::access::Resource;
 use ouzel_protocol::ErrorCode;
 use ouzel_protocol::native::{Api, FRAME_BYTES_MAX, FrameHeader, PROTOCOL_VERSION};
 use ouzel_runtime::sync::Permit;
 use ouzel_runtime::timeout_at;
 
+use crate::api_table::{self, Need};
 use crate::connection::advertised_nodes::await_elections;
 use crate::connection::frame_reader::FrameReader;
 use crate::connection::read_request;
@@ -50,6 +52,13 @@ pub(crate) fn try_handle(
 /// Handles every request except Hello and Produce. The responses of one connection leave in the order in which they
 /// become ready.
 pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), ConnectionError> {
+    if let Need::Cluster(operation) = api_table::of_native(request.header.api) {
+        let checked = connection.gate.authorizer().check(operation, Resource::CLUSTER);
+        if let Err(denial) = checked {
+            connection.refuse(&request.header, denial.code, &denial.message, request.resources);
+            return Ok(());
+        }
+    }
     match request.header.api {
         Api::Fetch => return fetch::handle(connection, request).await,
         Api::Control => return control::handle(connection, request).await,
@@ -96,6 +105,13 @@ pub(crate) async fn read_requests(
             Api::Hello => return Err(ConnectionError::Protocol("a second hello")),
             // Awaited, so that the order of produce requests is fixed before the next frame is read.
             Api::Produce => produce::dispatch(connection, request).await?,
+            // The steps of a login follow each other, and a stranger gets no task.
+            Api::Control if connection.gate.awaits_login() || control::is_of_login(&request) => {
+                control::handle(connection, request).await?;
+                if connection.kafka().login.has_failed() {
+                    return Ok(());
+                }
+            }
             _ => {
                 let task = admit_task(connection).await;
                 let connection = Rc::clone(connection);
@@ -188,6 +204,15 @@ async fn read_header(
     if header.is_response() {
         return Err(ConnectionError::Protocol("a response was sent as a request"));
     }
+    // The Hello gets a response that says what the client lacks.
+    if header.api != Api::Hello {
+        connection.gate.admit(api_table::of_native(header.api))?;
+    }
+    let frame_bytes_max = if connection.gate.awaits_login() {
+        frame_bytes_max.min(limits::HELLO_FRAME_BYTES_MAX)
+    } else {
+        frame_bytes_max
+    };
     if header.frame_bytes() > frame_bytes_max {
         return Err(ConnectionError::TooLarge { got: header.frame_bytes(), max: frame_bytes_max });
     }

@@ -2,9 +2,9 @@
 //! steps of a start and of a stop, in order. Knows nothing of requests. Runs on the calling thread, which is blocked
 //! meanwhile.
 //!
-//! Start: settings -> probe -> lock -> ports -> admin server -> one thread for each shard -> shard 0 recovers -> every
-//! shard opens its store -> shard 0 commits `NodeStarted` (the switch to the new journals, which raises every epoch) ->
-//! every shard serves. A failure in any step ends the threads and changes no durable data.
+//! Start: settings -> probe -> lock -> ports -> token -> admin server -> one thread for each shard -> shard 0 recovers
+//! -> every shard opens its store -> shard 0 commits `NodeStarted` (the switch to the new journals, which raises every
+//! epoch) -> every shard serves. A failure in any step ends the threads and changes no durable data.
 
 mod accept;
 pub(crate) mod clean_mark;
@@ -15,6 +15,7 @@ mod metadata_repair;
 mod open_files;
 pub(crate) mod pulse;
 pub(crate) mod recovery;
+mod secure;
 mod set_aside;
 #[cfg(feature = "sim")]
 pub(crate) mod simulated;
@@ -46,6 +47,7 @@ use crate::node::recovery::RecoverySummary;
 use crate::node::spare_inodes::ReleasedInodes;
 use crate::node::supervise::StartOutcome;
 use crate::privacy;
+use crate::security::node_security::Security;
 use crate::setup::Exit;
 
 /// Starts brokers.
@@ -126,14 +128,16 @@ impl Broker {
         }
         let descriptors = descriptor_budget(&config, report.open_files_max)?;
         let BoundSockets { addresses, shards: listeners, admin } = listeners::bind(&config)?;
-        let handle = BrokerHandle::new(addresses.clone(), descriptors.admin_connections);
+        let security = secure::start(&config, &addresses)?;
+        let handle = BrokerHandle::new(addresses.clone(), Arc::clone(&security), descriptors.admin_connections);
         let admin = admin
             .map(|listener| start_admin(listener, &config, handle.clone()))
             .transpose()
             .map_err(StartError::Admin)?
             .map(|server| Box::new(server) as Box<dyn Any + Send>);
         let (exit, exits) = mpsc::channel();
-        let (shards, threads): (Vec<_>, Vec<_>) = spawn_shards(&config, descriptors, &exit)?.into_iter().unzip();
+        let (shards, threads): (Vec<_>, Vec<_>) =
+            spawn_shards(&config, &security, descriptors, &exit)?.into_iter().unzip();
         drop(exit);
         let addresses = Arc::new(addresses);
         match block_on_thread(steps::bring_up(&shards, listeners, &addresses, progress)) {
@@ -176,12 +180,14 @@ fn descriptor_budget(config: &BrokerConfig, open_files_max: u64) -> Result<Descr
 /// Starts one thread for each shard. Returns once every ring runs.
 fn spawn_shards(
     config: &BrokerConfig,
+    security: &Arc<Security>,
     descriptors: DescriptorBudget,
     exits: &mpsc::Sender<Exit>,
 ) -> Result<Vec<(ShardSenders, ShardThread)>, StartError> {
     let mut shards = Vec::with_capacity(usize::from(config.shards));
     for mut setup in config.shard_setups() {
         let index = setup.index.0;
+        setup.security = Arc::clone(security);
         setup.exits = Some(exits.clone());
         setup.descriptors = Some(config.descriptor_needs());
         setup.store.segments_open_max = setup.store.segments_open_with(descriptors.segments);

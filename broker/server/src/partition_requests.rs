@@ -17,6 +17,16 @@ pub struct PartitionRef {
     pub partition: PartitionIndex,
 }
 
+/// The id that stands for a name which the client may not use, whether a topic has that name or not.
+pub(crate) const DENIED_TOPIC: TopicId = TopicId(u128::MAX);
+
+impl PartitionRef {
+    /// Returns the error for a partition whose topic is not in the metadata.
+    pub(crate) fn unknown_topic(self) -> ErrorCode {
+        if self.topic_id == DENIED_TOPIC { ErrorCode::TopicAuthorizationFailed } else { ErrorCode::UnknownTopicId }
+    }
+}
+
 /// Append time of a batch that keeps its producer's timestamps.
 pub(crate) const NO_STAMP: i64 = -1;
 

@@ -41,6 +41,12 @@ impl Scope {
 pub enum Kind {
     /// A path of the host's file system.
     Path,
+    /// The path of a file, or `none`.
+    File,
+    /// Text that its reader parses. `unit` and `range` describe it.
+    Text { unit: &'static str, range: &'static str },
+    /// One of these words.
+    Choice(&'static [&'static str]),
     /// One `host:port`.
     Address,
     /// One `host:port`, and further ones with names.
@@ -90,6 +96,11 @@ impl Setting {
         SETTINGS.iter().find(|setting| setting.key == key)
     }
 
+    /// Returns whether this is a setting of TLS, logins or ACLs.
+    pub fn is_of_security(&self) -> bool {
+        OF_SECURITY.iter().any(|setting| setting.key == self.key)
+    }
+
     const fn of_node(key: &'static str, kind: Kind, default: &'static str) -> Self {
         Self { key, scope: Scope::Node, kind, default, explain: "", why: "" }
     }
@@ -121,7 +132,7 @@ impl Setting {
 /// All settings, in the order in which they are listed.
 pub static SETTINGS: LazyLock<Vec<Setting>> = LazyLock::new(|| {
     let of_topics = TopicConfig::settings().iter().filter_map(Setting::of_topics);
-    OF_BROKERS.iter().copied().chain(of_topics).collect()
+    OF_BROKERS.iter().chain(OF_SECURITY).copied().chain(of_topics).collect()
 });
 
 /// Largest value of Kafka's setting type INT.
@@ -134,6 +145,10 @@ const BACKGROUND_BYTES: Kind = Kind::Bytes { least_a_shard: BrokerConfig::BACKGR
 
 const fn number(unit: &'static str, least: u64, most: u64) -> Kind {
     Kind::Number { unit, least, most }
+}
+
+const fn text(unit: &'static str, range: &'static str) -> Kind {
+    Kind::Text { unit, range }
 }
 
 const OF_BROKERS: &[Setting] = &[
@@ -190,8 +205,8 @@ const OF_BROKERS: &[Setting] = &[
     Setting::of_node("kafka", Kind::Listeners, "127.0.0.1:9092")
         .explain("Address of the Kafka listener; more listeners follow with names, like external=0.0.0.0:9094")
         .why(
-            "Kafka's port; this host only, because there is no encryption or authentication yet. If `advertise` names \
-             another host, the default is every address of this host",
+            "Kafka's port; this host only, so that a first try needs no token. If `advertise` names another host, the \
+             default is every address of this host",
         ),
     Setting::of_node("native", Kind::Listeners, "127.0.0.1:9192")
         .explain(
@@ -201,7 +216,10 @@ const OF_BROKERS: &[Setting] = &[
         .why("a hundred above Kafka's port, with room for shards above it; this host only, as for kafka"),
     Setting::of_node("admin", Kind::Address, "127.0.0.1:9191")
         .explain("Address of the web console, metrics, health and the JSON API")
-        .why("below the native port, out of the way of the shards' ports; this host only"),
+        .why(
+            "below the native port, out of the way of the shards' ports; this host only, unless the node has a token \
+             and `advertise` names another host",
+        ),
     Setting::of_node("schema.registry.url", Kind::Url, "none")
         .explain("Schema registry with Confluent's API, with which the console decodes Avro, Protobuf and JSON records")
         .why("the broker contacts no other server unless the operator names one"),
@@ -215,7 +233,7 @@ const OF_BROKERS: &[Setting] = &[
         .explain("Number of this node, unique in its cluster; a data directory keeps the number of its first start")
         .why("suits a single node. `join` needs an explicit id: 0 could replace a node that is down"),
     Setting::of_node("peer", Kind::Address, "auto")
-        .explain("Address for the other nodes, without authentication; each further shard takes the next port")
+        .explain("Address for the other nodes; each further shard takes the next port")
         .why("auto is none, so a single node opens no such port; with `join` it is port 9492 on the native address"),
     Setting::of_node("join", Kind::Peers, "none")
         .explain(
@@ -266,4 +284,57 @@ const OF_BROKERS: &[Setting] = &[
             "Executor of a shard: own uses io_uring if the host allows it, else epoll; either name forces that one",
         )
         .why("the fastest one that the host allows, see docs/decisions/0007 and 0016"),
+];
+
+const OF_SECURITY: &[Setting] = &[
+    Setting::of_node("token.file", text("path", "a file of `ouzel token create`, generated, or none"), "none")
+        .explain(
+            "File of the cluster token, which turns on TLS, logins and ACLs; with generated, a single node creates \
+             one in its data directory",
+        )
+        .why("a first try on this host needs no secret"),
+    Setting::of_node("security.mode", Kind::Choice(&["permissive", "insecure"]), "auto")
+        .explain(
+            "With permissive, a node with a token still lets everybody in, until the cluster enforces security; with \
+             insecure, a node without a token may listen to other hosts",
+        )
+        .why("auto enforces security with a token, and keeps a node without one on the loopback interface"),
+    Setting::of_node("tls.cert.file", Kind::File, "none")
+        .explain("Certificate chain in PEM that clients see; a changed file is in use within a second")
+        .why("the node issues its own certificate, with the authority that follows from the token"),
+    Setting::of_node("tls.key.file", Kind::File, "auto")
+        .explain("Private key of `tls.cert.file` in PEM, without a password")
+        .why("auto is the file of the certificate, which then holds both"),
+    Setting::of_node("tls.names", text("names, separated by commas", "host names and IP addresses, or none"), "none")
+        .explain("Further names in the certificate that the node issues, such as that of a load balancer")
+        .why("the certificate has the advertised hosts, the name and address of this host, and localhost anyway"),
+    Setting::of_node("tls.client.ca.file", Kind::File, "none")
+        .explain("Authorities in PEM whose certificates log clients in")
+        .why("only the operator knows whose certificates to trust"),
+    Setting::of_node(
+        "ssl.principal.mapping.rules",
+        text("rules, separated by commas", "RULE:pattern/replacement/ with an optional L or U, or DEFAULT"),
+        "DEFAULT",
+    )
+    .explain("Rules that turn the subject of a client's certificate into a user; the first that matches applies")
+    .why("Kafka's default: the user is the whole subject"),
+    Setting::of_node("super.users", text("principals, separated by semicolons", "User:NAME, or none"), "none")
+        .explain("Principals that need no ACLs; give all nodes the same list")
+        .why("the built-in user admin needs none anyway"),
+    Setting::of_node(
+        "sasl.oauthbearer.jwks.endpoint.url",
+        text("URL", "https://..., http://... on the loopback interface, or none"),
+        "none",
+    )
+    .explain("Public keys of the identity provider whose tokens log clients in")
+    .why("the broker contacts no other server unless the operator names one"),
+    Setting::of_node("sasl.oauthbearer.expected.issuer", text("text", "the issuer of the provider, or none"), "none")
+        .explain("Claim `iss` that the provider's tokens must have")
+        .why("only the operator knows the provider; required with its URL"),
+    Setting::of_node("sasl.oauthbearer.expected.audience", text("names, separated by commas", "any, or none"), "none")
+        .explain("Audiences of which the provider's tokens must name one")
+        .why("required with the provider's URL: otherwise its tokens for other services would log clients in"),
+    Setting::of_node("connections.max.reauth.ms", number("ms", 0, KAFKA_INT_MAX), "0")
+        .explain("Time after which a client must log in again; 0 for never")
+        .why("Kafka's default; a changed or deleted password closes the user's connections anyway"),
 ];

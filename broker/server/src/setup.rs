@@ -15,6 +15,7 @@ use crate::budget::ConnectionBudget;
 use crate::descriptors::DescriptorNeeds;
 use crate::limits;
 use crate::node_pools::NodePools;
+use crate::security::node_security::Security;
 use crate::size_limits::SizeLimits;
 use crate::state_memory::StateMemory;
 use crate::work_budget::WorkBudget;
@@ -34,6 +35,7 @@ pub(crate) struct ShardSetup {
     pub(crate) size_limits: SizeLimits,
     pub(crate) work_budget: WorkBudget,
     pub(crate) limits: ClientLimits,
+    pub(crate) security: Arc<Security>,
     /// This node's values of the settings that a cluster shares.
     pub(crate) settings: ClusterSettings,
     /// Connections of the whole node, over all shards.
@@ -111,7 +113,7 @@ pub struct ClientLimits {
     pub count_max: usize,
     /// Connections from one address at each shard.
     pub count_per_source_max: usize,
-    /// Time until the Hello of a native client must have arrived, in milliseconds.
+    /// Time in which a native client must send its Hello, and any client must log in, in milliseconds.
     pub hello_ms: u64,
     /// Time after which a connection without a request is closed, in milliseconds.
     pub idle_ms: u64,

@@ -34,6 +34,9 @@ def main():
     os.makedirs(pictures, exist_ok=True)
     with results.directory("console", asked.keep) as directory:
         play(brokers.Ouzel(binary, directory, shards=2, settings=SETTINGS), driver, pictures, results, asked.picture)
+    if not asked.picture:
+        with results.directory("console-secure", asked.keep) as directory:
+            play_secure(brokers.Ouzel(binary, directory, settings=SETTINGS, extra=["--secure"]), driver, pictures, results)
     print(f"screenshots are in {pictures}")
     return results.end()
 
@@ -41,8 +44,6 @@ def main():
 def play(broker, driver, pictures, results, only_picture):
     """Runs the checks, one after the other."""
     # Only the interpreter of this environment has selenium.
-    from selenium.common.exceptions import WebDriverException
-
     from suites.console import browser as browsers
     from suites.console import checks, picture, registry
     schemas = registry.Registry()
@@ -57,15 +58,38 @@ def play(broker, driver, pictures, results, only_picture):
                 picture.take(each, os.path.join(command.ROOT, "docs", "console.png"))
                 results.check(True, "docs/console.png is written")
                 return
-            for name in checks.ALL:
-                check = getattr(each, name)
-                try:
-                    check()
-                    results.check(True, f"{name}: {check.__doc__}")
-                except (browsers.Failed, WebDriverException, RuntimeError) as why:
-                    results.check(False, f"{name}: {why}")
-                    browser.screenshot(os.path.join(pictures, f"failed-{name}.png"))
+            run(each, checks.ALL, results)
         finally:
             browser.driver.quit()
     finally:
         broker.stop()
+
+
+def play_secure(broker, driver, pictures, results):
+    """Runs the checks of the login."""
+    from suites.console import browser as browsers
+    from suites.console import checks, secure
+    broker.start()
+    try:
+        browser = browsers.Browser(driver, os.path.join(broker.directory, "chromedriver.log"))
+        try:
+            browser.size(*checks.LARGE_SCREEN)
+            run(secure.Checks(browser, broker, pictures), secure.ALL, results)
+        finally:
+            browser.driver.quit()
+    finally:
+        broker.stop()
+
+
+def run(each, names, results):
+    from selenium.common.exceptions import WebDriverException
+
+    from suites.console.browser import Failed
+    for name in names:
+        check = getattr(each, name)
+        try:
+            check()
+            results.check(True, f"{name}: {check.__doc__}")
+        except (Failed, WebDriverException, RuntimeError) as why:
+            results.check(False, f"{name}: {why}")
+            each.browser.screenshot(os.path.join(each.pictures, f"failed-{name}.png"))

@@ -3,6 +3,7 @@
 Workload `records`: nothing that was acknowledged may be missing, moved or changed. The work is `ouzel bench verify`.
 Workload `compaction`: a compacted topic keeps the latest value of every key, and deleted keys stay deleted. That one
 also cuts the power on a simulated disk, for ten seeds a round, which counts as one more round.
+With --secure, the broker has a token, and all clients use TLS and log in.
 
 The last line is `N passed, N failed, N skipped`, in rounds. A failure keeps the data directory and names it.
 """
@@ -10,10 +11,11 @@ import os
 import random
 import re
 import subprocess
+import tempfile
 import threading
 import time
 
-from suites import brokers, command, install
+from suites import brokers, command, install, logins
 from suites.crash import power_cuts, self_test
 from suites.results import Steps
 
@@ -198,6 +200,7 @@ def main():
     parser.add_argument("--seed", type=int, help="the seed of an earlier run; the load and the moments of the kills follow from it")
     parser.add_argument("--data-dir", help="where the data directory is made (default: a directory beside the build, which is seldom in memory)")
     parser.add_argument("--mutation", help="take one rule out of the broker, to see this suite fail; builds in a directory of its own")
+    parser.add_argument("--secure", action="store_true", help="give the broker a token; clients use TLS and log in")
     asked, steps = parser.parse_args(), Steps()
     asked.data_dir = os.path.abspath(asked.data_dir or os.path.join(command.TARGET, "crash"))
     if asked.workload == "compaction":
@@ -205,8 +208,12 @@ def main():
         compaction(asked, steps)
     else:
         seed = [] if asked.seed is None else ["--seed", asked.seed]
-        steps.suite("ouzel bench verify", binary(asked), "bench", "verify", "--rounds", asked.rounds, "--shards", asked.shards,
-                    "--data-dir", asked.data_dir, *seed, *["--keep"] * asked.keep)
+        ouzel = binary(asked)
+        with tempfile.TemporaryDirectory(prefix="ouzel-token-") as directory:
+            if asked.secure:
+                logins.secure(ouzel, directory)
+            steps.suite("ouzel bench verify", ouzel, "bench", "verify", "--rounds", asked.rounds, "--shards", asked.shards,
+                        "--data-dir", asked.data_dir, *seed, *["--keep"] * asked.keep)
     return steps.end()
 
 
@@ -241,6 +248,8 @@ def kills(asked, seed, steps):
     asked.ouzel = binary(asked)
     print(f"kills while the broker compacts, seed {seed}")
     with steps.directory("compaction", asked.keep, asked.data_dir) as directory:
+        if asked.secure:
+            logins.secure(asked.ouzel, directory)
         passed, fault = play(asked, seed, directory)
         steps.add(passed)
         if fault:

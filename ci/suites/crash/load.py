@@ -5,7 +5,7 @@ import time
 import confluent_kafka
 import confluent_kafka.admin
 
-from suites import ledger
+from suites import ledger, logins
 
 WITHIN_S = 60
 # Keys that get new records again and again. Low ones get more of them, so that some latest values become old.
@@ -41,7 +41,8 @@ class Topic:
         return confluent_kafka.Producer({
             "bootstrap.servers": self.bootstrap, "enable.idempotence": True, "compression.type": self.codec, "linger.ms": 2,
             "queue.buffering.max.messages": 300, "batch.num.messages": self.rng.choice((10, 100, 1000)),
-            "reconnect.backoff.ms": 10, "reconnect.backoff.max.ms": 100, "retry.backoff.ms": 10, "log_level": 0, "error_cb": self.failed})
+            "reconnect.backoff.ms": 10, "reconnect.backoff.max.ms": 100, "retry.backoff.ms": 10, "log_level": 0, "error_cb": self.failed,
+            **logins.librdkafka()})
 
     def send(self):
         """Sends some records to one partition. Returns how many there was room for."""
@@ -112,7 +113,7 @@ class Topic:
 
 def create(bootstrap):
     """Creates the topics."""
-    admin = confluent_kafka.admin.AdminClient({"bootstrap.servers": bootstrap})
+    admin = confluent_kafka.admin.AdminClient({"bootstrap.servers": bootstrap, **logins.librdkafka()})
     topics = [confluent_kafka.admin.NewTopic(name, partitions, 1, config=settings) for name, (partitions, _, settings) in TOPICS.items()]
     for created in admin.create_topics(topics).values():
         created.result(WITHIN_S)
@@ -124,7 +125,7 @@ class Reader:
     def __init__(self, bootstrap):
         self.consumer = confluent_kafka.Consumer({
             "bootstrap.servers": bootstrap, "group.id": "crash", "enable.auto.commit": False, "auto.offset.reset": "earliest",
-            "enable.partition.eof": True, "check.crcs": True, "fetch.wait.max.ms": 10, "log_level": 0})
+            "enable.partition.eof": True, "check.crcs": True, "fetch.wait.max.ms": 10, "log_level": 0, **logins.librdkafka()})
 
     def range(self, log):
         """Returns the first offset of a partition and the one behind its last."""

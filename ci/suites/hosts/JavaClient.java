@@ -69,6 +69,8 @@ public class JavaClient {
     // Time for which a missing offset is requested again.
     static final long OFFSET_WAIT_S = 8;
     static String bootstrap;
+    // The settings of the login of a suite with --secure (logins.py).
+    static Map<String, Object> login;
     static Admin admin;
     static Stream stream;
 
@@ -81,6 +83,7 @@ public class JavaClient {
     public static void main(String[] arguments) throws Exception {
         for (int i = 0; i < PATTERN.length; i++) PATTERN[i] = (byte) (7 * i);
         bootstrap = arguments[0];
+        login = fields(JSON.readTree(System.getenv().getOrDefault("CI_JAVA_SETTINGS", "{}")));
         // The output of tools and loggers must not mix with the responses.
         System.setOut(System.err);
         BufferedReader commands = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
@@ -130,6 +133,10 @@ public class JavaClient {
                 return null;
             case "stream_end":
                 return stream.end();
+            case "send_as":
+                return sendAs(c);
+            case "read_as":
+                return readAs(c);
             case "close":
                 MEMBERS.get(c.path("name").asText()).closing = true;
                 return null;
@@ -231,8 +238,38 @@ public class JavaClient {
     static Properties settings(Map<String, Object> more) {
         Properties settings = new Properties();
         settings.put("bootstrap.servers", bootstrap);
+        settings.putAll(login);
         settings.putAll(more);
         return settings;
+    }
+
+    static Map<String, Object> fields(JsonNode object) {
+        Map<String, Object> found = new HashMap<>();
+        object.properties().forEach(field -> found.put(field.getKey(), field.getValue().asText()));
+        return found;
+    }
+
+    // Returns the settings of a command with a login of its own. Kafka reads a bearer token only from a permitted URL.
+    static Properties secured(JsonNode c) {
+        System.setProperty("org.apache.kafka.sasl.oauthbearer.allowed.urls", c.path("login").path("sasl.oauthbearer.token.endpoint.url").asText());
+        return settings(fields(c.path("login")));
+    }
+
+    static Object sendAs(JsonNode c) throws Exception {
+        try (var producer = new KafkaProducer<>(secured(c), new ByteArraySerializer(), new ByteArraySerializer())) {
+            return wait(producer.send(new ProducerRecord<>(c.path("topic").asText(), text(c.path("value").asText())))).offset();
+        }
+    }
+
+    static Object readAs(JsonNode c) {
+        Properties settings = secured(c);
+        settings.putAll(Map.of("group.id", c.path("group").asText(), "auto.offset.reset", "earliest", "fetch.max.wait.ms", "100"));
+        try (var consumer = new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
+            consumer.subscribe(List.of(c.path("topic").asText()));
+            byte[] value = consumer.poll(Duration.ofSeconds(WAIT_S)).iterator().next().value();
+            consumer.commitSync();
+            return new String(value, StandardCharsets.UTF_8);
+        }
     }
 
     static ProducerRecord<byte[], byte[]> made(String topic, long seed, int index, long base, int partitions, String profile) {
@@ -508,7 +545,7 @@ public class JavaClient {
         Member(JsonNode settings) {
             this.settings = settings;
             name = settings.path("name").asText();
-            properties.put("bootstrap.servers", bootstrap);
+            properties.putAll(settings(Map.of()));
             properties.put("group.id", settings.path("group").asText());
             properties.put("client.id", name);
             properties.put("enable.auto.commit", "false");

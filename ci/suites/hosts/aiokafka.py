@@ -6,12 +6,14 @@ import time
 
 import aiokafka
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, ConsumerRebalanceListener, TopicPartition
+from aiokafka.abc import AbstractTokenProvider
 from aiokafka.admin import AIOKafkaAdminClient, NewPartitions, NewTopic, RecordsToDelete
 from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 from aiokafka.coordinator.assignors.range import RangePartitionAssignor
 from aiokafka.coordinator.assignors.roundrobin import RoundRobinPartitionAssignor
 from aiokafka.errors import KafkaError
 
+from suites import logins
 from suites.hosts.member import POLL_S, Members, parts_of, place_of
 from suites.hosts.records import Digests, record
 from suites.hosts.serve import Refused, Unsupported, serve
@@ -211,6 +213,19 @@ class Verbs(Members):
         finally:
             await asyncio.wait_for(producer.stop(), 10)
 
+    @blocking
+    async def do_send_as(self, login, topic, value):
+        async with AIOKafkaProducer(bootstrap_servers=BOOTSTRAP, enable_idempotence=True, **secured(login)) as producer:
+            await asyncio.wait_for(producer.send_and_wait(topic, value.encode()), 30)
+
+    @blocking
+    async def do_read_as(self, login, topic, group):
+        async with AIOKafkaConsumer(topic, bootstrap_servers=BOOTSTRAP, group_id=group, auto_offset_reset="earliest",
+                                    enable_auto_commit=False, **secured(login)) as consumer:
+            message = await asyncio.wait_for(consumer.getone(), 30)
+            await consumer.commit()
+            return message.value.decode()
+
     def consumer(self, **settings):
         return AIOKafkaConsumer(**settings, bootstrap_servers=BOOTSTRAP, group_id=None, enable_auto_commit=False, auto_offset_reset="none")
 
@@ -252,6 +267,20 @@ def refuse(entry):
     _, code, *text = entry
     if code:
         raise Refused(code, str(text))
+
+
+class Bearer(AbstractTokenProvider):
+    def __init__(self, login):
+        self.login = login
+
+    async def token(self):
+        return self.login.bearer_token()
+
+
+def secured(fields):
+    """Returns the arguments for the fields of a login."""
+    login = logins.Login(**fields)
+    return {**login.python(), "sasl_oauth_token_provider": Bearer(login)}
 
 
 def refusal(error):

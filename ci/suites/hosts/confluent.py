@@ -8,18 +8,19 @@ import confluent_kafka
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic, OffsetSpec, ResourceType
 
+from suites import logins
 from suites.hosts.member import POLL_S, Members, parts_of, place_of
 from suites.hosts.records import Digests, record
 from suites.hosts.serve import Refused, serve
 
-BOOTSTRAP = sys.argv[1]
+COMMON = {"bootstrap.servers": sys.argv[1], **logins.librdkafka()}
 WAIT_S = 30
 # Retries of a commit that was refused for its member epoch.
 STALE_RETRIES = 3
 
 
 def configuration(settings):
-    found = {"bootstrap.servers": BOOTSTRAP, "group.id": settings.get("group", "in-no-group"), "enable.auto.commit": False,
+    found = {**COMMON, "group.id": settings.get("group", "in-no-group"), "enable.auto.commit": False,
              "auto.offset.reset": "earliest", "client.id": settings["name"]}
     is_hasty = not settings.get("has_defaults")
     if is_hasty:
@@ -39,7 +40,7 @@ def configuration(settings):
 class Verbs(Members):
     @functools.cached_property
     def admin(self):
-        return AdminClient({"bootstrap.servers": BOOTSTRAP})
+        return AdminClient(COMMON)
 
     def do_hello(self):
         return {"name": "confluent-kafka", "version": f"{confluent_kafka.version()} (librdkafka {confluent_kafka.libversion()[0]})",
@@ -90,7 +91,7 @@ class Verbs(Members):
                 "has_id": bool(found.cluster_id)}
 
     def do_produce(self, topic, count, seed, base, partitions, codec="none", profile="full", acks="all", idempotent=False):
-        settings = {"bootstrap.servers": BOOTSTRAP, "partitioner": "murmur2_random", "compression.type": codec, "linger.ms": 20,
+        settings = {**COMMON, "partitioner": "murmur2_random", "compression.type": codec, "linger.ms": 20,
                     "acks": acks, "enable.idempotence": idempotent, "queue.buffering.max.messages": 1_000_000}
         producer = Producer(settings)
         failures, delivered = [], [0]
@@ -113,7 +114,7 @@ class Verbs(Members):
         return {"acked": delivered[0]}
 
     def do_send(self, topic, partition=None, size=10, timestamp=0):
-        producer = Producer({"bootstrap.servers": BOOTSTRAP, "message.timeout.ms": 8000, "message.max.bytes": 10_000_000})
+        producer = Producer({**COMMON, "message.timeout.ms": 8000, "message.max.bytes": 10_000_000})
         responses = []
         extra = {} if partition is None else {"partition": partition}
         producer.produce(topic, value=b"x" * size, timestamp=timestamp, on_delivery=lambda *response: responses.append(response), **extra)
@@ -124,14 +125,36 @@ class Verbs(Members):
         return {"partition": message.partition(), "offset": message.offset()}
 
     def do_transact(self, topic):
-        producer = Producer({"bootstrap.servers": BOOTSTRAP, "transactional.id": topic})
+        producer = Producer({**COMMON, "transactional.id": topic})
         producer.init_transactions(WAIT_S)
         producer.begin_transaction()
         producer.produce(topic, value=b"x")
         producer.commit_transaction(WAIT_S)
 
+    def do_send_as(self, login, topic, value):
+        outcomes = []
+        # The library would repeat a failed login until its record expires, so the first error ends the wait.
+        producer = Producer({**secured(login), "enable.idempotence": True, "error_cb": outcomes.append})
+        producer.produce(topic, value.encode(), on_delivery=lambda error, _: outcomes.append(error))
+        while not outcomes:
+            producer.poll(POLL_S)
+        producer.purge()
+        producer.close()
+        if outcomes[0]:
+            raise KafkaException(outcomes[0])
+
+    def do_read_as(self, login, topic, group):
+        consumer = Consumer({**secured(login), "group.id": group, "auto.offset.reset": "earliest", "enable.auto.commit": False})
+        consumer.subscribe([topic])
+        message = consumer.poll(WAIT_S)
+        if message is None or message.error():
+            raise KafkaException(message.error() if message else KafkaError(KafkaError._TIMED_OUT))
+        consumer.commit(message, asynchronous=False)
+        consumer.close()
+        return message.value().decode()
+
     def consumer(self):
-        return Consumer({"bootstrap.servers": BOOTSTRAP, "group.id": "never-joined", "enable.auto.commit": False,
+        return Consumer({**COMMON, "group.id": "never-joined", "enable.auto.commit": False,
                          "auto.offset.reset": "error", "allow.auto.create.topics": False})
 
     def do_read(self, topic, partitions, dump=None):
@@ -246,7 +269,7 @@ class Stream:
         self.turns, self.ending = 0, threading.Event()
         # A successful connection does not reset this back-off. It would grow to 10 s over the rounds.
         hasty = {} if has_defaults else {"reconnect.backoff.max.ms": 500}
-        common = {"bootstrap.servers": BOOTSTRAP, **hasty}
+        common = {**COMMON, **hasty}
         early = {"socket.timeout.ms": timeout_ms} if timeout_ms else {}
         self.producer = Producer({**common, **early, "enable.idempotence": True, **dict(producer)})
         self.consumer = Consumer({**common, "group.id": "never-joined", "enable.auto.commit": False, "auto.offset.reset": "error", **dict(consumer)})
@@ -274,6 +297,13 @@ class Stream:
         offset = -1 if message.offset() is None else message.offset()
         line = f"failed {error}" if error else f"{event} {message.partition()} {int(message.value())} {offset} {time.monotonic_ns()}"
         self.ledger.write(f"{line}\n".encode())
+
+
+def secured(fields):
+    """Returns the settings for the fields of a login."""
+    login = logins.Login(**fields)
+    bearer = {"oauth_cb": lambda _: (login.bearer_token(), time.time() + 600)} if login.bearer else {}
+    return {**COMMON, **login.librdkafka(), **bearer}
 
 
 def only(futures):

@@ -13,7 +13,9 @@ from kafka.coordinator.assignors.cooperative_sticky import CooperativeStickyAssi
 from kafka.coordinator.assignors.range import RangePartitionAssignor
 from kafka.coordinator.assignors.roundrobin import RoundRobinPartitionAssignor
 from kafka.errors import KafkaConnectionError, KafkaError
+from kafka.net.sasl.oauth import AbstractTokenProvider
 
+from suites import logins
 from suites.hosts.member import Members, parts_of, place_of
 from suites.hosts.records import Digests, record
 from suites.hosts.serve import Refused, serve
@@ -158,6 +160,21 @@ class Verbs(Members):
         finally:
             producer.close(timeout=1)
 
+    def do_send_as(self, login, topic, value):
+        producer = self.producer(**secured(login), bootstrap_timeout_ms=5000)
+        try:
+            producer.send(topic, value.encode()).get(30)
+        finally:
+            producer.close(timeout=1)
+
+    def do_read_as(self, login, topic, group):
+        consumer = KafkaConsumer(topic, bootstrap_servers=BOOTSTRAP, group_id=group, auto_offset_reset="earliest",
+                                 enable_auto_commit=False, consumer_timeout_ms=30_000, **secured(login))
+        value = next(consumer).value
+        consumer.commit()
+        consumer.close()
+        return value.decode()
+
     def consumer(self):
         return KafkaConsumer(bootstrap_servers=BOOTSTRAP, group_id=None, enable_auto_commit=False, auto_offset_reset="none",
                              max_poll_records=5000)
@@ -237,6 +254,20 @@ class Verbs(Members):
         if ledger.owned:
             # A rebalance in progress assigned partitions, which the member left at once.
             ledger.owns([])
+
+
+class Bearer(AbstractTokenProvider):
+    def __init__(self, login):
+        self.login = login
+
+    def token(self):
+        return self.login.bearer_token()
+
+
+def secured(fields):
+    """Returns the arguments for the fields of a login."""
+    login = logins.Login(**fields)
+    return {**login.python(), "sasl_oauth_token_provider": Bearer(login)}
 
 
 def refusal(error):

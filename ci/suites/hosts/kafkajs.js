@@ -117,7 +117,35 @@ async function fetchFrom(cluster, topic, partition, offset) {
   return responses[0].partitions[0].messages.filter(m => BigInt(m.offset) >= BigInt(offset))
 }
 
+// Returns a client with the fields of a login (logins.py).
+function secured({ authority, user, password, mechanism, bearer, certificate, key }) {
+  const read = path => (path ? fs.readFileSync(path, 'utf8') : undefined)
+  const oauthBearerProvider = async () => ({ value: read(bearer).trim() })
+  const sasl = mechanism ? { mechanism: mechanism.toLowerCase(), username: user, password, oauthBearerProvider } : undefined
+  return new Kafka({ ...common, ssl: { ca: read(authority), cert: read(certificate), key: read(key) }, sasl })
+}
+
 const verbs = {
+  send_as: async ({ login, topic, value }) => {
+    const producer = secured(login).producer({ idempotent: true })
+    await producer.connect()
+    await producer.send({ topic, messages: [{ value }] })
+    await producer.disconnect()
+    return null
+  },
+
+  read_as: async ({ login, topic, group }) => {
+    const consumer = secured(login).consumer({ groupId: group, maxWaitTimeInMs: 100 })
+    await consumer.connect()
+    await consumer.subscribe({ topic, fromBeginning: true })
+    const message = await new Promise((resolve, reject) => {
+      consumer.run({ autoCommit: false, eachMessage: async ({ message }) => resolve(message) }).catch(reject)
+    })
+    await consumer.commitOffsets([{ topic, partition: 0, offset: String(BigInt(message.offset) + 1n) }])
+    await consumer.disconnect()
+    return message.value.toString()
+  },
+
   start: async settings => inBackground(start(settings), settings.name),
   close: async ({ name }) => inBackground(close(name), name),
   stream: async settings => { endStream = await stream(settings); return null },
@@ -363,7 +391,7 @@ async function main() {
     let reply
     try {
       if (!verbs[command.do]) throw new Unsupported(command.do)
-      if (!['start', 'close'].includes(command.do)) await (connected ??= admin.connect())
+      if (!['hello', 'start', 'close', 'send_as', 'read_as'].includes(command.do)) await (connected ??= admin.connect())
       reply = { ok: await verbs[command.do](command) }
     } catch (error) {
       process.stderr.write(`${error.stack}\n`)

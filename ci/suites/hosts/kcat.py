@@ -6,8 +6,9 @@ import re
 import subprocess
 import sys
 
+from suites import logins
 from suites.hosts.records import Digests, record
-from suites.hosts.serve import Refused, serve
+from suites.hosts.serve import Refused, Unsupported, serve
 
 KCAT, BOOTSTRAP = sys.argv[1:3]
 # Format of a record in kcat's output. Keys and values have their lengths. The other fields have none, but in the
@@ -59,6 +60,12 @@ class Verbs:
         kcat("-P", "-t", topic, *extra, "-X", "message.timeout.ms=8000", "-X", "message.max.bytes=10000000", input=b"x" * size)
         return {"partition": partition, "offset": None}
 
+    def do_send_as(self, login, topic, value):
+        kcat("-P", "-t", topic, *secured(login), "-X", "message.timeout.ms=10000", input=value.encode())
+
+    def do_read_as(self, login, topic, group):
+        return kcat(*secured(login), "-X", "auto.offset.reset=earliest", "-c", "1", "-q", "-G", group, topic).decode().strip()
+
     def do_read(self, topic, partitions, dump=None):
         digests = Digests(partitions, dump)
         for row in rows(kcat("-C", "-t", topic, "-o", "beginning", "-e", "-q", "-f", FORMAT)):
@@ -71,6 +78,14 @@ class Verbs:
             return None
         [(_, at, _, _, _, timestamp)] = found
         return {"offset": at, "time_type": None, "timestamp": timestamp}
+
+
+def secured(fields):
+    """Returns the arguments for the fields of a login."""
+    login = logins.Login(**fields)
+    if login.bearer:
+        raise Unsupported("kcat makes only unsigned bearer tokens")
+    return [word for name, value in login.librdkafka().items() for word in ("-X", f"{name}={value}")]
 
 
 def rows(output):

@@ -12,6 +12,7 @@ producers, consumers, groups, and a compacted topic. One seed draws the faults, 
 
 With --moves, partitions move during each fault: a node joins, is drained or is removed, or a topic is reassigned.
 With --upgrade, the nodes begin with an older binary. Before each fault one gets this binary, and at last the level rises.
+With --secure, all nodes have a token, and all clients and probes use TLS and log in with SCRAM as a user with ACLs.
 
 A seed repeats the faults, but not the timing. Needs root and loop devices. The disks are in memory: a run of five minutes
 takes about 1.5 GiB. The last line is `N passed, N failed, N skipped`. See docs/testing.md.
@@ -41,7 +42,7 @@ SCENARIOS = {"faults": "the faults above (default)",
 PROGRAMS = ["nft:nftables", "ip:iproute2", "tc:iproute2", "setpriv:util-linux", "faketime:faketime", "java:default-jdk-headless", "mvn:maven"]
 UNSHARE = ["unshare", "--net", "--mount"]
 
-Job = collections.namedtuple("Job", "binary scenario seed nodes minutes faults moves older keep")
+Job = collections.namedtuple("Job", "binary scenario seed nodes minutes faults moves older secure keep")
 
 
 def arguments():
@@ -55,12 +56,15 @@ def arguments():
     parser.add_argument("--moves", action="store_true", help="begin a move of partitions before each fault")
     parser.add_argument("--upgrade", action="store_true", help="begin with an older binary, and upgrade between faults")
     parser.add_argument("--older", metavar="BINARY|REVISION", help="that binary, as for ci/cluster")
+    parser.add_argument("--secure", action="store_true", help="give the nodes a token; clients use TLS and log in")
     parser.add_argument("--scenario", choices=SCENARIOS, default="faults", help="; ".join(f"{name}: {text}" for name, text in SCENARIOS.items()))
     parser.add_argument("--planted", action="store_const", dest="scenario", const="planted", help="the same as --scenario planted")
     parser.add_argument("--report", type=os.path.abspath, metavar="FILE", help="write a page with a timeline of each run")
     asked = parser.parse_args()
     if unknown := set(asked.faults) - set(faults.FAULTS):
         parser.error(f"{', '.join(unknown)}: there are only {', '.join(faults.FAULTS)}")
+    if asked.secure and asked.upgrade:
+        parser.error("--secure does not work with --upgrade, because the older binary knows no token")
     if asked.scenario == "planted" and asked.nodes not in (None, [3]):
         parser.error("the planted faults need three nodes")
     return asked
@@ -78,7 +82,7 @@ def main():
         return results.end()
     binary, first_binary = command.ouzel(asked.profile), asked.upgrade and older.binary(asked.older)
     jobs = [Job(binary, asked.scenario, asked.seed + number, nodes, asked.minutes, asked.faults, asked.moves,
-                first_binary, asked.keep)
+                first_binary, asked.secure, asked.keep)
             for number in range(asked.seeds) for nodes in asked.nodes or [3]]
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with results.directory("nemesis", asked.keep) as directory:

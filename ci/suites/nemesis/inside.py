@@ -7,7 +7,7 @@ import random
 import signal
 import sys
 
-from suites import install
+from suites import install, logins
 from suites.nemesis import JOB, OUTCOME, machines, planted, run, silent_leader, slow_links
 
 # The disks are sparse. They take only the memory of their files.
@@ -19,6 +19,8 @@ def main():
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with open(os.path.join(directory, JOB), "rb") as file:
         job = pickle.load(file)
+    if job.secure:
+        logins.secure(job.binary, directory)
     cluster = machines.Cluster(job.older or job.binary, directory, job.nodes,
                                memory=machines.isolate(directory), chance=random.Random(job.seed),
                                disk_bytes=DISK_BYTES + int(job.minutes * DISK_BYTES_PER_MINUTE),
@@ -40,6 +42,9 @@ def main():
 
 
 def play(job, cluster, directory):
+    if job.secure:
+        logins.use_own_user(cluster.nodes[0], "nemesis")
+        cluster.wait_until_whole()
     if job.scenario == "slow-links":
         return slow_links.play(cluster)
     if job.scenario == "silent-leader":

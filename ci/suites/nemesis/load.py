@@ -13,7 +13,7 @@ import time
 
 import confluent_kafka
 
-from suites import hosts, ledger
+from suites import hosts, ledger, logins
 from suites.cluster.streams import Stream
 from suites.groups import SESSION_MS, stage
 from suites.groups import ledger as members
@@ -82,7 +82,7 @@ class Records:
         file.setFormatter(logging.Formatter("%(asctime)s %(message)s"))
         log.addHandler(file)
         self.producer = confluent_kafka.Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True,
-                                                  "debug": "eos", "logger": log, **hasty})
+                                                  "debug": "eos", "logger": log, **hasty, **logins.librdkafka()})
         self.thread = threading.Thread(target=self.produce, daemon=True)
 
     def __enter__(self):

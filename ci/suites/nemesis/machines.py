@@ -1,10 +1,11 @@
 """The nodes of a run. Each has a machine of its own: a network namespace, a disk and a clock."""
 import contextlib
+import functools
 import glob
 import os
 import shutil
 
-from suites import nodes
+from suites import logins, nodes
 from suites.nemesis import network
 from suites.nemesis.network import run
 
@@ -27,6 +28,12 @@ def isolate(directory):
         run("mount", "-t", "tmpfs", "-o", "size=90%", "tmpfs", point)
     os.environ["no_proxy"] = "*"
     return memory
+
+
+@functools.cache
+def knows_security(binary):
+    """Returns whether a binary has `--insecure`. The older binary of `--upgrade` may lack that flag."""
+    return "--insecure" in run(binary, "serve", "--help")
 
 
 class Node(nodes.Node):
@@ -59,9 +66,10 @@ class Node(nodes.Node):
                          "balance.enable": str(self.balances).lower()}
         clock = ["env", f"LD_PRELOAD={glob.glob(FAKETIME)[0]}", f"FAKETIME_TIMESTAMP_FILE={self.clock}", "FAKETIME_CACHE_DURATION=1",
                  "FAKETIME_DONT_FAKE_MONOTONIC=1"] if self.clock else []
+        insecure = ["--insecure"] if not logins.current() and knows_security(self.binary) else []
         # A paused node cannot notice that its standard input has ended.
         return [*self.interface.enter, "setpriv", "--pdeathsig", "KILL", *clock, *super().command(),
-                "--advertise", self.ip]
+                "--advertise", self.ip, *insecure]
 
     def wipe(self):
         self.end()

@@ -5,7 +5,7 @@ import time
 
 import confluent_kafka
 
-from suites import keyed, ledger
+from suites import keyed, ledger, logins
 from suites.nemesis.history import Fault, History
 from suites.nemesis.outcome import Outcome
 from suites.results import until
@@ -72,7 +72,8 @@ class Flood:
     """The producers, and one consumer. `acked` and `read` are (partition, number) -> time."""
 
     def __init__(self, bootstrap):
-        self.settings, self.acked, self.read, self.failures = {"bootstrap.servers": bootstrap, "log_level": 0}, {}, {}, []
+        self.settings = {"bootstrap.servers": bootstrap, "log_level": 0, **logins.librdkafka()}
+        self.acked, self.read, self.failures = {}, {}, []
         self.ending = threading.Event()
 
     def run(self, led):

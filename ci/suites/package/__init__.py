@@ -50,8 +50,8 @@ class Unit(Results):
 
     def says(self, *words, status=0, **options):
         """Runs a command. Returns its output. Raises AssertionError if it succeeds or fails unlike status 0 or 1."""
-        done = subprocess.run(list(map(str, words)), stdin=options.pop("stdin", subprocess.DEVNULL), stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                              text=True, **options)
+        done = subprocess.run(list(map(str, words)), stdin=options.pop("stdin", subprocess.DEVNULL), stdout=subprocess.PIPE,
+                              stderr=options.pop("stderr", subprocess.STDOUT), text=True, **options)
         assert status is None or (done.returncode == 0) == (status == 0), f"{words[0]} ended with {done.returncode}: {done.stdout[-3000:]}"
         return done.stdout
 

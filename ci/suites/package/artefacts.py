@@ -62,7 +62,7 @@ def serves(unit, ouzel):
 def describes(unit, path, binaries):
     sbom = json.loads(install.contents(path))
     names = {component["name"] for component in sbom["components"]}
-    assert {"glibc", "zstd-sys", "ouzel-storage"} <= names and "proptest" not in names, names
+    assert {"glibc", "aws-lc-sys", "zstd-sys", "ouzel-storage"} <= names and "proptest" not in names, names
     for binary in binaries.values():
         assert hashlib.sha256(Path(binary).read_bytes()).hexdigest() == sbom["metadata"]["component"]["hashes"][0]["content"], binary
     unit.says(containers.tool("python"), "-c", VALIDATE, path)

@@ -6,6 +6,8 @@ import json
 import os
 import re
 import subprocess
+import tempfile
+from pathlib import Path
 
 from suites import command, install
 from suites.program import Program
@@ -66,6 +68,12 @@ class Client:
         self.records += new
         self.compare(self.says("consume", "orders", "--from", "earliest", "--count", len(self.records), "--bootstrap", self.bootstrap))
 
+    def export(self, kind, *words):
+        """Returns the settings of the user admin for this kind of client."""
+        kafka = self.bootstrap.replace(":9192", ":9092")
+        said = self.says("profile", "export", "--json", "--for", kind, "--bootstrap", kafka, *words)
+        return json.loads(re.search(r"^\{.*", said, re.MULTILINE)[0])
+
     def compare(self, read):
         assert sorted(re.findall(r"record-\d+", read)) == self.records, read
 
@@ -96,15 +104,26 @@ class Host(Program):
     def podman(self, *words, **options):
         return self.says("podman", *words, **options)
 
-    def get(self, address, path):
-        """Waits until an admin port responds with success. Returns the body."""
-        return self.says("curl", "--silent", "--fail", "--max-time", 5, "--retry", 60, "--retry-delay", 1, "--retry-all-errors", address + path)
+    def new_token(self):
+        """Returns a new token file that the user of a container can read. It is alone in its directory."""
+        file = Path(tempfile.mkdtemp(prefix="token-", dir=self.unit.place), "token")
+        file.write_text(self.unit.says(self.unit.client, "token", "create", stderr=subprocess.DEVNULL))
+        file.parent.chmod(0o755)
+        file.chmod(0o644)
+        return file
 
-    def settle(self, admins):
-        """Waits until the nodes of these admin ports are in sync with each other."""
+    def get(self, address, path, password=None):
+        """Waits until an admin port responds with success. Returns the body."""
+        target = ["--insecure", "--user", f"admin:{password}", f"https://{address}{path}"] if password else [address + path]
+        return self.says("curl", "--silent", "--fail", "--max-time", 5, "--retry", 60, "--retry-delay", 1, "--retry-all-errors", *target)
+
+    def settle(self, admins, client=None):
+        """Waits until the nodes of these admin ports are in sync with each other. Secure nodes need a client with their token."""
         for admin in admins:
             self.get(admin, "/ready")
-            sets = lambda: json.loads(self.get(admin, "/api/v1/cluster"))["replica_sets"]
+        password = client and client.export("java")["password"]
+        for admin in admins:
+            sets = lambda: json.loads(self.get(admin, "/api/v1/cluster", password))["replica_sets"]
             assert len(admins) == 1 or until(True, lambda: {len(one["in_sync"]) for one in sets()} == {len(admins)}), sets()
 
     def has_ring(self, container):
@@ -138,6 +157,7 @@ def check(unit, archive):
             return
         for title, *run in [("under the usual seccomp profile, the image runs on epoll and says so", alone, host, False),
                             ("under the shipped profile, it runs on io_uring", alone, host, True),
+                            ("with --secure, it refuses a plain client, and its own commands log in", secure, host),
                             *((f"{file} serves clients on the host, and keeps records over down and up", compose, host, file, nodes)
                               for file, nodes in files.items()),
                             ("the pods of the manifest form a cluster, which survives new addresses and a lost volume", pods, host)]:
@@ -162,23 +182,36 @@ def alone(host, has_profile):
     assert host.podman("wait", "ouzel") == "0\n", "SIGTERM does not stop it in good order"
 
 
-def read_with_kcat(host, client):
-    client.compare(host.says("kcat", "-b", "localhost:9092", "-C", "-t", "orders", "-e", "-q"))
+def secure(host):
+    host.podman("run", "--detach", "--name=ouzel", "--security-opt=seccomp=tools/container/seccomp.json", "--publish=127.0.0.1:9191-9194:9191-9194",
+                host.image, "serve", "--advertise=127.0.0.1", "--shards=2", "--secure")
+    host.get("127.0.0.1:9191", "/ready")
+    assert "TLS" in host.says(host.unit.client, "topic", "list", "--bootstrap", "127.0.0.1:9192", status=1)
+    # The health check of the compose files.
+    host.podman("exec", "ouzel", "ouzel", "topic", "list")
+
+
+def read_with_kcat(host, client, is_secure=False):
+    settings = Path(host.unit.path("kcat.conf"))
+    settings.write_text(client.export("librdkafka", "--authority-file", host.unit.path("authority.pem"))["text"] if is_secure else "")
+    client.compare(host.says("kcat", "-F", settings, "-b", "localhost:9092", "-C", "-t", "orders", "-e", "-q"))
 
 
 def compose(host, file, nodes):
     directory, name = os.path.split(file)
-    client = Client(host.unit, host.words(host.unit.client))
-    run = lambda *words: host.says("env", "--chdir", directory, tool("podman-compose"), "--in-pod=false", "--file", name, *words)
+    is_secure = nodes > 1
+    token = [f"OUZEL_TOKEN_FILE={host.new_token()}"] if is_secure else []
+    client = Client(host.unit, host.words(*token, host.unit.client))
+    run = lambda *words: host.says("env", "--chdir", directory, *token, tool("podman-compose"), "--in-pod=false", "--file", name, *words)
     for use in (client.begin, client.go_on):
         said = run("up", "--detach")
         containers = host.podman("ps", "--quiet").split()
         assert len(containers) == nodes, said
-        host.settle([f"127.0.0.1:{9191 + 100 * node}" for node in range(nodes)])
+        host.settle([f"127.0.0.1:{9191 + 100 * node}" for node in range(nodes)], client if is_secure else None)
         assert all(map(host.has_ring, containers)), "a container runs without io_uring"
         host.podman("healthcheck", "run", containers[0])
         use()
-        read_with_kcat(host, client)
+        read_with_kcat(host, client, is_secure)
         run("down")
 
 
@@ -192,6 +225,10 @@ class Pods:
         [self.container] = self.set["template"]["spec"]["containers"]
         self.host, self.admins, self.addresses = host, {}, (f"10.99.0.{last}" for last in range(100, 255))
         host.podman("network", "create", "--subnet=10.99.0.0/24", "pods")
+        self.secret = f"--volume={host.new_token().parent}:{self.container['volumeMounts'][1]['mountPath']}:ro"
+        [token] = [one["value"] for one in self.container["env"] if one["name"] == "OUZEL_TOKEN_FILE"]
+        ouzel = host.words("podman", "run", "--rm", "--interactive", "--network=pods", self.secret, f"--env=OUZEL_TOKEN_FILE={token}", host.image)
+        self.client = Client(host.unit, ouzel, f"{self.name(0)}:9192")
 
     def name(self, index):
         return f"ouzel-{index}.{self.set['serviceName']}.shop.svc.cluster.local"
@@ -206,7 +243,7 @@ class Pods:
             self.admins[index] = f"{address}:9191"
             self.host.podman("run", "--detach", f"--name=pod-{index}", "--network=pods", f"--ip={address}", f"--network-alias={self.name(index)}",
                              "--read-only", "--read-only-tmpfs=false", "--cap-drop=ALL", "--security-opt=no-new-privileges",
-                             f"--volume=data-{index}:{self.container['volumeMounts'][0]['mountPath']}",
+                             f"--volume=data-{index}:{self.container['volumeMounts'][0]['mountPath']}", self.secret,
                              *(f"--env={name}={value}" for name, value in variables.items()),
                              self.container["image"], *map(expand, self.container["args"]))
 
@@ -216,12 +253,12 @@ class Pods:
             del self.admins[index]
 
     def settle(self):
-        self.host.settle(self.admins.values())
+        self.host.settle(self.admins.values(), self.client)
 
 
 def pods(host):
     nodes = Pods(host)
-    client = Client(host.unit, host.words("podman", "run", "--rm", "--interactive", "--network=pods", host.image), f"{nodes.name(0)}:9192")
+    client = nodes.client
     nodes.start(*range(nodes.set["replicas"]))
     nodes.settle()
     for probe in ("startupProbe", "readinessProbe", "livenessProbe"):

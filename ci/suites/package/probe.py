@@ -69,6 +69,7 @@ CHECKS = {
     "it sees no other process": not os.path.exists("/proc/1"),
     "so many files may be open": resource.getrlimit(resource.RLIMIT_NOFILE)[1] == int(sys.argv[1]),
     "so much memory may be locked": resource.getrlimit(resource.RLIMIT_MEMLOCK)[1] == kibibytes(sys.argv[2]),
+    "a thread may lower its priority": error_of(lambda: os.nice(5)) is None,
     "its data directory is writable": os.access("/var/lib/ouzel", os.W_OK),
 }
 wrong = [name for name, holds in CHECKS.items() if not holds]

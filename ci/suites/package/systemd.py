@@ -165,6 +165,16 @@ class Systemd:
         self.says("dpkg", "--install", "--force-confold", "second.deb")
         return self.runs()
 
+    def secure(self):
+        """Gives the service a token as a credential. Its data directory needs that token from now on."""
+        # systemd mounts credentials in a child's namespace. On a real host all mounts are shared, so that they arrive.
+        self.says("mount", "--make-shared", "/run")
+        self.says("sh", "-ec", "umask 077; mkdir -p /etc/credstore; ouzel token create >/etc/credstore/ouzel.token; systemctl restart ouzel")
+        self.runs()
+        topics = ("ouzel", "topic", "list", "--bootstrap", self.unit.native)
+        assert "TLS" in self.says(*topics, status=1)
+        return "orders" in self.says(*topics, "--token-file", "/var/lib/ouzel/token.link")
+
     def remove(self):
         before = time.time()
         self.says("dpkg", "--remove", "ouzel")
@@ -241,6 +251,8 @@ def use(unit, one):
     if has_package:
         unit.holds("an upgrade restarts it", one.upgrade)
         unit.holds("with the stored records", unit.consume)
+    unit.holds("with a token in /etc/credstore, it serves only clients that log in", one.secure)
+    if has_package:
         unit.holds("removing the package stops it in good order", one.remove)
         unit.holds("and purging it leaves only the records", one.purge)
     else:

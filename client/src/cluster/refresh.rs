@@ -10,7 +10,7 @@ use ouzel_protocol::kafka::{DescribeClusterRequest, DescribeClusterResponse};
 use ouzel_protocol::native::MetadataRequest;
 use tokio::time::{sleep, timeout};
 
-use super::Cluster;
+use super::{Cluster, more_telling};
 use crate::address::Address;
 use crate::connection::Connection;
 use crate::control::version;
@@ -104,7 +104,7 @@ impl Cluster {
                     foreign = Some(refreshed)
                 }
                 Ok(Some(Ok(refreshed))) => return Ok(refreshed),
-                Ok(Some(Err(error))) => last = Some(error),
+                Ok(Some(Err(error))) => last = Some(more_telling(last, error)),
                 Ok(None) => return foreign.ok_or_else(|| last.expect("the bootstrap list has at least one address")),
                 Err(_) => {}
             }

@@ -242,6 +242,16 @@ fn a_deleted_topic_is_an_error_for_the_reader() {
 }
 
 #[test]
+fn a_topic_that_no_acl_allows_any_more_is_an_error_for_the_reader() {
+    let mut state = state(ConsumerConfig::default(), 1);
+    let error = ErrorCode::TopicAuthorizationFailed;
+    let topics = vec![TopicInfo { error, name: "t".into(), topic_id: TopicId(0), partitions: vec![] }];
+    let denied = MetadataResponse { version: MetadataVersion(2), nodes: vec![], topics };
+    assert!(state.plan(&image(1).merged(denied, &Address::new("b", 1)), Instant::now()).is_empty());
+    assert_eq!(state.take_error().unwrap().code(), Some(error));
+}
+
+#[test]
 fn a_partition_assigned_by_topic_id_is_not_read_from_another_topic_of_that_name() {
     let mut state = state(ConsumerConfig::default(), 0);
     let meant = |state: &mut FetchState, id| state.assign(&"t".into(), Some(TopicId(id)), PartitionIndex(0), Offset(5));

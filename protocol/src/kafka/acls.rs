@@ -5,9 +5,12 @@
 use super::array::Array;
 use super::error::KafkaError;
 use super::table::structures;
+use crate::access::{AclBinding, AclBindingFilter, Operation, PatternFilter, PatternType, Permission, ResourceType};
 
 /// The pattern type of a name that is compared literally (`org.apache.kafka.common.resource.PatternType`).
 const LITERAL: i8 = 3;
+/// The number with which a filter selects every resource type, operation or permission.
+const ANY: i8 = 1;
 
 structures! {
     /// A filter for the rules to list. Null matches everything.
@@ -128,3 +131,112 @@ structures! {
         permission_type: i8 => 0..;
     }
 }
+
+impl AclCreation<'_> {
+    /// Returns the rule; `None` if a number is not legal in a rule.
+    #[must_use]
+    pub fn parse(&self) -> Option<AclBinding> {
+        Some(AclBinding {
+            resource_type: ResourceType::from_repr(self.resource_type)?,
+            pattern_type: PatternType::from_repr(self.resource_pattern_type)?,
+            name: self.resource_name.to_owned(),
+            principal: self.principal.to_owned(),
+            host: self.host.to_owned(),
+            operation: Operation::from_repr(self.operation)?,
+            permission: Permission::from_repr(self.permission_type)?,
+        })
+    }
+}
+
+impl<'a> From<&'a AclBinding> for AclCreation<'a> {
+    fn from(acl: &'a AclBinding) -> Self {
+        Self {
+            resource_type: acl.resource_type as i8,
+            resource_name: &acl.name,
+            resource_pattern_type: acl.pattern_type as i8,
+            principal: &acl.principal,
+            host: &acl.host,
+            operation: acl.operation as i8,
+            permission_type: acl.permission as i8,
+        }
+    }
+}
+
+impl<'a> From<&'a AclBinding> for MatchingAcl<'a> {
+    fn from(acl: &'a AclBinding) -> Self {
+        let AclCreation {
+            resource_type,
+            resource_name,
+            resource_pattern_type: pattern_type,
+            principal,
+            host,
+            operation,
+            permission_type,
+        } = acl.into();
+        Self {
+            resource_type,
+            resource_name,
+            pattern_type,
+            principal,
+            host,
+            operation,
+            permission_type,
+            ..Self::default()
+        }
+    }
+}
+
+impl AclFilter<'_> {
+    /// Returns the filter; `None` if a number is unknown.
+    #[must_use]
+    pub fn parse(&self) -> Option<AclBindingFilter> {
+        fn unless_any<T>(number: i8, parse: fn(i8) -> Option<T>) -> Option<Option<T>> {
+            if number == ANY { Some(None) } else { parse(number).map(Some) }
+        }
+        Some(AclBindingFilter {
+            resource_type: unless_any(self.resource_type_filter, ResourceType::from_repr)?,
+            pattern: PatternFilter::from_repr(self.pattern_type_filter)?,
+            name: self.resource_name_filter.map(str::to_owned),
+            principal: self.principal_filter.map(str::to_owned),
+            host: self.host_filter.map(str::to_owned),
+            operation: unless_any(self.operation, Operation::from_repr)?,
+            permission: unless_any(self.permission_type, Permission::from_repr)?,
+        })
+    }
+}
+
+impl<'a> From<&'a AclBindingFilter> for AclFilter<'a> {
+    fn from(filter: &'a AclBindingFilter) -> Self {
+        Self {
+            resource_type_filter: filter.resource_type.map_or(ANY, |kind| kind as i8),
+            resource_name_filter: filter.name.as_deref(),
+            pattern_type_filter: filter.pattern as i8,
+            principal_filter: filter.principal.as_deref(),
+            host_filter: filter.host.as_deref(),
+            operation: filter.operation.map_or(ANY, |operation| operation as i8),
+            permission_type: filter.permission.map_or(ANY, |permission| permission as i8),
+        }
+    }
+}
+
+/// Converts between two structures with the fields of a filter.
+macro_rules! same_fields {
+    ($from:ident, $to:ident) => {
+        impl<'a> From<$from<'a>> for $to<'a> {
+            fn from(from: $from<'a>) -> Self {
+                Self {
+                    resource_type_filter: from.resource_type_filter,
+                    resource_name_filter: from.resource_name_filter,
+                    pattern_type_filter: from.pattern_type_filter,
+                    principal_filter: from.principal_filter,
+                    host_filter: from.host_filter,
+                    operation: from.operation,
+                    permission_type: from.permission_type,
+                }
+            }
+        }
+    };
+}
+
+same_fields!(DescribeAclsRequest, AclFilter);
+same_fields!(AclFilter, DescribeAclsRequest);

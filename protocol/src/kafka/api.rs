@@ -88,6 +88,7 @@ apis! {
     SyncGroup                   = 14, 0..=5,   Some(0..=5),   4,       ADMIN_ELEMENTS_MAX;
     DescribeGroups              = 15, 0..=6,   Some(0..=6),   5,       ADMIN_ELEMENTS_MAX;
     ListGroups                  = 16, 0..=5,   Some(0..=5),   3,       ADMIN_ELEMENTS_MAX;
+    SaslHandshake               = 17, 0..=1,   Some(0..=1),   NEVER,   FEW_ELEMENTS_MAX;
     ApiVersions                 = 18, 0..=5,   Some(0..=5),   3,       FEW_ELEMENTS_MAX;
     CreateTopics                = 19, 0..=7,   Some(0..=7),   5,       ADMIN_ELEMENTS_MAX;
     DeleteTopics                = 20, 0..=6,   Some(0..=6),   4,       ADMIN_ELEMENTS_MAX;
@@ -100,6 +101,7 @@ apis! {
     DescribeConfigs             = 32, 1..=4,   Some(1..=4),   4,       ADMIN_ELEMENTS_MAX;
     AlterConfigs                = 33, 0..=2,   Some(0..=2),   2,       ADMIN_ELEMENTS_MAX;
     DescribeLogDirs             = 35, 1..=5,   Some(1..=5),   2,       DATA_ELEMENTS_MAX;
+    SaslAuthenticate            = 36, 0..=2,   Some(0..=2),   2,       FEW_ELEMENTS_MAX;
     CreatePartitions            = 37, 0..=3,   Some(0..=3),   2,       ADMIN_ELEMENTS_MAX;
     DeleteGroups                = 42, 0..=3,   Some(0..=3),   2,       ADMIN_ELEMENTS_MAX;
     ElectLeaders                = 43, 0..=2,   Some(0..=2),   2,       DATA_ELEMENTS_MAX;
@@ -107,6 +109,10 @@ apis! {
     AlterPartitionReassignments = 45, 0..=1,   Some(0..=1),   0,       DATA_ELEMENTS_MAX;
     ListPartitionReassignments  = 46, 0..=0,   Some(0..=0),   0,       DATA_ELEMENTS_MAX;
     OffsetDelete                = 47, 0..=0,   Some(0..=0),   NEVER,   DATA_ELEMENTS_MAX;
+    DescribeClientQuotas        = 48, 0..=1,   Some(0..=1),   1,       ADMIN_ELEMENTS_MAX;
+    AlterClientQuotas           = 49, 0..=1,   Some(0..=1),   1,       ADMIN_ELEMENTS_MAX;
+    DescribeUserScramCredentials= 50, 0..=0,   Some(0..=0),   0,       ADMIN_ELEMENTS_MAX;
+    AlterUserScramCredentials   = 51, 0..=0,   Some(0..=0),   0,       ADMIN_ELEMENTS_MAX;
     DescribeQuorum              = 55, 0..=2,   Some(0..=2),   0,       FEW_ELEMENTS_MAX;
     UpdateFeatures              = 57, 0..=2,   Some(0..=2),   0,       FEW_ELEMENTS_MAX;
     DescribeCluster             = 60, 0..=2,   Some(0..=2),   0,       FEW_ELEMENTS_MAX;
@@ -192,10 +198,8 @@ mod tests {
          1  0  0  0  0";
 
     /// The keys of the APIs that are not offered in Kafka's newest version, by the feature that they need.
-    const GAPS: [(&str, &[i16]); 9] = [
+    const GAPS: [(&str, &[i16]); 7] = [
         ("transactions", &[22, 24, 25, 26, 27, 28, 65, 66]),
-        ("SASL and SCRAM", &[17, 36, 50, 51]),
-        ("quotas", &[48, 49]),
         ("delegation tokens", &[38, 39, 40, 41]),
         ("several log directories", &[34]),
         ("KRaft's voters and controllers", &[80, 81, 94]),

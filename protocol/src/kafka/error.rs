@@ -67,8 +67,12 @@ numbers! {
     UNKNOWN_MEMBER_ID = 25, false, "the group has no such member";
     INVALID_SESSION_TIMEOUT = 26, false, "the session timeout is outside the broker's range";
     REBALANCE_IN_PROGRESS = 27, false, "the group is rebalancing, the member has to join again";
+    TOPIC_AUTHORIZATION_FAILED = 29, false, "not allowed on this topic";
+    GROUP_AUTHORIZATION_FAILED = 30, false, "not allowed on this group";
     CLUSTER_AUTHORIZATION_FAILED = 31, false, "not allowed on this cluster";
     INVALID_TIMESTAMP = 32, false, "a record's timestamp is outside the range that the topic allows";
+    UNSUPPORTED_SASL_MECHANISM = 33, false, "the broker does not offer this SASL mechanism";
+    ILLEGAL_SASL_STATE = 34, false, "the broker does not expect this step of a login";
     UNSUPPORTED_VERSION = 35, false, "the broker does not support this version of the request";
     TOPIC_ALREADY_EXISTS = 36, false, "a topic of this name exists";
     INVALID_PARTITIONS = 37, false, "the partition count is not legal";
@@ -83,8 +87,10 @@ numbers! {
     INVALID_PRODUCER_EPOCH = 47, false, "the producer was replaced by one with a higher epoch";
     INVALID_TXN_STATE = 48, false, "the transaction's state does not allow this operation";
     CONCURRENT_TRANSACTIONS = 51, true, "the producer's last transaction is not yet ended";
+    TRANSACTIONAL_ID_AUTHORIZATION_FAILED = 53, false, "not allowed with this transactional id";
     SECURITY_DISABLED = 54, false, "security is disabled on the broker";
     KAFKA_STORAGE_ERROR = 56, true, "the broker cannot write to or read from its disk";
+    SASL_AUTHENTICATION_FAILED = 58, false, "the login has failed";
     UNKNOWN_PRODUCER_ID = 59, false, "the broker has no state for the producer";
     REASSIGNMENT_IN_PROGRESS = 60, false, "the partition is being moved";
     NON_EMPTY_GROUP = 68, false, "the group has members";
@@ -106,6 +112,9 @@ numbers! {
     GROUP_SUBSCRIBED_TO_TOPIC = 86, false, "the group still reads the topic";
     INVALID_RECORD = 87, false, "the batch failed the broker's validation";
     PRODUCER_FENCED = 90, false, "the producer was fenced by a newer one";
+    RESOURCE_NOT_FOUND = 91, false, "there is no such resource";
+    DUPLICATE_RESOURCE = 92, false, "the request names a resource twice";
+    UNACCEPTABLE_CREDENTIAL = 93, false, "the name or the credential of the user is not legal";
     INVALID_UPDATE_VERSION = 95, false, "the feature cannot have this version";
     SNAPSHOT_NOT_FOUND = 98, false, "there is no such snapshot";
     POSITION_OUT_OF_RANGE = 99, false, "the position is outside the snapshot";

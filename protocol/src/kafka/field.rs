@@ -63,6 +63,38 @@ macro_rules! integers {
 
 integers!(i8, i16, i32, i64, u16);
 
+/// A floating-point number. Two are equal if their bits are.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Float64(pub f64);
+
+impl PartialEq for Float64 {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.to_bits() == other.0.to_bits()
+    }
+}
+
+impl Eq for Float64 {}
+
+impl<'a> Field<'a> for Float64 {
+    fn read(reader: &mut Reader<'a>, what: &'static str) -> Result<Self, DecodeError> {
+        Ok(Self(f64::from_be_bytes(reader.array(what)?)))
+    }
+
+    fn write(&self, writer: &mut Writer<'_>, _: &'static str) -> Result<(), EncodeError> {
+        writer.raw(&self.0.to_be_bytes());
+        Ok(())
+    }
+
+    fn bytes_min(_: Shape) -> usize {
+        size_of::<f64>()
+    }
+
+    #[cfg(any(test, feature = "samples"))]
+    fn sample(sampler: &mut Sampler, shape: Shape) -> Self {
+        Self(f64::from(i32::sample(sampler, shape)) / 4.0)
+    }
+}
+
 /// Every byte except 0 is true, as in Kafka.
 impl<'a> Field<'a> for bool {
     #[inline]

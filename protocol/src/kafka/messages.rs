@@ -110,6 +110,7 @@ messages! {
     SyncGroup: SyncGroupRequest<'a>, SyncGroupResponse<'a>;
     DescribeGroups: DescribeGroupsRequest<'a>, DescribeGroupsResponse<'a>;
     ListGroups: ListGroupsRequest<'a>, ListGroupsResponse<'a>;
+    SaslHandshake: SaslHandshakeRequest<'a>, SaslHandshakeResponse<'a>;
     ApiVersions: ApiVersionsRequest<'a>, ApiVersionsResponse<'a>;
     CreateTopics: CreateTopicsRequest<'a>, CreateTopicsResponse<'a>;
     DeleteTopics: DeleteTopicsRequest<'a>, DeleteTopicsResponse<'a>;
@@ -122,6 +123,7 @@ messages! {
     DescribeConfigs: DescribeConfigsRequest<'a>, DescribeConfigsResponse<'a>;
     AlterConfigs: AlterConfigsRequest<'a>, AlterConfigsResponse<'a>;
     DescribeLogDirs: DescribeLogDirsRequest<'a>, DescribeLogDirsResponse<'a>;
+    SaslAuthenticate: SaslAuthenticateRequest<'a>, SaslAuthenticateResponse<'a>;
     CreatePartitions: CreatePartitionsRequest<'a>, CreatePartitionsResponse<'a>;
     DeleteGroups: DeleteGroupsRequest<'a>, DeleteGroupsResponse<'a>;
     ElectLeaders: ElectLeadersRequest<'a>, ElectLeadersResponse<'a>;
@@ -129,6 +131,10 @@ messages! {
     AlterPartitionReassignments: AlterPartitionReassignmentsRequest<'a>, AlterPartitionReassignmentsResponse<'a>;
     ListPartitionReassignments: ListPartitionReassignmentsRequest<'a>, ListPartitionReassignmentsResponse<'a>;
     OffsetDelete: OffsetDeleteRequest<'a>, OffsetDeleteResponse<'a>;
+    DescribeClientQuotas: DescribeClientQuotasRequest<'a>, DescribeClientQuotasResponse<'a>;
+    AlterClientQuotas: AlterClientQuotasRequest<'a>, AlterClientQuotasResponse<'a>;
+    DescribeUserScramCredentials: DescribeUserScramCredentialsRequest<'a>, DescribeUserScramCredentialsResponse<'a>;
+    AlterUserScramCredentials: AlterUserScramCredentialsRequest<'a>, AlterUserScramCredentialsResponse<'a>;
     DescribeQuorum: DescribeQuorumRequest<'a>, DescribeQuorumResponse<'a>;
     UpdateFeatures: UpdateFeaturesRequest<'a>, UpdateFeaturesResponse<'a>;
     DescribeCluster: DescribeClusterRequest, DescribeClusterResponse<'a>;

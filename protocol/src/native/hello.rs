@@ -11,6 +11,9 @@ use crate::kafka::DecodeError;
 pub const HELLO_MAGIC: [u8; 4] = *b"OUZL";
 /// Feature bit 0: a follower that is in sync serves the fetches of this connection too.
 pub const FEATURE_FOLLOWER_READS: u64 = 1;
+/// Set by a broker that handles no request until the client has logged in, with Kafka's SASL requests in Control
+/// frames.
+pub const FEATURE_LOGIN_REQUIRED: u64 = 2;
 
 structures! {
     /// The client, and the protocol versions that it speaks. [`HELLO_MAGIC`] precedes the fields, so that any other

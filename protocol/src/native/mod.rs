@@ -42,7 +42,7 @@ pub use frame::{
     append_response, encode_frame, error_frame, request_frame, response_frame,
 };
 pub use health::{DiskSpace, Finding, Health, HealthRequest, NodeHealth, TopicHealth};
-pub use hello::{FEATURE_FOLLOWER_READS, HELLO_MAGIC, HelloRequest, HelloResponse};
+pub use hello::{FEATURE_FOLLOWER_READS, FEATURE_LOGIN_REQUIRED, HELLO_MAGIC, HelloRequest, HelloResponse};
 pub use metadata::{MetadataRequest, MetadataResponse, NodeInfo, PartitionInfo, TopicInfo};
 pub use produce::{
     ProducePartition, ProducePartitionView, ProduceRequest, ProduceResponse, ProduceResult, ProduceView, StageTimings,

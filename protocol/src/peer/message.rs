@@ -122,6 +122,8 @@ choices! {
         /// Has a [`MoveRequest`](super::MoveRequest). The response is a list of [`Extent`]s, which include the entries
         /// that the receiver has stored but not applied.
         20: Remains;
+        /// Is empty. The response is a [`SecurityReport`](super::SecurityReport).
+        21: Security;
     }
 }
 

@@ -4,15 +4,17 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::builder::RangedI64ValueParser;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
-use ouzel_bench::args::{BenchCommand, parse_pair};
-use ouzel_broker_core::limits::TOPIC_PARTITION_COUNT_MAX;
+use ouzel_bench::args::parse_pair;
 
+use crate::bench::BenchArgs;
 use crate::cluster_args::{AdminArgs, ClusterCommand};
 use crate::group_args::GroupCommand;
-use crate::profile::ProfileCommand;
+use crate::login::LoginArgs;
+use crate::profile::{Port, ProfileCommand, Target};
 use crate::record_args::{ConsumeArgs, ProduceArgs};
+use crate::security_args::{AclCommand, QuotaCommand, SecurityCommand, TokenCommand, UserCommand, long_login_user};
+use crate::topic_args::TopicCommand;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -22,6 +24,7 @@ Examples:
   ouzel consume orders --from earliest --count 1000       a line for each record
   ouzel group describe billing                            show members, assignment and lag
   ouzel cluster try                                       three nodes on this host
+  ouzel token create > token                              the secret that secures a cluster
   ouzel top                                               watch the broker live
   ouzel bench e2e --embedded --records 1000000            benchmark a temporary broker
   ouzel inspect --verify ./ouzel-data                     read a data directory offline
@@ -68,9 +71,17 @@ pub(crate) struct BrokerArgs {
     /// use, or 127.0.0.1:9192]
     #[arg(short, long, global = true, value_name = "HOST:PORT")]
     pub(crate) bootstrap: Option<String>,
-    /// Take the brokers from this profile [env: OUZEL_PROFILE]
+    /// Take the brokers and the login from this profile [env: OUZEL_PROFILE]
     #[arg(long, global = true, value_name = "PROFILE")]
     pub(crate) profile: Option<String>,
+    #[command(flatten)]
+    pub(crate) login: LoginArgs,
+}
+
+impl BrokerArgs {
+    pub(crate) fn target(&self) -> anyhow::Result<Target> {
+        Port::BOOTSTRAP.choose(self.bootstrap.as_deref(), self.profile.as_deref(), &self.login)
+    }
 }
 
 /// Flags that are valid after any subcommand.
@@ -97,7 +108,7 @@ pub(crate) fn bootstrap_behind_command(words: impl IntoIterator<Item = OsString>
         target.push(word);
         if (is_moved && !text.contains('=')) || text == "--log-level" {
             target.extend(words.next());
-        } else if !text.starts_with('-') && !matches!(&*text, "bench" | "cluster") {
+        } else if !text.starts_with('-') && !matches!(&*text, "bench" | "cluster" | "security" | "profile") {
             break;
         }
     }
@@ -120,21 +131,37 @@ pub(crate) enum Command {
     /// Show the status and the settings of a cluster, or try one on this host
     #[command(subcommand, after_help = "Examples:\n  ouzel cluster status\n  ouzel cluster try")]
     Cluster(ClusterCommand),
+    /// Create or rotate the cluster token, or print its certificate authority
+    #[command(subcommand, after_help = "Examples:\n  ouzel token create > token\n  ouzel token authority token")]
+    Token(TokenCommand),
+    /// Create, list and delete users, and change their passwords
+    #[command(after_help = "Examples:\n  ouzel user create alice > alice.pass\n  ouzel user list")]
+    User(BrokerCommand<UserCommand>),
+    /// Add, list and delete the permissions of users
+    #[command(
+        after_help = "Examples:\n  ouzel acl add --user alice --preset producer --topic orders\n  ouzel acl list"
+    )]
+    #[command(mut_arg("login_user", long_login_user))]
+    Acl(BrokerCommand<AclCommand>),
+    /// Limit the traffic of users and client ids
+    #[command(after_help = "Examples:\n  ouzel quota set --user alice --produce 10MiB\n  ouzel quota list")]
+    #[command(mut_arg("login_user", long_login_user))]
+    Quota(BrokerCommand<QuotaCommand>),
+    /// Show whether a cluster is secure, or make a running one secure
+    #[command(subcommand, after_help = "Examples:\n  ouzel security status\n  ouzel security enforce")]
+    Security(SecurityCommand),
     /// Watch shards, topics, groups and connections, live
     Top(TopArgs),
     /// Send lines from stdin, one record each
     Produce(ProduceArgs),
     /// Print records, one line each
     Consume(ConsumeArgs),
-    /// Keep the addresses of clusters under names, in ~/.config/ouzel
+    /// Keep the addresses and logins of clusters under names, or export them for other clients
     #[command(subcommand, after_help = "Examples:\n  ouzel profile set prod -b a.lan:9092\n  ouzel profile use prod")]
     Profile(ProfileCommand),
     /// Measure and verify a broker
-    #[command(
-        subcommand,
-        after_help = "Examples:\n  ouzel bench produce --embedded --seconds 5\n  ouzel bench verify --rounds 5"
-    )]
-    Bench(BenchCommand),
+    #[command(after_help = "Examples:\n  ouzel bench produce --embedded --seconds 5\n  ouzel bench verify --rounds 5")]
+    Bench(BenchArgs),
     /// Read a data directory or one of its files offline, and check it
     Inspect(InspectArgs),
     /// Print the configuration that `serve` would run with
@@ -164,9 +191,11 @@ Precedence: flags, then OUZEL_* variables (OUZEL_DATA_DIR, OUZEL_MEMORY_BYTES_MA
 
 Examples:
   ouzel serve --data-dir /var/lib/ouzel --shards 4
-  ouzel serve --native 0.0.0.0:9192 --set journal.bytes.max=1GiB
-  ouzel serve --advertise broker.example                  clients on other hosts; listens on every address
-  ouzel serve --advertise b --node-id 1 --join a,b,c      a node of a cluster; all nodes get the same list
+  ouzel serve --set journal.bytes.max=1GiB
+  ouzel serve --advertise broker.example --secure         clients on other hosts, with TLS and logins
+  ouzel serve --advertise broker.example --insecure       without them: only on a trusted network
+  ouzel serve --advertise b --node-id 1 --join a,b,c --token-file token
+                                                          a cluster node; one list and token for all
   ouzel serve --config /etc/ouzel/ouzel.toml
   ouzel doctor --data-dir /var/lib/ouzel                  before the first start")]
 pub(crate) struct ServeArgs {
@@ -228,36 +257,21 @@ pub(crate) struct SettingArgs {
     /// Executor of a shard: own (io_uring if allowed, else epoll), io_uring, epoll, glommio [default: own]
     #[arg(long, value_name = "NAME")]
     pub(crate) executor: Option<String>,
+    /// File of the cluster token, the same on all nodes: turns on TLS, logins and ACLs [env: OUZEL_TOKEN_FILE]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) token_file: Option<String>,
+    /// Turn on TLS, logins and ACLs on a single node, with a token that the first start writes into the data directory
+    #[arg(long)]
+    pub(crate) secure: bool,
+    /// Listen to other hosts without a token: everybody who reaches the node may do everything [env: OUZEL_INSECURE=1]
+    #[arg(long)]
+    pub(crate) insecure: bool,
     /// TOML file with settings
     #[arg(long, env = "OUZEL_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Any other setting by its key
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = parse_pair)]
     pub(crate) set: Vec<(String, String)>,
-}
-
-/// `ouzel topic ...`.
-#[derive(Debug, Subcommand)]
-pub(crate) enum TopicCommand {
-    /// List all topics
-    #[command(after_help = "Example:\n  ouzel topic list --json")]
-    List,
-    /// Create topics
-    #[command(after_help = "Examples:\n  ouzel topic create orders --partitions 6\n  \
-                            ouzel topic create clicks views --config ouzel.durability=written")]
-    Create(TopicCreateArgs),
-    /// Show partitions, leaders, replicas, offsets, bytes and configuration of a topic
-    #[command(after_help = "Example:\n  ouzel topic describe orders --json")]
-    Describe(TopicNameArgs),
-    /// Add partitions or change the configuration of a topic
-    #[command(after_help = "Examples:\n  ouzel topic alter orders --partitions 12\n  \
-                            ouzel topic alter orders --replication-factor 3\n  \
-                            ouzel topic alter orders --config ouzel.durability=written\n  \
-                            ouzel topic alter orders --config ouzel.durability=      back to the default")]
-    Alter(TopicAlterArgs),
-    /// Delete topics and all their records
-    #[command(after_help = "Example:\n  ouzel topic delete orders")]
-    Delete(TopicDeleteArgs),
 }
 
 /// `ouzel top`.
@@ -279,66 +293,6 @@ pub(crate) struct TopArgs {
     /// Take two samples, print everything as text, and exit
     #[arg(long)]
     pub(crate) once: bool,
-}
-
-/// The name of a topic.
-#[derive(Debug, Args)]
-pub(crate) struct TopicNameArgs {
-    /// Name of the topic
-    #[arg(value_name = "TOPIC")]
-    pub(crate) topic: String,
-}
-
-/// `ouzel topic delete`.
-#[derive(Debug, Args)]
-pub(crate) struct TopicDeleteArgs {
-    /// Names of the topics
-    #[arg(value_name = "TOPIC", required = true)]
-    pub(crate) topics: Vec<String>,
-    /// Delete even an internal topic, with all groups and offsets in it
-    #[arg(long)]
-    pub(crate) force: bool,
-}
-
-/// `ouzel topic create`.
-#[derive(Debug, Args)]
-pub(crate) struct TopicCreateArgs {
-    /// Names of the topics: 1 to 249 of letters, digits, `.`, `_` and `-`
-    #[arg(value_name = "TOPIC", required = true)]
-    pub(crate) topics: Vec<String>,
-    /// Number of partitions [default: the broker's]
-    #[arg(short, long, value_name = "N", value_parser = partition_count())]
-    pub(crate) partitions: Option<u32>,
-    /// Number of replicas of each partition: 1, 3 or 5; 2 and 4 are rounded up [default: 3, or 1 with fewer than three
-    /// nodes]
-    #[arg(short, long, value_name = "R", value_parser = clap::value_parser!(u16).range(1..))]
-    pub(crate) replication_factor: Option<u16>,
-    /// Configuration of the topic, may be repeated: ouzel.durability (disk, written), ouzel.flush.interval.ms,
-    /// segment.bytes, max.message.bytes, message.timestamp.type (CreateTime, LogAppendTime), and Kafka's other keys;
-    /// `ouzel topic describe` shows every key
-    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = parse_pair)]
-    pub(crate) configs: Vec<(String, String)>,
-    /// Succeed if the topic already exists
-    #[arg(long)]
-    pub(crate) if_not_exists: bool,
-}
-
-/// `ouzel topic alter`.
-#[derive(Debug, Args)]
-#[command(group = clap::ArgGroup::new("change").required(true).multiple(true).args(["partitions", "replication_factor", "configs"]))]
-pub(crate) struct TopicAlterArgs {
-    /// Name of the topic
-    #[arg(value_name = "TOPIC")]
-    pub(crate) topic: String,
-    /// New number of partitions; it can only grow
-    #[arg(short, long, value_name = "N", value_parser = partition_count())]
-    pub(crate) partitions: Option<u32>,
-    /// New number of replicas: 1, 3 or 5; 2 and 4 are rounded up. The partitions move in the background
-    #[arg(short, long, value_name = "R", value_parser = clap::value_parser!(u16).range(1..))]
-    pub(crate) replication_factor: Option<u16>,
-    /// Configuration to change, may be repeated; an empty value restores the default, and [] is an empty list
-    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = parse_pair)]
-    pub(crate) configs: Vec<(String, String)>,
 }
 
 /// `ouzel inspect`.
@@ -408,10 +362,6 @@ pub(crate) struct ManArgs {
     /// Output directory; created if it is missing
     #[arg(value_name = "DIR")]
     pub(crate) dir: PathBuf,
-}
-
-fn partition_count() -> RangedI64ValueParser<u32> {
-    clap::value_parser!(u32).range(1..=i64::from(TOPIC_PARTITION_COUNT_MAX))
 }
 
 #[cfg(test)]

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
+use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use ouzel_bench::args::{BenchCommand, HoldArgs, VerifyArgs};
 use ouzel_bench::hold::HoldReport;
@@ -16,6 +17,7 @@ use ouzel_bench::verify::VerifyReport;
 use ouzel_bench::{consume, e2e, produce};
 use serde_json::json;
 
+use crate::login::LoginArgs;
 use crate::output::{print_json, print_line, table};
 use crate::profile::Port;
 
@@ -24,9 +26,18 @@ const DRAW_EVERY: Duration = Duration::from_millis(200);
 /// Exit code after a second Ctrl-C: 128 + SIGINT, as in shells.
 const EXIT_INTERRUPTED: i32 = 130;
 
+/// `ouzel bench`.
+#[derive(Debug, Args)]
+pub(crate) struct BenchArgs {
+    #[command(subcommand)]
+    command: BenchCommand,
+    #[command(flatten)]
+    login: LoginArgs,
+}
+
 /// Runs one benchmark and prints its report.
-pub(crate) fn run(mut command: BenchCommand, json: bool) -> Result<()> {
-    choose_brokers(&mut command)?;
+pub(crate) fn run(BenchArgs { mut command, login }: BenchArgs, json: bool) -> Result<()> {
+    choose_brokers(&mut command, &login)?;
     let progress = Arc::new(Progress::default());
     let report = match &command {
         BenchCommand::Verify(args) => return verify(args, json),
@@ -43,18 +54,33 @@ pub(crate) fn run(mut command: BenchCommand, json: bool) -> Result<()> {
     Ok(())
 }
 
-fn choose_brokers(command: &mut BenchCommand) -> Result<()> {
+fn choose_brokers(command: &mut BenchCommand, login: &LoginArgs) -> Result<()> {
     let load = match command {
-        BenchCommand::Verify(_) => return Ok(()),
+        BenchCommand::Verify(args) => {
+            let login = embedded_login(login)?;
+            (args.security, args.token_file) = (login.security()?, login.token_file);
+            return Ok(());
+        }
         BenchCommand::Hold(args) => &mut args.load,
         BenchCommand::Produce(args) => &mut args.load,
         BenchCommand::Consume(args) => &mut args.load,
         BenchCommand::EndToEnd(args) => &mut args.load,
     };
-    if !load.embedded {
-        load.bootstrap = Some(Port::BOOTSTRAP.choose(load.bootstrap.as_deref(), load.profile.as_deref())?.0);
+    if load.embedded {
+        let login = embedded_login(login)?;
+        (load.security, load.token_file) = (login.security()?, login.token_file);
+    } else {
+        let target = Port::BOOTSTRAP.choose(load.bootstrap.as_deref(), load.profile.as_deref(), login)?;
+        (load.security, load.bootstrap) = (target.login.security()?, Some(target.address));
     }
     Ok(())
+}
+
+/// Returns the login at a broker that the run starts. Such a broker gets the token, and has no users.
+fn embedded_login(flags: &LoginArgs) -> Result<LoginArgs> {
+    let has_only_token = *flags == LoginArgs::of_token(flags.token_file.clone());
+    ensure!(has_only_token, "a broker that the run starts has no users; give only --token-file, which secures it");
+    Ok(LoginArgs::of_token(flags.token_file.clone().or(LoginArgs::of_environment().token_file)))
 }
 
 fn print_report(report: &Report, json: bool) -> Result<()> {

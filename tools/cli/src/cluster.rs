@@ -31,7 +31,7 @@ const ASK_EVERY: Duration = Duration::from_millis(200);
 
 /// Runs `ouzel cluster status`. Fails unless all is well.
 pub(crate) fn status(args: &StatusArgs, json: bool) -> Result<()> {
-    let mut port = Http::new(&args.port.address()?);
+    let mut port = args.port.http()?;
     let deadline = Instant::now() + Duration::from_secs(args.wait.into());
     let (body, replication) = block_on(async {
         loop {

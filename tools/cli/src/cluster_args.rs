@@ -3,9 +3,13 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use ouzel_bench::admin_port::Http;
 use ouzel_bench::args::parse_pair;
+use ouzel_client::ClientSecurity;
 
 use crate::args::BrokerArgs;
+use crate::connect::admin_port;
+use crate::login::LoginArgs;
 use crate::profile::Port;
 
 /// `ouzel cluster ...`.
@@ -21,7 +25,8 @@ pub(crate) enum ClusterCommand {
     )]
     Config(ClusterConfigArgs),
     /// Run a small cluster on this host until Ctrl-C, to try replication and fail-over
-    #[command(after_help = "Examples:\n  ouzel cluster try\n  ouzel cluster try --nodes 5 --data-dir ./five-nodes")]
+    #[command(after_help = "Examples:\n  ouzel cluster try\n  ouzel cluster try --secure\n  \
+                            ouzel cluster try --nodes 5 --data-dir ./five-nodes")]
     Try(TryArgs),
     /// Compare the records of all replicas; exits with 0 only if all were compared and agree
     #[command(after_help = "Examples:\n  ouzel cluster verify\n  ouzel cluster verify orders --admin 10.0.0.7:9191 \
@@ -78,14 +83,23 @@ pub(crate) struct AdminArgs {
     /// Admin port of the broker [env: OUZEL_ADMIN] [default: the profile in use, or 127.0.0.1:9191]
     #[arg(long, value_name = "HOST:PORT")]
     admin: Option<String>,
-    /// Take the admin port from this profile [env: OUZEL_PROFILE]
+    /// Take the admin port and the login from this profile [env: OUZEL_PROFILE]
     #[arg(long, value_name = "PROFILE")]
     profile: Option<String>,
+    #[command(flatten)]
+    login: LoginArgs,
 }
 
 impl AdminArgs {
-    pub(crate) fn address(&self) -> anyhow::Result<String> {
-        Ok(Port::ADMIN.choose(self.admin.as_deref(), self.profile.as_deref())?.0)
+    /// Returns the address of the port, and the settings for TLS and the login.
+    pub(crate) fn choose(&self) -> anyhow::Result<(String, ClientSecurity)> {
+        let target = Port::ADMIN.choose(self.admin.as_deref(), self.profile.as_deref(), &self.login)?;
+        Ok((target.address, target.login.security()?))
+    }
+
+    /// Returns a client of the port.
+    pub(crate) fn http(&self) -> anyhow::Result<Http> {
+        self.choose().map(|(address, security)| admin_port(&address, &security))
     }
 }
 
@@ -163,4 +177,7 @@ pub(crate) struct TryArgs {
     /// Time after which a killed node is started again
     #[arg(long, default_value_t = 10, value_name = "S")]
     pub(crate) restart_seconds: u32,
+    /// Give the nodes a token, so that clients need TLS and a login; a kept cluster stays secure
+    #[arg(long)]
+    pub(crate) secure: bool,
 }

@@ -2,6 +2,7 @@
 //! profiles, the scripts of bash, zsh and fish call this binary. Runs on the CLI's main thread.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use serde_json::json;
 
 use crate::args::{BrokerArgs, Cli, CompletionsArgs, bootstrap_behind_command};
 use crate::connect::{block_on, connect};
+use crate::login::LoginArgs;
 use crate::output::{print_json, print_line};
 use crate::profile;
 
@@ -88,7 +90,18 @@ fn names_after(mut words: Vec<OsString>) -> Option<Vec<String>> {
     let values = |id: &str| matches.try_get_raw(id).ok().flatten().into_iter().flatten();
     let argument = command.get_arguments().find(|known| values(known.get_id().as_str()).any(|word| word == CURSOR))?;
     let flag = |id| values(id).next().map(|word| word.to_string_lossy().into_owned());
-    let broker = BrokerArgs { bootstrap: flag("bootstrap"), profile: flag("profile") };
+    let path = |id| values(id).next().map(PathBuf::from);
+    let login = LoginArgs {
+        user: flag("login_user"),
+        password_file: path("password_file"),
+        bearer_file: path("bearer_file"),
+        cert_file: path("cert_file"),
+        key_file: path("key_file"),
+        ca_file: path("ca_file"),
+        tls: values("tls").any(|word| word == "true"),
+        ..LoginArgs::of_token(path("token_file"))
+    };
+    let broker = BrokerArgs { bootstrap: flag("bootstrap"), profile: flag("profile"), login };
     match argument.get_value_names()?.first()?.as_str() {
         "PROFILE" => profile::names().ok(),
         kind @ ("TOPIC" | "GROUP") => {

@@ -7,6 +7,7 @@ mod broker;
 mod file;
 mod host;
 mod nearest;
+mod security;
 pub(crate) mod setting;
 mod warnings;
 
@@ -15,17 +16,38 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use anyhow::{Result, anyhow, bail};
+use ouzel_security::SecurityError;
 
 pub(crate) use ouzel_broker::{SETTINGS, Scope, Setting};
 
+pub(crate) use self::security::Exposure;
 pub(crate) use self::warnings::unknown_variables;
 use crate::args::SettingArgs;
 use crate::units::parse_bytes;
 
 /// Variables that begin with `OUZEL_` and are not settings: flags of the command line, and variables of the tools
 /// around the binary.
-const ENVIRONMENT_OTHERS: &[&str] =
-    &["OUZEL_BOOTSTRAP", "OUZEL_PROFILE", "OUZEL_LOG", "OUZEL_CONFIG", "OUZEL_BIN", "OUZEL_MUTATION"];
+const ENVIRONMENT_OTHERS: &[&str] = &[
+    "OUZEL_BOOTSTRAP",
+    "OUZEL_PROFILE",
+    "OUZEL_LOG",
+    "OUZEL_CONFIG",
+    "OUZEL_BIN",
+    "OUZEL_MUTATION",
+    INSECURE_VARIABLE,
+    "OUZEL_USER",
+    "OUZEL_PASSWORD",
+    "OUZEL_PASSWORD_FILE",
+    "OUZEL_MECHANISM",
+    "OUZEL_BEARER_FILE",
+    "OUZEL_TLS",
+    "OUZEL_CA_FILE",
+    "OUZEL_CERT_FILE",
+    "OUZEL_KEY_FILE",
+];
+
+/// The variable for the flag `--insecure`.
+const INSECURE_VARIABLE: &str = "OUZEL_INSECURE";
 
 /// The source of a value that nobody has set.
 const DEFAULT: &str = "default";
@@ -35,6 +57,16 @@ const DEFAULT: &str = "default";
 pub(crate) struct Value {
     pub(crate) text: String,
     pub(crate) source: String,
+    layer: Layer,
+}
+
+/// The kinds of sources. Each overrides those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Layer {
+    Default,
+    File,
+    Environment,
+    Flag,
 }
 
 /// The effective value of every setting.
@@ -51,14 +83,16 @@ impl EffectiveSettings {
     ) -> Result<EffectiveSettings> {
         let mut effective = EffectiveSettings { values: BTreeMap::new() };
         for setting in SETTINGS.iter() {
-            let value = Value { text: setting.default.to_string(), source: DEFAULT.to_owned() };
+            let value = Value { text: setting.default.to_string(), source: DEFAULT.to_owned(), layer: Layer::Default };
             effective.values.insert(setting.key, value);
         }
         if let Some(path) = &arguments.config {
             effective.apply_file(path)?;
         }
-        effective.apply_environment(environment)?;
+        let environment: BTreeMap<OsString, OsString> = environment.into_iter().collect();
+        effective.apply_environment(&environment)?;
         effective.apply_flags(arguments)?;
+        effective.apply_security(arguments, &environment)?;
         Ok(effective)
     }
 
@@ -85,12 +119,12 @@ impl EffectiveSettings {
 
     fn apply_file(&mut self, path: &Path) -> Result<()> {
         for file::Entry { key, text, line } in file::read(path)? {
-            self.set(&key, text, format!("file {}:{line}", path.display()))?;
+            self.set(&key, text, Layer::File, format!("file {}:{line}", path.display()))?;
         }
         Ok(())
     }
 
-    fn apply_environment(&mut self, environment: impl IntoIterator<Item = (OsString, OsString)>) -> Result<()> {
+    fn apply_environment(&mut self, environment: &BTreeMap<OsString, OsString>) -> Result<()> {
         for (name, text) in environment {
             let is_other = ENVIRONMENT_OTHERS.iter().any(|other| name == *other);
             if is_other || !name.as_encoded_bytes().starts_with(setting::ENVIRONMENT_PREFIX.as_bytes()) {
@@ -104,7 +138,9 @@ impl EffectiveSettings {
                 );
             };
             match SETTINGS.iter().find(|setting| setting::variable(setting) == name) {
-                Some(setting) => self.set(setting.key, text.to_owned(), format!("environment {name}"))?,
+                Some(setting) => {
+                    self.set(setting.key, text.to_owned(), Layer::Environment, format!("environment {name}"))?
+                }
                 None => bail!(
                     "environment variable {name} is not a setting{}; unset it, or see `ouzel config --explain`",
                     nearest::suggestion(&name[setting::ENVIRONMENT_PREFIX.len()..], keys())
@@ -116,7 +152,7 @@ impl EffectiveSettings {
 
     fn apply_flags(&mut self, arguments: &SettingArgs) -> Result<()> {
         for (key, text) in &arguments.set {
-            self.set(key, text.clone(), format!("flag --set {key}"))?;
+            self.set(key, text.clone(), Layer::Flag, format!("flag --set {key}"))?;
         }
         // Settings are UTF-8 text. A lossy conversion would name another path.
         let path = arguments.data_dir.as_ref().map(|path| match path.to_str() {
@@ -138,24 +174,31 @@ impl EffectiveSettings {
             ("rack", "--rack", &arguments.rack),
             ("shards", "--shards", &arguments.shards),
             ("executor", "--executor", &arguments.executor),
+            ("token.file", "--token-file", &arguments.token_file),
         ];
         for (key, flag, text) in flags {
             if let Some(text) = text {
-                self.set(key, text.clone(), format!("flag {flag}"))?;
+                self.set(key, text.clone(), Layer::Flag, format!("flag {flag}"))?;
             }
         }
         Ok(())
     }
 
-    fn set(&mut self, key: &str, text: String, source: String) -> Result<()> {
+    fn set(&mut self, key: &str, text: String, layer: Layer, source: String) -> Result<()> {
         let Some(setting) = Setting::find(key) else {
-            let near = nearest::of_kafka(key).unwrap_or_else(|| nearest::suggestion(key, keys()));
+            // Some keys of security look like those of Kafka's that are not needed, so a typo in them comes first.
+            let of_security = SETTINGS.iter().filter(|setting| setting.is_of_security()).map(|setting| setting.key);
+            let typo = Some(nearest::suggestion(key, of_security)).filter(|near| !near.is_empty());
+            let near = typo.or_else(|| nearest::of_kafka(key)).unwrap_or_else(|| nearest::suggestion(key, keys()));
             bail!("unknown configuration key `{key}` from {source}{near}; see `ouzel config --explain`");
         };
+        if security::is_token(&text) {
+            bail!("`{key}` from {source}: {}", SecurityError::TokenAsPath);
+        }
         let text = setting::without_time_unit(setting, &text).unwrap_or(text);
         setting::check(setting, &text)
             .map_err(|why| anyhow!("`{key}` from {source}: {why}; see `ouzel config --explain`"))?;
-        self.values.insert(setting.key, Value { text, source });
+        self.values.insert(setting.key, Value { text, source, layer });
         Ok(())
     }
 }
@@ -220,7 +263,8 @@ mod tests {
         assert!(files.len() > 1);
         for file in files {
             let effective = load(Some(file), &[], SettingArgs::default()).expect(file);
-            effective.broker_config().expect(file);
+            let config = effective.broker_config().expect(file);
+            assert!(effective.exposure(&config).is_none(), "{file}");
         }
     }
 
@@ -238,6 +282,8 @@ mod tests {
             (load(Some("advertised.listeners = \"a\""), &[], SettingArgs::default()), "use `advertise`"),
             (load(Some("num.io.threads = 8"), &[], SettingArgs::default()), "`shards`"),
             (load(Some("retention.ms = 8"), &[], SettingArgs::default()), "use `log.retention.ms`"),
+            (load(Some("ssl.keystore.location = \"a\""), &[], SettingArgs::default()), "use `tls.cert.file`"),
+            (load(Some("sasl.enabled.mechanisms = \"a\""), &[], SettingArgs::default()), "`token.file`"),
             (load(Some("zookeeper.connect = \"a\""), &[], SettingArgs::default()), "`join`"),
             (load(Some("advertised.listeners=PLAINTEXT://a:1"), &[], SettingArgs::default()), "use `advertise`"),
         ] {

@@ -4,10 +4,13 @@
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use ouzel_client::{Client, ClientConfig, ClientError};
+use ouzel_bench::admin_port::Http;
+use ouzel_client::{Client, ClientConfig, ClientError, ClientSecurity};
 
 use crate::args::BrokerArgs;
-use crate::profile::Port;
+use crate::login::LoginArgs;
+use crate::profile::Target;
+use crate::refusal::LOGIN_FLAGS;
 
 /// Timeout of an operation: after this time, an error helps a person more than further waiting.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(15);
@@ -28,18 +31,49 @@ pub(crate) async fn connect(broker: &BrokerArgs) -> Result<Client> {
 
 /// Connects as a client in a rack, whose consumers read at the replicas there.
 pub(crate) async fn connect_from(broker: &BrokerArgs, rack: Option<String>) -> Result<Client> {
-    let config = ClientConfig {
-        rack,
-        name: concat!("ouzel-cli/", env!("CARGO_PKG_VERSION")).to_string(),
-        operation_timeout: OPERATION_TIMEOUT,
-        ..ClientConfig::default()
-    };
-    let (addresses, source) = Port::BOOTSTRAP.choose(broker.bootstrap.as_deref(), broker.profile.as_deref())?;
-    Client::connect(addresses, config).await.map_err(|error| match error {
+    connect_to(&broker.target()?, rack).await
+}
+
+/// Connects to a target that is chosen already.
+pub(crate) async fn connect_to(target: &Target, rack: Option<String>) -> Result<Client> {
+    let Target { address, source, login } = target;
+    let config = ClientConfig { rack, ..client_config(login.security()?) };
+    Client::connect(address.clone(), config).await.map_err(|error| match error {
         ClientError::Connect { address, reason } => anyhow!(
             "cannot connect to {address} (from {source}): {reason}; start a broker with `ouzel serve`, or name \
              another with --bootstrap"
         ),
+        ClientError::Tls { .. } => match &login.token_file {
+            Some(path) => anyhow!("{error}; check --ca-file, or the token in {}", path.display()),
+            None => anyhow!("{error}; check --ca-file, or use --token-file"),
+        },
+        ClientError::Login { .. } => anyhow!("{error}; {}", login_remedy(login)),
         error => anyhow!("{error} (the address is from {source})"),
     })
+}
+
+/// Returns the settings of a command's client.
+pub(crate) fn client_config(security: ClientSecurity) -> ClientConfig {
+    ClientConfig {
+        security,
+        name: concat!("ouzel-cli/", env!("CARGO_PKG_VERSION")).to_string(),
+        operation_timeout: OPERATION_TIMEOUT,
+        ..ClientConfig::default()
+    }
+}
+
+/// Returns a client of an admin port. It connects with its first request.
+pub(crate) fn admin_port(address: &str, security: &ClientSecurity) -> Http {
+    Http::new(address).with_security(security)
+}
+
+/// Returns the flags that can help after a login has failed with these settings.
+fn login_remedy(login: &LoginArgs) -> String {
+    let has_trust = login.tls || login.ca_file.is_some() || login.authority.is_some() || login.token_file.is_some();
+    match login.summary() {
+        None if has_trust => "log in with --user and --password-file, or with --token-file".to_owned(),
+        None => LOGIN_FLAGS.to_owned(),
+        Some(summary) if has_trust => format!("the login was with {summary}; check --password-file or --token-file"),
+        Some(_) => "a broker with a token also needs --ca-file, or --tls for a public authority".to_owned(),
+    }
 }

@@ -13,6 +13,7 @@ mod limits;
 mod mount;
 mod progress;
 mod report;
+mod security;
 mod sizes;
 mod space;
 mod verdict;
@@ -32,7 +33,7 @@ use self::mount::Mount;
 use self::progress::Progress;
 use self::verdict::Verdict;
 use crate::args::DoctorArgs;
-use crate::config::EffectiveSettings;
+use crate::config::{EffectiveSettings, Exposure};
 
 const MIB: u64 = 1024 * 1024;
 /// The measurement before a first start. Takes at most a second, unless the device stalls.
@@ -58,7 +59,7 @@ pub(crate) fn run(args: &DoctorArgs, json: bool) -> Result<()> {
     let config = effective.broker_config()?;
     // The short measurement ends before anybody has read a line.
     let progress = if args.long && !json { Progress::shown() } else { Progress::hidden() };
-    let examination = examine(&config, if args.long { LONG } else { SHORT }, &progress);
+    let examination = examine(&config, effective.exposure(&config), if args.long { LONG } else { SHORT }, &progress);
     progress.end();
     report::print(&examination, json)?;
     match examination.findings.iter().filter(|finding| finding.state == State::Blocking).count() {
@@ -86,7 +87,7 @@ pub(crate) fn check_mounted(data_dir: &Path) -> Result<()> {
     }
 }
 
-fn examine(config: &BrokerConfig, plan: FlushPlan, progress: &Progress) -> Examination {
+fn examine(config: &BrokerConfig, exposure: Option<Exposure>, plan: FlushPlan, progress: &Progress) -> Examination {
     let dir = DataDir::find(&config.data_dir);
     let mount = Mount::of(&dir.measured);
     let device = Device::of(&dir.measured, mount.as_ref());
@@ -113,6 +114,7 @@ fn examine(config: &BrokerConfig, plan: FlushPlan, progress: &Progress) -> Exami
     findings.push(sizes::look(config));
     findings.extend(sizes::look_at_memory(config));
     findings.push(dir.look_at_privacy());
+    findings.push(security::look(config, exposure));
     findings.extend(kernel::look(config.executor));
     findings.extend(limits::look(config));
     findings.extend(cores::look(config));

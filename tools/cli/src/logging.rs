@@ -1,11 +1,17 @@
-//! The log: lines on stderr, filtered by level. Never writes to stdout. Installed once, on the main thread; every
-//! thread may log.
+//! The log: lines on stderr, filtered by level, and between them the JSON lines of the audit log, which no level turns
+//! off. Never writes to stdout. Installed once, on the main thread; every thread may log.
 
+use std::fmt;
 use std::io::IsTerminal;
 
 use anyhow::{Context, Result};
+use ouzel_broker::AUDIT_TARGET;
+use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
 /// Installs the log for the whole process. The default level is `info` for a broker, and `warn` for all other commands.
@@ -17,12 +23,40 @@ pub(crate) fn install(level: Option<&str>, is_server: bool) -> Result<()> {
     let lines = tracing_subscriber::fmt::layer()
         .with_writer(std::io::stderr)
         .with_ansi(std::io::stderr().is_terminal())
-        .with_target(false);
+        .with_target(false)
+        .map_event_format(BareAudit);
     tracing_subscriber::registry()
-        .with(filter)
+        .with(filter.with_target(AUDIT_TARGET, LevelFilter::INFO))
         .with(lines)
         .try_init()
         .map_err(|error| anyhow::anyhow!("cannot set up logging: {error}"))
+}
+
+/// A format that writes the message of an audit event alone, so that the line is JSON. Other events pass through.
+struct BareAudit<F>(F);
+
+impl<S, N, F> FormatEvent<S, N> for BareAudit<F>
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+    F: FormatEvent<S, N>,
+{
+    fn format_event(&self, context: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
+        if event.metadata().target() != AUDIT_TARGET {
+            return self.0.format_event(context, writer, event);
+        }
+        // The usual format of fields escapes some control characters in a way that JSON does not know.
+        let mut message = String::new();
+        event.record(&mut |_: &tracing::field::Field, value: &dyn fmt::Debug| message = format!("{value:?}"));
+        for letter in message.chars() {
+            if letter.is_control() {
+                write!(writer, "\\u{:04x}", u32::from(letter))?
+            } else {
+                writer.write_char(letter)?
+            }
+        }
+        writeln!(writer)
+    }
 }
 
 /// Parses a list of levels and `module=level` pairs. Skips empty items.

@@ -3,11 +3,12 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `args`, `cluster_args`, `group_args`, `record_args` | Define commands, flags and their help. |
-//! | `profile`, `connect` | Choose a broker, and connect to it. |
+//! | `args`, `cluster_args`, `group_args`, `record_args`, `security_args`, `topic_args` | Define commands and flags. |
+//! | `profile`, `login`, `connect` | Choose a broker and a login, and connect. |
 //! | `serve`, `notify`, `watchdog` | Run a broker, and report its state to systemd. |
 //! | `config`, `settings` | Combine flags, environment and file into settings, and print them. |
 //! | `topic`, `group`, `cluster`, `produce`, `consume` | Run commands against a broker. |
+//! | `token`, `user`, `acl`, `quota`, `security` | Secure a cluster, and manage its users and their rights. |
 //! | `top` | Shows a live view of a broker, from its admin port. |
 //! | `doctor` | Examines the host and suggests changes. |
 //! | `inspect` | Reads a data directory without a broker. |
@@ -16,6 +17,7 @@
 //! | `output`, `refusal`, `logging` | Print tables, JSON, errors and the log. |
 #![forbid(unsafe_code)]
 
+mod acl;
 mod args;
 mod bench;
 mod cluster;
@@ -31,6 +33,7 @@ mod group_args;
 mod inspect;
 mod lines;
 mod logging;
+mod login;
 mod man;
 mod notify;
 mod output;
@@ -40,13 +43,19 @@ mod printable;
 mod printed_commands;
 mod produce;
 mod profile;
+mod quota;
 mod record_args;
 mod refusal;
+mod security;
+mod security_args;
 mod serve;
 mod settings;
+mod token;
 mod top;
 mod topic;
+mod topic_args;
 mod units;
+mod user;
 mod watchdog;
 
 use std::process::ExitCode;
@@ -106,8 +115,13 @@ fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Cluster(ClusterCommand::Recover(args)) => cluster::recover::run(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Upgrade(args)) => cluster::moves::upgrade(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Verify(args)) => cluster::verify::run(&args, cli.global.json),
+        Command::Token(command) => token::run(&command, cli.global.json),
+        Command::User(asking) => user::run(asking.command, &asking.broker, cli.global.json),
+        Command::Acl(asking) => acl::run(&asking.command, &asking.broker, cli.global.json),
+        Command::Quota(asking) => quota::run(&asking.command, &asking.broker, cli.global.json),
+        Command::Security(command) => security::run(&command, cli.global.json),
         Command::Top(args) => top::run(&args, cli.global.json),
-        Command::Bench(command) => bench::run(command, cli.global.json),
+        Command::Bench(args) => bench::run(args, cli.global.json),
         Command::Inspect(args) => inspect::run(&args, cli.global.json),
         Command::Config(args) => settings::run(&args, cli.global.json),
         Command::Doctor(args) => doctor::run(&args, cli.global.json),

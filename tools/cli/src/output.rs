@@ -5,6 +5,7 @@ use std::io::{BufWriter, IsTerminal, StdoutLock, Write};
 
 use anyhow::{Context, Result};
 use comfy_table::{Cell, CellAlignment, ColumnConstraint, ContentArrangement, Table, presets};
+use rustix::fs::{FileType, Mode, fchmod, fstat};
 use serde::Serialize;
 
 use crate::printable::printable;
@@ -46,6 +47,20 @@ pub(crate) fn print_line(text: &str) -> Result<()> {
     output.write(text.as_bytes())?;
     output.write(b"\n")?;
     output.flush()
+}
+
+/// Prints a text with a secret. If stdout is an empty file, first makes that file private.
+pub(crate) fn print_secret(text: &str) -> Result<()> {
+    let stdout = std::io::stdout();
+    if let Ok(stat) = fstat(&stdout)
+        && FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile
+        && stat.st_size == 0
+        && stat.st_mode & 0o077 != 0
+        && fchmod(&stdout, Mode::RUSR | Mode::WUSR).is_err()
+    {
+        print_note("warning: other users can read the file on stdout; protect it with chmod 600");
+    }
+    print_line(text)
 }
 
 /// Prints a line on stderr. The line may quote a name that a stranger has chosen.

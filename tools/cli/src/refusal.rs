@@ -13,7 +13,7 @@ use ouzel_client::ClientError;
 use serde_json::json;
 
 use crate::output::print_note;
-pub(crate) use remedy::explained;
+pub(crate) use remedy::{LOGIN_FLAGS, explained};
 
 /// Exit code for an invalid command line.
 const EXIT_USAGE: u8 = 2;

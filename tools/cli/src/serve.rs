@@ -37,6 +37,9 @@ pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
     }
     let effective = EffectiveSettings::load(&args.settings, std::env::vars_os())?;
     let mut config = BrokerConfig { accept_loss: args.accept_loss, ..effective.broker_config()? };
+    if let Some(exposure) = effective.exposure(&config) {
+        return Err(exposure.into());
+    }
     config.cluster.is_moved = args.moved;
     let data_dir = config.data_dir.clone();
     check_mounted(&data_dir)?;

@@ -15,6 +15,9 @@ use crate::output::{print_json, print_line, print_note, table};
 pub(crate) fn run(args: &ConfigArgs, json: bool) -> Result<()> {
     let effective = EffectiveSettings::load(&args.settings, std::env::vars_os())?;
     let mut config = effective.broker_config()?;
+    if let Some(exposure) = effective.exposure(&config) {
+        return Err(exposure.into());
+    }
     warn_of_cluster(&mut config)?;
     if json {
         return print_json(&as_json(&effective, &config, args.explain));

@@ -35,13 +35,17 @@ use std::time::Duration;
 use anyhow::Result;
 
 use crate::args::TopArgs;
+use crate::connect::admin_port;
+use sampler::Sampler;
 
 /// Shows a broker: live, or once if that is requested or stdout is not a terminal.
 pub(crate) fn run(args: &TopArgs, is_json: bool) -> Result<()> {
     let interval = Duration::from_millis(args.interval_ms);
+    let (address, security) = args.port.choose()?;
+    let sampler = Sampler::new(admin_port(&address, &security));
     if args.once || is_json || !std::io::stdout().is_terminal() {
-        once::run(&args.port.address()?, interval, is_json)
+        once::run(sampler, interval, is_json)
     } else {
-        live::run(&args.port.address()?, interval)
+        live::run(&address, sampler, interval)
     }
 }

@@ -10,11 +10,12 @@ use ouzel_protocol::native::{DescribeTopicResponse, DescribedPartition, TopicHea
 use ouzel_protocol::{PartitionIndex, check_topic_name};
 use serde_json::{Map, Value, json};
 
-use crate::args::{BrokerArgs, TopicAlterArgs, TopicCommand, TopicCreateArgs};
+use crate::args::BrokerArgs;
 use crate::connect::{block_on, connect};
 use crate::output::{listed, print_json, print_line, print_note, table};
 use crate::position::now_ms;
 use crate::refusal::{explained, is_broken_pipe};
+use crate::topic_args::{TopicAlterArgs, TopicCommand, TopicCreateArgs};
 use crate::units::{human_age, human_bytes};
 
 /// Warnings about a topic, by the name of their setting.
@@ -79,7 +80,12 @@ fn check_delete(topic: &str, force: bool) -> Result<()> {
 }
 
 async fn list(admin: &Admin, json: bool) -> Result<()> {
-    let topics = admin.topic_health().await?;
+    let topics = match admin.topic_health().await {
+        Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
+            return list_without_health(admin, json).await;
+        }
+        topics => topics?,
+    };
     if json {
         let row = |topic: &TopicHealth| {
             json!({
@@ -97,6 +103,21 @@ async fn list(admin: &Admin, json: bool) -> Result<()> {
         vec![name.clone(), partitions.to_string(), replicas.to_string(), topic.state().to_owned(), topic_id.to_string()]
     });
     print_line(&table(&["topic", "partitions", "replicas", "health", "id"], &[1, 2], rows))
+}
+
+/// Lists the topics for a user who may not describe the cluster.
+async fn list_without_health(admin: &Admin, json: bool) -> Result<()> {
+    let mut topics = admin.list_topics().await?;
+    topics.sort_by(|one, other| one.0.cmp(&other.0));
+    if json {
+        let rows = topics.iter().map(|(name, id, partitions)| {
+            let id = id.to_string();
+            json!({ "topic": name, "topic_id": id, "partitions": partitions, "replicas": null, "health": null })
+        });
+        return print_json(&json!({ "topics": rows.collect::<Value>() }));
+    }
+    let rows = topics.into_iter().map(|(name, id, partitions)| vec![name, partitions.to_string(), id.to_string()]);
+    print_line(&table(&["topic", "partitions", "id"], &[1], rows))
 }
 
 async fn create(admin: &Admin, name: &str, args: &TopicCreateArgs, json: bool) -> Result<()> {
@@ -140,10 +161,18 @@ fn without_brackets(value: &str) -> &str {
 
 /// Returns the warnings for a topic that was just changed. The change is made, so a failure is no error of the command.
 async fn warnings_after_change(admin: &Admin, name: &str) -> Warnings {
-    admin.topic_warnings(name).await.unwrap_or_else(|error| {
+    permitted_warnings(admin, name).await.unwrap_or_else(|error| {
         print_note(&format!("warning: the settings of topic {name} were not checked: {error}"));
         Warnings::new()
     })
+}
+
+/// Returns the warnings for a topic; none if the user may not describe its configuration.
+async fn permitted_warnings(admin: &Admin, name: &str) -> Result<Warnings, ClientError> {
+    match admin.topic_warnings(name).await {
+        Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => Ok(Warnings::new()),
+        warnings => warnings,
+    }
 }
 
 /// Returns a warning if a topic gets more replicas than were requested.
@@ -166,7 +195,7 @@ const MAIN_CONFIGS: [&str; 6] =
 async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
     let topic = admin.describe_topic(name).await?;
     let replicas = admin.replicas(topic.topic_id).await?;
-    let warnings = admin.topic_warnings(name).await?;
+    let warnings = permitted_warnings(admin, name).await?;
     if json {
         return print_json(&as_json(&topic, &replicas, &warnings));
     }
@@ -201,6 +230,10 @@ async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
     let mut header = vec!["partition", "shard", "leader", "log start", "end", "segments", "bytes", last, "state"];
     header.extend(["replicas", "in sync"].iter().filter(|_| is_replicated));
     let partitions = table(&header, &[0, 1, 2, 3, 4, 5, 6, 7], rows);
+    if topic.configs.is_empty() {
+        let hidden = "the configuration needs the permission describe-configs";
+        return print_line(&format!("{} ({})\n\n{partitions}\n\n{hidden}", topic.name, topic.topic_id));
+    }
     let is_shown = |(key, _, is_default): &&(String, String, bool)| !is_default || MAIN_CONFIGS.contains(&&**key);
     let shown: Vec<_> = topic.configs.iter().filter(is_shown).collect();
     let left_out = topic.configs.len() - shown.len();

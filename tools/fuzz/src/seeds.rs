@@ -7,6 +7,7 @@
 mod batches;
 mod groups;
 mod kafka;
+mod logins;
 mod messages;
 mod metadata;
 mod peers;
@@ -22,6 +23,7 @@ pub fn of(target: &str) -> Vec<Input> {
         .or_else(|| groups::of(target))
         .or_else(|| kafka::of(target))
         .or_else(|| request_memory::of(target))
+        .or_else(|| logins::of(target))
         .or_else(|| peers::of(target))
         .or_else(|| store::of(target))
         .or_else(|| metadata::of(target))

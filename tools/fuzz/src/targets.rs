@@ -6,6 +6,7 @@
 mod batches;
 mod groups;
 mod kafka;
+mod logins;
 mod messages;
 mod metadata;
 mod peers;
@@ -35,7 +36,7 @@ pub struct Target {
 
 /// Rounds of a target that only parses.
 const PARSE: u32 = 5_000;
-/// Rounds of a target that decompresses.
+/// Rounds of a target that decompresses, or hashes a password.
 const INFLATE: u32 = 1_500;
 /// Rounds of a target that recovers a simulated disk.
 const RECOVER: u32 = 120;
@@ -80,6 +81,8 @@ const OTHERS: &[Target] = &[
     target("peer-list-request", peers::body::<ListRequest>, PARSE),
     target("peer-copy-request", peers::body::<CopyRequest>, PARSE),
     target("peer-report", peers::body::<NodeReport>, PARSE),
+    target("login", logins::login, INFLATE),
+    target("client-certificate", logins::client_certificate, PARSE),
     target("kafka-records", kafka::records, PARSE),
     target("request-memory", request_memory::run, SERVE),
     target("group-assignment", groups::assignment, PARSE),

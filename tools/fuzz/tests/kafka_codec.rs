@@ -96,7 +96,7 @@ fn parse(rest: &mut &str) -> Tree {
     if eat(rest, "{}") {
         return Tree::List(vec![]);
     }
-    let end = rest.find(|c: char| !c.is_ascii_alphanumeric() && c != '_' && c != '-').unwrap_or(rest.len());
+    let end = rest.find(|c: char| !c.is_ascii_alphanumeric() && !"_-.".contains(c)).unwrap_or(rest.len());
     let (word, after) = rest.split_at(end);
     *rest = after;
     if eat(rest, "(") {
@@ -112,7 +112,8 @@ fn parse(rest: &mut &str) -> Tree {
             *rest = after;
             let value = parse(rest);
             if name != "unknown_tagged_fields" {
-                fields.push((name.to_owned(), value));
+                // `match` is a keyword, so the two sides have other names for that field of DescribeClientQuotas.
+                fields.push((if name == "_match" { "name" } else { name }.to_owned(), value));
             }
             if !eat(rest, ", ") {
                 assert!(eat(rest, " }"), "{rest}");

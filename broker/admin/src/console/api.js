@@ -13,6 +13,7 @@ export class Refusal extends Error {
 async function ask(path, options) {
   try {
     const response = await fetch(path, { ...options, cache: "no-store", signal: AbortSignal.timeout(PATIENCE_MS) });
+    if (response.status === 401) dispatchEvent(new Event("unauthorized"));
     return { response, text: await response.text() };
   } catch {
     throw new Refusal(0, "The broker does not respond.", "Is it running? This page retries automatically.");
@@ -45,15 +46,16 @@ export function records(topic, partition, query) {
 }
 
 /** Sends a change, with the header that pages of other sites cannot send. */
-export function change(method, segments, body = {}) {
-  const headers = { "Content-Type": "application/json", "X-Ouzel-Console": "1" };
+export function change(method, segments, body = {}, more = {}) {
+  const headers = { "Content-Type": "application/json", "X-Ouzel-Console": "1", ...more };
   const path = `/api/v1/${segments.map(encodeURIComponent).join("/")}`;
   return json(path, { method, headers, body: JSON.stringify(body) });
 }
 
-/** Returns the metrics as text. */
+/** Returns the metrics as text. It is empty if the user may not read them. */
 export async function metrics() {
   const { response, text } = await ask("/metrics", {});
+  if (response.status === 403) return "";
   if (!response.ok) throw new Refusal(response.status, "The metrics cannot be read.", `The status is ${response.status}.`);
   return text;
 }

@@ -1,5 +1,5 @@
 // Shows the page that the URL names, and refreshes it. Owns the route, the polling, the message for a broker that does
-// not respond, and the state of the broker at the top.
+// not respond, the session, and the state of the broker at the top.
 
 import { get } from "./api.js";
 import { badge, el, failure, fill, notice } from "./dom.js";
@@ -12,6 +12,8 @@ import { settings } from "./settings.js";
 import { cluster } from "./cluster.js";
 import { shards } from "./shards.js";
 import { configuration } from "./configuration.js";
+import { access } from "./access.js";
+import { account, login } from "./session.js";
 
 const ROUTES = [
   [/^overview$/, overview],
@@ -25,12 +27,16 @@ const ROUTES = [
   [/^cluster$/, cluster],
   [/^shards$/, shards],
   [/^configuration$/, configuration],
+  [/^access$/, () => access(session)],
+  [/^login$/, login],
 ];
 const STATE_EVERY_MS = 5000;
 
 const main = document.getElementById("main");
 const state = document.getElementById("state");
 let end = () => {};
+/** The user and its operations on the cluster; null if it must log in. Until the broker responds, all pages are offered. */
+let session = { mode: "open", user: null, cluster: ["describe", "describe-configs"] };
 
 /** Returns the page for the part of the URL after the `#`: `{ title, path, node, refresh, every_ms, end }`. */
 function pageOf(hash) {
@@ -43,14 +49,14 @@ function pageOf(hash) {
 }
 
 function show() {
-  if (["", "#/", "#main"].includes(location.hash)) {
-    location.replace("#/overview");
+  if (session && ["", "#/", "#main"].includes(location.hash)) {
+    location.replace(session.cluster.includes("describe") ? "#/overview" : "#/topics");
     return;
   }
   end();
   let page = null;
   try {
-    page = pageOf(location.hash);
+    page = session ? pageOf(location.hash) : login();
   } catch {
     // The hash has an illegal encoding, so it names no page.
   }
@@ -80,8 +86,8 @@ function refreshing(page, trouble) {
       page.node.hidden = false;
     } catch (refusal) {
       fill(trouble, failure(refusal));
-      // A page about something that is missing, or that was never loaded, shows only the reason.
-      page.node.hidden = refusal.status === 404 || page.node.matches("[aria-busy], :has([aria-busy])");
+      // A page about something that is missing or forbidden, or that was never loaded, shows only the reason.
+      page.node.hidden = [403, 404].includes(refusal.status) || page.node.matches("[aria-busy], :has([aria-busy])");
     }
     if (!isOver && page.every_ms) timer = setTimeout(turn, page.every_ms);
   };
@@ -93,14 +99,31 @@ function refreshing(page, trouble) {
   };
 }
 
+/** Shows the user, and the links to the pages that it may see. */
+function saySession() {
+  fill(document.getElementById("account"), session && account(session));
+  for (const link of document.querySelectorAll("#nav a")) {
+    const { needs } = link.dataset;
+    link.hidden = !session || (needs && !session.cluster.includes(needs)) || (link.hash === "#/access" && session.mode === "open");
+  }
+}
+
+/** Asks for the session. A failure keeps the last one: the pages report it. */
+async function askSession() {
+  const present = session && await get("session").catch(() => session);
+  if (session) session = present;
+  saySession();
+}
+
 async function sayState() {
+  if (!session?.cluster.includes("describe")) return fill(state);
   try {
     const { nodes } = await get("cluster");
     const [node] = nodes;
     const kind = node.phase === "serving" ? "good" : "bad";
     fill(state, badge(node.phase, kind), ` node ${node.node}, ${node.version}`);
   } catch {
-    fill(state, badge("no response", "bad"));
+    fill(state, session && badge("no response", "bad"));
   }
 }
 
@@ -110,6 +133,14 @@ addEventListener("hashchange", () => {
   show();
   scrollTo(0, 0);
 });
+addEventListener("unauthorized", () => {
+  if (!session || location.hash === "#/login") return;
+  session = null;
+  saySession();
+  sayState();
+  show();
+});
+setInterval(() => document.hidden || askSession().then(sayState), STATE_EVERY_MS);
+await askSession();
 sayState();
-setInterval(() => document.hidden || sayState(), STATE_EVERY_MS);
-show();
+if (session) show();

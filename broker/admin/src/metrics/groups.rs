@@ -9,6 +9,7 @@ use super::super::groups::{ends, lag};
 use super::super::shards::ShardCalls;
 use super::table;
 use super::text::Text;
+use crate::gate::HttpClient;
 use crate::limits::{METRIC_GROUP_COUNT_MAX, METRIC_GROUP_PARTITION_COUNT_MAX};
 
 /// Groups, and the end offsets of the partitions that they have committed.
@@ -47,23 +48,27 @@ pub(super) async fn ask(calls: &mut ShardCalls<'_>, view: &View) -> GroupLags {
     lagging
 }
 
-pub(super) fn write(text: &mut Text, lagging: &GroupLags) {
+pub(super) fn write(text: &mut Text, client: &HttpClient, lagging: &GroupLags) {
     text.family(&table::GROUPS).sample(&[], lagging.group_count);
     text.family(&table::GROUP_LOGS_UNREAD).sample(&[], lagging.unread_count);
+    let groups = || lagging.groups.iter().filter(|group| client.sees_group(&group.group_id));
     let mut states = text.family(&table::GROUP_STATE);
-    lagging.groups.iter().for_each(|group| states.sample(&[&group.group_id, group.state], 1));
+    groups().for_each(|group| states.sample(&[&group.group_id, group.state], 1));
     let mut members = text.family(&table::GROUP_MEMBERS);
-    lagging.groups.iter().for_each(|group| members.sample(&[&group.group_id], group.members));
+    groups().for_each(|group| members.sample(&[&group.group_id], group.members));
     let commits =
         lagging.groups.iter().flat_map(|group| group.committed.iter().map(|commit| (&*group.group_id, commit)));
+    let commits = commits
+        .enumerate()
+        .filter(|(_, (group, commit))| client.sees_group(group) && client.authorizer.sees_topic(commit.topic.as_str()));
     let mut offsets = text.family(&table::GROUP_OFFSET);
-    for (group, commit) in commits.clone() {
+    for (_, (group, commit)) in commits.clone() {
         offsets.sample(&[group, commit.topic.as_str(), &commit.partition.to_string()], commit.offset.0);
     }
     let mut sums: BTreeMap<&str, u64> = BTreeMap::new();
     let mut lags = text.family(&table::GROUP_LAG);
-    for ((group, commit), end) in commits.zip(&lagging.ends) {
-        let Some(end) = end else { continue };
+    for (index, (group, commit)) in commits {
+        let Some(Some(end)) = lagging.ends.get(index) else { continue };
         let lag = lag(commit.offset, *end);
         lags.sample(&[group, commit.topic.as_str(), &commit.partition.to_string()], lag);
         *sums.entry(group).or_default() += lag;

@@ -83,6 +83,12 @@ metrics! {
     DISK_FREE = Gauge "ouzel_disk_free_bytes" [] "Space that can still be written in the data directory's file system.";
     DISK_TOTAL = Gauge "ouzel_disk_size_bytes" [] "Size of the data directory's file system.";
 
+    FAILED_LOGINS = Counter "ouzel_failed_logins_total" [] "Logins and TLS handshakes that have failed, on all listeners.";
+    DENIALS = Counter "ouzel_access_denials_total" [] "Operations that no ACL allows. A permissive node lets them pass.";
+    THROTTLED = Counter "ouzel_quota_throttled_seconds_total" [] "Sum of the pauses that quotas have imposed on clients.";
+    CERTIFICATE_EXPIRY = Gauge "ouzel_certificate_expiry_time_seconds" []
+        "When the first certificate of the node expires, in seconds since 1970. Absent without a token.";
+
     PROCESS_CPU = Counter "process_cpu_seconds_total" [] "CPU time of the process, user and system.";
     PROCESS_RESIDENT = Gauge "process_resident_memory_bytes" [] "Resident memory of the process.";
     PROCESS_START = Gauge "process_start_time_seconds" [] "When the broker started, in seconds since 1970.";

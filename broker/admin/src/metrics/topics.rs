@@ -8,6 +8,7 @@ use ouzel_broker::handle::{KeptTopics, TopicTotals, TopicsSnapshot};
 
 use super::table::{self, Metric};
 use super::text::Text;
+use crate::gate::HttpClient;
 
 /// The label of all topics that have no series of their own. No topic can have this name.
 const OTHERS: &str = "(other)";
@@ -24,9 +25,9 @@ static VALUES: &[(&Metric, Value)] = &[
     (&table::TOPIC_UNCOMPACTED, |totals| totals.uncompacted_bytes),
 ];
 
-pub(super) fn write(text: &mut Text, kept: &KeptTopics, shards: &[Arc<TopicsSnapshot>]) {
+pub(super) fn write(text: &mut Text, client: &HttpClient, kept: &KeptTopics, shards: &[Arc<TopicsSnapshot>]) {
     let mut rows: Vec<(&str, TopicTotals)> = Vec::with_capacity(kept.len() + 1);
-    for (topic_id, name) in kept {
+    for (topic_id, name) in kept.iter().filter(|(_, name)| client.authorizer.sees_topic(name)) {
         let mut totals = TopicTotals::default();
         shards.iter().filter_map(|shard| shard.kept.get(topic_id)).for_each(|part| totals.add(part));
         rows.push((name, totals));

@@ -6,11 +6,12 @@ use ouzel_protocol::native::{FetchPartition, FetchRequest};
 use ouzel_protocol::{ErrorCode, Offset, OffsetSpec};
 
 use crate::limits::ADMIN_READ_BYTES_MAX;
-use crate::remote::{CLIENT_TIMEOUT, Failure, client_config};
+use crate::remote::{CLIENT_TIMEOUT, Failure, RemoteClient};
 
 /// Reads whole batches from the native listener at `address`, up to [`ADMIN_READ_BYTES_MAX`] unless the first is
 /// larger.
 pub(super) async fn read(
+    remote: &RemoteClient<'_>,
     client: &Client,
     address: &str,
     topic: &str,
@@ -31,7 +32,7 @@ pub(super) async fn read(
     let max_bytes = ADMIN_READ_BYTES_MAX as u32;
     let partitions = vec![FetchPartition { topic_id, partition, offset: from, max_bytes }];
     let request = FetchRequest { max_wait_ms: 0, min_bytes: 0, max_bytes, partitions };
-    let connection = Connection::connect(Address::parse(address)?, &client_config()).await?;
+    let connection = Connection::connect(Address::parse(address)?, &remote.config()).await?;
     let result = connection
         .fetch(&request, CLIENT_TIMEOUT)
         .await?

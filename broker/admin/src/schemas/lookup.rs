@@ -1,16 +1,11 @@
 //! Gets a schema and the schemas that it refers to from a registry with Confluent's HTTP API. Limits their number and
 //! their size. Follows no redirect.
 
-use bytes::Bytes;
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper::client::conn::http1::handshake;
-use hyper::{Request, Uri, header};
-use hyper_util::rt::TokioIo;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
-use tokio::net::TcpStream;
 
 use super::reason::Reason;
+use crate::fetch::body;
 
 /// The size of all responses for one schema.
 pub(super) const BYTES_MAX: usize = 1024 * 1024;
@@ -94,19 +89,4 @@ async fn get(url: &str, bytes_left: &mut usize) -> Result<Source, Reason> {
     let body = body(url, *bytes_left).await.map_err(|why| format!("cannot get {url}: {why}"))?;
     *bytes_left -= body.len();
     Ok(serde_json::from_slice(&body).map_err(|why| format!("{url} is no schema: {why}"))?)
-}
-
-async fn body(url: &str, bytes_max: usize) -> Result<Bytes, Reason> {
-    let uri: Uri = url.parse()?;
-    let (authority, path) = uri.authority().zip(uri.path_and_query()).ok_or("the URL has no host")?;
-    let stream = TcpStream::connect(format!("{}:{}", authority.host(), authority.port_u16().unwrap_or(80))).await?;
-    let (mut sender, connection) = handshake(TokioIo::new(stream)).await?;
-    // The task ends with the sender, and the sender gets its error too.
-    tokio::spawn(connection);
-    let request = Request::get(path.as_str()).header(header::HOST, authority.as_str()).body(Empty::<Bytes>::new())?;
-    let response = sender.send_request(request).await?;
-    if !response.status().is_success() {
-        return Err(response.status().to_string().into());
-    }
-    Ok(Limited::new(response.into_body(), bytes_max).collect().await?.to_bytes())
 }

@@ -15,7 +15,6 @@ use axum::body::Body;
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, Sleep, sleep};
 
@@ -28,8 +27,8 @@ pub(super) const PART_MS_MAX: u64 = 10_000;
 /// If parts of a response are left after this time, its connection is closed too.
 const RESPONSE_MS_MAX: u64 = 60_000;
 
-/// The guards that are kept until a response is written. An error response may have no turn.
-pub(super) type ResponseGuards = (Option<OwnedSemaphorePermit>, RequestGuard);
+/// The guards that are kept until a response is written. A short response has none.
+pub(super) type ResponseGuards = Option<(OwnedSemaphorePermit, RequestGuard)>;
 
 /// The channel on which a body passes its guards to the socket.
 pub(super) type GuardSender = Sender<ResponseGuards>;
@@ -98,9 +97,14 @@ impl hyper::body::Body for Parts {
     }
 }
 
+/// A connection with or without TLS.
+pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
 /// The socket of a connection, with a time limit for writes.
 pub(super) struct Socket {
-    stream: TcpStream,
+    stream: Box<dyn Stream>,
     /// The time limit for one part.
     within: Duration,
     /// Runs from the first write that had to wait until everything is flushed.
@@ -109,7 +113,7 @@ pub(super) struct Socket {
 }
 
 impl Socket {
-    pub(super) fn new(stream: TcpStream, within: Duration) -> (Self, GuardSender) {
+    pub(super) fn new(stream: Box<dyn Stream>, within: Duration) -> (Self, GuardSender) {
         let (handing, handed) = mpsc::channel();
         (Self { stream, within, late: None, handed }, handing)
     }
@@ -157,13 +161,16 @@ impl AsyncWrite for Socket {
 
     fn poll_flush(self: Pin<&mut Self>, ctx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        ready!(Pin::new(&mut this.stream).poll_flush(ctx))?;
+        let flushed = Pin::new(&mut this.stream).poll_flush(ctx);
+        ready!(this.in_time(ctx, flushed))?;
         this.late = None;
         while this.handed.try_recv().is_ok() {}
         Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, ctx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().stream).poll_shutdown(ctx)
+        let this = self.get_mut();
+        let ended = Pin::new(&mut this.stream).poll_shutdown(ctx);
+        this.in_time(ctx, ended)
     }
 }

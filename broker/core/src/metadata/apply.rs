@@ -33,6 +33,7 @@ impl MetadataImage {
             Record::LevelRaised { level } => *level > self.level(),
             Record::NodeAltered { node, traits } => self.traits(*node) != *traits,
             Record::Moved(step) => step.count() > 0,
+            Record::AccessAltered { change } => self.access.is_changed_by(change),
             _ => true,
         }
     }
@@ -97,6 +98,13 @@ impl MetadataImage {
             }
             Record::Moved(step) if self.level() < step.level() => {
                 return Err(self.does_not_fit("the step of moves is above the feature level".to_owned()));
+            }
+            Record::AccessAltered { .. } if self.level() < FeatureLevel::SECURITY => {
+                return Err(self.does_not_fit("users, ACLs and quotas are above the feature level".to_owned()));
+            }
+            Record::AccessAltered { change } => {
+                let applied = Arc::make_mut(&mut self.access).apply(change);
+                applied.map_err(|refusal| self.does_not_fit(refusal.to_string()))?;
             }
             Record::FactorSet { topic_id, factor } => self.apply_factor(*topic_id, *factor)?,
             Record::NodeAltered { node, traits } => self.apply_traits(*node, *traits)?,

@@ -5,8 +5,8 @@
 use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::{DirectoryId, NodeId, ReplicaId, ShardIndex};
 
-use super::tagged::fields;
 use crate::endpoint::{Endpoint, ListenerProtocol};
+use crate::tagged::fields;
 
 /// The facts that a node tells its cluster at every start.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,6 +9,7 @@ use ouzel_protocol::{
 use super::batch_limits::BatchLimits;
 use super::cluster::Registration;
 use super::{Cause, Departure, Home};
+use crate::access::AccessChange;
 use crate::limits::{MOVE_COUNT_MAX, NODE_COUNT_MAX, TOPIC_PARTITION_COUNT_MAX};
 
 /// A request to change the metadata. The caller supplies newly drawn ids and facts about its host. In `configs`, `None`
@@ -80,6 +81,8 @@ pub enum Command {
     /// Makes one node the home of each partition that still has the home `from`. The caller has checked that this home
     /// has no leader. No set has a term above `term_max`.
     Rescue { from: Home, homes: Vec<(PartitionId, NodeId)>, term_max: u64 },
+    /// Changes users, ACLs or quotas.
+    AlterAccess { change: AccessChange },
 }
 
 impl Command {
@@ -113,6 +116,7 @@ impl Command {
             | Self::RetireSets { .. } => FeatureLevel::MOVES,
             Self::QueueMoves { cause, .. } => cause.level(),
             Self::Rescue { .. } => FeatureLevel::SLOTS,
+            Self::AlterAccess { .. } => FeatureLevel::SECURITY,
         }
     }
 
@@ -165,6 +169,7 @@ impl Command {
             Self::DeleteTopic { name } | Self::SetFactor { name, .. } => fits(name),
             Self::AlterTopic { name, configs, .. } => fits(name) && all_fit(configs),
             Self::AlterCluster { configs } => all_fit(configs),
+            Self::AlterAccess { change } => change.check_form().is_ok(),
             _ => self.move_count() <= MOVE_COUNT_MAX,
         }
     }
@@ -227,4 +232,5 @@ encodings! {
     26 EndMoves: seal, epochs;
     27 RetireSets: sets, term_max;
     28 Rescue: from, homes, term_max;
+    29 AlterAccess: change;
 }

@@ -17,7 +17,7 @@ use ouzel_protocol::units::counted;
 use ouzel_protocol::{FeatureLevel, LeaderEpoch, MetadataVersion, NodeId, PartitionId, SetId};
 use rpds::RedBlackTreeMapSync;
 
-use super::tagged::{fields, variants};
+use crate::tagged::{fields, variants};
 
 /// The place of a partition's copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

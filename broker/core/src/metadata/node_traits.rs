@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::{NodeId, ReplicaId};
 
-use super::tagged::{fields, variants};
+use crate::tagged::{fields, variants};
 
 /// The way in which a node leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

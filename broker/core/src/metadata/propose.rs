@@ -123,6 +123,7 @@ impl MetadataImage {
             Command::EndMoves { seal, epochs } => Ok(Record::Moved(self.propose_switch(seal, &epochs))),
             Command::RetireSets { sets, term_max } => Ok(Record::Moved(self.propose_retirement(&sets, term_max))),
             Command::Rescue { from, homes, term_max } => Ok(Record::Moved(self.propose_rescue(from, homes, term_max))),
+            Command::AlterAccess { change } => self.access.check(&change).map(|()| Record::AccessAltered { change }),
         }
     }
 

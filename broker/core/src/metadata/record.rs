@@ -5,7 +5,7 @@
 //! | Field | Type | Meaning |
 //! |---|---|---|
 //! | version | u16 | 2; version 1 had no leader epochs: partitions started at 0 |
-//! | kind | u8 | 1 node started, 2 topic created, 3 topic deleted, 4 topic altered, 5 producer ids taken, 6 cluster named, 8 and 13 cluster configured, 9 node registered, 10 replica sets founded, 11 batch limits set, 12 settings founded, 14 level raised; at level 2: 15 factor set, 16 node altered, 17 node removed, 18 moves; 7 is an entry of several records |
+//! | kind | u8 | 1 node started, 2 topic created, 3 topic deleted, 4 topic altered, 5 producer ids taken, 6 cluster named, 8 and 13 cluster configured, 9 node registered, 10 replica sets founded, 11 batch limits set, 12 settings founded, 14 level raised; at level 2: 15 factor set, 16 node altered, 17 node removed, 18 moves; at level 4: 19 access altered; 7 is an entry of several records |
 //! | node, incarnation, shards, moves | u32, u64, u16, u32 x (partition id u64, shard u16) | kind 1 |
 //! | topic id, name, replication factor, configs, leader epoch, partitions | u128, text, u16, configs, u32, placements | kind 2 |
 //! | topic id | u128 | kind 3 |
@@ -22,6 +22,7 @@
 //! | node, traits | u32, see `node_traits.rs` | kind 16 |
 //! | node | u32 | kind 17 |
 //! | step | see `moves.rs` | kind 18 |
+//! | change | see `access/change.rs` | kind 19 |
 //!
 //! text = u16 length and UTF-8. configs = u32 x (key text, value text), all overrides of the topic. placements = u32 x
 //! (partition id u64, shard u16, leader u32 with `u32::MAX` for none). In the placement of a replicated partition, the
@@ -37,6 +38,7 @@ use ouzel_protocol::{
 use super::batch_limits::BatchLimits;
 use super::cluster::{Member, ReplicaSet};
 use super::{MoveRecord, NodeTraits};
+use crate::access::AccessChange;
 use crate::cluster_settings::{ClusterKey, ClusterSettings};
 use crate::error::{MetadataError, malformed};
 use crate::limits;
@@ -64,6 +66,7 @@ const FACTOR_SET: u8 = 15;
 const NODE_ALTERED: u8 = 16;
 const NODE_REMOVED: u8 = 17;
 const MOVED: u8 = 18;
+const ACCESS_ALTERED: u8 = 19;
 const PINNED: u16 = 1 << 14;
 const REPLICATED: ShardIndex = ShardIndex(u16::MAX);
 const NO_NODE: u32 = u32::MAX;
@@ -125,6 +128,8 @@ pub enum Record {
     NodeRemoved { node: NodeId },
     /// Moves have taken a step.
     Moved(MoveRecord),
+    /// Users, ACLs or quotas were changed.
+    AccessAltered { change: AccessChange },
 }
 
 /// The id, shard and leader of a new partition.
@@ -166,6 +171,7 @@ impl Record {
             | Self::NodeAltered { .. }
             | Self::NodeRemoved { .. }
             | Self::Moved(_)
+            | Self::AccessAltered { .. }
             | Self::ClusterConfigured { .. } => None,
         }
     }
@@ -249,6 +255,10 @@ impl Record {
                 MOVED.write(out);
                 step.write(out);
             }
+            Self::AccessAltered { change } => {
+                ACCESS_ALTERED.write(out);
+                change.write(out);
+            }
         }
         bytes
     }
@@ -311,6 +321,7 @@ impl Record {
             NODE_ALTERED => Self::NodeAltered { node: reader.read("node")?, traits: reader.read("traits")? },
             NODE_REMOVED => Self::NodeRemoved { node: reader.read("node")? },
             MOVED => Self::Moved(reader.read("step of moves")?),
+            ACCESS_ALTERED => Self::AccessAltered { change: reader.read("change of access")? },
             kind => return Err(malformed(&reader, format!("unknown kind {kind}"))),
         };
         reader.finish()?;

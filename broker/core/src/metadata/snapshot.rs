@@ -19,6 +19,7 @@
 //! | partition | partition id u64, shard u16, leader u32, leader epoch u32, ownership epoch u32 |
 //! | topics with the default factor, removed members | u32 x topic id, u32 x replica id; from level 2 on, as all below |
 //! | traits, changes of sets, moves | u32 x (node, traits), u32 x (set, version), u32 x (partition id, move) |
+//! | users, ACLs, quotas | u32 x change (`access/change.rs`); from level 4 on |
 //!
 //! `record.rs` describes text, configs and leader. A snapshot that contradicts itself is refused: ids out of order, a
 //! repeated name or partition id, a partition on a shard that does not exist. Nothing may follow the last field.
@@ -36,6 +37,7 @@ use super::record::{
     write_config, write_placement, write_settings, write_topic_defaults,
 };
 use super::{MetadataImage, NodeState, NodeTraits, Partition, Topic, internal};
+use crate::access::Access;
 use crate::error::{MetadataError, malformed};
 use crate::limits;
 
@@ -107,6 +109,9 @@ impl MetadataImage {
         }
         if self.level() >= FeatureLevel::MOVES {
             write_moves(self, out);
+        }
+        if self.level() >= FeatureLevel::SECURITY {
+            self.access.as_changes().write(out);
         }
         bytes
     }
@@ -185,6 +190,9 @@ impl MetadataImage {
         if image.level() >= FeatureLevel::MOVES {
             read_moves(&mut reader, &mut image)?;
         }
+        if image.level() >= FeatureLevel::SECURITY {
+            image.access = Arc::new(read_access(&mut reader)?);
+        }
         reader.finish()?;
         Ok(image)
     }
@@ -222,6 +230,15 @@ fn read_moves(reader: &mut Reader<'_>, image: &mut MetadataImage) -> Result<(), 
         image.moves.put(id, moving);
     }
     Ok(())
+}
+
+fn read_access(reader: &mut Reader<'_>) -> Result<Access, MetadataError> {
+    let mut access = Access::default();
+    for _ in 0..reader.read::<usize>("changes of access")? {
+        let change = reader.read("change of access")?;
+        access.apply(&change).map_err(|refusal| malformed(reader, refusal.to_string()))?;
+    }
+    Ok(access)
 }
 
 /// Returns the first leader epoch for a snapshot of an older version, which does not contain it. In these versions

@@ -42,6 +42,7 @@ impl MetadataImage {
             index: self.index.clone(),
             partition_count: self.partition_count,
             topic_bytes: self.topic_bytes,
+            access: Arc::clone(&self.access),
             ..Self::default()
         };
         for mut topic in self.topics().cloned() {

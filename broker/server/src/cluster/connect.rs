@@ -3,9 +3,8 @@
 //! Both sides dial, because only one of them may know the other's address. The node with the lower id lets the other
 //! one try first. A dialer opens the control lane and then the bulk lane. A newer connection replaces an older one.
 
-use std::collections::VecDeque;
 use std::io;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future;
@@ -21,10 +20,13 @@ use super::{
     comparing, copy, founding, gossip, join, log_starts, metadata_copy, moves, proposing, relay, strangers, tombstones,
 };
 use crate::health;
+use crate::lobby::{Lobby, Seat};
 use crate::peers::lane::Lane;
 use crate::peers::link::{Link, response};
+use crate::peers::proof;
 use crate::peers::session::Session;
 use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
+use crate::shard::state::ShardState;
 
 /// Longest time from a connect to the end of both hellos.
 const HELLO_WAIT: Duration = Duration::from_secs(1);
@@ -36,39 +38,37 @@ const COURTESY: Duration = Duration::from_millis(250);
 /// Time for which Kafka's clients are still told of a node without a link. librdkafka asks for leaders every second.
 const DEPARTURE: Duration = Duration::from_millis(1_500);
 
-/// Accepts peers. If too many connections are no links yet, closes the oldest one, so that strangers keep no peer out.
+/// Accepts peers. Connections that are no links yet wait in a lobby, so that strangers keep no peer out.
 pub(super) async fn accept(member: Rc<Member>, listener: Listener) {
     let shard = &member.state.shard;
-    let mut greetings = VecDeque::<Weak<Socket>>::new();
+    let lobby = Rc::<Lobby>::default();
     loop {
         let Ok((socket, address)) = listener.accept().await else {
             shard.sleep(PAUSE_MAX).await;
             continue;
         };
-        greetings.retain(|greeting| greeting.strong_count() > 0);
-        let surplus = (greetings.len() + 1).saturating_sub(member.state.descriptors.get().greetings);
-        greetings.drain(..surplus).filter_map(|oldest| oldest.upgrade()).for_each(|oldest| oldest.shutdown());
-        let greeting = Rc::new(socket.clone());
-        greetings.push_back(Rc::downgrade(&greeting));
+        let seat = lobby.enter(&socket, member.state.descriptors.get().greetings);
         let member = Rc::clone(&member);
         shard.spawn(async move {
-            if let Err(error) = greet(&member, Wire::new(socket), greeting).await {
+            if let Err(error) = greet(&member, socket, seat).await {
                 tracing::debug!(%address, %error, "a connection to the port of peers has ended early");
             }
         });
     }
 }
 
-/// Exchanges hellos and serves the connection. It counts as no link until `greeting` is dropped.
-async fn greet(member: &Rc<Member>, mut wire: Wire, greeting: Rc<Socket>) -> io::Result<()> {
-    let shard = &member.state.shard;
-    let deadline = member.state.shard.now() + HELLO_WAIT;
+/// Checks the proof, exchanges hellos and serves the connection. It counts as no link until `seat` is dropped.
+async fn greet(member: &Rc<Member>, socket: Socket, seat: Seat) -> io::Result<()> {
+    let ShardState { shard, security, .. } = &*member.state;
+    let deadline = shard.now() + proof::patience(security, HELLO_WAIT);
+    let proven = timeout_at(shard, deadline, proof::as_listener(security, socket)).await;
+    let mut wire = Wire::new(proven.map_err(io::Error::other)??);
     let receive = async |wire: &mut Wire| {
         timeout_at(shard, deadline, wire.receive(HELLO_BYTES_MAX)).await.map_err(io::Error::other)?
     };
     let Message::Hello(theirs) = receive(&mut wire).await? else { return Err(io::ErrorKind::InvalidData.into()) };
     if let Some(refusal) = refusal(member, &theirs) {
-        founding::hear(member, &theirs, wire.socket.peer());
+        founding::hear(member, &theirs, wire.peer());
         return wire.send(Message::Refusal(refusal)).await;
     }
     let greeted = member.state.topics.image();
@@ -77,13 +77,13 @@ async fn greet(member: &Rc<Member>, mut wire: Wire, greeting: Rc<Socket>) -> io:
     let next = receive(&mut wire).await?;
     match (theirs.replica, Lane::confirmed_by(&next), next) {
         (Some(replica), Some(lane), _) if strangers::may_link(&member.state, replica).await => {
-            drop((greeting, greeted));
+            drop((seat, greeted));
             member.levels.borrow_mut().insert(replica.node(), theirs.level);
             serve(member, (replica.node(), theirs.shard), lane, wire).await;
             Ok(())
         }
         (None, _, Message::Request(Request { id, call: Call::Join, body })) => {
-            wire.send(response(id, join::admit(member, &greeted, wire.socket.peer(), body.bytes()).await)).await
+            wire.send(response(id, join::admit(member, &greeted, wire.peer(), body.bytes()).await)).await
         }
         _ => Err(io::ErrorKind::InvalidData.into()),
     }
@@ -192,7 +192,12 @@ async fn dial(member: Rc<Member>, peer: Peer) {
 async fn open_lanes(member: &Member, peer: Peer, is_probe: bool) -> io::Result<Option<(Wire, Wire)>> {
     let shard = &member.state.shard;
     let open_in_time = async |lane| {
-        let opened = timeout_at(shard, shard.now() + HELLO_WAIT, open(member, peer, lane, is_probe)).await;
+        let opened = timeout_at(
+            shard,
+            shard.now() + proof::patience(&member.state.security, HELLO_WAIT),
+            open(member, peer, lane, is_probe),
+        )
+        .await;
         opened.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     };
     let Some(control) = open_in_time(Lane::Control).await? else { return Ok(None) };
@@ -205,10 +210,12 @@ async fn open(member: &Member, peer: Peer, lane: Lane, is_probe: bool) -> io::Re
     let Some(known) = image.members().get(&peer.0) else { return Ok(None) };
     let (host, ports) = known.registration.peer_address();
     let Some(port) = ports.get(usize::from(peer.1.0)) else { return Ok(None) };
-    let mut wire = Wire::connect(&member.state.shard, host, *port).await?;
+    let ShardState { shard, security, .. } = &*member.state;
+    let socket = proof::connect(shard, host, *port).await?;
     if is_probe {
         return Ok(None);
     }
+    let mut wire = Wire::new(proof::as_dialer(shard, security, socket).await?);
     wire.send(hello(member)).await?;
     let is_expected = |theirs: &Hello| {
         theirs.replica.map(|id| (id.node(), theirs.shard)) == Some(peer) && refusal(member, theirs).is_none()
@@ -249,7 +256,8 @@ async fn serve(member: &Rc<Member>, peer: Peer, lane: Lane, wire: Wire) {
         state.replica(SetId::METADATA).map(|metadata| metadata.links.borrow_mut().insert(peer.0, Rc::clone(&link)));
     }
     let shards = (&state.shard, state.links.len());
-    let reason = link.run(shards, &session, wire, |message| handle(member, peer, &session, message)).await;
+    let reason =
+        link.run(shards, &state.security, &session, wire, |message| handle(member, peer, &session, message)).await;
     state.replicas.borrow().values().for_each(|replica| replica.event(|replica| replica.unreachable(peer.0)));
     if is_first && !link.is_up() && state.topics.leaders().linked.contains(&peer.0) {
         tracing::warn!(node = peer.0.0, %reason, "lost the connection to a node");
@@ -303,6 +311,7 @@ fn handle(member: &Rc<Member>, peer: Peer, session: &Rc<Session>, message: Messa
                     Call::Copy => copy::source::handle(&member, peer.0, body.bytes()).await.unwrap_or_else(malformed),
                     Call::List => member.changes.handle(&member.state, peer.0, body.bytes()).unwrap_or_else(malformed),
                     Call::Report => health::node::handle(&member.state, body.bytes()).await.unwrap_or_else(malformed),
+                    Call::Security => health::security::handle(&member.state),
                     Call::LogStarts => log_starts::handle(&member.state.store, body.bytes()).unwrap_or_else(malformed),
                     Call::Relay => relay::handle(&member, body.bytes()).await.unwrap_or_else(malformed),
                     Call::Digests | Call::Verdict => {

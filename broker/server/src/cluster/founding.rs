@@ -14,18 +14,16 @@ use ouzel_broker_core::{Command, MetadataImage};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{Hello, Message};
 use ouzel_protocol::{ClusterId, NodeId, SetId};
-use ouzel_runtime::{Listener, Shard, timeout_at};
+use ouzel_runtime::timeout_at;
 
 use super::member::Member;
-use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
+use crate::peers::callers::{Callers, PeerPort};
 use crate::shard::metadata_changes::propose;
 
 /// Time for which a node listens for an older cluster. A member dials again within 1.1 s, also if packets were lost.
 pub(crate) const LISTENING: Duration = Duration::from_secs(2);
 /// The same time for a node whose `--join` list has just responded. Only a node that the list leaves out can call.
 pub(crate) const LISTENING_AFTER_LIST: Duration = Duration::from_millis(300);
-/// Longest wait for a hello. A node that does not serve yet handles one connection at a time.
-const GREETING_WAIT: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(200);
 /// Time for which other nodes leave it to the founder to offer its settings.
 const FOUNDER_WAIT: Duration = Duration::from_secs(10);
@@ -57,16 +55,13 @@ fn gives_way(image: &MetadataImage) -> bool {
 }
 
 /// Listens for another cluster before a node serves. Responds to nobody, so callers try again.
-pub(crate) async fn listen(
-    shard: &Shard,
-    listener: &Listener,
-    image: &MetadataImage,
-    time: Duration,
-) -> Result<(), Claim> {
+pub(crate) async fn listen(port: PeerPort<'_>, image: &MetadataImage, time: Duration) -> Result<(), Claim> {
+    let shard = port.shard;
+    let mut callers = Callers::new(port);
     let first_claim = async {
         loop {
-            let (wire, hello) = next_caller(shard, listener).await;
-            if let Some(claim) = Claim::of(&hello, wire.socket.peer(), image) {
+            let (wire, hello) = callers.next().await;
+            if let Some(claim) = Claim::of(&hello, wire.peer(), image) {
                 return claim;
             }
         }
@@ -85,27 +80,14 @@ pub(super) fn hear(member: &Member, hello: &Hello, caller: SocketAddr) {
 }
 
 /// Tells other nodes that want to join that this node belongs to no cluster either.
-pub(crate) async fn greet_as_empty(shard: &Shard, listener: &Listener, hello: Hello) -> Infallible {
+pub(crate) async fn greet_as_empty(port: PeerPort<'_>, hello: Hello) -> Infallible {
+    let mut callers = Callers::new(port);
     loop {
-        let (wire, theirs) = next_caller(shard, listener).await;
+        let (wire, theirs) = callers.next().await;
         if theirs.replica.is_none()
             && let Err(error) = wire.send(Message::Hello(hello)).await
         {
-            tracing::debug!(address = %wire.socket.peer(), %error, "a node that wants to join has not waited for the hello");
-        }
-    }
-}
-
-async fn next_caller(shard: &Shard, listener: &Listener) -> (Wire, Hello) {
-    loop {
-        let Ok((socket, _)) = listener.accept().await else {
-            shard.sleep(RETRY).await;
-            continue;
-        };
-        let mut wire = Wire::new(socket);
-        let first = timeout_at(shard, shard.now() + GREETING_WAIT, wire.receive(HELLO_BYTES_MAX)).await;
-        if let Ok(Ok(Message::Hello(hello))) = first {
-            return (wire, hello);
+            tracing::debug!(address = %wire.peer(), %error, "a node that wants to join has not waited for the hello");
         }
     }
 }

@@ -11,7 +11,7 @@ use ouzel_broker_core::{BatchLimits, Command, MetadataError, MetadataImage, Regi
 use ouzel_protocol::native::{FRAME_BYTES_MAX, Field, Reader};
 use ouzel_protocol::peer::{Call, Hello, Message, Payload, Request};
 use ouzel_protocol::{ErrorCode, FeatureLevel, NodeId, ReplicaId, SetId, ShardIndex};
-use ouzel_runtime::{Listener, Shard, timeout_at};
+use ouzel_runtime::timeout_at;
 
 use super::batch_limits;
 use super::founding::greet_as_empty;
@@ -19,7 +19,9 @@ use super::member::Member;
 use crate::addresses::Addresses;
 use crate::join_list::JoinList;
 use crate::loopback;
+use crate::peers::callers::PeerPort;
 use crate::peers::link::{PeerResponse, opened};
+use crate::peers::proof;
 use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
 use crate::shard::metadata_changes::propose;
 
@@ -50,6 +52,7 @@ enum Reception {
 /// A node that wants to join a cluster.
 pub(crate) struct Applicant<'a> {
     pub(crate) node: NodeId,
+    pub(crate) port: PeerPort<'a>,
     pub(crate) addresses: &'a Addresses,
     pub(crate) list: &'a JoinList,
     /// The metadata in its data directory.
@@ -66,19 +69,20 @@ impl Applicant<'_> {
     ///
     /// Returns `None` if this node is to found the cluster: it is the first node of `--join`, and all others have said
     /// that they are empty. A node that does not respond may have the cluster's data, so it prevents that.
-    pub(crate) async fn join(&self, shard: &Shard, listener: &Listener) -> Result<Option<MetadataImage>, JoinError> {
+    pub(crate) async fn join(&self) -> Result<Option<MetadataImage>, JoinError> {
         if self.known.cluster_id().is_some() {
-            return self.ask_all(shard).await;
+            return self.ask_all().await;
         }
         let replica = self.list.is_first.then(|| ReplicaId::first(self.node));
         let hello = Hello { cluster_id: 0, replica, shard: ShardIndex(0), level: FeatureLevel::NEWEST };
-        match select(pin!(self.ask_all(shard)), pin!(greet_as_empty(shard, listener, hello))).await {
+        match select(pin!(self.ask_all()), pin!(greet_as_empty(self.port, hello))).await {
             Either::Left((image, _)) => image,
             Either::Right((never, _)) => match never {},
         }
     }
 
-    async fn ask_all(&self, shard: &Shard) -> Result<Option<MetadataImage>, JoinError> {
+    async fn ask_all(&self) -> Result<Option<MetadataImage>, JoinError> {
+        let shard = self.port.shard;
         let members = self.known.members().values().filter(|member| member.id.node() != self.node);
         let members = members.map(|member| member.registration.peer_address()).map(|(host, ports)| (host, ports[0]));
         let seeds: Vec<_> = self.list.others.iter().map(|(host, port)| (host.as_str(), *port)).chain(members).collect();
@@ -91,7 +95,7 @@ impl Applicant<'_> {
         let mut empty_in_a_row = 0;
         let mut refusal = None;
         for (host, port) in seeds.iter().copied().cycle() {
-            let response = timeout_at(shard, shard.now() + PATIENCE, self.ask(shard, host, port)).await;
+            let response = timeout_at(shard, shard.now() + PATIENCE, self.ask(host, port)).await;
             // If the lists differ in their order, several nodes would found. The one with the lowest id does.
             let is_empty =
                 matches!(response, Ok(Ok(Reception::Empty { founder })) if founder.is_none_or(|id| id >= self.node));
@@ -109,6 +113,9 @@ impl Applicant<'_> {
                 }
                 Ok(Ok(Reception::Decided(Err((_, reason))))) => refusal.insert((host, port, reason)).2.clone(),
                 Ok(Ok(Reception::Empty { .. })) => "that node waits to join too".to_owned(),
+                Ok(Err(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
+                    refusal.insert((host, port, error.to_string())).2.clone()
+                }
                 Ok(Err(error)) => error.to_string(),
                 Err(_) => "no response".to_owned(),
             };
@@ -138,11 +145,12 @@ impl Applicant<'_> {
     }
 
     /// Asks one node to admit this one.
-    async fn ask(&self, shard: &Shard, host: &str, port: u16) -> io::Result<Reception> {
+    async fn ask(&self, host: &str, port: u16) -> io::Result<Reception> {
         let refused = |code, reason| Ok(Reception::Decided(Err((code, reason))));
-        let mut wire = Wire::connect(shard, host, port).await?;
+        let PeerPort { shard, security, .. } = self.port;
+        let mut wire = Wire::new(proof::as_dialer(shard, security, proof::connect(shard, host, port).await?).await?);
         if let Some(flaw) = loopback::flaw_of_node(self.node, self.addresses)
-            && loopback::is_another_host(wire.socket.peer())
+            && loopback::is_another_host(wire.peer())
         {
             return refused(ErrorCode::PolicyViolation, flaw);
         }
@@ -154,7 +162,14 @@ impl Applicant<'_> {
             level: FeatureLevel::NEWEST,
         }))
         .await?;
-        match wire.receive(HELLO_BYTES_MAX).await? {
+        let received = wire.receive(HELLO_BYTES_MAX).await.map_err(|error| match error.kind() {
+            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset if security.keys().is_none() => {
+                let reason = "that node closes the connection; if it has a cluster token, give this node --token-file";
+                io::Error::new(io::ErrorKind::PermissionDenied, reason)
+            }
+            _ => error,
+        });
+        match received? {
             Message::Refusal(refusal) if refusal.is_final => {
                 return refused(ErrorCode::PolicyViolation, refusal.reason);
             }

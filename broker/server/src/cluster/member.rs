@@ -115,6 +115,9 @@ impl Member {
         if image.members().get(&node).is_none_or(|member| member.id != self.id) {
             return Some(REPLACED);
         }
+        if image.access().is_enforced() && self.state.security.keys().is_none() {
+            return Some("the cluster enforces security; start this node with --token-file");
+        }
         let is_outdated = image.node(node).is_some_and(|started| started.incarnation > incarnation);
         is_outdated.then_some("the cluster knows a later start, so this is an old image of the disk; use an empty one")
     }

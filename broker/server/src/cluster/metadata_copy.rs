@@ -6,40 +6,34 @@ use std::time::Duration;
 
 use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::native::{FRAME_BYTES_MAX, Field, Reader};
-use ouzel_protocol::peer::{Call, Hello, Message, Payload, Request};
+use ouzel_protocol::peer::{Call, Message, Payload, Request};
 use ouzel_protocol::{ClusterId, ErrorCode, MetadataVersion};
-use ouzel_runtime::{Listener, Shard, timeout_at};
+use ouzel_runtime::timeout_at;
 
+use crate::peers::callers::{Callers, PeerPort};
 use crate::peers::link::{PeerResponse, opened};
-use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
+use crate::peers::wire::Wire;
 
-/// Time between two log lines, and longest time for one connection. The node handles one connection at a time.
+/// Time between two log lines, and longest time for one connection.
 const PATIENCE: Duration = Duration::from_secs(5);
-const HELLO_WAIT: Duration = Duration::from_secs(1);
-const RETRY: Duration = Duration::from_millis(100);
 
 /// Waits until a member of the cluster connects whose metadata has at least `version_min`, and returns that metadata.
-pub(crate) async fn receive(
-    shard: &Shard,
-    listener: &Listener,
-    cluster_id: ClusterId,
-    version_min: MetadataVersion,
-) -> MetadataImage {
+pub(crate) async fn receive(port: PeerPort<'_>, cluster_id: ClusterId, version_min: MetadataVersion) -> MetadataImage {
+    let shard = port.shard;
+    let mut callers = Callers::new(port);
     let mut reason = "no other node has connected".to_owned();
     let mut log_at = shard.now() + PATIENCE;
     loop {
-        match timeout_at(shard, log_at, listener.accept()).await {
-            Ok(Ok((socket, _))) => {
-                let asking = ask(shard, Wire::new(socket), cluster_id, version_min);
-                match timeout_at(shard, shard.now() + PATIENCE, asking).await {
-                    Ok(Ok(Ok(image))) => return image,
-                    Ok(Ok(Err(refusal))) => reason = refusal,
-                    // Peers also connect only to see whether the port is open.
-                    Ok(Err(_)) | Err(_) => {}
-                }
+        if let Ok((wire, hello)) = timeout_at(shard, log_at, callers.next()).await
+            && hello.cluster_id == cluster_id.0
+            && hello.replica.is_some()
+        {
+            match timeout_at(shard, shard.now() + PATIENCE, ask(wire, cluster_id, version_min)).await {
+                Ok(Ok(Ok(image))) => return image,
+                Ok(Ok(Err(refusal))) => reason = refusal,
+                // The peer calls again.
+                Ok(Err(_)) | Err(_) => {}
             }
-            Ok(Err(_)) => shard.sleep(RETRY).await,
-            Err(_) => {}
         }
         if shard.now() >= log_at {
             log_at = shard.now() + PATIENCE;
@@ -55,16 +49,10 @@ pub(crate) async fn receive(
 
 /// Asks the node that has connected. Returns its metadata, or the reason why it has none to give.
 async fn ask(
-    shard: &Shard,
     mut wire: Wire,
     cluster_id: ClusterId,
     version_min: MetadataVersion,
 ) -> io::Result<Result<MetadataImage, String>> {
-    let hello = timeout_at(shard, shard.now() + HELLO_WAIT, wire.receive(HELLO_BYTES_MAX)).await;
-    let hello = hello.map_err(io::Error::other)??;
-    if !matches!(hello, Message::Hello(Hello { cluster_id: theirs, replica: Some(_), .. }) if theirs == cluster_id.0) {
-        return Err(io::ErrorKind::InvalidData.into());
-    }
     let mut request = Vec::new();
     version_min.write(&mut request);
     wire.send(Message::Request(Request { id: 0, call: Call::Metadata, body: Payload::new(request) })).await?;

@@ -1,5 +1,5 @@
 //! The connections of one shard: refuses those beyond the limits, and closes those whose clients are too slow
-//! (`watch.rs`). Lives on every shard.
+//! (`watch.rs`) or have no valid login (`gate.rs`). Lives on every shard.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -11,11 +11,14 @@ use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use futures_util::future::select_all;
+use ouzel_runtime::Socket;
 use ouzel_runtime::sync::Notify;
 
 use crate::connection::Connection;
 use crate::connection::count::{ConnectionCount, TooManyConnections};
 use crate::limits;
+use crate::lobby::{Lobby, Seat};
+use crate::security::node_security::SecurityMode;
 use crate::shard::state::ShardState;
 use crate::wire_protocol::WireProtocol;
 
@@ -27,6 +30,7 @@ pub(crate) struct Connections {
     open: RefCell<BTreeMap<u64, Option<Rc<Connection>>>>,
     next_id: Cell<u64>,
     changed: Notify,
+    lobby: Rc<Lobby>,
 }
 
 impl Connections {
@@ -38,6 +42,7 @@ impl Connections {
             open: RefCell::default(),
             next_id: Cell::new(0),
             changed: Notify::new(),
+            lobby: Rc::default(),
         }
     }
 
@@ -61,6 +66,14 @@ impl Connections {
         let id = self.next_id.replace(self.next_id.get() + 1);
         self.open.borrow_mut().insert(id, None);
         Some(ConnectionGuard { connections: Rc::clone(self), id, source, protocol })
+    }
+
+    /// Seats a new connection in the lobby, if the node has logins. Strangers get at most half of all connections.
+    pub(crate) fn seat(&self, socket: &Socket) -> Option<Seat> {
+        let state = &self.state;
+        let of_node = state.limits.count_max.min(state.descriptors.get().client_connections) / 2;
+        let count_max = (of_node / state.links.len()).min(limits::LOBBY_COUNT_MAX);
+        (state.security.mode() != SecurityMode::Open).then(|| self.lobby.enter(socket, count_max))
     }
 
     /// Returns the connections that are served now.
@@ -114,8 +127,11 @@ pub(crate) async fn watchman(connections: Rc<Connections>) {
         let shortage = state.shortage();
         let pause = if shortage.is_any() { limits.shortage_ms / limits::LOOKS_PER_WAIT } else { limits.look_ms() };
         let due = state.shard.now() + Duration::from_millis(pause.max(1));
-        let mut waking: Vec<Pin<Box<dyn Future<Output = ()> + '_>>> =
-            vec![Box::pin(state.shard.sleep_until(due)), Box::pin(state.stopping.wait())];
+        let mut waking: Vec<Pin<Box<dyn Future<Output = ()> + '_>>> = vec![
+            Box::pin(state.shard.sleep_until(due)),
+            Box::pin(state.stopping.wait()),
+            Box::pin(state.access_changed.notified()),
+        ];
         if !shortage.is_any() {
             waking.push(Box::pin(state.memory.short.notified()));
             waking.push(Box::pin(state.work.changed.notified()));
@@ -148,7 +164,9 @@ async fn look(connections: &Connections) {
             slice_ends = state.shard.now() + limits::LOOKING_SLICE;
         }
         let progress = || connection.peer_progress();
-        if let Some(error) = connection.watch().judge(now, connection.is_asking(), &state.limits, shortage, progress) {
+        let is_asking = connection.is_asking();
+        let is_slow = || connection.watch().judge(now, is_asking, &state.limits, shortage, progress);
+        if let Some(error) = connection.gate.judge(now, is_asking || connection.is_handling.get()).or_else(is_slow) {
             connection.fail(&error);
             has_closed = true;
         }

@@ -10,11 +10,13 @@ use std::io;
 use bytes::BytesMut;
 use ouzel_protocol::kafka::FRAME_LENGTH_BYTES;
 use ouzel_protocol::native::{FRAME_HEADER_BYTES, FrameHeader};
-use ouzel_runtime::{PoolBuf, Shard, Socket, counting};
+use ouzel_runtime::{PoolBuf, Shard, counting};
+use ouzel_security::tls::is_handshake;
 
 use crate::connection::watch::{ReceiveState, Watch};
 use crate::connection_error::ConnectionError;
 use crate::limits::RECV_BUFFER_BYTES_MIN;
+use crate::transport::Transport;
 
 /// Smallest frame that is received past the buffers of the ring. That takes two receives for each frame, while one
 /// receive into a buffer brings several smaller frames.
@@ -22,7 +24,7 @@ const LARGE_BYTES_MIN: usize = RECV_BUFFER_BYTES_MIN as usize / 2;
 
 /// Reads the frames of one connection in order.
 pub(crate) struct FrameReader {
-    socket: Socket,
+    transport: Transport,
     chunk: Option<PoolBuf>,
     /// Set if the last frame was large and no byte behind it has arrived yet. The next frame is then expected to be
     /// large too: its header is received alone, so that no part of its body passes through a buffer of the ring.
@@ -34,8 +36,9 @@ pub(crate) struct FrameReader {
 }
 
 impl FrameReader {
-    pub(crate) fn new(socket: Socket) -> Self {
-        Self { socket, chunk: None, is_steady: false, header: BytesMut::new(), position: 0 }
+    /// Creates a reader. `first` has the bytes that were received already.
+    pub(crate) fn new(transport: Transport, first: Option<PoolBuf>) -> Self {
+        Self { transport, chunk: first, is_steady: false, header: BytesMut::new(), position: 0 }
     }
 
     /// Returns whether the last frame was large, with no byte behind it yet. The client probably sends more of this
@@ -70,16 +73,20 @@ impl FrameReader {
     /// Waits for the first bytes, and returns whether they begin a native Hello. Consumes nothing.
     pub(crate) async fn begins_with_hello(&mut self, shard: &Shard, watch: &Watch) -> Result<bool, ConnectionError> {
         watch.receiving(ReceiveState::Next { since: shard.now() });
-        let mut first = self.socket.recv().await?.ok_or(ConnectionError::Closed)?;
+        self.chunk().await?;
+        let mut first = self.chunk.take().ok_or(ConnectionError::Closed)?;
         let is_hello = loop {
             if let Some(is_hello) = FrameHeader::is_hello(&first) {
                 break is_hello;
             }
             watch.frame(shard.now(), self.position, 1);
             // The reader of Kafka's frames reports a stream that ends here.
-            let Some(next) = self.socket.recv().await? else { break false };
+            let Some(next) = self.transport.recv().await? else { break false };
             first = first.joined(next);
         };
+        if is_handshake(&first) == Some(true) {
+            return Err(ConnectionError::UnexpectedTls);
+        }
         self.chunk = Some(first);
         Ok(is_hello)
     }
@@ -119,7 +126,7 @@ impl FrameReader {
     async fn prefix_alone<const N: usize>(&mut self, watch: &Watch) -> Result<Option<[u8; N]>, ConnectionError> {
         self.header.clear();
         let header = std::mem::take(&mut self.header);
-        self.header = self.socket.recv_direct(header, N).await?;
+        self.header = self.transport.recv_direct(header, N).await?;
         self.position += self.header.len() as u64;
         watch.receiving(ReceiveState::Nothing);
         match self.header.first_chunk() {
@@ -154,7 +161,7 @@ impl FrameReader {
         self.is_steady = self.chunk.is_none() && body_bytes >= LARGE_BYTES_MIN;
         if missing > 0 {
             let got = body.len();
-            body = self.socket.recv_exact(body, missing).await.map_err(|error| match error.kind() {
+            body = self.transport.recv_exact(body, missing).await.map_err(|error| match error.kind() {
                 io::ErrorKind::UnexpectedEof => ConnectionError::Cut { expected: body_bytes, got },
                 _ => ConnectionError::Socket(error),
             })?;
@@ -184,7 +191,7 @@ impl FrameReader {
     async fn chunk(&mut self) -> Result<Option<&PoolBuf>, ConnectionError> {
         while self.chunk.as_ref().is_none_or(|chunk| chunk.is_empty()) {
             self.chunk = None;
-            match self.socket.recv().await? {
+            match self.transport.recv().await? {
                 Some(chunk) => self.chunk = Some(chunk),
                 None => return Ok(None),
             }

@@ -7,13 +7,14 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 
 use ouzel_runtime::sync::Notify;
-use ouzel_runtime::{Outgoing, Shard, Socket};
+use ouzel_runtime::{Outgoing, Shard};
 
 use crate::connection::request::RequestResources;
 use crate::connection::watch::Watch;
 use crate::connection_error::ConnectionError;
 use crate::limits::{MESSAGE_BYTES_MAX, MESSAGE_PART_COUNT_MAX, MESSAGE_SPARE_BYTES, PREFERRED_MESSAGE_COUNT};
 use crate::shard::state::ShardState;
+use crate::transport::Transport;
 use crate::wire_protocol::WireProtocol;
 
 /// Responses that are sent together.
@@ -83,7 +84,7 @@ impl ResponseQueue {
         &self,
         state: &ShardState,
         protocol: WireProtocol,
-        socket: &Socket,
+        transport: &Transport,
         watch: &Watch,
     ) -> Result<(), ConnectionError> {
         let ShardState { shard, metrics, .. } = state;
@@ -94,7 +95,7 @@ impl ResponseQueue {
             };
             let bytes = outgoing.len();
             watch.sending(Some((shard.now(), bytes)));
-            let (sent, mut outgoing) = socket.send_outgoing(outgoing).await;
+            let (sent, mut outgoing) = transport.send_outgoing(outgoing).await;
             sent?;
             watch.sending(None);
             self.sent_count.set(self.sent_count.get().saturating_add(1));

@@ -8,7 +8,7 @@ use futures_util::future::join;
 use ouzel_broker_core::Command;
 use ouzel_broker_core::outlook::Copies;
 use ouzel_broker_core::rescue::Rescue;
-use ouzel_protocol::peer::{DiskUse, MoveOutlook};
+use ouzel_protocol::peer::{DiskUse, MoveOutlook, SecurityReport};
 use ouzel_protocol::{ErrorCode, NodeId};
 use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_runtime::{Mailbox, SendError};
@@ -23,6 +23,7 @@ use crate::handle::snapshots::{
 };
 use crate::handle::verifications::VerificationReport;
 use crate::handle::view::View;
+use crate::health::security;
 use crate::health::shard::backlog;
 use crate::health::survey::{Reports, outlook, survey};
 use crate::limits;
@@ -154,6 +155,17 @@ impl ShardHandle {
         self.send(Call::<ShardParts>::in_task(async move |here| {
             metadata_changes::change(&here.state, &requester, command).await
         }))
+    }
+
+    /// Waits until this node has every committed change of the metadata. The result is false if no majority confirms
+    /// it.
+    pub fn catch_up(&self) -> PendingResponse<bool> {
+        self.send(Call::<ShardParts>::in_task(async |here| metadata_changes::catch_up(&here.state).await))
+    }
+
+    /// Requests the report of each node on its security; `None` for a silent one. Only shard 0 has links to all nodes.
+    pub fn security_reports(&self) -> PendingResponse<BTreeMap<NodeId, Option<SecurityReport>>> {
+        self.send(Call::<ShardParts>::in_task(async |here| security::reports(&here.state).await))
     }
 
     /// Requests the progress of each new copy of a move, and that of all moves. Only shard 0 has links to all nodes.

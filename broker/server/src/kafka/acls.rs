@@ -1,33 +1,150 @@
-//! DescribeAcls, CreateAcls and DeleteAcls. This broker has no access control, and returns the same error as Kafka
-//! without an authorizer. MirrorMaker copies ACLs by default. After this error it still copies the rest.
+//! DescribeAcls, CreateAcls and DeleteAcls. The dispatcher has checked the permission on the cluster.
 
+use ouzel_broker_core::Command;
+use ouzel_broker_core::access::AccessChange;
+use ouzel_protocol::access::{AclBinding, AclBindingFilter};
 use ouzel_protocol::kafka::{
-    AclFilterResult, CreateAclsRequest, CreateAclsResponse, CreatedAcl, DeleteAclsRequest, DeleteAclsResponse,
-    DescribeAclsRequest, DescribeAclsResponse, KafkaError,
+    AclFilter, AclFilterResult, CreateAclsRequest, CreateAclsResponse, CreatedAcl, DeleteAclsRequest,
+    DeleteAclsResponse, DescribeAclsRequest, DescribeAclsResponse, DescribedAcl, DescribedAcls, KafkaError,
+    MatchingAcl,
 };
 
+use super::refusal::{Refusal, change_all, error_code, error_message};
 use crate::kafka::connection::KafkaConnection;
+use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::limits::TEXT_COPY_COUNT;
+use crate::shard::metadata_changes::refresh;
+use crate::shard::work_memory::{Growth, WorkGrant};
 
-const ERROR: KafkaError = KafkaError::SECURITY_DISABLED;
-const MESSAGE: Option<&str> = Some("This broker has no access control: every client may do everything.");
+/// Work memory of one described ACL and of one deleted ACL without their texts, in bytes.
+const DESCRIBED_BYTES: usize = 192;
+const DELETED_BYTES: usize = 1024;
+/// Filters of one request. Each is compared with every ACL, unless it selects exactly one.
+const BROAD_FILTER_COUNT_MAX: usize = 100;
 
-pub(super) fn describe(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let _: DescribeAclsRequest<'_> = request.message()?;
-    let response =
-        DescribeAclsResponse { error_code: ERROR, error_message: MESSAGE, ..DescribeAclsResponse::default() };
-    ticket.respond(connection, &response)
+pub(super) async fn describe(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    mut ticket: Ticket,
+) -> HandlerResult {
+    let body: DescribeAclsRequest<'_> = request.message()?;
+    let Some(filter) = AclFilter::from(body).parse() else {
+        let Refusal { error: error_code, message } = unknown_number();
+        return ticket.respond(
+            connection,
+            &DescribeAclsResponse { error_code, error_message: Some(&message), ..Default::default() },
+        );
+    };
+    refresh(&connection.state).await;
+    let image = connection.state.topics.image();
+    let matching = || image.access().acls().filter(|acl| filter.matches(acl));
+    if let Err(error) = ticket.claim(connection, matching().map(|acl| DESCRIBED_BYTES + text_bytes(acl)).sum()).await {
+        return refuse(connection, request, ticket, error).await;
+    }
+    let acls: Vec<&AclBinding> = matching().collect();
+    let by_resource = acls.chunk_by(|one, next| {
+        (one.resource_type, one.pattern_type, &one.name) == (next.resource_type, next.pattern_type, &next.name)
+    });
+    let resources = by_resource.map(|acls| DescribedAcls {
+        resource_type: acls[0].resource_type as i8,
+        resource_name: &acls[0].name,
+        pattern_type: acls[0].pattern_type as i8,
+        acls: acls
+            .iter()
+            .map(|acl| DescribedAcl {
+                principal: &acl.principal,
+                host: &acl.host,
+                operation: acl.operation as i8,
+                permission_type: acl.permission as i8,
+            })
+            .collect(),
+    });
+    ticket.respond(
+        connection,
+        &DescribeAclsResponse { error_message: None, resources: resources.collect(), ..Default::default() },
+    )
 }
 
-pub(super) fn create(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn create(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let body: CreateAclsRequest<'_> = request.message()?;
-    let results = body.creations.iter().map(|_| CreatedAcl { error_code: ERROR, error_message: MESSAGE });
+    let changes = body
+        .creations
+        .iter()
+        .map(|creation| command(AccessChange::AddAcl { acl: creation.parse().ok_or_else(unknown_number)? }));
+    let outcomes = change_all(&connection.state, request.requester(connection), changes.collect(), false).await;
+    let results = outcomes
+        .iter()
+        .map(|outcome| CreatedAcl { error_code: error_code(outcome), error_message: error_message(outcome) });
     ticket.respond(connection, &CreateAclsResponse { results: results.collect(), ..CreateAclsResponse::default() })
 }
 
-pub(super) fn delete(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn delete(connection: &KafkaConnection, request: &KafkaRequest, mut ticket: Ticket) -> HandlerResult {
     let body: DeleteAclsRequest<'_> = request.message()?;
-    let refused = AclFilterResult { error_code: ERROR, error_message: MESSAGE, ..AclFilterResult::default() };
-    let filter_results = body.filters.iter().map(|_| refused.clone()).collect();
-    ticket.respond(connection, &DeleteAclsResponse { filter_results, ..DeleteAclsResponse::default() })
+    let state = &connection.state;
+    refresh(state).await;
+    let image = state.topics.image();
+    let mut broad_count = 0;
+    let mut select = |filter: AclFilter<'_>| -> Result<Vec<&AclBinding>, Refusal> {
+        let filter: AclBindingFilter = filter.parse().ok_or_else(unknown_number)?;
+        if let Some(acl) = filter.exact() {
+            return Ok(Vec::from_iter(image.access().acl(&acl)));
+        }
+        broad_count += 1;
+        if broad_count > BROAD_FILTER_COUNT_MAX {
+            return Err(Refusal::new(
+                KafkaError::POLICY_VIOLATION,
+                "Too many filters with wildcards: send the rest again.",
+            ));
+        }
+        Ok(image.access().acls().filter(|acl| filter.matches(acl)).collect())
+    };
+    let selected: Vec<_> = body.filters.iter().map(&mut select).collect();
+    let acls = || selected.iter().flatten().flatten();
+    let bytes =
+        body.filters.len() * DELETED_BYTES + acls().map(|acl| DELETED_BYTES + 2 * text_bytes(acl)).sum::<usize>();
+    // The grant of a change cannot grow.
+    ticket.resources.work = WorkGrant::default();
+    match state.work.grant(bytes, Growth::Fixed).await {
+        Ok(work) => ticket.resources.work = work,
+        Err(error) => return refuse(connection, request, ticket, error).await,
+    }
+    let changes = acls().map(|acl| command(AccessChange::DeleteAcl { acl: AclBinding::clone(acl) })).collect();
+    let outcomes = change_all(state, request.requester(connection), changes, false).await;
+    let mut outcomes = outcomes.iter();
+    let filter_results = selected.iter().map(|selected| AclFilterResult {
+        error_code: error_code(selected),
+        error_message: error_message(selected),
+        matching_acls: selected
+            .iter()
+            .flatten()
+            .zip(&mut outcomes)
+            .map(|(acl, outcome)| MatchingAcl {
+                error_code: error_code(outcome),
+                error_message: error_message(outcome),
+                ..MatchingAcl::from(*acl)
+            })
+            .collect(),
+    });
+    ticket.respond(
+        connection,
+        &DeleteAclsResponse { filter_results: filter_results.collect(), ..DeleteAclsResponse::default() },
+    )
+}
+
+/// Returns the command for a change. An illegal change is refused here, so that it does not fail the others.
+pub(super) fn command(change: AccessChange) -> Result<((), Command), Refusal> {
+    change.check_form().map_err(|error| Refusal::of_metadata(&error))?;
+    Ok(((), Command::AlterAccess { change }))
+}
+
+fn unknown_number() -> Refusal {
+    Refusal::new(
+        KafkaError::INVALID_REQUEST,
+        "A resource type, pattern type, operation or permission is not legal here.",
+    )
+}
+
+fn text_bytes(acl: &AclBinding) -> usize {
+    TEXT_COPY_COUNT * (acl.name.len() + acl.principal.len() + acl.host.len())
 }

@@ -5,14 +5,15 @@
 use std::collections::BTreeSet;
 
 use ouzel_broker_core::{ClusterSettings, Command, ConfigKind, TopicConfig, TopicSetting};
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResponse, AlteredResource, Array,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, IncrementalConfig, KafkaError, config_operation,
     resource_type,
 };
 
-use super::metadata;
 use super::refusal::{Refusal, change_all, error_code, error_message, known_topic, repeated};
+use super::{config_resources, metadata};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::refresh;
@@ -36,7 +37,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let repeated = repeated(body.resources.iter().map(|resource| (resource.resource_type, resource.resource_name)));
     let commands = body.resources.iter().map(|resource| {
         let named = (resource.resource_type, resource.resource_name);
-        to_alter(state, named, &repeated, |subject| whole(subject, &resource)).map(|command| ((), command))
+        to_alter(connection, named, &repeated, |subject| whole(subject, &resource)).map(|command| ((), command))
     });
     let outcomes = change_all(state, request.requester(connection), commands.collect(), body.validate_only).await;
     let named = body.resources.iter().map(|resource| (resource.resource_type, resource.resource_name));
@@ -54,7 +55,8 @@ pub(super) async fn incremental(connection: &KafkaConnection, request: &KafkaReq
     let repeated = repeated(body.resources.iter().map(|resource| (resource.resource_type, resource.resource_name)));
     let commands = body.resources.iter().map(|resource| {
         let named = (resource.resource_type, resource.resource_name);
-        to_alter(state, named, &repeated, |subject| one_by_one(subject, &resource.configs)).map(|command| ((), command))
+        to_alter(connection, named, &repeated, |subject| one_by_one(subject, &resource.configs))
+            .map(|command| ((), command))
     });
     let outcomes = change_all(state, request.requester(connection), commands.collect(), body.validate_only).await;
     let named = body.resources.iter().map(|resource| (resource.resource_type, resource.resource_name));
@@ -85,7 +87,7 @@ struct Subject {
 }
 
 fn to_alter(
-    state: &ShardState,
+    connection: &KafkaConnection,
     (kind, name): Resource<'_>,
     repeated: &BTreeSet<Resource<'_>>,
     changes: impl FnOnce(&Subject) -> Result<Changes, Refusal>,
@@ -94,6 +96,8 @@ fn to_alter(
     if repeated.contains(&(kind, name)) {
         return invalid("Each resource must appear at most once.".to_owned());
     }
+    config_resources::authorize(connection, Operation::AlterConfigs, kind, name)?;
+    let state = &connection.state;
     match kind {
         resource_type::TOPIC => {
             let config = known_topic(state, name)?.config.clone();

@@ -1,13 +1,14 @@
 //! DescribeCluster and UnregisterBroker.
 
+use ouzel_broker_core::access::Resource;
 use ouzel_broker_core::{Command, Departure};
 use ouzel_protocol::NodeId;
 use ouzel_protocol::kafka::{
-    AUTHORIZED_OPERATIONS_NONE, ClusterBroker, DescribeClusterRequest, DescribeClusterResponse, KafkaError,
-    UnregisterBrokerRequest, UnregisterBrokerResponse,
+    ClusterBroker, DescribeClusterRequest, DescribeClusterResponse, KafkaError, UnregisterBrokerRequest,
+    UnregisterBrokerResponse,
 };
 
-use super::metadata::{self, CLUSTER_OPERATIONS};
+use super::metadata;
 use super::refusal::{change_all, error_code, error_message};
 use crate::connection::advertised_nodes::{advertised_nodes, registered_nodes};
 use crate::kafka::connection::KafkaConnection;
@@ -51,11 +52,11 @@ pub(super) fn describe(connection: &KafkaConnection, request: &KafkaRequest, tic
         cluster_id: &cluster_id,
         controller_id: metadata::controller(state, &nodes),
         brokers: brokers.collect(),
-        cluster_authorized_operations: if body.include_cluster_authorized_operations {
-            CLUSTER_OPERATIONS
-        } else {
-            AUTHORIZED_OPERATIONS_NONE
-        },
+        cluster_authorized_operations: metadata::operations(
+            connection,
+            Resource::CLUSTER,
+            body.include_cluster_authorized_operations,
+        ),
         ..DescribeClusterResponse::default()
     };
     ticket.respond(connection, &response)

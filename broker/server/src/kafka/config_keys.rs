@@ -159,7 +159,8 @@ fn setting(name: &'static str, kind: i8, value: impl ToString, is_default: bool)
 /// Returns every setting of this broker, for a client at `peer`.
 pub(super) fn broker_entries(state: &ShardState, peer: SocketAddr) -> Vec<ConfigEntry> {
     let idle_ms = state.limits.idle_ms;
-    let protocols: Vec<_> = kafka_listeners(state).map(|(name, _)| format!("{name}:{PLAINTEXT}")).collect();
+    let protocol = if state.security.keys().is_some() { "SASL_SSL" } else { PLAINTEXT };
+    let protocols: Vec<_> = kafka_listeners(state).map(|(name, _)| format!("{name}:{protocol}")).collect();
     let advertised = listeners(state, |listener| address_of(listener, peer));
     let bound = listeners(state, |listener| listener.bound.to_string());
     let request_bytes = state.budget.frame_bytes_max;

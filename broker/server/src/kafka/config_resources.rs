@@ -1,5 +1,7 @@
 //! ListConfigResources: the type and name of each resource that DescribeConfigs can describe.
 
+use ouzel_broker_core::access::Resource;
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{
     ConfigResource, KafkaError, ListConfigResourcesRequest, ListConfigResourcesResponse, resource_type,
 };
@@ -7,9 +9,10 @@ use ouzel_protocol::kafka::{
 use super::metadata;
 use crate::connection::advertised_nodes::advertised_nodes;
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::over_budget::refuse;
+use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::limits::TEXT_COPY_COUNT;
+use crate::security::authorizer::Denial;
 use crate::shard::metadata_changes::refresh;
 
 /// First version that lists resources of all types. Version 0 lists only telemetry subscriptions, which this broker
@@ -53,4 +56,19 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         connection,
         &ListConfigResourcesResponse { config_resources, ..ListConfigResourcesResponse::default() },
     )
+}
+
+/// Checks an operation on the settings of a resource. Those of brokers belong to the cluster.
+pub(super) fn authorize(
+    connection: &KafkaConnection,
+    operation: Operation,
+    kind: i8,
+    name: &str,
+) -> Result<(), Denial> {
+    let resource = match kind {
+        resource_type::TOPIC => Resource::topic(name),
+        resource_type::GROUP => Resource::group(name),
+        _ => Resource::CLUSTER,
+    };
+    connection.gate.authorizer().check(operation, resource)
 }

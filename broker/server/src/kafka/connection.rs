@@ -10,6 +10,7 @@ use crate::connection::Connection;
 use crate::connection::work_queue::WorkQueue;
 use crate::groups::Groups;
 use crate::kafka::fetch::{PendingFetch, SessionSlot};
+use crate::kafka::login_state::Login;
 use crate::kafka::produce::{ProduceContext, Topics};
 use crate::kafka::response_order::ResponseOrder;
 use crate::partitions::Scratch;
@@ -31,6 +32,7 @@ pub(crate) struct KafkaConnection {
     /// Memory for the topics of the next produce requests.
     pub(super) spare_topics: RefCell<Vec<Topics>>,
     pub(super) scratch: Rc<Scratch>,
+    pub(crate) login: Login,
     /// Checksums of the names of the last groups whose offsets this client has set without being their member.
     pub(super) reset_groups: RefCell<Vec<u32>>,
 }
@@ -46,6 +48,7 @@ impl KafkaConnection {
             producing: Rc::default(),
             spare_topics: RefCell::default(),
             scratch: Rc::clone(scratch),
+            login: Login::default(),
             reset_groups: RefCell::default(),
         })
     }

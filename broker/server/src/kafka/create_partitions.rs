@@ -2,6 +2,8 @@
 //! together.
 
 use ouzel_broker_core::Command;
+use ouzel_broker_core::access::Resource;
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsResult, CreatePartitionsTopic, KafkaError,
 };
@@ -23,6 +25,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         if repeated.contains(topic.name) {
             return Err(Refusal::new(KafkaError::INVALID_REQUEST, "Duplicate topic name."));
         }
+        connection.gate.authorizer().check(Operation::Alter, Resource::topic(topic.name))?;
         Ok(((), to_add(state, &topic)?))
     };
     let changes = body.topics.iter().map(to_change).collect();

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ouzel_broker_core::access::Resource;
 use ouzel_broker_core::{ClusterKey, Command, ConfigEntry, TopicConfig};
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{
     CreatableTopic, CreateTopicsRequest, CreateTopicsResponse, CreatedConfig, CreatedTopic, KafkaError, RowWriter,
 };
@@ -38,7 +40,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let body: CreateTopicsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
-    let changes = once_formed(state, &body).await;
+    let changes = once_formed(connection, &body).await;
     let outcomes = change_all(state, request.requester(connection), changes, body.validate_only).await;
     if !body.validate_only {
         warn_of_surprises(state, &body, &outcomes);
@@ -50,22 +52,27 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         RowWriter::begin((request.version, request.correlation_id), 0, outcomes.len(), head).map_err(unspeakable)?;
     for (topic, outcome) in body.topics.iter().zip(outcomes) {
         let configs = outcome.as_ref().map(|created| created.config.describe()).unwrap_or_default();
-        writer.push(&topic_response(topic.name, &outcome, &configs)).map_err(unspeakable)?;
+        let sees_configs = connection.gate.authorizer().allows(Operation::DescribeConfigs, Resource::topic(topic.name));
+        writer.push(&topic_response(topic.name, &outcome, sees_configs.then_some(&configs))).map_err(unspeakable)?;
     }
     ticket.respond_rows(connection, writer)
 }
 
 /// Returns the change for each topic. Waits while one of them needs more nodes, because few clients repeat the request.
 async fn once_formed(
-    state: &ShardState,
+    connection: &KafkaConnection,
     request: &CreateTopicsRequest<'_>,
 ) -> Vec<Result<(NewTopic, Command), Refusal>> {
+    let state = &connection.state;
     let wait_ms = request.timeout_ms.clamp(FORMING_WAIT_MS.0, FORMING_WAIT_MS.1);
     let deadline = state.shard.now() + Duration::from_millis(wait_ms.unsigned_abs().into());
     let repeated = repeated(request.topics.iter().map(|topic| topic.name));
     loop {
-        let changes: Vec<_> =
-            request.topics.iter().map(|topic| to_create(state, &topic, &repeated, request.validate_only)).collect();
+        let to_change = |topic: CreatableTopic<'_>| {
+            connection.gate.authorizer().check_cluster_or_topic(Operation::Create, topic.name)?;
+            to_create(state, &topic, &repeated, request.validate_only)
+        };
+        let changes: Vec<_> = request.topics.iter().map(to_change).collect();
         let is_forming = changes.iter().any(|change| error_code(change) == KafkaError::NOT_CONTROLLER);
         if !is_forming || state.shard.now() >= deadline || state.stops_within(FORMING_PAUSE).await {
             return changes;
@@ -217,7 +224,7 @@ fn configs(topic_request: &CreatableTopic<'_>) -> Result<Vec<(String, String)>, 
 fn topic_response<'a>(
     name: &'a str,
     outcome: &'a Result<NewTopic, Refusal>,
-    configs: &'a [ConfigEntry],
+    configs: Option<&'a [ConfigEntry]>,
 ) -> CreatedTopic<'a> {
     let response = CreatedTopic {
         name,
@@ -226,6 +233,10 @@ fn topic_response<'a>(
         ..CreatedTopic::default()
     };
     let Ok(created) = outcome else { return response };
+    let Some(configs) = configs else {
+        let topic_config_error_code = KafkaError::TOPIC_AUTHORIZATION_FAILED;
+        return CreatedTopic { topic_id: created.topic_id, topic_config_error_code, ..response };
+    };
     let configs = configs.iter().map(|entry| CreatedConfig {
         name: entry.key,
         value: Some(&entry.value),

@@ -1,6 +1,7 @@
 //! DeleteRecords: raises the log start of partitions, at their owners. The response is sent when the new log start is
 //! durable.
 
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{
     DeleteRecordsPartitionResponse, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopicResponse, KafkaError,
 };
@@ -23,7 +24,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     names::look_up(state, body.topics.iter().map(|topic| topic.name)).await;
     let mut requests = Vec::new();
     for topic in &body.topics {
-        let topic_id = names::topic_id(state, topic.name);
+        let topic_id = names::topic_id(connection, Operation::Delete, topic.name);
         requests.extend(topic.partitions.iter().map(|partition| {
             let to = match partition.offset {
                 HIGH_WATERMARK => None,

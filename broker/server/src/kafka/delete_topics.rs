@@ -2,14 +2,14 @@
 //! id. A newer topic with the same name is then not deleted.
 
 use ouzel_broker_core::Command;
-use ouzel_protocol::TopicId;
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{DeletableTopic, DeleteTopicsRequest, DeleteTopicsResponse, DeletedTopic, KafkaError};
+use ouzel_protocol::{ErrorCode, TopicId};
 
 use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::refresh;
-use crate::shard::state::ShardState;
 
 /// First version with the field `topics` instead of `topic_names`.
 const TOPIC_IDS_FROM: i16 = 6;
@@ -31,7 +31,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         body.topic_names.iter().map(by_name).collect()
     };
     refresh(state).await;
-    let named: Vec<_> = topics.iter().map(|topic| named(state, topic)).collect();
+    let named: Vec<_> = topics.iter().map(|topic| named(connection, topic)).collect();
     let repeated = repeated(named.iter().flatten().map(|(_, topic_id)| *topic_id));
     let to_change = |(topic, named): (&DeletableTopic<'_>, &TopicLookup)| match named {
         Ok((_, topic_id)) if repeated.contains(topic_id) => Err(duplicate(topic)),
@@ -54,9 +54,10 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
 }
 
 /// Finds the topic that a request means. Returns its name and id.
-fn named(state: &ShardState, topic_request: &DeletableTopic<'_>) -> TopicLookup {
+fn named(connection: &KafkaConnection, topic_request: &DeletableTopic<'_>) -> TopicLookup {
     let refused = |error, message: &str| Err(Refusal::new(error, message));
-    let image = state.topics.image();
+    let image = connection.state.topics.image();
+    let authorizer = connection.gate.authorizer();
     let topic = match (topic_request.name, topic_request.topic_id) {
         (Some(_), TopicId(1..)) => {
             return refused(KafkaError::INVALID_REQUEST, "You may not specify both topic name and topic id.");
@@ -67,9 +68,18 @@ fn named(state: &ShardState, topic_request: &DeletableTopic<'_>) -> TopicLookup 
         (Some(name), _) => image.topic_named(name).ok_or(KafkaError::UNKNOWN_TOPIC_OR_PARTITION),
         (None, topic_id) => image.topic(topic_id).ok_or(KafkaError::UNKNOWN_TOPIC_ID),
     };
-    match topic {
-        Ok(topic) => Ok((topic.name.clone(), topic.topic_id)),
-        Err(error) => refused(error, "This server does not host this topic."),
+    match (topic, topic_request.name) {
+        (Ok(topic), _) if authorizer.check_cluster_or_topic(Operation::Delete, &topic.name).is_ok() => {
+            Ok((topic.name.clone(), topic.topic_id))
+        }
+        // One refusal serves both cases. It reveals neither whether the topic exists, nor the name for an id.
+        (Ok(_), _) => Err(ErrorCode::TopicAuthorizationFailed.into()),
+        (Err(_), Some(name))
+            if !authorizer.sees_topic(name) && authorizer.check_cluster_or_topic(Operation::Delete, name).is_err() =>
+        {
+            Err(ErrorCode::TopicAuthorizationFailed.into())
+        }
+        (Err(error), _) => refused(error, "This server does not host this topic."),
     }
 }
 

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{
     ConfigSynonym, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse, DescribedConfig,
     DescribedResource, KafkaError, config_source, resource_type,
 };
 
 use super::config_keys::{ConfigEntry, broker_entries, cluster_entries, topic_entries};
-use super::metadata;
 use super::refusal::{Refusal, error_code, error_message, known_topic, repeated};
+use super::{config_resources, metadata};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::kafka::row_response::RowResponse;
@@ -50,6 +51,7 @@ fn describe(
     if repeated.contains(&(resource.resource_type, name)) {
         return refused(KafkaError::INVALID_REQUEST, "Each resource must appear at most once.".to_owned());
     }
+    config_resources::authorize(connection, Operation::DescribeConfigs, resource.resource_type, name)?;
     let mut entries = match resource.resource_type {
         resource_type::TOPIC => topic_entries(&*known_topic(state, name)?),
         // Only the cluster-wide defaults that somebody has set.

@@ -2,6 +2,7 @@
 //! limit of producers in one response.
 
 use ouzel_protocol::ErrorCode;
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{
     ActiveProducer, DescribeProducersRequest, DescribeProducersResponse, KafkaError, ProducersPartition,
     ProducersTopicResponse,
@@ -29,7 +30,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     names::look_up(state, body.topics.iter().map(|topic| topic.name)).await;
     let mut requests = Vec::new();
     for topic in &body.topics {
-        let topic_id = names::topic_id(state, topic.name);
+        let topic_id = names::topic_id(connection, Operation::Read, topic.name);
         requests.extend(topic.partition_indexes.iter().map(|index| (names::partition_ref(topic_id, index), ())));
     }
     let outcomes = find(connection, &mut ticket, &requests).await;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ouzel_broker_core::MetadataImage;
+use ouzel_protocol::access::{Operation, QuotaKey};
 use ouzel_protocol::kafka::{FetchRequest, FetchResponse, FetchTopicResponse, KafkaError};
 use ouzel_protocol::native::FetchResultHeader;
 use ouzel_runtime::sync::Permit;
@@ -16,7 +17,7 @@ use smallvec::SmallVec;
 
 use super::fetch_session::{ChangedResults, FetchSession, PartitionResult, read_request};
 use super::leader_hint::LeaderHints;
-use super::over_budget::refuse;
+use super::refused_response::refuse;
 use super::request::{Header, KafkaRequest, Ticket};
 use super::{convert, cost, names};
 use crate::connection::request::ReceivedRequest;
@@ -201,8 +202,8 @@ async fn handle_outside(
     if topics_by == TopicNaming::Name {
         names::look_up(state, fetch.topics.iter().map(|topic| topic.topic)).await;
     }
-    let (reads, epochs) = read_requests(state, &fetch, topics_by);
-    let refused = epoch_errors(state, reads.iter().map(|read| read.at).zip(epochs));
+    let (reads, epochs) = read_requests(connection, &fetch, topics_by);
+    let refused = epoch_errors(connection, reads.iter().map(|read| read.at).zip(epochs));
     let (outcomes, permits) = read(connection, &reads, &refused, fetch_limits).await?;
     let mut records = Vec::new();
     let mut partition_results = Vec::with_capacity(outcomes.len());
@@ -223,7 +224,7 @@ fn gather_outside(
     request: ReceivedRequest<Option<Header>>,
 ) -> Result<Option<ReceivedRequest<Option<Header>>>, ConnectionError> {
     let topics_by = TopicNaming::of(header.version, IDS_FROM);
-    let (reads, epochs) = read_requests(&connection.state, fetch, topics_by);
+    let (reads, epochs) = read_requests(connection, fetch, topics_by);
     let fetch_limits = fetch_limits(&connection.state, fetch, request.received);
     let Some((mut fetched, permits)) = gather_for_kafka(connection, reads.iter().copied(), epochs, &fetch_limits)
     else {
@@ -239,12 +240,16 @@ fn gather_outside(
 
 /// Returns the partitions that a request names, and the leader epochs that the client knows of them.
 fn read_requests(
-    state: &ShardState,
+    connection: &KafkaConnection,
     fetch: &FetchRequest<'_>,
     topics_by: TopicNaming,
 ) -> (PartitionList<ReadRequest>, PartitionList<i32>) {
     let reads = fetch.topics.iter().flat_map(|topic| {
-        let topic_id = if topics_by == TopicNaming::Id { topic.topic_id } else { names::topic_id(state, topic.topic) };
+        let topic_id = if topics_by == TopicNaming::Id {
+            topic.topic_id
+        } else {
+            names::topic_id(connection, Operation::Read, topic.topic)
+        };
         topic
             .partitions
             .iter()
@@ -264,8 +269,10 @@ fn respond_outside(
 ) -> Result<(), ConnectionError> {
     let mut responses = PartitionList::new();
     let mut hints = LeaderHints::default();
+    let mut records_bytes = 0;
     for topic in &fetch.topics {
         responses.extend(topic.partitions.iter().zip(&mut partition_results).map(|(request, found)| {
+            records_bytes += found.records_bytes;
             let mut response = found.response(request.partition);
             if ticket.version() >= HINTS_FROM {
                 response.current_leader =
@@ -281,6 +288,7 @@ fn respond_outside(
     });
     let topics: PartitionList<_> = topics.collect();
     let response = FetchResponse {
+        throttle_time_ms: connection.gate.charge(QuotaKey::ConsumerByteRate, records_bytes),
         responses: topics.as_slice().into(),
         node_endpoints: hints.endpoints(),
         ..FetchResponse::default()
@@ -296,8 +304,7 @@ fn gather_for_kafka<'c>(
     fetch_limits: &FetchLimits,
 ) -> Option<(FetchResultsGuard<'c>, (Permit, Permit))> {
     let image = connection.state.topics.image();
-    if reads.clone().zip(epochs).any(|(read, epoch)| epoch_error(&connection.state, &image, (read.at, epoch)).is_some())
-    {
+    if reads.clone().zip(epochs).any(|(read, epoch)| epoch_error(connection, &image, (read.at, epoch)).is_some()) {
         return None;
     }
     gather(connection, &connection.scratch.fetch_results, reads, fetch_limits, |pieces| !convert::is_needed(pieces))
@@ -326,9 +333,10 @@ async fn handle_within(
     ticket.resources.work = granted.expect("a session needs no more than one request may have");
     if !session.is_found_at(state.topics.version()) {
         names::look_up(state, session.names()).await;
-        session.find(state.topics.version(), |name| names::topic_id(state, name));
+        session.find(state.topics.version(), |name| names::topic_id(connection, Operation::Read, name));
     }
-    let refused = epoch_errors(state, session.partitions().iter().map(|cached| (cached.at(), cached.leader_epoch())));
+    let refused =
+        epoch_errors(connection, session.partitions().iter().map(|cached| (cached.at(), cached.leader_epoch())));
     let (outcomes, permits) = read(connection, session.partitions(), &refused, fetch_limits).await?;
     let mut records = Vec::new();
     let mut news = ChangedResults::new();
@@ -398,7 +406,9 @@ fn respond_news(
             }
         }
         let responses = session.responses(news, &partitions);
+        let records_bytes = news.iter().map(|(_, found)| found.records_bytes).sum();
         let response = FetchResponse {
+            throttle_time_ms: connection.gate.charge(QuotaKey::ConsumerByteRate, records_bytes),
             session_id: session.id(),
             responses: responses.as_slice().into(),
             node_endpoints: hints.endpoints(),
@@ -450,14 +460,23 @@ async fn found(
 }
 
 /// Compares the leader epochs that a client knows with the current ones. Returns an error for each one that differs.
-fn epoch_errors(state: &ShardState, requested: impl Iterator<Item = (PartitionRef, i32)>) -> Vec<Option<KafkaError>> {
-    let image = state.topics.image();
-    requested.map(|requested| epoch_error(state, &image, requested)).collect()
+fn epoch_errors(
+    connection: &KafkaConnection,
+    requested: impl Iterator<Item = (PartitionRef, i32)>,
+) -> Vec<Option<KafkaError>> {
+    let image = connection.state.topics.image();
+    requested.map(|requested| epoch_error(connection, &image, requested)).collect()
 }
 
-fn epoch_error(state: &ShardState, image: &MetadataImage, (at, epoch): (PartitionRef, i32)) -> Option<KafkaError> {
+fn epoch_error(
+    connection: &KafkaConnection,
+    image: &MetadataImage,
+    (at, epoch): (PartitionRef, i32),
+) -> Option<KafkaError> {
     let partition = image.partition(at.topic_id, at.partition)?;
-    check_epoch(epoch, names::epoch(&state.topics.resolve(partition))).err()
+    let error = check_epoch(epoch, names::epoch(&connection.state.topics.resolve(partition))).err()?;
+    // The read reports a denial, and the client learns nothing else.
+    connection.gate.check_topic(Operation::Read, at.topic_id).ok().map(|()| error)
 }
 
 /// Compares the leader epoch that a client knows, -1 for none, with the current one (KIP-320).

@@ -2,18 +2,21 @@
 //! to the coordinator of its group: the frame is sent to the coordinator's shard and handled there, and the encoded
 //! response is sent back. `ouzel_groups` decides the outcome.
 
-mod admin;
-mod commits;
-mod consumer;
-mod find;
-mod members;
+pub(super) mod admin;
+pub(super) mod commits;
+pub(super) mod consumer;
+pub(super) mod find;
+pub(super) mod members;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ouzel_broker_core::MetadataImage;
 use ouzel_groups::GroupCoordinator;
-use ouzel_protocol::kafka::{ApiKey, KafkaError, Message, RequestHeader, append_response};
+use ouzel_protocol::kafka::{
+    ApiKey, ConsumerGroupHeartbeatRequest, HeartbeatRequest, JoinGroupRequest, KafkaError, LeaveGroupRequest, Message,
+    OffsetCommitRequest, OffsetDeleteRequest, RequestHeader, SyncGroupRequest, append_response,
+};
 
 use crate::connection::Connection;
 use crate::connection_error::ConnectionError;
@@ -21,63 +24,22 @@ use crate::error_map;
 use crate::groups::errors::{self, CoordinatorError};
 use crate::groups::{CoordinatorRef, at_coordinator, ensure_offsets_topic};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::over_budget::refuse;
+use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket, unspeakable};
-use crate::shard::work_memory::{Fitted, OverBudget, WorkGrant};
+use crate::shard::work_memory::{Fitted, OverBudget};
 
-/// Returns whether a request is about groups. Such a request may wait for other members. So it never takes a permit
-/// that requests with an immediate response share.
-pub(super) fn is_about_groups(api: ApiKey) -> bool {
-    matches!(
-        api,
-        ApiKey::FindCoordinator
-            | ApiKey::JoinGroup
-            | ApiKey::SyncGroup
-            | ApiKey::Heartbeat
-            | ApiKey::LeaveGroup
-            | ApiKey::OffsetCommit
-            | ApiKey::OffsetFetch
-            | ApiKey::OffsetDelete
-            | ApiKey::DescribeGroups
-            | ApiKey::ListGroups
-            | ApiKey::DeleteGroups
-            | ApiKey::ConsumerGroupHeartbeat
-            | ApiKey::ConsumerGroupDescribe
-    )
-}
-
-/// Returns whether group members depend on a fast response to the request. These responses are small.
-pub(super) fn is_of_member(api: ApiKey) -> bool {
-    matches!(api, ApiKey::Heartbeat | ApiKey::ConsumerGroupHeartbeat | ApiKey::OffsetCommit | ApiKey::LeaveGroup)
-}
-
-/// Returns whether a request may wait for the other members of its group.
-pub(super) fn waits_for_members(api: ApiKey) -> bool {
-    matches!(api, ApiKey::JoinGroup | ApiKey::SyncGroup)
-}
-
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, mut ticket: Ticket) -> HandlerResult {
-    if waits_for_members(request.api) {
-        // The other members need memory for their requests. The rows of this one exist only while the coordinator reads
-        // them.
-        ticket.resources.work = WorkGrant::default();
-    }
-    match request.api {
-        ApiKey::FindCoordinator => find::handle(connection, request, ticket).await,
-        ApiKey::JoinGroup => members::join(connection, request, ticket).await,
-        ApiKey::SyncGroup => members::sync(connection, request, ticket).await,
-        ApiKey::Heartbeat => members::heartbeat(connection, request, ticket).await,
-        ApiKey::LeaveGroup => members::leave(connection, request, ticket).await,
-        ApiKey::OffsetCommit => commits::commit(connection, request, ticket).await,
-        ApiKey::OffsetFetch => commits::fetch(connection, request, ticket).await,
-        ApiKey::OffsetDelete => commits::delete(connection, request, ticket).await,
-        ApiKey::DescribeGroups => admin::describe(connection, request, ticket).await,
-        ApiKey::ListGroups => admin::list(connection, request, ticket).await,
-        ApiKey::DeleteGroups => admin::delete(connection, request, ticket).await,
-        ApiKey::ConsumerGroupHeartbeat => consumer::heartbeat(connection, request, ticket).await,
-        ApiKey::ConsumerGroupDescribe => consumer::describe(connection, request, ticket).await,
-        _ => Err(ConnectionError::Protocol("an api without a handler")),
-    }
+/// Returns the group of a request that has only one.
+pub(super) fn group_id(request: &KafkaRequest) -> Result<&str, ConnectionError> {
+    Ok(match request.api {
+        ApiKey::JoinGroup => request.message::<JoinGroupRequest<'_>>()?.group_id,
+        ApiKey::SyncGroup => request.message::<SyncGroupRequest<'_>>()?.group_id,
+        ApiKey::Heartbeat => request.message::<HeartbeatRequest<'_>>()?.group_id,
+        ApiKey::LeaveGroup => request.message::<LeaveGroupRequest<'_>>()?.group_id,
+        ApiKey::ConsumerGroupHeartbeat => request.message::<ConsumerGroupHeartbeatRequest<'_>>()?.group_id,
+        ApiKey::OffsetCommit => request.message::<OffsetCommitRequest<'_>>()?.group_id,
+        ApiKey::OffsetDelete => request.message::<OffsetDeleteRequest<'_>>()?.group_id,
+        other => unreachable!("the table says that {other:?} has one group"),
+    })
 }
 
 /// The bytes of a response, or the reason why the connection ends without one.

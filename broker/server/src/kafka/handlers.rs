@@ -2,19 +2,27 @@
 //! family. Clients of both protocols send them. Runs on the connection's shard.
 
 use futures_util::future::LocalBoxFuture;
+use ouzel_broker_core::access::Resource;
+use ouzel_protocol::ErrorCode;
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::ApiKey;
 use ouzel_runtime::sync::Permit;
 
+use crate::api_table::{self, Class, Need};
 use crate::connection::advertised_nodes::await_elections;
 use crate::connection_error::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
+use crate::kafka::groups::{admin, commits, consumer, find, members};
+use crate::kafka::refusal::Refusal;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::kafka::{
     acls, alter_configs, api_versions, cluster, config_resources, cost, create_partitions, create_topics,
     delete_records, delete_topics, describe_configs, describe_producers, elect_leaders, features, groups,
-    init_producer_id, leader_epoch, list_offsets, log_dirs, metadata, over_budget, quorum, reassignments,
-    topic_partitions,
+    init_producer_id, leader_epoch, list_offsets, log_dirs, metadata, quorum, quotas, reassignments, refused_response,
+    sasl, topic_partitions, users,
 };
+use crate::security::node_security::SecurityMode;
+use crate::shard::metadata_changes::catch_up;
 use crate::shard::work_memory::Growth;
 
 /// Handles a request that came on a connection of either protocol, and responds through `ticket`. The future is large,
@@ -29,28 +37,35 @@ pub(crate) fn handle<'a>(
 
 async fn dispatch(connection: &KafkaConnection, request: &KafkaRequest, mut ticket: Ticket) -> HandlerResult {
     let state = &connection.state;
-    if request.api == ApiKey::ApiVersions {
-        // Every client begins with this request, and the response has a few hundred bytes, so it does not wait until
-        // large responses are sent.
-        return api_versions::handle(connection, request, ticket);
-    }
-    if request.api == ApiKey::InitProducerId {
-        // The response is small. The request may wait for the leader of the metadata, and must not hold up others.
-        return init_producer_id::handle(connection, request, ticket).await;
+    let (need, class) = api_table::of_kafka(request.api);
+    if class == Class::Immediate {
+        return call_handler(connection, request, ticket).await;
     }
     if matches!(request.api, ApiKey::Metadata | ApiKey::FindCoordinator) {
         await_elections(state).await;
     }
-    let _one_of_few = wait_until_allowed(connection, request).await?;
+    let _one_of_few = wait_until_allowed(connection, request, class).await?;
     let bytes = cost::of_request(request.api, request.version, &request.body())?;
-    match state.work.grant(bytes, growth(request.api)).await {
+    match state.work.grant(bytes, growth(request.api, class)).await {
+        // The other members need memory for their requests. The rows of this one exist only while the coordinator reads
+        // them.
+        Ok(_) if class == Class::Rebalance => {}
         Ok(work) => ticket.resources.work = work,
-        Err(error) => return over_budget::refuse(connection, request, ticket, error).await,
+        Err(error) => return refused_response::refuse(connection, request, ticket, error).await,
     }
-    if groups::is_about_groups(request.api) {
-        return groups::handle(connection, request, ticket).await;
+    if let Err(Refusal { error, message }) = authorize(connection, request, need, class).await? {
+        return refused_response::refuse_with(connection, request, ticket, error, &message).await;
     }
+    call_handler(connection, request, ticket).await
+}
+
+async fn call_handler(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     match request.api {
+        ApiKey::Produce | ApiKey::Fetch => unreachable!("handled where frames are read"),
+        ApiKey::ApiVersions => api_versions::handle(connection, request, ticket),
+        ApiKey::SaslHandshake => sasl::handshake(connection, request, ticket),
+        ApiKey::SaslAuthenticate => sasl::authenticate(connection, request, ticket).await,
+        ApiKey::InitProducerId => init_producer_id::handle(connection, request, ticket).await,
         ApiKey::Metadata => metadata::handle(connection, request, ticket).await,
         ApiKey::ListOffsets => list_offsets::handle(connection, request, ticket).await,
         ApiKey::DescribeQuorum => quorum::handle(connection, request, ticket).await,
@@ -65,9 +80,13 @@ async fn dispatch(connection: &KafkaConnection, request: &KafkaRequest, mut tick
         ApiKey::DescribeProducers => describe_producers::handle(connection, request, ticket).await,
         ApiKey::ListConfigResources => config_resources::handle(connection, request, ticket).await,
         ApiKey::DescribeTopicPartitions => topic_partitions::handle(connection, request, ticket).await,
-        ApiKey::DescribeAcls => acls::describe(connection, request, ticket),
-        ApiKey::CreateAcls => acls::create(connection, request, ticket),
-        ApiKey::DeleteAcls => acls::delete(connection, request, ticket),
+        ApiKey::DescribeAcls => acls::describe(connection, request, ticket).await,
+        ApiKey::CreateAcls => acls::create(connection, request, ticket).await,
+        ApiKey::DeleteAcls => acls::delete(connection, request, ticket).await,
+        ApiKey::DescribeUserScramCredentials => users::describe(connection, request, ticket).await,
+        ApiKey::AlterUserScramCredentials => users::alter(connection, request, ticket).await,
+        ApiKey::DescribeClientQuotas => quotas::describe(connection, request, ticket).await,
+        ApiKey::AlterClientQuotas => quotas::alter(connection, request, ticket).await,
         ApiKey::UpdateFeatures => features::update(connection, request, ticket),
         ApiKey::DescribeCluster => cluster::describe(connection, request, ticket),
         ApiKey::DescribeLogDirs => log_dirs::handle(connection, request, ticket).await,
@@ -75,55 +94,76 @@ async fn dispatch(connection: &KafkaConnection, request: &KafkaRequest, mut tick
         ApiKey::AlterPartitionReassignments => reassignments::alter(connection, request, ticket).await,
         ApiKey::ElectLeaders => elect_leaders::handle(connection, request, ticket).await,
         ApiKey::UnregisterBroker => cluster::unregister(connection, request, ticket).await,
-        _ => Err(ConnectionError::Protocol("an api without a handler")),
+        ApiKey::FindCoordinator => find::handle(connection, request, ticket).await,
+        ApiKey::JoinGroup => members::join(connection, request, ticket).await,
+        ApiKey::SyncGroup => members::sync(connection, request, ticket).await,
+        ApiKey::Heartbeat => members::heartbeat(connection, request, ticket).await,
+        ApiKey::LeaveGroup => members::leave(connection, request, ticket).await,
+        ApiKey::OffsetCommit => commits::commit(connection, request, ticket).await,
+        ApiKey::OffsetFetch => commits::fetch(connection, request, ticket).await,
+        ApiKey::OffsetDelete => commits::delete(connection, request, ticket).await,
+        ApiKey::DescribeGroups => admin::describe(connection, request, ticket).await,
+        ApiKey::ListGroups => admin::list(connection, request, ticket).await,
+        ApiKey::DeleteGroups => admin::delete(connection, request, ticket).await,
+        ApiKey::ConsumerGroupHeartbeat => consumer::heartbeat(connection, request, ticket).await,
+        ApiKey::ConsumerGroupDescribe => consumer::describe(connection, request, ticket).await,
     }
 }
 
+/// Checks the permission that the table names. The handler checks those of the rows.
+async fn authorize(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    need: Need,
+    class: Class,
+) -> Result<Result<(), Refusal>, ConnectionError> {
+    let mode = connection.state.security.mode();
+    if mode == SecurityMode::Open {
+        let disabled = || Refusal::from(ErrorCode::SecurityDisabled);
+        // MirrorMaker copies ACLs by default. After this error it still copies the rest.
+        return Ok(if matches!(need, Need::Grants(_)) { Err(disabled()) } else { Ok(()) });
+    }
+    // A node that has lost touch could still forward a change, on the strength of a permission that is revoked.
+    if class == Class::Change && !catch_up(&connection.state).await {
+        return Ok(Err(ErrorCode::NotController.into()));
+    }
+    connection.gate.check_login()?;
+    let checked = match need {
+        Need::Nothing | Need::Login | Need::Rows => Ok(()),
+        Need::Grants(Operation::Alter) => connection.gate.authorizer().check_grant(),
+        Need::Cluster(operation) | Need::Grants(operation) => {
+            connection.gate.authorizer().check(operation, Resource::CLUSTER)
+        }
+        Need::Group(operation) => {
+            connection.gate.authorizer().check(operation, Resource::group(groups::group_id(request)?))
+        }
+    };
+    Ok(checked.map_err(Refusal::from))
+}
+
 /// Waits until a request may be handled. Only a few descriptions and changes are handled at once, and none while many
-/// responses wait to be sent.
+/// responses wait to be sent. A request about groups may wait for other members, so it takes none of these permits.
 async fn wait_until_allowed(
     connection: &KafkaConnection,
     request: &KafkaRequest,
+    class: Class,
 ) -> Result<Option<Permit>, ConnectionError> {
     let state = &connection.state;
-    let mut one_of_few = None;
-    if !groups::is_about_groups(request.api) {
-        let permits = if is_change(connection, request)? { &state.changing } else { &state.describing };
-        one_of_few = Some(permits.acquire(1).await);
-    }
-    // A member expires if its requests wait too long.
-    if !groups::is_of_member(request.api) {
+    let creates_topics = request.api == ApiKey::Metadata && metadata::creates_topics(state, &request.message()?);
+    let one_of_few = match class {
+        Class::Description if !creates_topics => Some(state.describing.acquire(1).await),
+        Class::Description | Class::Change => Some(state.changing.acquire(1).await),
+        _ => None,
+    };
+    if class != Class::Member {
         state.memory.responses_allowed().await;
     }
     Ok(one_of_few)
 }
 
 /// Returns whether the handler of an API may claim more memory than the rows of its request need.
-fn growth(api: ApiKey) -> Growth {
+fn growth(api: ApiKey, class: Class) -> Growth {
     let may_wait_long = matches!(api, ApiKey::ListOffsets | ApiKey::DeleteGroups | ApiKey::OffsetDelete);
-    let waits_for_others = is_always_change(api) || groups::is_of_member(api) || groups::waits_for_members(api);
+    let waits_for_others = matches!(class, Class::Change | Class::Member | Class::Rebalance);
     if may_wait_long || waits_for_others { Growth::Fixed } else { Growth::Growing }
-}
-
-/// Returns whether a request asks for a change that a majority of the nodes must commit.
-fn is_change(connection: &KafkaConnection, request: &KafkaRequest) -> Result<bool, ConnectionError> {
-    Ok(match request.api {
-        ApiKey::Metadata => metadata::creates_topics(&connection.state, &request.message()?),
-        api => is_always_change(api),
-    })
-}
-
-fn is_always_change(api: ApiKey) -> bool {
-    matches!(
-        api,
-        ApiKey::CreateTopics
-            | ApiKey::DeleteTopics
-            | ApiKey::CreatePartitions
-            | ApiKey::AlterConfigs
-            | ApiKey::IncrementalAlterConfigs
-            | ApiKey::DeleteRecords
-            | ApiKey::AlterPartitionReassignments
-            | ApiKey::ElectLeaders
-            | ApiKey::UnregisterBroker
-    )
 }

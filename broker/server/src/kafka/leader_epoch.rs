@@ -1,6 +1,7 @@
 //! OffsetForLeaderEpoch: the offset at which a leader epoch of a partition ends. With it, a client finds out whether
 //! records that it has read were truncated. The owner of each partition is asked.
 
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{
     KafkaError, LeaderEpochPartition, LeaderEpochPartitionResponse, LeaderEpochTopicResponse,
     OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
@@ -22,7 +23,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     names::look_up(state, body.topics.iter().map(|topic| topic.topic)).await;
     let mut requests = Vec::new();
     for topic in &body.topics {
-        let topic_id = names::topic_id(state, topic.topic);
+        let topic_id = names::topic_id(connection, Operation::Describe, topic.topic);
         requests.extend(topic.partitions.iter().map(|partition_request| {
             // A negative epoch is invalid. It becomes the largest number, an epoch that does not exist yet.
             let epoch = LeaderEpoch(u32::try_from(partition_request.leader_epoch).unwrap_or(u32::MAX));

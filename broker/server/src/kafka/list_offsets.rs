@@ -1,6 +1,7 @@
 //! ListOffsets: the earliest offset, the latest one, an offset by time, or that of the record with the highest
 //! timestamp. The owner of each partition is asked.
 
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{
     KafkaError, ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopicResponse,
@@ -38,7 +39,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     names::look_up(state, body.topics.iter().map(|topic| topic.name)).await;
     let mut requests = Vec::new();
     for topic in &body.topics {
-        let topic_id = names::topic_id(state, topic.name);
+        let topic_id = names::topic_id(connection, Operation::Describe, topic.name);
         requests.extend(topic.partitions.iter().map(|partition| {
             let point = Point::of(partition.timestamp, request.version);
             (names::partition_ref(topic_id, partition.partition_index), point.map_or(OffsetSpec::Latest, Point::spec))

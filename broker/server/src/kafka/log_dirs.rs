@@ -12,7 +12,7 @@ use ouzel_protocol::kafka::{
 
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
-use crate::kafka::over_budget::refuse;
+use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::limits::{STATUS_PARTITION_BYTES, TEXT_COPY_COUNT};
 use crate::partition_requests::{PartitionRef, PartitionStatus};

@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ouzel_broker_core::access::Resource;
 use ouzel_broker_core::{ClusterKey, Partition, Topic};
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{
     AUTHORIZED_OPERATIONS_NONE, KafkaError, MetadataBroker, MetadataPartition, MetadataRequest, MetadataRequestTopic,
     MetadataResponse, MetadataTopic,
@@ -15,7 +17,7 @@ use crate::connection::advertised_nodes::{AdvertisedNode, advertised_and_departe
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
-use crate::kafka::over_budget::refuse;
+use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::kafka::row_response::RowResponse;
 use crate::shard::metadata_changes::{create_with_defaults, refresh};
@@ -40,7 +42,8 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
             if let Err(error) = ticket.claim(connection, 2 * image.topics().count() * size_of::<TopicLookup>()).await {
                 return refuse(connection, request, ticket, error).await;
             }
-            image.topics().cloned().map(TopicLookup::Known).collect()
+            let authorizer = connection.gate.authorizer();
+            image.topics().filter(|topic| authorizer.sees_topic(&topic.name)).cloned().map(TopicLookup::Known).collect()
         }
         Some(topics) => {
             names::look_up(state, topics.iter().filter_map(|topic| name_of(&topic))).await;
@@ -58,18 +61,20 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     };
     let cluster_id = state.cluster_id().to_string();
     let nodes = advertised_and_departed_nodes(connection);
-    let topic_operations = body.include_topic_authorized_operations.then_some(TOPIC_OPERATIONS);
-    let cluster_operations = body.include_cluster_authorized_operations.then_some(CLUSTER_OPERATIONS);
     let mut response = RowResponse::begin(connection, request, ticket, found.len(), |topics| MetadataResponse {
         brokers: nodes.iter().map(broker).collect(),
         cluster_id: Some(&cluster_id),
         controller_id: controller(state, &nodes),
         topics,
-        cluster_authorized_operations: cluster_operations.unwrap_or(AUTHORIZED_OPERATIONS_NONE),
+        cluster_authorized_operations: operations(
+            connection,
+            Resource::CLUSTER,
+            body.include_cluster_authorized_operations,
+        ),
         ..MetadataResponse::default()
     })?;
     for found in found {
-        if !response.push(topic_metadata(state, &nodes, &found, topic_operations)).await? {
+        if !response.push(topic_metadata(connection, &nodes, &found, body.include_topic_authorized_operations)).await? {
             break;
         }
     }
@@ -101,14 +106,14 @@ fn has_controller(state: &ShardState) -> bool {
     state.topics.image().members().is_empty() || state.topics.leaders().leader(SetId::METADATA).is_some()
 }
 
-/// Operations that every client may do with a topic, as bits of Kafka's `AclOperation`: read (3), write (4), create
-/// (5), delete (6), alter (7), describe (8), and describe (10) and alter (11) its configurations.
-pub(super) const TOPIC_OPERATIONS: i32 = 0b1101_1111_1000;
-
-/// Operations that every client may do with the cluster, as bits of Kafka's `AclOperation`: create (5), alter (7),
-/// describe (8), act as a broker (9), describe (10) and alter (11) configurations, and write with an idempotent
-/// producer (12).
-pub(super) const CLUSTER_OPERATIONS: i32 = 0b1_1111_1010_0000;
+/// Returns the operations that the client may do with a resource as Kafka's bits, if it has asked for them.
+pub(super) fn operations(connection: &KafkaConnection, resource: Resource<'_>, is_requested: bool) -> i32 {
+    if !is_requested {
+        return AUTHORIZED_OPERATIONS_NONE;
+    }
+    let operations = connection.gate.authorizer().operations(resource);
+    if resource == Resource::CLUSTER && !operations.contains(Operation::Describe) { 0 } else { operations.0 }
+}
 
 /// Returns the id of a node in the type that Kafka's messages use.
 pub(super) fn node(node: NodeId) -> i32 {
@@ -143,14 +148,19 @@ async fn find(
         topic_id: topic_request.topic_id,
     };
     let Some(name) = name_of(topic_request) else {
-        let known = state.topics.image().topic(topic_request.topic_id).cloned();
-        if let Some(topic) = known {
-            return TopicLookup::Known(topic);
+        let topic_id = topic_request.topic_id;
+        if state.topics.image().topic(topic_id).is_none() {
+            refresh(state).await;
         }
-        refresh(state).await;
-        let known = state.topics.image().topic(topic_request.topic_id).cloned();
+        if connection.gate.check_topic(Operation::Describe, topic_id).is_err() {
+            return refused(KafkaError::TOPIC_AUTHORIZATION_FAILED);
+        }
+        let known = state.topics.image().topic(topic_id).cloned();
         return known.map_or_else(|| refused(KafkaError::UNKNOWN_TOPIC_ID), TopicLookup::Known);
     };
+    if connection.gate.authorizer().check(Operation::Describe, Resource::topic(name)).is_err() {
+        return refused(KafkaError::TOPIC_AUTHORIZATION_FAILED);
+    }
     if let Some(topic) = names::topic(state, name) {
         return TopicLookup::Known(topic);
     }
@@ -164,6 +174,9 @@ async fn find(
     if !(may_create && creates_on_first_use(state)) {
         return refused(KafkaError::UNKNOWN_TOPIC_OR_PARTITION);
     }
+    if connection.gate.authorizer().check_cluster_or_topic(Operation::Create, name).is_err() {
+        return refused(KafkaError::TOPIC_AUTHORIZATION_FAILED);
+    }
     // The client needs the rest of the response to find other nodes, so the request does not wait for an election.
     if !has_controller(state) {
         return refused(KafkaError::LEADER_NOT_AVAILABLE);
@@ -175,10 +188,10 @@ async fn find(
 }
 
 fn topic_metadata<'a>(
-    state: &ShardState,
+    connection: &KafkaConnection,
     nodes: &[AdvertisedNode],
     found: &'a TopicLookup,
-    operations: Option<i32>,
+    has_operations: bool,
 ) -> MetadataTopic<'a> {
     match found {
         TopicLookup::Known(topic) => MetadataTopic {
@@ -188,9 +201,9 @@ fn topic_metadata<'a>(
             is_internal: topic.is_internal(),
             partitions: topic
                 .indexed()
-                .map(|(index, partition)| partition_metadata(state, nodes, index, partition))
+                .map(|(index, partition)| partition_metadata(&connection.state, nodes, index, partition))
                 .collect(),
-            topic_authorized_operations: operations.unwrap_or(AUTHORIZED_OPERATIONS_NONE),
+            topic_authorized_operations: operations(connection, Resource::topic(&topic.name), has_operations),
         },
         TopicLookup::Refused { error, name, topic_id } => MetadataTopic {
             error_code: *error,

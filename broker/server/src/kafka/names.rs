@@ -3,10 +3,13 @@
 
 use std::sync::Arc;
 
+use ouzel_broker_core::access::Resource;
 use ouzel_broker_core::{Partition, Topic};
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::{PartitionIndex, TopicId, check_topic_name};
 
-use crate::partition_requests::PartitionRef;
+use crate::connection::Connection;
+use crate::partition_requests::{DENIED_TOPIC, PartitionRef};
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
@@ -26,9 +29,15 @@ pub(crate) fn topic(state: &ShardState, name: &str) -> Option<Arc<Topic>> {
     state.topics.image().topic_named(name).cloned()
 }
 
-/// Returns the id of the topic with this name, or 0 if there is none. No topic has the id 0.
-pub(crate) fn topic_id(state: &ShardState, name: &str) -> TopicId {
-    state.topics.image().topic_named(name).map_or(TopicId(0), |topic| topic.topic_id)
+/// Returns the id of the topic with this name, on which the client wants to do `operation`. Returns [`DENIED_TOPIC`] if
+/// it may not, and otherwise 0 if there is no such topic. No topic has these ids.
+pub(crate) fn topic_id(connection: &Connection, operation: Operation, name: &str) -> TopicId {
+    let topic_id = connection.state.topics.image().topic_named(name).map(|topic| topic.topic_id);
+    let is_allowed = match topic_id {
+        Some(topic_id) => connection.gate.check_topic(operation, topic_id).is_ok(),
+        None => connection.gate.authorizer().check(operation, Resource::topic(name)).is_ok(),
+    };
+    if is_allowed { topic_id.unwrap_or(TopicId(0)) } else { DENIED_TOPIC }
 }
 
 /// Returns the partition with this index in a message. A negative index becomes one that no partition has.

@@ -5,6 +5,8 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use ouzel_broker_core::access::Resource;
+use ouzel_protocol::access::{Operation, QuotaKey, ResourceType};
 use ouzel_protocol::kafka::{
     ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopic, ProduceTopicResponse, RecordError,
     check_records, range_in,
@@ -14,7 +16,7 @@ use ouzel_protocol::{BatchHeader, ErrorCode, TopicId};
 use smallvec::SmallVec;
 
 use super::leader_hint::LeaderHints;
-use super::over_budget::refuse;
+use super::refused_response::refuse;
 use super::request::{Header, KafkaRequest, Ticket};
 use super::{cost, names};
 use crate::connection::request::{ReceivedRequest, RequestResources};
@@ -26,7 +28,6 @@ use crate::partitions::produce::{self, Batch, Targets};
 use crate::partitions::produce_queues::{
     PartitionAppend, PendingProduce, ProduceConnection, ProduceQueues, may_keep_spare,
 };
-use crate::shard::state::ShardState;
 use crate::shard::work_memory::Growth;
 use crate::wire_protocol::TopicNaming;
 
@@ -78,6 +79,8 @@ impl ProduceConnection for KafkaConnection {
     fn respond(&self, pending: PendingProduce<ProduceContext>, appends: &[PartitionAppend]) {
         let PendingProduce { acks, resources, request: ProduceContext { header, topics }, .. } = pending;
         let ticket = Ticket::new(header, resources);
+        let throttle_time_ms =
+            self.gate.charge(QuotaKey::ProducerByteRate, appends.iter().map(|append| append.bytes).sum());
         if acks == 0 {
             ticket.respond_nothing(self);
         } else {
@@ -101,7 +104,7 @@ impl ProduceConnection for KafkaConnection {
             let response = ProduceResponse {
                 responses: responses.as_slice().into(),
                 node_endpoints: hints.endpoints(),
-                ..ProduceResponse::default()
+                throttle_time_ms,
             };
             if let Err(error) = ticket.respond(self, &response) {
                 self.fail(&error);
@@ -137,7 +140,7 @@ pub(crate) fn try_dispatch(
 ) -> Result<Option<ReceivedRequest<Option<Header>>>, ConnectionError> {
     let (produce, weight): (ProduceRequest<'_>, _) = header.weighed(frame)?;
     let bytes = cost::of_weight(header.api, weight);
-    if refusal(&produce).is_some() || must_wait_for_fetches(connection, header, bytes) {
+    if refusal(connection, &produce).is_some() || must_wait_for_fetches(connection, header, bytes) {
         return Ok(Some(request));
     }
     let state = &connection.state;
@@ -146,11 +149,11 @@ pub(crate) fn try_dispatch(
     let mut topics = connection.take_topics();
     let mut targets = Targets::new(&connection.scratch.targets);
     for topic in &produce.topic_data {
-        let topic_id = topic_id(state, &topic, header.version);
+        let topic_id = topic_id(connection, &topic, header.version);
         topics.push(&topic);
         for partition in &topic.partition_data {
             let at = names::partition_ref(topic_id, partition.index);
-            if !targets.add(state, at, frame, partition.records.bytes().unwrap_or_default()) {
+            if !targets.add(connection, at, frame, partition.records.bytes().unwrap_or_default()) {
                 connection.give_back(topics);
                 return Ok(Some(request));
             }
@@ -186,11 +189,11 @@ pub(crate) async fn dispatch(
     }
     names::look_up(state, produce.topic_data.iter().map(|topic| topic.name)).await;
     let header = request.header;
-    let refused = refusal(&produce).or(refused);
+    let refused = refusal(connection, &produce).or(refused);
     let mut batches = Vec::with_capacity(weight.inner_rows as usize);
     let mut topics = connection.take_topics();
     for topic in &produce.topic_data {
-        let topic_id = topic_id(state, &topic, header.version);
+        let topic_id = topic_id(connection, &topic, header.version);
         topics.push(&topic);
         for partition in &topic.partition_data {
             let records = partition.records.bytes().and_then(|records| range_in(&request.frame, records));
@@ -208,9 +211,9 @@ pub(crate) async fn dispatch(
     Ok(())
 }
 
-fn topic_id(state: &ShardState, topic: &ProduceTopic<'_>, version: i16) -> TopicId {
+fn topic_id(connection: &KafkaConnection, topic: &ProduceTopic<'_>, version: i16) -> TopicId {
     match TopicNaming::of(version, IDS_FROM) {
-        TopicNaming::Name => names::topic_id(state, topic.name),
+        TopicNaming::Name => names::topic_id(connection, Operation::Write, topic.name),
         TopicNaming::Id => topic.topic_id,
     }
 }
@@ -222,12 +225,13 @@ fn must_wait_for_fetches(connection: &KafkaConnection, header: Header, bytes: us
 }
 
 /// Returns the error that refuses the whole request, if there is one.
-fn refusal(produce: &ProduceRequest<'_>) -> Option<ErrorCode> {
+fn refusal(connection: &KafkaConnection, produce: &ProduceRequest<'_>) -> Option<ErrorCode> {
     if !ACKS.contains(&produce.acks) {
         Some(ErrorCode::InvalidRequiredAcks)
-    } else if produce.transactional_id.is_some() {
+    } else if let Some(id) = produce.transactional_id {
+        let checked = connection.gate.authorizer().check(Operation::Write, Resource(ResourceType::TransactionalId, id));
         // Transactions need a coordinator, which this broker does not have.
-        Some(ErrorCode::InvalidTransactionState)
+        Some(checked.map_or_else(|denial| denial.code, |()| ErrorCode::InvalidTransactionState))
     } else {
         None
     }

@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ouzel_broker_core::{Command, MetadataError, StateKind, Topic};
-use ouzel_protocol::check_topic_name;
 use ouzel_protocol::kafka::KafkaError;
+use ouzel_protocol::{ErrorCode, check_topic_name};
 
 use crate::change_log::Requester;
 use crate::error_map;
 use crate::kafka::names;
+use crate::security::authorizer::Denial;
 use crate::shard::metadata_changes;
 use crate::shard::state::ShardState;
 
@@ -33,6 +34,18 @@ impl Refusal {
 
     pub(super) fn of_metadata(error: &MetadataError) -> Self {
         Self::new(error_map::kafka(error_map::of_metadata(error)), error.to_string())
+    }
+}
+
+impl From<ErrorCode> for Refusal {
+    fn from(code: ErrorCode) -> Self {
+        Self::new(error_map::kafka(code), code.sentence())
+    }
+}
+
+impl From<Denial> for Refusal {
+    fn from(Denial { code, message }: Denial) -> Self {
+        Self::new(error_map::kafka(code), message)
     }
 }
 

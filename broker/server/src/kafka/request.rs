@@ -41,21 +41,30 @@ impl Header {
     /// Parses the header of a request that was just read. Takes the next slot in the order of responses. Takes no
     /// slot if the header is invalid.
     pub(crate) fn parse(connection: &KafkaConnection, frame: &[u8]) -> Result<Self, HeaderError> {
-        Self::parse_at(frame, || ResponseSlot::InOrder(connection.response_order.take()))
+        Self::parse_at(frame, |client_id| {
+            connection.gate.set_client_id(client_id);
+            ResponseSlot::InOrder(connection.response_order.take())
+        })
     }
 
     /// Parses the header of a request that came in a native frame with this correlation id.
     pub(crate) fn in_frame(correlation: CorrelationId, body: &[u8]) -> Result<Self, HeaderError> {
-        Self::parse_at(body, || ResponseSlot::InFrame(correlation))
+        Self::parse_at(body, |_| ResponseSlot::InFrame(correlation))
     }
 
-    fn parse_at(frame: &[u8], slot: impl FnOnce() -> ResponseSlot) -> Result<Self, HeaderError> {
+    fn parse_at(frame: &[u8], slot: impl FnOnce(&str) -> ResponseSlot) -> Result<Self, HeaderError> {
         let (header, body) = RequestHeader::decode(frame)?;
-        let RequestHeader { api, version, correlation_id, .. } = header;
+        let RequestHeader { api, version, correlation_id, client_id, .. } = header;
         if !api.is_offered(version) {
             return Err(HeaderError::UnknownVersion { api, version, correlation_id });
         }
-        Ok(Self { api, version, correlation_id, slot: slot(), body_at: frame.len() - body.len() })
+        Ok(Self {
+            api,
+            version,
+            correlation_id,
+            slot: slot(client_id.unwrap_or_default()),
+            body_at: frame.len() - body.len(),
+        })
     }
 
     /// Decodes the message of the request. Its strings and records borrow from the frame.
@@ -101,6 +110,7 @@ impl KafkaRequest {
     pub(crate) fn requester(&self, connection: &KafkaConnection) -> Requester {
         let client_id = RequestHeader::decode(&self.frame).ok().and_then(|(header, _)| header.client_id);
         Requester::new(connection.peer, connection.protocol.into(), client_id.unwrap_or_default())
+            .authorized_by(&connection.gate.authorizer())
     }
 }
 

@@ -5,7 +5,7 @@ use ouzel_protocol::kafka::{Array, Field, Message, RowWriter};
 
 use crate::connection_error::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::over_budget::refuse;
+use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket, unspeakable};
 use crate::limits::RESPONSE_COPY_COUNT;
 use crate::shard::work_memory::OverBudget;

@@ -6,18 +6,19 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use ouzel_broker_core::Topic;
+use ouzel_broker_core::access::Resource;
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::check_topic_name;
 use ouzel_protocol::kafka::{
     Array, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, DescribedPartition, DescribedTopic,
     KafkaError, MetadataPartition, TopicPartitionsCursor,
 };
 
-use super::metadata::{self, TOPIC_OPERATIONS};
+use super::metadata;
 use crate::connection::advertised_nodes::{AdvertisedNode, advertised_nodes};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::refresh;
-use crate::shard::state::ShardState;
 
 /// Most partitions of one page: Kafka's `max.request.partition.size.limit`.
 const PAGE_PARTITION_COUNT_MAX: usize = 2000;
@@ -39,19 +40,21 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let limit = usize::try_from(body.response_partition_limit).unwrap_or(0).clamp(1, PAGE_PARTITION_COUNT_MAX);
     let image = state.topics.image();
     let topics: Vec<(&str, Option<&Arc<Topic>>)> = if body.topics.is_empty() {
-        let mut topics: Vec<_> = image.topics().map(|topic| (topic.name.as_str(), Some(topic))).collect();
+        let seen = image.topics().filter(|topic| connection.gate.authorizer().sees_topic(&topic.name));
+        let mut topics: Vec<_> = seen.map(|topic| (topic.name.as_str(), Some(topic))).collect();
         topics.sort_unstable_by_key(|(name, _)| *name);
         topics
     } else {
         let names: BTreeSet<&str> = body.topics.iter().map(|topic| topic.name).collect();
-        names.into_iter().map(|name| (name, image.topic_named(name))).collect()
+        let find = |name| image.topic_named(name).filter(|_| connection.gate.authorizer().sees_topic(name));
+        names.into_iter().map(|name| (name, find(name))).collect()
     };
     let sizes = topics.iter().map(|(name, topic)| (*name, topic.map_or(0, |topic| topic.partitions.len())));
     let (page, next) = cut(sizes, first, limit);
     let nodes = advertised_nodes(connection);
     let topics = page.into_iter().filter_map(|(position, partitions)| {
         let (name, topic) = topics.get(position)?;
-        Some(topic.map_or_else(|| unknown(name), |topic| known(state, &nodes, topic, &partitions)))
+        Some(topic.map_or_else(|| unknown(connection, name), |topic| known(connection, &nodes, topic, &partitions)))
     });
     let next_cursor = next.map(|(topic_name, partition)| TopicPartitionsCursor {
         topic_name,
@@ -93,7 +96,7 @@ fn cut<'a>(
 }
 
 fn known<'a>(
-    state: &ShardState,
+    connection: &KafkaConnection,
     nodes: &[AdvertisedNode],
     topic: &'a Topic,
     partitions: &Range<usize>,
@@ -116,21 +119,26 @@ fn known<'a>(
         topic_id: topic.topic_id,
         is_internal: topic.is_internal(),
         partitions: partitions
-            .map(|(index, partition)| to_partition(metadata::partition_metadata(state, nodes, index, partition)))
+            .map(|(index, partition)| {
+                to_partition(metadata::partition_metadata(&connection.state, nodes, index, partition))
+            })
             .collect(),
-        topic_authorized_operations: TOPIC_OPERATIONS,
+        topic_authorized_operations: metadata::operations(connection, Resource::topic(&topic.name), true),
     }
 }
 
-fn unknown(name: &str) -> DescribedTopic<'_> {
+/// Describes a topic that does not exist, or that the client may not see.
+fn unknown<'a>(connection: &KafkaConnection, name: &'a str) -> DescribedTopic<'a> {
+    let is_denied = connection.gate.authorizer().check(Operation::Describe, Resource::topic(name)).is_err();
     let error_code = match check_topic_name(name) {
+        _ if is_denied => KafkaError::TOPIC_AUTHORIZATION_FAILED,
         Ok(_) => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
         Err(_) => KafkaError::INVALID_TOPIC_EXCEPTION,
     };
     DescribedTopic {
         error_code,
         name: Some(name),
-        topic_authorized_operations: TOPIC_OPERATIONS,
+        topic_authorized_operations: metadata::operations(connection, Resource::topic(name), !is_denied),
         ..DescribedTopic::default()
     }
 }

@@ -6,11 +6,18 @@ use std::rc::Rc;
 use ouzel_protocol::ErrorCode;
 use ouzel_protocol::kafka::{ApiKey, HeaderError};
 
+use crate::api_table;
 use crate::connection::request::Request;
 use crate::connection_error::ConnectionError;
 use crate::kafka::handlers;
 use crate::kafka::request::{Header, KafkaRequest, Ticket};
 use crate::native::connection::NativeConnection;
+
+/// Returns whether a request is a step of a login.
+pub(super) fn is_of_login(request: &Request) -> bool {
+    let parsed = Header::in_frame(request.header.correlation, &request.body);
+    parsed.is_ok_and(|parsed| matches!(parsed.api, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate))
+}
 
 pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), ConnectionError> {
     let Request { header, body, received, resources } = request;
@@ -27,6 +34,7 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
             return Ok(());
         }
     };
+    connection.gate.admit(api_table::of_kafka(parsed.api).0)?;
     let request = KafkaRequest { header: parsed, frame: body, received };
     handlers::handle(connection.kafka(), &request, Ticket::new(parsed, resources)).await
 }

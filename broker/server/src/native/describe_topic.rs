@@ -3,7 +3,9 @@
 
 use std::rc::Rc;
 
+use ouzel_broker_core::access::Resource;
 use ouzel_broker_core::{ConfigOrigin, MetadataError, Topic};
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::native::{Api, DescribeTopicRequest, DescribeTopicResponse, DescribedPartition, response_frame};
 use ouzel_protocol::{ErrorCode, TopicId};
 
@@ -24,7 +26,8 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, mut request: Reque
     if state.topics.image().topic_named(&name).is_none() {
         refresh(state).await;
     }
-    let topic = state.topics.image().topic_named(&name).cloned();
+    let denial = connection.gate.authorizer().check(Operation::Describe, Resource::topic(&name)).err();
+    let topic = state.topics.image().topic_named(&name).filter(|_| denial.is_none()).cloned();
     let bytes = topic.as_ref().map_or(0, |topic| topic.partitions.len() * limits::STATUS_PARTITION_BYTES);
     match state.work.grant(bytes, Growth::Fixed).await {
         Ok(work) => request.resources.work = work,
@@ -33,13 +36,15 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, mut request: Reque
             return Ok(());
         }
     }
-    let response = match topic {
+    let mut response = match topic {
         Some(topic) => described(state, &topic).await,
         None => {
             let refusal = MetadataError::UnknownTopic { name: name.clone() };
+            let unknown = || (error_map::of_metadata(&refusal), refusal.to_string());
+            let (error, message) = denial.map_or_else(unknown, |denial| (denial.code, denial.message));
             DescribeTopicResponse {
-                error: error_map::of_metadata(&refusal),
-                message: refusal.to_string(),
+                error,
+                message,
                 name,
                 topic_id: TopicId(0),
                 configs: Vec::new(),
@@ -47,6 +52,9 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, mut request: Reque
             }
         }
     };
+    if !connection.gate.authorizer().allows(Operation::DescribeConfigs, Resource::topic(&response.name)) {
+        response.configs.clear();
+    }
     connection.respond(
         response_frame(Api::DescribeTopic, request.header.correlation, |out| response.encode(out)),
         request.resources,

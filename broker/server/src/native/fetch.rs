@@ -4,6 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use ouzel_protocol::access::QuotaKey;
 use ouzel_protocol::native::{FetchRequest, FetchResultHeader, FetchView, FrameHeader, append_fetch_response};
 use ouzel_runtime::{Instant, Outgoing};
 
@@ -109,6 +110,7 @@ fn respond(
     results: impl ExactSizeIterator<Item = FetchResultHeader> + Clone,
     records: impl FnOnce(&mut Outgoing),
 ) {
+    connection.gate.charge(QuotaKey::ConsumerByteRate, results.clone().map(|result| result.records_bytes).sum());
     connection.responses.push(|out| {
         let before = out.len();
         out.write(|out| append_fetch_response(out, header.correlation, results));

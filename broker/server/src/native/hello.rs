@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use ouzel_protocol::ErrorCode;
 use ouzel_protocol::native::{
-    Api, FEATURE_FOLLOWER_READS, HelloRequest, HelloResponse, PROTOCOL_VERSION, response_frame,
+    Api, FEATURE_FOLLOWER_READS, FEATURE_LOGIN_REQUIRED, HelloRequest, HelloResponse, PROTOCOL_VERSION, response_frame,
 };
 
 use crate::connection::request::Request;
@@ -13,7 +13,8 @@ use crate::limits;
 use crate::native::connection::NativeConnection;
 use crate::shard::client_rack::ClientRack;
 
-/// Handles a Hello. Returns `false` if there is no common version. The connection ends after the response then.
+/// Handles a Hello. Returns `false` without a common version, or without the TLS that the node demands. The connection
+/// ends after the response then.
 pub(crate) fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<bool, ConnectionError> {
     let hello = HelloRequest::decode(&request.body)?;
     let state = &connection.state;
@@ -28,13 +29,20 @@ pub(crate) fn handle(connection: &Rc<NativeConnection>, request: Request) -> Res
     tracing::debug!(shard = state.index.0, peer = %connection.peer, client = %hello.client.escape_debug(), "hello");
     let name = &hello.client[..hello.client.floor_char_boundary(limits::CLIENT_NAME_BYTES_MAX)];
     let _ = connection.client.set(name.to_owned());
+    connection.gate.set_client_id(name);
+    if connection.gate.lacks_tls() {
+        state.security.login_failed(connection.peer, name, "none", None, &ConnectionError::NoTls);
+        let message = "this broker requires TLS and a login; `ouzel profile export` on its host prints the settings";
+        connection.refuse(&request.header, ErrorCode::TlsRequired, message, request.resources);
+        return Ok(false);
+    }
     let features = hello.features & FEATURE_FOLLOWER_READS;
     if features != 0 {
         connection.rack.set(ClientRack::own(state));
     }
     let response = HelloResponse {
         version: PROTOCOL_VERSION,
-        features,
+        features: if connection.gate.awaits_login() { features | FEATURE_LOGIN_REQUIRED } else { features },
         node: state.node,
         shard: state.index,
         shards: u16::try_from(state.links.len()).unwrap_or(u16::MAX),

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use ouzel_broker_core::access::Resource;
 use ouzel_broker_core::{MetadataImage, Partition, Topic};
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::DecodeError;
 use ouzel_protocol::native::limits::TOPICS_MAX;
 use ouzel_protocol::native::{
@@ -68,7 +70,8 @@ async fn described(
     let names: Vec<&str> = match &body.topics {
         None => {
             state.work.claim(grant, image.topics().count() * TOPIC_BYTES).await?;
-            image.topics().map(|topic| topic.name.as_str()).collect()
+            let authorizer = connection.gate.authorizer();
+            image.topics().map(|topic| topic.name.as_str()).filter(|name| authorizer.sees_topic(name)).collect()
         }
         Some(names) => {
             // Each topic is returned once, because a response may be thousands of times as long as its request.
@@ -79,14 +82,18 @@ async fn described(
     let topic_bytes =
         |topic: &Arc<Topic>| topic.name.len() * TEXT_COPY_COUNT + topic.partitions.len() * PARTITION_BYTES;
     state.work.claim(grant, names.iter().filter_map(|name| image.topic_named(name)).map(topic_bytes).sum()).await?;
-    let topics = names.iter().map(|name| named(state, &image, name)).collect();
+    let topics = names.iter().map(|name| named(connection, &image, name)).collect();
     let node = |AdvertisedNode { id, host, port, shard_ports, .. }| NodeInfo { node: id, host, port, shard_ports };
     let nodes = advertised_nodes(connection).into_iter().map(node).collect();
     Ok(MetadataResponse { version: image.version(), nodes, topics })
 }
 
-fn named(state: &ShardState, image: &MetadataImage, name: &str) -> TopicInfo {
+fn named(connection: &NativeConnection, image: &MetadataImage, name: &str) -> TopicInfo {
+    let state = &connection.state;
     let refused = |error| TopicInfo { error, name: name.to_owned(), topic_id: TopicId(0), partitions: Vec::new() };
+    if let Err(denial) = connection.gate.authorizer().check(Operation::Describe, Resource::topic(name)) {
+        return refused(denial.code);
+    }
     match image.topic_named(name) {
         Some(topic) => known(state, topic),
         None if check_topic_name(name).is_err() => refused(ErrorCode::InvalidTopic),

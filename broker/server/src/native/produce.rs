@@ -8,6 +8,7 @@
 
 use std::rc::Rc;
 
+use ouzel_protocol::access::QuotaKey;
 use ouzel_protocol::native::{
     Api, FrameHeader, ProduceRequest, ProduceResponse, ProduceResult, ProduceView, StageTimings, append_response,
 };
@@ -38,6 +39,7 @@ impl ProduceConnection for NativeConnection {
 
     fn respond(&self, pending: PendingProduce<ProduceContext>, appends: &[PartitionAppend]) {
         let PendingProduce { acks, received, resources, request: ProduceContext { header, wants_timings } } = pending;
+        self.gate.charge(QuotaKey::ProducerByteRate, appends.iter().map(|append| append.bytes).sum());
         if acks == 0 {
             return;
         }
@@ -69,7 +71,7 @@ pub(crate) fn try_dispatch(
     let mut targets = Targets::new(&connection.scratch.targets);
     for partition_request in view.partitions() {
         let at = PartitionRef { topic_id: partition_request.topic_id, partition: partition_request.partition };
-        if !targets.add(&connection.state, at, body, partition_request.batch) {
+        if !targets.add(connection, at, body, partition_request.batch) {
             return Ok(Some(incoming));
         }
     }

@@ -10,6 +10,7 @@ use crate::addresses::ShardListener;
 use crate::connection::Connection;
 use crate::connection::connections::{ConnectionGuard, Connections};
 use crate::connection::frame_reader::FrameReader;
+use crate::connection::opening::{self, Opening};
 use crate::groups::Groups;
 use crate::kafka;
 use crate::kafka::connection::KafkaConnection;
@@ -73,9 +74,17 @@ async fn accept(
         match listener.accept().await {
             Ok((socket, peer)) => match connections.open(peer.ip(), protocol) {
                 Some(open) => {
-                    let connection = Connection::new(&state, &socket, peer, came_by, protocol);
-                    let frames = FrameReader::new(socket);
-                    drop(state.shard.spawn(serve(open, connection, Rc::clone(&groups), Rc::clone(&scratch), frames)));
+                    let seat = connections.seat(&socket);
+                    let state = Rc::clone(&state);
+                    let groups = Rc::clone(&groups);
+                    let scratch = Rc::clone(&scratch);
+                    drop(state.shard.clone().spawn(async move {
+                        let Some(Opening { transport, first, gate }) = opening::open(&state, socket, seat).await else {
+                            return;
+                        };
+                        let connection = Connection::new(&state, &transport, Rc::new(gate), came_by, protocol);
+                        serve(open, connection, groups, scratch, FrameReader::new(transport, first)).await;
+                    }));
                 }
                 None => socket.shutdown(),
             },

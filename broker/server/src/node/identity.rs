@@ -3,7 +3,7 @@
 
 use ouzel_broker_core::{MetadataImage, Registration};
 use ouzel_protocol::{DirectoryId, Incarnation};
-use ouzel_runtime::{Listener, Shard};
+use ouzel_runtime::Shard;
 use ouzel_storage::NodeStateFile;
 use ouzel_storage::format::node_state::{Fingerprint, NodeState};
 
@@ -13,6 +13,7 @@ use crate::cluster::join::{Applicant, JoinError};
 use crate::error::{MetadataMismatch, StartError};
 use crate::join_list::JoinList;
 use crate::loopback;
+use crate::peers::callers::PeerPort;
 use crate::setup::ShardSetup;
 use crate::shard::controller::Controller;
 
@@ -48,7 +49,7 @@ pub(crate) async fn establish(
     shard: &Shard,
     setup: &ShardSetup,
     addresses: &Addresses,
-    peer: Option<&Listener>,
+    peer: Option<PeerPort<'_>>,
     file: &NodeStateFile,
     controller: &mut Controller,
 ) -> Result<Identity, StartError> {
@@ -80,12 +81,12 @@ pub(crate) async fn establish(
     let registration = addresses.registration(directory_id, setup.cluster.rack.clone());
     let list = JoinList::new(&setup.cluster.join, addresses);
     let is_new_member = known != Some(directory_id) && !(members.is_empty() && list.others.is_empty());
-    let Some(listener) = peer else { return Ok(Identity { registration, is_new_member, fingerprint }) };
+    let Some(port) = peer else { return Ok(Identity { registration, is_new_member, fingerprint }) };
     if !is_new_member {
         if let Some(flaw) = loopback::flaw_of_restart(setup.node, &registration, controller.image()) {
             return Err(StartError::Join(flaw));
         }
-        founding::listen(shard, listener, controller.image(), founding::LISTENING).await?;
+        founding::listen(port, controller.image(), founding::LISTENING).await?;
         return Ok(Identity { registration, is_new_member, fingerprint });
     }
     let registration = Registration { directory_id: drawn, ..registration };
@@ -93,10 +94,18 @@ pub(crate) async fn establish(
     let may_lose = setup.accept_loss || file.state().is_some();
     let known = controller.image();
     let limits = setup.size_limits.batch_limits();
-    let applicant =
-        Applicant { node: setup.node, addresses, list: &list, known, registration: &registration, may_lose, limits };
-    let Some(image) = applicant.join(shard, listener).await? else {
-        founding::listen(shard, listener, known, founding::LISTENING_AFTER_LIST).await?;
+    let applicant = Applicant {
+        node: setup.node,
+        port,
+        addresses,
+        list: &list,
+        known,
+        registration: &registration,
+        may_lose,
+        limits,
+    };
+    let Some(image) = applicant.join().await? else {
+        founding::listen(port, known, founding::LISTENING_AFTER_LIST).await?;
         return Ok(Identity { registration, is_new_member: false, fingerprint });
     };
     if file.state().is_none() && setup.accept_loss {

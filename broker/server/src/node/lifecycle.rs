@@ -31,8 +31,10 @@ use crate::node::metadata_repair::MetadataRepair;
 use crate::node::open_files;
 use crate::node::pulse;
 use crate::node::recovery::{self, DamagedJournals, NodeRecovery};
+use crate::node::secure;
 use crate::node::set_aside;
 use crate::partitions::{compacting, owner, retention, scrubbing};
+use crate::peers::callers::PeerPort;
 use crate::setup::ShardSetup;
 use crate::shard::calls;
 use crate::shard::calls::Call;
@@ -232,9 +234,14 @@ impl Lifecycle {
             data_dir::sync_name(&self.shard.fs(), &self.setup.data_dir).await;
         }
         let Self { shard, setup, .. } = &*self;
-        let peer = self.peer.as_ref();
+        let security = &setup.security;
+        let peer = self.peer.as_ref().map(|listener| PeerPort { shard, listener, security });
         let repair = MetadataRepair { shard, setup, member: peer.zip(node_state.state()) };
         let mut controller = repair.open().await?;
+        // The empty metadata of a new disk would bring back the first password of admin.
+        if controller.image().cluster_id().is_some() {
+            secure::follow(security, controller.image())?;
+        }
         let (identity, (mut recovered, damaged)) = loop {
             let attempt = async {
                 let identity = identity::establish(shard, setup, addresses, peer, &node_state, &mut controller).await?;
@@ -248,7 +255,8 @@ impl Lifecycle {
         if identity.is_new_member {
             recovered.shards.iter_mut().for_each(|shard| shard.sets.clear());
         }
-        recovery::name_cluster(&self.shard, &mut controller).await?;
+        recovery::name_cluster(shard, security, &mut controller).await?;
+        secure::follow(security, controller.image())?;
         (self.controller, self.node_state) = (Some(controller), Some((node_state, identity, damaged)));
         Ok(recovered)
     }
@@ -409,7 +417,14 @@ async fn serve_publish_queue(groups: Rc<Groups>, mut inbox: Inbox<MetadataUpdate
         let before = state.topics.image();
         let gone = changed.iter().filter(|topic_id| image.topic(**topic_id).is_none());
         let gone: Vec<_> = gone.filter_map(|topic_id| before.topic(*topic_id)).collect();
+        let changes_access = !Arc::ptr_eq(before.access(), image.access());
+        if changes_access {
+            state.security.follow(image.access());
+        }
         let shortfalls = state.topics.act_on(image, &changed, (&state.shard, &state.store)).await;
+        if changes_access {
+            state.access_changed.notify_one();
+        }
         state.count_topics();
         groups::metadata_changed(&groups, &gone);
         gone.iter().for_each(|topic| state.metrics.forget_topic(topic.topic_id));

@@ -3,13 +3,14 @@
 
 use ouzel_broker_core::MetadataError;
 use ouzel_protocol::MetadataVersion;
-use ouzel_runtime::{Listener, Shard};
+use ouzel_runtime::Shard;
 use ouzel_storage::format::node_state::NodeState;
 
 use crate::cluster::metadata_copy;
 use crate::data_dir::metadata_dir;
 use crate::error::{MetadataMismatch, StartError};
 use crate::node::set_aside::SetAside;
+use crate::peers::callers::PeerPort;
 use crate::setup::ShardSetup;
 use crate::shard::controller::{Controller, OpenError};
 
@@ -17,7 +18,7 @@ use crate::shard::controller::{Controller, OpenError};
 pub(super) struct MetadataRepair<'a> {
     pub(super) shard: &'a Shard,
     pub(super) setup: &'a ShardSetup,
-    pub(super) member: Option<(&'a Listener, NodeState)>,
+    pub(super) member: Option<(PeerPort<'a>, NodeState)>,
 }
 
 impl MetadataRepair<'_> {
@@ -25,12 +26,12 @@ impl MetadataRepair<'_> {
     pub(super) async fn open(&self) -> Result<Controller, StartError> {
         let Self { shard, setup, member } = *self;
         let open = async || Controller::open(shard, &setup.data_dir, setup.settings.clone()).await;
-        let (error, (listener, state)) = match (open().await, member) {
+        let (error, (port, state)) = match (open().await, member) {
             (Err(error), Some(member)) if is_damage(&error) => (error, member),
             (opened, _) => return Ok(opened?),
         };
         tracing::error!(%error, "the metadata log is damaged: copying the metadata from another node");
-        let image = metadata_copy::receive(shard, listener, state.cluster_id, state.metadata_version).await;
+        let image = metadata_copy::receive(port, state.cluster_id, state.metadata_version).await;
         let path = metadata_dir(&setup.data_dir);
         let fs = shard.fs();
         let set_aside = SetAside::until_copied(state.incarnation);
@@ -58,7 +59,7 @@ impl MetadataRepair<'_> {
     pub(super) async fn catch_up(&self, controller: &mut Controller, error: StartError) -> Result<(), StartError> {
         let image = controller.image();
         let is_alone = image.cluster_id().is_some() && image.members().len() <= 1 && self.setup.cluster.join.is_empty();
-        let (StartError::MetadataMismatch { mismatch, .. }, Some((listener, state)), false) =
+        let (StartError::MetadataMismatch { mismatch, .. }, Some((port, state)), false) =
             (&error, self.member, is_alone)
         else {
             return Err(error);
@@ -70,7 +71,7 @@ impl MetadataRepair<'_> {
             MetadataMismatch::UnknownPartition { .. } => MetadataVersion(image.version().0 + 1),
         };
         tracing::error!(%mismatch, "the metadata log has lost changes: copying the metadata from another node");
-        let image = metadata_copy::receive(self.shard, listener, state.cluster_id, version_min).await;
+        let image = metadata_copy::receive(port, state.cluster_id, version_min).await;
         controller.install(image, &[]).await.map_err(StartError::MetadataLog)
     }
 }

@@ -7,6 +7,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ouzel_broker_core::access::AccessChange;
 use ouzel_broker_core::{Command, MetadataImage};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{ClusterId, FeatureLevel, Incarnation, PartitionId, SetId};
@@ -21,6 +22,7 @@ use crate::error::{MetadataMismatch, StartError};
 use crate::node::identity::Identity;
 use crate::node::set_aside::SetAside;
 use crate::node::{clean_mark, damage, identity};
+use crate::security::node_security::{Security, SecurityMode};
 use crate::setup::ShardSetup;
 use crate::shard::controller::Controller;
 use crate::shard::controller_messages::ProposeError;
@@ -226,12 +228,19 @@ async fn committed_start(
 
 /// Names the cluster if it has no name yet. Call it before journals are created: journals beside a metadata log without
 /// a name then prove that the real log is missing.
-pub(crate) async fn name_cluster(shard: &Shard, controller: &mut Controller) -> Result<(), StartError> {
+pub(crate) async fn name_cluster(
+    shard: &Shard,
+    security: &Security,
+    controller: &mut Controller,
+) -> Result<(), StartError> {
     if controller.image().cluster_id().is_some() {
         return Ok(());
     }
     // No older binary has seen a new cluster.
     commit(controller, Command::RaiseLevel { level: FeatureLevel::NEWEST }).await?;
+    if security.mode() == SecurityMode::Enforcing {
+        commit(controller, Command::AlterAccess { change: AccessChange::Enforce }).await?;
+    }
     commit(controller, Command::NameCluster { cluster_id: ClusterId::from_random(shard.random()) }).await
 }
 

@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 
 use futures_util::future::select_all;
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::native::limits::FETCH_BYTES_MAX;
 use ouzel_protocol::{ErrorCode, Offset, ShardIndex};
 use ouzel_runtime::Instant;
@@ -53,7 +54,16 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
         for (route, request) in routes.iter_mut().zip(requests).filter(|(route, _)| route.is_err()) {
             rack.route(state, request.as_ref().at).into_iter().for_each(|of_follower| *route = Ok(of_follower));
         }
-        let bytes_max = bytes_most.min(state.memory.record_bytes_fair().max(bytes_min));
+        // The client's rights may have ended while the fetch was parked.
+        connection.gate.check_login()?;
+        for (route, request) in routes.iter_mut().zip(requests) {
+            if let Err(denial) = connection.gate.check_topic(Operation::Read, request.as_ref().at.topic_id) {
+                *route = Err(denial);
+            }
+        }
+        let quota_bytes = connection.gate.fetch_bytes_max();
+        let bytes_min = bytes_min.min(quota_bytes);
+        let bytes_max = bytes_most.min(state.memory.record_bytes_fair().max(bytes_min)).min(quota_bytes);
         // Fetches that read from disk wait for each other before they take memory. Consumers at the tail can use that
         // memory meanwhile.
         let among_few = if connection.reads_disk.get() {
@@ -62,7 +72,7 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
             None
         };
         let (outcomes, permits, is_small) =
-            read_within_memory(connection, (&routes, rack), requests, bytes_max).await?;
+            read_within_memory(connection, (&routes, rack), requests, bytes_max, quota_bytes > 0).await?;
         drop(among_few);
         connection.reads_disk.set(outcomes.iter().any(|outcome| outcome.is_from_disk));
         let marks: Vec<Offset> = outcomes.iter().map(|outcome| outcome.high_watermark).collect();
@@ -105,6 +115,7 @@ async fn read_within_memory<Read: AsRef<ReadRequest>>(
     (routes, rack): Sources<'_>,
     requests: &[Read],
     bytes_max: usize,
+    at_least_one: bool,
 ) -> Result<(Vec<ReadOutcome>, (Permit, Permit), bool), ConnectionError> {
     let state = &connection.state;
     let memory = &connection.state.memory;
@@ -133,7 +144,7 @@ async fn read_within_memory<Read: AsRef<ReadRequest>>(
             connection.unless_closed(in_line).await?
         }
     };
-    Ok((read(state, (routes, rack), requests, bytes_max, true).await, (of_connection, of_shard), false))
+    Ok((read(state, (routes, rack), requests, bytes_max, at_least_one).await, (of_connection, of_shard), false))
 }
 
 /// Returns whether nothing was read although there are records, because no first batch was small enough.

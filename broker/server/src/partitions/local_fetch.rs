@@ -5,6 +5,7 @@
 use std::cell::{RefCell, RefMut};
 use std::ops::{Deref, DerefMut};
 
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::native::FetchResultHeader;
 use ouzel_runtime::sync::Permit;
 use ouzel_runtime::{Outgoing, SharedSlice};
@@ -94,11 +95,13 @@ pub(crate) fn gather<'s>(
     let state = &connection.state;
     let mut largest = 0;
     for request in requests.clone() {
+        connection.gate.check_topic(Operation::Read, request.at.topic_id).ok()?;
         let route = state.topics.route(request.at).ok().or_else(|| fetch_limits.rack.route(state, request.at));
         let route = route.filter(|route| route.shard == state.index)?;
         largest = largest.max(route.topic.config.rules().message_bytes_max as usize);
     }
-    let bytes_most = bytes_most(state, fetch_limits.bytes_max);
+    let quota_bytes = Some(connection.gate.fetch_bytes_max()).filter(|bytes| *bytes > 0)?;
+    let bytes_most = bytes_most(state, fetch_limits.bytes_max).min(quota_bytes);
     let bytes_min = fetch_limits.bytes_min.min(bytes_most);
     let bytes_max = bytes_most.min(state.memory.record_bytes_fair().max(bytes_min));
     let memory = bytes_max.max(largest.min(state.budget.record_bytes));

@@ -69,7 +69,7 @@ where
     let image = state.topics.image();
     let shards = u16::try_from(state.links.len()).unwrap_or(u16::MAX);
     let route = |(at, ()): &(PartitionRef, ())| {
-        let topic = image.topic(at.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
+        let topic = image.topic(at.topic_id).ok_or(at.unknown_topic())?;
         let partition = topic.partition(at.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let shard = image.shard_on(partition, state.node, shards).ok_or(ErrorCode::NotLeader)?;
         Ok(Route { shard, topic: Arc::clone(topic) })

@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ouzel_broker_core::{Partition, Topic};
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::batch::{Magic, parse_header, with_append_time, with_max_timestamp};
 use ouzel_protocol::kafka::range_in;
 use ouzel_protocol::records::{Inspection, InvalidRecord, RecordFault, RecordRules, recompressed};
@@ -22,6 +23,7 @@ use ouzel_protocol::{BatchError, BatchHeader, Codec, ErrorCode, ProducerId};
 use ouzel_runtime::remote_oneshot;
 use ouzel_storage::PartitionHandle;
 
+use crate::connection::Connection;
 use crate::error_map;
 use crate::partition_requests::{AppendRequest, NO_STAMP, PartitionRef};
 use crate::partitions::owner::{self, AppendReservation, Destination, DispatchedBatch};
@@ -73,9 +75,14 @@ impl<'s> Targets<'s> {
         Self { list: scratch.0.borrow_mut(), bytes: 0 }
     }
 
-    /// Adds a batch of `body`. Returns false if this shard does not own or know its partition, or if its replica set
-    /// has no capacity.
-    pub(crate) fn add(&mut self, state: &ShardState, at: PartitionRef, body: &[u8], batch: &[u8]) -> bool {
+    /// Adds a batch of `body`. Returns false if this shard does not own or know its partition, if its replica set has
+    /// no capacity, or if the client may not write now.
+    pub(crate) fn add(&mut self, connection: &Connection, at: PartitionRef, body: &[u8], batch: &[u8]) -> bool {
+        let state = &connection.state;
+        let gate = &connection.gate;
+        if gate.check_topic(Operation::Write, at.topic_id).is_err() || gate.first_batch_pause().is_some() {
+            return false;
+        }
         let Ok((owned, topic)) = state.topics.owned_with_topic(at) else { return false };
         let (Ok(partition), Some(range)) = (state.store.find(owned.partition_id), range_in(body, batch)) else {
             return false;
@@ -186,7 +193,15 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
     parse: impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode>,
 ) {
     let state = &connection.state;
-    let routes = routes(state, batches.iter().map(|batch| batch.at)).await;
+    if let Some(pause) = connection.gate.first_batch_pause() {
+        Box::pin(state.stops_within(pause)).await;
+    }
+    let mut routes = routes(state, batches.iter().map(|batch| batch.at)).await;
+    for (route, batch) in routes.iter_mut().zip(&batches) {
+        if let Err(denial) = connection.gate.check_topic(Operation::Write, batch.at.topic_id) {
+            *route = Err(denial);
+        }
+    }
     let mut appends = connection.producing().appends();
     let mut checked = Vec::with_capacity(batches.len());
     let mut checks = RequestChecks::default();

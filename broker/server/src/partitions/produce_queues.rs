@@ -75,7 +75,8 @@ impl PartitionAppend {
         let sizes = state.size_limits;
         let error = self.outcome().error;
         let bytes = self.bytes;
-        let Some(topic) = image.topic(self.at.topic_id) else { return error.to_string() };
+        let topic = image.topic(self.at.topic_id).filter(|_| error != ErrorCode::TopicAuthorizationFailed);
+        let Some(topic) = topic else { return error.to_string() };
         let name = &topic.name;
         let limit = topic.config.rules().message_bytes_max as usize;
         match error {

@@ -25,7 +25,8 @@ impl Lane {
             Message::Raft(raft) => raft.kind != RaftKind::Snapshot,
             Message::Request(request) => {
                 let is_of_move = matches!(request.call, Call::Extents | Call::Progress | Call::End | Call::Arrive);
-                let is_report = matches!(request.call, Call::Report | Call::Outlook | Call::Sizes | Call::Remains);
+                let is_report =
+                    matches!(request.call, Call::Report | Call::Security | Call::Outlook | Call::Sizes | Call::Remains);
                 is_of_move || is_report || matches!(request.call, Call::Propose | Call::Compacted | Call::Relay)
             }
             // Relayed messages keep their order, because their sender cannot see that one of them waits.

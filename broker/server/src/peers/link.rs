@@ -18,6 +18,7 @@ use ouzel_runtime::{Instant, Shard, timeout_at};
 use crate::peers::lane::Lane;
 use crate::peers::session::Session;
 use crate::peers::wire::Wire;
+use crate::security::node_security::Security;
 
 /// Silence of a lane that is longer than the time between two heartbeats.
 const SILENCE: Duration = Duration::from_millis(150);
@@ -115,7 +116,7 @@ impl Link {
     /// Makes a connection the present one of its lane, and ends an earlier one. A dialer begins with the control
     /// lane, so a second control lane also ends the bulk lane of the first.
     pub(crate) fn attach(&self, lane: Lane, wire: &Wire) -> Rc<Session> {
-        let session = Rc::new(Session::new(lane, wire.socket.clone()));
+        let session = Rc::new(Session::new(lane, wire.transport.clone()));
         self.session_count.set(self.session_count.get() + 1);
         let sessions = &mut *self.sessions.borrow_mut();
         if sessions[lane as usize].is_some() {
@@ -135,12 +136,15 @@ impl Link {
     pub(crate) async fn run(
         &self,
         (shard, shards): (&Shard, usize),
+        security: &Security,
         session: &Rc<Session>,
         mut wire: Wire,
         handle: impl Fn(Message),
     ) -> io::Error {
         let sender = shard.spawn(Rc::clone(session).send_all(shard.clone(), shards));
         let is_heard = Rc::clone(&wire.is_heard);
+        let token = wire.token.take();
+        let is_admitted = || security.admits_link(token.as_ref());
         let receive_all = async {
             loop {
                 match wire.receive(FRAME_BYTES_MAX).await {
@@ -152,8 +156,9 @@ impl Link {
                 }
             }
         };
-        let reason = match select(pin!(receive_all), pin!(self.watch(shard, session, &is_heard))).await {
+        let reason = match select(pin!(receive_all), pin!(self.watch(shard, session, &is_heard, is_admitted))).await {
             Either::Left((error, _)) => error,
+            Either::Right(_) if !is_admitted() => io::Error::other("the link must prove the present cluster token"),
             Either::Right(_) => io::ErrorKind::TimedOut.into(),
         };
         sender.cancel();
@@ -165,8 +170,8 @@ impl Link {
 
     /// Waits until the peer is silent, or the other lane has not come in time. Pings would keep a single lane for ever,
     /// and neither side would dial.
-    async fn watch(&self, shard: &Shard, session: &Session, is_heard: &Cell<bool>) {
-        let mut silence = pin!(session.watch(shard, is_heard));
+    async fn watch(&self, shard: &Shard, session: &Session, is_heard: &Cell<bool>, is_admitted: impl Fn() -> bool) {
+        let mut silence = pin!(session.watch(shard, is_heard, is_admitted));
         if timeout_at(shard, shard.now() + OTHER_LANE_WAIT, &mut silence).await.is_err() && self.is_up() {
             silence.await;
         }

@@ -8,11 +8,12 @@ use std::time::Duration;
 use ouzel_protocol::SetId;
 use ouzel_protocol::peer::{Message, Response};
 use ouzel_runtime::sync::{Notify, oneshot};
-use ouzel_runtime::{Instant, Outgoing, Shard, Socket};
+use ouzel_runtime::{Instant, Outgoing, Shard};
 
 use crate::peers::backlog::Backlog;
 use crate::peers::lane::Lane;
 use crate::peers::window::Window;
+use crate::transport::Transport;
 
 /// Time between two pings of a quiet connection.
 const PING: Duration = Duration::from_millis(250);
@@ -24,7 +25,7 @@ const LOOK_MAX: Duration = Duration::from_millis(10);
 
 pub(crate) struct Session {
     pub(super) lane: Lane,
-    socket: Socket,
+    transport: Transport,
     backlog: RefCell<Backlog>,
     filled: Notify,
     /// Set if a message was queued in this period of [`PING`].
@@ -35,10 +36,10 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    pub(super) fn new(lane: Lane, socket: Socket) -> Self {
+    pub(super) fn new(lane: Lane, transport: Transport) -> Self {
         Self {
             lane,
-            socket,
+            transport,
             backlog: RefCell::default(),
             filled: Notify::new(),
             has_spoken: Cell::new(false),
@@ -76,13 +77,13 @@ impl Session {
 
     /// Ends the connection, and all calls that wait.
     pub(super) fn abort(&self) {
-        self.socket.abort();
+        self.transport.socket.abort();
         self.calls.borrow_mut().clear();
     }
 
     /// Returns the time of the last call that found new bytes from the peer. Parts of a frame count too.
     pub(super) fn last_arrival(&self, now: Instant) -> Instant {
-        if let Ok(progress) = self.socket.peer_progress()
+        if let Ok(progress) = self.transport.socket.peer_progress()
             && progress.received != self.arrivals.get().0
         {
             self.arrivals.set((progress.received, now));
@@ -92,7 +93,7 @@ impl Session {
 
     /// Sends the backlog until the connection ends. The node has `shards` shards.
     pub(super) async fn send_all(self: Rc<Self>, shard: Shard, shards: usize) {
-        let progress = self.socket.peer_progress().ok().filter(|_| self.lane == Lane::Bulk);
+        let progress = self.transport.socket.peer_progress().ok().filter(|_| self.lane == Lane::Bulk);
         let mut window = progress.map(|progress| Window::new(progress.acked, shards));
         let mut outgoing = Outgoing::new();
         let mut pause = LOOK_MIN;
@@ -101,7 +102,7 @@ impl Session {
                 self.filled.notified().await;
             }
             if let Some(window) = window.as_mut().filter(|window| window.room() < self.waiting_bytes(None)) {
-                let Ok(progress) = self.socket.peer_progress() else { return self.abort() };
+                let Ok(progress) = self.transport.socket.peer_progress() else { return self.abort() };
                 window.note_acked(progress.acked, progress.round_trip_min, shard.now());
                 if !window.is_open() {
                     shard.sleep(pause).await;
@@ -112,21 +113,22 @@ impl Session {
             pause = (pause / 4).max(LOOK_MIN);
             self.backlog.borrow_mut().take(window.as_ref().map_or(usize::MAX, Window::room), &mut outgoing);
             if let Some(window) = &mut window {
-                window.note_sent(outgoing.len(), shard.now());
+                window.note_sent(self.transport.wire_bytes(outgoing.len()), shard.now());
             }
-            let (Ok(()), sent) = self.socket.send_outgoing(outgoing).await else { return self.abort() };
+            let (Ok(()), sent) = self.transport.send_outgoing(outgoing).await else { return self.abort() };
             outgoing = sent;
             outgoing.clear(64 * 1024);
         }
     }
 
-    /// Pings the peer until it is silent. Counts pings and not time, because this process may have been frozen.
-    pub(super) async fn watch(&self, shard: &Shard, is_heard: &Cell<bool>) {
+    /// Pings the peer until it is silent, or no longer admitted. Counts pings and not time, because this process may
+    /// have been frozen.
+    pub(super) async fn watch(&self, shard: &Shard, is_heard: &Cell<bool>, is_admitted: impl Fn() -> bool) {
         // A bulk lane loses packets first, and its end would cost the entries that are on their way.
         let silent_max = if self.lane == Lane::Bulk { 2 * SILENT_PINGS_MAX } else { SILENT_PINGS_MAX };
         let mut silent = 0;
         let mut arrival = self.last_arrival(shard.now());
-        while silent < silent_max {
+        while silent < silent_max && is_admitted() {
             shard.sleep(PING).await;
             if !self.has_spoken.get() {
                 self.send(Message::Ping);

@@ -3,13 +3,17 @@
 use std::cell::Cell;
 use std::io;
 use std::mem;
+use std::net::SocketAddr;
 use std::rc::Rc;
 
 use bytes::{Buf, BufMut, BytesMut};
 use ouzel_protocol::peer::{Message, PEER_HEADER_BYTES, PeerHeader, decode_frame, encode_frame};
-use ouzel_runtime::{Outgoing, Shard, Socket};
+use ouzel_runtime::Outgoing;
+use ouzel_security::Token;
 
 use crate::peers::buffers::{Buffers, REUSED_BYTES};
+use crate::peers::proof::Proven;
+use crate::transport::Transport;
 
 /// Largest frame before the hello is accepted.
 pub(crate) const HELLO_BYTES_MAX: usize = 8 * 1024;
@@ -17,7 +21,9 @@ pub(crate) const HELLO_BYTES_MAX: usize = 8 * 1024;
 const STEP_BYTES: usize = 256 * 1024;
 
 pub(crate) struct Wire {
-    pub(crate) socket: Socket,
+    pub(super) transport: Transport,
+    /// The token that the peer has proved; `None` on a plain connection.
+    pub(super) token: Option<Token>,
     /// Set whenever bytes arrive.
     pub(crate) is_heard: Rc<Cell<bool>>,
     unread: BytesMut,
@@ -27,23 +33,14 @@ pub(crate) struct Wire {
 }
 
 impl Wire {
-    pub(crate) fn new(socket: Socket) -> Self {
-        let is_heard = Default::default();
-        let unread = Default::default();
-        let buffers = Default::default();
-        Self { socket, is_heard, unread, buffer_bytes: *REUSED_BYTES.start(), buffers }
+    pub(crate) fn new(Proven { transport, token, unread }: Proven) -> Self {
+        let buffer_bytes = *REUSED_BYTES.start();
+        Self { transport, token, is_heard: Rc::default(), unread, buffer_bytes, buffers: Buffers::default() }
     }
 
-    /// Connects to the first address of a host that accepts. Returns the error of the last one.
-    pub(crate) async fn connect(shard: &Shard, host: &str, port: u16) -> io::Result<Self> {
-        let mut outcome = Err(io::ErrorKind::AddrNotAvailable.into());
-        for address in shard.resolve(host, port).await? {
-            outcome = shard.connect(address).await;
-            if outcome.is_ok() {
-                break;
-            }
-        }
-        outcome.map(Self::new)
+    /// Returns the address of the peer.
+    pub(crate) fn peer(&self) -> SocketAddr {
+        self.transport.socket.peer()
     }
 
     /// Sends one message. Not cancel-safe.
@@ -51,7 +48,7 @@ impl Wire {
         let mut outgoing = Outgoing::new();
         outgoing.write(|out| encode_frame(&mut message, out));
         message.payloads().for_each(|payload| outgoing.push(payload.bytes().clone()));
-        self.socket.send_outgoing(outgoing).await.0
+        self.transport.send_outgoing(outgoing).await.0
     }
 
     /// Receives a message of at most `bytes_max` bytes. Not cancel-safe.
@@ -59,7 +56,7 @@ impl Wire {
         let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
         while self.unread.len() < PEER_HEADER_BYTES {
             let free_bytes = self.buffer_bytes - self.unread.len();
-            self.unread = self.socket.recv_some(mem::take(&mut self.unread), free_bytes).await?;
+            self.unread = self.transport.recv_some(mem::take(&mut self.unread), free_bytes).await?;
         }
         let header = PeerHeader::parse(&self.unread[..PEER_HEADER_BYTES], bytes_max).map_err(invalid)?;
         self.unread.advance(PEER_HEADER_BYTES);
@@ -71,7 +68,7 @@ impl Wire {
                 return decode_frame(&header, &body).map_err(invalid);
             }
             let step = (header.body_bytes - body.len()).min(STEP_BYTES);
-            body = self.socket.recv_exact(body, step).await?;
+            body = self.transport.recv_exact(body, step).await?;
         }
     }
 

@@ -365,5 +365,6 @@ fn record_in_words(record: &Record) -> String {
         Record::NodeAltered { node, traits } => format!("node {node} altered: {traits:?}"),
         Record::NodeRemoved { node } => format!("node {node} removed"),
         Record::Moved(step) => step.to_string(),
+        Record::AccessAltered { change } => change.to_string(),
     }
 }

@@ -15,7 +15,7 @@ use ouzel_runtime::sync::{Notify, Semaphore};
 use ouzel_runtime::{ALIGN, AlignedBuf, File, Fs, Instant, OpenMode, Shard, timeout_at};
 
 use crate::data_dir;
-use crate::peers::wire::Wire;
+use crate::peers::proof;
 
 /// Time in which a probe must succeed.
 pub(crate) const PROBE_WAIT: Duration = Duration::from_secs(1);
@@ -119,7 +119,7 @@ impl Probes {
         }
         let connect = async {
             let _one_of_few = self.connects.acquire(1).await;
-            Wire::connect(&self.shard, host, port).await.is_ok()
+            proof::connect(&self.shard, host, port).await.is_ok()
         };
         let is_open = timeout_at(&self.shard, now + PROBE_WAIT, connect).await.unwrap_or(false);
         let mut open_at = self.open_at.borrow_mut();

@@ -26,6 +26,7 @@ use crate::log_limit::ConnectionLines;
 use crate::partition_requests::PartitionRef;
 use crate::replication::local::LocalReplica;
 use crate::replication::pool::ReplicaPools;
+use crate::security::node_security::Security;
 use crate::setup::{ClientLimits, ShardSetup};
 use crate::shard::calls::Callee;
 use crate::shard::comparisons::Comparisons;
@@ -69,6 +70,10 @@ pub(crate) struct ShardState {
     pub(crate) links: Rc<[ShardLink]>,
     /// The listeners of this node.
     pub(crate) addresses: Arc<Addresses>,
+    /// The keys of this node, and its checks of logins and permissions.
+    pub(crate) security: Arc<Security>,
+    /// Signals that `topics` has other users, ACLs or quotas.
+    pub(crate) access_changed: Notify,
     /// The division of `memory`.
     pub(crate) budget: ConnectionBudget,
     pub(crate) size_limits: SizeLimits,
@@ -133,6 +138,8 @@ impl ShardState {
             links: shard_addresses.into_iter().map(ShardLink::new).collect(),
             nodes_due: JoinList::new(&setup.cluster.join, &addresses).node_count(),
             addresses,
+            security: Arc::clone(&setup.security),
+            access_changed: Notify::new(),
             budget,
             size_limits: setup.size_limits,
             producer_ids: ProducerIds::new(),

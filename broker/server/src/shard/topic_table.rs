@@ -160,7 +160,7 @@ impl TopicTable {
     /// Returns the owner of a partition. Any shard can ask.
     pub(crate) fn route(&self, at: PartitionRef) -> Result<Route, ErrorCode> {
         let image = self.image.borrow();
-        let topic = image.topic(at.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
+        let topic = image.topic(at.topic_id).ok_or(at.unknown_topic())?;
         let partition = self.resolve(topic.partition(at.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?);
         match partition.leader {
             None => Err(ErrorCode::LeaderNotAvailable),

@@ -3,20 +3,24 @@
 
 use ouzel_broker::RunningBroker;
 use ouzel_protocol::kafka::{
-    AclCreation, AclFilter, AlterConfigsRequest, AlterConfigsResponse, AlterPartitionReassignmentsRequest,
-    AlterPartitionReassignmentsResponse, ApiKey, CreatableAssignment, CreatableConfig, CreatableTopic,
-    CreateAclsRequest, CreateAclsResponse, CreatePartitionsAssignment, CreatePartitionsRequest,
+    AclCreation, AclFilter, AlterClientQuotasRequest, AlterClientQuotasResponse, AlterConfigsRequest,
+    AlterConfigsResponse, AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ApiKey, CreatableAssignment, CreatableConfig,
+    CreatableTopic, CreateAclsRequest, CreateAclsResponse, CreatePartitionsAssignment, CreatePartitionsRequest,
     CreatePartitionsResponse, CreatePartitionsTopic, CreateTopicsRequest, CreateTopicsResponse, DeletableTopic,
     DeleteAclsRequest, DeleteAclsResponse, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse,
     DeleteRecordsTopic, DeleteTopicsRequest, DeleteTopicsResponse, DescribeAclsRequest, DescribeAclsResponse,
-    DescribeClusterRequest, DescribeClusterResponse, DescribeConfigsRequest, DescribeConfigsResponse,
-    DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeProducersRequest, DescribeProducersResponse,
-    DescribeQuorumRequest, DescribeQuorumResponse, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
-    ElectLeadersRequest, ElectLeadersResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
-    KafkaError, ListConfigResourcesRequest, ListConfigResourcesResponse, ListOffsetsPartition, ListOffsetsRequest,
-    ListOffsetsResponse, ListOffsetsTopic, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
-    MetadataRequest, MetadataResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
-    UnregisterBrokerRequest, UnregisterBrokerResponse, UpdateFeaturesRequest, UpdateFeaturesResponse, config_source,
+    DescribeClientQuotasRequest, DescribeClientQuotasResponse, DescribeClusterRequest, DescribeClusterResponse,
+    DescribeConfigsRequest, DescribeConfigsResponse, DescribeLogDirsRequest, DescribeLogDirsResponse,
+    DescribeProducersRequest, DescribeProducersResponse, DescribeQuorumRequest, DescribeQuorumResponse,
+    DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, DescribeUserScramCredentialsRequest,
+    DescribeUserScramCredentialsResponse, ElectLeadersRequest, ElectLeadersResponse, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse, KafkaError, ListConfigResourcesRequest, ListConfigResourcesResponse,
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic, ListPartitionReassignmentsRequest,
+    ListPartitionReassignmentsResponse, MetadataRequest, MetadataResponse, OffsetForLeaderEpochRequest,
+    OffsetForLeaderEpochResponse, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+    SaslHandshakeResponse, UnregisterBrokerRequest, UnregisterBrokerResponse, UpdateFeaturesRequest,
+    UpdateFeaturesResponse, config_source,
 };
 use ouzel_protocol::{Codec, TopicId};
 
@@ -248,6 +252,12 @@ fn every_offered_version_gets_a_response_in_that_version() {
         DescribeAclsRequest<'_> => DescribeAclsResponse<'_>;
         CreateAclsRequest<'_> => CreateAclsResponse<'_>;
         DeleteAclsRequest<'_> => DeleteAclsResponse<'_>;
+        SaslHandshakeRequest<'_> => SaslHandshakeResponse<'_>;
+        SaslAuthenticateRequest<'_> => SaslAuthenticateResponse<'_>;
+        DescribeClientQuotasRequest<'_> => DescribeClientQuotasResponse<'_>;
+        AlterClientQuotasRequest<'_> => AlterClientQuotasResponse<'_>;
+        DescribeUserScramCredentialsRequest<'_> => DescribeUserScramCredentialsResponse<'_>;
+        AlterUserScramCredentialsRequest<'_> => AlterUserScramCredentialsResponse<'_>;
         DescribeProducersRequest<'_> => DescribeProducersResponse<'_>;
         ListConfigResourcesRequest<'_> => ListConfigResourcesResponse<'_>;
         DescribeTopicPartitionsRequest<'_> => DescribeTopicPartitionsResponse<'_>;

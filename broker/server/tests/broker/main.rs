@@ -29,6 +29,8 @@ mod node_status;
 mod produce_fetch;
 mod restart;
 mod retention;
+mod secure_client;
+mod security;
 mod sizes;
 mod state_memory;
 mod topics;

@@ -92,7 +92,7 @@ fn unknown_apis_and_versions_end_their_connection() {
     let request = |key: i16, version: i16| {
         framed(&[&key.to_be_bytes()[..], &version.to_be_bytes(), &[0, 0, 0, 1, 255, 255], &[0; 32]].concat())
     };
-    for key in [-1, 4, 5, 6, 7, 17, 24, 36, 56, 9999, i16::MAX, i16::MIN] {
+    for key in [-1, 4, 5, 6, 7, 24, 25, 38, 56, 9999, i16::MAX, i16::MIN] {
         is_refused(&scene, &format!("api {key}"), &request(key, 0), false, &format!("api key {key} is not known"));
     }
     for &api in ApiKey::ALL.iter().filter(|api| **api != ApiKey::ApiVersions) {
@@ -245,7 +245,7 @@ fn other_protocols_end_their_connection() {
     let mut scene = Scene::start(patient());
     let hello = [0x16, 0x03, 0x01, 0x02, 0x00, 0x01, 0x00, 0x01, 0xfc, 0x03, 0x03];
     is_refused(&scene, "HTTP", b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", false, "exceeds");
-    is_refused(&scene, "TLS", &[&hello[..], &[0x5a; 600]].concat(), false, "exceeds");
+    is_refused(&scene, "TLS", &[&hello[..], &[0x5a; 600]].concat(), false, "the client speaks TLS");
     is_refused(&scene, "SSH", b"SSH-2.0-OpenSSH_9.6\r\n", false, "exceeds");
     is_refused(&scene, "a native fetch", &[28, 0, 0, 0, 4, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0], false, "exceeds");
     let mut noise = Sampler::new(1);

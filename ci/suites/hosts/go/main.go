@@ -25,6 +25,8 @@ import (
 
 type command struct {
 	Do, Topic, Codec, Profile, Acks, Name, Value, At, Dump string
+	Group                                                  string
+	Login                                                  login
 	Partitions, Count, Size, Replicas                      int
 	Partition                                              *int
 	Seed, Base, Offset, Timestamp                          int64
@@ -126,6 +128,14 @@ func done(c command) (any, error) {
 	switch c.Do {
 	case "hello":
 		return object{"name": "kafka-go", "version": version(), "codecs": []string{"gzip", "snappy", "lz4", "zstd"}}, nil
+	case "send_as":
+		return nil, sendAs(ctx, c)
+	case "fail_logins":
+		return nil, failLogins(c)
+	case "failed_logins":
+		return failedLogins.Swap(0), nil
+	case "read_as":
+		return readAs(ctx, c)
 	case "create":
 		config := kafka.TopicConfig{Topic: c.Topic, NumPartitions: c.Partitions, ReplicationFactor: c.Replicas}
 		for name, value := range c.Configs {

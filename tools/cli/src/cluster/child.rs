@@ -36,6 +36,7 @@ pub(super) struct ChildNode {
     pub(super) id: u32,
     /// The data directory. The log and the note of the first port are beside it.
     path: PathBuf,
+    token_file: Option<PathBuf>,
     first_port: u16,
     /// Occupies the first port, so that another trial takes other ports.
     _claim: TcpListener,
@@ -51,7 +52,7 @@ impl ChildNode {
     }
 
     /// Chooses the ports of a node. An existing node keeps its ports, because the others look for it there.
-    pub(super) fn new(directory: &Path, id: u32) -> Result<Self> {
+    pub(super) fn new(directory: &Path, id: u32, token_file: Option<PathBuf>) -> Result<Self> {
         let path = directory.join(format!("node-{id}"));
         let note = path.with_extension("port");
         let noted = fs::read_to_string(&note).ok().and_then(|text| text.trim().parse().ok());
@@ -69,7 +70,7 @@ impl ChildNode {
         let file = private::file_options().create(true).truncate(true).write(true).open(&note);
         file.and_then(|mut file| writeln!(file, "{first_port}"))
             .with_context(|| format!("cannot write {}", note.display()))?;
-        Ok(Self { id, path, first_port, _claim: claim, process: None, ended: None })
+        Ok(Self { id, path, token_file, first_port, _claim: claim, process: None, ended: None })
     }
 
     pub(super) fn address(&self, port: Port) -> String {
@@ -119,6 +120,9 @@ impl ChildNode {
             command.arg(flag).arg(self.address(port));
         }
         command.args(["--join", join, "--die-with", &std::process::id().to_string()]);
+        if let Some(path) = &self.token_file {
+            command.arg("--token-file").arg(path);
+        }
         // Settings in the environment are meant for a real broker.
         for (name, _) in std::env::vars_os() {
             if name.as_encoded_bytes().starts_with(b"OUZEL_") && name != "OUZEL_LOG" {

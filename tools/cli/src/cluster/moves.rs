@@ -79,7 +79,7 @@ pub(crate) fn remove(args: &DepartureArgs, json: bool) -> Result<()> {
 /// Runs `ouzel cluster balance`.
 pub(crate) fn balance(args: &BalanceArgs, json: bool) -> Result<()> {
     block_on(async {
-        let mut http = Http::new(&args.port.address()?);
+        let mut http = args.port.http()?;
         let request = json!({ "dry_run": args.dry_run }).to_string();
         let body = http.post(BALANCE, request.clone()).await?;
         let plan: Moves = parse(&body)?;
@@ -106,7 +106,7 @@ pub(crate) fn balance(args: &BalanceArgs, json: bool) -> Result<()> {
 
 /// Runs `ouzel cluster moves`.
 pub(crate) fn list(port: &AdminArgs, json: bool) -> Result<()> {
-    let body = block_on(async { Ok(Http::new(&port.address()?).get(MOVES).await?) })?;
+    let body = block_on(async { Ok(port.http()?.get(MOVES).await?) })?;
     if json {
         return print_json(&parse::<Value>(&body)?);
     }
@@ -123,7 +123,7 @@ pub(crate) fn list(port: &AdminArgs, json: bool) -> Result<()> {
 
 /// Runs `ouzel cluster upgrade`.
 pub(crate) fn upgrade(port: &AdminArgs, json: bool) -> Result<()> {
-    let post = async { Ok(Http::new(&port.address()?).post("/api/v1/cluster/upgrade", "{}".to_owned()).await?) };
+    let post = async { Ok(port.http()?.post("/api/v1/cluster/upgrade", "{}".to_owned()).await?) };
     let levels: Value = parse(&block_on(post)?)?;
     match (&levels["level_before"], &levels["level"]) {
         _ if json => print_json(&levels),
@@ -134,8 +134,7 @@ pub(crate) fn upgrade(port: &AdminArgs, json: bool) -> Result<()> {
 
 async fn depart(args: &DepartureArgs, way: &str, json: bool) -> Result<()> {
     let id = args.node;
-    let address = args.port.address()?;
-    let mut http = Http::new(&address);
+    let mut http = args.port.http()?;
     let before: Moves = parse(&http.get(MOVES).await?)?;
     let path = format!("/api/v1/cluster/nodes/{id}/departure");
     let body = http.post(&path, json!({ "departure": (!args.cancel).then_some(way) }).to_string()).await?;
@@ -144,8 +143,8 @@ async fn depart(args: &DepartureArgs, way: &str, json: bool) -> Result<()> {
         let own = parse::<Value>(&http.get("/api/v1/cluster").await?)?["nodes"][0]["id"] == id;
         let mut others =
             before.nodes.iter().filter(|node| own && node.id != id && node.live && node.departure.is_none());
-        let mut http =
-            others.find_map(|node| node.admin.as_deref()).filter(|_| way == "removal").map_or(http, Http::new);
+        let other = others.find_map(|node| node.admin.as_deref()).filter(|_| way == "removal");
+        let mut http = other.map(|other| http.at(other)).unwrap_or(http);
         let left = |now: &Moves| {
             let Some(node) = now.nodes.iter().find(|node| node.id == id) else { return Ok(None) };
             ensure!(node.departure.is_some(), "somebody has cancelled the departure of node {id}");

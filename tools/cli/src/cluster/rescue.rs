@@ -2,7 +2,6 @@
 //! leader. Runs on the CLI's main thread.
 
 use anyhow::{Result, ensure};
-use ouzel_bench::admin_port::Http;
 use ouzel_protocol::units::counted;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -32,7 +31,7 @@ struct Partition {
 /// Runs the command. Without `--accept-loss`, it only prints, and fails if there is anything to rescue.
 pub(crate) fn run(args: &RescueArgs, json: bool) -> Result<()> {
     let request = json!({ "accept_loss": args.accept_loss }).to_string();
-    let body = block_on(async { Ok(Http::new(&args.port.address()?).post("/api/v1/cluster/rescue", request).await?) })?;
+    let body = block_on(async { Ok(args.port.http()?.post("/api/v1/cluster/rescue", request).await?) })?;
     let rescue: Rescue = parse(&body)?;
     let is_needed = rescue.count > 0 || !rescue.replica_sets.is_empty();
     match is_needed {

@@ -2,7 +2,8 @@
 //! The nodes are ordinary brokers: this module only starts them and asks them as any client can.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::io::Write;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -11,6 +12,7 @@ use ouzel_bench::embedded::default_parent;
 use ouzel_client::{ErrorCode, NewTopic};
 use ouzel_protocol::units::counted;
 use ouzel_runtime::private;
+use ouzel_security::{Keyring, Token};
 use serde::Serialize;
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
@@ -18,12 +20,17 @@ use tokio::time::{sleep, timeout};
 
 use super::child::{ChildNode, Port};
 use super::replication::Replication;
-use crate::args::BrokerArgs;
 use crate::cluster_args::TryArgs;
-use crate::connect::{block_on, connect};
-use crate::output::{listed, print_json, print_line, table};
+use crate::connect::{admin_port, block_on, connect_to};
+use crate::login::LoginArgs;
+use crate::output::{listed, print_json, print_line, print_note, table};
+use crate::profile::{Target, export};
 
 const TOPIC: &str = "demo";
+/// The files of a secure cluster: its token, and the settings and the authority for kcat.
+const TOKEN_FILE: &str = "token";
+const KCAT_FILE: &str = "kcat.conf";
+const AUTHORITY_FILE: &str = "ca.pem";
 /// Most topics whose partitions are shown.
 const TOPIC_COUNT_MAX: usize = 5;
 /// Most partitions of one topic that are named in a row. More are only counted.
@@ -44,10 +51,12 @@ pub(crate) fn run(args: &TryArgs, json: bool) -> Result<()> {
         temporary = created.context("cannot create a temporary directory; choose one with --data-dir")?;
         temporary.path()
     };
+    let token_file = token_file(directory, args.secure)?;
+    let security = LoginArgs::of_token(token_file.clone()).security()?;
     let ids = (0..).take_while(|id| *id < args.nodes || ChildNode::exists(directory, *id));
-    let nodes = ids.map(|id| ChildNode::new(directory, id)).collect::<Result<Vec<_>>>()?;
-    let ports = nodes.iter().map(|node| Http::new(&node.address(Port::Admin))).collect();
-    let mut trial = Trial { args, directory, nodes, ports };
+    let nodes = ids.map(|id| ChildNode::new(directory, id, token_file.clone())).collect::<Result<Vec<_>>>()?;
+    let ports = nodes.iter().map(|node| admin_port(&node.address(Port::Admin), &security)).collect();
+    let mut trial = Trial { args, directory, token_file, nodes, ports };
     block_on(async {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
@@ -63,9 +72,25 @@ pub(crate) fn run(args: &TryArgs, json: bool) -> Result<()> {
     })
 }
 
+/// Returns the token file of a secure cluster. Creates it for a new cluster if `is_secure`.
+fn token_file(directory: &Path, is_secure: bool) -> Result<Option<PathBuf>> {
+    let path = std::path::absolute(directory.join(TOKEN_FILE))?;
+    if is_secure && !path.exists() {
+        ensure!(
+            !ChildNode::exists(directory, 0),
+            "the cluster in {} has no token; leave --secure out, or choose another --data-dir",
+            directory.display()
+        );
+        let written = ouzel_broker::write_token_file(&path, &Keyring::from(Token::generate()));
+        written.with_context(|| format!("cannot write {}", path.display()))?;
+    }
+    Ok(path.exists().then_some(path))
+}
+
 struct Trial<'a> {
     args: &'a TryArgs,
     directory: &'a Path,
+    token_file: Option<PathBuf>,
     nodes: Vec<ChildNode>,
     /// The admin ports. The first one is asked, until it does not respond.
     ports: Vec<Http>,
@@ -77,6 +102,7 @@ struct Report {
     kafka: String,
     native: String,
     data_dir: String,
+    token_file: Option<String>,
     whole: bool,
     summary: String,
     metadata_leader: Option<u32>,
@@ -105,6 +131,9 @@ impl Trial<'_> {
         self.until_whole().await?;
         self.create_topic().await?;
         self.until_whole().await?;
+        if let Some(token_file) = &self.token_file {
+            self.write_kcat_settings(token_file).await?;
+        }
         let begun = Instant::now();
         let mut shown = None;
         loop {
@@ -152,12 +181,32 @@ impl Trial<'_> {
     }
 
     async fn create_topic(&self) -> Result<()> {
-        let admin =
-            connect(&BrokerArgs { bootstrap: Some(self.addresses(Port::Native)), profile: None }).await?.admin();
+        let admin = connect_to(&self.target(Port::Native), None).await?.admin();
         match admin.create_topic(NewTopic::named(TOPIC).partitions(2 * self.args.nodes)).await {
             Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => Err(error.into()),
             _ => Ok(()),
         }
+    }
+
+    async fn write_kcat_settings(&self, token_file: &Path) -> Result<()> {
+        let authority_file = token_file.with_file_name(AUTHORITY_FILE);
+        let text = match export::for_kcat(self.target(Port::Kafka), authority_file).await {
+            Ok(text) => text,
+            // In a kept cluster, admin may have got another password.
+            Err(error) => {
+                print_note(&format!("warning: {KCAT_FILE} was not written: {error}"));
+                return Ok(());
+            }
+        };
+        let path = token_file.with_file_name(KCAT_FILE);
+        let file = private::file_options().create(true).truncate(true).write(true).open(&path);
+        file.and_then(|mut file| writeln!(file, "{text}")).with_context(|| format!("cannot write {}", path.display()))
+    }
+
+    /// Returns the nodes as a target. The login of the environment is meant for a real cluster.
+    fn target(&self, port: Port) -> Target {
+        let login = LoginArgs::of_token(self.token_file.clone());
+        Target { address: self.addresses(port), source: "the trial".to_owned(), login }
     }
 
     /// Returns the cluster as one node sees it; `None` if that node does not respond.
@@ -173,6 +222,7 @@ impl Trial<'_> {
             kafka: self.addresses(Port::Kafka),
             native: self.addresses(Port::Native),
             data_dir: self.directory.display().to_string(),
+            token_file: self.token_file.as_ref().map(|path| path.display().to_string()),
             whole: false,
             summary: "no node is up".to_owned(),
             metadata_leader: None,
@@ -194,19 +244,35 @@ impl Trial<'_> {
         let seconds = self.args.restart_seconds;
         let kill = nodes[1].pid.map_or_else(|| "PID".to_owned(), |pid| pid.to_string());
         let data = if self.args.data_dir.is_some() { "keeps" } else { "deletes" };
+        let (mut scheme, mut kcat, mut login, mut more) = ("http", String::new(), String::new(), String::new());
+        if let Some(token) = &self.token_file {
+            let settings = quoted(&token.with_file_name(KCAT_FILE));
+            (scheme, kcat) = ("https", format!(" -F {settings}"));
+            login = format!(" OUZEL_ADMIN={admin} OUZEL_TOKEN_FILE={}", quoted(token));
+            more = format!(
+                "
+  ouzel security status --admin {admin}
+  ouzel user create alice > alice.pass
+  ouzel acl add --user alice --preset producer --topic {TOPIC}
+  echo hello | ouzel produce {TOPIC} --user alice --password-file alice.pass
+
+The user of the console is admin, and its password is in {settings}.
+A browser warns of the certificate, unless it trusts {AUTHORITY_FILE} beside that file."
+            );
+        }
         format!(
             "The topic {TOPIC} has three copies. In another shell:
 
   export BROKERS={kafka}
-  seq 1000 | kcat -b $BROKERS -P -t {TOPIC}
-  kcat -b $BROKERS -C -t {TOPIC} -e -q | wc -l
+  seq 1000 | kcat{kcat} -b $BROKERS -P -t {TOPIC}
+  kcat{kcat} -b $BROKERS -C -t {TOPIC} -e -q | wc -l
 
-  export OUZEL_BOOTSTRAP={native}
+  export OUZEL_BOOTSTRAP={native}{login}
   ouzel topic describe {TOPIC}
-  ouzel cluster status --admin {admin}
+  ouzel cluster status --admin {admin}{more}
 
 Kill node 1 with `kill -9 {kill}`. It starts again after {seconds} s and catches up.
-The console is at http://{admin}/#/cluster
+The console is at {scheme}://{admin}/#/cluster
 Ctrl-C stops the nodes and {data} their data."
         )
     }
@@ -244,6 +310,13 @@ impl Report {
         });
         format!("{}\n{}", self.summary, table(&["node", "pid", "state", "leads"], &[0, 1], rows))
     }
+}
+
+/// Returns a path as one word of a shell.
+fn quoted(path: &Path) -> String {
+    let text = path.display().to_string();
+    let is_plain = text.chars().all(|char| char.is_alphanumeric() || "/._-".contains(char));
+    if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 async fn replication(port: &mut Http) -> Option<Replication> {

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use ouzel_bench::admin_port::Http;
 use ouzel_protocol::units::counted;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -69,7 +68,7 @@ pub(crate) fn run(args: &VerifyArgs, json: bool) -> Result<()> {
 
 /// Begins a verification, and returns its last report, also as JSON.
 async fn final_report(args: &VerifyArgs, json: bool) -> Result<(Report, Value)> {
-    let mut http = Http::new(&args.port.address()?);
+    let mut http = args.port.http()?;
     let mut body = http.post(PATH, json!({ "topic": args.topic, "repair": args.repair }).to_string()).await?;
     let begun = Instant::now();
     let mut shown = begun;

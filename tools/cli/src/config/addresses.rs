@@ -66,7 +66,7 @@ pub(super) fn peers(list: &str) -> Result<Vec<(String, u16)>, String> {
 }
 
 /// Splits a host from its port. An IPv6 address needs brackets only before a port.
-fn host_and_port(text: &str) -> Option<(&str, Option<u16>)> {
+pub(super) fn host_and_port(text: &str) -> Option<(&str, Option<u16>)> {
     if text.parse::<Ipv6Addr>().is_ok() {
         return Some((text, None));
     }

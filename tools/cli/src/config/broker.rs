@@ -20,7 +20,8 @@ impl EffectiveSettings {
         let (kafka, more_kafka) = self.listeners("kafka", ListenerProtocol::Kafka, &config)?;
         (config.native, config.kafka) = (native, Some(kafka));
         config.listeners = [more_kafka, more_native].concat();
-        config.admin = Some(self.resolve("admin", &self.value("admin").text)?);
+        config.security = self.security_config()?;
+        config.admin = Some(self.admin_address(&config)?);
         config.schema_registry = Some(self.value("schema.registry.url").text.clone()).filter(|url| url != "none");
         self.set_cluster(&mut config)?;
         config.cpus = self.cores("cpus");
@@ -62,6 +63,17 @@ impl EffectiveSettings {
         Ok(config)
     }
 
+    /// Returns the address of the admin listener. Its default is open to other hosts only if they must log in.
+    fn admin_address(&self, config: &BrokerConfig) -> Result<SocketAddr> {
+        let Value { text, source, .. } = self.value("admin");
+        let mut address = self.resolve("admin", text)?;
+        let demands_login = config.security.token.is_some() && !config.security.is_permissive;
+        if *source == DEFAULT && demands_login && config.advertises_to_others("admin") {
+            address.set_ip(Ipv4Addr::UNSPECIFIED.into());
+        }
+        Ok(address)
+    }
+
     /// Sets the sizes of memory and journal. `config` has the number of shards already.
     fn set_sizes(&self, config: &mut BrokerConfig) {
         let shards = config.shards;
@@ -76,7 +88,7 @@ impl EffectiveSettings {
     fn set_cluster(&self, config: &mut BrokerConfig) -> Result<()> {
         self.set_number("node.id", &mut config.node.0);
         let cluster = &mut config.cluster;
-        let Value { text, source } = self.value("join");
+        let Value { text, source, .. } = self.value("join");
         cluster.join = addresses::peers(text).expect("checked when it was read");
         if !cluster.join.is_empty() && self.value("node.id").source == DEFAULT {
             bail!(
@@ -104,12 +116,12 @@ impl EffectiveSettings {
 
     /// Returns the effective value of a setting on this host, such as the number behind `auto`.
     pub(crate) fn comes_to(&self, key: &str, config: &BrokerConfig) -> String {
-        let Value { text, source } = self.value(key);
+        let Value { text, source, .. } = self.value(key);
         if text != "auto" {
             // The default addresses of the listeners depend on `advertise`.
-            return match (key, config.kafka) {
-                ("native", _) if *source == DEFAULT => config.native.to_string(),
-                ("kafka", Some(kafka)) if *source == DEFAULT => kafka.to_string(),
+            return match (key, config.kafka, config.admin) {
+                ("native", ..) if *source == DEFAULT => config.native.to_string(),
+                ("kafka", Some(address), _) | ("admin", _, Some(address)) if *source == DEFAULT => address.to_string(),
                 _ => text.clone(),
             };
         }
@@ -117,6 +129,9 @@ impl EffectiveSettings {
             "advertise" => "the address that the client connected to".to_owned(),
             "peer" => config.cluster.peer.map_or_else(|| "none".to_owned(), |peer| peer.to_string()),
             "default.replication.factor" => "3 in a cluster of three nodes or more, else 1".to_owned(),
+            "security.mode" if config.security.token.is_some() => "enforcing".to_owned(),
+            "security.mode" => "open, for this host only".to_owned(),
+            "tls.key.file" => self.value("tls.cert.file").text.clone(),
             "shards" => config.shards.to_string(),
             "memory.bytes.max" => exact_bytes(config.memory_bytes_max),
             "journal.bytes.max" => exact_bytes(config.journal_bytes_max),
@@ -158,7 +173,7 @@ impl EffectiveSettings {
         protocol: ListenerProtocol,
         config: &BrokerConfig,
     ) -> Result<(SocketAddr, Vec<ListenerConfig>)> {
-        let Value { text, source } = self.value(key);
+        let Value { text, source, .. } = self.value(key);
         let mut first = None;
         let mut more = Vec::new();
         for (name, address) in addresses::named(text) {
@@ -298,7 +313,8 @@ mod tests {
             _ => None,
         });
         let most: Vec<(&str, String)> = most.collect();
-        let pairs: Vec<(&str, &str)> = most.iter().map(|(key, text)| (*key, text.as_str())).collect();
+        let mut pairs: Vec<(&str, &str)> = most.iter().map(|(key, text)| (*key, text.as_str())).collect();
+        pairs.push(("token.file", "token"));
         let config = load(&pairs).broker_config().expect("possible");
         assert_eq!(config.topic_defaults.partitions, 10_000);
         assert_eq!(config.groups.offsets_retention_ms, i32::MAX as u64 * 60_000);

@@ -33,7 +33,8 @@ fn parse(file_name: &str, text: &str) -> Result<Vec<Entry>> {
         let line = error.span().map_or(1, |span| line_of(text, span.start));
         // The line may come from Kafka's server.properties.
         let pair = text.lines().nth(line - 1).and_then(|line| line.split_once('='));
-        let hint = pair.and_then(|(key, _)| of_kafka(key.trim())).unwrap_or_default();
+        let unknown = pair.map(|(key, _)| key.trim()).filter(|key| super::Setting::find(key).is_none());
+        let hint = unknown.and_then(of_kafka).unwrap_or_default();
         anyhow!("{file_name}:{line} is not TOML: {}{hint}", error.message())
     })?;
     let mut entries = Vec::new();

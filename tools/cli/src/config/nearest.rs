@@ -29,15 +29,29 @@ const OF_KAFKA: &[(&str, &str, &str)] = &[
     ("log.roll.jitter.hours", "log.roll.jitter.ms", ", with a value like 2h"),
     ("max.connections", "connections.max", ""),
     ("max.connections.per.ip", "connections.per.source.max", ""),
+    ("ssl.client.auth", "tls.client.ca.file", ": with it, clients may log in with a certificate"),
+    ("ssl.keystore.certificate.chain", "tls.cert.file", ", with a file in PEM"),
+    ("ssl.keystore.key", "tls.key.file", ", with a file in PEM"),
+    ("ssl.keystore.location", "tls.cert.file", ", with a file in PEM"),
+    ("ssl.truststore.certificates", "tls.client.ca.file", ", with a file in PEM"),
+    ("ssl.truststore.location", "tls.client.ca.file", ", with a file in PEM"),
 ];
 
 /// Families of Kafka's settings that have no counterpart: parts of their names, and the reason.
 const NOT_NEEDED: &[(&[&str], &str)] = &[
+    (&["security.inter.broker.", "inter.broker.listener"], "nodes prove the token of `token.file` to each other"),
     (&["zookeeper.", "controller.", "process.roles", "inter.broker."], "nodes find each other with `peer` and `join`"),
     (&[".threads", ".fetchers"], "`shards` is the number of threads"),
     (&["transaction.", "share."], "this version has neither transactions nor share groups"),
     (&["replication.factor"], "internal topics get three replicas from three nodes on"),
-    (&["ssl.", "sasl.", "security.", "authorizer."], "this version has no encryption and no authentication"),
+    (&["ssl.keystore.", "ssl.truststore.", "ssl.key."], "certificates and keys are files in PEM, without a password"),
+    (&["kerberos", "delegation.token."], "this version has neither Kerberos nor delegation tokens"),
+    (&["jaas."], "users are created with `ouzel user create`"),
+    (&["allow.everyone."], "a request without an ACL is denied; `security.mode=permissive` only lists denials"),
+    (
+        &["ssl.", "sasl.", "security.protocol", "authorizer.", "principal.builder."],
+        "`token.file` turns on TLS, logins and ACLs on all listeners",
+    ),
     (&["socket."], "the kernel sizes the buffers of sockets, and `memory.bytes.max` limits requests"),
 ];
 

@@ -29,7 +29,8 @@ pub(crate) fn variable(setting: &Setting) -> String {
 /// Returns the unit or the form of a setting's values.
 pub(crate) fn unit(setting: &Setting) -> &'static str {
     match setting.kind {
-        Kind::Path => "path",
+        Kind::Path | Kind::File => "path",
+        Kind::Text { unit, .. } => unit,
         Kind::Address => "host:port",
         Kind::Listeners => "host:port, and for each further listener name=host:port",
         Kind::Peers => "host:port, separated by commas",
@@ -37,7 +38,7 @@ pub(crate) fn unit(setting: &Setting) -> &'static str {
         Kind::Number { unit, .. } => unit,
         Kind::Bytes { .. } => "bytes, like 65536, 64MiB or 1GiB",
         Kind::Cores => "numbers of cores, like 0,1",
-        Kind::Executor | Kind::Name => "name",
+        Kind::Executor | Kind::Name | Kind::Choice(_) => "name",
         Kind::Url => "URL",
         Kind::Switch => "switch",
         Kind::Topic(setting) => match setting.kind() {
@@ -54,6 +55,10 @@ pub(crate) fn unit(setting: &Setting) -> &'static str {
 pub(crate) fn range(setting: &Setting) -> String {
     let range = match setting.kind {
         Kind::Path => "a directory that can be created or written".to_owned(),
+        Kind::File if takes_auto(setting) => "a file that the broker can read".to_owned(),
+        Kind::File => "a file that the broker can read, or none".to_owned(),
+        Kind::Text { range, .. } => range.to_owned(),
+        Kind::Choice(words) => words.join(", "),
         Kind::Address | Kind::Listeners => {
             "a name or address of this host, port 0 to 65535; 0 picks a free one".to_owned()
         }
@@ -93,9 +98,13 @@ pub(crate) fn check(setting: &Setting, text: &str) -> Result<(), String> {
         return Ok(());
     }
     match setting.kind {
-        Kind::Path if text.is_empty() => Err("a path must not be empty".to_owned()),
+        Kind::Path | Kind::File if text.is_empty() => Err("a path must not be empty".to_owned()),
         Kind::Name if text.is_empty() => Err("a name must not be empty".to_owned()),
-        Kind::Path | Kind::Name | Kind::Url => Ok(()),
+        Kind::Text { range, .. } if text.trim().is_empty() => Err(format!("the value is empty: expected {range}")),
+        Kind::Choice(words) if !words.contains(&text) => {
+            Err(format!("`{text}` is invalid: expected {}", range(setting)))
+        }
+        Kind::Path | Kind::File | Kind::Name | Kind::Url | Kind::Text { .. } | Kind::Choice(_) => Ok(()),
         Kind::Peers => addresses::peers(text).map(drop),
         Kind::Address => addresses::check_address(text),
         Kind::Listeners => addresses::check_listeners(text),
@@ -148,8 +157,10 @@ mod tests {
     }
 
     #[test]
-    fn there_are_fewer_than_forty_settings_and_each_is_explained() {
-        assert!(SETTINGS.iter().filter(|setting| setting.scope != Scope::Topics).count() < 40);
+    fn there_are_fewer_than_forty_settings_and_a_dozen_for_security_and_each_is_explained() {
+        let of_brokers = SETTINGS.iter().filter(|setting| setting.scope != Scope::Topics);
+        let (of_security, others): (Vec<&Setting>, Vec<_>) = of_brokers.partition(|setting| setting.is_of_security());
+        assert!(others.len() < 40 && of_security.len() <= 12);
         for setting in SETTINGS.iter() {
             for words in [unit(setting), &range(setting), setting.explain, setting.why] {
                 assert!(!words.is_empty() && !words.ends_with('.'), "{}: {words}", setting.key);

@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use ouzel_broker_core::access::AccessChange;
 use ouzel_broker_core::{MetadataImage, Record, decode_entry};
 use ouzel_protocol::units::counted;
 use ouzel_storage::format::BLOCK;
@@ -195,6 +196,23 @@ fn describe(record: &Record) -> String {
         Record::NodeAltered { node, traits } => format!("node {node} altered: {traits:?}"),
         Record::NodeRemoved { node } => format!("node {node} removed"),
         Record::Moved(step) => step.to_string(),
+        Record::AccessAltered { change } => describe_access(change),
+    }
+}
+
+/// Describes a change of users, ACLs or quotas. Leaves out the keys of credentials.
+fn describe_access(change: &AccessChange) -> String {
+    match change {
+        AccessChange::Enforce => "security enforced".to_owned(),
+        AccessChange::SetCredentials { user, credentials } => {
+            format!("user {user}: {} set", counted(credentials.len(), "credential"))
+        }
+        AccessChange::DeleteCredentials { user, mechanisms } => {
+            format!("user {user}: {} deleted", counted(mechanisms.len(), "credential"))
+        }
+        AccessChange::AddAcl { acl } => format!("ACL added: {acl}"),
+        AccessChange::DeleteAcl { acl } => format!("ACL deleted: {acl}"),
+        AccessChange::SetQuotas { entity, rates } => format!("{} of {entity} changed", counted(rates.len(), "quota")),
     }
 }
 

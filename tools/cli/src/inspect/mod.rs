@@ -12,6 +12,7 @@ mod metadata;
 mod node_state;
 mod reserve;
 mod segment;
+mod token;
 
 use std::path::Path;
 
@@ -48,6 +49,7 @@ enum Kind {
     CleanMark,
     NodeState,
     Reserve,
+    Token,
 }
 
 /// Result of an inspection: tables for people, JSON for programs, and the findings.
@@ -104,6 +106,7 @@ fn inspect_settled(kind: Kind, path: &Path, verify: bool) -> Result<Inspection> 
 fn inspect(kind: Kind, path: &Path, verify: bool) -> Result<Inspection> {
     match kind {
         Kind::DataDir => data_dir::inspect(path, verify),
+        Kind::Token => token::inspect(path),
         Kind::JournalsDir => data_dir::inspect_journals(path, verify),
         Kind::JournalDir => journal::inspect_directory(path, verify),
         Kind::JournalFile => journal::inspect_file(path, verify),
@@ -143,6 +146,9 @@ fn kind_of(path: &Path) -> Result<Kind> {
     if reserve::is_reserve(path) {
         return Ok(Kind::Reserve);
     }
+    if token::NAMES.contains(&&*name) {
+        return Ok(Kind::Token);
+    }
     if let Some(mark) = SizeMark::parse(&name) {
         return Ok(Kind::SizeMark(mark));
     }
@@ -160,8 +166,8 @@ fn kind_of(path: &Path) -> Result<Kind> {
     ];
     kinds.into_iter().find(|(suffix, _)| name.ends_with(suffix)).map(|(_, kind)| kind).with_context(|| {
         format!(
-            "{} is not an ouzel file: expected a journal, checkpoint, segment, check, index, metadata log, node-state, clean-stop \
-             or reserve file",
+            "{} is not an ouzel file: expected a journal, checkpoint, segment, check, index, metadata log, node-state, \
+             clean-stop, reserve or token file",
             path.display()
         )
     })

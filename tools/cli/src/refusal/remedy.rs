@@ -2,6 +2,12 @@
 
 use ouzel_client::{ClientError, ErrorCode};
 
+/// The remedy for a command that has no login.
+pub(crate) const LOGIN_FLAGS: &str =
+    "log in with --token-file, with --profile, or with --user, --password-file and --ca-file";
+/// The command that a denial names. The broker's own message often has it already.
+const ACL_COMMAND: &str = "ouzel acl add";
+
 /// Returns the problem, its place and its remedy.
 pub(crate) fn explained(error: &ClientError) -> String {
     match error {
@@ -31,7 +37,19 @@ fn remedy(error: &ClientError) -> Option<&'static str> {
         ClientError::ConnectionLost { .. } | ClientError::Timeout { .. } | ClientError::Abandoned => {
             "check that the broker runs, and try again"
         }
+        ClientError::Tls { .. } | ClientError::Login { .. } => LOGIN_FLAGS,
         _ => match error.code()? {
+            ErrorCode::TopicAuthorizationFailed
+            | ErrorCode::GroupAuthorizationFailed
+            | ErrorCode::ClusterAuthorizationFailed
+            | ErrorCode::TransactionalIdAuthorizationFailed => {
+                if error.to_string().contains(ACL_COMMAND) {
+                    "or log in as another user with --login-user"
+                } else {
+                    "allow it with `ouzel acl add`, or log in as another user with --login-user"
+                }
+            }
+            ErrorCode::SecurityDisabled => "start the broker with --secure or --token-file",
             ErrorCode::TopicAlreadyExists => "choose another name, or add --if-not-exists",
             ErrorCode::InvalidPartitions => "give the wanted total with --partitions, which can only grow",
             ErrorCode::InvalidReplicationFactor => "leave --replication-factor out, or add nodes",

@@ -39,10 +39,18 @@ const HINTS: &[(&str, &str, &str)] = &[
     ("cluster status", BROKER_FLAGS, "--admin HOST:PORT"),
     ("cluster verify", BROKER_FLAGS, "--admin HOST:PORT"),
     ("top", BROKER_FLAGS, "--admin HOST:PORT"),
+    ("security", BROKER_FLAGS, "--admin HOST:PORT"),
+    ("user", "--password --new-password", "--new-password-file FILE, because others can read arguments"),
+    ("acl", "--allow-principal --principal", "--user USER"),
+    ("acl", "--deny-principal", "--user USER --deny"),
+    ("acl", "--producer --consumer", "--preset producer or --preset consumer"),
+    ("acl", "--resource-pattern-type", "--topic-prefix or --group-prefix"),
     ("serve", BROKER_FLAGS, "--join HOST:PORT to join a cluster"),
     ("serve", "--override", "--set KEY=VALUE"),
     ("", "--bootstrap-server --broker-list --brokers --zookeeper -X", "--bootstrap HOST:PORT"),
     ("", "--command-config --consumer.config --producer.config -F", "--profile NAME"),
+    ("", "--password --sasl-password", "--password-file FILE or OUZEL_PASSWORD, because others can read arguments"),
+    ("", "--token", "--token-file FILE, because others can read arguments"),
     ("", "consume -C", "`ouzel consume TOPIC`"),
     ("", "produce -P", "`ouzel produce TOPIC`"),
     ("", "-L", "`ouzel topic list` or `ouzel cluster status`"),
@@ -126,7 +134,7 @@ mod tests {
     #[test]
     fn a_refused_command_line_is_one_line_that_names_its_help() {
         for (text, expected) in [
-            ("topic create orders --bogus", "found; see `ouzel topic create --help`"),
+            ("topic create orders --xyzzy", "found; see `ouzel topic create --help`"),
             ("topic create orders --partitions 0", "expected 1 to 10000; see `ouzel topic create --help`"),
             ("topic alter orders --partitions -1", "expected 1 to 10000"),
             ("topic list --brokers a:1", "use --bootstrap"),

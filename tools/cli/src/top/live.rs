@@ -29,17 +29,17 @@ enum Update {
 }
 
 /// Shows the broker until the user quits. An unreachable broker is no error.
-pub(super) fn run(address: &str, interval: Duration) -> Result<()> {
+pub(super) fn run(address: &str, sampler: Sampler, interval: Duration) -> Result<()> {
     let mut screen = Screen::enter()?;
-    block_on(follow(&mut screen, View::new(address), interval))
+    block_on(follow(&mut screen, View::new(address), sampler, interval))
 }
 
-async fn follow(screen: &mut Screen, mut view: View, interval: Duration) -> Result<()> {
+async fn follow(screen: &mut Screen, mut view: View, sampler: Sampler, interval: Duration) -> Result<()> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut hang_up = signal(SignalKind::hangup())?;
     let (wants_connections, wanted) = watch::channel(false);
-    let mut updates = ask(Sampler::new(&view.address), interval, wanted);
+    let mut updates = ask(sampler, interval, wanted);
     let mut keys = read_keys()?;
     loop {
         screen.show(&mut view)?;

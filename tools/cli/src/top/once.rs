@@ -15,9 +15,8 @@ use crate::connect::block_on;
 use crate::output::{print_json, print_line, table};
 
 /// Takes two samples, `interval` apart, and prints the numbers of the second one with the rates between both.
-pub(super) fn run(address: &str, interval: Duration, is_json: bool) -> Result<()> {
+pub(super) fn run(mut sampler: Sampler, interval: Duration, is_json: bool) -> Result<()> {
     let picture = block_on(async {
-        let mut sampler = Sampler::new(address);
         let before = sampler.sample().await?;
         tokio::time::sleep(interval).await;
         let mut picture = rates::picture(Some(&before), &sampler.sample().await?);

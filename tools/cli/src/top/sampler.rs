@@ -61,9 +61,8 @@ pub(super) struct Sampler {
 }
 
 impl Sampler {
-    /// Returns a sampler for the admin port at `address`.
-    pub(super) fn new(address: &str) -> Sampler {
-        Sampler { http: Http::new(address) }
+    pub(super) fn new(http: Http) -> Sampler {
+        Sampler { http }
     }
 
     /// Returns a sample of everything but the connections, of which there may be many. After an error, the next call

@@ -34,7 +34,7 @@ fn a_missing_directory_is_measured_in_its_nearest_ancestor_and_not_created() {
     for check in ["file system", "direct I/O", "flush time", "honest flush", "free space", "kernel", "io_uring"] {
         assert_ne!(finding(&report, check)["state"], "blocking");
     }
-    for check in ["privacy", "lockable memory", "open files", "cores", "clock"] {
+    for check in ["privacy", "security", "lockable memory", "open files", "cores", "clock"] {
         finding(&report, check);
     }
     assert!(report["measured"]["commits"].as_u64().expect("a count") > 0);

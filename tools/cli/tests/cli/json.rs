@@ -5,6 +5,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::common::{Broker, RunningCommand, SMALL, commands, directory, run, run_with_input, stderr_of, stdout_of};
+use crate::security::SECURE_COMMANDS;
 
 fn object(line: &str) -> Value {
     let value: Value = serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
@@ -53,6 +54,12 @@ fn runs(Target { bootstrap, admin, data_dir }: &Target<'_>, scratch: &str) -> Ve
         of("bench e2e", &["--records", "100"], &ask),
         of("bench hold", &["--kind", "idle", "--connections", "1", "--seconds", "0.1"], &ask),
         of("bench verify", &["--rounds", "1", "--shards", "1", "--data-dir", scratch], &[]),
+        of("quota set", &["--client-id", "slow", "--produce", "1MiB"], &ask),
+        of("quota list", &[], &ask),
+        of("quota delete", &["--client-id", "slow"], &ask),
+        of("security status", &["--admin", admin], &[]),
+        of("token create", &[], &[]),
+        of("profile export", &["--for", "java", "--admin", admin], &ask),
         of("profile list", &[], &[]),
         of("inspect", &[data_dir], &[]),
         of("config", &[], &apart),
@@ -78,6 +85,7 @@ fn run_every_command(target: &Target<'_>, flags: &[&str]) -> Vec<(&'static str, 
         "cluster remove",
         "cluster recover",
     ]);
+    tried.extend(SECURE_COMMANDS.map(|(name, _)| name));
     tried.sort_unstable();
     let all: Vec<String> = commands().iter().map(|words| words.join(" ")).collect();
     let is_leaf = |name: &&String| !all.iter().any(|other| other.starts_with(&format!("{name} ")));

@@ -15,6 +15,7 @@ mod produce;
 mod refusals;
 mod retries;
 mod round_trip;
+mod security;
 mod stop;
 mod tables;
 mod top;

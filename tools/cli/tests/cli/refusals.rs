@@ -63,6 +63,18 @@ fn unknown_configuration_is_refused_in_every_source() {
 }
 
 #[test]
+fn a_listener_for_other_hosts_needs_a_token_or_consent() {
+    let directory = directory();
+    let flags = ["--advertise", "broker.example", "--data-dir", directory.path().to_str().expect("path")];
+    for command in ["serve", "config"] {
+        assert_refused(&run(&[&[command][..], &flags].concat()), &["other hosts", "--secure", "--insecure"]);
+    }
+    for consent in ["--secure", "--insecure"] {
+        assert!(run(&[&["config", consent][..], &flags].concat()).status.success(), "{consent}");
+    }
+}
+
+#[test]
 fn an_unreachable_broker_is_named() {
     // Port 1 is privileged and nobody listens there.
     for words in [&["topic", "list"][..], &["produce", "orders"], &["consume", "orders"], &["bench", "produce"]] {

@@ -87,7 +87,7 @@ pub(super) fn batch(bytes: &[u8]) -> bool {
         assert_eq!(header, decoded.header());
     }
     let records: Result<Vec<_>, BatchError> = decoded.records().collect();
-    let walked =
+    let walked: usize =
         bounded(Heap::NONE, bytes.len(), || decoded.records().take(1 << 20).map(|r| usize::from(r.is_ok())).sum());
     if produced.is_ok() {
         let timestamps = records.as_ref().ok().map(|records| records.iter().map(|record| record.timestamp).max());

@@ -91,6 +91,7 @@ fn called(call: &Call) -> Result<Labels, String> {
             "rate" | "irate" | "increase" | "delta" | "deriv" | "max_over_time" | "min_over_time" | "avg_over_time",
             [labels],
         ) => Ok(labels.clone()),
+        ("time", []) => Ok(Labels::new()),
         ("histogram_quantile", [_, labels]) => {
             check_names(["le"], labels)?;
             Ok(labels - &Labels::from(["le".to_owned()]))

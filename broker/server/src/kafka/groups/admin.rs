@@ -2,31 +2,30 @@
 //! coordinator, a list by every shard.
 
 use ouzel_broker_core::MetadataImage;
+use ouzel_broker_core::access::Resource;
 use ouzel_groups::{GroupCoordinator, GroupDescription, InstanceId, Response};
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{
-    AUTHORIZED_OPERATIONS_NONE, DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroup, DescribeGroupsRequest,
-    DescribeGroupsResponse, DescribedGroup, DescribedMember, KafkaError, ListGroupsRequest, ListGroupsResponse,
-    ListedGroup,
+    DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroup, DescribeGroupsRequest, DescribeGroupsResponse,
+    DescribedGroup, DescribedMember, KafkaError, ListGroupsRequest, ListGroupsResponse, ListedGroup,
 };
 
 use super::read_group;
 use crate::groups::errors::{self, CoordinatorError};
 use crate::groups::{at_coordinator, list as list_groups, offsets_topic};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::over_budget::refuse;
+use crate::kafka::metadata;
+use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::limits::RESPONSE_COPY_COUNT;
 use crate::shard::work_memory::{OverBudget, fitted};
 
 /// First version in which a missing group is an error (KIP-1043). Earlier versions describe the group as dead.
 const NOT_FOUND_FROM: i16 = 6;
-/// Operations that every client may do with a group, as bits of Kafka's `AclOperation`: read (3), delete (6), describe
-/// (8), and describe (10) and alter (11) its configurations.
-pub(super) const GROUP_OPERATIONS: i32 = 0b1101_0100_1000;
 /// Work memory of one described member without its strings and partitions, in bytes.
 pub(super) const MEMBER_BYTES: usize = 768;
 
-pub(super) async fn describe(
+pub(in crate::kafka) async fn describe(
     connection: &KafkaConnection,
     request: &KafkaRequest,
     mut ticket: Ticket,
@@ -38,10 +37,11 @@ pub(super) async fn describe(
             Ok(found) => found,
             Err(error) => return refuse(connection, request, ticket, error).await,
         };
-    let operations = if body.include_authorized_operations { GROUP_OPERATIONS } else { AUTHORIZED_OPERATIONS_NONE };
     let messages: Vec<String> = body.groups.iter().map(|group_id| format!("Group {group_id} not found.")).collect();
     let groups = body.groups.iter().zip(&found).zip(&messages).map(|((group_id, found), message)| {
-        let blank = DescribedGroup { group_id, authorized_operations: operations, ..DescribedGroup::default() };
+        let is_requested = body.include_authorized_operations && found.is_ok();
+        let authorized_operations = metadata::operations(connection, Resource::group(group_id), is_requested);
+        let blank = DescribedGroup { group_id, authorized_operations, ..DescribedGroup::default() };
         match found {
             Ok(Some(group)) => described(group, blank),
             Ok(None) if request.version >= NOT_FOUND_FROM => DescribedGroup {
@@ -51,7 +51,7 @@ pub(super) async fn describe(
                 ..blank
             },
             Ok(None) => DescribedGroup { group_state: "Dead", ..blank },
-            Err(error) => DescribedGroup { error_code: errors::of_unavailable(*error), ..blank },
+            Err(error) => DescribedGroup { error_code: *error, ..blank },
         }
     });
     let response = DescribeGroupsResponse { groups: groups.collect(), ..DescribeGroupsResponse::default() };
@@ -66,9 +66,13 @@ pub(super) async fn describe_each<'a, R: Send + 'static>(
     group_ids: impl Iterator<Item = &'a str>,
     describe: fn(&GroupCoordinator, &str) -> Option<R>,
     work_bytes: fn(&MetadataImage, &R) -> usize,
-) -> Result<Vec<Result<Option<R>, CoordinatorError>>, OverBudget> {
+) -> Result<Vec<Result<Option<R>, KafkaError>>, OverBudget> {
     let mut found = Vec::new();
     for group_id in group_ids {
+        if connection.gate.authorizer().check(Operation::Describe, Resource::group(group_id)).is_err() {
+            found.push(Err(KafkaError::GROUP_AUTHORIZATION_FAILED));
+            continue;
+        }
         let responded = read_group(connection, ticket, group_id, move |groups, image, group_id, room| {
             let group = describe(groups, group_id);
             let bytes = group.as_ref().map_or(0, |group| work_bytes(image, group));
@@ -77,7 +81,7 @@ pub(super) async fn describe_each<'a, R: Send + 'static>(
         found.push(match responded.await? {
             // Without `__consumer_offsets` there is no group at all.
             Err(CoordinatorError::NotHere) if offsets_topic(&connection.state).is_none() => Ok(None),
-            responded => responded,
+            responded => responded.map_err(errors::of_unavailable),
         });
     }
     Ok(found)
@@ -114,16 +118,25 @@ fn described<'a>(group: &'a GroupDescription, blank: DescribedGroup<'a>) -> Desc
     }
 }
 
-pub(super) async fn list(connection: &KafkaConnection, request: &KafkaRequest, mut ticket: Ticket) -> HandlerResult {
+pub(in crate::kafka) async fn list(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    mut ticket: Ticket,
+) -> HandlerResult {
     let body: ListGroupsRequest<'_> = request.message()?;
     let owned = |filter: Vec<&str>| filter.into_iter().map(str::to_owned).collect::<Vec<_>>();
     let states = owned(body.states_filter.iter().collect());
     let kinds = owned(body.types_filter.iter().collect());
     let ask = |room| list_groups(&connection.groups, &states, &kinds, room);
-    let (listed, failed) = match connection.state.work.fit(&mut ticket.resources.work, ask).await {
+    let (mut listed, failed) = match connection.state.work.fit(&mut ticket.resources.work, ask).await {
         Ok(found) => found,
         Err(error) => return refuse(connection, request, ticket, error).await,
     };
+    if !connection.gate.authorizer().allows(Operation::Describe, Resource::CLUSTER) {
+        listed.retain(|group| {
+            connection.gate.authorizer().allows(Operation::Describe, Resource::group(group.group_id.as_str()))
+        });
+    }
     let error_code = failed.map_or(KafkaError::NONE, errors::of_unavailable);
     let groups = listed.iter().map(|group| ListedGroup {
         group_id: group.group_id.as_str(),
@@ -137,10 +150,22 @@ pub(super) async fn list(connection: &KafkaConnection, request: &KafkaRequest, m
     )
 }
 
-pub(super) async fn delete(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(in crate::kafka) async fn delete(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    ticket: Ticket,
+) -> HandlerResult {
     let body: DeleteGroupsRequest<'_> = request.message()?;
     let mut results = Vec::with_capacity(body.groups_names.len());
     for group_id in &body.groups_names {
+        if connection.gate.authorizer().check(Operation::Delete, Resource::group(group_id)).is_err() {
+            results.push(DeletedGroup {
+                group_id,
+                error_code: KafkaError::GROUP_AUTHORIZATION_FAILED,
+                error_message: None,
+            });
+            continue;
+        }
         let id = group_id.to_owned();
         let responded = at_coordinator(&connection.groups, ticket.hold(), group_id, async move |coordinator| {
             coordinator.ask(|groups, _, waiter| groups.delete_group(waiter, &id)).await

@@ -1,14 +1,17 @@
 //! OffsetCommit, OffsetFetch and OffsetDelete: the committed offsets of groups. Owns the step between the messages and
 //! a group's offsets; the metadata decides whether a topic exists.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
+use ouzel_broker_core::access::Resource;
 use ouzel_broker_core::{MetadataImage, Topic};
 use ouzel_groups::{
     Caller, CommitPartition, CommitTopic, CommittedOffset, DeleteTopicOffsets, Generation, GroupCoordinator,
     GroupError, OffsetCommitRequest as CommitRequest, Response, TopicOutcomes,
 };
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::crc::crc32c;
 use ouzel_protocol::kafka::{
     Array, KafkaError, OffsetCommitPartition, OffsetCommitPartitionResponse, OffsetCommitRequest, OffsetCommitResponse,
@@ -24,9 +27,11 @@ use crate::change_log::Requester;
 use crate::groups::errors;
 use crate::groups::{CoordinatorRef, offsets_topic};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::over_budget::refuse;
+use crate::kafka::names;
+use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::limits::TEXT_COPY_COUNT;
+use crate::partition_requests::DENIED_TOPIC;
 use crate::shard::work_memory::OverBudget;
 use crate::wire_protocol::TopicNaming;
 
@@ -51,6 +56,29 @@ fn topic_of<'i>(image: &'i MetadataImage, topics_by: TopicNaming, name: &str, to
     topic.map(|topic| &**topic)
 }
 
+/// The topics of a request that its client may not read, as the request names them.
+struct DeniedTopics(BTreeSet<(String, TopicId)>);
+
+impl DeniedTopics {
+    fn among<'a>(connection: &KafkaConnection, topics: impl Iterator<Item = (&'a str, TopicId)>) -> Self {
+        let denied = topics.filter(|(name, topic_id)| is_denied(connection, Operation::Read, name, *topic_id));
+        Self(denied.map(|(name, topic_id)| (name.to_owned(), topic_id)).collect())
+    }
+
+    fn error(&self, name: &str, topic_id: TopicId) -> Option<KafkaError> {
+        (!self.0.is_empty() && self.0.contains(&(name.to_owned(), topic_id)))
+            .then_some(KafkaError::TOPIC_AUTHORIZATION_FAILED)
+    }
+}
+
+/// Checks an operation on a topic that a request names by its id, or by its name if the id is 0.
+fn is_denied(connection: &KafkaConnection, operation: Operation, name: &str, topic_id: TopicId) -> bool {
+    if topic_id == TopicId(0) {
+        return names::topic_id(connection, operation, name) == DENIED_TOPIC;
+    }
+    connection.gate.check_topic(operation, topic_id).is_err()
+}
+
 fn unknown_topic(topics_by: TopicNaming) -> KafkaError {
     match topics_by {
         TopicNaming::Name => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
@@ -58,12 +86,17 @@ fn unknown_topic(topics_by: TopicNaming) -> KafkaError {
     }
 }
 
-pub(super) async fn commit(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(in crate::kafka) async fn commit(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    ticket: Ticket,
+) -> HandlerResult {
     let body: OffsetCommitRequest<'_> = request.message()?;
     let refused = |frame: &Frame, error| commit_response(frame, |_, _| Some(error), &[]);
+    let denied = DeniedTopics::among(connection, body.topics.iter().map(|topic| (topic.name, topic.topic_id)));
     let checksum = crc32c(body.group_id.as_bytes());
     if !body.member_id.is_empty() || connection.reset_groups.borrow().contains(&checksum) {
-        let work = |coordinator, frame| commit_here(coordinator, frame, |_| {});
+        let work = |coordinator, frame| commit_here(coordinator, frame, denied, |_| {});
         return at_group(connection, request, ticket, body.group_id, true, work, refused).await;
     }
     // A commit from outside of a group is a reset. Consumers that assign partitions to themselves send the same request
@@ -78,7 +111,7 @@ pub(super) async fn commit(connection: &KafkaConnection, request: &KafkaRequest,
             let _ = logged.send(());
         }
     };
-    let work = |coordinator, frame| commit_here(coordinator, frame, log);
+    let work = |coordinator, frame| commit_here(coordinator, frame, denied, log);
     at_group(connection, request, ticket, body.group_id, true, work, refused).await?;
     if is_logged.now_or_never().is_some_and(|sent| sent.is_ok()) {
         let mut groups = connection.reset_groups.borrow_mut();
@@ -99,13 +132,15 @@ fn changed_topics(outcomes: &[TopicOutcomes]) -> Option<String> {
 async fn commit_here(
     coordinator: CoordinatorRef,
     frame: Arc<Frame>,
+    denied: DeniedTopics,
     committed: impl FnOnce(&[TopicOutcomes]),
 ) -> EncodeResult {
     let request: OffsetCommitRequest<'_> = frame.message()?;
     let image = coordinator.state().topics.image();
     let topics_by = TopicNaming::of(frame.version, IDS_FROM);
     let error_of = |topic: &OffsetCommitTopic<'_>, partition: &OffsetCommitPartition<'_>| {
-        commit_error(topic_of(&image, topics_by, topic.name, topic.topic_id), topics_by, partition)
+        let known = topic_of(&image, topics_by, topic.name, topic.topic_id);
+        denied.error(topic.name, topic.topic_id).or_else(|| commit_error(known, topics_by, partition))
     };
     let topics = request.topics.iter().map(|topic| {
         let known = topic_of(&image, topics_by, topic.name, topic.topic_id);
@@ -144,7 +179,7 @@ async fn commit_here(
         Ok(other) => unreachable!("a commit got the response {other:?}"),
         Err(error) => errors::of_unavailable(error),
     };
-    commit_response(&frame, |_, _| Some(error), &[])
+    commit_response(&frame, |topic, _| denied.error(topic.name, topic.topic_id).or(Some(error)), &[])
 }
 
 /// Returns the error of a partition that is refused before the group sees it.
@@ -219,7 +254,11 @@ struct RequestedTopic {
 /// The member that fetches offsets, and its epoch. Only members of groups whose broker assigns partitions send them.
 type MemberIdentity = (Option<String>, Generation);
 
-pub(super) async fn fetch(connection: &KafkaConnection, request: &KafkaRequest, mut ticket: Ticket) -> HandlerResult {
+pub(in crate::kafka) async fn fetch(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    mut ticket: Ticket,
+) -> HandlerResult {
     let body: OffsetFetchRequest<'_> = request.message()?;
     let topics_by = TopicNaming::of(request.version, IDS_FROM);
     if request.version < SEVERAL_FROM {
@@ -268,8 +307,35 @@ fn requested_topics(topics: Option<&Array<'_, OffsetFetchTopic<'_>>>) -> Request
     topics.map(|topics| topics.iter().map(topic).collect())
 }
 
-/// Returns the offsets of one group as [`outcome`] does, and claims their work memory.
+/// Returns the offsets of one group as [`read_offsets`] does, as far as the client may see them.
 async fn fetch_group(
+    connection: &KafkaConnection,
+    ticket: &mut Ticket,
+    group_id: &str,
+    member: MemberIdentity,
+    topics_by: TopicNaming,
+    requested: RequestedTopics,
+) -> Result<(Vec<FetchedTopic>, KafkaError), OverBudget> {
+    if connection.gate.authorizer().check(Operation::Describe, Resource::group(group_id)).is_err() {
+        return Ok(outcome(Err(KafkaError::GROUP_AUTHORIZATION_FAILED), &requested));
+    }
+    let is_for_all = requested.is_none();
+    let (mut topics, error) = read_offsets(connection, ticket, group_id, member, topics_by, requested).await?;
+    if is_for_all {
+        topics.retain(|topic| connection.gate.authorizer().sees_topic(&topic.name));
+        return Ok((topics, error));
+    }
+    for topic in
+        topics.iter_mut().filter(|topic| is_denied(connection, Operation::Describe, &topic.name, topic.topic_id))
+    {
+        topic.error = KafkaError::TOPIC_AUTHORIZATION_FAILED;
+        topic.partitions.iter_mut().for_each(|(_, commit)| *commit = None);
+    }
+    Ok((topics, error))
+}
+
+/// Returns the offsets of one group as [`outcome`] does, and claims their work memory.
+async fn read_offsets(
     connection: &KafkaConnection,
     ticket: &mut Ticket,
     group_id: &str,
@@ -406,24 +472,36 @@ fn partition_response(
     }
 }
 
-pub(super) async fn delete(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(in crate::kafka) async fn delete(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    ticket: Ticket,
+) -> HandlerResult {
     let body: OffsetDeleteRequest<'_> = request.message()?;
     if offsets_topic(&connection.state).is_none() {
         let error_code = KafkaError::GROUP_ID_NOT_FOUND;
         return ticket.respond(connection, &OffsetDeleteResponse { error_code, ..OffsetDeleteResponse::default() });
     }
     let requester = request.requester(connection);
-    let work = |coordinator, frame| delete_here(coordinator, frame, requester);
+    let denied = DeniedTopics::among(connection, body.topics.iter().map(|topic| (topic.name, TopicId(0))));
+    let work = |coordinator, frame| delete_here(coordinator, frame, denied, requester);
     at_group(connection, request, ticket, body.group_id, false, work, delete_refused).await
 }
 
-async fn delete_here(coordinator: CoordinatorRef, frame: Arc<Frame>, requester: Requester) -> EncodeResult {
+async fn delete_here(
+    coordinator: CoordinatorRef,
+    frame: Arc<Frame>,
+    denied: DeniedTopics,
+    requester: Requester,
+) -> EncodeResult {
     let request: OffsetDeleteRequest<'_> = frame.message()?;
     // A negative index is invalid. It becomes the largest index, which has no offset.
     let number = |index: i32| PartitionIndex(u32::try_from(index).unwrap_or(u32::MAX));
+    let is_allowed = |name| denied.error(name, TopicId(0)).is_none();
     let topics: Vec<DeleteTopicOffsets<'_>> = request
         .topics
         .iter()
+        .filter(|topic| is_allowed(topic.name))
         .map(|topic| DeleteTopicOffsets {
             topic: topic.name,
             partitions: topic.partitions.iter().map(|partition| number(partition.partition_index)).collect(),
@@ -440,22 +518,21 @@ async fn delete_here(coordinator: CoordinatorRef, frame: Arc<Frame>, requester: 
         requester.log(format_args!("delete offsets of group {} in {topics}", request.group_id));
     }
     let image = coordinator.state().topics.image();
-    let topics = request.topics.iter().zip(&outcomes).map(|(topic, outcomes)| {
+    let mut outcomes = outcomes.iter();
+    let topics = request.topics.iter().map(|topic| {
         let is_known =
             |index| image.topic_named(topic.name).is_some_and(|known| known.partition(number(index)).is_some());
-        let partitions = topic.partitions.iter().zip(&outcomes.partitions);
-        OffsetDeleteTopicResponse {
-            name: topic.name,
-            partitions: partitions
-                .map(|(partition, outcome)| OffsetDeletePartitionResponse {
-                    partition_index: partition.partition_index,
-                    error_code: match &outcome.outcome {
-                        Ok(()) if !is_known(partition.partition_index) => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
-                        outcome => outcome.as_ref().err().map_or(KafkaError::NONE, errors::of_group),
-                    },
-                })
-                .collect(),
-        }
+        let of_topic = is_allowed(topic.name).then(|| outcomes.next()).flatten();
+        let partitions =
+            topic.partitions.iter().enumerate().map(|(position, partition)| OffsetDeletePartitionResponse {
+                partition_index: partition.partition_index,
+                error_code: match of_topic.map(|of_topic| &of_topic.partitions[position].outcome) {
+                    None => KafkaError::TOPIC_AUTHORIZATION_FAILED,
+                    Some(Ok(())) if !is_known(partition.partition_index) => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
+                    Some(outcome) => outcome.as_ref().err().map_or(KafkaError::NONE, errors::of_group),
+                },
+            });
+        OffsetDeleteTopicResponse { name: topic.name, partitions: partitions.collect() }
     });
     frame.response(&OffsetDeleteResponse { topics: topics.collect(), ..OffsetDeleteResponse::default() })
 }

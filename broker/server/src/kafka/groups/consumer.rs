@@ -4,36 +4,66 @@
 use std::sync::Arc;
 
 use ouzel_broker_core::MetadataImage;
+use ouzel_broker_core::access::Resource;
 use ouzel_groups::{
     ConsumerGroupDescription, ConsumerMemberDescription, Effects, GroupCoordinator, GroupError, HeartbeatCaller,
-    HeartbeatOutcome, InstanceId, PartitionSet, Response, TopicName,
+    HeartbeatOutcome, InstanceId, PartitionSet, Response, SubscriptionPattern, TopicName,
 };
 use ouzel_protocol::MemberEpoch;
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{
-    AUTHORIZED_OPERATIONS_NONE, ConsumerGroup, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
-    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, ConsumerGroupMember, KafkaError, MemberAssignment,
-    MemberTopic, NamedAssignment, NamedMemberTopic,
+    ConsumerGroup, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResponse, ConsumerGroupMember, KafkaError, MemberAssignment, MemberTopic, NamedAssignment,
+    NamedMemberTopic,
 };
 
-use super::admin::{GROUP_OPERATIONS, MEMBER_BYTES, describe_each};
+use super::admin::{MEMBER_BYTES, describe_each};
 use super::{EncodeResult, Frame, at_group};
 use crate::groups::errors::{self};
 use crate::groups::{CoordinatorRef, heartbeat_interval_ms, numbers};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::over_budget::refuse;
+use crate::kafka::metadata;
+use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::limits::RESPONSE_COPY_COUNT;
+use crate::security::authorizer::Denial;
 
 /// First version in which members generate their own ids (KIP-1082).
 const MAKES_ITS_ID_FROM: i16 = 1;
 /// Type of a member that uses this protocol. Members with the classic protocol have type 0.
 const MEMBER_OF_CONSUMER: i8 = 1;
 
-pub(super) async fn heartbeat(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(in crate::kafka) async fn heartbeat(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    ticket: Ticket,
+) -> HandlerResult {
     let body: ConsumerGroupHeartbeatRequest<'_> = request.message()?;
+    if let Err(Denial { message, .. }) = authorize_subscription(connection, &body) {
+        let error_code = KafkaError::TOPIC_AUTHORIZATION_FAILED;
+        let response =
+            ConsumerGroupHeartbeatResponse { error_code, error_message: Some(&message), ..Default::default() };
+        return ticket.respond(connection, &response);
+    }
     let refused = |frame: &Frame, error| refused(frame, error, None);
     let joins = body.member_epoch == MemberEpoch::JOIN.0;
     at_group(connection, request, ticket, body.group_id, joins, heartbeat_here, refused).await
+}
+
+/// Checks that the client may describe each topic that it subscribes to. Kafka leaves the other topics out of a
+/// pattern. Here the members of a group share the matches of a pattern, so the client must be able to describe all
+/// possible ones.
+fn authorize_subscription(
+    connection: &KafkaConnection,
+    request: &ConsumerGroupHeartbeatRequest<'_>,
+) -> Result<(), Denial> {
+    let authorizer = connection.gate.authorizer();
+    let mut names = request.subscribed_topic_names.iter().flatten();
+    names.try_for_each(|name| authorizer.check(Operation::Describe, Resource::topic(name)))?;
+    // The coordinator refuses an invalid pattern.
+    let pattern = request.subscribed_topic_regex.filter(|pattern| !pattern.is_empty());
+    let prefixes = pattern.and_then(|pattern| SubscriptionPattern::prefixes(pattern).ok()).unwrap_or_default();
+    prefixes.iter().try_for_each(|prefix| authorizer.check_prefix(Operation::Describe, prefix))
 }
 
 async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResult {
@@ -85,7 +115,7 @@ fn refused(frame: &Frame, error_code: KafkaError, error: Option<&GroupError>) ->
     })
 }
 
-pub(super) async fn describe(
+pub(in crate::kafka) async fn describe(
     connection: &KafkaConnection,
     request: &KafkaRequest,
     mut ticket: Ticket,
@@ -99,7 +129,6 @@ pub(super) async fn describe(
         Ok(found) => found,
         Err(error) => return refuse(connection, request, ticket, error).await,
     };
-    let operations = if body.include_authorized_operations { GROUP_OPERATIONS } else { AUTHORIZED_OPERATIONS_NONE };
     let messages: Vec<String> = body
         .group_ids
         .iter()
@@ -107,18 +136,35 @@ pub(super) async fn describe(
         .collect();
     let image = state.topics.image();
     let groups = body.group_ids.iter().zip(&found).zip(&messages).map(|((group_id, found), message)| {
-        let blank = ConsumerGroup { group_id, authorized_operations: operations, ..ConsumerGroup::default() };
+        let is_requested = body.include_authorized_operations && found.is_ok();
+        let authorized_operations = metadata::operations(connection, Resource::group(group_id), is_requested);
+        let blank = ConsumerGroup { group_id, authorized_operations, ..ConsumerGroup::default() };
         match found {
+            Ok(Some(group)) if !sees_all_topics(connection, &image, group) => {
+                let error_message = Some("The group has topics that the client may not describe.");
+                ConsumerGroup {
+                    error_code: KafkaError::TOPIC_AUTHORIZATION_FAILED,
+                    error_message,
+                    group_id,
+                    ..ConsumerGroup::default()
+                }
+            }
             Ok(Some(group)) => described(&image, group, blank),
             Ok(None) => {
                 ConsumerGroup { error_code: KafkaError::GROUP_ID_NOT_FOUND, error_message: Some(message), ..blank }
             }
-            Err(error) => ConsumerGroup { error_code: errors::of_unavailable(*error), ..blank },
+            Err(error) => ConsumerGroup { error_code: *error, ..blank },
         }
     });
     let response =
         ConsumerGroupDescribeResponse { groups: groups.collect(), ..ConsumerGroupDescribeResponse::default() };
     ticket.respond(connection, &response)
+}
+
+fn sees_all_topics(connection: &KafkaConnection, image: &MetadataImage, group: &ConsumerGroupDescription) -> bool {
+    let sets = group.members.iter().flat_map(|member| [&member.current.assigned, &member.target]);
+    let mut topics = sets.flat_map(PartitionSet::topics).filter_map(|(topic_id, _)| image.topic(topic_id));
+    topics.all(|topic| connection.gate.authorizer().sees_topic(&topic.name))
 }
 
 /// Returns the work memory of a description. It shares the group's names, which only the response copies.

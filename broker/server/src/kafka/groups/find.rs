@@ -1,7 +1,9 @@
 //! FindCoordinator: returns the leader of the group's partition of `__consumer_offsets`. Creates that topic on first
 //! use, as Kafka does.
 
+use ouzel_broker_core::access::Resource;
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
+use ouzel_protocol::access::{Operation, ResourceType};
 use ouzel_protocol::kafka::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse, KafkaError, coordinator_type,
 };
@@ -17,26 +19,44 @@ use crate::shard::state::ShardState;
 /// First version that can ask for several coordinators (KIP-699).
 const SEVERAL_FROM: i16 = 4;
 
-/// The outcome of a request, which applies to all of its keys.
+/// The outcome for one key, or for all keys that the client may ask for.
 struct LookupOutcome {
     error: KafkaError,
     message: Option<String>,
 }
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(in crate::kafka) async fn handle(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    ticket: Ticket,
+) -> HandlerResult {
     let body: FindCoordinatorRequest<'_> = request.message()?;
     let state = &connection.state;
-    let found = find(state, body.key_type).await;
+    let keys: Vec<&str> =
+        if request.version >= SEVERAL_FROM { body.coordinator_keys.iter().collect() } else { vec![body.key] };
+    let denials: Vec<_> = keys.iter().map(|key| denial(connection, body.key_type, key)).collect();
+    let found = if denials.iter().any(Option::is_none) {
+        find(state, body.key_type).await
+    } else {
+        LookupOutcome { error: KafkaError::NONE, message: None }
+    };
     let nodes = advertised_nodes(connection);
+    let outcomes = keys.iter().zip(&denials).map(|(key, denial)| (key, denial.as_ref().unwrap_or(&found)));
+    let mut coordinators = outcomes.map(|(key, outcome)| coordinator_response(state, &nodes, outcome, key));
     let response = if request.version >= SEVERAL_FROM {
-        let coordinators = body.coordinator_keys.iter().map(|key| coordinator_response(state, &nodes, &found, key));
         FindCoordinatorResponse { coordinators: coordinators.collect(), ..FindCoordinatorResponse::default() }
     } else {
         let Coordinator { error_code, error_message, node_id, host, port, .. } =
-            coordinator_response(state, &nodes, &found, body.key);
+            coordinators.next().expect("there is one key");
         FindCoordinatorResponse { error_code, error_message, node_id, host, port, ..FindCoordinatorResponse::default() }
     };
     ticket.respond(connection, &response)
+}
+
+fn denial(connection: &KafkaConnection, kind: i8, key: &str) -> Option<LookupOutcome> {
+    let kind = if kind == coordinator_type::TRANSACTION { ResourceType::TransactionalId } else { ResourceType::Group };
+    let denial = connection.gate.authorizer().check(Operation::Describe, Resource(kind, key)).err()?;
+    Some(LookupOutcome { error: error_map::kafka(denial.code), message: None })
 }
 
 fn coordinator_response<'a>(

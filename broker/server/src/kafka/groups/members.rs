@@ -29,7 +29,11 @@ const NULL_PROTOCOL_FROM: i16 = 7;
 /// First version in which several members can leave in one request.
 const SEVERAL_LEAVE_FROM: i16 = 3;
 
-pub(super) async fn join(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(in crate::kafka) async fn join(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    ticket: Ticket,
+) -> HandlerResult {
     let body: JoinGroupRequest<'_> = request.message()?;
     at_group(connection, request, ticket, body.group_id, false, join_here, |frame, error| {
         let body: JoinGroupRequest<'_> = frame.message()?;
@@ -108,7 +112,11 @@ fn join_refused(frame: &Frame, error_code: KafkaError, member_id: &str) -> Encod
     })
 }
 
-pub(super) async fn sync(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(in crate::kafka) async fn sync(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    ticket: Ticket,
+) -> HandlerResult {
     let body: SyncGroupRequest<'_> = request.message()?;
     at_group(connection, request, ticket, body.group_id, false, sync_here, sync_refused).await
 }
@@ -150,7 +158,11 @@ fn sync_refused(frame: &Frame, error_code: KafkaError) -> EncodeResult {
     frame.response(&SyncGroupResponse { error_code, ..SyncGroupResponse::default() })
 }
 
-pub(super) async fn heartbeat(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(in crate::kafka) async fn heartbeat(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    ticket: Ticket,
+) -> HandlerResult {
     let body: HeartbeatRequest<'_> = request.message()?;
     at_group(connection, request, ticket, body.group_id, false, heartbeat_here, heartbeat_response).await
 }
@@ -174,7 +186,11 @@ fn heartbeat_response(frame: &Frame, error_code: KafkaError) -> EncodeResult {
     frame.response(&HeartbeatResponse { error_code, ..HeartbeatResponse::default() })
 }
 
-pub(super) async fn leave(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(in crate::kafka) async fn leave(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    ticket: Ticket,
+) -> HandlerResult {
     let body: LeaveGroupRequest<'_> = request.message()?;
     at_group(connection, request, ticket, body.group_id, false, leave_here, leave_refused).await
 }

@@ -1,6 +1,7 @@
-//! The refusal of a request that needs more work memory than one request may have. Every API has one here, with
-//! POLICY_VIOLATION, which no client retries. A response without an error code of its own has the code in each row.
-//! Lives on the connection's shard.
+//! The refusal of a whole request. Every API has one here. A response without an error code of its own has the code in
+//! each row. Lives on the connection's shard.
+
+use std::collections::BTreeSet;
 
 use ouzel_protocol::kafka::*;
 
@@ -9,7 +10,6 @@ use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket, unspeakable};
 use crate::shard::work_memory::{Growth, OverBudget, WorkGrant};
 
-const ERROR: KafkaError = KafkaError::POLICY_VIOLATION;
 /// Most bytes of a refused row, or of a response without rows, apart from its strings.
 const ROW_BYTES_MAX: usize = 44;
 /// First version of OffsetFetch that can ask for several groups.
@@ -17,14 +17,26 @@ const SEVERAL_GROUPS_FROM: i16 = 8;
 /// First version of FindCoordinator that can ask for several keys.
 const SEVERAL_KEYS_FROM: i16 = 4;
 
-/// Refuses a request. Ends the connection if even the refusal is too large, or if no response can carry the error.
+/// Refuses a request that needs more work memory than one request may have. No client retries at POLICY_VIOLATION.
 pub(super) async fn refuse(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    mut ticket: Ticket,
+    ticket: Ticket,
     error: OverBudget,
 ) -> HandlerResult {
-    let message = error.to_string();
+    refuse_with(connection, request, ticket, KafkaError::POLICY_VIOLATION, &error.to_string()).await?;
+    connection.log_over_budget(&request.api, error);
+    Ok(())
+}
+
+/// Refuses a request. Ends the connection if even the refusal is too large, or if no response can carry the error.
+pub(super) async fn refuse_with(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    mut ticket: Ticket,
+    error: KafkaError,
+    message: &str,
+) -> HandlerResult {
     let closed = || ConnectionError::OverBudget(format!("{:?}: {message}", request.api));
     let Weight { outer_rows, inner_rows, text_bytes } = weigh_request(request.api, request.version, &request.body())?;
     let bytes = (outer_rows as usize + 1) * (ROW_BYTES_MAX + message.len())
@@ -33,8 +45,7 @@ pub(super) async fn refuse(
     ticket.resources.work = WorkGrant::default();
     // The response is copied when its buffer is cut to its length.
     ticket.resources.work = connection.state.work.grant(2 * bytes, Growth::Fixed).await.map_err(|_| closed())?;
-    let writer = Refused { request, message: &message, bytes }.response()?.ok_or_else(closed)?;
-    connection.log_over_budget(&request.api, error);
+    let writer = Refused { request, error, message, bytes }.response()?.ok_or_else(closed)?;
     ticket.respond_rows(connection, writer)
 }
 
@@ -43,8 +54,8 @@ type RefusalResult = Result<Option<RowWriter>, ConnectionError>;
 
 /// Builds a structure with the error code and these other fields.
 macro_rules! refused {
-    ($name:ident { $($fields:tt)* }) => { $name { error_code: ERROR, $($fields)*, ..$name::default() } };
-    ($name:ident) => { $name { error_code: ERROR, ..$name::default() } };
+    ($of:ident, $name:ident { $($fields:tt)* }) => { $name { error_code: $of.error, $($fields)*, ..$name::default() } };
+    ($of:ident, $name:ident) => { $name { error_code: $of.error, ..$name::default() } };
 }
 
 /// Returns the function that builds a structure with these fields around its rows.
@@ -57,6 +68,7 @@ macro_rules! around {
 /// A request that is refused, with the reason and the most bytes of its response.
 struct Refused<'a> {
     request: &'a KafkaRequest,
+    error: KafkaError,
     message: &'a str,
     bytes: usize,
 }
@@ -73,21 +85,31 @@ impl<'a> Refused<'a> {
             ApiKey::OffsetCommit => self.offset_commit(),
             ApiKey::OffsetFetch => self.offset_fetch(),
             ApiKey::FindCoordinator => self.find_coordinator(),
-            ApiKey::JoinGroup => self.whole(refused!(JoinGroupResponse)),
-            ApiKey::Heartbeat => self.whole(refused!(HeartbeatResponse)),
-            ApiKey::LeaveGroup => self.whole(refused!(LeaveGroupResponse)),
-            ApiKey::SyncGroup => self.whole(refused!(SyncGroupResponse)),
+            ApiKey::JoinGroup => self.whole(refused!(self, JoinGroupResponse)),
+            ApiKey::Heartbeat => self.whole(refused!(self, HeartbeatResponse)),
+            ApiKey::LeaveGroup => self.whole(refused!(self, LeaveGroupResponse)),
+            ApiKey::SyncGroup => self.whole(refused!(self, SyncGroupResponse)),
             ApiKey::DescribeGroups => self.describe_groups(),
-            ApiKey::ListGroups => self.whole(refused!(ListGroupsResponse)),
-            ApiKey::ApiVersions => self.whole(refused!(ApiVersionsResponse)),
+            ApiKey::ListGroups => self.whole(refused!(self, ListGroupsResponse)),
+            ApiKey::ApiVersions => self.whole(refused!(self, ApiVersionsResponse)),
             ApiKey::CreateTopics => self.create_topics(),
             ApiKey::DeleteTopics => self.delete_topics(),
             ApiKey::DeleteRecords => self.delete_records(),
-            ApiKey::InitProducerId => self.whole(refused!(InitProducerIdResponse)),
+            ApiKey::InitProducerId => self.whole(refused!(self, InitProducerIdResponse)),
             ApiKey::OffsetForLeaderEpoch => self.leader_epochs(),
-            ApiKey::DescribeAcls => self.whole(refused!(DescribeAclsResponse { error_message })),
+            ApiKey::DescribeAcls => self.whole(refused!(self, DescribeAclsResponse { error_message })),
             ApiKey::CreateAcls => self.create_acls(),
             ApiKey::DeleteAcls => self.delete_acls(),
+            ApiKey::SaslHandshake => self.whole(refused!(self, SaslHandshakeResponse)),
+            ApiKey::SaslAuthenticate => self.whole(refused!(self, SaslAuthenticateResponse { error_message })),
+            ApiKey::DescribeUserScramCredentials => {
+                self.whole(refused!(self, DescribeUserScramCredentialsResponse { error_message }))
+            }
+            ApiKey::AlterUserScramCredentials => self.alter_users(),
+            ApiKey::DescribeClientQuotas => {
+                self.whole(refused!(self, DescribeClientQuotasResponse { error_message, entries: None }))
+            }
+            ApiKey::AlterClientQuotas => self.alter_quotas(),
             ApiKey::DescribeConfigs => self.describe_configs(),
             ApiKey::AlterConfigs => self.alter_configs(),
             ApiKey::DescribeLogDirs => self.log_dirs(),
@@ -95,22 +117,24 @@ impl<'a> Refused<'a> {
             ApiKey::DeleteGroups => self.delete_groups(),
             ApiKey::IncrementalAlterConfigs => self.incremental_alter_configs(),
             ApiKey::ListPartitionReassignments => {
-                self.whole(refused!(ListPartitionReassignmentsResponse { error_message }))
+                self.whole(refused!(self, ListPartitionReassignmentsResponse { error_message }))
             }
             ApiKey::AlterPartitionReassignments => {
-                self.whole(refused!(AlterPartitionReassignmentsResponse { error_message }))
+                self.whole(refused!(self, AlterPartitionReassignmentsResponse { error_message }))
             }
             ApiKey::ElectLeaders if self.request.version == 0 => self.elections(),
-            ApiKey::ElectLeaders => self.whole(refused!(ElectLeadersResponse)),
-            ApiKey::UnregisterBroker => self.whole(refused!(UnregisterBrokerResponse { error_message })),
-            ApiKey::OffsetDelete => self.whole(refused!(OffsetDeleteResponse)),
-            ApiKey::DescribeQuorum => self.whole(refused!(DescribeQuorumResponse)),
-            ApiKey::UpdateFeatures => self.whole(refused!(UpdateFeaturesResponse { error_message })),
-            ApiKey::DescribeCluster => self.whole(refused!(DescribeClusterResponse { error_message })),
+            ApiKey::ElectLeaders => self.whole(refused!(self, ElectLeadersResponse)),
+            ApiKey::UnregisterBroker => self.whole(refused!(self, UnregisterBrokerResponse { error_message })),
+            ApiKey::OffsetDelete => self.whole(refused!(self, OffsetDeleteResponse)),
+            ApiKey::DescribeQuorum => self.whole(refused!(self, DescribeQuorumResponse)),
+            ApiKey::UpdateFeatures => self.whole(refused!(self, UpdateFeaturesResponse { error_message })),
+            ApiKey::DescribeCluster => self.whole(refused!(self, DescribeClusterResponse { error_message })),
             ApiKey::DescribeProducers => self.describe_producers(),
-            ApiKey::ConsumerGroupHeartbeat => self.whole(refused!(ConsumerGroupHeartbeatResponse { error_message })),
+            ApiKey::ConsumerGroupHeartbeat => {
+                self.whole(refused!(self, ConsumerGroupHeartbeatResponse { error_message }))
+            }
             ApiKey::ConsumerGroupDescribe => self.consumer_group_describe(),
-            ApiKey::ListConfigResources => self.whole(refused!(ListConfigResourcesResponse)),
+            ApiKey::ListConfigResources => self.whole(refused!(self, ListConfigResourcesResponse)),
             ApiKey::DescribeTopicPartitions => self.topic_partitions(),
         }
     }
@@ -121,8 +145,9 @@ impl<'a> Refused<'a> {
             return Ok(None);
         }
         self.write(around!(ProduceResponse.responses), body.topic_data.iter(), |writer, topic| {
-            let row =
-                |row: ProducePartition<'a>| refused!(ProducePartitionResponse { index: row.index, base_offset: -1 });
+            let row = |row: ProducePartition<'a>| {
+                refused!(self, ProducePartitionResponse { index: row.index, base_offset: -1 })
+            };
             let head = around!(ProduceTopicResponse.partition_responses, name: topic.name, topic_id: topic.topic_id);
             writer.push_nested(head, topic.partition_data.iter().map(row))
         })
@@ -130,10 +155,10 @@ impl<'a> Refused<'a> {
 
     fn fetch(&self) -> RefusalResult {
         let body: FetchRequest<'a> = self.request.message()?;
-        self.write(around!(FetchResponse.responses, error_code: ERROR), body.topics.iter(), |writer, topic| {
+        self.write(around!(FetchResponse.responses, error_code: self.error), body.topics.iter(), |writer, topic| {
             let records = Records::Here(&[]);
             let row = |row: FetchPartition| {
-                refused!(FetchPartitionResponse { partition_index: row.partition, high_watermark: -1, records })
+                refused!(self, FetchPartitionResponse { partition_index: row.partition, high_watermark: -1, records })
             };
             let head = around!(FetchTopicResponse.partitions, topic: topic.topic, topic_id: topic.topic_id);
             writer.push_nested(head, topic.partitions.iter().map(row))
@@ -144,7 +169,7 @@ impl<'a> Refused<'a> {
         let body: ListOffsetsRequest<'a> = self.request.message()?;
         self.write(around!(ListOffsetsResponse.topics), body.topics.iter(), |writer, topic| {
             let indexes = topic.partitions.iter().map(|row| row.partition_index);
-            let rows = indexes.map(|partition_index| refused!(ListOffsetsPartitionResponse { partition_index }));
+            let rows = indexes.map(|partition_index| refused!(self, ListOffsetsPartitionResponse { partition_index }));
             writer.push_nested(around!(ListOffsetsTopicResponse.partitions, name: topic.name), rows)
         })
     }
@@ -154,7 +179,7 @@ impl<'a> Refused<'a> {
         // A response without rows would say that there is no topic.
         let Some(topics) = body.topics.filter(|topics| !topics.is_empty()) else { return Ok(None) };
         let rows = topics.iter().map(|MetadataRequestTopic { name, topic_id }| {
-            refused!(MetadataTopic { name: name.or(Some("")), topic_id })
+            refused!(self, MetadataTopic { name: name.or(Some("")), topic_id })
         });
         self.rows(around!(MetadataResponse.topics), rows)
     }
@@ -163,7 +188,7 @@ impl<'a> Refused<'a> {
         let body: OffsetCommitRequest<'a> = self.request.message()?;
         self.write(around!(OffsetCommitResponse.topics), body.topics.iter(), |writer, topic| {
             let indexes = topic.partitions.iter().map(|row| row.partition_index);
-            let rows = indexes.map(|partition_index| refused!(OffsetCommitPartitionResponse { partition_index }));
+            let rows = indexes.map(|partition_index| refused!(self, OffsetCommitPartitionResponse { partition_index }));
             let head = around!(OffsetCommitTopicResponse.partitions, name: topic.name, topic_id: topic.topic_id);
             writer.push_nested(head, rows)
         })
@@ -172,13 +197,15 @@ impl<'a> Refused<'a> {
     fn offset_fetch(&self) -> RefusalResult {
         let body: OffsetFetchRequest<'a> = self.request.message()?;
         if self.request.version >= SEVERAL_GROUPS_FROM {
-            let rows = body.groups.iter().map(|group| refused!(OffsetFetchGroupResponse { group_id: group.group_id }));
+            let rows =
+                body.groups.iter().map(|group| refused!(self, OffsetFetchGroupResponse { group_id: group.group_id }));
             return self.rows(around!(OffsetFetchResponse.groups), rows);
         }
         let topics = body.topics.unwrap_or_default();
-        self.write(around!(OffsetFetchResponse.topics, error_code: ERROR), topics.iter(), |writer, topic| {
-            let row =
-                |partition_index| refused!(OffsetFetchPartitionResponse { partition_index, committed_offset: -1 });
+        self.write(around!(OffsetFetchResponse.topics, error_code: self.error), topics.iter(), |writer, topic| {
+            let row = |partition_index| {
+                refused!(self, OffsetFetchPartitionResponse { partition_index, committed_offset: -1 })
+            };
             let head = around!(OffsetFetchTopicResponse.partitions, name: topic.name);
             writer.push_nested(head, topic.partition_indexes.iter().map(row))
         })
@@ -187,34 +214,34 @@ impl<'a> Refused<'a> {
     fn find_coordinator(&self) -> RefusalResult {
         let body: FindCoordinatorRequest<'a> = self.request.message()?;
         if self.request.version < SEVERAL_KEYS_FROM {
-            return self.whole(refused!(FindCoordinatorResponse { node_id: -1, port: -1 }));
+            return self.whole(refused!(self, FindCoordinatorResponse { node_id: -1, port: -1 }));
         }
-        let row = |key| refused!(Coordinator { key, node_id: -1, port: -1, error_message: Some(self.message) });
+        let row = |key| refused!(self, Coordinator { key, node_id: -1, port: -1, error_message: Some(self.message) });
         self.rows(around!(FindCoordinatorResponse.coordinators), body.coordinator_keys.iter().map(row))
     }
 
     fn describe_groups(&self) -> RefusalResult {
         let body: DescribeGroupsRequest<'a> = self.request.message()?;
-        let rows = body.groups.iter().map(|group_id| refused!(DescribedGroup { group_id }));
+        let rows = body.groups.iter().map(|group_id| refused!(self, DescribedGroup { group_id }));
         self.rows(around!(DescribeGroupsResponse.groups), rows)
     }
 
     fn consumer_group_describe(&self) -> RefusalResult {
         let body: ConsumerGroupDescribeRequest<'a> = self.request.message()?;
-        let row = |group_id| refused!(ConsumerGroup { group_id, error_message: Some(self.message) });
+        let row = |group_id| refused!(self, ConsumerGroup { group_id, error_message: Some(self.message) });
         self.rows(around!(ConsumerGroupDescribeResponse.groups), body.group_ids.iter().map(row))
     }
 
     fn delete_groups(&self) -> RefusalResult {
         let body: DeleteGroupsRequest<'a> = self.request.message()?;
-        let rows = body.groups_names.iter().map(|group_id| refused!(DeletedGroup { group_id }));
+        let rows = body.groups_names.iter().map(|group_id| refused!(self, DeletedGroup { group_id }));
         self.rows(around!(DeleteGroupsResponse.results), rows)
     }
 
     fn create_topics(&self) -> RefusalResult {
         let body: CreateTopicsRequest<'a> = self.request.message()?;
         let error_message = Some(self.message);
-        let rows = body.topics.iter().map(|topic| refused!(CreatedTopic { name: topic.name, error_message }));
+        let rows = body.topics.iter().map(|topic| refused!(self, CreatedTopic { name: topic.name, error_message }));
         self.rows(around!(CreateTopicsResponse.topics), rows)
     }
 
@@ -222,24 +249,27 @@ impl<'a> Refused<'a> {
         let body: DeleteTopicsRequest<'a> = self.request.message()?;
         let error_message = Some(self.message);
         if body.topics.is_empty() {
-            let rows = body.topic_names.iter().map(|name| refused!(DeletedTopic { name: Some(name), error_message }));
+            let rows =
+                body.topic_names.iter().map(|name| refused!(self, DeletedTopic { name: Some(name), error_message }));
             return self.rows(around!(DeleteTopicsResponse.responses), rows);
         }
-        let row = |DeletableTopic { name, topic_id }| refused!(DeletedTopic { name, topic_id, error_message });
+        let row = |DeletableTopic { name, topic_id }| refused!(self, DeletedTopic { name, topic_id, error_message });
         self.rows(around!(DeleteTopicsResponse.responses), body.topics.iter().map(row))
     }
 
     fn create_partitions(&self) -> RefusalResult {
         let body: CreatePartitionsRequest<'a> = self.request.message()?;
         let error_message = Some(self.message);
-        let rows = body.topics.iter().map(|topic| refused!(CreatePartitionsResult { name: topic.name, error_message }));
+        let rows =
+            body.topics.iter().map(|topic| refused!(self, CreatePartitionsResult { name: topic.name, error_message }));
         self.rows(around!(CreatePartitionsResponse.results), rows)
     }
 
     fn delete_records(&self) -> RefusalResult {
         let body: DeleteRecordsRequest<'a> = self.request.message()?;
         self.write(around!(DeleteRecordsResponse.topics), body.topics.iter(), |writer, topic| {
-            let row = |partition_index| refused!(DeleteRecordsPartitionResponse { partition_index, low_watermark: -1 });
+            let row =
+                |partition_index| refused!(self, DeleteRecordsPartitionResponse { partition_index, low_watermark: -1 });
             let rows = topic.partitions.iter().map(|row| row.partition_index).map(row);
             writer.push_nested(around!(DeleteRecordsTopicResponse.partitions, name: topic.name), rows)
         })
@@ -248,8 +278,10 @@ impl<'a> Refused<'a> {
     fn leader_epochs(&self) -> RefusalResult {
         let body: OffsetForLeaderEpochRequest<'a> = self.request.message()?;
         self.write(around!(OffsetForLeaderEpochResponse.topics), body.topics.iter(), |writer, topic| {
-            let rows =
-                topic.partitions.iter().map(|row| refused!(LeaderEpochPartitionResponse { partition: row.partition }));
+            let rows = topic
+                .partitions
+                .iter()
+                .map(|row| refused!(self, LeaderEpochPartitionResponse { partition: row.partition }));
             writer.push_nested(around!(LeaderEpochTopicResponse.partitions, topic: topic.topic), rows)
         })
     }
@@ -257,8 +289,10 @@ impl<'a> Refused<'a> {
     fn describe_producers(&self) -> RefusalResult {
         let body: DescribeProducersRequest<'a> = self.request.message()?;
         self.write(around!(DescribeProducersResponse.topics), body.topics.iter(), |writer, topic| {
-            let rows =
-                topic.partition_indexes.iter().map(|partition_index| refused!(ProducersPartition { partition_index }));
+            let rows = topic
+                .partition_indexes
+                .iter()
+                .map(|partition_index| refused!(self, ProducersPartition { partition_index }));
             writer.push_nested(around!(ProducersTopicResponse.partitions, name: topic.name), rows)
         })
     }
@@ -268,37 +302,57 @@ impl<'a> Refused<'a> {
         let body: ElectLeadersRequest<'a> = self.request.message()?;
         let Some(topics) = body.topic_partitions else { return Ok(None) };
         self.write(around!(ElectLeadersResponse.replica_election_results), topics.iter(), |writer, topic| {
-            let rows = topic.partitions.iter().map(|partition_id| refused!(ElectionResult { partition_id }));
+            let rows = topic.partitions.iter().map(|partition_id| refused!(self, ElectionResult { partition_id }));
             writer.push_nested(around!(ElectionResults.partition_result, topic: topic.topic), rows)
         })
     }
 
     fn topic_partitions(&self) -> RefusalResult {
         let body: DescribeTopicPartitionsRequest<'a> = self.request.message()?;
-        let rows = body.topics.iter().map(|topic| refused!(DescribedTopic { name: Some(topic.name) }));
+        let rows = body.topics.iter().map(|topic| refused!(self, DescribedTopic { name: Some(topic.name) }));
         self.rows(around!(DescribeTopicPartitionsResponse.topics), rows)
     }
 
     fn log_dirs(&self) -> RefusalResult {
-        self.rows(around!(DescribeLogDirsResponse.results), [refused!(LogDir)].into_iter())
+        // Kafka's clients take an empty list for a denial.
+        if self.error == KafkaError::CLUSTER_AUTHORIZATION_FAILED {
+            return self.whole(refused!(self, DescribeLogDirsResponse));
+        }
+        self.rows(around!(DescribeLogDirsResponse.results), [refused!(self, LogDir)].into_iter())
     }
 
     fn create_acls(&self) -> RefusalResult {
         let body: CreateAclsRequest<'a> = self.request.message()?;
-        let rows = body.creations.iter().map(|_| refused!(CreatedAcl { error_message: Some(self.message) }));
+        let rows = body.creations.iter().map(|_| refused!(self, CreatedAcl { error_message: Some(self.message) }));
         self.rows(around!(CreateAclsResponse.results), rows)
     }
 
     fn delete_acls(&self) -> RefusalResult {
         let body: DeleteAclsRequest<'a> = self.request.message()?;
-        let rows = body.filters.iter().map(|_| refused!(AclFilterResult { error_message: Some(self.message) }));
+        let rows = body.filters.iter().map(|_| refused!(self, AclFilterResult { error_message: Some(self.message) }));
         self.rows(around!(DeleteAclsResponse.filter_results), rows)
+    }
+
+    fn alter_users(&self) -> RefusalResult {
+        let body: AlterUserScramCredentialsRequest<'a> = self.request.message()?;
+        let names = body.deletions.iter().map(|row| row.name).chain(body.upsertions.iter().map(|row| row.name));
+        let users = BTreeSet::from_iter(names);
+        let rows =
+            users.into_iter().map(|user| refused!(self, AlteredUser { user, error_message: Some(self.message) }));
+        self.rows(around!(AlterUserScramCredentialsResponse.results), rows)
+    }
+
+    fn alter_quotas(&self) -> RefusalResult {
+        let body: AlterClientQuotasRequest<'a> = self.request.message()?;
+        let error_message = Some(self.message);
+        let rows = body.entries.iter().map(|row| refused!(self, AlteredQuotas { entity: row.entity, error_message }));
+        self.rows(around!(AlterClientQuotasResponse.entries), rows)
     }
 
     fn describe_configs(&self) -> RefusalResult {
         let body: DescribeConfigsRequest<'a> = self.request.message()?;
         let rows = body.resources.iter().map(|DescribeConfigsResource { resource_type, resource_name, .. }| {
-            refused!(DescribedResource { resource_type, resource_name, error_message: Some(self.message) })
+            refused!(self, DescribedResource { resource_type, resource_name, error_message: Some(self.message) })
         });
         self.rows(around!(DescribeConfigsResponse.results), rows)
     }
@@ -316,7 +370,7 @@ impl<'a> Refused<'a> {
     }
 
     fn altered(&self, resource_type: i8, resource_name: &'a str) -> AlteredResource<'a> {
-        refused!(AlteredResource { resource_type, resource_name, error_message: Some(self.message) })
+        refused!(self, AlteredResource { resource_type, resource_name, error_message: Some(self.message) })
     }
 
     /// Writes a response that has the error code itself.

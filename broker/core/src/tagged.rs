@@ -40,4 +40,4 @@ macro_rules! variants {
     )*};
 }
 
-pub(super) use {fields, variants};
+pub(crate) use {fields, variants};

@@ -1,0 +1,130 @@
+// Users and ACLs, and forms to change them.
+
+import { change, get } from "./api.js";
+import { badge, el, empty, failure, field, fill, notice, pending, select, table } from "./dom.js";
+import { count } from "./format.js";
+import { form, panel } from "./forms.js";
+
+const EVERY_MS = 5000;
+const PRESETS = [
+  ["producer", "producer: creates its topics and writes to them"],
+  ["consumer", "consumer: reads its topics in its groups"],
+  ["reader", "reader: sees the cluster, its topics and its groups"],
+];
+const OPERATIONS = ["read", "write", "create", "delete", "alter", "describe", "describe-configs", "alter-configs", "idempotent-write", "all"];
+const NAMES_HINT = "separated by spaces; orders-* is a prefix, and * is all";
+
+export function access(session) {
+  const [users, acls, said] = [pending("the users"), pending("the ACLs"), el("div", { "aria-live": "polite" })];
+  const mayChange = session.cluster.includes("alter");
+  const refresh = async () => {
+    const known = await Promise.all([get("users"), get("acls")]);
+    fill(users, usersOf(known[0], deleter));
+    fill(acls, aclsOf(known[1], deleter));
+  };
+  const changed = async (sentence, ...request) => {
+    await change(...request);
+    await refresh();
+    return notice("good", sentence);
+  };
+  const deleter = (subject, effect, ...request) => {
+    const onclick = async () => {
+      if (!confirm(`Delete ${subject}? ${effect}`)) return;
+      fill(said, await changed(`Deleted: ${subject}.`, "DELETE", ...request).catch(failure));
+    };
+    return mayChange && el("button", { class: "small", "aria-label": `Delete ${subject}`, "data-key": subject, onclick }, "Delete");
+  };
+  const node = el("div", {}, said,
+    el("h2", {}, "Users"), mayChange && userForm(changed), users,
+    el("h2", {}, "ACLs"), mayChange && [presetForm(changed), aclForm(changed)], acls);
+  return { title: "Access", node, refresh, every_ms: EVERY_MS };
+}
+
+function usersOf({ users, left_out }, deleter) {
+  if (users.length === 0) return empty("There are no stored users yet.", "The password of admin follows from the cluster token.");
+  const effect = (user) => (user === "admin" ? "Its first password is valid again." : "Its connections are closed. Its ACLs stay.");
+  return [table("Users", [
+    { name: "User", kind: "name", of: ({ user }) => user },
+    { name: "Mechanisms", of: ({ mechanisms }) => mechanisms.join(", ") },
+    { name: "Action", of: ({ user }) => deleter(`user ${user}`, effect(user), ["users", user]) },
+  ], users), leftOut(left_out, "user")];
+}
+
+function aclsOf({ acls, left_out }, deleter) {
+  if (acls.length === 0) return empty("There are no ACLs yet.", "Only superusers may do anything.");
+  const resource = ({ resource_type, pattern_type, name }) =>
+    (resource_type === "cluster" ? "the cluster" : `${resource_type} ${pattern_type === "prefixed" ? "prefix " : ""}${name}`);
+  const subject = (acl) => `the ACL “${acl.permission} ${acl.principal} ${acl.operation} on ${resource(acl)} from ${acl.host}”`;
+  return [table("ACLs", [
+    { name: "Principal", kind: "name", of: ({ principal }) => principal },
+    { name: "Permission", of: ({ permission }) => badge(permission, permission === "allow" ? "good" : "bad") },
+    { name: "Operation", of: ({ operation }) => operation },
+    { name: "Resource", kind: "name", of: resource },
+    { name: "Host", of: ({ host }) => host },
+    { name: "Action", of: (acl) => deleter(subject(acl), "This takes effect at once.", ["acls"], { acls: [acl] }) },
+  ], acls.toSorted((one, other) => one.principal.localeCompare(other.principal))), leftOut(left_out, "acl")];
+}
+
+function leftOut(number, noun) {
+  return number > 0 && el("p", { class: "quiet" }, `${count(number)} more are not shown; ouzel ${noun} list shows all.`);
+}
+
+function input(id, properties = {}) {
+  return el("input", { id, required: true, autocomplete: "off", spellcheck: false, ...properties });
+}
+
+/** Returns the pattern type and the name. */
+function pattern(text) {
+  return text.length > 1 && text.endsWith("*") ? ["prefixed", text.slice(0, -1)] : ["literal", text];
+}
+
+function principal({ value }) {
+  return `User:${value.trim().replace(/^User:/, "")}`;
+}
+
+function userForm(changed) {
+  const [name, secret] = [input("user-name"), input("user-password", { type: "password", autocomplete: "new-password" })];
+  const send = async (button) => {
+    const [user, password] = [name.value.trim(), secret.value];
+    const outcome = await (button?.id === "user-change"
+      ? changed(`User ${user} has a new password.`, "PATCH", ["users", user], { password })
+      : changed(`User ${user} is created.`, "POST", ["users"], { user, password }));
+    secret.value = "";
+    return outcome;
+  };
+  return panel("user", "Create a user, or change a password", form(send,
+    field("Name", name), field("Password", secret, "a change closes the connections and sessions of the user"),
+    el("div", { class: "buttons" }, el("button", { class: "main" }, "Create user"), el("button", { id: "user-change" }, "Change password"))));
+}
+
+function presetForm(changed) {
+  const [user, role] = [input("preset-user"), select(PRESETS, { id: "preset-role" })];
+  const [topics, groups] = ["topics", "groups"].map((kind) => input(`preset-${kind}`, { required: false }));
+  const patterns = ({ value }) => value.split(/\s+/).filter(Boolean).map(pattern);
+  const send = async () => {
+    const preset = { role: role.value, principal: principal(user), topics: patterns(topics), groups: patterns(groups) };
+    if (role.value === "consumer" && preset.groups.length === 0) throw new Error("A consumer needs a group.");
+    return changed(`${preset.principal} is a ${role.value} now.`, "POST", ["acls"], { preset });
+  };
+  return panel("preset", "Give a user a role", form(send,
+    field("User", user), field("Role", role), field("Topics", topics, NAMES_HINT), field("Groups", groups, "a producer needs none"),
+    el("button", { class: "main" }, "Add ACLs")));
+}
+
+function aclForm(changed) {
+  const [user, named, host] = [input("acl-user"), input("acl-name"), input("acl-host", { value: "*" })];
+  const choice = (id, words, more) => select(words.map((word) => [word]), { id, ...more });
+  const [permission, operation] = [choice("acl-permission", ["allow", "deny"]), choice("acl-operation", OPERATIONS)];
+  const onchange = () => { named.disabled = kind.value === "cluster"; };
+  const kind = choice("acl-kind", ["topic", "group", "cluster", "transactional-id"], { onchange });
+  const send = () => {
+    const [pattern_type, name] = pattern(named.disabled ? "kafka-cluster" : named.value.trim());
+    const acl = { principal: principal(user), permission: permission.value, operation: operation.value,
+      resource_type: kind.value, pattern_type, name, host: host.value.trim() };
+    return changed("The ACL is added.", "POST", ["acls"], { acls: [acl] });
+  };
+  return panel("acl", "Add one ACL", form(send,
+    field("User", user, "* is every user"), field("Permission", permission, "a deny wins over every allow"), field("Operation", operation),
+    field("Resource", kind), field("Name", named, "orders-* is a prefix, and * is all"), field("Host", host, "an IP address, or *"),
+    el("button", { class: "main" }, "Add ACL")));
+}

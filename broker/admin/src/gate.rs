@@ -1,0 +1,181 @@
+//! The one gate of all requests. A route can only be added with its [`Need`], and a handler runs only after the gate
+//! has checked that. The permissions are those of the same requests in Kafka's protocol. They are checked before the
+//! existence of a resource.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{FromRequestParts, Request, State};
+use axum::handler::Handler;
+use axum::http::request::Parts;
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{MethodFilter, on};
+use ouzel_broker::handle::{Authorizer, Lack, Requester, SecurityMode, ShardHandle};
+use ouzel_broker_core::access::Resource;
+use ouzel_protocol::ShardIndex;
+use ouzel_protocol::access::{Operation, ResourceType};
+use ouzel_security::server::login::Identity;
+
+use super::Admin;
+use super::logins::{Origin, unauthorized, user_agent};
+use super::responses::{PathParams, Refusal};
+
+/// The permission that a route needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Need {
+    /// None. The handler knows no client.
+    Nothing,
+    /// A login. A permissive node does not list the client.
+    Session,
+    /// A login. The handler shows only the topics and groups that the client may describe.
+    Filtered,
+    /// A login. The resource or the operation is in the body, so the handler checks it.
+    InBody,
+    /// This operation on the cluster.
+    Cluster(Operation),
+    /// Describe on the cluster. A permissive node does not list the client, which asks for that list.
+    Status,
+    /// Alter on the cluster, also on a permissive node.
+    Grant,
+    /// This operation on the topic in the path.
+    Topic(Operation),
+    /// This operation on the group in the path.
+    Group(Operation),
+}
+
+/// Routes behind the gate.
+pub(super) struct Routes {
+    admin: Arc<Admin>,
+    router: Router<Arc<Admin>>,
+}
+
+impl Routes {
+    pub(super) fn new(admin: &Arc<Admin>) -> Self {
+        Self { admin: Arc::clone(admin), router: Router::new() }
+    }
+
+    pub(super) fn add<T: 'static>(
+        self,
+        method: MethodFilter,
+        path: &str,
+        need: Need,
+        handler: impl Handler<T, Arc<Admin>>,
+    ) -> Self {
+        let gate = from_fn_with_state((Arc::clone(&self.admin), need), pass);
+        Self { router: self.router.route(path, on(method, handler).route_layer(gate)), ..self }
+    }
+
+    pub(super) fn finish(self) -> Router<Arc<Admin>> {
+        self.router
+    }
+}
+
+/// The client of a request that has passed the gate.
+#[derive(Clone, Debug)]
+pub(super) struct HttpClient {
+    pub(super) address: SocketAddr,
+    pub(super) authorizer: Authorizer,
+    user_agent: String,
+}
+
+impl HttpClient {
+    /// Returns the client for the log of changes.
+    pub(super) fn requester(&self) -> Requester {
+        Requester::new(self.address, "http", &self.user_agent).authorized_by(&self.authorizer)
+    }
+
+    /// Returns whether the client may know of a group.
+    pub(super) fn sees_group(&self, group: &str) -> bool {
+        self.authorizer.allows(Operation::Describe, Resource::group(group))
+    }
+
+    /// Returns whether the client may know the settings of a topic.
+    pub(super) fn sees_settings(&self, topic: &str) -> bool {
+        self.authorizer.allows(Operation::DescribeConfigs, Resource::topic(topic))
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for HttpClient {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        Ok(parts.extensions.remove().expect("the gate adds the client, unless the route needs nothing"))
+    }
+}
+
+async fn pass(State((admin, need)): State<(Arc<Admin>, Need)>, request: Request, next: Next) -> Response {
+    if need == Need::Nothing {
+        return next.run(request).await;
+    }
+    let (mut parts, body) = request.into_parts();
+    let client = match admit(&admin, need, &parts).await {
+        Ok(Some(client)) => client,
+        Ok(None) => {
+            let why = "send a user and its password with HTTP Basic, or log in to the console; `ouzel profile export` \
+                 prints the first password of the user admin";
+            return unauthorized(&parts.headers, "this broker needs a login", why);
+        }
+        Err(refusal) => return refusal.into_response(),
+    };
+    if let Err(refusal) = authorize(&client.authorizer, need, &mut parts).await {
+        return refusal.into_response();
+    }
+    parts.extensions.insert(client);
+    next.run(Request::from_parts(parts, body)).await
+}
+
+/// Returns the client with the ACLs that apply to this request; `None` if it must log in first.
+async fn admit(admin: &Admin, need: Need, parts: &Parts) -> Result<Option<HttpClient>, Refusal> {
+    let security = admin.broker.security();
+    let Origin { address, has_tls } = *parts.extensions.get().expect("the server adds the origin to each request");
+    let identity = parts.extensions.get::<Identity>().cloned();
+    let is_stranger = || identity.is_none() && security.mode() == SecurityMode::Enforcing;
+    if security.mode() != SecurityMode::Open {
+        if security.access().is_none() {
+            return Err(Refusal::unavailable("the broker is starting", "it has not read its users and ACLs yet"));
+        }
+        if !parts.method.is_safe() && need != Need::Session && !is_stranger() {
+            catch_up(admin).await?;
+        }
+    }
+    if is_stranger() {
+        return Ok(None);
+    }
+    let user_agent = user_agent(&parts.headers).to_owned();
+    let access = security.access().unwrap_or_default();
+    let authorizer = Authorizer::new(security, access, address, identity, user_agent.clone());
+    let is_listed =
+        security.mode() == SecurityMode::Permissive && !matches!(need, Need::Session | Need::Status | Need::Grant);
+    if is_listed && authorizer.identity().is_none() {
+        authorizer.note_violation(if has_tls { Lack::Login } else { Lack::Tls });
+    }
+    Ok((!authorizer.is_revoked()).then_some(HttpClient { address, authorizer, user_agent }))
+}
+
+/// Waits for the newest users and ACLs, so that a node which is cut off makes no change for a deleted user.
+async fn catch_up(admin: &Admin) -> Result<(), Refusal> {
+    if admin.calls().one_slow(ShardIndex(0), ShardHandle::catch_up).await == Ok(true) {
+        return Ok(());
+    }
+    let why = "no majority of the nodes confirms this node's users and ACLs; start the nodes that are down";
+    Err(Refusal::unavailable("nothing was changed", why))
+}
+
+async fn authorize(authorizer: &Authorizer, need: Need, parts: &mut Parts) -> Result<(), Refusal> {
+    let (operation, kind) = match need {
+        Need::Nothing | Need::Session | Need::Filtered | Need::InBody => return Ok(()),
+        Need::Status if authorizer.allows(Operation::Describe, Resource::CLUSTER) => return Ok(()),
+        Need::Status => return Ok(authorizer.check(Operation::Describe, Resource::CLUSTER)?),
+        Need::Grant => return Ok(authorizer.check_grant()?),
+        Need::Cluster(operation) => return Ok(authorizer.check(operation, Resource::CLUSTER)?),
+        Need::Topic(operation) => (operation, ResourceType::Topic),
+        Need::Group(operation) => (operation, ResourceType::Group),
+    };
+    let PathParams(names) = PathParams::<HashMap<String, String>>::from_request_parts(parts, &()).await?;
+    let name = names.get(&kind.to_string()).expect("the path of the route names its resource");
+    Ok(authorizer.check(operation, Resource(kind, name))?)
+}

@@ -1,0 +1,205 @@
+//! The changes of users, ACLs and quotas: their rules, their effects, and their bytes in commands, records and
+//! snapshots. A change is one byte for its kind, and then its fields in the native protocol's encodings.
+
+use std::fmt;
+use std::net::IpAddr;
+
+use ouzel_protocol::access::{
+    ANONYMOUS_USER, AclBinding, CLUSTER_NAME, QuotaEntity, QuotaKey, ResourceType, ScramCredential, ScramMechanism,
+    TOKEN_USER, USER_PREFIX, WILDCARD,
+};
+use ouzel_protocol::native::{DecodeError, Field, Reader};
+
+use super::Access;
+use crate::error::MetadataError;
+use crate::limits::{ACCESS_NAME_BYTES_MAX, ACL_COUNT_MAX, QUOTA_COUNT_MAX, USER_COUNT_MAX};
+use crate::tagged::variants;
+
+/// A change of users, ACLs or quotas.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the names of the fields suffice")]
+pub enum AccessChange {
+    /// Gives up plain connections for good.
+    Enforce,
+    /// Sets credentials of a user. The first one creates the user.
+    SetCredentials { user: String, credentials: Vec<ScramCredential> },
+    /// Deletes credentials of a user. The last one deletes the user. Its ACLs and quotas stay, as in Kafka.
+    DeleteCredentials { user: String, mechanisms: Vec<ScramMechanism> },
+    /// Adds a rule, unless it exists.
+    AddAcl { acl: AclBinding },
+    /// Deletes a rule, if it exists.
+    DeleteAcl { acl: AclBinding },
+    /// Sets quotas in bytes per second, or removes them.
+    SetQuotas { entity: QuotaEntity, rates: Vec<(QuotaKey, Option<u64>)> },
+}
+
+variants! {
+    AccessChange {
+        1 Enforce;
+        2 SetCredentials: user, credentials;
+        3 DeleteCredentials: user, mechanisms;
+        4 AddAcl: acl;
+        5 DeleteAcl: acl;
+        6 SetQuotas: entity, rates;
+    }
+}
+
+impl AccessChange {
+    /// Checks the rules that depend on no state. A change that passes can be encoded.
+    pub fn check_form(&self) -> Result<(), MetadataError> {
+        let invalid = |detail| MetadataError::InvalidAccess { detail };
+        match self {
+            Self::Enforce => Ok(()),
+            Self::SetCredentials { user, credentials } => {
+                check_user(user, credentials.len())?;
+                let detail = "the iterations must be 4096 to 16384, and the salt and the keys must fit".to_owned();
+                let is_sound = credentials.iter().all(ScramCredential::is_sound);
+                if is_sound { Ok(()) } else { Err(MetadataError::InvalidUser { detail }) }
+            }
+            Self::DeleteCredentials { user, mechanisms } => check_user(user, mechanisms.len()),
+            Self::AddAcl { acl } | Self::DeleteAcl { acl } => check_acl(acl).map_err(invalid),
+            Self::SetQuotas { entity, rates } => check_quotas(entity, rates).map_err(invalid),
+        }
+    }
+}
+
+fn check_user(user: &str, mechanism_count: usize) -> Result<(), MetadataError> {
+    let invalid = |detail| MetadataError::InvalidUser { detail };
+    check_name("the name of a user", user).map_err(invalid)?;
+    if [TOKEN_USER, ANONYMOUS_USER, WILDCARD].contains(&user) {
+        return Err(invalid(format!("the name {user} is reserved")));
+    }
+    if (1..=2).contains(&mechanism_count) { Ok(()) } else { Err(invalid("name each mechanism once".to_owned())) }
+}
+
+fn check_acl(acl: &AclBinding) -> Result<(), String> {
+    check_name("the name of a resource", &acl.name)?;
+    let Some(user) = acl.principal.strip_prefix(USER_PREFIX) else {
+        return Err(format!("a principal must begin with {USER_PREFIX}"));
+    };
+    check_name("the name in a principal", user)?;
+    if acl.resource_type == ResourceType::Cluster && acl.name != CLUSTER_NAME {
+        return Err(format!("the only name of the cluster is {CLUSTER_NAME}"));
+    }
+    // Kafka stores any text, and a deny for a host name then never applies.
+    let is_host = acl.host == WILDCARD || acl.host.parse::<IpAddr>().is_ok();
+    if is_host { Ok(()) } else { Err(format!("the host must be one IP address, or {WILDCARD}")) }
+}
+
+fn check_quotas(entity: &QuotaEntity, rates: &[(QuotaKey, Option<u64>)]) -> Result<(), String> {
+    entity.parts().filter_map(|(_, name)| name.as_option()).try_for_each(|name| check_name("a name", name))?;
+    if entity.parts().next().is_none() || rates.len() > 2 {
+        return Err("a quota needs a user or a client id, and each key once".to_owned());
+    }
+    if rates.iter().any(|(_, rate)| *rate == Some(0)) { Err("a quota must be above 0".to_owned()) } else { Ok(()) }
+}
+
+fn check_name(what: &str, name: &str) -> Result<(), String> {
+    if (1..=ACCESS_NAME_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_control) {
+        return Ok(());
+    }
+    Err(format!("{what} must have 1 to {ACCESS_NAME_BYTES_MAX} bytes, and no control character"))
+}
+
+impl fmt::Display for AccessChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Enforce => write!(f, "enforce security"),
+            Self::SetCredentials { user, .. } => write!(f, "set the password of user {user}"),
+            Self::DeleteCredentials { user, mechanisms } => {
+                write!(f, "delete the password of user {user}")?;
+                mechanisms.iter().try_for_each(|mechanism| write!(f, ", {mechanism}"))
+            }
+            Self::AddAcl { acl } => write!(f, "add ACL: {acl}"),
+            Self::DeleteAcl { acl } => write!(f, "delete ACL: {acl}"),
+            Self::SetQuotas { entity, rates } => {
+                write!(f, "alter the quotas of {entity}")?;
+                rates.iter().try_for_each(|(key, rate)| match rate {
+                    Some(rate) => write!(f, ", {key}={rate}"),
+                    None => write!(f, ", {key} removed"),
+                })
+            }
+        }
+    }
+}
+
+impl Access {
+    /// Checks that a change is legal, and that it stays within the limits.
+    pub(crate) fn check(&self, change: &AccessChange) -> Result<(), MetadataError> {
+        change.check_form()?;
+        let within =
+            |count, limit, what| if count < limit { Ok(()) } else { Err(MetadataError::LimitReached { what, limit }) };
+        match change {
+            AccessChange::SetCredentials { user, .. } if !self.users.contains_key(user) => {
+                within(self.users.size(), USER_COUNT_MAX, "users")
+            }
+            AccessChange::DeleteCredentials { user, mechanisms }
+                if !mechanisms.iter().all(|mechanism| self.has_credential(user, *mechanism)) =>
+            {
+                Err(MetadataError::UnknownUser { user: user.clone() })
+            }
+            AccessChange::AddAcl { acl } if !self.acls.contains(acl) => within(self.acls.count, ACL_COUNT_MAX, "ACLs"),
+            AccessChange::SetQuotas { entity, .. } if !self.quotas.contains_key(entity) => {
+                within(self.quotas.size(), QUOTA_COUNT_MAX, "entities with quotas")
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns whether a change has an effect. MirrorMaker adds all ACLs again every few minutes.
+    pub(crate) fn is_changed_by(&self, change: &AccessChange) -> bool {
+        match change {
+            AccessChange::Enforce => !self.is_enforced,
+            AccessChange::AddAcl { acl } => !self.acls.contains(acl),
+            AccessChange::DeleteAcl { acl } => self.acls.contains(acl),
+            _ => true,
+        }
+    }
+
+    /// Checks a change and makes it.
+    pub fn apply(&mut self, change: &AccessChange) -> Result<(), MetadataError> {
+        self.check(change)?;
+        match change {
+            AccessChange::Enforce => self.is_enforced = true,
+            AccessChange::SetCredentials { user, credentials } => {
+                let mut all = [credentials, self.credentials(user)].concat();
+                // The sort is stable, so the new credentials stay.
+                all.sort_by_key(|credential| credential.mechanism);
+                all.dedup_by_key(|credential| credential.mechanism);
+                self.users.insert_mut(user.clone(), all);
+            }
+            AccessChange::DeleteCredentials { user, mechanisms } => {
+                let mut left = self.credentials(user).to_vec();
+                left.retain(|credential| !mechanisms.contains(&credential.mechanism));
+                self.users =
+                    if left.is_empty() { self.users.remove(user) } else { self.users.insert(user.clone(), left) };
+            }
+            AccessChange::AddAcl { acl } => self.acls.set(acl, true),
+            AccessChange::DeleteAcl { acl } => self.acls.set(acl, false),
+            AccessChange::SetQuotas { entity, rates } => {
+                let mut all = self.quotas.get(entity).cloned().unwrap_or_default();
+                for (key, rate) in rates {
+                    all.remove(key);
+                    all.extend(rate.map(|rate| (*key, rate)));
+                }
+                self.quotas =
+                    if all.is_empty() { self.quotas.remove(entity) } else { self.quotas.insert(entity.clone(), all) };
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the changes that lead from nothing to this value. A snapshot stores them.
+    pub(crate) fn as_changes(&self) -> Vec<AccessChange> {
+        let users = self.users.iter().map(|(user, credentials)| AccessChange::SetCredentials {
+            user: user.clone(),
+            credentials: credentials.clone(),
+        });
+        let acls = self.acls().map(|acl| AccessChange::AddAcl { acl: acl.clone() });
+        let quotas = self.quotas().map(|(entity, rates)| AccessChange::SetQuotas {
+            entity: entity.clone(),
+            rates: rates.iter().map(|(key, rate)| (*key, Some(*rate))).collect(),
+        });
+        self.is_enforced.then_some(AccessChange::Enforce).into_iter().chain(users).chain(acls).chain(quotas).collect()
+    }
+}

@@ -1,0 +1,99 @@
+//! One row for each API of both protocols: the permission that it needs, and the way in which it is scheduled. An API
+//! without a row does not compile. The permissions are those of Kafka 4.4.
+
+use ouzel_protocol::access::Operation::{self, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read};
+use ouzel_protocol::kafka::ApiKey;
+use ouzel_protocol::native::Api;
+
+/// The permission that a request needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// None, and the request may precede the login.
+    Nothing,
+    /// Any user.
+    Login,
+    /// This operation on the cluster. The dispatcher checks it.
+    Cluster(Operation),
+    /// The same, for a request about users or ACLs. A node without a token refuses it.
+    Grants(Operation),
+    /// This operation on the group that the request names. The dispatcher checks it.
+    Group(Operation),
+    /// A permission for each topic or group in the request. The handler checks them.
+    Rows,
+}
+
+/// The way in which a request waits for its turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Class {
+    /// Moves records, with queues and memory of its own.
+    Records,
+    /// Has a small response, and waits for no other request.
+    Immediate,
+    /// May have a large response, so only a few are handled at once.
+    Description,
+    /// Waits for a majority of the nodes.
+    Change,
+    /// Is about groups, and may wait for their coordinators.
+    Groups,
+    /// Comes from a member, which expires if the request waits too long.
+    Member,
+    /// May wait for the other members of its group.
+    Rebalance,
+}
+
+/// Returns the row of one of Kafka's APIs.
+pub(crate) fn of_kafka(api: ApiKey) -> (Need, Class) {
+    match api {
+        ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => (Need::Nothing, Class::Immediate),
+        ApiKey::Produce | ApiKey::Fetch => (Need::Rows, Class::Records),
+        ApiKey::InitProducerId => (Need::Rows, Class::Immediate),
+        ApiKey::DescribeCluster => (Need::Login, Class::Description),
+        ApiKey::Metadata
+        | ApiKey::ListOffsets
+        | ApiKey::OffsetForLeaderEpoch
+        | ApiKey::DescribeConfigs
+        | ApiKey::DescribeProducers
+        | ApiKey::DescribeTopicPartitions => (Need::Rows, Class::Description),
+        ApiKey::CreateTopics
+        | ApiKey::DeleteTopics
+        | ApiKey::CreatePartitions
+        | ApiKey::DeleteRecords
+        | ApiKey::AlterConfigs
+        | ApiKey::IncrementalAlterConfigs => (Need::Rows, Class::Change),
+        ApiKey::FindCoordinator
+        | ApiKey::OffsetFetch
+        | ApiKey::DescribeGroups
+        | ApiKey::ConsumerGroupDescribe
+        | ApiKey::ListGroups
+        | ApiKey::DeleteGroups => (Need::Rows, Class::Groups),
+        ApiKey::JoinGroup | ApiKey::SyncGroup => (Need::Group(Read), Class::Rebalance),
+        ApiKey::Heartbeat | ApiKey::LeaveGroup | ApiKey::ConsumerGroupHeartbeat | ApiKey::OffsetCommit => {
+            (Need::Group(Read), Class::Member)
+        }
+        ApiKey::OffsetDelete => (Need::Group(Delete), Class::Groups),
+        ApiKey::DescribeLogDirs | ApiKey::DescribeQuorum | ApiKey::ListPartitionReassignments => {
+            (Need::Cluster(Describe), Class::Description)
+        }
+        ApiKey::UpdateFeatures => (Need::Cluster(Alter), Class::Description),
+        ApiKey::AlterPartitionReassignments | ApiKey::ElectLeaders | ApiKey::UnregisterBroker => {
+            (Need::Cluster(Alter), Class::Change)
+        }
+        ApiKey::DescribeClientQuotas | ApiKey::ListConfigResources => {
+            (Need::Cluster(DescribeConfigs), Class::Description)
+        }
+        ApiKey::AlterClientQuotas => (Need::Cluster(AlterConfigs), Class::Change),
+        ApiKey::DescribeAcls | ApiKey::DescribeUserScramCredentials => (Need::Grants(Describe), Class::Description),
+        ApiKey::CreateAcls | ApiKey::DeleteAcls | ApiKey::AlterUserScramCredentials => {
+            (Need::Grants(Alter), Class::Change)
+        }
+    }
+}
+
+/// Returns the permission that a native request needs. That of Control is in the row of the request that it carries.
+pub(crate) fn of_native(api: Api) -> Need {
+    match api {
+        Api::Hello | Api::Control => Need::Nothing,
+        Api::Produce | Api::Fetch | Api::Metadata | Api::DescribeTopic => Need::Rows,
+        Api::Health => Need::Cluster(Describe),
+    }
+}

@@ -1,0 +1,109 @@
+//! DescribeClientQuotas and AlterClientQuotas. The dispatcher has checked the permission on the cluster.
+
+use ouzel_broker_core::access::AccessChange;
+use ouzel_protocol::access::{QuotaEntity, QuotaKey, QuotaName};
+use ouzel_protocol::kafka::{
+    AlterClientQuotasRequest, AlterClientQuotasResponse, AlteredQuotas, DescribeClientQuotasRequest,
+    DescribeClientQuotasResponse, DescribedQuotas, EntityPart, Float64, KafkaError, QuotaAlteration, QuotaChange,
+    QuotaComponent, QuotaValue, quota_match,
+};
+
+use super::acls::command;
+use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
+use crate::kafka::connection::KafkaConnection;
+use crate::kafka::refused_response::refuse;
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::limits::TEXT_COPY_COUNT;
+use crate::shard::metadata_changes::refresh;
+
+/// Work memory of the quotas of one entity without its names, in bytes.
+const ENTITY_BYTES: usize = 512;
+
+pub(super) async fn describe(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    mut ticket: Ticket,
+) -> HandlerResult {
+    let body: DescribeClientQuotasRequest<'_> = request.message()?;
+    let is_legal =
+        |component: QuotaComponent<'_>| (quota_match::EXACT..=quota_match::ANY).contains(&component.match_type);
+    if !body.components.iter().all(is_legal) || !repeated(body.components.iter().map(|one| one.entity_type)).is_empty()
+    {
+        let response = DescribeClientQuotasResponse {
+            throttle_time_ms: 0,
+            error_code: KafkaError::INVALID_REQUEST,
+            error_message: Some("A filter must name each entity type once, with a known match type."),
+            entries: None,
+        };
+        return ticket.respond(connection, &response);
+    }
+    refresh(&connection.state).await;
+    let image = connection.state.topics.image();
+    let matching: Vec<_> = image.access().quotas().filter(|(entity, _)| matches(&body, entity)).collect();
+    let name_bytes =
+        |entity: &QuotaEntity| entity.parts().filter_map(|(_, name)| name.as_option()).map(str::len).sum::<usize>();
+    let bytes = matching.iter().map(|(entity, _)| ENTITY_BYTES + TEXT_COPY_COUNT * name_bytes(entity)).sum();
+    if let Err(error) = ticket.claim(connection, bytes).await {
+        return refuse(connection, request, ticket, error).await;
+    }
+    let entries = matching.iter().map(|(entity, rates)| DescribedQuotas {
+        entity: entity.parts().map(|(kind, name)| EntityPart::from((kind, name))).collect(),
+        values: rates
+            .iter()
+            .map(|(key, rate)| QuotaValue { key: <&str>::from(key), value: Float64(*rate as f64) })
+            .collect(),
+    });
+    let response =
+        DescribeClientQuotasResponse { error_message: None, entries: Some(entries.collect()), ..Default::default() };
+    ticket.respond(connection, &response)
+}
+
+fn matches(filter: &DescribeClientQuotasRequest<'_>, entity: &QuotaEntity) -> bool {
+    let has_part = |component: QuotaComponent<'_>| {
+        let part = entity.parts().find(|(kind, _)| *kind == component.entity_type);
+        part.is_some_and(|(_, name)| match component.match_type {
+            quota_match::EXACT => name.as_option() == component.name,
+            quota_match::DEFAULT => *name == QuotaName::Default,
+            _ => true,
+        })
+    };
+    filter.components.iter().all(has_part) && (!filter.strict || entity.parts().count() == filter.components.len())
+}
+
+pub(super) async fn alter(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+    let body: AlterClientQuotasRequest<'_> = request.message()?;
+    let changes = body.entries.iter().map(|entry| command(change_of(&entry)?)).collect();
+    let outcomes = change_all(&connection.state, request.requester(connection), changes, body.validate_only).await;
+    let entries = body.entries.iter().zip(&outcomes).map(|(entry, outcome)| AlteredQuotas {
+        error_code: error_code(outcome),
+        error_message: error_message(outcome),
+        entity: entry.entity,
+    });
+    ticket.respond(connection, &AlterClientQuotasResponse { throttle_time_ms: 0, entries: entries.collect() })
+}
+
+fn change_of(entry: &QuotaAlteration<'_>) -> Result<AccessChange, Refusal> {
+    let entity = QuotaEntity::from_parts(entry.entity.iter().map(|part| (part.entity_type, part.entity_name)));
+    let entity = entity.ok_or_else(|| {
+        invalid("Quotas are for a user, a client-id, or both. Limit addresses with connections.per.source.max.")
+    })?;
+    if !repeated(entry.ops.iter().map(|change| change.key)).is_empty() {
+        return Err(invalid("A quota must appear at most once."));
+    }
+    Ok(AccessChange::SetQuotas { entity, rates: entry.ops.iter().map(rate).collect::<Result<_, _>>()? })
+}
+
+fn rate(
+    QuotaChange { key, value: Float64(value), remove }: QuotaChange<'_>,
+) -> Result<(QuotaKey, Option<u64>), Refusal> {
+    let key =
+        key.parse().map_err(|_| invalid("This broker has the quotas producer_byte_rate and consumer_byte_rate."))?;
+    if remove || (value >= 1.0 && value.fract() == 0.0) {
+        return Ok((key, (!remove).then_some(value as u64)));
+    }
+    Err(invalid("A quota must be a whole number above 0."))
+}
+
+fn invalid(message: &str) -> Refusal {
+    Refusal::new(KafkaError::INVALID_REQUEST, message)
+}

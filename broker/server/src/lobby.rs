@@ -1,0 +1,62 @@
+//! The connections of one shard whose other end has proved nothing yet. Their number is limited. When the lobby is
+//! full, the address with the most connections loses its oldest one, so a stranger keeps nobody else out.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::rc::Rc;
+
+use ouzel_runtime::Socket;
+
+use crate::security::login_thread::source_of;
+
+#[derive(Default)]
+pub(crate) struct Lobby {
+    /// The connections of each source, by the order of their arrival.
+    by_source: RefCell<BTreeMap<IpAddr, BTreeMap<u64, Socket>>>,
+    count: Cell<usize>,
+    next_id: Cell<u64>,
+}
+
+/// Keeps a connection in the lobby until it is dropped.
+pub(crate) struct Seat {
+    lobby: Rc<Lobby>,
+    source: IpAddr,
+    id: u64,
+}
+
+impl Lobby {
+    /// Adds a connection. Closes others until there are at most `count_max`.
+    pub(crate) fn enter(self: &Rc<Self>, socket: &Socket, count_max: usize) -> Seat {
+        while self.count.get() >= count_max.max(1) {
+            let by_source = self.by_source.borrow();
+            let oldest =
+                by_source.iter().filter_map(|(source, all)| Some((all.len(), *all.first_key_value()?.0, *source)));
+            let (_, id, source) = oldest.max_by_key(|(count, id, _)| (*count, u64::MAX - id)).expect("it is not empty");
+            drop(by_source);
+            self.remove(source, id).inspect(Socket::shutdown);
+        }
+        let source = source_of(socket.peer().ip());
+        let id = self.next_id.replace(self.next_id.get() + 1);
+        self.by_source.borrow_mut().entry(source).or_default().insert(id, socket.clone());
+        self.count.set(self.count.get() + 1);
+        Seat { lobby: Rc::clone(self), source, id }
+    }
+
+    fn remove(&self, source: IpAddr, id: u64) -> Option<Socket> {
+        let mut by_source = self.by_source.borrow_mut();
+        let of_source = by_source.get_mut(&source)?;
+        let socket = of_source.remove(&id)?;
+        if of_source.is_empty() {
+            by_source.remove(&source);
+        }
+        self.count.set(self.count.get() - 1);
+        Some(socket)
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        self.lobby.remove(self.source, self.id);
+    }
+}

@@ -1,0 +1,68 @@
+//! The security of a start: reads the token, issues the certificate, and compares the settings with the metadata.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use ouzel_broker_core::{ListenerProtocol, MetadataImage};
+
+use crate::addresses::Addresses;
+use crate::config::BrokerConfig;
+use crate::error::StartError;
+use crate::loopback;
+use crate::security::config::{TokenSource, token_link};
+use crate::security::keys::{KeySources, generate_token};
+use crate::security::node_security::{Security, SecurityMode};
+use crate::security::upkeep;
+
+/// An address behind the default route (RFC 5737). Nothing is sent to it.
+const FAR_AWAY: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 9);
+
+/// Returns the security of a node whose data directory is locked and whose listeners are bound. Blocks.
+pub(super) fn start(config: &BrokerConfig, addresses: &Addresses) -> Result<Arc<Security>, StartError> {
+    let Some(source) = &config.security.token else {
+        let link = token_link(&config.data_dir);
+        if link.is_symlink() {
+            return Err(StartError::TokenLeftOut { link });
+        }
+        let exposed = config.exposed_listeners();
+        if !exposed.is_empty() {
+            tracing::warn!(
+                listeners = %exposed.join(","),
+                "insecure: everybody who reaches these listeners can read, change and delete everything; give the node \
+                 a token with --token-file"
+            );
+        }
+        return Ok(Arc::default());
+    };
+    let token_file = source.path(&config.data_dir);
+    if *source == TokenSource::Generated {
+        generate_token(&token_file).map_err(|source| StartError::DataDir { path: config.data_dir.clone(), source })?;
+    }
+    let for_clients =
+        addresses.listeners.iter().filter(|listener| listener.endpoint.protocol != ListenerProtocol::Peer);
+    let advertised = for_clients.filter_map(|listener| listener.endpoint.host.clone()).collect();
+    let sources = KeySources { config: config.security.clone(), token_file, advertised, aliases: aliases(addresses) };
+    let keys = sources.load(sources.read_certificates()?)?;
+    tracing::info!(tokens = ?keys.keyring.tokens(), "TLS, logins and ACLs are on");
+    upkeep::start(sources, keys, &config.data_dir).map_err(StartError::SecurityThread)
+}
+
+/// Returns the usual ways to name this host.
+fn aliases(addresses: &Addresses) -> Vec<String> {
+    let bound = addresses.listeners.iter().map(|listener| listener.bound.ip());
+    let bound = bound.filter_map(|ip| if ip.is_unspecified() { loopback::towards(FAR_AWAY).ok() } else { Some(ip) });
+    let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let names = ["localhost", "127.0.0.1", "::1", &host_name].map(str::to_owned).into_iter();
+    let is_legal = |name: &String| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.:".contains(&byte));
+    names.chain(bound.map(|ip| ip.to_string())).filter(is_legal).collect()
+}
+
+/// Follows the metadata that a start has read or received. Refuses to start without a token in a secure cluster.
+pub(super) fn follow(security: &Security, image: &MetadataImage) -> Result<(), StartError> {
+    security.follow(image.access());
+    if image.access().is_enforced() && security.mode() == SecurityMode::Open {
+        Err(StartError::TokenMissing)
+    } else {
+        Ok(())
+    }
+}

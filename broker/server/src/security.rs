@@ -1,0 +1,13 @@
+//! The security of a node, which its shards and its admin server share: keys and certificates, the checks of logins and
+//! permissions, quotas, and the audit log. A node without a token has only the quotas. `ouzel_security` has the
+//! cryptography, and `ouzel_broker_core` the rules of ACLs. Any thread.
+
+pub(crate) mod audit;
+pub(crate) mod authorizer;
+pub(crate) mod buckets;
+pub(crate) mod config;
+pub(crate) mod keys;
+pub(crate) mod login_thread;
+pub(crate) mod node_security;
+pub(crate) mod upkeep;
+pub(crate) mod violations;

@@ -1,0 +1,213 @@
+//! The permissions of one client. Both protocols and the admin server ask here, and nowhere else.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use ouzel_broker_core::access::{Access, Resource, Subject};
+use ouzel_broker_core::limits::ACCESS_NAME_BYTES_MAX;
+use ouzel_protocol::ErrorCode;
+use ouzel_protocol::access::{
+    ADMIN_USER, ANONYMOUS_USER, Operation, Operations, ResourceType, TOKEN_USER, USER_PREFIX,
+};
+use ouzel_security::server::login::Identity;
+
+use crate::security::audit::AuditLine;
+use crate::security::keys::Keys;
+use crate::security::node_security::{Security, SecurityMode};
+use crate::security::violations::Lack;
+
+/// The refusal of an operation.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct Denial {
+    /// The code for the type of the resource.
+    pub code: ErrorCode,
+    /// The missing permission, for people. It names the resource.
+    pub message: String,
+}
+
+/// A client, and the ACLs of one version of the metadata.
+#[derive(Clone, Debug)]
+pub struct Authorizer {
+    security: Arc<Security>,
+    pub(crate) access: Arc<Access>,
+    /// `None` until the client has logged in.
+    identity: Option<Identity>,
+    principal: String,
+    is_super: bool,
+    address: SocketAddr,
+    pub(crate) client_id: String,
+}
+
+impl Authorizer {
+    /// Describes a client. Without an `identity`, a node that enforces security allows it nothing.
+    pub fn new(
+        security: &Arc<Security>,
+        access: Arc<Access>,
+        address: SocketAddr,
+        identity: Option<Identity>,
+        client_id: String,
+    ) -> Self {
+        let user = identity.as_ref().map_or(ANONYMOUS_USER, |identity| &identity.user);
+        let principal = format!("{USER_PREFIX}{user}");
+        let is_super = [ADMIN_USER, TOKEN_USER].contains(&user) || security.config.super_users.contains(&principal);
+        Self {
+            security: Arc::clone(security),
+            access,
+            is_super: is_super && identity.is_some(),
+            identity,
+            principal,
+            address,
+            client_id,
+        }
+    }
+
+    /// Returns the result of the client's login.
+    pub fn identity(&self) -> Option<&Identity> {
+        self.identity.as_ref()
+    }
+
+    /// Returns the name of the user, which is `ANONYMOUS` without a login.
+    pub fn user(&self) -> &str {
+        &self.principal[USER_PREFIX.len()..]
+    }
+
+    /// Returns the principal for the audit log; `None` on a node without a token, which keeps none.
+    pub fn audited_principal(&self) -> Option<&str> {
+        (self.security.mode() != SecurityMode::Open).then_some(&self.principal)
+    }
+
+    /// Returns whether the password with which the client has logged in is no longer valid.
+    pub fn is_revoked(&self) -> bool {
+        let Some(Identity { user, credential: Some(credential), .. }) = &self.identity else { return false };
+        let is_valid =
+            |keys: Arc<Keys>| keys.built_in.or_stored(user, self.access.credentials(user)).contains(credential);
+        !self.security.keys().is_some_and(is_valid)
+    }
+
+    /// Checks an operation that the client has asked for, and records a denial.
+    ///
+    /// # Errors
+    /// No ACL allows the operation, and the node enforces security.
+    pub fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Denial> {
+        if self.has_acl(|access, subject| access.allows(subject, operation, resource)) {
+            Ok(())
+        } else {
+            self.deny(operation, resource)
+        }
+    }
+
+    /// Checks an operation on a topic that the same operation on the cluster allows too.
+    ///
+    /// # Errors
+    /// As for [`check`](Self::check).
+    pub fn check_cluster_or_topic(&self, operation: Operation, topic: &str) -> Result<(), Denial> {
+        let on_cluster = self.has_acl(|access, subject| access.allows(subject, operation, Resource::CLUSTER));
+        if on_cluster { Ok(()) } else { self.check(operation, Resource::topic(topic)) }
+    }
+
+    /// Checks that the client may change users and ACLs, or enforce security. A permissive node makes no exception: the
+    /// change would outlast that mode.
+    ///
+    /// # Errors
+    /// No ACL allows Alter on the cluster.
+    pub fn check_grant(&self) -> Result<(), Denial> {
+        let (operation, resource) = (Operation::Alter, Resource::CLUSTER);
+        if self.has_acl(|access, subject| access.allows(subject, operation, resource)) {
+            Ok(())
+        } else {
+            Err(self.denial(operation, resource))
+        }
+    }
+
+    /// Checks that the client may get an id for an idempotent producer.
+    pub(crate) fn check_idempotence(&self) -> Result<(), Denial> {
+        let writes = self.has_acl(|access, subject| access.allows_any(subject, Operation::Write, ResourceType::Topic));
+        if writes { Ok(()) } else { self.check(Operation::IdempotentWrite, Resource::CLUSTER) }
+    }
+
+    /// Checks an operation on all present and future topics whose names begin with `prefix`.
+    pub(crate) fn check_prefix(&self, operation: Operation, prefix: &str) -> Result<(), Denial> {
+        let on_all = self.has_acl(|access, subject| access.allows_all(subject, operation, Resource::topic(prefix)));
+        if on_all { Ok(()) } else { self.deny(operation, Resource::topic(&format!("{prefix}*"))) }
+    }
+
+    /// Returns whether [`check`](Self::check) would pass, and records nothing. Lists are filtered with it.
+    pub fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.security.mode() != SecurityMode::Enforcing
+            || self.has_acl(|access, subject| access.allows(subject, operation, resource))
+    }
+
+    /// Returns whether the client may know of a topic.
+    pub fn sees_topic(&self, name: &str) -> bool {
+        self.allows(Operation::Describe, Resource::topic(name))
+    }
+
+    /// Returns all operations that the client may do with a resource.
+    pub fn operations(&self, resource: Resource<'_>) -> Operations {
+        resource.0.operations().iter().copied().filter(|operation| self.allows(*operation, resource)).collect()
+    }
+
+    /// Records that a permissive node lets the client pass although it lacks something.
+    pub fn note_violation(&self, lack: Lack) {
+        let client = (self.address.ip().to_canonical(), self.client_id.clone(), self.principal.clone());
+        self.security.violations.note(client, lack);
+    }
+
+    /// Records that the client has read records of a topic over HTTP.
+    pub fn audit_read(&self, topic: &str) {
+        if self.security.mode() != SecurityMode::Open {
+            self.audit("read", "done", Operation::Read, Resource::topic(topic));
+        }
+    }
+
+    fn has_acl(&self, allows: impl FnOnce(&Access, Subject<'_>) -> bool) -> bool {
+        self.is_super
+            || self.security.mode() == SecurityMode::Open
+            || (self.identity.is_some()
+                && allows(&self.access, Subject { principal: &self.principal, host: self.address.ip() }))
+    }
+
+    fn deny(&self, operation: Operation, resource @ Resource(kind, name): Resource<'_>) -> Result<(), Denial> {
+        if self.security.mode() == SecurityMode::Enforcing {
+            return Err(self.denial(operation, resource));
+        }
+        // A permissive node lists a client without a login anyway.
+        if self.identity.is_some() && self.security.denials.admits() {
+            self.audit("access", "would-deny", operation, resource);
+        }
+        let name = &name[..name.floor_char_boundary(ACCESS_NAME_BYTES_MAX)];
+        self.note_violation(Lack::Acl(operation, kind, name.to_owned()));
+        Ok(())
+    }
+
+    /// Records a denial, and returns it.
+    fn denial(&self, operation: Operation, resource: Resource<'_>) -> Denial {
+        if self.security.denials.admits() {
+            self.audit("access", "denied", operation, resource);
+        }
+        let code = match resource.0 {
+            ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,
+            ResourceType::Group => ErrorCode::GroupAuthorizationFailed,
+            ResourceType::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
+            _ => ErrorCode::ClusterAuthorizationFailed,
+        };
+        let remedy =
+            if self.identity.is_some() { "see `ouzel acl add --help`" } else { "log in, or give --token-file" };
+        Denial { code, message: format!("{} lacks {operation} on {resource}; {remedy}", self.principal) }
+    }
+
+    fn audit(&self, event: &'static str, result: &'static str, operation: Operation, resource: Resource<'_>) {
+        let line = AuditLine {
+            event,
+            result,
+            principal: &self.principal,
+            address: self.address,
+            client_id: &self.client_id,
+            operation: &operation.to_string(),
+            resource: Some(&resource.to_string()),
+            reason: None,
+        };
+        line.write();
+    }
+}

@@ -1,0 +1,128 @@
+//! The keys and certificates of a node, as one value that is replaced when a file changes. The calls block.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use ouzel_security::rustls::ServerConfig;
+use ouzel_security::rustls::pki_types::CertificateDer;
+use ouzel_security::rustls::sign::CertifiedKey;
+use ouzel_security::server::link::LinkTls;
+use ouzel_security::server::listener::{self, Certificates};
+use ouzel_security::server::login::BuiltInUsers;
+use ouzel_security::server::{authority, certificate};
+use ouzel_security::{Keyring, SecurityError, Token, pem};
+
+use crate::security::config::SecurityConfig;
+
+/// Everything that follows from the token file and the files of certificates.
+#[derive(Debug)]
+pub struct Keys {
+    /// The cluster tokens.
+    pub keyring: Keyring,
+    /// TLS for Kafka's and for native clients.
+    pub(crate) clients: Arc<ServerConfig>,
+    /// TLS for the admin server. It asks for no certificate, because browsers would ask their users for one.
+    pub admin: Arc<ServerConfig>,
+    pub(super) files: CertificateFiles,
+    pub(crate) links: LinkTls,
+    pub(crate) built_in: BuiltInUsers,
+    pub(super) issued_at: SystemTime,
+    /// The time at which the first certificate expires, in seconds since 1970.
+    pub(super) expiry: i64,
+    /// Set if clients refuse the operator's certificate for an advertised host.
+    pub(super) warning: Option<String>,
+}
+
+/// The content of the operator's files of certificates.
+#[derive(Clone, Debug)]
+pub(crate) struct CertificateFiles {
+    own: Option<Arc<CertifiedKey>>,
+    client_authorities: Vec<CertificateDer<'static>>,
+}
+
+/// The inputs of [`Keys`].
+#[derive(Clone, Debug)]
+pub(crate) struct KeySources {
+    pub(crate) config: SecurityConfig,
+    pub(crate) token_file: PathBuf,
+    /// The hosts that clients are told.
+    pub(crate) advertised: Vec<String>,
+    /// Other names and addresses of this host.
+    pub(crate) aliases: Vec<String>,
+}
+
+impl KeySources {
+    pub(crate) fn read_certificates(&self) -> Result<CertificateFiles, SecurityError> {
+        let own = self.config.identity_files.as_ref().map(|(chain, key)| pem::read_identity(chain, key)).transpose()?;
+        let client_authorities = self.config.client_ca_file.as_deref().map(pem::read_certificates).transpose()?;
+        Ok(CertificateFiles { own: own.map(Arc::new), client_authorities: client_authorities.unwrap_or_default() })
+    }
+
+    /// Reads the token file, and issues a certificate. Takes some milliseconds.
+    pub(crate) fn load(&self, files: CertificateFiles) -> Result<Keys, SecurityError> {
+        let keyring = Keyring::read(&self.token_file)?;
+        let CertificateFiles { own, client_authorities } = files.clone();
+        let mut names = [&self.advertised[..], &self.config.names, &self.aliases].concat();
+        names.sort();
+        names.dedup();
+        let issued_at = SystemTime::now();
+        // Clients learn the new authority only during a rotation.
+        let issued = Arc::new(authority::issue(keyring.oldest(), &names, issued_at)?);
+        let chains = issued.cert.iter().chain(own.iter().flat_map(|own| &own.cert));
+        let expiry = chains.filter_map(|one| certificate::expiry(one)).min().unwrap_or(i64::MAX);
+        let is_missing =
+            |host: &&String| own.as_ref().is_some_and(|own| !certificate::is_valid_for(&own.cert[0], host));
+        let warning = self.advertised.iter().find(is_missing).map(|host| {
+            format!(
+                "clients refuse the certificate in tls.cert.file: add the advertised host {host} to its subjectAltName"
+            )
+        });
+        let certificates = Certificates { issued: Arc::clone(&issued), own };
+        Ok(Keys {
+            clients: listener::config(certificates.clone(), client_authorities),
+            admin: listener::config(certificates, Vec::new()),
+            files,
+            links: LinkTls::new(issued),
+            built_in: BuiltInUsers::new(&keyring),
+            keyring,
+            issued_at,
+            expiry,
+            warning,
+        })
+    }
+
+    /// Returns the content of each file. Its time of change would miss a link that points to another file now.
+    pub(super) fn contents(&self) -> Vec<Option<Vec<u8>>> {
+        let identity = self.config.identity_files.iter().flat_map(|(chain, key)| [chain, key]);
+        identity.chain(&self.config.client_ca_file).chain([&self.token_file]).map(|path| fs::read(path).ok()).collect()
+    }
+}
+
+/// Writes a new token into a file, unless that exists.
+pub(crate) fn generate_token(path: &Path) -> io::Result<()> {
+    if path.try_exists()? { Ok(()) } else { write_token_file(path, &Token::generate().into()) }
+}
+
+/// Replaces a token file at once and durably. Only its owner can read it.
+///
+/// # Errors
+/// The directory cannot be written.
+pub fn write_token_file(path: &Path, keyring: &Keyring) -> io::Result<()> {
+    let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
+    let draft = path.with_added_extension("new");
+    let _ = fs::remove_file(&draft);
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft)?;
+    if let Ok(old) = fs::metadata(&path) {
+        // A broker that runs as another user must still be able to read it.
+        fchown(&file, Some(old.uid()), Some(old.gid()))?;
+        file.set_permissions(old.permissions())?;
+    }
+    file.write_all(keyring.to_text().expose().as_bytes())?;
+    file.sync_all()?;
+    fs::rename(&draft, &path)?;
+    File::open(path.parent().unwrap_or(&path))?.sync_all()
+}

@@ -1,0 +1,291 @@
+//! [`Security`]: the one value that all threads of a node share.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, mpsc};
+use std::time::SystemTime;
+
+use ouzel_broker_core::access::Access;
+use ouzel_protocol::access::USER_PREFIX;
+use ouzel_protocol::peer::SecurityReport;
+use ouzel_runtime::remote_oneshot;
+use ouzel_security::sasl::Mechanism;
+use ouzel_security::server::bearer::KeySet;
+use ouzel_security::server::login::{Directory, Exchange, Identity, LoginError, Progress};
+use ouzel_security::{Secret, Token};
+use parking_lot::{Mutex, RwLock};
+
+use crate::security::audit::{AuditLine, EventCount};
+use crate::security::buckets::Buckets;
+use crate::security::config::SecurityConfig;
+use crate::security::keys::Keys;
+use crate::security::login_thread::LoginThread;
+use crate::security::violations::Violations;
+
+/// Time before the expiry of a certificate at which the report warns, in seconds.
+const EXPIRY_WARNING_S: i64 = 14 * 24 * 3600;
+const UPKEEP_REQUEST_COUNT_MAX: usize = 256;
+
+/// The way in which a node treats clients and peers without TLS, a login or a permission.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum SecurityMode {
+    /// The node has no token, so it knows none of these.
+    Open,
+    /// They pass, and the node lists them.
+    Permissive,
+    /// They are refused.
+    Enforcing,
+}
+
+/// A request to the thread of `upkeep.rs`.
+pub(super) enum UpkeepRequest {
+    /// The node has begun to enforce security.
+    Enforcing,
+    /// A bearer token has named an unknown key. The sender is dropped when the key set is as new as it may be.
+    KeySet(remote_oneshot::Sender<()>),
+}
+
+/// The security of a node. The default is that of a node without a token.
+#[derive(Default)]
+pub struct Security {
+    pub(crate) config: SecurityConfig,
+    keyed: Option<Keyed>,
+    is_enforcing: AtomicBool,
+    /// The newest users, ACLs and quotas; `None` until the node has read its metadata.
+    access: RwLock<Option<Arc<Access>>>,
+    pub(super) key_set: RwLock<Arc<KeySet>>,
+    /// Rises whenever the keys are replaced.
+    generation: AtomicU64,
+    /// The reason why the last attempt to load something has failed, by its name.
+    pub(super) faults: Mutex<BTreeMap<&'static str, String>>,
+    pub(super) failed_logins: EventCount,
+    pub(super) denials: EventCount,
+    pub(super) violations: Violations,
+    pub(crate) buckets: Buckets,
+    pub(crate) throttled_ms: AtomicU64,
+}
+
+/// The parts that need a token.
+struct Keyed {
+    keys: RwLock<Arc<Keys>>,
+    login_thread: LoginThread,
+    upkeep: mpsc::SyncSender<UpkeepRequest>,
+}
+
+/// The counters of a node since its start.
+#[derive(Clone, Copy, Debug)]
+pub struct SecurityMetrics {
+    /// Logins and handshakes of TLS that have failed.
+    pub failed_logins: u64,
+    /// Operations that no ACL allows.
+    pub denials: u64,
+    /// The sum of the pauses that quotas have caused, in milliseconds.
+    pub throttled_ms: u64,
+    /// The time at which the first certificate expires, in seconds since 1970; `None` without a token.
+    pub certificate_expiry: Option<i64>,
+}
+
+impl Security {
+    pub(super) fn with_keys(config: SecurityConfig, keys: Keys) -> io::Result<(Self, mpsc::Receiver<UpkeepRequest>)> {
+        let (upkeep, requests) = mpsc::sync_channel(UPKEEP_REQUEST_COUNT_MAX);
+        let keyed = Keyed { keys: RwLock::new(Arc::new(keys)), login_thread: LoginThread::start()?, upkeep };
+        let is_enforcing = AtomicBool::new(!config.is_permissive);
+        Ok((Self { config, keyed: Some(keyed), is_enforcing, ..Self::default() }, requests))
+    }
+
+    /// Returns the present mode. It changes only from permissive to enforcing.
+    pub fn mode(&self) -> SecurityMode {
+        match &self.keyed {
+            None => SecurityMode::Open,
+            Some(_) if self.is_enforcing.load(Ordering::Relaxed) => SecurityMode::Enforcing,
+            Some(_) => SecurityMode::Permissive,
+        }
+    }
+
+    /// Returns the present keys; `None` without a token.
+    pub fn keys(&self) -> Option<Arc<Keys>> {
+        self.keyed.as_ref().map(|keyed| Arc::clone(&keyed.keys.read()))
+    }
+
+    /// Returns the newest users, ACLs and quotas; `None` until the node has read its metadata.
+    pub fn access(&self) -> Option<Arc<Access>> {
+        self.access.read().clone()
+    }
+
+    /// Returns the mechanisms that a client may choose.
+    pub(crate) fn mechanisms(&self, has_tls: bool) -> impl Iterator<Item = Mechanism> {
+        let is_offered = move |mechanism: &Mechanism| {
+            self.keyed.is_some()
+                && (has_tls || !mechanism.needs_tls())
+                && (*mechanism != Mechanism::OauthBearer || self.config.bearer.is_some())
+        };
+        Mechanism::ALL.into_iter().filter(is_offered)
+    }
+
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
+    }
+
+    pub(super) fn replace_keys(&self, keys: Keys) {
+        if let Some(keyed) = &self.keyed {
+            *keyed.keys.write() = Arc::new(keys);
+            self.generation.fetch_add(1, Ordering::Release);
+        }
+    }
+
+    /// Takes note of newer metadata.
+    pub(crate) fn follow(&self, access: &Arc<Access>) {
+        if access.is_enforced()
+            && let Some(keyed) = &self.keyed
+            && !self.is_enforcing.swap(true, Ordering::Relaxed)
+        {
+            tracing::info!("the cluster enforces security: remove security.mode from this node's settings");
+            // The thread also looks by itself.
+            let _ = keyed.upkeep.try_send(UpkeepRequest::Enforcing);
+        }
+        *self.access.write() = Some(Arc::clone(access));
+    }
+
+    /// Returns whether a link may go on whose peer has proved this token, or none.
+    pub(crate) fn admits_link(&self, token: Option<&Token>) -> bool {
+        match token {
+            // Without its metadata, a permissive node cannot know whether the cluster enforces security.
+            None if self.mode() == SecurityMode::Permissive => self.access().is_some(),
+            None => self.mode() == SecurityMode::Open,
+            Some(token) => self.keys().is_some_and(|keys| keys.keyring.tokens().contains(token)),
+        }
+    }
+
+    /// Runs slow work for a client that has not logged in. Returns `None` if too many clients wait. Cancel-safe.
+    pub(crate) async fn on_login_thread<R: Send + 'static>(
+        &self,
+        client: IpAddr,
+        work: impl FnOnce() -> R + Send + 'static,
+    ) -> Option<R> {
+        self.keyed.as_ref()?.login_thread.run(client, work).await
+    }
+
+    /// Takes one step of a login. Returns `None` if too many clients wait. Cancel-safe.
+    pub(crate) async fn step(
+        self: &Arc<Self>,
+        client: IpAddr,
+        mut exchange: Exchange,
+        message: &[u8],
+    ) -> Option<(Exchange, Result<Progress, LoginError>)> {
+        if !exchange.is_slow() {
+            let progress = self.with_directory(|directory| exchange.step(message, directory));
+            return Some((exchange, progress));
+        }
+        let attempt = async || {
+            let security = Arc::clone(self);
+            let mut exchange = exchange.clone();
+            let message = message.to_vec();
+            self.on_login_thread(client, move || {
+                let progress = security.with_directory(|directory| exchange.step(&message, directory));
+                (exchange, progress)
+            })
+            .await
+        };
+        let first = attempt().await?;
+        if first.0.refusal() != Some(&LoginError::UnknownKey) {
+            return Some(first);
+        }
+        let (sender, refreshed) = remote_oneshot::channel();
+        // If the request is dropped, the wait ends at once.
+        drop(self.keyed.as_ref()?.upkeep.try_send(UpkeepRequest::KeySet(sender)));
+        let _ = refreshed.await;
+        attempt().await
+    }
+
+    /// Checks a password that has come over HTTP. Returns `None` if too many clients wait. Cancel-safe.
+    pub async fn check_password(
+        self: &Arc<Self>,
+        client: IpAddr,
+        user: String,
+        password: Secret,
+    ) -> Option<Result<Identity, LoginError>> {
+        let security = Arc::clone(self);
+        self.on_login_thread(client, move || {
+            security.with_directory(|directory| directory.check_password(&user, &password))
+        })
+        .await
+    }
+
+    fn with_directory<R>(&self, work: impl FnOnce(&Directory<'_>) -> R) -> R {
+        let keys = self.keys().expect("only a node with a token offers a login");
+        let access = self.access().unwrap_or_default();
+        let key_set = Arc::clone(&self.key_set.read());
+        work(&Directory {
+            built_in: &keys.built_in,
+            stored: &|user| access.credentials(user).to_vec(),
+            bearer: self.config.bearer.as_ref().map(|bearer| (&*key_set, &bearer.claims)),
+        })
+    }
+
+    /// Records a failed login. `user` is the name that the client has claimed.
+    pub fn login_failed(
+        &self,
+        address: SocketAddr,
+        client_id: &str,
+        mechanism: &str,
+        user: Option<&str>,
+        reason: &dyn fmt::Display,
+    ) {
+        if self.failed_logins.admits() {
+            let principal = user.map(|user| format!("{USER_PREFIX}{user}")).unwrap_or_default();
+            let line = AuditLine {
+                event: "login",
+                result: "failed",
+                principal: &principal,
+                address,
+                client_id,
+                operation: mechanism,
+                resource: None,
+                reason: Some(&reason.to_string()),
+            };
+            line.write();
+        }
+    }
+
+    /// Returns the counters.
+    pub fn metrics(&self) -> SecurityMetrics {
+        SecurityMetrics {
+            failed_logins: self.failed_logins.total(),
+            denials: self.denials.total(),
+            throttled_ms: self.throttled_ms.load(Ordering::Relaxed),
+            certificate_expiry: self.keys().map(|keys| keys.expiry),
+        }
+    }
+
+    /// Returns this node's part of `ouzel security status`.
+    pub(crate) fn report(&self) -> SecurityReport {
+        let Some(keys) = self.keys() else { return SecurityReport::default() };
+        let seconds_left = keys.expiry - SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed();
+        let expiry = (seconds_left < EXPIRY_WARNING_S).then(|| {
+            let when = if seconds_left < 0 { "has expired" } else { "expires within 14 days" };
+            format!("a certificate in tls.cert.file {when}: replace the file, and the node loads it")
+        });
+        let is_enforcing = self.mode() == SecurityMode::Enforcing;
+        SecurityReport {
+            tokens: keys.keyring.tokens().iter().map(Token::fingerprint).collect(),
+            is_enforcing,
+            certificate_seconds_left: Some(seconds_left),
+            warnings: self.faults.lock().values().cloned().chain(keys.warning.clone()).chain(expiry).collect(),
+            violations: if is_enforcing {
+                Vec::new()
+            } else {
+                self.violations.list(&self.access().unwrap_or_default())
+            },
+        }
+    }
+}
+
+impl fmt::Debug for Security {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Security").field("mode", &self.mode()).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,70 @@
+//! The clients that a permissive node has let pass, although they would fail under enforcement.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use ouzel_broker_core::access::{Access, Resource, Subject};
+use ouzel_protocol::access::{Operation, ResourceType};
+use ouzel_protocol::peer::Violation;
+use parking_lot::Mutex;
+
+/// Time for which a client stays in the list.
+const MEMORY: Duration = Duration::from_secs(60);
+/// Entries of a node. The list is for people, and it is not empty when it is full.
+const VIOLATION_COUNT_MAX: usize = 1024;
+
+/// The thing that a client lacks.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Lack {
+    /// It does not use TLS.
+    Tls,
+    /// It has not logged in.
+    Login,
+    /// No ACL allows this operation on the resource with this type and name.
+    Acl(Operation, ResourceType, String),
+}
+
+/// A client: its host, its id and its principal.
+pub(super) type Client = (IpAddr, String, String);
+
+#[derive(Debug, Default)]
+pub(super) struct Violations(Mutex<BTreeMap<(Client, Lack), Instant>>);
+
+impl Violations {
+    pub(super) fn note(&self, client: Client, lack: Lack) {
+        let mut seen = self.0.lock();
+        let key = (client, lack);
+        if seen.len() < VIOLATION_COUNT_MAX || seen.contains_key(&key) {
+            seen.insert(key, Instant::now());
+        }
+    }
+
+    pub(super) fn expire(&self) {
+        self.0.lock().retain(|_, at| at.elapsed() < MEMORY);
+    }
+
+    /// Returns the recent violations, except those that an ACL has mended since.
+    pub(super) fn list(&self, access: &Access) -> Vec<Violation> {
+        let seen = self.0.lock().clone();
+        let violation = |(((host, client_id, principal), lack), at): ((Client, Lack), Instant)| {
+            let lack = match &lack {
+                Lack::Tls => "TLS".to_owned(),
+                Lack::Login => "a login".to_owned(),
+                Lack::Acl(operation, kind, name) => {
+                    let resource = Resource(*kind, name);
+                    let is_mended = access.allows(Subject { principal: &principal, host }, *operation, resource);
+                    (!is_mended).then(|| format!("{operation} on {resource}"))?
+                }
+            };
+            Some(Violation {
+                host: host.to_string(),
+                client_id,
+                principal,
+                lack,
+                seconds_ago: at.elapsed().as_secs() as u32,
+            })
+        };
+        seen.into_iter().filter_map(violation).collect()
+    }
+}

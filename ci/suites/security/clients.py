@@ -1,0 +1,119 @@
+"""Each client library produces and consumes with TLS and each mechanism that it has, with the ACLs of the presets."""
+import dataclasses
+import json
+
+from suites import hosts, logins
+from suites.results import table
+from suites.security import log
+from suites.security.authority import AUDIENCE, ISSUER, Authority, SigningKey
+from suites.security.stage import password_of
+
+WRITER, READER, TOPIC_PREFIX, GROUP_PREFIX = "writer", "reader", "topic-", "group-"
+CERTIFICATE, NATIVE = "certificate", "ouzel"
+MECHANISMS = [logins.SCRAM_256, logins.SCRAM_512, logins.PLAIN, logins.BEARER, CERTIFICATE]
+LIBRARIES = ["confluent-kafka", "kafka-python", "aiokafka", "kafka-clients", "kafkajs", "kafka-go", "kcat"]
+# kafka-go has no OAUTHBEARER, and kcat makes only unsigned tokens.
+LACKING = {("kafka-go", logins.BEARER), ("kcat", logins.BEARER)}
+WITHIN_S = 60
+
+
+def run(results, stage):
+    authority, key = Authority(stage, "clients"), SigningKey(stage, "provider")
+    node = stage.node(settings={
+        "tls.client.ca.file": authority.file, "ssl.principal.mapping.rules": "RULE:^CN=(.*)$/$1/",
+        "sasl.oauthbearer.jwks.endpoint.url": f"file://{stage.write('keys.json', json.dumps({'keys': [key.public()]}))}",
+        "sasl.oauthbearer.expected.issuer": ISSUER, "sasl.oauthbearer.expected.audience": AUDIENCE,
+        "group.initial.rebalance.delay.ms": 0, "auto.create.topics.enable": "false"})
+    for user in (WRITER, READER):
+        stage.create_user(node, user)
+    node.run("acl", "add", "--user", WRITER, "--preset", "producer", "--topic-prefix", TOPIC_PREFIX)
+    node.run("acl", "add", "--user", READER, "--preset", "consumer", "--topic-prefix", TOPIC_PREFIX, "--group-prefix", GROUP_PREFIX)
+    found = {mechanism: [login_of(stage, authority, key, user, mechanism) for user in (WRITER, READER)] for mechanism in MECHANISMS}
+    rows = [["client", *MECHANISMS]]
+    for name in [*LIBRARIES, NATIVE]:
+        client = CommandLine(stage, node) if name == NATIVE else Library(stage, node, name)
+        rows.append([name, *(round_trip(results, node, name, client, mechanism, *found[mechanism]) for mechanism in MECHANISMS)])
+        check_wrong_password(results, node, name, client, found[logins.SCRAM_256][0])
+        client.end()
+    print(table(rows))
+
+
+def login_of(stage, authority, key, user, mechanism):
+    if mechanism == CERTIFICATE:
+        both = authority.issue(user)
+        return logins.Login(stage.authority_file, user, mechanism="", certificate=both, key=both)
+    if mechanism == logins.BEARER:
+        return logins.Login(stage.authority_file, user, mechanism=mechanism, bearer=stage.write(f"{user}.jwt", key.token(user, lifetime_s=3600)))
+    return logins.Login(stage.authority_file, user, password_of(user), mechanism)
+
+
+def round_trip(results, node, name, client, mechanism, writer, reader):
+    """Produces a record, and reads it in a group. Returns the cell of the table."""
+    if (name, mechanism) in LACKING:
+        return "–"
+    topic, value = f"{TOPIC_PREFIX}{name}-{mechanism}", f"from {name} with {mechanism}"
+    node.run("topic", "create", topic, "--partitions", 1)
+    response = client.send_as(writer, topic, value)
+    if "ok" in response:
+        response = client.read_as(reader, topic, f"{GROUP_PREFIX}{name}-{mechanism}")
+    return "yes" if results.equal(f"{name} produces and consumes with {mechanism}", response, {"ok": value}) else "fails"
+
+
+def check_wrong_password(results, node, name, client, login):
+    logged, topic = len(node.logged()), f"{TOPIC_PREFIX}{name}-{login.mechanism}"
+    response = client.send_as(dataclasses.replace(login, password="a-wrong-password"), topic, "never stored")
+    results.check("error" in response and client.explains(response["error"]["text"]), f"{name} fails with a wrong password, and says so")
+    results.check(log.lines_with(node.log, ['"event":"login"', '"result":"failed"'], logged), "the audit log has that login")
+
+
+class Library:
+    """The host program of a library."""
+
+    def __init__(self, stage, node, name):
+        kind, words, environment = hosts.kinds(stage.installed)[name]()
+        self.host = stage.own(kind(name, words, stage.directory, node.bootstrap, environment))
+        self.fields = logins.Login.java if name == "kafka-clients" else dataclasses.asdict
+        self.host.start()
+
+    def send_as(self, login, topic, value):
+        self.host.again()
+        return self.host.call("send_as", WITHIN_S, login=self.fields(login), topic=topic, value=value)
+
+    def read_as(self, login, topic, group):
+        return self.host.call("read_as", WITHIN_S, login=self.fields(login), topic=topic, group=group)
+
+    def explains(self, error):
+        """Returns whether the user learns of a wrong password. kafka-python and aiokafka say it only in their logs."""
+        return "wrong user, password" in error + logins.text_of(self.host.log)
+
+    def end(self):
+        self.host.kill()
+
+
+class CommandLine:
+    """`ouzel produce` and `ouzel consume`, which use the Rust client, with the responses of a host program."""
+
+    def __init__(self, stage, node):
+        self.stage, self.node = stage, node
+
+    def send_as(self, login, topic, value):
+        return self.call(login, "produce", topic, lines=f"{value}\n")
+
+    def read_as(self, login, topic, group):
+        return self.call(login, "consume", topic, "--group", group, "--from", "earliest", "--count", 1, "--timeout-ms", 30_000)
+
+    def call(self, login, *words, **rest):
+        if login.certificate:
+            flags = ["--cert-file", login.certificate, "--key-file", login.key]
+        elif login.bearer:
+            flags = ["--bearer-file", login.bearer]
+        else:
+            flags = ["--user", login.user, "--password-file", self.stage.write("password", login.password), "--mechanism", login.mechanism]
+        done = self.node.command_line(*words, "--ca-file", login.authority, *flags, login={}, **rest)
+        return {"error": {"text": done.stderr.strip()}} if done.returncode else {"ok": done.stdout.strip()}
+
+    def explains(self, error):
+        return "another password" in error
+
+    def end(self):
+        pass

@@ -1,0 +1,228 @@
+"""Sends each version of each API to Apache Kafka and to ouzel: with no permission, with the exact one, with all others,
+and with a deny. The errors must be equal, and so must the names and records that a response reveals. Repeats that with
+the native protocol and over HTTP.
+"""
+import concurrent.futures
+import functools
+import struct
+import time
+
+from suites import brokers, wire
+from suites.results import some, until
+from suites.security import cases, connections, routes, schemas, users
+from suites.security.cases import CASES, GROUP, PUBLIC, RECORD, TOPIC
+from suites.security.connections import Kafka, Native, acl, log_in, native_id, native_text
+from suites.security.stage import password_of
+
+TOPIC_DENIED, GROUP_DENIED, CLUSTER_DENIED, TRANSACTION_DENIED = DENIALS = 29, 30, 31, 53
+REVOKED_WITHIN_S = 1
+NATIVE_SETTINGS = "Describe Topic, DescribeConfigs Topic"
+# The deliberate differences from Kafka: the denial up to which a case is equal, and ouzel's outcome after that check.
+DIFFERENCES = {
+    # ouzel has no transactions.
+    ("Produce", "transaction"): (TRANSACTION_DENIED, {"errors": [48]}),
+    ("InitProducerId", "transaction"): (TRANSACTION_DENIED, {"errors": [CLUSTER_DENIED]}),
+    ("FindCoordinator", "transaction"): (TRANSACTION_DENIED, {"errors": [CLUSTER_DENIED]}),
+    # A group has no settings of its own.
+    **{(api, "group"): (GROUP_DENIED, {"errors": [42]}) for api in ("DescribeConfigs", "AlterConfigs", "IncrementalAlterConfigs")},
+    # The first response has the new topic. Kafka's client must ask again.
+    ("Metadata", "creation"): (TOPIC_DENIED, {"errors": []}),
+}
+# Kafka's denial has the name of the topic if the user may describe it. ouzel's never has.
+DISCREET = {("DeleteTopics", "by id")}
+
+
+def run(results, stage):
+    needs = [case.needs for case in CASES] + [route.needs for route in routes.ROUTES] + [NATIVE_SETTINGS]
+    everybody = sorted({user for one in needs for user in users.of(one)})
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        reference = pool.submit(kafka, stage, everybody)
+        node = stage.node(shards=2, extra=["--node-id", cases.NODE])
+        admin = log_in(node)
+        admin.add_users(*(user.name for user in everybody))
+        admin.grant(*users.acls(everybody))
+        scene, offered = cases.Scene(admin), admin.versions()
+        results.equal("each API that ouzel offers has a case", sorted(set(offered) - {case.api for case in CASES} - cases.OF_LOGIN), [])
+        broker, their_scene, their_login = reference.result()
+    common = {api: [version for version in versions if version in offered.get(api, [])] for api, versions in their_scene.admin.versions().items()}
+    expected = outcomes(their_scene, their_login, common)
+    broker.kill()
+    logins = {kind: functools.cache(lambda user, kind=kind: log_in(node, user, kind)) for kind in (Kafka, Native)}
+    found = {"Kafka's protocol": outcomes(scene, logins[Kafka], common),
+             "Control": outcomes(scene, logins[Native], {**common, "Produce": [], "Fetch": []})}
+    for case in CASES:
+        compare(results, case, expected, found)
+    native_requests(results, scene, logins[Native])
+    routes.check(results, node)
+    patterns(results, scene, logins[Kafka])
+    hosts_and_wildcards(results, node, admin)
+    revocation(results, node, admin)
+    node.kill()
+    on_other_nodes(results, stage)
+
+
+def kafka(stage, everybody):
+    """Starts Apache Kafka with its authorizer. Returns it, its scene, and a function that logs a user in."""
+    port, sasl = brokers.free_ports(), brokers.free_ports()
+    broker = stage.own(brokers.Kafka(stage.installed.jars(), stage.path("kafka"), heap="512M", port=port))
+    passwords = " ".join(f'user_{user.name}="{password_of(user.name)}"' for user in everybody)
+    listeners = f"PLAINTEXT://127.0.0.1:{port},SASL_PLAINTEXT://127.0.0.1:{sasl}"
+    with open(broker.config, "a") as config:
+        config.write(f"""listeners={listeners},CONTROLLER://127.0.0.1:{broker.controller}
+advertised.listeners={listeners}
+listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT
+sasl.enabled.mechanisms=PLAIN
+listener.name.sasl_plaintext.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required {passwords};
+authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+super.users=User:ANONYMOUS
+offsets.topic.num.partitions=1
+transaction.state.log.num.partitions=1
+group.consumer.assignment.interval.ms=0
+group.consumer.assignor.offload.enable=false
+""")
+    broker.start()
+    admin = Kafka(broker.bootstrap)
+    admin.grant(*users.acls(everybody))
+    # The topics follow the ACLs in the metadata, so the ACLs are in force when the scene is ready.
+    return broker, cases.Scene(admin), functools.cache(lambda user: Kafka(f"127.0.0.1:{sasl}").plain(user, password_of(user)))
+
+
+def outcomes(scene, login, versions):
+    """Returns (API, about) -> (version, user) -> outcome."""
+    return {case[:2]: {(version, user.name): outcome(scene, login(user.name), case, version)
+                       for version in versions[case.api] if schemas.has(case.versions, version) for user in users.of(case.needs)} for case in CASES}
+
+
+def outcome(scene, connection, case, version):
+    """Returns the errors of a response, its `shown` fields, and the secrets that it has and the request has not."""
+    request = schemas.request(case.api, version, case.fields(scene))
+    connection.socket.sendall(connection.frame(request))
+    try:
+        data = connection.next_message()
+    except OSError as error:
+        raise RuntimeError(f"{case.api} v{version} {case.about} gets no response: {error}") from error
+    response = schemas.response(case.api, version, data)
+    secrets = {"topic": TOPIC.encode(), "topic id": scene.topic_id, "group": GROUP.encode(), "record": RECORD,
+               "a guarded name": cases.PREFIX.encode(), "a private name": cases.PRIVATE.encode()}
+    # An error of the whole response makes those of its rows irrelevant.
+    errors = [response["ErrorCode"]] if response.get("ErrorCode") else sorted(code for code in schemas.values(response, ".*ErrorCode") if code)
+    return {"errors": errors, "shown": sorted(value for value in schemas.values(response, case.shown) if value != -1),
+            "reveals": [name for name, secret in secrets.items() if secret in data and secret not in request]}
+
+
+def compare(results, case, expected, found):
+    expected, faults = expected[case[:2]], []
+    exact = users.exact(case.needs).name
+    if any(set(one["errors"]) & set(DENIALS) for (_, user), one in expected.items() if user == exact):
+        faults.append("Kafka denies the exact permission")
+    if case.needs and all(one == expected[version, exact] for (version, _), one in expected.items()):
+        faults.append("Kafka treats all users alike")
+    for protocol, all_found in found.items():
+        for (version, user), ours in all_found[case[:2]].items():
+            theirs = with_differences(case, expected[version, user])
+            if ours != theirs:
+                differing = "; ".join(f"{name} {ours[name]}, Kafka {theirs[name]}" for name in ours if ours[name] != theirs[name])
+                faults.append(f"v{version} as {user} by {protocol}: {differing}")
+    title = f"{case.api}{', ' * bool(case.about)}{case.about} needs {case.needs or 'a login'}"
+    results.check(not faults, f"{title}: {some(faults) or f'{len(expected)} responses as from Kafka'}")
+
+
+def with_differences(case, theirs):
+    """Returns the outcome that ouzel must have for one of Kafka."""
+    denial, different = DIFFERENCES.get(case[:2], (None, {}))
+    if case[:2] in DISCREET and theirs["errors"]:
+        return {**theirs, "reveals": []}
+    return theirs if denial in theirs["errors"] else {**theirs, **different}
+
+
+def native_requests(results, scene, login):
+    batch = wire.batch(RECORD, timestamp=-1)
+    place = native_id(scene.topic_id) + bytes(4)
+    # The API, its need, its body, the denial, and bytes that only an allowed response has.
+    rows = [
+        ("Produce", "Write Topic", connections.PRODUCE, struct.pack("<bI?I", -1, 30_000, False, 1) + place + struct.pack("<I", len(batch)) + batch,
+         place + struct.pack("<H", TOPIC_DENIED), place + bytes(2)),
+        ("Fetch", "Read Topic", connections.FETCH, struct.pack("<IIII", 0, 0, 1000, 1) + place + struct.pack("<qI", 0, 1000),
+         place + struct.pack("<H", TOPIC_DENIED), RECORD),
+        ("Metadata", "Describe Topic", connections.METADATA, struct.pack("<?I", True, 1) + native_text(TOPIC),
+         struct.pack("<H", TOPIC_DENIED) + native_text(TOPIC), place[:16]),
+        ("Metadata of all topics", "Describe Topic", connections.METADATA, b"\0", native_text(PUBLIC), TOPIC.encode()),
+        ("DescribeTopic", "Describe Topic", connections.DESCRIBE_TOPIC, native_text(TOPIC), struct.pack("<H", TOPIC_DENIED), place[:16]),
+        ("DescribeTopic with settings", NATIVE_SETTINGS, connections.DESCRIBE_TOPIC, native_text(TOPIC), b"", b"retention.ms"),
+    ]
+    for title, needs, api, body, denial, proof in rows:
+        bodies = {user.name: login(user.name).native(api, body)[1] for user in users.of(needs)}
+        passed = [user for user, response in bodies.items() if proof in response or denial not in response and user != users.exact(needs).name]
+        results.equal(f"native {title} needs {needs}", passed, [users.exact(needs).name])
+    health = {user.name: login(user.name).native(connections.HEALTH, b"\0") for user in users.of("Describe Cluster")}
+    results.equal("native Health needs Describe Cluster", [error for error, _ in health.values()], [0, *[CLUSTER_DENIED] * 3])
+
+
+def patterns(results, scene, login):
+    """Kafka leaves out the topics that a member may not see. ouzel refuses a pattern that could match one."""
+    def errors(pattern):
+        return schemas.errors(login("only-ReadGroup-DescribeTopic").request("ConsumerGroupHeartbeat", 1, **scene.joining(SubscribedTopicRegex=pattern)))
+    results.equal("a pattern within the permitted prefix is accepted", errors(f"{cases.PREFIX}.*"), [])
+    wider = [".*", "guarded-?.*", "guarded-.*|nobodys.*", "(?i)guarded-.*", "(guarded-)*.*", "guarded-{0}.*", "(|guarded-).*", "^guarded-.*$|.*"]
+    results.equal("a pattern that could match other topics is denied", [pattern for pattern in wider if errors(pattern) != [TOPIC_DENIED]], [])
+
+
+def hosts_and_wildcards(results, node, admin):
+    admin.add_users("traveller")
+    admin.grant(acl("traveller", "Read", "Topic", "*", host="127.0.0.2"), acl("traveller", "Read", "Topic", TOPIC, host="127.0.0.3"),
+                acl("*", "All", "Topic", "*", permission=connections.DENY, host="127.0.0.3"))
+    found = [schemas.errors(log_in(node, "traveller", source=f"127.0.0.{host}").read(TOPIC)) for host in (1, 2, 3)]
+    results.equal("an ACL holds only for its host, and a deny for all users wins", found, [[TOPIC_DENIED], [], [TOPIC_DENIED]])
+    connection = log_in(node, "traveller")
+    connection.post("Produce", 9, **connections.produce_fields(TOPIC, wire.batch(RECORD), acks=0))
+    results.check(connection.is_closed(), "a denied Produce with acks=0 closes the connection")
+    results.check(schemas.errors(admin.append("__consumer_offsets", wire.batch(RECORD))), "no permission lets a client write commits as records")
+
+
+def revocation(results, node, admin):
+    topic = "revoked"
+    place = native_id(admin.create_topic(topic)) + bytes(4)
+    admin.add_users("leaver")
+    admin.grant(acl("leaver", "Read", "Topic", topic))
+    in_session, waiting, native = log_in(node, "leaver"), log_in(node, "leaver"), log_in(node, "leaver", Native)
+    until([], lambda: schemas.errors(waiting.read(topic)))
+    session = in_session.expect("Fetch", 12, **connections.fetch_fields(topic, SessionEpoch=0))["SessionId"]
+    waiting.post("Fetch", 12, **connections.fetch_fields(topic, MaxWaitMs=10_000))
+    native.socket.sendall(connections.native_frame(connections.FETCH, struct.pack("<IIII", 10_000, 1, 1000, 1) + place + struct.pack("<qI", 0, 1000)))
+    time.sleep(0.5)
+    admin.revoke("leaver")
+    time.sleep(REVOKED_WITHIN_S)
+    admin.append(topic, wire.batch(RECORD, timestamp=-1))
+    results.check(RECORD not in waiting.next_message(), "a waiting fetch gets no record that is produced a second after Read is revoked")
+    results.check(RECORD not in native.next_frame()[1], "nor does a waiting native fetch")
+    response = in_session.request("Fetch", 12, SessionId=session, SessionEpoch=1) if session else in_session.read(topic)
+    results.equal("a running consumer is denied in its next fetch", (schemas.errors(response), any(schemas.values(response, "Records"))),
+                  ([TOPIC_DENIED], False))
+
+
+def on_other_nodes(results, stage):
+    cluster = stage.cluster(3, settings={"super.users": "User:boss;User:deputy"})
+    admin = log_in(cluster.nodes[0])
+    admin.add_users("alice", "deputy")
+    admin.create_topic(TOPIC)
+    admin.grant(acl("alice", "All", "Topic", "*"), acl("alice", "All", "Topic", cases.PREFIX, connections.PREFIXED, connections.DENY))
+
+    def errors(connection, topic=TOPIC):
+        return schemas.errors(connection.request("Metadata", 12, Topics=[{"Name": topic}], AllowAutoTopicCreation=False))
+    time.sleep(REVOKED_WITHIN_S)
+    alices = [log_in(node, "alice") for node in cluster.nodes]
+    results.equal("users and ACLs hold on all nodes", [errors(one) + errors(one, "absent") for one in alices], [[TOPIC_DENIED, 3]] * 3)
+    results.equal("a user in super.users needs no ACL", errors(log_in(cluster.nodes[1], "deputy"), "absent"), [3])
+    changes = [schemas.errors(one.request("DeleteTopics", 5, TopicNames=[TOPIC], TimeoutMs=30_000)) for one in alices]
+    results.equal("no node forwards a denied change", changes, [[TOPIC_DENIED]] * 3)
+    last = cluster.nodes[-1]
+    last.end()
+    cluster.wait_for_successors(last)
+    admin.grant(acl("alice", "All", "Topic", "absent", permission=connections.DENY))
+    time.sleep(REVOKED_WITHIN_S)
+    results.equal("a deny reaches the connections of other nodes within a second", errors(alices[1], "absent"), [TOPIC_DENIED])
+    cluster.start()
+    time.sleep(REVOKED_WITHIN_S)
+    results.equal("a node that was down learns the deny", errors(log_in(last, "alice"), "absent"), [TOPIC_DENIED])
+    admin.set_passwords({"alice": "changed"})
+    results.check(alices[1].is_closed(), "a changed password closes the connections of other nodes")

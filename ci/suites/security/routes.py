@@ -1,0 +1,95 @@
+"""The permissions of the routes of the admin port. They are those of the same requests in Kafka's protocol."""
+import collections
+import json
+import os
+import re
+
+from suites import command, install
+from suites.results import some
+from suites.security import users
+from suites.security.cases import GROUP, PRIVATE, PUBLIC, RECORD, TOPIC
+from suites.security.connections import Kafka
+from suites.security.stage import ADMIN, basic, password_of
+
+SOURCE = os.path.join(command.ROOT, "broker", "admin", "src", "routes.rs")
+HEADERS = {"Content-Type": "application/json", "X-Ouzel-Console": "1"}
+UNAUTHORIZED, FORBIDDEN = 401, 403
+# The path is below /api/v1. A route without `needs` is for all users. `names` replaces the default parameters.
+Route = collections.namedtuple("Route", "method path needs body names", defaults=[None, {}])
+NAMES = {"topic": TOPIC, "group": GROUP, "partition": 0, "node": 77, "id": 1, "user": "absent"}
+NEW_ACLS = {"preset": {"role": "producer", "principal": "User:absent", "topics": [["literal", "other"]]}}
+
+ROUTES = [
+    *(Route("GET", path, "Describe Cluster") for path in ("/metrics", "/cluster", "/cluster/moves", "/history", "/shards", "/connections", "/security",
+                                                          "/users", "/acls")),
+    *(Route(method, path, "Alter Cluster", body) for method, path, body in [
+        ("POST", "/cluster/balance", {"dry_run": True}), ("POST", "/cluster/rescue", {"accept_loss": False}), ("POST", "/cluster/upgrade", {}),
+        ("POST", "/cluster/nodes/{node}/departure", {"departure": None}), ("POST", "/verifications", {"topic": PUBLIC}),
+        ("GET", "/verifications/{id}", None), ("POST", "/security/enforce", {"force": False}), ("PATCH", "/users/{user}", {"password": "new"}),
+        ("DELETE", "/users/{user}", None), ("POST", "/users", {"user": "by-http", "password": "new"}), ("POST", "/acls", NEW_ACLS),
+        ("DELETE", "/acls", NEW_ACLS)]),
+    *(Route(method, path, "") for method, path in [("GET", "/topics"), ("GET", "/groups"), ("GET", "/cluster/groups"), ("GET", "/session"),
+                                                   ("POST", "/session")]),
+    Route("GET", "/configuration", "DescribeConfigs Cluster"),
+    Route("POST", "/topics", "Create Topic", {"topic": f"{TOPIC}-by-http"}),
+    Route("GET", "/topics/{topic}", "Describe Topic"),
+    Route("GET", "/topics/{topic}/groups", "Describe Topic"),
+    Route("GET", "/topics/{topic}/settings", "DescribeConfigs Topic"),
+    Route("PATCH", "/topics/{topic}", "Alter Topic", {"partitions": 2}, {"topic": f"{TOPIC}-by-http"}),
+    Route("PATCH", "/topics/{topic}", "AlterConfigs Topic", {"configs": {"retention.ms": "86400000"}}),
+    Route("PATCH", "/topics/{topic}", "Alter Topic, AlterConfigs Topic", {"partitions": 3, "configs": {"retention.ms": "86400000"}},
+          {"topic": f"{TOPIC}-by-http"}),
+    Route("DELETE", "/topics/{topic}", "Delete Topic", names={"topic": f"{TOPIC}-by-http"}),
+    Route("POST", "/topics/{topic}/records", "Write Topic", {"value": "by HTTP"}),
+    Route("GET", "/topics/{topic}/partitions/{partition}/records", "Read Topic"),
+    Route("GET", "/groups/{group}", "Describe Group"),
+    Route("POST", "/groups/{group}/reset", "Read Group, Read Topic", {"topic": TOPIC, "to": "earliest", "dry_run": False}),
+    Route("DELETE", "/groups/{group}", "Delete Group", names={"group": f"{GROUP}-absent"}),
+]
+# A logout needs no login.
+OPEN = {("DELETE", "/session")}
+# Routes for the operators of a cluster, which name every topic and group.
+NAMING_ALL = {"/metrics", "/history", "/acls"}
+
+
+def check(results, node):
+    offered = set(re.findall(r'\.add\((\w+), "(/[^"]*)"', install.contents(SOURCE)))
+    results.equal("each route of the admin port has a case", sorted((offered - OPEN) ^ {route[:2] for route in ROUTES}), [])
+    for route in ROUTES:
+        faults = list(faults_of(node, route))
+        results.check(not faults, f"HTTP {route.method} {route.path} needs {route.needs or 'a login'}{': ' * bool(faults)}{some(faults)}")
+    results.equal("/health and /ready need neither TLS nor a login", [status_without_tls(node, path) for path in ("/health", "/ready")], [200, 200])
+    results.check(status_without_tls(node, "/api/v1/topics", basic(ADMIN, node.stage.admin_password)) >= 400, "a password without TLS is refused")
+    reads = [route for route in ROUTES if route.method == "GET" and route.path not in NAMING_ALL]
+    rows = [("Describe Group", [TOPIC]), ("Describe Topic", [GROUP, RECORD.decode(), "retention.ms"]), ("Describe Cluster", [TOPIC, GROUP])]
+    for needs, hidden in rows:
+        responses = {route.path: send(node, route, users.exact(needs).name) for route in reads}
+        results.equal(f"HTTP omits everything else for a user with only {needs}",
+                      [(path, word) for path, (status, body) in responses.items() for word in [*hidden, PRIVATE] if status == 200 and word in body], [])
+    listed = [name in send(node, Route("GET", path, needs), users.exact(needs).name)[1]
+              for path, needs, name in [("/topics", "Describe Topic", TOPIC), ("/groups", "Describe Group", GROUP)]]
+    results.equal("HTTP lists the topics and groups that a user may see", listed, [True, True])
+
+
+def faults_of(node, route):
+    expected = {None: UNAUTHORIZED, "absent": UNAUTHORIZED, **{user.name: FORBIDDEN for user in users.lacking(route.needs) if route.needs}}
+    for user, refusal in expected.items():
+        if (status := send(node, route, user)[0]) != refusal:
+            yield f"status {status} for the user {user}"
+    status, body = send(node, route, users.exact(route.needs).name)
+    if status in (UNAUTHORIZED, FORBIDDEN) or status >= 500:
+        yield f"status {status} for the exact permission: {body}"
+
+
+def send(node, route, user):
+    """Returns the status and the body of the response."""
+    path = ("" if route.path == "/metrics" else "/api/v1") + route.path.format(**{**NAMES, **route.names})
+    headers = {**HEADERS, **(basic(user, password_of(user)) if user else {})}
+    return node.http(route.method, path, headers, None if route.body is None else json.dumps(route.body))[:2]
+
+
+def status_without_tls(node, path, headers=None):
+    lines = [f"GET {path} HTTP/1.1", f"Host: {node.admin}", *(f"{name}: {value}" for name, value in (headers or {}).items()), "", ""]
+    with Kafka(node.admin) as connection:
+        connection.socket.sendall("\r\n".join(lines).encode())
+        return int(connection.exactly(12)[-3:])

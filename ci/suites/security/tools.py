@@ -1,0 +1,129 @@
+"""Kafka's tools manage ACLs, users and quotas, and MirrorMaker 2 copies from a secured Kafka."""
+import os
+import re
+import subprocess
+
+from suites import brokers, hosts, install, kafka, logins
+from suites.ecosystem import migration, mirror, packages
+from suites.results import until
+
+USER, PASSWORD, TOPIC = "alice", "the-password-of-alice", "payments"
+KAFKA_LOGIN = f'{logins.JAVA_PACKAGE}.plain.PlainLoginModule required username="mirror" password="mirror-secret"'
+# The command of docs/migration.md that makes exported settings those of MirrorMaker's target.
+PREFIX = ["sed", "s/^[a-z]/ouzel.&/"]
+
+
+def run(results, stage):
+    node = stage.node(settings=migration.BROKER_SETTINGS)
+    exported = node.run("profile", "export", "--for", "java")
+    tools = Tools(stage, node, stage.write("admin.properties", exported))
+    node.run("topic", "create", TOPIC)
+    check_users(results, stage, node, tools)
+    check_acls(results, stage, node, tools)
+    check_quotas(results, node, tools)
+    tools.configs("--alter", "--user", USER, "--delete-config", "SCRAM-SHA-256,SCRAM-SHA-512")
+    results.check(USER not in node.run("user", "list"), "kafka-configs deletes the user")
+    results.check(node.command_line("topic", "list", login=stage.login(USER, PASSWORD)).returncode, "the deleted user cannot log in")
+    tools.host.kill()
+    check_mirror(results, stage, node, exported)
+
+
+class Tools:
+    """kafka-acls and kafka-configs with a file of settings. One JVM runs them all."""
+
+    def __init__(self, stage, node, settings):
+        kind, words, environment = hosts.kinds(stage.installed)["kafka-clients"]()
+        self.host, self.settings = stage.own(kind("kafka-tools", words, stage.directory, node.bootstrap, environment)), settings
+        self.host.start()
+
+    def acls(self, *words, **rest):
+        return self.run("AclCommand", *words, **rest)
+
+    def configs(self, *words):
+        return self.run("ConfigCommand", *words)
+
+    def run(self, name, *words, settings=None, may_fail=False):
+        arguments = ["--bootstrap-server", "BOOTSTRAP", "--command-config", settings or self.settings, *words]
+        response = self.host.call("tool", **{"class": f"org.apache.kafka.tools.{name}", "arguments": arguments})
+        if not may_fail and ("ok" not in response or response["ok"]["status"]):
+            raise RuntimeError(f"{name} {' '.join(words)}: {str(response)[:1000]}")
+        return response["ok"]["printed"] if "ok" in response else response["error"]["text"]
+
+
+def check_users(results, stage, node, tools):
+    for credential in (f"SCRAM-SHA-256=[iterations=8192,password={PASSWORD}]", f"SCRAM-SHA-512=[password={PASSWORD}]"):
+        tools.configs("--alter", "--user", USER, "--add-config", credential)
+    described = re.findall(r"(SCRAM-SHA-\d+)=iterations=(\d+)", tools.configs("--describe", "--user", USER))
+    results.equal("kafka-configs creates and describes a user", sorted(described), [("SCRAM-SHA-256", "8192"), ("SCRAM-SHA-512", "4096")])
+    results.check(USER in node.run("user", "list"), "`ouzel user list` shows that user")
+    stage.create_user(node, "bob")
+    results.check("'bob'" in tools.configs("--describe", "--entity-type", "users"), "kafka-configs lists a user of `ouzel user create`")
+
+
+def check_acls(results, stage, node, tools):
+    def produces():
+        return node.command_line("produce", TOPIC, lines="record\n", login=stage.login(USER, PASSWORD)).returncode == 0
+
+    def listed(*words):
+        return sorted(re.findall(r"principal=User:(\w+), host=\S+, operation=(\w+), permissionType=(\w+)", tools.acls("--list", *words)))
+
+    producer = ["--allow-principal", f"User:{USER}", "--producer", "--topic", TOPIC]
+    denial = ["--deny-principal", f"User:{USER}", "--operation", "Write", "--topic", TOPIC[:3], "--resource-pattern-type", "prefixed"]
+    results.check(not produces(), "the user cannot produce without an ACL")
+    tools.acls("--add", *producer)
+    allowed = [(USER, operation, "ALLOW") for operation in ("CREATE", "DESCRIBE", "WRITE")]
+    results.equal("kafka-acls adds and lists the ACLs of a producer", listed("--topic", TOPIC), allowed)
+    results.check(produces(), "the user produces, with the password that kafka-configs has set")
+    results.check(TOPIC in node.run("acl", "list"), "`ouzel acl list` shows those ACLs")
+    tools.acls("--add", *denial)
+    results.check(not produces(), "a denial for a prefix wins")
+    results.equal("kafka-acls finds all ACLs that match the topic", listed("--topic", TOPIC, "--resource-pattern-type", "match"),
+                  [*allowed, (USER, "WRITE", "DENY")])
+    own = node.run("profile", "export", "--for", "java", "--as", USER, "--as-password-file", stage.write("password", PASSWORD))
+    printed = tools.acls("--remove", "--force", *denial, settings=stage.write("user.properties", own), may_fail=True)
+    results.check("ClusterAuthorizationException" in printed, "the user may not remove that denial")
+    tools.acls("--remove", "--force", *denial)
+    tools.acls("--remove", "--force", *producer)
+    results.equal("kafka-acls removes the ACLs", listed(), [])
+    node.run("acl", "add", "--user", "bob", "--preset", "consumer", "--topic", TOPIC, "--group", "billing")
+    results.check(("bob", "READ", "ALLOW") in listed("--group", "billing"), "kafka-acls lists an ACL of `ouzel acl add`")
+
+
+def check_quotas(results, node, tools):
+    entities = {"a user": ["--user", USER], "each user": ["--user-defaults"], "a client id": ["--client", "importer"],
+                "a client id of a user": ["--user", USER, "--client", "importer"]}
+    for number, (name, entity) in enumerate(entities.items(), 1):
+        quotas = {"consumer_byte_rate": 2_000_000.0 * number, "producer_byte_rate": 1_000_000.0 * number}
+        tools.configs("--alter", *entity, "--add-config", ",".join(f"{key}={value:.0f}" for key, value in quotas.items()))
+        results.equal(f"kafka-configs sets and describes the quotas of {name}", rates(tools.configs("--describe", *entity)), quotas)
+    results.check("importer" in node.run("quota", "list"), "`ouzel quota list` shows those quotas")
+    for entity in entities.values():
+        tools.configs("--alter", *entity, "--delete-config", "producer_byte_rate,consumer_byte_rate")
+    results.equal("kafka-configs deletes the quotas", [rates(tools.configs("--describe", *entity)) for entity in entities.values()], [{}] * len(entities))
+
+
+def rates(printed):
+    return {key: float(value) for key, value in re.findall(r"(\w+_byte_rate)=([\d.E]+)", printed)}
+
+
+def check_mirror(results, stage, node, exported):
+    """Runs the steps of docs/migration.md with a login at both clusters."""
+    apache = stage.own(brokers.Kafka(stage.installed.jars(), stage.path("kafka"), heap="512M", settings={
+        "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:SASL_PLAINTEXT", "inter.broker.listener.name": "PLAINTEXT",
+        "sasl.enabled.mechanisms": "PLAIN", "sasl.mechanism.inter.broker.protocol": "PLAIN",
+        "listener.name.plaintext.plain.sasl.jaas.config": f'{KAFKA_LOGIN} user_mirror="mirror-secret";',
+        "offsets.topic.num.partitions": 1, "group.initial.rebalance.delay.ms": 0}))
+    apache.start()
+    login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "mirror", "sasl.password": "mirror-secret"}
+    source, target = mirror.Cluster("kafka", kafka.Client(apache.bootstrap, login=login), 3), kafka.Client(node.bootstrap, login=stage.librdkafka(node))
+    results.equal("a Kafka with SASL acknowledges records", source.produce(), [])
+    source.kafka.read_as(mirror.GROUP, mirror.TOPIC)
+    text = install.contents(os.path.join(migration.SHIPPED, "mirror.properties")).replace("kafka.example:9092", apache.bootstrap)
+    text += f"kafka.security.protocol = SASL_PLAINTEXT\nkafka.sasl.mechanism = PLAIN\nkafka.sasl.jaas.config = {KAFKA_LOGIN};\n"
+    text += subprocess.run(PREFIX, input=exported, stdout=subprocess.PIPE, text=True, check=True).stdout
+    maker = mirror.MirrorMaker(text, stage.installed.jars(*packages.MIRROR), stage.directory)
+    stage.own(maker.program).start()
+    is_copied = until(True, lambda: mirror.TOPIC in target.topics() and target.read_partitions(mirror.TOPIC) == source.records, every_s=1)
+    if results.check(is_copied, "MirrorMaker copies the records into the secured ouzel"):
+        results.equal("MirrorMaker copies the offsets of the group", until(0, lambda: target.lag(mirror.GROUP, [mirror.TOPIC]), every_s=1), 0)
+    results.equal("MirrorMaker logs no error", maker.errors(), [])

@@ -1,0 +1,235 @@
+//! The beginning of a connection: TLS, the Hello and the login. One request is in flight at a time.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use ouzel_protocol::kafka::{
+    KafkaError, Message, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+};
+use ouzel_protocol::native::{
+    Api, FEATURE_FOLLOWER_READS, FEATURE_LOGIN_REQUIRED, HelloRequest, HelloResponse, PROTOCOL_VERSION,
+    decode_control_response, encode_control, request_frame,
+};
+use ouzel_protocol::{CorrelationId, ErrorCode};
+use ouzel_security::Secret;
+use ouzel_security::sasl::{ClientExchange, Mechanism};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout};
+
+use super::{lost, refusal};
+use crate::address::Address;
+use crate::config::{ClientConfig, invalid};
+use crate::control::version;
+use crate::error::ClientError;
+use crate::inbound::next_frame;
+use crate::security::{Login, explained};
+use crate::stream::Stream;
+
+/// Share of a session's lifetime after which a connection takes no new requests. Those in flight have the rest.
+const LIFETIME_SHARE_USED: f64 = 0.85;
+
+/// A stream after the Hello and the login. This type is for tools that write their own frames.
+#[derive(Debug)]
+pub struct OpenStream {
+    /// The stream.
+    pub stream: Stream,
+    /// The broker's response to the Hello.
+    pub hello: HelloResponse,
+    /// The time at which a new connection should take over, because the broker will soon end the session of this one.
+    pub replace_at: Option<Instant>,
+    /// Bytes that were read after the last response.
+    pub unread: BytesMut,
+}
+
+impl OpenStream {
+    /// Connects, sends the Hello and logs in. Cancel-safe: dropping the future closes the socket.
+    ///
+    /// # Errors
+    /// As for [`Connection::connect`](crate::Connection::connect).
+    pub async fn connect(address: &Address, config: &ClientConfig) -> Result<OpenStream, ClientError> {
+        config.security.check()?;
+        let Some(login) = &config.security.login else { return attempt(address, config, None).await };
+        let secrets = login.secrets().map_err(|reason| ClientError::Login { address: address.clone(), reason })?;
+        let mut refused = None;
+        // A broker closes the connection after a failed login, so each secret needs a new one.
+        for secret in &secrets {
+            match attempt(address, config, Some((login, secret))).await {
+                Err(error @ ClientError::Login { .. }) => refused = Some(error),
+                other => return other.inspect(|_| login.prefer(secret)),
+            }
+        }
+        Err(refused.expect("a login has at least one secret"))
+    }
+}
+
+async fn attempt(
+    address: &Address,
+    config: &ClientConfig,
+    login: Option<(&Login, &Secret)>,
+) -> Result<OpenStream, ClientError> {
+    let opened = async {
+        let stream = connect(address, config).await?;
+        let mut opening = Opening { address, config, stream, unread: BytesMut::new() };
+        let hello = opening.hello().await?;
+        let replace_at = match login {
+            Some((login, secret)) => opening.log_in(login, secret).await?,
+            None if hello.features & FEATURE_LOGIN_REQUIRED == 0 => None,
+            None => return Err(opening.failed("the broker requires a login, and this client has none")),
+        };
+        Ok(OpenStream { stream: opening.stream, hello, replace_at, unread: opening.unread })
+    };
+    let after = config.connect_timeout;
+    // Boxed, so that the futures of requests do not carry the state of TLS.
+    let opened = timeout(after, Box::pin(opened)).await;
+    opened
+        .unwrap_or_else(|_| Err(ClientError::Timeout { what: "connecting and hello", address: address.clone(), after }))
+}
+
+async fn connect(address: &Address, config: &ClientConfig) -> Result<Stream, ClientError> {
+    let failed = |error: io::Error| ClientError::Connect { address: address.clone(), reason: error.to_string() };
+    let socket = TcpStream::connect((&*address.host, address.port)).await.map_err(failed)?;
+    socket.set_nodelay(true).map_err(failed)?;
+    let Some(tls) = &config.security.tls else { return Ok(Stream::Plain(socket)) };
+    let stream = tls.connect(&address.host, socket).await.map_err(|error| tls_or_lost(address, &error))?;
+    Ok(Stream::Tls(Box::new(stream)))
+}
+
+fn tls_or_lost(address: &Address, error: &io::Error) -> ClientError {
+    match error.kind() {
+        io::ErrorKind::InvalidData => ClientError::Tls { address: address.clone(), reason: error.to_string() },
+        _ => lost(address, error),
+    }
+}
+
+struct Opening<'a> {
+    address: &'a Address,
+    config: &'a ClientConfig,
+    stream: Stream,
+    unread: BytesMut,
+}
+
+impl Opening<'_> {
+    async fn hello(&mut self) -> Result<HelloResponse, ClientError> {
+        let request = HelloRequest {
+            version_min: PROTOCOL_VERSION,
+            version_max: PROTOCOL_VERSION,
+            features: if self.config.rack.is_some() { FEATURE_FOLLOWER_READS } else { 0 },
+            client: self.config.name.clone(),
+        };
+        let body = match self.call(Api::Hello, "hello", |out| request.encode(out)).await {
+            Err(ClientError::Refused { code: ErrorCode::TlsRequired, address, message, .. }) => {
+                return Err(ClientError::Login { address, reason: message });
+            }
+            other => other?,
+        };
+        let decoded = HelloResponse::decode(&body);
+        let response = decoded.map_err(|source| ClientError::Decode { address: self.address.clone(), source })?;
+        if response.version != PROTOCOL_VERSION {
+            return Err(self.bad(format!("version {PROTOCOL_VERSION} offered, {} chosen", response.version)));
+        }
+        Ok(response)
+    }
+
+    /// Logs in. If the session has a lifetime, returns the time at which to replace the connection.
+    async fn log_in(&mut self, login: &Login, secret: &Secret) -> Result<Option<Instant>, ClientError> {
+        self.choose(login.mechanism).await?;
+        let user = login.passwords().map(|(user, _)| user);
+        let (mut exchange, mut message) = ClientExchange::begin(login.mechanism, user.unwrap_or_default(), secret);
+        loop {
+            let sent_at = Instant::now();
+            let request = SaslAuthenticateRequest { auth_bytes: &message };
+            let body = self.control(version::SASL_AUTHENTICATE, &request).await?;
+            let response: SaslAuthenticateResponse<'_> = self.decode(&body, version::SASL_AUTHENTICATE)?;
+            match (response.error_code, user) {
+                (KafkaError::NONE, _) => {}
+                (KafkaError::SASL_AUTHENTICATION_FAILED, Some(user)) => {
+                    return Err(self.failed(format!("user {user} does not exist or has another password")));
+                }
+                (KafkaError::SASL_AUTHENTICATION_FAILED, None) => {
+                    return Err(self.failed("the broker refuses the bearer token; its log has the reason"));
+                }
+                (other, _) => return Err(self.failed(other.sentence())),
+            }
+            let Some(next) = exchange.step(response.auth_bytes).map_err(|error| self.failed(error))? else {
+                let lifetime_ms = u64::try_from(response.session_lifetime_ms).ok().filter(|ms| *ms > 0);
+                let usable = lifetime_ms.map(|ms| Duration::from_millis(ms).mul_f64(LIFETIME_SHARE_USED));
+                return Ok(usable.and_then(|usable| sent_at.checked_add(usable)));
+            };
+            message = next;
+        }
+    }
+
+    async fn choose(&mut self, mechanism: Mechanism) -> Result<(), ClientError> {
+        let request = SaslHandshakeRequest { mechanism: mechanism.name() };
+        let body = self.control(version::SASL_HANDSHAKE, &request).await?;
+        let response: SaslHandshakeResponse<'_> = self.decode(&body, version::SASL_HANDSHAKE)?;
+        let offered = response.mechanisms.iter().collect::<Vec<_>>().join(", ");
+        match response.error_code {
+            KafkaError::NONE => Ok(()),
+            _ if offered.is_empty() => {
+                Err(self.failed("the broker has no token, and so no users; connect without a login"))
+            }
+            _ => Err(self.failed(format!("the broker does not offer {mechanism}, but {offered}"))),
+        }
+    }
+
+    async fn control<'m>(&mut self, version: i16, request: &impl Message<'m>) -> Result<Bytes, ClientError> {
+        let mut body = Vec::new();
+        let encoded = encode_control(&mut body, version, &self.config.name, request);
+        encoded.map_err(|error| invalid("login", error.to_string()))?;
+        self.call(Api::Control, "login", |out| out.extend(body)).await
+    }
+
+    async fn call(
+        &mut self,
+        api: Api,
+        what: &'static str,
+        encode: impl FnOnce(&mut Vec<u8>),
+    ) -> Result<Bytes, ClientError> {
+        let address = self.address;
+        let frame = request_frame(api, CorrelationId(0), encode);
+        // With TLS 1.3, a broker refuses a client's certificate after the handshake. The write may fail then, but only
+        // the read returns the reason. The read also fails after any other failure of the write.
+        if self.stream.write_all(&frame).await.is_ok() {
+            let _ = self.stream.flush().await;
+        }
+        let (header, body) = loop {
+            let cut = next_frame(&mut self.unread);
+            if let Some(frame) = cut.map_err(|source| ClientError::Frame { address: address.clone(), source })? {
+                break frame;
+            }
+            match self.stream.read_buf(&mut self.unread).await {
+                Ok(0) => {
+                    let reason = format!("closed during the {what}: the broker is stopping, is full, or is not ouzel");
+                    return Err(lost(address, reason));
+                }
+                Ok(_) => {}
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    return Err(tls_or_lost(address, &explained(error)));
+                }
+                Err(error) => return Err(lost(address, error)),
+            }
+        };
+        if !header.is_response() || header.api != api {
+            return Err(self.bad(format!("{what} request got a {:?} response", header.api)));
+        }
+        if header.error.is_none() { Ok(body) } else { Err(refusal(what, address, &header, &body)) }
+    }
+
+    fn decode<'m, M: Message<'m>>(&self, body: &'m Bytes, version: i16) -> Result<M, ClientError> {
+        decode_control_response(body, version).map_err(|error| self.bad(error.to_string()))
+    }
+
+    fn bad(&self, problem: String) -> ClientError {
+        ClientError::Protocol { address: self.address.clone(), problem }
+    }
+
+    fn failed(&self, reason: impl ToString) -> ClientError {
+        ClientError::Login { address: self.address.clone(), reason: reason.to_string() }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,11 @@
+//! The parts that only a broker needs, and the programs that have its token.
+
+pub mod authority;
+pub mod bearer;
+pub mod certificate;
+pub mod link;
+pub mod listener;
+pub mod login;
+pub mod mapping;
+#[cfg(test)]
+mod tests;

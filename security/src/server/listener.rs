@@ -1,0 +1,44 @@
+//! TLS on the listeners for clients: versions 1.3 and 1.2, without early data.
+
+use std::sync::Arc;
+
+use rustls::pki_types::CertificateDer;
+use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::sign::CertifiedKey;
+use rustls::{RootCertStore, ServerConfig};
+
+use crate::tls::{NODE_NAME, provider};
+
+/// The certificates of a node.
+#[derive(Clone, Debug)]
+pub struct Certificates {
+    /// The certificate of the cluster's authority.
+    pub issued: Arc<CertifiedKey>,
+    /// The operator's certificate. All clients see it, except those that ask for [`NODE_NAME`].
+    pub own: Option<Arc<CertifiedKey>>,
+}
+
+impl ResolvesServerCert for Certificates {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let own = self.own.as_ref().filter(|_| hello.server_name() != Some(NODE_NAME));
+        Some(Arc::clone(own.unwrap_or(&self.issued)))
+    }
+}
+
+/// Returns the settings of a listener. If there are `client_authorities`, a client may show a certificate of these.
+#[must_use]
+pub fn config(certificates: Certificates, client_authorities: Vec<CertificateDer<'_>>) -> Arc<ServerConfig> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(client_authorities);
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider()).allow_unauthenticated();
+    let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+    let mut config = builder
+        .expect("the provider has these versions")
+        .with_client_cert_verifier(verifier.build().unwrap_or_else(|_| WebPkiClientVerifier::no_client_auth()))
+        .with_cert_resolver(Arc::new(certificates));
+    config.ignore_client_order = true;
+    // Connections live long, and a resumed session would skip the check of the client's certificate.
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    Arc::new(config)
+}

@@ -1,0 +1,205 @@
+//! `ouzel acl`: adds, lists and deletes ACLs. This module turns flags into ACLs and filters; the broker decides what
+//! they allow. Runs on the CLI's main thread.
+
+use anyhow::{Result, ensure};
+use ouzel_admin::presets::{self, Preset};
+use ouzel_client::Admin;
+use ouzel_protocol::access::{
+    ADMIN_USER, AclBinding, AclBindingFilter, CLUSTER_NAME, Operation, PatternFilter, PatternType, Permission,
+    ResourceType, TOKEN_USER, USER_PREFIX, WILDCARD,
+};
+use ouzel_protocol::units::counted;
+use serde_json::{Value, json};
+
+use crate::args::BrokerArgs;
+use crate::connect::{block_on, connect};
+use crate::output::{print_json, print_line, print_note, table};
+use crate::security_args::{AclArgs, AclCommand};
+
+/// The resources that one flag names.
+type Resource = (ResourceType, PatternType, String);
+
+pub(crate) fn run(command: &AclCommand, broker: &BrokerArgs, json: bool) -> Result<()> {
+    // Flags that no broker could accept are refused before the connection is made.
+    block_on(async {
+        match command {
+            AclCommand::List { user, topic, group } => {
+                let topic = topic.clone().map(|name| (ResourceType::Topic, name));
+                let (resource_type, name) = topic.or(group.clone().map(|name| (ResourceType::Group, name))).unzip();
+                let principal = user.as_deref().map(principal);
+                let pattern = PatternFilter::Match;
+                let filter = AclBindingFilter { resource_type, pattern, name, principal, ..Default::default() };
+                print(None, connect(broker).await?.admin().acls(&filter).await?, json)
+            }
+            AclCommand::Add(args) => {
+                let acls = bindings(args)?;
+                connect(broker).await?.admin().create_acls(&acls).await?;
+                if let Some(user @ (ADMIN_USER | TOKEN_USER)) = args.user.as_deref() {
+                    print_note(&format!("warning: {user} is a superuser, so ACLs have no effect on it"));
+                }
+                print(Some("added"), acls, json)
+            }
+            AclCommand::Delete(args) => {
+                let filters = filters(args)?;
+                delete(&connect(broker).await?.admin(), args, &filters, json).await
+            }
+        }
+    })
+}
+
+async fn delete(admin: &Admin, args: &AclArgs, filters: &[AclBindingFilter], json: bool) -> Result<()> {
+    let deleted = admin.delete_acls(filters).await?;
+    let denies = AclBindingFilter { permission: Some(Permission::Deny), ..AclBindingFilter::default() };
+    // The ACLs are deleted, so a failure here only loses the hint.
+    let denies = if args.deny { Vec::new() } else { admin.acls(&denies).await.unwrap_or_default() };
+    let is_selected = |acl: &AclBinding| {
+        filters.iter().any(|filter| AclBindingFilter { permission: None, ..filter.clone() }.matches(acl))
+    };
+    if denies.iter().any(is_selected) {
+        print_note("warning: matching ACLs that deny stay; add --deny to delete those");
+    }
+    ensure!(!deleted.is_empty(), "no ACL matches, so none was deleted; see `ouzel acl list`");
+    print(Some("deleted"), deleted, json)
+}
+
+/// Returns the ACLs that the flags name in full.
+fn bindings(args: &AclArgs) -> Result<Vec<AclBinding>> {
+    let principal = principal(args.user.as_deref().unwrap_or(WILDCARD));
+    let resources = resources(args);
+    let mut acls = match args.preset {
+        Some(preset) => of_preset(preset, &principal, &resources)?,
+        None => of_operations(&args.operations, &principal, &resources)?,
+    };
+    for acl in &mut acls {
+        acl.host = host(args).unwrap_or_else(|| WILDCARD.to_owned());
+        acl.permission = permission(args);
+    }
+    acls.sort();
+    acls.dedup();
+    Ok(acls)
+}
+
+fn of_preset(preset: Preset, principal: &str, resources: &[Resource]) -> Result<Vec<AclBinding>> {
+    let patterns = |wanted| -> Vec<presets::Pattern> {
+        let of_kind = resources.iter().filter(|(kind, ..)| *kind == wanted);
+        of_kind.map(|(_, pattern_type, name)| (*pattern_type, name.clone())).collect()
+    };
+    let [topics, groups, ids] = [ResourceType::Topic, ResourceType::Group, ResourceType::TransactionalId].map(patterns);
+    let (is_producer, is_consumer) = (matches!(preset, Preset::Producer), matches!(preset, Preset::Consumer));
+    ensure!(!topics.is_empty() || !(is_producer || is_consumer), "this preset needs --topic or --topic-prefix");
+    ensure!(
+        !groups.is_empty() || !is_consumer,
+        "a consumer needs --group or --group-prefix; '*' stands for all groups"
+    );
+    ensure!(groups.is_empty() || !is_producer, "a producer has no group; leave it out, or use --preset consumer");
+    ensure!(ids.is_empty() || is_producer, "--transactional-id needs --preset producer");
+    let mut acls = presets::preset(preset, principal, &topics, &groups);
+    for (_, id) in ids {
+        let allow = |operation| AclBinding::allow(principal, operation, ResourceType::TransactionalId, &id);
+        acls.extend([Operation::Write, Operation::Describe].map(allow));
+    }
+    Ok(acls)
+}
+
+/// Returns an ACL for each operation on each resource for which it has a meaning.
+fn of_operations(operations: &[Operation], principal: &str, resources: &[Resource]) -> Result<Vec<AclBinding>> {
+    ensure!(
+        !resources.is_empty(),
+        "name a resource: --topic, --topic-prefix, --group, --group-prefix, --transactional-id or --cluster"
+    );
+    let mut acls = Vec::new();
+    for (kind, pattern_type, name) in resources {
+        let known = kind.operations();
+        let fitting = operations.iter().filter(|operation| **operation == Operation::All || known.contains(operation));
+        let count_before = acls.len();
+        acls.extend(fitting.map(|operation| AclBinding {
+            pattern_type: *pattern_type,
+            ..AclBinding::allow(principal, *operation, *kind, name)
+        }));
+        let known = known.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        ensure!(acls.len() > count_before, "--operation names no operation of a {kind}; these are {known}");
+    }
+    for operation in operations {
+        let is_used = acls.iter().any(|acl| acl.operation == *operation);
+        ensure!(is_used, "--operation {operation} has no meaning for these resources; leave it out");
+    }
+    Ok(acls)
+}
+
+/// Returns the filters for `ouzel acl delete`. A missing flag selects all.
+fn filters(args: &AclArgs) -> Result<Vec<AclBindingFilter>> {
+    let base = AclBindingFilter {
+        principal: args.user.as_deref().map(principal),
+        host: host(args),
+        permission: Some(permission(args)),
+        ..AclBindingFilter::default()
+    };
+    if args.preset.is_some() {
+        let of_any_host = |acl: AclBinding| AclBindingFilter { host: host(args), ..acl.into() };
+        return Ok(bindings(args)?.into_iter().map(of_any_host).collect());
+    }
+    let of_resource = |(kind, pattern_type, name): Resource| AclBindingFilter {
+        resource_type: Some(kind),
+        pattern: if pattern_type == PatternType::Literal { PatternFilter::Literal } else { PatternFilter::Prefixed },
+        name: Some(name),
+        ..base.clone()
+    };
+    let mut filters: Vec<_> = resources(args).into_iter().map(of_resource).collect();
+    if filters.is_empty() {
+        ensure!(
+            args.user.is_some() || args.host.is_some() || !args.operations.is_empty(),
+            "without a filter this would delete all ACLs; add --user, --topic or another flag"
+        );
+        filters.push(base);
+    }
+    if args.operations.is_empty() {
+        return Ok(filters);
+    }
+    let with = |operation| filters.iter().map(move |filter| AclBindingFilter { operation, ..filter.clone() });
+    Ok(args.operations.iter().copied().map(Some).flat_map(with).collect())
+}
+
+fn resources(args: &AclArgs) -> Vec<Resource> {
+    let cluster = Vec::from_iter(args.cluster.then(|| CLUSTER_NAME.to_owned()));
+    let flags = [
+        (ResourceType::Topic, PatternType::Literal, &args.topics),
+        (ResourceType::Topic, PatternType::Prefixed, &args.topic_prefixes),
+        (ResourceType::Group, PatternType::Literal, &args.groups),
+        (ResourceType::Group, PatternType::Prefixed, &args.group_prefixes),
+        (ResourceType::TransactionalId, PatternType::Literal, &args.transactional_ids),
+        (ResourceType::Cluster, PatternType::Literal, &cluster),
+    ];
+    let named =
+        flags.into_iter().map(|(kind, pattern, names)| names.iter().map(move |name| (kind, pattern, name.clone())));
+    named.flatten().collect()
+}
+
+fn principal(user: &str) -> String {
+    format!("{USER_PREFIX}{user}")
+}
+
+fn host(args: &AclArgs) -> Option<String> {
+    args.host.map(|address| address.to_canonical().to_string())
+}
+
+fn permission(args: &AclArgs) -> Permission {
+    if args.deny { Permission::Deny } else { Permission::Allow }
+}
+
+/// Prints ACLs, after a line with the change if there is one.
+fn print(change: Option<&str>, mut acls: Vec<AclBinding>, json: bool) -> Result<()> {
+    acls.sort_by(|one, other| (&one.principal, one).cmp(&(&other.principal, other)));
+    let cells = |acl: &AclBinding| {
+        let AclBinding { principal, permission, operation, resource_type, pattern_type, name, host } = acl;
+        let cells: [&dyn ToString; 7] = [principal, permission, operation, resource_type, pattern_type, name, host];
+        cells.map(ToString::to_string)
+    };
+    if json {
+        let keys = ["principal", "permission", "operation", "resource_type", "pattern_type", "name", "host"];
+        let objects = acls.iter().map(|acl| keys.into_iter().zip(cells(acl)).collect::<Value>());
+        return print_json(&json!({ "acls": objects.collect::<Value>() }));
+    }
+    let head = change.map(|change| format!("{change} {}\n", counted(acls.len(), "ACL"))).unwrap_or_default();
+    let header = ["principal", "permission", "operation", "resource", "pattern", "name", "host"];
+    print_line(&(head + &table(&header, &[], acls.iter().map(|acl| cells(acl).into()))))
+}

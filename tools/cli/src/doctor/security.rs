@@ -1,0 +1,105 @@
+//! Checks who can use the broker, and whether the files of its token and its certificates can be read.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use ouzel_broker::{BrokerConfig, SecurityConfig, TokenSource};
+use ouzel_security::{Keyring, SecurityError, pem};
+
+use super::finding::{Finding, shell_word};
+use crate::config::Exposure;
+use crate::inspect::stored_metadata;
+
+const CHECK: &str = "security";
+/// The bit of a mode that lets every user read.
+const OTHERS_READ: u32 = 0o004;
+
+pub(super) fn look(config: &BrokerConfig, exposure: Option<Exposure>) -> Finding {
+    let is_enforced = stored_metadata(&config.data_dir).is_some_and(|image| image.access().is_enforced());
+    match (&config.security.token, exposure) {
+        (Some(source), _) => with_token(config, source, is_enforced),
+        (None, _) if is_enforced => Finding::blocking(
+            CHECK,
+            "the data directory belongs to a cluster that enforces security, but there is no token",
+            "add --token-file FILE, or --secure if the first start had that",
+        ),
+        (None, Some(Exposure { problem, remedy })) => Finding::blocking(CHECK, problem, remedy),
+        (None, None) => without_token(&config.exposed_listeners()),
+    }
+}
+
+fn without_token(exposed: &[String]) -> Finding {
+    if exposed.is_empty() {
+        return Finding::good(CHECK, "no token: only this host can connect, and its users may do everything");
+    }
+    Finding::wanting(
+        CHECK,
+        format!("insecure: everybody who reaches this node ({}) may do everything", exposed.join(", ")),
+        "replace --insecure with --token-file FILE, or with --secure on a single node",
+    )
+}
+
+fn with_token(config: &BrokerConfig, source: &TokenSource, is_enforced: bool) -> Finding {
+    let file = source.path(&config.data_dir);
+    let is_created_at_start = *source == TokenSource::Generated && !file.exists();
+    if !is_created_at_start && let Err(error) = Keyring::read(&file) {
+        let remedy = "copy the cluster's token there, readable for the broker; `ouzel token create` makes a new one";
+        return Finding::blocking(CHECK, error.to_string(), remedy);
+    }
+    if let Err(error) = read_certificates(&config.security) {
+        let remedy = "name files in PEM that the broker can read in tls.cert.file, tls.key.file and tls.client.ca.file";
+        return Finding::blocking(CHECK, error.to_string(), remedy);
+    }
+    if is_readable_by_all(&file) {
+        return Finding::wanting(
+            CHECK,
+            format!("every user of this host can read the token in {}, and so control the cluster", file.display()),
+            format!("chmod o-rwx {}", shell_word(&file.to_string_lossy())),
+        );
+    }
+    if config.security.is_permissive && !is_enforced {
+        return Finding::wanting(
+            CHECK,
+            "permissive: clients without TLS, login or permission are still served",
+            "when `ouzel security status` lists no more violations, run `ouzel security enforce`",
+        );
+    }
+    Finding::good(CHECK, format!("TLS, logins and ACLs on all listeners, with the token in {}", file.display()))
+}
+
+fn read_certificates(security: &SecurityConfig) -> Result<(), SecurityError> {
+    security.identity_files.as_ref().map(|(chain, key)| pem::read_identity(chain, key)).transpose()?;
+    security.client_ca_file.as_deref().map(pem::read_certificates).transpose().map(drop)
+}
+
+fn is_readable_by_all(file: &Path) -> bool {
+    file.metadata().is_ok_and(|metadata| metadata.permissions().mode() & OTHERS_READ != 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{Permissions, set_permissions};
+
+    use ouzel_security::Token;
+
+    use super::*;
+    use crate::doctor::finding::State;
+
+    #[test]
+    fn a_missing_file_blocks_and_a_weak_setting_gets_a_warning() {
+        let directory = tempfile::tempdir().expect("directory");
+        let file = directory.path().join("token");
+        let state = |security| look(&BrokerConfig { security, ..BrokerConfig::new(directory.path()) }, None).state;
+        let secure = || SecurityConfig { token: Some(TokenSource::File(file.clone())), ..SecurityConfig::default() };
+        assert_eq!(state(SecurityConfig::default()), State::Good);
+        assert_eq!(state(SecurityConfig { token: Some(TokenSource::Generated), ..secure() }), State::Good);
+        assert_eq!(state(secure()), State::Blocking);
+        ouzel_broker::write_token_file(&file, &Token::generate().into()).expect("written");
+        assert_eq!(state(secure()), State::Good);
+        assert_eq!(state(SecurityConfig { is_permissive: true, ..secure() }), State::Wanting);
+        assert_eq!(state(SecurityConfig { client_ca_file: Some(file.clone()), ..secure() }), State::Blocking);
+        set_permissions(&file, Permissions::from_mode(0o644)).expect("changed");
+        assert_eq!(state(secure()), State::Wanting);
+        assert_eq!(without_token(&["kafka".to_owned()]).state, State::Wanting);
+    }
+}

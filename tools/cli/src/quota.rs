@@ -1,0 +1,79 @@
+//! `ouzel quota`: sets, lists and deletes the quotas of users and client ids. Runs on the CLI's main thread.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Result, ensure};
+use ouzel_protocol::access::{QuotaEntity, QuotaKey, QuotaName};
+use serde_json::{Value, json};
+
+use crate::args::BrokerArgs;
+use crate::connect::{block_on, connect};
+use crate::output::{print_json, print_line, table};
+use crate::security_args::{QuotaClients, QuotaCommand};
+use crate::units::human_bytes;
+
+const KEYS: [QuotaKey; 2] = [QuotaKey::ProducerByteRate, QuotaKey::ConsumerByteRate];
+
+/// Runs the command, and prints the quotas as they are afterwards.
+pub(crate) fn run(command: &QuotaCommand, broker: &BrokerArgs, json: bool) -> Result<()> {
+    block_on(async {
+        let admin = connect(broker).await?.admin();
+        // The changes are repeated here, because another node may not know them yet.
+        let mut quotas: BTreeMap<_, _> = admin.quotas().await?.into_iter().collect();
+        match command {
+            QuotaCommand::List => {}
+            QuotaCommand::Set { clients, produce, consume } => {
+                let entity = entity(clients);
+                for (key, rate) in KEYS.into_iter().zip([produce, consume]) {
+                    let Some(rate) = *rate else { continue };
+                    admin.set_quota(&entity, key, Some(rate)).await?;
+                    quotas.entry(entity.clone()).or_default().insert(key, rate);
+                }
+            }
+            QuotaCommand::Delete { clients, produce, consume } => {
+                let entity = entity(clients);
+                let rates = quotas.entry(entity.clone()).or_default();
+                let keys = KEYS.into_iter().zip([*produce || !consume, *consume || !produce]);
+                let keys: Vec<_> = keys.filter(|(key, is_named)| *is_named && rates.remove(key).is_some()).collect();
+                ensure!(!keys.is_empty(), "{entity} has no such quota; see `ouzel quota list`");
+                for (key, _) in keys {
+                    admin.set_quota(&entity, key, None).await?;
+                }
+            }
+        }
+        quotas.retain(|_, rates| !rates.is_empty());
+        print(&quotas, json)
+    })
+}
+
+fn entity(clients: &QuotaClients) -> QuotaEntity {
+    let part = |name: &Option<String>, is_each: bool| {
+        name.clone().map(QuotaName::Named).or(is_each.then_some(QuotaName::Default))
+    };
+    QuotaEntity {
+        user: part(&clients.user, clients.each_user),
+        client_id: part(&clients.client_id, clients.each_client_id),
+    }
+}
+
+fn print(quotas: &BTreeMap<QuotaEntity, BTreeMap<QuotaKey, u64>>, json: bool) -> Result<()> {
+    if json {
+        let objects = quotas.iter().map(|(entity, rates)| {
+            json!({
+                "entity": entity.to_string(),
+                "user": entity.user.as_ref().and_then(QuotaName::as_option),
+                "each_user": entity.user == Some(QuotaName::Default),
+                "client_id": entity.client_id.as_ref().and_then(QuotaName::as_option),
+                "each_client_id": entity.client_id == Some(QuotaName::Default),
+                "producer_byte_rate": rates.get(&QuotaKey::ProducerByteRate),
+                "consumer_byte_rate": rates.get(&QuotaKey::ConsumerByteRate),
+            })
+        });
+        return print_json(&json!({ "quotas": objects.collect::<Value>() }));
+    }
+    let rows = quotas.iter().map(|(entity, rates)| {
+        let rate = |key| rates.get(&key).map_or("-".to_owned(), |rate| format!("{}/s", human_bytes(*rate)));
+        [entity.to_string()].into_iter().chain(KEYS.map(rate)).collect()
+    });
+    print_line(&table(&["clients", "produce", "consume"], &[1, 2], rows))
+}

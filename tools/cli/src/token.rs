@@ -1,0 +1,82 @@
+//! `ouzel token`: creates and rotates the cluster token, and prints its authority. This module works on files, and
+//! never connects. Runs on the CLI's main thread.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use ouzel_security::server::authority;
+use ouzel_security::{Keyring, Token, pem};
+use serde_json::json;
+
+use crate::output::{print_json, print_line, print_note, print_secret};
+use crate::security_args::TokenCommand;
+
+pub(crate) fn run(command: &TokenCommand, json: bool) -> Result<()> {
+    match command {
+        TokenCommand::Create => create(json),
+        TokenCommand::Rotate { file, finish } => rotate(file, *finish, json),
+        TokenCommand::Authority { file } => {
+            let keyring = Keyring::read(file)?;
+            let text = pem::encode(&authority::certificates(&keyring));
+            if json {
+                return print_json(&json!({ "authority": text, "tokens": fingerprints(&keyring) }));
+            }
+            print_line(text.trim_end())
+        }
+    }
+}
+
+fn create(json: bool) -> Result<()> {
+    let keyring = Keyring::from(Token::generate());
+    let text = keyring.to_text();
+    let (token, fingerprint) = (text.expose().trim_end(), keyring.newest().fingerprint());
+    if json {
+        return print_secret(&json!({ "token": token, "fingerprint": fingerprint }).to_string());
+    }
+    print_secret(token)?;
+    print_note(&format!(
+        "created token {fingerprint}; it gives all rights, so keep its file private (umask 077 or chmod 600)"
+    ));
+    print_note("copy the file to each host, and start each node with `ouzel serve --token-file FILE`");
+    Ok(())
+}
+
+fn rotate(file: &Path, finish: bool, json: bool) -> Result<()> {
+    let before = Keyring::read(file)?;
+    let path = file.display();
+    let is_rotating = before.tokens().len() > 1;
+    ensure!(finish || !is_rotating, "{path} has two tokens already; end that rotation with --finish");
+    ensure!(!finish || is_rotating, "{path} has only one token; begin with `ouzel token rotate {path}`");
+    let after = if finish { Keyring::from(before.newest().clone()) } else { before.rotating() };
+    ouzel_broker::write_token_file(file, &after).with_context(|| format!("cannot write {path}"))?;
+    let (old, new) = (before.oldest().fingerprint(), after.newest().fingerprint());
+    let copy = format!("Copy {path} to every host. Each node reads it within a second.");
+    let (done, steps) = if finish {
+        let steps = vec![
+            copy,
+            format!("Check that `ouzel security status` shows only {new} for every node."),
+            format!("Give the clients only the new authority, which `ouzel token authority {path}` prints."),
+            "Unless admin has a stored password, its password has changed: export its settings again.".to_owned(),
+            "If the old token was stolen, also replace all passwords, and check the users and the ACLs.".to_owned(),
+        ];
+        (format!("dropped token {old} from {path}; it now has only {new}"), steps)
+    } else {
+        let steps = vec![
+            copy,
+            "Check that `ouzel security status` shows both tokens for every node.".to_owned(),
+            format!("Give the clients both authorities, which `ouzel token authority {path}` prints."),
+            format!("Run `ouzel token rotate {path} --finish`."),
+        ];
+        (format!("added token {new} to {path}; token {old} stays valid"), steps)
+    };
+    if json {
+        let tokens = fingerprints(&after);
+        return print_json(&json!({ "file": path.to_string(), "tokens": tokens, "finished": finish, "next": steps }));
+    }
+    let steps: Vec<String> = (1..).zip(steps).map(|(number, step)| format!("  {number}. {step}")).collect();
+    print_line(&format!("{done}\n\nNext:\n{}", steps.join("\n")))
+}
+
+fn fingerprints(keyring: &Keyring) -> Vec<String> {
+    keyring.tokens().iter().map(Token::fingerprint).collect()
+}

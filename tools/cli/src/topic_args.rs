@@ -1,0 +1,94 @@
+//! The command line of `ouzel topic`. This module only parses.
+
+use clap::builder::RangedI64ValueParser;
+use clap::{Args, Subcommand};
+use ouzel_bench::args::parse_pair;
+use ouzel_broker_core::limits::TOPIC_PARTITION_COUNT_MAX;
+
+/// `ouzel topic ...`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum TopicCommand {
+    /// List all topics
+    #[command(after_help = "Example:\n  ouzel topic list --json")]
+    List,
+    /// Create topics
+    #[command(after_help = "Examples:\n  ouzel topic create orders --partitions 6\n  \
+                            ouzel topic create clicks views --config ouzel.durability=written")]
+    Create(TopicCreateArgs),
+    /// Show partitions, leaders, replicas, offsets, bytes and configuration of a topic
+    #[command(after_help = "Example:\n  ouzel topic describe orders --json")]
+    Describe(TopicNameArgs),
+    /// Add partitions or change the configuration of a topic
+    #[command(after_help = "Examples:\n  ouzel topic alter orders --partitions 12\n  \
+                            ouzel topic alter orders --replication-factor 3\n  \
+                            ouzel topic alter orders --config ouzel.durability=written\n  \
+                            ouzel topic alter orders --config ouzel.durability=      back to the default")]
+    Alter(TopicAlterArgs),
+    /// Delete topics and all their records
+    #[command(after_help = "Example:\n  ouzel topic delete orders")]
+    Delete(TopicDeleteArgs),
+}
+
+/// The name of a topic.
+#[derive(Debug, Args)]
+pub(crate) struct TopicNameArgs {
+    /// Name of the topic
+    #[arg(value_name = "TOPIC")]
+    pub(crate) topic: String,
+}
+
+/// `ouzel topic delete`.
+#[derive(Debug, Args)]
+pub(crate) struct TopicDeleteArgs {
+    /// Names of the topics
+    #[arg(value_name = "TOPIC", required = true)]
+    pub(crate) topics: Vec<String>,
+    /// Delete even an internal topic, with all groups and offsets in it
+    #[arg(long)]
+    pub(crate) force: bool,
+}
+
+/// `ouzel topic create`.
+#[derive(Debug, Args)]
+pub(crate) struct TopicCreateArgs {
+    /// Names of the topics: 1 to 249 of letters, digits, `.`, `_` and `-`
+    #[arg(value_name = "TOPIC", required = true)]
+    pub(crate) topics: Vec<String>,
+    /// Number of partitions [default: the broker's]
+    #[arg(short, long, value_name = "N", value_parser = partition_count())]
+    pub(crate) partitions: Option<u32>,
+    /// Number of replicas of each partition: 1, 3 or 5; 2 and 4 are rounded up [default: 3, or 1 with fewer than three
+    /// nodes]
+    #[arg(short, long, value_name = "R", value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) replication_factor: Option<u16>,
+    /// Configuration of the topic, may be repeated: ouzel.durability (disk, written), ouzel.flush.interval.ms,
+    /// segment.bytes, max.message.bytes, message.timestamp.type (CreateTime, LogAppendTime), and Kafka's other keys;
+    /// `ouzel topic describe` shows every key
+    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = parse_pair)]
+    pub(crate) configs: Vec<(String, String)>,
+    /// Succeed if the topic already exists
+    #[arg(long)]
+    pub(crate) if_not_exists: bool,
+}
+
+/// `ouzel topic alter`.
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("change").required(true).multiple(true).args(["partitions", "replication_factor", "configs"]))]
+pub(crate) struct TopicAlterArgs {
+    /// Name of the topic
+    #[arg(value_name = "TOPIC")]
+    pub(crate) topic: String,
+    /// New number of partitions; it can only grow
+    #[arg(short, long, value_name = "N", value_parser = partition_count())]
+    pub(crate) partitions: Option<u32>,
+    /// New number of replicas: 1, 3 or 5; 2 and 4 are rounded up. The partitions move in the background
+    #[arg(short, long, value_name = "R", value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) replication_factor: Option<u16>,
+    /// Configuration to change, may be repeated; an empty value restores the default, and [] is an empty list
+    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = parse_pair)]
+    pub(crate) configs: Vec<(String, String)>,
+}
+
+fn partition_count() -> RangedI64ValueParser<u32> {
+    clap::value_parser!(u32).range(1..=i64::from(TOPIC_PARTITION_COUNT_MAX))
+}

@@ -1,0 +1,95 @@
+//! `ouzel user`: creates, lists and deletes users, and changes their passwords. The broker gets only salted keys,
+//! never a password. Runs on the CLI's main thread.
+
+use anyhow::{Result, ensure};
+use ouzel_client::{Admin, Secret};
+use ouzel_protocol::access::{ADMIN_USER, ScramMechanism, TOKEN_USER};
+use serde_json::{Value, json};
+
+use crate::args::BrokerArgs;
+use crate::connect::{block_on, connect};
+use crate::output::{print_json, print_line, print_note, print_secret, table};
+use crate::security_args::{PasswordArgs, UserCommand};
+
+pub(crate) fn run(command: UserCommand, broker: &BrokerArgs, json: bool) -> Result<()> {
+    block_on(async {
+        let admin = connect(broker).await?.admin();
+        match command {
+            UserCommand::List => list(&admin, json).await,
+            UserCommand::Create(args) => set_password(&admin, &args, true, json).await,
+            UserCommand::Password(args) => set_password(&admin, &args, false, json).await,
+            UserCommand::Delete { name } => delete(&admin, &name, json).await,
+        }
+    })
+}
+
+async fn list(admin: &Admin, json: bool) -> Result<()> {
+    // The name, the mechanisms, and the source of the password.
+    let mut users: Vec<(String, Vec<String>, &str)> = Vec::new();
+    for user in admin.users().await? {
+        users.push((user.name, user.mechanisms.iter().map(|(mechanism, _)| mechanism.to_string()).collect(), "stored"));
+    }
+    if users.iter().all(|(name, ..)| name != ADMIN_USER) {
+        let both = [ScramMechanism::Sha256, ScramMechanism::Sha512].map(|mechanism| mechanism.to_string());
+        users.push((ADMIN_USER.to_owned(), both.into(), "from the token"));
+    }
+    users.sort();
+    if json {
+        let users = users.iter().map(|(name, mechanisms, source)| {
+            json!({ "user": name, "mechanisms": mechanisms, "built_in": name == ADMIN_USER, "password_source": source })
+        });
+        return print_json(&json!({ "users": users.collect::<Value>() }));
+    }
+    let rows = users.into_iter().map(|(name, mechanisms, source)| {
+        let role = if name == ADMIN_USER { "built-in superuser" } else { "-" };
+        vec![name, mechanisms.join(","), source.to_owned(), role.to_owned()]
+    });
+    print_line(&table(&["user", "mechanisms", "password", "role"], &[], rows))
+}
+
+async fn set_password(admin: &Admin, args: &PasswordArgs, is_new: bool, json: bool) -> Result<()> {
+    let name = &args.name;
+    let given = args.new_password_file.as_deref().map(Secret::read).transpose()?;
+    let exists = is_stored(admin, name).await? || name == ADMIN_USER;
+    ensure!(!is_new || !exists, "user {name} already exists; `ouzel user password {name}` replaces its password");
+    ensure!(is_new || exists, "user {name} does not exist; create it with `ouzel user create {name}`");
+    let password = given.clone().unwrap_or_else(Secret::generate);
+    admin.set_password(name, &password).await?;
+    let generated = given.is_none().then(|| password.expose());
+    let done = if is_new {
+        format!("created user {name}; give it permissions with `ouzel acl add --user {name}`")
+    } else {
+        format!("replaced the password of user {name}; its connections are closed")
+    };
+    let object = json!({ "user": name, "created": is_new, "password": generated });
+    match generated {
+        None if json => print_json(&object),
+        None => print_line(&done),
+        Some(_) if json => print_secret(&object.to_string()),
+        Some(password) => {
+            print_secret(password)?;
+            print_note(&done);
+            print_note("the password is on stdout, and cannot be shown again");
+            Ok(())
+        }
+    }
+}
+
+async fn delete(admin: &Admin, name: &str, json: bool) -> Result<()> {
+    if !is_stored(admin, name).await? {
+        ensure!(name != ADMIN_USER, "user {name} is built in; `ouzel user password {name}` replaces its password");
+        anyhow::bail!("user {name} does not exist; see `ouzel user list`");
+    }
+    admin.delete_user(name).await?;
+    match name {
+        _ if json => print_json(&json!({ "user": name, "deleted": true })),
+        ADMIN_USER => print_line(&format!("deleted the stored password of {name}; that of the token is valid again")),
+        _ => print_line(&format!("deleted user {name}; its ACLs stay until `ouzel acl delete --user {name}`")),
+    }
+}
+
+/// Returns whether the cluster stores a password of this user. Refuses the user of the token, which never has one.
+async fn is_stored(admin: &Admin, name: &str) -> Result<bool> {
+    ensure!(name != TOKEN_USER, "user {name} belongs to the cluster token; `ouzel token rotate` replaces its password");
+    Ok(admin.users().await?.iter().any(|user| user.name == name))
+}

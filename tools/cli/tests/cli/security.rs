@@ -1,0 +1,172 @@
+//! The commands against a broker that enforces security: logins, users, ACLs, exported settings, and the rotation of
+//! the token.
+
+use std::os::unix::fs::PermissionsExt;
+use std::process::Output;
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::common::{Broker, RunningCommand, assert_refused, directory, ouzel, run, stderr_of, stdout_of};
+
+/// The commands that need a token or a secure broker, with their arguments, in an order in which each succeeds.
+pub(crate) const SECURE_COMMANDS: [(&str, &str); 10] = [
+    ("user create", "alice"),
+    ("user password", "alice"),
+    ("user list", ""),
+    ("acl add", "--user alice --preset consumer --topic-prefix shop. --group billing"),
+    ("acl list", "--topic shop.orders"),
+    ("acl delete", "--user User:alice"),
+    ("user delete", "alice"),
+    ("security enforce", ""),
+    ("token authority", "token"),
+    ("token rotate", "token"),
+];
+
+/// A broker with a token, and a directory in which the commands run.
+struct Secured {
+    broker: Broker,
+    home: TempDir,
+}
+
+impl Secured {
+    /// Starts the broker, and leaves its token and its authority in the files `token` and `ca.pem`.
+    fn start() -> Secured {
+        let home = directory();
+        let token = home.path().join("token");
+        std::fs::write(&token, stdout_of(&run(&["token", "create"]))).expect("written");
+        let flags = ["--shards", "1", "--token-file", token.to_str().expect("text")];
+        let secured = Secured { broker: Broker::start(&home.path().join("data"), &flags), home };
+        secured.save("ca.pem", "token authority token");
+        secured
+    }
+
+    /// Runs a command with the addresses of the broker, and with these variables.
+    fn run_with(&self, line: &str, variables: &[(&str, &str)]) -> Output {
+        let mut command = ouzel(&line.split_whitespace().collect::<Vec<_>>());
+        command.current_dir(self.home.path()).env("XDG_CONFIG_HOME", self.home.path());
+        command.env("OUZEL_BOOTSTRAP", &self.broker.native).env("OUZEL_ADMIN", &self.broker.admin);
+        command.envs(variables.iter().copied()).output().expect("the binary runs")
+    }
+
+    fn run(&self, line: &str) -> Output {
+        self.run_with(line, &[])
+    }
+
+    fn run_with_token(&self, line: &str) -> Output {
+        self.run_with(line, &[("OUZEL_TOKEN_FILE", "token")])
+    }
+
+    /// Writes the stdout of a command into a file, and returns it.
+    fn save(&self, file: &str, line: &str) -> String {
+        let stdout = stdout_of(&self.run_with_token(line));
+        std::fs::write(self.home.path().join(file), &stdout).expect("written");
+        stdout
+    }
+}
+
+#[test]
+fn the_commands_of_a_secure_cluster_print_objects() {
+    let secured = Secured::start();
+    for (name, arguments) in SECURE_COMMANDS {
+        let stdout = stdout_of(&secured.run_with_token(&format!("{name} {arguments} --json")));
+        assert!(serde_json::from_str::<Value>(&stdout).is_ok_and(|value| value.is_object()), "{name}: {stdout}");
+    }
+}
+
+#[test]
+fn a_refusal_names_the_flag_or_the_command_that_helps() {
+    let secured = Secured::start();
+    secured.save("alice.pass", "user create alice");
+    for (line, words) in [
+        ("topic list", &["TLS", "--token-file"][..]),
+        ("cluster status", &["--token-file"]),
+        ("topic list --ca-file ca.pem", &["--user"]),
+        ("topic list --user alice --ca-file ca.pem", &["--password-file"]),
+        ("topic list --user alice --password-file alice.pass", &["--ca-file"]),
+        ("topic list --user alice --password-file token --ca-file ca.pem", &["password", "alice"]),
+        ("topic list --user alice --password hunter2", &["--password-file"]),
+        ("topic create orders --user alice --password-file alice.pass --ca-file ca.pem", &["ouzel acl add"]),
+        ("user create alice --token-file token", &["already exists", "ouzel user password alice"]),
+        ("user password bob --token-file token", &["does not exist", "ouzel user create bob"]),
+        ("acl delete --token-file token", &["all ACLs", "--user"]),
+        ("acl add --user alice --operation write --group billing", &["--operation", "read"]),
+        ("profile export --for java --as alice --token-file token", &["--as-password-file"]),
+        ("profile export --for java --as alice --as-password-file token --token-file token", &["would fail"]),
+        ("token rotate token --finish", &["only one token"]),
+    ] {
+        assert_refused(&secured.run(line), words);
+    }
+}
+
+#[test]
+fn a_user_of_an_imported_profile_sees_only_its_topics() {
+    let secured = Secured::start();
+    let password = secured.save("alice.pass", "user create alice");
+    for line in ["topic create orders secrets", "acl add --user alice --preset producer --topic orders"] {
+        stdout_of(&secured.run_with_token(line));
+    }
+    secured.save("alice.toml", "profile export --for cli --as alice --as-password-file alice.pass");
+    let shown = stdout_of(&secured.run("profile set shop --import alice.toml --json"));
+    assert!(shown.contains("alice") && !shown.contains(password.trim()), "{shown}");
+    let file = std::fs::metadata(secured.home.path().join("ouzel/profiles.toml")).expect("the profiles");
+    assert_eq!(file.permissions().mode() & 0o777, 0o600);
+
+    // The named profile wins over the token in the environment.
+    let topics = stdout_of(&secured.run_with_token("topic list --profile shop"));
+    assert!(topics.contains("orders") && !topics.contains("secrets"), "{topics}");
+    stdout_of(&secured.run("topic describe orders --profile shop"));
+    assert_refused(&secured.run("acl list --profile shop"), &["ouzel acl add"]);
+
+    // The login of the profile in use does not go to the address in the environment.
+    stdout_of(&secured.run("profile use shop"));
+    assert_refused(&secured.run("topic list"), &["--token-file"]);
+}
+
+#[test]
+fn the_export_for_librdkafka_has_the_kafka_port_and_the_path_of_the_authority() {
+    let secured = Secured::start();
+    let output = secured.run_with_token("profile export --for librdkafka");
+    let settings = stdout_of(&output);
+    let value = |key: &str| settings.lines().find_map(|line| line.strip_prefix(key)).expect(key);
+    assert!(secured.broker.ready.contains(&format!("kafka={}", value("bootstrap.servers="))), "{settings}");
+    assert_eq!((value("security.protocol="), value("sasl.username=")), ("SASL_SSL", "admin"));
+    let authority = value("ssl.ca.location=");
+    assert!(authority.starts_with('/'), "{authority}");
+    assert!(!stderr_of(&output).contains(value("sasl.password=")));
+    let login = [("OUZEL_USER", "admin"), ("OUZEL_PASSWORD", value("sasl.password=")), ("OUZEL_CA_FILE", authority)];
+    assert!(stdout_of(&secured.run_with("security status", &login)).contains("enforcing"));
+}
+
+#[test]
+fn a_rotation_ends_with_only_the_new_authority() {
+    let secured = Secured::start();
+    let tokens = || {
+        let object: Value =
+            serde_json::from_str(&stdout_of(&secured.run("token authority token --json"))).expect("JSON");
+        let tokens = object["tokens"].as_array().expect("fingerprints").clone();
+        assert_eq!(object["authority"].as_str().expect("PEM").matches("BEGIN CERTIFICATE").count(), tokens.len());
+        tokens
+    };
+    let old = tokens();
+    assert!(stdout_of(&secured.run("token rotate token")).contains("--finish"));
+    let both = tokens();
+    stdout_of(&secured.run_with_token("topic list"));
+    assert_refused(&secured.run("token rotate token"), &["--finish"]);
+    stdout_of(&secured.run("token rotate token --finish"));
+    assert_eq!([old, tokens()].concat(), both);
+}
+
+#[test]
+fn a_secure_trial_admits_only_clients_that_log_in() {
+    let directory = directory();
+    let path = directory.path().to_str().expect("text");
+    let mut trial = RunningCommand::start(&["cluster", "try", "--secure", "--json", "--data-dir", path]);
+    let ready: Value = serde_json::from_str(&trial.line()).expect("an object");
+    let text = |key: &str| ready[key].as_str().expect(key);
+    let describe = ["topic", "describe", "demo", "--bootstrap", text("native")];
+    assert_refused(&run(&describe), &["--token-file"]);
+    stdout_of(&run(&[&describe[..], &["--token-file", text("token_file")]].concat()));
+    let settings = std::fs::read_to_string(directory.path().join("kcat.conf")).expect("the settings of kcat");
+    assert!(settings.contains(text("kafka")), "{settings}");
+}
