@@ -56,7 +56,8 @@ fn a_rescue_gives_a_lost_only_copy_an_empty_home_and_its_old_node_gives_way() {
         let mut stage = Stage::new(4, &[3]);
         let id = stage.first.id;
         stage.kill(3);
-        stage.run_ms(100);
+        // A node that has just been heard on a detour counts as live a little longer than its link.
+        stage.run_ms(500);
         assert_eq!(rescue(&mut stage), 3);
         stage.first.ledger.borrow_mut().is_void = true;
         stage.cluster.start(3);
