@@ -34,9 +34,7 @@ pub(crate) fn run(command: &AclCommand, broker: &BrokerArgs, json: bool) -> Resu
             AclCommand::Add(args) => {
                 let acls = bindings(args)?;
                 connect(broker).await?.admin().create_acls(&acls).await?;
-                if let Some(user @ (ADMIN_USER | TOKEN_USER)) = args.user.as_deref() {
-                    print_note(&format!("warning: {user} is a superuser, so ACLs have no effect on it"));
-                }
+                warn_of_no_effect(args);
                 print(Some("added"), acls, json)
             }
             AclCommand::Delete(args) => {
@@ -45,6 +43,21 @@ pub(crate) fn run(command: &AclCommand, broker: &BrokerArgs, json: bool) -> Resu
             }
         }
     })
+}
+
+/// Warns of ACLs that are valid, but hardly do what their author means.
+fn warn_of_no_effect(args: &AclArgs) {
+    if let Some(user @ (ADMIN_USER | TOKEN_USER)) = args.user.as_deref() {
+        print_note(&format!("warning: {user} is a superuser, so ACLs have no effect on it"));
+    }
+    for (_, pattern_type, name) in resources(args) {
+        let stands_for_all = pattern_type == PatternType::Literal && name == WILDCARD;
+        if name.contains(WILDCARD) && !stands_for_all {
+            print_note(&format!(
+                "warning: the * in '{name}' matches only itself; give --topic-prefix or --group-prefix the text before it"
+            ));
+        }
+    }
 }
 
 async fn delete(admin: &Admin, args: &AclArgs, filters: &[AclBindingFilter], json: bool) -> Result<()> {

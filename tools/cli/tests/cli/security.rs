@@ -100,6 +100,16 @@ fn a_refusal_names_the_flag_or_the_command_that_helps() {
 }
 
 #[test]
+fn a_star_within_a_name_gets_a_warning() {
+    let secured = Secured::start();
+    for (resource, is_warned) in [("--topic shop.*", true), ("--group-prefix *", true), ("--topic *", false)] {
+        let output = secured.run_with_token(&format!("acl add --user alice --deny --operation read {resource}"));
+        stdout_of(&output);
+        assert_eq!(stderr_of(&output).contains("matches only itself"), is_warned, "{resource}");
+    }
+}
+
+#[test]
 fn a_user_of_an_imported_profile_sees_only_its_topics() {
     let secured = Secured::start();
     let password = secured.save("alice.pass", "user create alice");
