@@ -8,6 +8,7 @@ clients      Kafka's client libraries with each mechanism
 tools        kafka-acls, kafka-configs, and MirrorMaker from a secured Kafka
 hosts        the quick start on three hosts, a capture of their packets, and a new token
 migration    a running cluster becomes secure
+operations   a secure cluster grows, shrinks, and is recovered
 costs        measures CPU and latency; runs only with --only
 
 The last line is `N passed, N failed, N skipped`, in checks.
@@ -20,7 +21,7 @@ from suites.results import Results
 from suites.security.stage import Stage
 
 # Each scenario is a module with `run(results, stage)`.
-SCENARIOS = ["permissions", "strangers", "sessions", "quotas", "clients", "tools", "hosts", "migration"]
+SCENARIOS = ["permissions", "strangers", "sessions", "quotas", "clients", "tools", "hosts", "migration", "operations"]
 MEASUREMENTS = ["costs"]
 
 

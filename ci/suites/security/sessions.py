@@ -13,7 +13,7 @@ from suites.security import schemas
 from suites.security.authority import Authority, Provider, SigningKey, contents, encoded, openssl, showing, trusting_all
 from suites.security.connections import AUTHENTICATION_FAILED, Kafka, Native, acl, connect, log_in, refusal
 from suites.security.log import check_explained, lines_with
-from suites.security.stage import ADMIN, TOKEN_USER, basic, password_of
+from suites.security.stage import ADMIN, TOKEN_USER, basic, output_of, password_of
 
 TOPIC = "sessions"
 # librdkafka renews a session after nine tenths of its lifetime. The last tenth must suffice on a busy machine.
@@ -190,3 +190,8 @@ def replaced_certificate(results, stage):
     results.check(until(True, lambda: producer.produce_for(0.2) or all_show(second), 10, 0), "all listeners show a replaced certificate without a restart")
     producer.produce_for(1)
     results.equal("a producer continues meanwhile, and renews its login", producer.end(), [])
+    stage.write("current.pem", "no certificate")
+    old_password = stage.admin_password
+    stage.write("token", output_of(stage.ouzel("token", "create")))
+    found = until(AUTHENTICATION_FAILED, lambda: refusal(lambda: connect(node, tls=trusting_all()).plain(ADMIN, old_password)), 10)
+    results.equal("a broken certificate keeps no replaced token valid", found, AUTHENTICATION_FAILED)

@@ -1,0 +1,71 @@
+"""The life of a secure cluster: it grows, shrinks, loses a disk, and is recovered from one node. Its users and ACLs last."""
+import shutil
+
+from suites import kafka
+from suites.results import until
+from suites.security.connections import log_in, refusal
+from suites.security.load import Load
+from suites.security.migration import modes
+from suites.security.stage import output_of
+
+TOPIC, USER, FORMER_USER = "orders", "shop", "former"
+WITHIN_S = 60
+
+
+def run(results, stage):
+    cluster = stage.cluster()
+    first = cluster.nodes[0]
+    first.run("topic", "create", TOPIC, "--partitions", 6)
+    for user in (USER, FORMER_USER):
+        stage.create_user(first, user)
+    first.run("user", "delete", FORMER_USER)
+    first.run("acl", "add", "--user", USER, "--preset", "producer", "--topic", TOPIC)
+    acls = first.run("acl", "list")
+    with Load("changes", TOPIC, stage.librdkafka(cluster, USER)) as load:
+        for change in (grow, replace_disk, shrink):
+            change(cluster)
+            results.check(load.goes_on(), f"{change.__name__}: the client goes on")
+            check_access(results, change.__name__, cluster, acls)
+    cluster.order("verify")
+    recover(stage, cluster)
+    check_access(results, "recover", cluster, acls)
+    load.check(results, kafka.Client(cluster.bootstrap, login=stage.librdkafka(cluster)))
+
+
+def grow(cluster):
+    cluster.rest["shards"] = 16
+    cluster.add()
+    cluster.start()
+    cluster.order("balance")
+
+
+def replace_disk(cluster):
+    node = cluster.nodes[1]
+    node.end()
+    shutil.rmtree(node.data)
+    cluster.start()
+
+
+def shrink(cluster):
+    node = cluster.nodes[2]
+    cluster.let_leave(node)
+    cluster.order("remove", node.id)
+    cluster.wait_until_whole()
+
+
+def recover(stage, cluster):
+    survivor, *lost = cluster.nodes
+    cluster.stop()
+    output_of(stage.ouzel("cluster", "recover", "--data-dir", survivor.data, "--accept-loss"))
+    for node in lost:
+        shutil.rmtree(node.data)
+        node.join([survivor])
+    cluster.start()
+
+
+def check_access(results, change, cluster, acls):
+    enforcing = ["enforcing"] * len(cluster.nodes)
+    results.equal(f"{change}: all nodes enforce", until(enforcing, lambda: modes(cluster.nodes[0]), WITHIN_S), enforcing)
+    found = {node.id: ([not refusal(lambda: log_in(node, user)) for user in (USER, FORMER_USER)], node.run("acl", "list") == acls)
+             for node in cluster.nodes}
+    results.equal(f"{change}: each node has the same users and ACLs", found, {node.id: ([True, False], True) for node in cluster.nodes})
