@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, SerialNumber, date_time_ymd,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SerialNumber, date_time_ymd,
 };
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::sign::CertifiedKey;
@@ -59,7 +59,8 @@ pub fn issue(token: &Token, names: &[String], now: SystemTime) -> Result<Certifi
     node.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     node.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     node.use_authority_key_identifier_extension = true;
-    let node_key = KeyPair::generate().map_err(failed)?;
+    // A larger curve than that of the authority would only make each handshake slower.
+    let node_key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?;
     let certificate = node.signed_by(&node_key, &Issuer::new(params(token), key(token))).map_err(failed)?;
     let private = PrivatePkcs8KeyDer::from(node_key.serialize_der()).into();
     Ok(CertifiedKey::from_der(vec![certificate.der().clone()], private, &provider()).expect("the key is new"))
