@@ -17,10 +17,10 @@ from suites import brokers, hosts, kafka, logins, wire
 from suites.results import table
 
 USER, TOPIC_PREFIX = "measured", "costs-"
-CPU_ROUNDS, RECORDS, RECORD_BYTES = 5, 16_384, 16_384
+CPU_ROUNDS, RECORDS, RECORD_BYTES = 11, 16_384, 16_384
 # ACLs of other users and topics, among which the broker has to find the right one.
 OTHER_ACLS = 1000
-LATENCY_ROUNDS, LATENCY_S, TURN_S = 3, 3, 0.002
+LATENCY_ROUNDS, LATENCY_S, TURN_S = 5, 3, 0.002
 LOGINS_PER_S, WARM_UP_S = 1000, 0.5
 OPEN, PLAIN, SCRAM, TLS = "no token", "token, plain", "ACLs and SCRAM", "ACLs, SCRAM and TLS"
 CALM = "none"
@@ -100,28 +100,32 @@ def openssl_s_per_gb():
 
 
 def measure_latency(results, stage):
-    node, topic = stage.node("enforcing"), f"{TOPIC_PREFIX}latency"
-    add_user(stage, node)
+    node, other, topic = stage.node("enforcing"), stage.node("other"), f"{TOPIC_PREFIX}latency"
+    for one in (node, other):
+        add_user(stage, one)
     node.run("topic", "create", topic, "--partitions", 1)
-    # The attacker stands for other machines, so it yields the CPU.
-    attacker = stage.own(hosts.Client("attacker", ["nice", "-n", "10", stage.installed.go()], stage.directory, node.bootstrap))
+    # The attacker stands for other machines, so it yields the CPU. A flood at another broker shows what it still takes.
+    here, elsewhere = (stage.own(hosts.Client(name, ["nice", "-n", "10", stage.installed.go()], stage.directory, one.bootstrap))
+                       for name, one in (("attacker", node), ("other-attacker", other)))
+    floods = {CALM: (here, None), logins.SCRAM_256: (here, logins.SCRAM_256), logins.PLAIN: (here, logins.PLAIN),
+              f"{logins.SCRAM_256}, at another broker": (elsewhere, logins.SCRAM_256)}
     p99s, rates = collections.defaultdict(list), collections.defaultdict(list)
     with wire.Client(node.bootstrap) as client:
         client.secure("127.0.0.1", logins.Login(stage.authority_file, USER, stage.librdkafka(node, USER)["sasl.password"]))
-        for _, mechanism in itertools.product(range(LATENCY_ROUNDS), (CALM, logins.SCRAM_256, logins.PLAIN)):
+        for _, (name, (attacker, mechanism)) in itertools.product(range(LATENCY_ROUNDS), floods.items()):
             attacker.start()
-            if mechanism != CALM:
+            if mechanism:
                 wrong = logins.Login(stage.authority_file, USER, "a-wrong-password", mechanism)
                 attacker.call("fail_logins", login=dataclasses.asdict(wrong), count=LOGINS_PER_S)
             time.sleep(WARM_UP_S)
             attacker.call("failed_logins")
-            p99s[mechanism].append(p99_ms(client, topic))
-            rates[mechanism].append(attacker.call("failed_logins")["ok"] / LATENCY_S)
+            p99s[name].append(p99_ms(client, topic))
+            rates[name].append(attacker.call("failed_logins")["ok"] / LATENCY_S)
             attacker.kill()
-    p99 = {mechanism: statistics.median(values) for mechanism, values in p99s.items()}
+    p99 = {name: statistics.median(values) for name, values in p99s.items()}
     rows = [[name, f"{statistics.median(rates[name]):.0f}", f"{value:.2f} ms, {value / p99[CALM]:.2f} x"] for name, value in p99.items()]
     print(table([["failed logins", "per second", "p99 of another client's produce"], *rows]))
-    results.check(min(rates[logins.SCRAM_256] + rates[logins.PLAIN]) > 0, "logins have failed during each of these rounds")
+    results.check(all(min(rates[name]) > 0 for name in floods if name != CALM), "logins have failed during each of these rounds")
 
 
 def p99_ms(client, topic):
