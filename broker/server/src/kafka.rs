@@ -127,6 +127,7 @@ pub(crate) async fn read_requests(
             Box::pin(sasl::exchange_bare(connection, frames)).await?;
         }
         if connection.login.has_failed() {
+            Box::pin(sasl::linger(connection, frames)).await;
             return Ok(());
         }
     }

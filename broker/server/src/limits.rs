@@ -107,6 +107,8 @@ pub(crate) const LOGIN_FRAME_BYTES_MAX: usize = 64 * 1024;
 pub(crate) const LOBBY_COUNT_MAX: usize = 512;
 /// Time before the response to a failed login. It slows guessing down.
 pub(crate) const FAILED_LOGIN_PAUSE: Duration = Duration::from_millis(100);
+/// Longest time between that response and the end of the connection.
+pub(crate) const FAILED_LOGIN_LINGER: Duration = Duration::from_millis(500);
 /// Longest pause of a connection for its quota. The rest of the debt causes further pauses.
 pub(crate) const THROTTLE_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Default for the time in which a client must send a whole frame or take its responses. The time that follows from

@@ -8,6 +8,7 @@ use ouzel_protocol::kafka::{
     FRAME_LENGTH_BYTES, KafkaError, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
     SaslHandshakeResponse,
 };
+use ouzel_runtime::timeout_at;
 use ouzel_security::sasl::Mechanism;
 use ouzel_security::server::login::{Exchange, Identity, Progress};
 
@@ -19,7 +20,7 @@ use crate::connection_error::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::login_state::LoginStage;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
-use crate::limits::{FAILED_LOGIN_PAUSE, LOGIN_FRAME_BYTES_MAX};
+use crate::limits::{FAILED_LOGIN_LINGER, FAILED_LOGIN_PAUSE, LOGIN_FRAME_BYTES_MAX};
 
 /// Longest session that a client is told, in milliseconds. A token may name any expiry.
 const LIFETIME_MS_MAX: u64 = 365 * 24 * 3600 * 1000;
@@ -86,6 +87,13 @@ pub(super) async fn exchange_bare(connection: &KafkaConnection, frames: &mut Fra
         connection.respond([&length[..], &message].concat(), resources);
     }
     Ok(())
+}
+
+/// Lets a client whose login has failed close the connection first. kafka-python drops a response that arrives together
+/// with the end, and its user would not learn the cause.
+pub(super) async fn linger(connection: &KafkaConnection, frames: &mut FrameReader) {
+    let shard = &connection.state.shard;
+    let _ = timeout_at(shard, shard.now() + FAILED_LOGIN_LINGER, frames.begins()).await;
 }
 
 /// Takes the client's next message. Returns the broker's, with the lifetime of the session if the login is complete.
