@@ -13,6 +13,7 @@
 //! | `driver` | Chooses the next step of each move. |
 //! | `outlook` | Estimates the time that the moves still take. |
 //! | `rescue` | Chooses the copies that replace homes which cannot serve any more. |
+//! | `coordination` | Defines the times and the effects that all coordinators share. |
 //! | `health` | Judges a cluster by the reports of its nodes. |
 //! | `comparison` | Compares the replicas of a partition by their digests, and names those that differ. |
 //! | `topic_config` | Defines all topic settings and the rules that follow from them. |
@@ -25,6 +26,7 @@
 pub mod access;
 mod cluster_settings;
 pub mod comparison;
+pub mod coordination;
 pub mod driver;
 mod endpoint;
 mod error;

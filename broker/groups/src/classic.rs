@@ -24,14 +24,14 @@ mod votes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ouzel_broker_core::coordination::{MonotonicMs, Now, Waiter, WallMs};
 use ouzel_broker_core::limits::TOPIC_COUNT_MAX;
 use ouzel_protocol::kafka::consumer_protocol::{PROTOCOL_TYPE, subscribed_topics};
 
 use super::config::GroupConfig;
-use super::effects::{Effects, JoinedMember, Response, Waiter};
+use super::effects::{Effects, JoinedMember, Response};
 use super::error::{GroupError, StoredGroupError};
 use super::ids::{Generation, GroupId, InstanceId, MemberId};
-use super::now::{MonotonicMs, Now, WallMs};
 use super::offsets::RetentionStart;
 use super::record::{ClassicGroupState, ClassicMemberState, GroupRecord};
 use super::request::{Caller, ClassicProtocol};

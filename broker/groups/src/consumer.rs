@@ -31,6 +31,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ouzel_broker_core::coordination::{MonotonicMs, Now, WallMs};
 use ouzel_protocol::MetadataVersion;
 
 pub use assignment_epochs::AssignmentEpochs;
@@ -45,7 +46,6 @@ pub use record::{ClassicSubscription, ConsumerRecord, ResolvedPattern, StoredCon
 use super::effects::Effects;
 use super::error::GroupError;
 use super::ids::{Generation, GroupId, InstanceId, MemberId};
-use super::now::{MonotonicMs, Now, WallMs};
 use super::offsets::RetentionStart;
 use super::partition_set::{PartitionSet, TopicPartition};
 use super::pattern_pace::PatternPace;

@@ -18,16 +18,16 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use ouzel_protocol::PartitionIndex;
+use ouzel_broker_core::MetadataImage;
+use ouzel_broker_core::coordination::{MonotonicMs, Now, Waiter};
 
 use super::classic::{ClassicGroup, Context, check_join, refuse_join};
 use super::config::GroupConfig;
 use super::consumer::{ConsumerContext, ConsumerGroup};
-use super::effects::{Effects, LeftMember, Response, Waiter};
+use super::effects::{Effects, LeftMember, Response};
 use super::error::GroupError;
 use super::ids::{GroupId, InstanceId, TopicName};
 use super::limits::{GROUP_COUNT_MAX, GROUP_ID_BYTES_MAX};
-use super::now::{MonotonicMs, Now};
 use super::offsets::{GroupOffsets, RetentionStart};
 use super::pattern_pace::PatternPace;
 use super::record::GroupRecord;
@@ -35,17 +35,8 @@ use super::request::{Caller, JoinRequest, LeavingMember, SyncRequest};
 use super::room::{Claimant, Footprint, Room};
 use super::topics::Topics;
 pub use listing::{GroupDescription, GroupListing};
-use ouzel_broker_core::MetadataImage;
 pub use snapshot::SnapshotCursor;
 use sweep::Sweep;
-
-/// Returns the partition of `__consumer_offsets` that has a group, the same as in Kafka: Java's string hash over
-/// UTF-16, without its sign, modulo `partition_count`.
-pub fn partition_for(group_id: &str, partition_count: u32) -> PartitionIndex {
-    assert!(partition_count > 0, "a topic has partitions");
-    let hash = group_id.encode_utf16().fold(0u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(u32::from(unit)));
-    PartitionIndex((hash & 0x7fff_ffff) % partition_count)
-}
 
 /// The two kinds of groups. Each has its own rules for members. The rules for offsets are the same.
 #[derive(Clone, Debug)]

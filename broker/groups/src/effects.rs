@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use ouzel_broker_core::coordination;
 use ouzel_protocol::PartitionIndex;
 
 use super::consumer::HeartbeatOutcome;
@@ -10,46 +11,8 @@ use super::error::GroupError;
 use super::ids::{Generation, InstanceId, MemberId, TopicName};
 use super::record::GroupRecord;
 
-/// A request that needs a response, as a token of the shard. Each request gets exactly one response, at once or later.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Waiter(pub u64);
-
-/// The records and responses that follow from an event.
-///
-/// The shard appends `records` as one batch to the group's partition of `__consumer_offsets`, and sends `responses`
-/// when the batch is durable. The effects of one partition complete in their order. A response without records, and a
-/// value that a caller read from the state, must wait for the records before them. Otherwise a client could see a state
-/// that a crash takes back.
-#[derive(Debug, Default, PartialEq, Eq)]
-#[must_use = "every waiter is owed its response"]
-pub struct Effects {
-    /// Records to append, all or none.
-    pub records: Vec<GroupRecord>,
-    /// Responses to send when the records are durable.
-    pub responses: Vec<(Waiter, Response)>,
-}
-
-impl Effects {
-    /// Creates effects without records and responses.
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    /// Returns whether there are neither records nor responses.
-    pub fn is_empty(&self) -> bool {
-        self.records.is_empty() && self.responses.is_empty()
-    }
-
-    /// Adds a record.
-    pub fn record(&mut self, record: GroupRecord) {
-        self.records.push(record);
-    }
-
-    /// Adds a response.
-    pub fn respond(&mut self, waiter: Waiter, response: Response) {
-        self.responses.push((waiter, response));
-    }
-}
+/// The records and responses that follow from an event of a group.
+pub type Effects = coordination::Effects<GroupRecord, Response>;
 
 /// The response to one request. Each kind of request has its own variant.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,8 +5,9 @@
 //! Owns the estimate of the number of members, which follows from the heartbeats and from the intervals that members
 //! were told. Pure; one value for each shard.
 
+use ouzel_broker_core::coordination::MonotonicMs;
+
 use super::limits::{HEARTBEAT_INTERVAL_MS_MIN, HEARTBEATS_PER_S};
-use super::now::MonotonicMs;
 
 /// Time for which heartbeats are counted before the interval changes, in ms.
 const WINDOW_MS: u32 = 2_000;

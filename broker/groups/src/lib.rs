@@ -19,7 +19,6 @@ mod error;
 mod heartbeat_pace;
 mod ids;
 pub mod limits;
-mod now;
 mod offsets;
 mod partition_set;
 mod pattern_pace;
@@ -37,18 +36,15 @@ pub use consumer::{
     ConsumerGroupPhase, ConsumerMemberDescription, ConsumerRecord, CurrentAssignment, HeartbeatCaller,
     HeartbeatOutcome, LEFT_EPOCH, MemberState, Migration, ResolvedPattern, StoredConsumerGroup, Subscription,
 };
-pub use coordinator::{
-    Group, GroupCoordinator, GroupDescription, GroupKind, GroupListing, SnapshotCursor, partition_for,
-};
+pub use coordinator::{Group, GroupCoordinator, GroupDescription, GroupKind, GroupListing, SnapshotCursor};
 pub use effects::{
-    Effects, JoinOutcome, JoinRefusal, JoinedMember, LeftMember, PartitionOutcome, Response, SyncOutcome,
-    TopicOutcomes, Waiter,
+    Effects, JoinOutcome, JoinRefusal, JoinedMember, LeftMember, PartitionOutcome, Response, SyncOutcome, TopicOutcomes,
 };
 pub use error::{GroupError, StoredGroupError};
 pub use heartbeat_pace::HeartbeatPace;
 pub use ids::{Generation, GroupId, InstanceId, MemberId, TopicName};
-pub use now::{MonotonicMs, Now, WallMs};
 pub use offsets::{GroupOffsets, RetentionStart};
+pub use ouzel_broker_core::coordination::{MonotonicMs, Now, Waiter, WallMs, partition_for};
 pub use partition_set::{PartitionSet, TopicPartition};
 pub use record::{ClassicGroupState, ClassicMemberState, CommittedOffset, GroupRecord};
 pub use request::{

@@ -5,11 +5,11 @@
 //! topics, and the id of a topic is stored once. Values that few commits have are stored apart: a text, an expiry of
 //! their own, and the id of a topic that has been created again since.
 
+use ouzel_broker_core::coordination::WallMs;
 use ouzel_broker_core::heap_bytes;
 use ouzel_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
 use super::ids::TopicName;
-use super::now::WallMs;
 use super::record::CommittedOffset;
 
 /// The committed offsets of one group.

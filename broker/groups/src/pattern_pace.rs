@@ -4,8 +4,9 @@
 //! Owns the budget. Work on patterns uses up time, and new patterns are refused until that time has passed. Pure; one
 //! value for each coordinator.
 
+use ouzel_broker_core::coordination::MonotonicMs;
+
 use super::limits::{PATTERN_NAME_COST, PATTERN_NAMES_BURST, PATTERN_NAMES_PER_S};
-use super::now::MonotonicMs;
 
 /// The budget of one coordinator.
 #[derive(Clone, Copy, Debug, Default)]

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
+use ouzel_broker_core::coordination::WallMs;
 use ouzel_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
 use super::consumer::ConsumerRecord;
 use super::ids::{Generation, GroupId, InstanceId, MemberId, TopicName};
-use super::now::WallMs;
 
 /// One record. The last record of a key counts, and a tombstone removes the key.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -20,8 +20,7 @@ pub use verifications::VerificationReport;
 pub use view::{SetSummary, View};
 
 pub use crate::change_log::Requester;
-pub use crate::groups::errors::CoordinatorError;
-pub use crate::groups::partition_of;
+pub use crate::coordinators::{CoordinatorError, partition_of};
 pub use crate::health::survey::Reports;
 pub use crate::limits::{
     ACCEPT_RETRY_MS, ADMIN_QUEUE_COUNT_MAX, ADMIN_READ_BYTES_MAX, ADMIN_RESPONSE_MS_MAX, ADMIN_ROW_COUNT_MAX,

@@ -11,7 +11,8 @@
 //! | `handle` | Gives the admin server copies of each shard's state. |
 //! | `native` | Handles the requests of the native protocol. Passes those that it shares with Kafka to `kafka`. |
 //! | `kafka` | Handles the requests of Kafka's protocol. |
-//! | `groups` | Runs the coordinators of consumer groups. |
+//! | `groups` | Makes consumer groups a kind of coordinator; lists and describes them. |
+//! | `coordinators` | Runs state machines whose records are a partition: loads them, appends, takes snapshots. |
 //! | `partitions` | Appends and reads, here or at the owner of a partition. Runs storage's background work. |
 //! | `connection` | Reads frames and sends responses; checks each request; closes clients that are too slow. |
 //! | `cluster` | Joins a cluster, starts replicas and links, applies their entries, and spreads who leads. |
@@ -35,6 +36,7 @@ mod cluster_values;
 mod config;
 mod connection;
 mod connection_error;
+mod coordinators;
 mod data_dir;
 mod descriptors;
 mod error;

@@ -223,30 +223,30 @@ pub(crate) const CLUSTER_WAIT: Duration = Duration::from_secs(2);
 pub(crate) const PORT_WAIT_MS_MAX: u64 = 2_000;
 /// Pause between two attempts to bind such a port, in milliseconds.
 pub(crate) const PORT_RETRY_MS: u64 = 50;
-/// Calls from one shard to the groups of one other without a result yet. Joins wait for other members.
-pub(crate) const GROUP_CREDIT_COUNT: usize = 16_384;
-/// Time that a request waits for a group whose log is being read, before the client has to retry.
-pub(crate) const GROUP_LOAD_WAIT_MS_MAX: u64 = 1_000;
-/// Pause before the deadlines of groups are checked again while the log refuses appends, in milliseconds.
-pub(crate) const GROUP_RETRY_MS: u32 = 1_000;
-/// Logs of groups that a shard reads at once. Each takes a buffer, and a start reads many.
-pub(crate) const GROUP_LOAD_COUNT_MAX: usize = 4;
-/// Records of groups in one batch. An event that creates more is written as several batches.
-pub(crate) const GROUP_BATCH_RECORD_COUNT_MAX: usize = 16_384;
-/// Bytes at which a batch of groups' records accepts no further one. The largest record has about twice as many.
-pub(crate) const GROUP_BATCH_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Bytes of a log of groups that are read at once.
-pub(crate) const GROUP_LOAD_BYTES: usize = 256 * 1024;
-/// Records of groups that are applied before other tasks run. They take less than a millisecond.
-pub(crate) const GROUP_LOAD_RECORDS: u64 = 1024;
-/// Bytes that the groups of one shard may have in their logs after the last snapshots. They hold about half a million
-/// commits, which a start reads in a fraction of a second. If the snapshots of a shard take more than twice as many
+/// Calls from one shard to the coordinators of one other without a result yet. Joins wait for other members.
+pub(crate) const COORDINATOR_CREDIT_COUNT: usize = 16_384;
+/// Time that a request waits for a coordinator whose log is being read, before the client has to retry.
+pub(crate) const COORDINATOR_LOAD_WAIT_MS_MAX: u64 = 1_000;
+/// Pause before the deadlines of coordinators are checked again while the log refuses appends, in milliseconds.
+pub(crate) const COORDINATOR_RETRY_MS: u32 = 1_000;
+/// Logs of coordinators that a shard reads at once. Each takes a buffer, and a start reads many.
+pub(crate) const COORDINATOR_LOAD_COUNT_MAX: usize = 4;
+/// Records of a coordinator in one batch. An event that creates more is written as several batches.
+pub(crate) const COORDINATOR_BATCH_RECORD_COUNT_MAX: usize = 16_384;
+/// Bytes at which a batch of a coordinator accepts no further record. The largest record has about twice as many.
+pub(crate) const COORDINATOR_BATCH_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Bytes of a coordinator's log that are read at once.
+pub(crate) const COORDINATOR_LOAD_BYTES: usize = 256 * 1024;
+/// Records of a coordinator that are applied before other tasks run. They take less than a millisecond.
+pub(crate) const COORDINATOR_LOAD_RECORDS: u64 = 1024;
+/// Bytes that the coordinators of one kind and shard may have in their logs after the last snapshots. They hold about
+/// half a million commits, which a start reads in a fraction of a second. If the snapshots take more than twice as many
 /// bytes, the logs may have half the size of the snapshots.
-pub(crate) const GROUP_TAIL_BYTES: u64 = 64 * 1024 * 1024;
+pub(crate) const COORDINATOR_TAIL_BYTES: u64 = 64 * 1024 * 1024;
 /// Records that are added to a snapshot before other tasks run. They take less than a millisecond.
-pub(crate) const GROUP_SNAPSHOT_SLICE_RECORDS: usize = 512;
+pub(crate) const COORDINATOR_SNAPSHOT_SLICE_RECORDS: usize = 512;
 /// Bytes of a snapshot that are written or read at once.
-pub(crate) const GROUP_SNAPSHOT_BUFFER_BYTES: usize = 256 * 1024;
+pub(crate) const COORDINATOR_SNAPSHOT_BUFFER_BYTES: usize = 256 * 1024;
 /// Requests of the admin server in the mailbox of one shard. Further ones are refused at the sender.
 pub const ADMIN_QUEUE_COUNT_MAX: usize = 32;
 /// Time that the admin server waits for a shard before it reports that the shard does not respond.
@@ -274,6 +274,6 @@ const _: () = assert!(SHORTAGE_MS_MAX < PEER_WAIT_MS_MAX && PEER_WAIT_MS_MAX < I
 const _: () = assert!(SHORTAGE_BYTES_PER_MS_MIN < PEER_BYTES_PER_MS_MIN);
 const _: () = assert!(REQUEST_CREDIT_COUNT >= CONNECTION_REQUEST_COUNT_MAX);
 const _: () = assert!(STOP_WAIT_MS_MAX > 2 * DRAIN_WAIT_MS_MAX);
-const _: () = assert!(GROUP_SNAPSHOT_BUFFER_BYTES.is_multiple_of(ouzel_runtime::ALIGN));
-const _: () = assert!(GROUP_SNAPSHOT_SLICE_RECORDS <= GROUP_BATCH_RECORD_COUNT_MAX);
-const _: () = assert!(3 * GROUP_BATCH_BYTES_MAX < ouzel_protocol::limits::BATCH_BYTES_MAX);
+const _: () = assert!(COORDINATOR_SNAPSHOT_BUFFER_BYTES.is_multiple_of(ouzel_runtime::ALIGN));
+const _: () = assert!(COORDINATOR_SNAPSHOT_SLICE_RECORDS <= COORDINATOR_BATCH_RECORD_COUNT_MAX);
+const _: () = assert!(3 * COORDINATOR_BATCH_BYTES_MAX < ouzel_protocol::limits::BATCH_BYTES_MAX);

@@ -1,9 +1,11 @@
 //! Joins of a classic group. Owns the effect of a join in each phase: it assigns a member id, adds a member or replaces
 //! a static one, and responds at once or when the generation begins. Lives on the shard that owns the group.
 
+use ouzel_broker_core::coordination::Waiter;
+
 use super::member::{Member, protocol_bytes};
 use super::{ClassicGroup, Context, Phase};
-use crate::effects::{Effects, JoinOutcome, JoinRefusal, Response, Waiter};
+use crate::effects::{Effects, JoinOutcome, JoinRefusal, Response};
 use crate::error::GroupError;
 use crate::ids::{InstanceId, MemberId};
 use crate::limits::{

@@ -3,8 +3,10 @@
 
 use std::sync::Arc;
 
+use ouzel_broker_core::coordination::Waiter;
+
 use super::{ClassicGroup, Context};
-use crate::effects::{Effects, LeftMember, Response, Waiter};
+use crate::effects::{Effects, LeftMember, Response};
 use crate::error::GroupError;
 use crate::ids::{InstanceId, MemberId};
 use crate::record::{ClassicGroupState, ClassicMemberState, GroupRecord};

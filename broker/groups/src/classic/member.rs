@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 
+use ouzel_broker_core::coordination::{MonotonicMs, Waiter};
+
+use crate::ClassicMemberState;
 use crate::ids::{InstanceId, MemberId};
-use crate::now::MonotonicMs;
 use crate::request::{ClassicProtocol, JoinRequest};
-use crate::{ClassicMemberState, Waiter};
 
 #[derive(Clone, Debug)]
 pub(super) struct Member {

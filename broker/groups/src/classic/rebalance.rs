@@ -2,12 +2,13 @@
 //! the choice of the leader, and every deadline: of sessions, of member ids that never join, and of joins and syncs.
 //! Lives on the shard that owns the group.
 
+use ouzel_broker_core::coordination::MonotonicMs;
+
 use super::member::Member;
 use super::{ClassicGroup, Context, InitialDelay, Phase};
 use crate::effects::{Effects, JoinOutcome, Response};
 use crate::error::GroupError;
 use crate::ids::MemberId;
-use crate::now::MonotonicMs;
 
 impl ClassicGroup {
     /// Begins a rebalance after a change of members. If one is in progress, completes it once all members have

@@ -3,11 +3,12 @@
 
 use std::sync::Arc;
 
+use ouzel_broker_core::coordination::{MonotonicMs, Now, Waiter};
+
 use super::{ClassicGroup, Context, Phase};
-use crate::effects::{Effects, Response, SyncOutcome, Waiter};
+use crate::effects::{Effects, Response, SyncOutcome};
 use crate::error::GroupError;
 use crate::limits::GROUP_ASSIGNMENT_BYTES_MAX;
-use crate::now::{MonotonicMs, Now};
 use crate::request::{Caller, SyncRequest};
 use crate::room::Room;
 

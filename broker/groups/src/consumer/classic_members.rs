@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use ouzel_broker_core::coordination::{MonotonicMs, Now, Waiter};
 use ouzel_protocol::PartitionIndex;
 use ouzel_protocol::kafka::consumer_protocol::PROTOCOL_TYPE;
 use ouzel_protocol::kafka::{ConsumerProtocolAssignment, ConsumerProtocolSubscription, ConsumerProtocolTopic};
@@ -15,10 +16,9 @@ use super::member::{Member, sorted};
 use super::record::{ClassicSubscription, Subscription};
 use super::{ConsumerContext, ConsumerGroup, MemberState};
 use crate::classic::new_member_id;
-use crate::effects::{Effects, JoinOutcome, JoinRefusal, LeftMember, Response, SyncOutcome, Waiter};
+use crate::effects::{Effects, JoinOutcome, JoinRefusal, LeftMember, Response, SyncOutcome};
 use crate::error::GroupError;
 use crate::ids::{InstanceId, MemberId};
-use crate::now::{MonotonicMs, Now};
 use crate::partition_set::{PartitionSet, TopicPartition};
 use crate::request::{Caller, JoinRequest, LeavingMember, SyncRequest};
 use crate::room::Claimant;

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use ouzel_broker_core::coordination::MonotonicMs;
 use ouzel_protocol::PartitionIndex;
 use ouzel_protocol::kafka::{ConsumerGroupHeartbeatRequest, MemberTopic};
 
@@ -16,7 +17,6 @@ use crate::effects::Effects;
 use crate::error::GroupError;
 use crate::ids::{Generation, MemberId};
 use crate::limits::PATTERN_COUNT_MAX;
-use crate::now::MonotonicMs;
 use crate::partition_set::{PartitionSet, TopicPartition};
 use crate::subscription_pattern::SubscriptionPattern;
 

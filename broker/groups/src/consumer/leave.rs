@@ -1,6 +1,7 @@
 //! Members of a KIP-848 group that leave or expire. Owns the effect on the group: their partitions are free at once,
 //! and the next heartbeat of any other member makes the new assignment. Lives on the shard that owns the group.
 
+use ouzel_broker_core::coordination::{MonotonicMs, Now};
 use ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest;
 
 use super::heartbeat::HeartbeatOutcome;
@@ -10,7 +11,6 @@ use super::{AssignmentEpochs, ConsumerGroup};
 use crate::effects::Effects;
 use crate::error::GroupError;
 use crate::ids::{Generation, MemberId};
-use crate::now::{MonotonicMs, Now};
 use crate::partition_set::PartitionSet;
 
 impl ConsumerGroup {

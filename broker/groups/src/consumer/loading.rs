@@ -10,13 +10,14 @@ use std::collections::btree_map::Entry;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use ouzel_broker_core::coordination::Now;
+
 use super::member::Member;
 use super::reconcile::{CurrentAssignment, MemberState};
 use super::record::{ConsumerRecord, Subscription};
 use super::{ConsumerGroup, ConsumerGroupConfig};
 use crate::effects::Effects;
 use crate::ids::{Generation, MemberId};
-use crate::now::Now;
 
 /// Epochs that a coordinator can have reached. A larger one is damage, and could overflow to 0 while members are ahead.
 const EPOCHS: RangeInclusive<i32> = 0..=i32::MAX / 2;

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use ouzel_broker_core::coordination::MonotonicMs;
 use ouzel_protocol::kafka::{Array, ConsumerGroupHeartbeatRequest};
 
 use super::reconcile::CurrentAssignment;
@@ -10,7 +11,6 @@ use super::record::Subscription;
 use crate::error::GroupError;
 use crate::ids::{InstanceId, TopicName};
 use crate::limits::{MEMBER_METADATA_BYTES_MAX, NAME_BYTES_MAX};
-use crate::now::MonotonicMs;
 
 /// A member with its subscription, its current assignment and its deadlines.
 #[derive(Clone, Debug)]

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use ouzel_broker_core::coordination::Now;
 use ouzel_protocol::kafka::consumer_protocol::PROTOCOL_TYPE;
 use ouzel_protocol::kafka::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 
@@ -16,7 +17,6 @@ use crate::classic::ClassicGroup;
 use crate::effects::Effects;
 use crate::error::GroupError;
 use crate::ids::Generation;
-use crate::now::Now;
 use crate::partition_set::PartitionSet;
 use crate::record::{ClassicGroupState, ClassicMemberState};
 use crate::request::{ClassicProtocol, JoinRequest};

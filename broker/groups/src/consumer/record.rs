@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
+use ouzel_broker_core::coordination::WallMs;
 use ouzel_protocol::MetadataVersion;
 
 use super::reconcile::CurrentAssignment;
 use crate::ids::{Generation, InstanceId, MemberId, TopicName};
-use crate::now::WallMs;
 use crate::partition_set::PartitionSet;
 
 /// One record of a group. The last record of a key counts, and `None` is a tombstone.

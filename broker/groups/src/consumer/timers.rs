@@ -1,12 +1,13 @@
 //! The deadlines of a KIP-848 group: members that sent no heartbeat in time, or did not revoke partitions in time, are
 //! removed. Owns the time at which the group wakes. Lives on the shard that owns the group.
 
+use ouzel_broker_core::coordination::{MonotonicMs, Now};
+
 use super::loading::session_ms;
 use super::member::Member;
 use super::{ConsumerGroup, ConsumerGroupConfig, MemberState};
 use crate::effects::Effects;
 use crate::ids::MemberId;
-use crate::now::{MonotonicMs, Now};
 
 impl ConsumerGroup {
     /// Removes the members whose deadlines have passed.

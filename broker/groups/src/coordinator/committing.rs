@@ -1,14 +1,14 @@
 //! Commits and deletions of offsets, and deletions of groups. Owns the checks that are the same for every kind of
 //! group. Lives on the shard that owns the partition.
 
+use ouzel_broker_core::coordination::{Now, Waiter, WallMs};
 use ouzel_protocol::PartitionIndex;
 
 use super::{GroupCoordinator, GroupKind, check_group_id, find_or_create};
-use crate::effects::{Effects, PartitionOutcome, Response, TopicOutcomes, Waiter};
+use crate::effects::{Effects, PartitionOutcome, Response, TopicOutcomes};
 use crate::error::GroupError;
 use crate::ids::{GroupId, TopicName};
 use crate::limits::{OFFSET_COUNT_MAX, OFFSET_METADATA_BYTES_MAX};
-use crate::now::{Now, WallMs};
 use crate::record::{CommittedOffset, GroupRecord};
 use crate::request::{DeleteTopicOffsets, OffsetCommitRequest};
 use crate::room::Claimant;

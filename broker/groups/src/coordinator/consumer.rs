@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use ouzel_broker_core::coordination::{Now, Waiter};
 use ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest;
 
 use super::{Group, GroupCoordinator, GroupKind, check_group_id, find_or_create};
@@ -10,10 +11,9 @@ use crate::classic::{ClassicGroup, Context};
 use crate::consumer::{
     ConsumerContext, ConsumerGroup, ConsumerGroupDescription, ConsumerRecord, HeartbeatCaller, HeartbeatOutcome,
 };
-use crate::effects::{Effects, Response, Waiter};
+use crate::effects::{Effects, Response};
 use crate::error::GroupError;
 use crate::ids::{Generation, GroupId};
-use crate::now::Now;
 use crate::record::{ClassicGroupState, GroupRecord};
 use crate::topics::Topics;
 

@@ -1,12 +1,13 @@
 //! The step from the log to groups. Owns the effect of each record on the state; decides nothing. Lives on the shard
 //! that owns the partition.
 
+use ouzel_broker_core::coordination::Now;
+
 use super::{Group, GroupCoordinator, GroupKind};
 use crate::classic::{ClassicGroup, Context};
 use crate::effects::Effects;
 use crate::error::StoredGroupError;
 use crate::ids::GroupId;
-use crate::now::Now;
 use crate::record::GroupRecord;
 
 impl GroupCoordinator {

@@ -4,13 +4,13 @@
 
 use std::ops::Bound;
 
+use ouzel_broker_core::coordination::{MonotonicMs, Now};
 use ouzel_protocol::TopicId;
 
 use super::GroupCoordinator;
 use crate::effects::Effects;
 use crate::ids::{GroupId, TopicName};
 use crate::limits::{SWEEP_COUNT_MAX, SWEEP_OFFSETS_MAX, SWEEP_TOMBSTONES_MAX};
-use crate::now::{MonotonicMs, Now};
 use crate::offsets::{RemovalStep, Slice};
 use crate::record::GroupRecord;
 

@@ -3,27 +3,7 @@
 use ouzel_groups::GroupError;
 use ouzel_protocol::kafka::KafkaError;
 
-/// Reason why a group's coordinator is not available. All of these states pass.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum CoordinatorError {
-    /// The coordinator is not on this shard, or there is none yet. The client has to look for it again.
-    NotHere,
-    /// The coordinator reads its log.
-    Loading,
-    /// The log of the coordinator cannot be read or written now.
-    Failed,
-}
-
-impl CoordinatorError {
-    /// Returns the reason as a sentence for people.
-    pub fn sentence(self) -> &'static str {
-        match self {
-            Self::NotHere => "its coordinator has moved or is moving to another shard",
-            Self::Loading => "its coordinator is reading its log",
-            Self::Failed => "its coordinator cannot read or write its log",
-        }
-    }
-}
+use crate::coordinators::CoordinatorError;
 
 pub(crate) fn of_unavailable(error: CoordinatorError) -> KafkaError {
     match error {

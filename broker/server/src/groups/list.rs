@@ -6,8 +6,8 @@ use std::rc::Rc;
 use ouzel_groups::GroupListing;
 use ouzel_protocol::ShardIndex;
 
-use super::{CoordinatorError, at_shard, offsets_topic, serving_here};
-use crate::groups::Groups;
+use super::{Groups, offsets_topic};
+use crate::coordinators::CoordinatorError;
 use crate::limits::RESPONSE_COPY_COUNT;
 use crate::shard::work_memory::{Fitted, fitted};
 
@@ -33,12 +33,12 @@ pub(crate) async fn list(
         let shard = ShardIndex(u16::try_from(shard).unwrap_or(u16::MAX));
         let states = states.to_vec();
         let kinds = kinds.to_vec();
-        let of_shard = at_shard(groups, shard, async move |groups| {
+        let of_shard = groups.at_shard(shard, async move |groups| {
             let states: Vec<&str> = states.iter().map(String::as_str).collect();
             let kinds: Vec<&str> = kinds.iter().map(String::as_str).collect();
             let mut listed = Vec::new();
             let mut bytes = bytes;
-            for coordinator in serving_here(&groups).await? {
+            for coordinator in groups.serving().await? {
                 let read = coordinator.read(|groups| {
                     let of_coordinator = groups.list(&states, &kinds);
                     bytes += of_coordinator.iter().map(work_bytes).sum::<usize>();

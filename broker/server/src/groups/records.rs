@@ -1,4 +1,4 @@
-//! Conversion of a group's records to batches of `__consumer_offsets` and back. Owns the step between the records of
+//! Conversion of a group's records to those of `__consumer_offsets` and back. Owns the step between the records of
 //! `ouzel_groups` and the fields that `protocol` writes; decides nothing. Any core.
 
 mod consumer;
@@ -10,59 +10,11 @@ use ouzel_groups::{
     TopicName, WallMs,
 };
 use ouzel_protocol::kafka::{
-    EncodeError, GroupMetadataKey, GroupMetadataMember, GroupMetadataValue, OffsetCommitKey, OffsetCommitValue,
-    StoredGroupRecord,
+    GroupMetadataKey, GroupMetadataMember, GroupMetadataValue, OffsetCommitKey, OffsetCommitValue, StoredGroupRecord,
 };
-use ouzel_protocol::records::{BatchBuilder, Dialect};
-use ouzel_protocol::{BatchError, Codec, LeaderEpoch, Offset, PartitionIndex, TopicId};
-
-use crate::limits;
+use ouzel_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
 pub(crate) use consumer::numbers;
-
-/// The reason why a group's records cannot be written.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum RecordError {
-    /// A record is larger than a batch may be.
-    #[error(transparent)]
-    Batch(#[from] BatchError),
-    /// A field is longer than its length prefix can express.
-    #[error(transparent)]
-    Field(#[from] EncodeError),
-}
-
-/// Encodes records as batches, in the same order, one at a time. A batch accepts no further record once it has
-/// `bytes_max`. Each record repeats the group's id, so all batches together can be far larger than the group.
-pub(super) fn batches<'a>(
-    records: impl Iterator<Item = &'a GroupRecord>,
-    now: WallMs,
-    bytes_max: usize,
-) -> impl Iterator<Item = Result<Vec<u8>, RecordError>> {
-    let mut records = records.peekable();
-    std::iter::from_fn(move || records.peek().is_some().then(|| next_batch(&mut records, now, bytes_max)))
-}
-
-fn next_batch<'a>(
-    records: impl Iterator<Item = &'a GroupRecord>,
-    now: WallMs,
-    bytes_max: usize,
-) -> Result<Vec<u8>, RecordError> {
-    let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
-    let mut key = Vec::new();
-    let mut value = Vec::new();
-    for record in records.take(limits::GROUP_BATCH_RECORD_COUNT_MAX) {
-        key.clear();
-        value.clear();
-        let stored = stored(record);
-        stored.encode_key(&mut key)?;
-        let has_value = stored.encode_value(&mut value)?;
-        builder.push(now.0, Some(&key), has_value.then_some(&value), &[]);
-        if builder.bytes_estimate() >= bytes_max {
-            break;
-        }
-    }
-    Ok(builder.build()?)
-}
 
 /// Returns the group record for a stored record, or `None` if the stored record has no meaning here.
 pub(super) fn meaning(stored: StoredGroupRecord<'_>) -> Option<GroupRecord> {
@@ -87,7 +39,7 @@ pub(super) fn meaning(stored: StoredGroupRecord<'_>) -> Option<GroupRecord> {
     })
 }
 
-fn stored(record: &GroupRecord) -> StoredGroupRecord<'_> {
+pub(super) fn stored(record: &GroupRecord) -> StoredGroupRecord<'_> {
     match record {
         GroupRecord::OffsetCommit { group_id, topic, partition, commit } => {
             StoredGroupRecord::OffsetCommit(offset_key(group_id, topic, *partition), Some(offset_value(commit)))

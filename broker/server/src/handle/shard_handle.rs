@@ -15,8 +15,8 @@ use ouzel_runtime::{Mailbox, SendError};
 
 use crate::change_log::Requester;
 use crate::cluster::moves;
+use crate::coordinators::CoordinatorError;
 use crate::groups::Groups;
-use crate::groups::errors::CoordinatorError;
 use crate::handle::reading::{self, ReadPart, ReadStart};
 use crate::handle::snapshots::{
     self, ConnectionsSnapshot, GroupDetail, GroupsSnapshot, KeptTopics, ShardParts, ShardSnapshot, TopicsSnapshot,

@@ -27,9 +27,9 @@ use ouzel_storage::{StoreMeasures, StoreStats};
 use serde::Serialize;
 
 use crate::connection::connections::Connections;
+use crate::coordinators::CoordinatorError;
 use crate::groups;
 use crate::groups::Groups;
-use crate::groups::errors::CoordinatorError;
 use crate::handle::verifications::Verifications;
 use crate::limits;
 use crate::partition_requests::{PartitionRef, PartitionStatus};
@@ -324,7 +324,7 @@ pub(crate) async fn all_groups(here: Rc<ShardParts>, count_max: usize, offset_co
     let ShardParts { state, groups, .. } = &*here;
     let mut found = GroupsSnapshot::default();
     let mut offsets_left = offset_count_max;
-    for coordinator in groups::coordinators(groups) {
+    for coordinator in groups.existing() {
         let count_left = count_max - found.groups.len();
         match coordinator.look(|groups| (groups.group_count(), some_groups(groups, count_left))) {
             Ok((group_count, listed)) => {
@@ -399,7 +399,7 @@ pub(crate) async fn group(
     }
     let id = group_id.clone();
     let look = async move |coordinator: groups::CoordinatorRef| coordinator.look(|groups| detail(groups, &id));
-    groups::at_coordinator(&here.groups, Hold::begin(&here.state), &group_id, look).await.flatten()
+    here.groups.at_coordinator(Hold::begin(&here.state), &group_id, look).await.flatten()
 }
 
 fn detail(groups: &GroupCoordinator, group_id: &str) -> Option<Box<GroupDetail>> {

@@ -20,9 +20,10 @@ use ouzel_protocol::kafka::{
 
 use crate::connection::Connection;
 use crate::connection_error::ConnectionError;
+use crate::coordinators::CoordinatorError;
 use crate::error_map;
-use crate::groups::errors::{self, CoordinatorError};
-use crate::groups::{CoordinatorRef, at_coordinator, ensure_offsets_topic};
+use crate::groups::errors;
+use crate::groups::{CoordinatorRef, ensure_offsets_topic};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket, unspeakable};
@@ -115,7 +116,7 @@ async fn at_group<R: Into<GroupResponse> + Send + 'static, F: Future<Output = Re
         Ok(()) => {
             let sent = Arc::clone(&frame);
             let work = move |coordinator| work(coordinator, sent);
-            let responded = at_coordinator(&connection.groups, ticket.hold(), group_id, work);
+            let responded = connection.groups.at_coordinator(ticket.hold(), group_id, work);
             responded.await.map(|response| response.map(Into::into)).map_err(errors::of_unavailable)
         }
         Err(error) => Err(error_map::without_coordinator(error)),
@@ -150,7 +151,7 @@ async fn read_group<R: Send + 'static>(
             coordinator.read(|groups| question(groups, &image, group_id, room)).await
         };
         async move {
-            match at_coordinator(&connection.groups, hold, group_id, read).await.flatten() {
+            match connection.groups.at_coordinator(hold, group_id, read).await.flatten() {
                 Ok(fitted) => fitted.map(|(response, bytes)| (Ok(response), bytes)),
                 Err(error) => Ok((Err(error), 0)),
             }

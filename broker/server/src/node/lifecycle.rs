@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 use ouzel_broker_core::MetadataImage;
 use ouzel_groups::GroupConfig;
-use ouzel_protocol::Incarnation;
+use ouzel_protocol::{Incarnation, ShardIndex};
 use ouzel_runtime::remote_oneshot::Sender;
 use ouzel_runtime::sync::Event;
 use ouzel_runtime::{BoundListener, Inbox, Listener, Mailbox, Shard, timeout_at};
@@ -19,9 +19,10 @@ use ouzel_storage::{NodeStateFile, RecoveredShard, RecoveryProgress, StorageErro
 use crate::addresses::{Addresses, ShardListener};
 use crate::cluster::{self, member::Member};
 use crate::connection::connections::{self, Connections};
+use crate::coordinators;
 use crate::data_dir;
 use crate::error::StartError;
-use crate::groups::{self, Groups};
+use crate::groups::{Groups, SharedByGroups};
 use crate::handle::shard_handle::ShardHandle;
 use crate::handle::snapshots::ShardParts;
 use crate::limits;
@@ -97,7 +98,7 @@ pub(crate) fn begin(
     watch: impl Fn(Weak<ShardState>) + 'static,
 ) -> (ShardSenders, impl Future<Output = ()>) {
     let (address, queues) = queues::open(&shard, setup.shards);
-    let (groups, group_inbox) = shard.mailbox(limits::GROUP_CREDIT_COUNT * usize::from(setup.shards));
+    let (groups, group_inbox) = shard.mailbox(limits::COORDINATOR_CREDIT_COUNT * usize::from(setup.shards));
     let (admin, admin_inbox) = shard.mailbox(limits::ADMIN_QUEUE_COUNT_MAX);
     let handle = ShardHandle { queues: address, groups, admin };
     let inboxes = Inboxes { queues, groups: group_inbox, admin: admin_inbox };
@@ -291,7 +292,8 @@ impl Lifecycle {
         let ServeSetup { node, groups: group_links, mut listeners } = serving;
         let state = ShardState::new(&self.shard, &self.setup, store, node);
         (self.watch)(Rc::downgrade(&state));
-        let groups = Groups::new(&state, self.group_config, self.setup.store.batch_bytes_max(), group_links);
+        let shared = SharedByGroups::new(self.group_config);
+        let groups = Groups::new(&state, shared, self.setup.store.batch_bytes_max(), group_links);
         let connections = Rc::new(Connections::new(&state, Arc::clone(&self.setup.connections)));
         state.count_topics();
         state.store.begin();
@@ -302,7 +304,7 @@ impl Lifecycle {
             inboxes;
         let snapshot_offset = {
             let groups = Rc::clone(&groups);
-            move |partition| groups::snapshot_offset(&groups, partition)
+            move |partition| groups.snapshot_offset(partition)
         };
         self.spawn_vital(&state, "produce queue", owner::serve_produce_queue(Rc::clone(&state), produce));
         self.spawn_vital(&state, "request queue", calls::serve(Rc::clone(&state), requests));
@@ -312,7 +314,7 @@ impl Lifecycle {
         self.spawn_vital(&state, "compaction", compacting::compactor(Rc::clone(&state), snapshot_offset));
         self.spawn_vital(&state, "scrub", scrubbing::scrubber(Rc::clone(&state)));
         self.spawn_vital(&state, "group queue", calls::serve(Rc::clone(&groups), calls));
-        self.spawn_vital(&state, "clock of groups", groups::clock(Rc::clone(&groups)));
+        self.spawn_vital(&state, "clock of groups", coordinators::clock(Rc::clone(&groups)));
         let parts = ShardParts {
             state: Rc::clone(&state),
             groups: Rc::clone(&groups),
@@ -330,11 +332,15 @@ impl Lifecycle {
             }
             cluster::start(member, peer, self.controller.take().zip(Some(controller)));
             self.spawn_vital(&state, "comparison", cluster::comparing::background::comparer(Rc::clone(&state)));
-            self.spawn_vital(&state, "leaders of groups", groups::follow_leaders(Rc::clone(&groups)));
+            self.spawn_vital(&state, "leaders of groups", Rc::clone(&groups).follow_leaders());
         } else if let Some(metadata) = self.controller.take() {
             self.spawn_vital(&state, "controller", metadata.run(controller, Rc::clone(&state)));
         }
-        groups::load_all(&groups);
+        // Members from before the start expire one session timeout after the load.
+        groups.load_all();
+        if state.index == ShardIndex(0) {
+            self.shard.spawn(async move { coordinators::remove_stray_snapshots(&state).await });
+        }
         self.listeners = listeners;
         self.running = Some((groups, connections));
         Ok(())
@@ -357,7 +363,7 @@ impl Lifecycle {
         let Some((groups, _)) = &self.running else { return };
         let state = &groups.state;
         state.stopping.set();
-        groups::stop(groups);
+        groups.stop();
         let deadline = self.shard.now() + Duration::from_millis(limits::DRAIN_WAIT_MS_MAX);
         if timeout_at(&self.shard, deadline, state.until_no_requests()).await.is_err() {
             let left = state.request_in_flight_count();
@@ -426,7 +432,7 @@ async fn serve_publish_queue(groups: Rc<Groups>, mut inbox: Inbox<MetadataUpdate
             state.access_changed.notify_one();
         }
         state.count_topics();
-        groups::metadata_changed(&groups, &gone);
+        groups.metadata_changed(&gone);
         gone.iter().for_each(|topic| state.metrics.forget_topic(topic.topic_id));
         drop(response.send(shortfalls));
     }

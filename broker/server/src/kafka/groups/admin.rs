@@ -11,8 +11,9 @@ use ouzel_protocol::kafka::{
 };
 
 use super::read_group;
-use crate::groups::errors::{self, CoordinatorError};
-use crate::groups::{at_coordinator, list as list_groups, offsets_topic};
+use crate::coordinators::CoordinatorError;
+use crate::groups::errors;
+use crate::groups::{list as list_groups, offsets_topic};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::metadata;
 use crate::kafka::refused_response::refuse;
@@ -167,7 +168,7 @@ pub(in crate::kafka) async fn delete(
             continue;
         }
         let id = group_id.to_owned();
-        let responded = at_coordinator(&connection.groups, ticket.hold(), group_id, async move |coordinator| {
+        let responded = connection.groups.at_coordinator(ticket.hold(), group_id, async move |coordinator| {
             coordinator.ask(|groups, _, waiter| groups.delete_group(waiter, &id)).await
         });
         let error_code = match responded.await.flatten() {

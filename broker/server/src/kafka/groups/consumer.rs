@@ -81,7 +81,7 @@ async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encod
     });
     match response.await {
         Ok(Response::ConsumerHeartbeat(Ok(outcome))) => {
-            heard(&frame, &outcome, heartbeat_interval_ms(&coordinator.groups, &outcome))
+            heard(&frame, &outcome, heartbeat_interval_ms(&coordinator.host, &outcome))
         }
         Ok(Response::ConsumerHeartbeat(Err(error))) => refused(&frame, errors::of_consumer_group(&error), Some(&error)),
         Ok(other) => unreachable!("a heartbeat got the response {other:?}"),

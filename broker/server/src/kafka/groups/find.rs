@@ -9,8 +9,9 @@ use ouzel_protocol::kafka::{
 };
 
 use crate::connection::advertised_nodes::{AdvertisedNode, advertised_nodes};
+use crate::coordinators::partition_of;
 use crate::error_map;
-use crate::groups::{ensure_offsets_topic, offsets_topic, partition_of};
+use crate::groups::{ensure_offsets_topic, offsets_topic};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::metadata;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};

@@ -3,14 +3,14 @@
 use std::fs;
 use std::path::Path;
 
-use ouzel_groups::{CommittedOffset, GroupRecord, WallMs};
+use ouzel_groups::{CommittedOffset, GroupCoordinator, GroupRecord, WallMs};
 use ouzel_protocol::batch::batches;
 use ouzel_protocol::{LeaderEpoch, Offset, PartitionId, PartitionIndex};
 use ouzel_runtime::{RunConfig, Shard};
 
 use super::file::{SnapshotWriter, partition_of, path, unfinished_path};
 use super::{SnapshotError, SnapshotReader};
-use crate::groups::records;
+use crate::coordinators::batches::encode;
 
 const PARTITION: PartitionId = PartitionId(0x1f);
 const GOLDEN: &[u8] = include_bytes!("../../../tests/golden/group-snapshot-v1.bin");
@@ -37,7 +37,7 @@ fn a_few() -> Vec<Vec<u8>> {
     };
     let slice = |partitions: std::ops::Range<u32>| {
         let slice: Vec<_> = partitions.map(|partition| commit(partition, "note")).collect();
-        let batches = records::batches(slice.iter(), WallMs(1_700_000_000_001), usize::MAX);
+        let batches = encode::<GroupCoordinator>(slice.iter(), WallMs(1_700_000_000_001), usize::MAX);
         batches.collect::<Result<Vec<_>, _>>().expect("they fit")
     };
     [slice(0..2), slice(2..5)].concat()

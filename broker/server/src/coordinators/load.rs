@@ -1,23 +1,21 @@
-//! Loading of groups from the log of a partition of `__consumer_offsets`, and from their snapshot if there is one. Owns
-//! the reading; `ouzel_groups` decides the effect of a record. Lives on the shard that owns the partition.
+//! Loading of a coordinator from the log of its partition, and from its snapshot if there is one. Owns the reading; the
+//! state machine decides the effect of a record. Lives on the shard that owns the partition.
 
 use ouzel_broker_core::Partition;
-use ouzel_groups::{GroupConfig, GroupCoordinator};
 use ouzel_protocol::batch::{batches, check_batch};
-use ouzel_protocol::kafka::StoredGroupRecord;
 use ouzel_protocol::records::{DecodeLimits, DecodedBatch};
 use ouzel_protocol::{BatchError, BatchHeader, ErrorCode, Offset, PartitionId, SetId};
 use ouzel_storage::StorageError;
 use ouzel_storage::format::FormatError;
 
-use super::records;
+use super::machine::StateMachine;
 use super::snapshot::{self, SnapshotError, SnapshotReader};
 use crate::cluster::repair::others::{FailedRead, read_instead};
 use crate::limits;
 use crate::partition_requests::PartitionRef;
 use crate::shard::state::ShardState;
 
-/// The reason why the groups of a partition could not be loaded.
+/// The reason why a coordinator could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LoadError {
     #[error("the partition is not on this shard: {0:?}")]
@@ -37,9 +35,9 @@ impl LoadError {
     }
 }
 
-/// The groups of a partition, and counts of the data that was read for them.
-pub(super) struct LoadedGroups {
-    pub(super) groups: GroupCoordinator,
+/// The state of a partition, and counts of the data that was read for it.
+pub(super) struct LoadedState<M> {
+    pub(super) machine: M,
     /// Bytes that were read from the log, after the snapshot.
     pub(super) tail_bytes: u64,
     /// Bytes of the snapshot, 0 if none was used.
@@ -52,27 +50,28 @@ pub(super) struct LoadedGroups {
     damaged_count: u64,
 }
 
-/// Loads the groups from the snapshot and the log after it, or from the whole log. Skips records that have no meaning
+/// Loads the state from the snapshot and the log after it, or from the whole log. Skips records that have no meaning
 /// here, and logs how many. Reads damaged batches from another replica. A partition without replicas skips them, and
 /// logs an error for each.
-pub(super) async fn groups(
+pub(super) async fn from_disk<M: StateMachine>(
     state: &ShardState,
     at: PartitionRef,
-    config: GroupConfig,
-) -> Result<LoadedGroups, LoadError> {
+    shared: &M::Shared,
+) -> Result<LoadedState<M>, LoadError> {
     let Partition { partition_id, set, .. } = state.topics.owned(at).map_err(LoadError::NotHere)?;
     let start = state.store.log_start(partition_id)?;
     let end = state.store.durable_end(partition_id)?;
-    let (mut loaded, from) = match from_snapshot(state, partition_id, (start, end), config).await {
+    let empty = || LoadedState::new(M::empty(shared, &state.topics.image()));
+    let (mut loaded, from) = match from_snapshot(state, partition_id, (start, end), empty()).await {
         Ok(Some(from_snapshot)) => from_snapshot,
-        Ok(None) => (LoadedGroups::new(config), start),
+        Ok(None) => (empty(), start),
         Err(error) => {
             let shard = state.index.0;
             let partition = at.partition.0;
-            tracing::warn!(shard, partition, %error, "removing a group snapshot: reading the whole log instead");
+            tracing::warn!(shard, partition, %error, "removing a snapshot of {}: reading the whole log", M::SUBJECT);
             // Otherwise a later start might accept the snapshot, after the log has grown beyond its offset.
             snapshot::remove(state, vec![partition_id]).await;
-            (LoadedGroups::new(config), start)
+            (empty(), start)
         }
     };
     let snapshot_records = loaded.record_count;
@@ -85,33 +84,31 @@ pub(super) async fn groups(
             log_records = loaded.record_count - snapshot_records,
             skipped = loaded.skipped_count,
             damaged = loaded.damaged_count,
-            groups = loaded.groups.group_count(),
-            offsets = loaded.groups.offset_count(),
-            "groups were loaded"
+            "{} were loaded",
+            M::SUBJECT
         );
     }
     Ok(loaded)
 }
 
-/// Loads the groups from the snapshot. Also returns the offset at which the log continues. Returns `None` if there is
+/// Loads the state from the snapshot. Also returns the offset at which the log continues. Returns `None` if there is
 /// no snapshot.
-async fn from_snapshot(
+async fn from_snapshot<M: StateMachine>(
     state: &ShardState,
     partition_id: PartitionId,
     (start, end): (Offset, Offset),
-    config: GroupConfig,
-) -> Result<Option<(LoadedGroups, Offset)>, SnapshotError> {
+    mut loaded: LoadedState<M>,
+) -> Result<Option<(LoadedState<M>, Offset)>, SnapshotError> {
     let opened = SnapshotReader::open(&state.shard.fs(), state.store.data_dir(), partition_id).await?;
     let Some(mut reader) = opened else { return Ok(None) };
     let offset = reader.offset();
     if offset > end {
-        return Err(FormatError::new("offset of a snapshot of groups, at most", end.0, offset.0).into());
+        return Err(FormatError::new("offset of a snapshot, at most", end.0, offset.0).into());
     }
     if offset < start {
         // The log start is after the snapshot's offset. The records between them are gone, and so are their changes.
-        return Err(FormatError::new("offset of a snapshot of groups, at least", start.0, offset.0).into());
+        return Err(FormatError::new("offset of a snapshot, at least", start.0, offset.0).into());
     }
-    let mut loaded = LoadedGroups::new(config);
     loaded.snapshot_bytes = reader.file_bytes();
     loaded.snapshot_offset = offset;
     let mut batch_count = 0;
@@ -130,11 +127,10 @@ async fn from_snapshot(
     }
 }
 
-impl LoadedGroups {
-    fn new(config: GroupConfig) -> Self {
-        let groups = GroupCoordinator::new(config);
+impl<M: StateMachine> LoadedState<M> {
+    fn new(machine: M) -> Self {
         Self {
-            groups,
+            machine,
             tail_bytes: 0,
             snapshot_bytes: 0,
             snapshot_offset: Offset::ZERO,
@@ -153,7 +149,7 @@ impl LoadedGroups {
     ) -> Result<(), LoadError> {
         let mut offset = from;
         while offset < end {
-            let bytes_max = limits::GROUP_LOAD_BYTES;
+            let bytes_max = limits::COORDINATOR_LOAD_BYTES;
             let plan = state.store.plan_read(partition_id, offset, bytes_max, true)?;
             let pieces = match state.store.read(plan).await {
                 Ok(pieces) => pieces,
@@ -185,7 +181,7 @@ impl LoadedGroups {
         Ok(())
     }
 
-    /// Skips a damaged part of the log and logs an error. Otherwise no group of the partition could be used.
+    /// Skips a damaged part of the log and logs an error. Otherwise the coordinator could serve nobody.
     fn give_up(
         &mut self,
         state: &ShardState,
@@ -198,8 +194,8 @@ impl LoadedGroups {
         let partition = partition_id.0;
         let from = from.0;
         let end = end.0;
-        tracing::error!(shard, partition, from, end, %error, "damaged log of groups: the commits and members in these \
-             records are lost; groups are rebuilt from the remaining records");
+        tracing::error!(shard, partition, from, end, %error, "damaged log of {0}: the changes in these records are \
+             lost; the {0} are rebuilt from the remaining records", M::SUBJECT);
     }
 
     /// Applies the records of a batch whose checksum is correct. Lets other tasks run in between.
@@ -208,31 +204,11 @@ impl LoadedGroups {
         for record in decoded.records() {
             let record = record?;
             self.record_count += 1;
-            self.skipped_count += u64::from(!apply(&mut self.groups, record.key, record.value));
-            if self.record_count.is_multiple_of(limits::GROUP_LOAD_RECORDS) {
+            self.skipped_count += u64::from(!record.key.is_some_and(|key| self.machine.replay(key, record.value)));
+            if self.record_count.is_multiple_of(limits::COORDINATOR_LOAD_RECORDS) {
                 state.shard.yield_now().await;
             }
         }
         Ok(())
-    }
-}
-
-/// Applies one record. Returns whether the record had a meaning here.
-fn apply(groups: &mut GroupCoordinator, key: Option<&[u8]>, value: Option<&[u8]>) -> bool {
-    let Some(key) = key else { return false };
-    match StoredGroupRecord::decode(key, value) {
-        Ok(Some(stored)) => match records::meaning(stored).map(|record| groups.apply(record)) {
-            Some(Ok(())) => true,
-            Some(Err(error)) => {
-                tracing::warn!(%error, "a record of a group was skipped");
-                false
-            }
-            None => false,
-        },
-        Ok(None) => false,
-        Err(error) => {
-            tracing::warn!(%error, "a record of a group was skipped");
-            false
-        }
     }
 }

@@ -1,5 +1,5 @@
-//! The file format of a snapshot of groups: its header, and the rule for its length. Owns the layout; never touches a
-//! file. Any core.
+//! The file format of a coordinator's snapshot: its header, and the rule for its length. Owns the layout; never
+//! touches a file. Any core.
 //!
 //! Little-endian:
 //!
@@ -63,8 +63,8 @@ impl SnapshotHeader {
             bytes.fold(0u64, |value, byte| value << 8 | u64::from(*byte))
         };
         let (covered, _) = block.split_at(CRC_AT);
-        equal("magic of a snapshot of groups", u64::from_le_bytes(MAGIC), number(0, 8))?;
-        equal("version of a snapshot of groups", VERSION.into(), number(8, 12))?;
+        equal("magic of a snapshot", u64::from_le_bytes(MAGIC), number(0, 8))?;
+        equal("version of a snapshot", VERSION.into(), number(8, 12))?;
         equal("CRC of a snapshot's header", crc::crc32c(covered).into(), number(CRC_AT, HEADER_BYTES))?;
         let header = Self {
             partition_id: PartitionId(number(16, 24)),
@@ -74,7 +74,7 @@ impl SnapshotHeader {
         };
         let body_bytes = usize::try_from(header.body_bytes).ok().filter(|bytes| *bytes <= usize::MAX / 2);
         let expected = body_bytes.map_or(u64::MAX, |bytes| (HEADER_BYTES + padded_to_block(bytes)) as u64);
-        equal("length of a snapshot of groups", expected, file_bytes)?;
+        equal("length of a snapshot", expected, file_bytes)?;
         Ok(header)
     }
 }

@@ -1,11 +1,11 @@
-//! One coordinator: the groups of one partition of `__consumer_offsets`, the requests that wait for them, and the
-//! records that they write. Owns the order in which effects become durable and responses are sent; decides nothing.
-//! Lives on the shard that owns the partition.
+//! One coordinator: the state machine of one partition, the requests that wait for it, and the records that it writes.
+//! Owns the order in which effects become durable and responses are sent; decides nothing. Lives on the shard that owns
+//! the partition.
 //!
-//! The state of the groups changes at once. The effects of each change wait in a queue, and their records are appended
-//! in that order. Effects that are queued during one append share the next one, up to a limit. A response is sent when
-//! all records before it are durable. If an append fails, the coordinator is given up: all waiting requests get an
-//! error that clients retry, and the next request loads a new coordinator from the log.
+//! The state changes at once. The effects of each change wait in a queue, and their records are appended in that order.
+//! Effects that are queued during one append share the next one, up to a limit. A response is sent when all records
+//! before it are durable. If an append fails, the coordinator is given up: all waiting requests get an error that
+//! clients retry, and the next request loads a new coordinator from the log.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -14,17 +14,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ouzel_broker_core::coordination::{Effects, MonotonicMs, Now, Waiter};
 use ouzel_broker_core::{MetadataImage, Topic};
-use ouzel_groups::{Effects, GroupCoordinator, MonotonicMs, Now, Response, Waiter};
 use ouzel_protocol::batch::check_batch;
 use ouzel_protocol::{ErrorCode, LeaderEpoch};
 use ouzel_runtime::sync::{Event, oneshot};
 use ouzel_runtime::{Instant, timeout_at};
 
-use super::load::{self, LoadedGroups};
+use super::error::CoordinatorError;
+use super::load::{self, LoadedState};
+use super::machine::{EffectsOf, StateMachine};
 use super::snapshot::{self, StoredSizes};
-use super::{CoordinatorError, clock, records};
-use crate::groups::Groups;
+use super::{Coordinators, batches, clock};
 use crate::limits;
 use crate::partition_requests::{AppendRequest, NO_STAMP, PartitionRef};
 use crate::partitions::owner;
@@ -33,55 +34,59 @@ use crate::shard::metadata_changes::catch_up;
 use crate::shard::state::ShardState;
 use crate::state_memory::Charge;
 
-pub(crate) struct Coordinator {
+pub(crate) struct Coordinator<M: StateMachine> {
     at: PartitionRef,
-    /// The epoch in which the log was read. In any other, another node may have changed the groups.
+    /// The epoch in which the log was read. In any other, another node may have changed the state.
     epoch: LeaderEpoch,
-    phase: RefCell<Phase>,
+    phase: RefCell<Phase<M>>,
     /// Set when the log was read, or when the coordinator was given up.
     loaded: Event,
     pub(super) stored: StoredSizes,
 }
 
-enum Phase {
+enum Phase<M: StateMachine> {
     Loading,
-    Serving(Box<LoadedCoordinator>),
+    Serving(Box<LoadedCoordinator<M>>),
     Gone,
 }
 
-struct LoadedCoordinator {
-    groups: GroupCoordinator,
-    /// The memory of `groups` in the sums of the node.
+struct LoadedCoordinator<M: StateMachine> {
+    machine: M,
+    /// The memory of `machine` in the sums of the node.
     charge: Charge,
-    waiting: BTreeMap<Waiter, oneshot::Sender<Response>>,
+    waiting: BTreeMap<Waiter, oneshot::Sender<M::Response>>,
     next_waiter: u64,
-    queue: VecDeque<PendingEffects>,
+    queue: VecDeque<PendingEffects<M>>,
     /// Whether a task is appending the queued effects.
     is_writing: bool,
 }
 
 /// Effects to make durable, and a reader to notify afterwards.
-#[derive(Default)]
-struct PendingEffects {
-    effects: Effects,
+struct PendingEffects<M: StateMachine> {
+    effects: EffectsOf<M>,
     /// A caller of [`CoordinatorRef::read`] that waits until the state that it saw is durable.
     reader: Option<oneshot::Sender<()>>,
 }
 
-/// A coordinator and the groups of its shard, as requests use them.
-#[derive(Clone)]
-pub(crate) struct CoordinatorRef {
-    pub(crate) groups: Rc<Groups>,
-    coordinator: Rc<Coordinator>,
+/// A coordinator and the others of its shard, as requests use them.
+pub(crate) struct CoordinatorRef<M: StateMachine> {
+    pub(crate) host: Rc<Coordinators<M>>,
+    coordinator: Rc<Coordinator<M>>,
 }
 
-impl CoordinatorRef {
-    pub(super) fn to(groups: &Rc<Groups>, coordinator: &Rc<Coordinator>) -> Self {
-        Self { groups: Rc::clone(groups), coordinator: Rc::clone(coordinator) }
+impl<M: StateMachine> Clone for CoordinatorRef<M> {
+    fn clone(&self) -> Self {
+        Self::to(&self.host, &self.coordinator)
+    }
+}
+
+impl<M: StateMachine> CoordinatorRef<M> {
+    pub(super) fn to(host: &Rc<Coordinators<M>>, coordinator: &Rc<Coordinator<M>>) -> Self {
+        Self { host: Rc::clone(host), coordinator: Rc::clone(coordinator) }
     }
 
     pub(crate) fn state(&self) -> &Rc<ShardState> {
-        &self.groups.state
+        &self.host.state
     }
 
     pub(crate) fn partition(&self) -> PartitionRef {
@@ -94,22 +99,26 @@ impl CoordinatorRef {
     }
 
     /// Returns the coordinator of a partition that this shard owns, after its log was read. Waits for that at most
-    /// [`limits::GROUP_LOAD_WAIT_MS_MAX`].
-    pub(super) async fn open(groups: &Rc<Groups>, hold: Hold, at: PartitionRef) -> Result<Self, CoordinatorError> {
-        hold.leased(&groups.state, at).await.map_err(|_| CoordinatorError::NotHere)?;
-        let deadline = groups.state.shard.now() + Duration::from_millis(limits::GROUP_LOAD_WAIT_MS_MAX);
-        Self::begin(groups, at)?.loaded(deadline).await
+    /// [`limits::COORDINATOR_LOAD_WAIT_MS_MAX`].
+    pub(super) async fn open(
+        host: &Rc<Coordinators<M>>,
+        hold: Hold,
+        at: PartitionRef,
+    ) -> Result<Self, CoordinatorError> {
+        hold.leased(&host.state, at).await.map_err(|_| CoordinatorError::NotHere)?;
+        let deadline = host.state.shard.now() + Duration::from_millis(limits::COORDINATOR_LOAD_WAIT_MS_MAX);
+        Self::begin(host, at)?.loaded(deadline).await
     }
 
     /// Returns the coordinator of a partition that this shard owns. A new coordinator starts to read its log.
-    pub(super) fn begin(groups: &Rc<Groups>, at: PartitionRef) -> Result<Self, CoordinatorError> {
-        let epoch = groups.state.topics.owned(at).map_err(|_| CoordinatorError::NotHere)?.leader_epoch;
-        let known = groups.coordinators.borrow().get(&at.partition).cloned();
+    pub(super) fn begin(host: &Rc<Coordinators<M>>, at: PartitionRef) -> Result<Self, CoordinatorError> {
+        let epoch = host.state.topics.owned(at).map_err(|_| CoordinatorError::NotHere)?.leader_epoch;
+        let known = host.coordinators.borrow().get(&at.partition).cloned();
         let coordinator = match known {
             Some(known) if (known.at, known.epoch) == (at, epoch) && !known.is_gone() => known,
-            _ => Self::load(groups, at, epoch),
+            _ => Self::load(host, at, epoch),
         };
-        Ok(Self::to(groups, &coordinator))
+        Ok(Self::to(host, &coordinator))
     }
 
     /// Waits until the coordinator has read its log, at most until `deadline`.
@@ -123,17 +132,17 @@ impl CoordinatorRef {
         Ok(self)
     }
 
-    fn load(groups: &Rc<Groups>, at: PartitionRef, epoch: LeaderEpoch) -> Rc<Coordinator> {
+    fn load(host: &Rc<Coordinators<M>>, at: PartitionRef, epoch: LeaderEpoch) -> Rc<Coordinator<M>> {
         let phase = RefCell::new(Phase::Loading);
         let loaded = Event::new();
         let stored = StoredSizes::default();
         let coordinator = Rc::new(Coordinator { at, epoch, phase, loaded, stored });
-        let earlier = groups.coordinators.borrow_mut().insert(at.partition, Rc::clone(&coordinator));
+        let earlier = host.coordinators.borrow_mut().insert(at.partition, Rc::clone(&coordinator));
         if let Some(earlier) = earlier {
             earlier.give_up();
         }
-        let this = Self::to(groups, &coordinator);
-        groups.state.shard.spawn(async move { this.read_log().await });
+        let this = Self::to(host, &coordinator);
+        host.state.shard.spawn(async move { this.read_log().await });
         coordinator
     }
 
@@ -146,18 +155,17 @@ impl CoordinatorRef {
             // A seal may have ended that coordinator. If the log is poisoned, the first append fails.
             let _ = self.state().store.flush().await;
         }
-        let groups = {
-            let _turn = self.groups.loading.acquire(1).await;
-            load::groups(self.state(), self.coordinator.at, self.groups.config()).await
+        let loaded = {
+            let _turn = self.host.loading.acquire(1).await;
+            load::from_disk::<M>(self.state(), self.coordinator.at, &self.host.shared).await
         };
-        match groups {
+        match loaded {
             _ if self.coordinator.is_gone() => {}
             _ if !self.coordinator.is_current(self.state()) => self.coordinator.give_up(),
-            Ok(LoadedGroups { mut groups, tail_bytes, snapshot_bytes, snapshot_offset, .. }) => {
-                groups.set_topics(self.state().topics.image());
-                groups.set_config(self.groups.config());
+            Ok(LoadedState { mut machine, tail_bytes, snapshot_bytes, snapshot_offset, .. }) => {
+                machine.follow(&self.host.shared, self.state().topics.image());
                 let serving = LoadedCoordinator {
-                    groups,
+                    machine,
                     charge: Charge::new(&self.state().state_memory),
                     waiting: BTreeMap::new(),
                     next_waiter: 0,
@@ -167,7 +175,7 @@ impl CoordinatorRef {
                 *self.coordinator.phase.borrow_mut() = Phase::Serving(Box::new(serving));
                 let now = clock::now(self.state());
                 let _ = self.with(|serving| {
-                    let effects = serving.groups.start(now);
+                    let effects = serving.machine.start(now);
                     serving.take(effects, None);
                 });
                 self.stored().snapshot_bytes.set(snapshot_bytes);
@@ -178,7 +186,7 @@ impl CoordinatorRef {
             Err(error) => {
                 let shard = self.state().index.0;
                 let partition = self.coordinator.at.partition.0;
-                tracing::error!(shard, partition, %error, "the groups of a partition could not be loaded");
+                tracing::error!(shard, partition, %error, "the {} of a partition could not be loaded", M::SUBJECT);
                 self.coordinator.give_up();
             }
         }
@@ -186,31 +194,31 @@ impl CoordinatorRef {
         self.drop_deleted_topics().await;
     }
 
-    /// Removes the offsets of topics that were deleted while the groups had no coordinator.
+    /// Forgets the topics that were deleted while the partition had no coordinator.
     async fn drop_deleted_topics(&self) {
         let state = self.state();
         // The metadata of a cluster's node may be behind, so an unknown topic may be a new one (rule G13).
         while !state.topics.image().members().is_empty() {
-            if !self.look(|groups| groups.offset_count() > 0).unwrap_or(false) {
+            if !self.look(M::refers_to_topics).unwrap_or(false) {
                 return;
             }
             if catch_up(state).await {
                 break;
             }
-            if state.stops_within(Duration::from_millis(limits::GROUP_RETRY_MS.into())).await {
+            if state.stops_within(Duration::from_millis(limits::COORDINATOR_RETRY_MS.into())).await {
                 return;
             }
         }
-        // If the coordinator was given up, its successor removes the offsets.
+        // If the coordinator was given up, its successor forgets the topics.
         let _ = self.with(|serving| {
-            serving.groups.set_topics(state.topics.image());
-            serving.groups.drop_unknown_topics();
+            serving.machine.follow(&self.host.shared, state.topics.image());
+            serving.machine.forget_unknown_topics();
         });
     }
 
     /// Runs `work` on the state, within the memory that the node has left. Then starts to write the effects that `work`
     /// queued, and tells the clock the next deadline.
-    fn with<R>(&self, work: impl FnOnce(&mut LoadedCoordinator) -> R) -> Result<R, CoordinatorError> {
+    fn with<R>(&self, work: impl FnOnce(&mut LoadedCoordinator<M>) -> R) -> Result<R, CoordinatorError> {
         let (result, starts_writing, due_at) = {
             let mut phase = self.coordinator.phase.borrow_mut();
             let serving = match &mut *phase {
@@ -219,31 +227,30 @@ impl CoordinatorRef {
                 Phase::Gone => return Err(CoordinatorError::Failed),
             };
             let memory = &self.state().state_memory;
-            serving.groups.set_room(memory.room());
+            serving.machine.limit_growth(memory);
             let result = work(serving);
-            serving.charge.set(serving.groups.footprint());
-            if let Some(kind) = serving.groups.room().refused() {
+            if let Some(kind) = serving.machine.charge(&mut serving.charge) {
                 memory.refused(kind, self.state().shard.now());
             }
             let starts_writing = !serving.is_writing && !serving.queue.is_empty();
             serving.is_writing |= starts_writing;
-            (result, starts_writing, serving.groups.next_deadline())
+            (result, starts_writing, serving.machine.next_deadline())
         };
         if starts_writing {
             let this = self.clone();
             self.state().shard.spawn(async move { this.write().await });
         }
-        self.groups.due_at(due_at);
+        self.host.due_at(due_at);
         Ok(result)
     }
 
-    /// Handles an event and returns its response, which may have to wait for other members. If the future is dropped,
+    /// Handles an event and returns its response, which may have to wait for other clients. If the future is dropped,
     /// the response is lost, but the event still counts. If the log accepts no appends, the event is refused and
-    /// changes nothing. Classic heartbeats and reads still work then, because they do not use this function.
+    /// changes nothing. [`Self::direct`] and [`Self::read`] still work then.
     pub(crate) async fn ask(
         &self,
-        event: impl FnOnce(&mut GroupCoordinator, Now, Waiter) -> Effects,
-    ) -> Result<Response, CoordinatorError> {
+        event: impl FnOnce(&mut M, Now, Waiter) -> EffectsOf<M>,
+    ) -> Result<M::Response, CoordinatorError> {
         if self.state().stopping.is_set() {
             return Err(CoordinatorError::Failed);
         }
@@ -257,7 +264,7 @@ impl CoordinatorRef {
             let waiter = Waiter(serving.next_waiter);
             serving.next_waiter += 1;
             serving.waiting.insert(waiter, sender);
-            let effects = event(&mut serving.groups, now, waiter);
+            let effects = event(&mut serving.machine, now, waiter);
             serving.take(effects, None);
             receiver
         })?;
@@ -272,30 +279,29 @@ impl CoordinatorRef {
         state.store.refuses_appends() || replica.is_some_and(|replica| replica.state().is_full())
     }
 
-    /// Notes that the log accepts no appends, so that requests are refused and deadlines are postponed. At the next
-    /// tick every member gets a new session, because it may have been silent only for this reason.
+    /// Notes that the log accepts no appends, so that requests are refused and deadlines are postponed.
     fn turn_away(&self) {
         // No deadline becomes earlier, so the clock need not be told.
         if let Phase::Serving(serving) = &mut *self.coordinator.phase.borrow_mut() {
-            serving.groups.turned_away();
+            serving.machine.postpone();
         }
     }
 
-    /// Ends the requests that wait for other members, because the broker stops. Requests whose records are being
+    /// Ends the requests that wait for other clients, because the broker stops. Requests whose records are being
     /// written still get their responses.
     pub(super) fn stop(&self) {
-        // No request waits for members of a coordinator that is not loaded.
+        // A coordinator that is not loaded has no such requests.
         let _ = self.with(|serving| {
-            for waiter in serving.groups.parked() {
+            for waiter in serving.machine.parked() {
                 serving.waiting.remove(&waiter);
             }
         });
     }
 
-    /// Handles an event whose result waits neither for the log nor for other members.
-    pub(crate) fn direct<R>(&self, event: impl FnOnce(&mut GroupCoordinator, Now) -> R) -> Result<R, CoordinatorError> {
+    /// Handles an event whose result waits neither for the log nor for other clients.
+    pub(crate) fn direct<R>(&self, event: impl FnOnce(&mut M, Now) -> R) -> Result<R, CoordinatorError> {
         let now = clock::now(self.state());
-        self.with(|serving| event(&mut serving.groups, now))
+        self.with(|serving| event(&mut serving.machine, now))
     }
 
     /// Waits until a majority confirms that no successor has newer commits (rule G22).
@@ -305,9 +311,9 @@ impl CoordinatorRef {
     }
 
     /// Reads the state, and waits until every change in it is durable.
-    pub(crate) async fn read<R>(&self, question: impl FnOnce(&GroupCoordinator) -> R) -> Result<R, CoordinatorError> {
+    pub(crate) async fn read<R>(&self, question: impl FnOnce(&M) -> R) -> Result<R, CoordinatorError> {
         let (response, settled) = self.with(|serving| {
-            let response = question(&serving.groups);
+            let response = question(&serving.machine);
             if !serving.is_writing {
                 return (response, None);
             }
@@ -322,9 +328,9 @@ impl CoordinatorRef {
     }
 
     /// Reads the state with changes that are not durable yet. For observers only.
-    pub(crate) fn look<R>(&self, question: impl FnOnce(&GroupCoordinator) -> R) -> Result<R, CoordinatorError> {
+    pub(crate) fn look<R>(&self, question: impl FnOnce(&M) -> R) -> Result<R, CoordinatorError> {
         match &*self.coordinator.phase.borrow() {
-            Phase::Serving(serving) => Ok(question(&serving.groups)),
+            Phase::Serving(serving) => Ok(question(&serving.machine)),
             Phase::Loading => Err(CoordinatorError::Loading),
             Phase::Gone => Err(CoordinatorError::Failed),
         }
@@ -333,31 +339,27 @@ impl CoordinatorRef {
     /// Handles the deadlines that have passed. Returns the next deadline.
     pub(super) fn tick(&self, now: Now) -> MonotonicMs {
         if self.refuses_appends() {
-            // Handling a deadline writes records, so all deadlines are postponed. Members may have been silent only
+            // Handling a deadline writes records, so all deadlines are postponed. Clients may have been silent only
             // because their requests were refused.
             self.turn_away();
-            return now.monotonic.after(limits::GROUP_RETRY_MS);
+            return now.monotonic.after(limits::COORDINATOR_RETRY_MS);
         }
         let next = self.with(|serving| {
-            if serving.groups.next_deadline() <= now.monotonic {
-                let effects = serving.groups.tick(now);
+            if serving.machine.next_deadline() <= now.monotonic {
+                let effects = serving.machine.tick(now);
                 serving.take(effects, None);
             }
-            serving.groups.next_deadline()
+            serving.machine.next_deadline()
         });
         next.unwrap_or(MonotonicMs::NEVER)
     }
 
-    /// Gives the groups new metadata, and removes their offsets in the topics that are `gone`.
+    /// Gives the state new metadata, and lets it forget the topics that are `gone`.
     pub(super) fn metadata_changed(&self, image: &Arc<MetadataImage>, gone: &[&Arc<Topic>]) {
-        // A coordinator that is still loading uses the newest metadata afterwards, and then removes the offsets of
-        // deleted topics.
+        // A coordinator that is still loading uses the newest metadata afterwards, and then forgets deleted topics.
         let _ = self.with(|serving| {
-            serving.groups.set_topics(image.clone());
-            serving.groups.set_config(self.groups.config());
-            for topic in gone {
-                serving.groups.drop_topic(&topic.name, Some(topic.topic_id));
-            }
+            serving.machine.follow(&self.host.shared, Arc::clone(image));
+            gone.iter().for_each(|topic| serving.machine.forget_topic(topic));
         });
     }
 
@@ -377,7 +379,7 @@ impl CoordinatorRef {
             if let Err(error) = self.append(&batch).await {
                 let shard = self.state().index.0;
                 let partition = self.coordinator.at.partition.0;
-                tracing::warn!(shard, partition, ?error, "group records could not be stored: reloading the groups");
+                tracing::warn!(shard, partition, ?error, "records could not be stored: reloading the {}", M::SUBJECT);
                 self.coordinator.give_up();
                 return;
             }
@@ -386,9 +388,9 @@ impl CoordinatorRef {
     }
 
     /// Makes the records of a batch durable.
-    async fn append(&self, batch: &[PendingEffects]) -> Result<(), ErrorCode> {
+    async fn append(&self, batch: &[PendingEffects<M>]) -> Result<(), ErrorCode> {
         let all = batch.iter().flat_map(|pending| &pending.effects.records);
-        for bytes in records::batches(all, clock::now(self.state()).wall, self.groups.batch_bytes_max) {
+        for bytes in batches::encode::<M>(all, clock::now(self.state()).wall, self.host.batch_bytes_max) {
             self.append_one(bytes.map_err(|_| ErrorCode::MessageTooLarge)?).await?;
         }
         Ok(())
@@ -417,13 +419,9 @@ impl CoordinatorRef {
     }
 }
 
-impl Coordinator {
+impl<M: StateMachine> Coordinator<M> {
     pub(super) fn is_serving(&self) -> bool {
         matches!(&*self.phase.borrow(), Phase::Serving(_))
-    }
-
-    pub(super) fn at(&self) -> PartitionRef {
-        self.at
     }
 
     /// Returns whether this shard has led the partition ever since the log was read.
@@ -442,7 +440,7 @@ impl Coordinator {
         self.loaded.set();
     }
 
-    fn respond(&self, batch: Vec<PendingEffects>) {
+    fn respond(&self, batch: Vec<PendingEffects<M>>) {
         for PendingEffects { effects, reader } in batch {
             for (waiter, response) in effects.responses {
                 let sender = match &mut *self.phase.borrow_mut() {
@@ -457,9 +455,9 @@ impl Coordinator {
     }
 }
 
-impl LoadedCoordinator {
+impl<M: StateMachine> LoadedCoordinator<M> {
     /// Queues effects. If there is nothing to write or to wait for, sends the responses at once.
-    fn take(&mut self, effects: Effects, reader: Option<oneshot::Sender<()>>) {
+    fn take(&mut self, effects: EffectsOf<M>, reader: Option<oneshot::Sender<()>>) {
         if effects.records.is_empty() && !self.is_writing && self.queue.is_empty() {
             for (waiter, response) in effects.responses {
                 let _ = self.waiting.remove(&waiter).map(|sender| sender.send(response));
@@ -470,13 +468,15 @@ impl LoadedCoordinator {
         }
     }
 
-    /// Takes the effects of the next append out of the queue: at most [`limits::GROUP_BATCH_RECORD_COUNT_MAX`] records,
-    /// or a single event with more.
-    fn next_batch(&mut self) -> Vec<PendingEffects> {
+    /// Takes the effects of the next append out of the queue: at most [`limits::COORDINATOR_BATCH_RECORD_COUNT_MAX`]
+    /// records, or a single event with more.
+    fn next_batch(&mut self) -> Vec<PendingEffects<M>> {
         let mut batch = Vec::new();
         let mut record_count = 0;
         while let Some(next) = self.queue.front() {
-            if record_count > 0 && record_count + next.effects.records.len() > limits::GROUP_BATCH_RECORD_COUNT_MAX {
+            if record_count > 0
+                && record_count + next.effects.records.len() > limits::COORDINATOR_BATCH_RECORD_COUNT_MAX
+            {
                 break;
             }
             record_count += next.effects.records.len();

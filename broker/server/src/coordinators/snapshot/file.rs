@@ -1,4 +1,4 @@
-//! The file of a snapshot of groups. It is written block by block under a temporary name until it is complete and
+//! The file of a coordinator's snapshot. It is written block by block under a temporary name until it is complete and
 //! durable, and is read batch by batch. Owns the names and the order of writes; never knows the content of a batch.
 //! Lives on the shard that owns the partition.
 
@@ -10,14 +10,14 @@ use ouzel_protocol::{BatchError, Offset, PartitionId};
 use ouzel_runtime::{AlignedBuf, File, Fs, OpenMode};
 use ouzel_storage::format::{FormatError, padded_to_block};
 
-use super::super::records::RecordError;
+use super::super::batches::RecordError;
 use super::format::{HEADER_BYTES, SnapshotHeader, equal};
 pub(super) use crate::data_dir::{group_snapshot as path, groups_dir as directory};
 use crate::limits;
 
 /// The reason why a snapshot was not written or cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::groups) enum SnapshotError {
+pub(in crate::coordinators) enum SnapshotError {
     #[error("{stage} failed: {source}")]
     Io { stage: &'static str, source: io::Error },
     #[error(transparent)]
@@ -26,7 +26,7 @@ pub(in crate::groups) enum SnapshotError {
     Batch { batch: u64, error: BatchError },
     #[error("a record cannot be written: {0}")]
     Record(RecordError),
-    #[error("this shard no longer serves the groups")]
+    #[error("this shard no longer has the coordinator")]
     Gone,
 }
 
@@ -79,7 +79,7 @@ impl SnapshotWriter {
             data_dir: data_dir.to_owned(),
             partition_id,
             file,
-            buf: AlignedBuf::zeroed(limits::GROUP_SNAPSHOT_BUFFER_BYTES),
+            buf: AlignedBuf::zeroed(limits::COORDINATOR_SNAPSHOT_BUFFER_BYTES),
             filled: 0,
             at: HEADER_BYTES as u64,
             body_bytes: 0,
@@ -159,7 +159,7 @@ pub(super) async fn remove(fs: &Fs, path: &Path) -> Result<(), SnapshotError> {
 
 /// A snapshot that is being read. Its content counts only after the end was reached, because the checksum of the body
 /// is checked there.
-pub(in crate::groups) struct SnapshotReader {
+pub(in crate::coordinators) struct SnapshotReader {
     file: File,
     header: SnapshotHeader,
     file_bytes: u64,
@@ -171,7 +171,7 @@ pub(in crate::groups) struct SnapshotReader {
 
 impl SnapshotReader {
     /// Opens the snapshot of a partition. Returns `None` if there is none.
-    pub(in crate::groups) async fn open(
+    pub(in crate::coordinators) async fn open(
         fs: &Fs,
         data_dir: &Path,
         partition_id: PartitionId,
@@ -183,29 +183,29 @@ impl SnapshotReader {
         let file_bytes = file.len().await.map_err(SnapshotError::io("length"))?;
         let (count, block) = file.read_new(HEADER_BYTES, 0).await.map_err(SnapshotError::io("read"))?;
         let header = SnapshotHeader::decode(block.get(..count).unwrap_or_default(), file_bytes)?;
-        equal("partition of a snapshot of groups", partition_id.0, header.partition_id.0)?;
+        equal("partition of a snapshot", partition_id.0, header.partition_id.0)?;
         Ok(Some(Self { file, header, file_bytes, at: HEADER_BYTES as u64, crc: 0, bytes: Vec::new() }))
     }
 
     /// Returns the offset at which the log continues after the snapshot.
-    pub(in crate::groups) fn offset(&self) -> Offset {
+    pub(in crate::coordinators) fn offset(&self) -> Offset {
         self.header.offset
     }
 
-    pub(in crate::groups) fn file_bytes(&self) -> u64 {
+    pub(in crate::coordinators) fn file_bytes(&self) -> u64 {
         self.file_bytes
     }
 
     /// Reads more of the body, and returns all bytes that are not consumed yet. Returns `None` after the last byte, if
     /// the whole body is undamaged. Cancel-safe.
-    pub(in crate::groups) async fn read(&mut self) -> Result<Option<&[u8]>, SnapshotError> {
+    pub(in crate::coordinators) async fn read(&mut self) -> Result<Option<&[u8]>, SnapshotError> {
         let left = (HEADER_BYTES as u64 + self.header.body_bytes).saturating_sub(self.at);
         if left == 0 {
             equal("CRC of a snapshot's body", self.header.body_crc.into(), self.crc.into())?;
             equal("bytes after the last batch of a snapshot", 0, self.bytes.len() as u64)?;
             return Ok(None);
         }
-        let wanted = limits::GROUP_SNAPSHOT_BUFFER_BYTES;
+        let wanted = limits::COORDINATOR_SNAPSHOT_BUFFER_BYTES;
         let (count, read) = self.file.read_new(wanted, self.at).await.map_err(SnapshotError::io("read"))?;
         let of_body = usize::try_from(left).unwrap_or(usize::MAX).min(wanted);
         let (body, padding) = read.get(..count).and_then(|read| read.split_at_checked(of_body)).unwrap_or_default();
@@ -218,7 +218,7 @@ impl SnapshotReader {
     }
 
     /// Drops the first `count` of the bytes that are not consumed yet.
-    pub(in crate::groups) fn consume(&mut self, count: usize) {
+    pub(in crate::coordinators) fn consume(&mut self, count: usize) {
         self.bytes.drain(..count);
     }
 }

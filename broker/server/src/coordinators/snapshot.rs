@@ -1,13 +1,13 @@
-//! Snapshots of groups, so that a start need not read a log of many years. Owns when a snapshot is taken, and lets a
-//! shard take only one at a time; `ouzel_groups` decides the content. Lives on every shard.
+//! Snapshots of coordinators, so that a start need not read a log of many years. Owns when a snapshot is taken, one at
+//! a time for each kind; the state machine decides the content. Lives on every shard.
 //!
-//! A snapshot is taken in slices, while events change the groups. It shows the state in memory, which may be ahead of
+//! A snapshot is taken in slices, while events change the state. It shows the state in memory, which may be ahead of
 //! the log. So it gets its final name only when all of its content is durable in the log. Its offset is the durable end
 //! of the log at the time when it was begun, and a load reads the log from there on. Only the log is authoritative. If
 //! a snapshot is damaged, belongs to another partition or is ahead of the log, it is removed and the whole log is read.
 //!
-//! One limit applies to the log bytes that a start would read for all coordinators of a shard, because a start reads
-//! all of them. The coordinator with the most bytes to read is the first to get a snapshot.
+//! One limit applies to the log bytes that a start would read for all coordinators of one kind and shard, because a
+//! start reads all of them. The coordinator with the most bytes to read is the first to get a snapshot.
 
 mod file;
 mod format;
@@ -15,17 +15,14 @@ mod format;
 mod tests;
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use ouzel_broker_core::Topic;
-use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
-use ouzel_groups::SnapshotCursor;
 use ouzel_protocol::PartitionId;
 
 use super::coordinator::{Coordinator, CoordinatorRef};
-use super::{clock, records};
-use crate::groups::Groups;
+use super::machine::StateMachine;
+use super::{Coordinators, batches, clock};
 use crate::limits;
 use crate::shard::state::ShardState;
 use file::SnapshotWriter;
@@ -54,57 +51,57 @@ pub(super) struct Snapshots {
 }
 
 /// Counts log bytes that a start would have to read, after an append or a load. Starts to take snapshots if one is due.
-pub(super) fn grown(at: &CoordinatorRef, bytes: u64) {
+pub(super) fn grown<M: StateMachine>(at: &CoordinatorRef<M>, bytes: u64) {
     let stored = at.stored();
     stored.tail_bytes.set(stored.tail_bytes.get() + bytes);
-    let snapshots = &at.groups.snapshots;
-    if !snapshots.is_under_way.get() && due(&at.groups).is_some() {
+    let snapshots = &at.host.snapshots;
+    if !snapshots.is_under_way.get() && due(&at.host).is_some() {
         snapshots.is_under_way.set(true);
-        let groups = Rc::clone(&at.groups);
-        groups.state.shard.clone().spawn(async move {
-            take_all(&groups).await;
-            groups.snapshots.is_under_way.set(false);
+        let host = Rc::clone(&at.host);
+        host.state.shard.clone().spawn(async move {
+            take_all(&host).await;
+            host.snapshots.is_under_way.set(false);
         });
     }
 }
 
 /// Returns the coordinator whose snapshot is due, if there is one. The limit rises with the size of the shard's
 /// snapshots, which a start reads in any case. So a shard with large snapshots writes each of them less often.
-fn due(groups: &Groups) -> Option<Rc<Coordinator>> {
-    let coordinators = groups.coordinators.borrow();
+fn due<M: StateMachine>(host: &Coordinators<M>) -> Option<Rc<Coordinator<M>>> {
+    let coordinators = host.coordinators.borrow();
     let serving = || coordinators.values().filter(|one| one.is_serving());
     let snapshots: u64 = serving().map(|one| one.stored.snapshot_bytes.get()).sum();
-    let allowed = limits::GROUP_TAIL_BYTES.max(snapshots / 2).max(groups.snapshots.retry_at.get());
-    let is_due = tail_bytes(groups) >= allowed;
+    let allowed = limits::COORDINATOR_TAIL_BYTES.max(snapshots / 2).max(host.snapshots.retry_at.get());
+    let is_due = tail_bytes(host) >= allowed;
     serving().max_by_key(|one| one.stored.tail_bytes.get()).filter(|_| is_due).cloned()
 }
 
 /// Returns the log bytes that a start would read for the coordinators of this shard. A coordinator that was given up
 /// counts again when it is loaded.
-fn tail_bytes(groups: &Groups) -> u64 {
-    let coordinators = groups.coordinators.borrow();
+fn tail_bytes<M: StateMachine>(host: &Coordinators<M>) -> u64 {
+    let coordinators = host.coordinators.borrow();
     coordinators.values().filter(|one| one.is_serving()).map(|one| one.stored.tail_bytes.get()).sum()
 }
 
 /// Takes snapshots until none is due or one fails.
-async fn take_all(groups: &Rc<Groups>) {
-    let state = &groups.state;
-    while let Some(coordinator) = due(groups) {
-        let at = CoordinatorRef::to(groups, &coordinator);
+async fn take_all<M: StateMachine>(host: &Rc<Coordinators<M>>) {
+    let state = &host.state;
+    while let Some(coordinator) = due(host) {
+        let at = CoordinatorRef::to(host, &coordinator);
         let shard = state.index.0;
         let partition = at.partition().partition.0;
-        let snapshots = &groups.snapshots;
+        let snapshots = &host.snapshots;
         match take(&at).await {
             Ok(bytes) => {
-                tracing::debug!(shard, partition, bytes, "a snapshot of groups was taken");
+                tracing::debug!(shard, partition, bytes, "a snapshot of {} was taken", M::SUBJECT);
                 snapshots.retry_at.set(0);
                 snapshots.is_full.set(false);
             }
             Err(error) => {
-                snapshots.retry_at.set(tail_bytes(groups) + limits::GROUP_TAIL_BYTES);
+                snapshots.retry_at.set(tail_bytes(host) + limits::COORDINATOR_TAIL_BYTES);
                 let is_known = error.is_full() && snapshots.is_full.replace(true);
                 if !is_known && !state.stopping.is_set() {
-                    tracing::warn!(shard, partition, %error, "a group snapshot failed: retrying later");
+                    tracing::warn!(shard, partition, %error, "a snapshot of {} failed: retrying later", M::SUBJECT);
                 }
                 return;
             }
@@ -113,14 +110,14 @@ async fn take_all(groups: &Rc<Groups>) {
 }
 
 /// Takes the snapshot of one coordinator. Returns its size in bytes.
-async fn take(at: &CoordinatorRef) -> Result<u64, SnapshotError> {
+async fn take<M: StateMachine>(at: &CoordinatorRef<M>) -> Result<u64, SnapshotError> {
     let state = at.state();
     let partition_id = owned(at)?;
     let included_bytes = at.stored().tail_bytes.get();
     let offset = state.store.durable_end(partition_id).map_err(|_| SnapshotError::Gone)?;
     let mut writer = SnapshotWriter::create(&state.shard.fs(), state.store.data_dir(), partition_id).await?;
     let taken = async {
-        write_groups(at, &mut writer).await?;
+        write_state(at, &mut writer).await?;
         // A snapshot must not contain anything that the log could still lose.
         at.read(|_| ()).await.map_err(|_| SnapshotError::Gone)?;
         owned(at)?;
@@ -142,36 +139,32 @@ async fn take(at: &CoordinatorRef) -> Result<u64, SnapshotError> {
     Ok(bytes)
 }
 
-async fn write_groups(at: &CoordinatorRef, writer: &mut SnapshotWriter) -> Result<(), SnapshotError> {
+async fn write_state<M: StateMachine>(
+    at: &CoordinatorRef<M>,
+    writer: &mut SnapshotWriter,
+) -> Result<(), SnapshotError> {
     let state = at.state();
-    let mut cursor = SnapshotCursor::new();
-    while !cursor.is_done() {
+    let mut cursor = M::SnapshotCursor::default();
+    loop {
         if state.stopping.is_set() {
             return Err(SnapshotError::Gone);
         }
-        let slice = |groups: &mut ouzel_groups::GroupCoordinator, _| {
-            groups.snapshot_slice(&mut cursor, limits::GROUP_SNAPSHOT_SLICE_RECORDS)
-        };
-        let slice = at.direct(slice).map_err(|_| SnapshotError::Gone)?;
-        let wall = clock::now(state).wall;
-        for batch in records::batches(slice.iter(), wall, at.groups.batch_bytes_max) {
+        let slice = at.look(|machine| machine.next_slice(&mut cursor, limits::COORDINATOR_SNAPSHOT_SLICE_RECORDS));
+        let Some(slice) = slice.map_err(|_| SnapshotError::Gone)? else { return Ok(()) };
+        for batch in batches::encode::<M>(slice.iter(), clock::now(state).wall, at.host.batch_bytes_max) {
             writer.write(&batch.map_err(SnapshotError::Record)?).await?;
         }
         state.shard.yield_now().await;
     }
-    Ok(())
 }
 
-fn owned(at: &CoordinatorRef) -> Result<PartitionId, SnapshotError> {
+fn owned<M: StateMachine>(at: &CoordinatorRef<M>) -> Result<PartitionId, SnapshotError> {
     let partition = at.state().topics.owned(at.partition()).map_err(|_| SnapshotError::Gone)?;
     Ok(partition.partition_id)
 }
 
-/// Removes the snapshots of the partitions that this shard owned, if the deleted topic is `__consumer_offsets`.
+/// Removes the snapshots of the partitions that this shard owned in a deleted topic of coordinators.
 pub(super) fn topic_gone(state: &Rc<ShardState>, topic: &Topic) {
-    if topic.name != OFFSETS_TOPIC {
-        return;
-    }
     let ours = topic.partitions.iter().filter(|partition| state.topics.stores(partition));
     let ours = ours.map(|partition| partition.partition_id).collect();
     let state = Rc::clone(state);
@@ -194,17 +187,14 @@ pub(super) async fn remove(state: &ShardState, partitions: Vec<PartitionId>) {
 
 /// Removes snapshots that earlier starts left behind for partitions that are deleted or have moved. One shard does
 /// this for the whole node.
-pub(super) async fn remove_strays(state: &ShardState) {
+pub(crate) async fn remove_strays(state: &ShardState) {
     let directory = file::directory(state.store.data_dir());
     let Ok(entries) = state.shard.fs().read_dir(&directory).await else { return };
     // The metadata has a partition before its snapshot exists. So the directory is read first, and the metadata after
     // it.
-    let topic = super::offsets_topic(state);
-    let partitions = topic.iter().flat_map(|topic| &topic.partitions);
     let image = state.topics.image();
-    let here = partitions.filter(|partition| image.replicas(partition).contains(&state.node));
-    let known: BTreeSet<PartitionId> = here.map(|partition| partition.partition_id).collect();
+    let is_here = |id| image.locate(id).is_some_and(|(.., partition)| image.replicas(partition).contains(&state.node));
     let found = entries.iter().filter_map(|entry| file::partition_of(&entry.name));
-    let strays = found.filter(|id| !known.contains(id)).collect();
+    let strays = found.filter(|id| !is_here(*id)).collect();
     remove(state, strays).await;
 }

@@ -1,0 +1,214 @@
+//! Runs coordinators. A coordinator is a [`StateMachine`] whose records are one partition of an internal topic. It
+//! lives on the shard that owns the partition, and follows its leader. Owns the coordinators of this shard and the
+//! links to those of other shards. Lives on every shard, once for each kind of coordinator.
+//!
+//! A request is a call to the shard of its coordinator: it runs there, and its result is sent back. The changes are
+//! written as a batch of the partition. No response is sent before the batch is durable.
+
+mod batches;
+mod clock;
+mod coordinator;
+mod error;
+mod load;
+mod machine;
+mod snapshot;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ouzel_broker_core::Topic;
+use ouzel_broker_core::coordination::{MonotonicMs, partition_for};
+use ouzel_protocol::{MetadataVersion, Offset, PartitionIndex, ShardIndex};
+use ouzel_runtime::sync::{Notify, Semaphore};
+use ouzel_runtime::{Mailbox, Shard};
+
+use crate::limits;
+use crate::partition_requests::PartitionRef;
+use crate::shard::calls::{Call, CallLink, Callee};
+use crate::shard::hold::Hold;
+use crate::shard::state::ShardState;
+use coordinator::Coordinator;
+
+pub(crate) use clock::{clock, now};
+pub(crate) use coordinator::CoordinatorRef;
+pub use error::CoordinatorError;
+pub(crate) use machine::{EffectsOf, StateMachine};
+pub(crate) use snapshot::remove_strays as remove_stray_snapshots;
+
+/// Returns the partition whose coordinator has a key, such as the id of a group.
+pub fn partition_of(topic: &Topic, key: &str) -> PartitionRef {
+    let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
+    PartitionRef { topic_id: topic.topic_id, partition: partition_for(key, count) }
+}
+
+/// The coordinators of one kind on one shard.
+pub(crate) struct Coordinators<M: StateMachine> {
+    pub(crate) state: Rc<ShardState>,
+    pub(crate) shared: M::Shared,
+    /// Size at which a batch of records accepts no further one.
+    batch_bytes_max: usize,
+    /// Links to the coordinators of each shard, by index.
+    links: Vec<CallLink<Self>>,
+    coordinators: RefCell<BTreeMap<PartitionIndex, Rc<Coordinator<M>>>>,
+    /// Time at which the clock checks the coordinators next.
+    wakes_at: Cell<MonotonicMs>,
+    /// Signals a deadline before `wakes_at`.
+    due_earlier: Notify,
+    /// Limits the coordinators that read their logs at the same time.
+    loading: Semaphore,
+    snapshots: snapshot::Snapshots,
+}
+
+impl<M: StateMachine> Coordinators<M> {
+    /// Creates a shard's coordinators, without loading any. `links` are the mailboxes of each shard's coordinators, by
+    /// index. The shard's log accepts batches of up to `log_batch_bytes_max`.
+    pub(crate) fn new(
+        state: &Rc<ShardState>,
+        shared: M::Shared,
+        log_batch_bytes_max: usize,
+        links: Vec<Mailbox<Call<Self>>>,
+    ) -> Rc<Self> {
+        let link = |mailbox| CallLink::new(mailbox, limits::COORDINATOR_CREDIT_COUNT);
+        Rc::new(Self {
+            state: Rc::clone(state),
+            shared,
+            batch_bytes_max: limits::COORDINATOR_BATCH_BYTES_MAX.min(log_batch_bytes_max / 2),
+            links: links.into_iter().map(link).collect(),
+            coordinators: RefCell::default(),
+            wakes_at: Cell::new(MonotonicMs::NEVER),
+            due_earlier: Notify::new(),
+            loading: Semaphore::new(limits::COORDINATOR_LOAD_COUNT_MAX),
+            snapshots: snapshot::Snapshots::default(),
+        })
+    }
+
+    /// Runs `work` with the coordinator of a key, on the shard that has it.
+    pub(crate) async fn at_coordinator<R, W, F>(
+        self: &Rc<Self>,
+        hold: Hold,
+        key: &str,
+        work: W,
+    ) -> Result<R, CoordinatorError>
+    where
+        R: Send + 'static,
+        W: FnOnce(CoordinatorRef<M>) -> F + Send + 'static,
+        F: Future<Output = R> + 'static,
+    {
+        let topic = self.topic().ok_or(CoordinatorError::NotHere)?;
+        let at = partition_of(&topic, key);
+        // librdkafka does not recover if it is sent away, and then finds the same coordinator again.
+        hold.until_elected(&self.state, at).await;
+        let shard = self.state.topics.route(at).map_err(|_| CoordinatorError::NotHere)?.shard;
+        let call = async move |host: Rc<Self>| Ok(work(CoordinatorRef::open(&host, hold, at).await?).await);
+        self.at_shard(shard, call).await?
+    }
+
+    /// Runs `work` on a shard.
+    pub(crate) async fn at_shard<R, W, F>(self: &Rc<Self>, shard: ShardIndex, work: W) -> Result<R, CoordinatorError>
+    where
+        R: Send + 'static,
+        W: FnOnce(Rc<Self>) -> F + Send + 'static,
+        F: Future<Output = R> + 'static,
+    {
+        if shard == self.state.index {
+            return Ok(work(Rc::clone(self)).await);
+        }
+        let link = self.links.get(usize::from(shard.0)).ok_or(CoordinatorError::NotHere)?;
+        link.call(self.state.topics.version(), work).await.map_err(|_| CoordinatorError::NotHere)
+    }
+
+    /// Returns the coordinators of this shard, in the order of their partitions. Waits for those that are still
+    /// loading, for [`limits::COORDINATOR_LOAD_WAIT_MS_MAX`] at most.
+    pub(crate) async fn serving(self: &Rc<Self>) -> Result<Vec<CoordinatorRef<M>>, CoordinatorError> {
+        let deadline = self.state.shard.now() + Duration::from_millis(limits::COORDINATOR_LOAD_WAIT_MS_MAX);
+        let mut serving = Vec::new();
+        for coordinator in self.load_all() {
+            serving.push(coordinator.loaded(deadline).await?);
+        }
+        Ok(serving)
+    }
+
+    /// Returns a coordinator for each partition that this shard owns, in order. New ones begin to read their logs.
+    pub(crate) fn load_all(self: &Rc<Self>) -> Vec<CoordinatorRef<M>> {
+        let Some(topic) = self.topic() else { return Vec::new() };
+        let partitions = topic.indexed().map(|(partition, _)| PartitionRef { topic_id: topic.topic_id, partition });
+        partitions.filter_map(|at| CoordinatorRef::begin(self, at).ok()).collect()
+    }
+
+    /// Returns the coordinators that exist on this shard, in the order of their partitions, loaded or not.
+    pub(crate) fn existing(self: &Rc<Self>) -> Vec<CoordinatorRef<M>> {
+        self.coordinators.borrow().values().map(|coordinator| CoordinatorRef::to(self, coordinator)).collect()
+    }
+
+    /// Returns the offset up to which a snapshot covers the log of a coordinator, 0 without a snapshot. The next load
+    /// reads the log from there on, so later tombstones must stay. `None` if the coordinator is not loaded here.
+    pub(crate) fn snapshot_offset(&self, index: PartitionIndex) -> Option<Offset> {
+        let coordinators = self.coordinators.borrow();
+        let coordinator = coordinators.get(&index).filter(|coordinator| coordinator.is_serving())?;
+        Some(Offset(coordinator.stored.snapshot_offset.get()))
+    }
+
+    /// Ends the requests that wait for other clients, because the broker stops.
+    pub(crate) fn stop(self: &Rc<Self>) {
+        self.existing().iter().for_each(CoordinatorRef::stop);
+    }
+
+    /// Gives the coordinators a newer image, in which the topics in `gone` are deleted. Drops the coordinators whose
+    /// partition was deleted or has moved.
+    pub(crate) fn metadata_changed(self: &Rc<Self>, gone: &[&Arc<Topic>]) {
+        let image = self.state.topics.image();
+        gone.iter().filter(|topic| topic.name == M::TOPIC).for_each(|topic| snapshot::topic_gone(&self.state, topic));
+        self.drop_outdated();
+        self.existing().iter().for_each(|coordinator| coordinator.metadata_changed(&image, gone));
+    }
+
+    /// Drops and loads coordinators as the leaders of their partitions change.
+    pub(crate) async fn follow_leaders(self: Rc<Self>) {
+        let topics = &self.state.topics;
+        loop {
+            let leaders = topics.leaders();
+            let version = topics.version();
+            self.drop_outdated();
+            self.load_all();
+            topics.until(|| !Arc::ptr_eq(&topics.leaders(), &leaders) || topics.version() > version).await;
+        }
+    }
+
+    fn drop_outdated(&self) {
+        let is_outdated = |_: &_, coordinator: &mut Rc<Coordinator<M>>| !coordinator.is_current(&self.state);
+        let outdated: Vec<_> = self.coordinators.borrow_mut().extract_if(.., is_outdated).collect();
+        outdated.iter().for_each(|(_, coordinator)| coordinator.give_up());
+    }
+
+    fn topic(&self) -> Option<Arc<Topic>> {
+        self.state.topics.image().topic_named(M::TOPIC).cloned()
+    }
+
+    /// Wakes the clock at this time, or earlier.
+    fn due_at(&self, at: MonotonicMs) {
+        if at < self.wakes_at.get() {
+            self.wakes_at.set(at);
+            self.due_earlier.notify_one();
+        }
+    }
+}
+
+impl<M: StateMachine> Callee for Coordinators<M> {
+    fn shard(&self) -> &Shard {
+        &self.state.shard
+    }
+
+    async fn reached(&self, version: MetadataVersion) {
+        self.state.topics.reached(version).await;
+    }
+}
+
+impl<M: StateMachine> fmt::Debug for Coordinators<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Coordinators").field(M::TOPIC, &self.coordinators.borrow().len()).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,51 @@
+//! Packs the records of a coordinator into batches, for its log and for its snapshots. Any core.
+
+use ouzel_broker_core::coordination::WallMs;
+use ouzel_protocol::kafka::EncodeError;
+use ouzel_protocol::records::{BatchBuilder, Dialect};
+use ouzel_protocol::{BatchError, Codec};
+
+use super::machine::StateMachine;
+use crate::limits;
+
+/// The reason why records cannot be written.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RecordError {
+    /// A record is larger than a batch may be.
+    #[error(transparent)]
+    Batch(#[from] BatchError),
+    /// A field is longer than its length prefix can express.
+    #[error(transparent)]
+    Field(#[from] EncodeError),
+}
+
+/// Encodes records as batches, in the same order, one at a time. A batch accepts no further record once it has
+/// `bytes_max`. Records repeat their ids, so all batches together can be far larger than the state.
+pub(super) fn encode<'a, M: StateMachine>(
+    records: impl Iterator<Item = &'a M::Record>,
+    now: WallMs,
+    bytes_max: usize,
+) -> impl Iterator<Item = Result<Vec<u8>, RecordError>> {
+    let mut records = records.peekable();
+    std::iter::from_fn(move || records.peek().is_some().then(|| next_batch::<M>(&mut records, now, bytes_max)))
+}
+
+fn next_batch<'a, M: StateMachine>(
+    records: impl Iterator<Item = &'a M::Record>,
+    now: WallMs,
+    bytes_max: usize,
+) -> Result<Vec<u8>, RecordError> {
+    let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
+    let mut key = Vec::new();
+    let mut value = Vec::new();
+    for record in records.take(limits::COORDINATOR_BATCH_RECORD_COUNT_MAX) {
+        key.clear();
+        value.clear();
+        let has_value = M::encode(record, &mut key, &mut value)?;
+        builder.push(now.0, Some(&key), has_value.then_some(&value), &[]);
+        if builder.bytes_estimate() >= bytes_max {
+            break;
+        }
+    }
+    Ok(builder.build()?)
+}

@@ -1,0 +1,73 @@
+//! The contract between a kind of coordinator and the shard that runs it.
+
+use std::sync::Arc;
+
+use ouzel_broker_core::coordination::{Effects, MonotonicMs, Now, Waiter};
+use ouzel_broker_core::{MetadataImage, StateKind, Topic};
+use ouzel_protocol::kafka::EncodeError;
+
+use crate::state_memory::{Charge, StateMemory};
+
+/// The effects of one kind of coordinator.
+pub(crate) type EffectsOf<M> = Effects<<M as StateMachine>::Record, <M as StateMachine>::Response>;
+
+/// The state of one partition of an internal topic. Its records must suffice to rebuild it.
+pub(crate) trait StateMachine: Sized + 'static {
+    /// The name of the compacted topic that has the records.
+    const TOPIC: &str;
+    /// The things that the state consists of, in the plural, for the log.
+    const SUBJECT: &str;
+
+    type Record;
+    type Response;
+    /// The part that all coordinators of this kind on a shard have in common, such as the settings of the node.
+    type Shared;
+    /// The position of a snapshot. The default is the start.
+    type SnapshotCursor: Default;
+
+    /// Creates the state of an empty log.
+    fn empty(shared: &Self::Shared, image: &MetadataImage) -> Self;
+
+    /// Appends the bytes of a record to `key` and `value`. Returns false for a tombstone, which has no value.
+    fn encode(record: &Self::Record, key: &mut Vec<u8>, value: &mut Vec<u8>) -> Result<bool, EncodeError>;
+
+    /// Applies a record of a snapshot or of the log, before the start. Returns whether the record had a meaning.
+    fn replay(&mut self, key: &[u8], value: Option<&[u8]>) -> bool;
+
+    /// Ends the replay. All deadlines count from `now`.
+    fn start(&mut self, now: Now) -> EffectsOf<Self>;
+
+    /// Returns about `count_max` further records of a snapshot; `None` after the last ones. Events may come between two
+    /// slices. All slices, followed by the log since before the first one, must rebuild the state.
+    fn next_slice(&self, cursor: &mut Self::SnapshotCursor, count_max: usize) -> Option<Vec<Self::Record>>;
+
+    /// Returns the time at which [`Self::tick`] has work.
+    fn next_deadline(&self) -> MonotonicMs;
+
+    /// Handles the deadlines that have passed.
+    fn tick(&mut self, now: Now) -> EffectsOf<Self>;
+
+    /// Notes that the log accepts no appends, so that requests are refused. Clients must not expire for that reason.
+    fn postpone(&mut self);
+
+    /// Returns the requests that wait for other clients, and not only for the log.
+    fn parked(&self) -> impl Iterator<Item = Waiter>;
+
+    /// Takes over newer metadata, with the settings of the cluster.
+    fn follow(&mut self, shared: &Self::Shared, image: Arc<MetadataImage>);
+
+    /// Returns whether the state has anything to forget if a topic is deleted.
+    fn refers_to_topics(&self) -> bool;
+
+    /// Forgets a topic that was deleted.
+    fn forget_topic(&mut self, topic: &Topic);
+
+    /// Forgets the topics that the metadata lacks. The caller has made sure that the metadata is current.
+    fn forget_unknown_topics(&mut self);
+
+    /// Limits the growth of the next event to the memory that the node has left.
+    fn limit_growth(&mut self, memory: &StateMemory);
+
+    /// Charges the memory of the state after an event. Returns the kind of state whose growth the event was refused.
+    fn charge(&self, charge: &mut Charge) -> Option<StateKind>;
+}

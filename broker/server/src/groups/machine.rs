@@ -1,0 +1,107 @@
+//! Connects the state machine of `ouzel_groups` to the shard that runs it. Decides nothing.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use ouzel_broker_core::coordination::{MonotonicMs, Now, Waiter};
+use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
+use ouzel_broker_core::{MetadataImage, StateKind, Topic};
+use ouzel_groups::{GroupConfig, GroupCoordinator, GroupRecord, HeartbeatPace, Response, SnapshotCursor};
+use ouzel_protocol::kafka::{EncodeError, StoredGroupRecord};
+
+use super::records;
+use crate::cluster_values;
+use crate::coordinators::{EffectsOf, StateMachine};
+use crate::state_memory::{Charge, StateMemory};
+
+/// The part that all groups of a shard have in common.
+pub(crate) struct SharedByGroups {
+    /// The settings of this node. Those of the cluster replace some of them.
+    node_config: GroupConfig,
+    pub(super) pace: RefCell<HeartbeatPace>,
+}
+
+impl SharedByGroups {
+    pub(crate) fn new(node_config: GroupConfig) -> Self {
+        Self { node_config, pace: RefCell::default() }
+    }
+}
+
+impl StateMachine for GroupCoordinator {
+    const TOPIC: &str = OFFSETS_TOPIC;
+    const SUBJECT: &str = "groups";
+
+    type Record = GroupRecord;
+    type Response = Response;
+    type Shared = SharedByGroups;
+    type SnapshotCursor = SnapshotCursor;
+
+    fn empty(shared: &SharedByGroups, image: &MetadataImage) -> Self {
+        Self::new(cluster_values::of_groups(image, shared.node_config))
+    }
+
+    fn encode(record: &GroupRecord, key: &mut Vec<u8>, value: &mut Vec<u8>) -> Result<bool, EncodeError> {
+        let stored = records::stored(record);
+        stored.encode_key(key)?;
+        stored.encode_value(value)
+    }
+
+    fn replay(&mut self, key: &[u8], value: Option<&[u8]>) -> bool {
+        let warn = |error: &dyn std::error::Error| tracing::warn!(%error, "a record of a group was skipped");
+        let stored = StoredGroupRecord::decode(key, value).inspect_err(|error| warn(error)).ok().flatten();
+        stored
+            .and_then(records::meaning)
+            .is_some_and(|record| self.apply(record).inspect_err(|error| warn(error)).is_ok())
+    }
+
+    fn start(&mut self, now: Now) -> EffectsOf<Self> {
+        GroupCoordinator::start(self, now)
+    }
+
+    fn next_slice(&self, cursor: &mut SnapshotCursor, count_max: usize) -> Option<Vec<GroupRecord>> {
+        (!cursor.is_done()).then(|| self.snapshot_slice(cursor, count_max))
+    }
+
+    fn next_deadline(&self) -> MonotonicMs {
+        GroupCoordinator::next_deadline(self)
+    }
+
+    fn tick(&mut self, now: Now) -> EffectsOf<Self> {
+        GroupCoordinator::tick(self, now)
+    }
+
+    fn postpone(&mut self) {
+        self.turned_away();
+    }
+
+    fn parked(&self) -> impl Iterator<Item = Waiter> {
+        GroupCoordinator::parked(self)
+    }
+
+    fn follow(&mut self, shared: &SharedByGroups, image: Arc<MetadataImage>) {
+        let config = cluster_values::of_groups(&image, shared.node_config);
+        self.set_topics(image);
+        self.set_config(config);
+    }
+
+    fn refers_to_topics(&self) -> bool {
+        self.offset_count() > 0
+    }
+
+    fn forget_topic(&mut self, topic: &Topic) {
+        self.drop_topic(&topic.name, Some(topic.topic_id));
+    }
+
+    fn forget_unknown_topics(&mut self) {
+        self.drop_unknown_topics();
+    }
+
+    fn limit_growth(&mut self, memory: &StateMemory) {
+        self.set_room(memory.room());
+    }
+
+    fn charge(&self, charge: &mut Charge) -> Option<StateKind> {
+        charge.set(self.footprint());
+        self.room().refused()
+    }
+}
