@@ -23,6 +23,7 @@ use crate::core::full_disk::space_watch;
 use crate::error::StorageError;
 use crate::format::producers::ProducerSnapshot;
 use crate::lifecycle::Stage;
+use crate::log_offsets::LogOffsets;
 use crate::metrics::{PartitionSegments, PartitionTraffic, StoreMeasures, StoreStats};
 use crate::read::epochs;
 use crate::read::fetch;
@@ -186,13 +187,14 @@ impl Store {
         Ok(self.0.partitions.find(id)?.borrow().end_offset)
     }
 
-    /// Returns the offset after the last durable record. Readers never see beyond it, at either durability level (rule
-    /// J10). A replicated record is durable once a majority has it.
+    /// Returns the bounds of a partition for its readers.
     ///
     /// # Errors
     /// [`StorageError::UnknownPartition`].
-    pub fn durable_end(&self, id: PartitionId) -> Result<Offset, StorageError> {
-        Ok(self.0.partitions.find(id)?.borrow().high_watermark())
+    pub fn offsets(&self, id: PartitionId) -> Result<LogOffsets, StorageError> {
+        let handle = self.0.partitions.find(id)?;
+        let partition = handle.borrow();
+        Ok(LogOffsets { log_start: partition.log_start, high_watermark: partition.high_watermark() })
     }
 
     /// Returns the log start: the offset of the first record that the partition keeps.

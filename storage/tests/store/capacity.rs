@@ -143,7 +143,7 @@ async fn move_log_starts(shard: Shard, sizes: Sizes, seed: u64, moved: MovedLogS
         let mut moves = Vec::new();
         for id in (0..sizes.partitions).map(PartitionId) {
             let start = store.log_start(id).expect("open");
-            let end = store.durable_end(id).expect("open");
+            let end = store.offsets(id).expect("open").high_watermark;
             if start < end && rng.random_bool(0.7) {
                 let to = Offset(rng.random_range(start.0 + 1..=end.0));
                 let store = store.clone();
@@ -240,7 +240,7 @@ fn removed_segments_do_not_reappear() {
                     for _ in 0..30 {
                         append(&store, 0, 8_000).await.await.expect("durable");
                     }
-                    let end = store.durable_end(PartitionId(0)).expect("open");
+                    let end = store.offsets(PartitionId(0)).expect("open").high_watermark;
                     store.advance_log_start(PartitionId(0), end).await.expect("moved");
                 }
             }

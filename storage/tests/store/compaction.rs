@@ -173,7 +173,7 @@ impl Node {
     /// Reads from `from` to the end, as a consumer does.
     async fn read(&self, store: &Store, from: Offset) -> Vec<StoredRecord> {
         let mut at = from;
-        let end = store.durable_end(PARTITION).expect("open");
+        let end = store.offsets(PARTITION).expect("open").high_watermark;
         let mut found = Vec::new();
         while at < end {
             let bytes = store.fetch(PARTITION, at, self.draw(1..50_000), true).await.expect("readable").concat();
@@ -382,7 +382,7 @@ async fn read_sound(shard: Shard, world: Rc<World>) -> (Vec<StoredRecord>, usize
     let node = Node::new(&shard, PathBuf::from("/data"), &world);
     let store = node.start().await;
     let mut at = Offset(0);
-    let end = store.durable_end(PARTITION).expect("open");
+    let end = store.offsets(PARTITION).expect("open").high_watermark;
     let mut found = Vec::new();
     let mut refusals = 0;
     while at < end {

@@ -118,7 +118,7 @@ async fn probe(shard: &Shard, world: &World, open: &OpenPartition) -> Result<(),
     let level = appended.ack.await.map_err(|error| format!("acknowledgement: {error}"))?;
     // At level `written`, readers see the batch after its producer gets the response.
     open.store.wait_durable(open.partition, base).await;
-    let visible = open.store.durable_end(open.partition).map_err(|error| error.to_string())?;
+    let visible = open.store.offsets(open.partition).map_err(|error| error.to_string())?.high_watermark;
     world.ledger.borrow_mut().acked(open.partition, base, id, level, visible);
     Ok(())
 }

@@ -153,7 +153,7 @@ pub(crate) async fn read_all(node: &Node) -> Result<(), String> {
         if open.gone.get() {
             continue;
         }
-        let visible = open.store.durable_end(open.partition).unwrap_or(Offset::ZERO);
+        let visible = open.store.offsets(open.partition).map_or(Offset::ZERO, |own| own.high_watermark);
         let from = open.store.log_start(open.partition).unwrap_or(Offset::ZERO);
         let expected = node.world.ledger.borrow_mut().expect(open.partition, from, visible);
         // The planned failure may hit this read. It hits no second one, so the read is repeated once.

@@ -440,7 +440,7 @@ impl OpenPartition {
 
     /// Returns the end of the readable records; zero if the partition is gone.
     fn visible(&self) -> Offset {
-        self.store.durable_end(self.partition).unwrap_or(Offset::ZERO)
+        self.store.offsets(self.partition).map_or(Offset::ZERO, |own| own.high_watermark)
     }
 }
 

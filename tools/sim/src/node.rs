@@ -236,7 +236,7 @@ impl Node {
     async fn read_back(&self, open: &OpenPartition) -> Result<(), String> {
         let id = open.partition;
         let store = &open.store;
-        let visible = store.durable_end(id);
+        let visible = store.offsets(id).map(|own| own.high_watermark);
         let end = store.end_offset(id);
         let (Ok(visible), Ok(end)) = (visible, end) else { return Err(format!("partition {id} is not open")) };
         if visible != end {
@@ -252,7 +252,7 @@ impl Node {
     pub(crate) async fn read_visible(&self, open: &OpenPartition) -> Result<VisibleLog, String> {
         let id = open.partition;
         let store = &open.store;
-        let positions = || Ok::<_, StorageError>((store.log_start(id)?, store.durable_end(id)?));
+        let positions = || store.offsets(id).map(|own| (own.log_start, own.high_watermark));
         let (log_start, end) = positions().map_err(|error| format!("read back: {error}"))?;
         let mut seen = Vec::new();
         let mut producers = ProducerState::default();

@@ -5,8 +5,8 @@ use ouzel_broker_core::Partition;
 use ouzel_protocol::batch::{batches, check_batch};
 use ouzel_protocol::records::{DecodeLimits, DecodedBatch};
 use ouzel_protocol::{BatchError, BatchHeader, ErrorCode, Offset, PartitionId, SetId};
-use ouzel_storage::StorageError;
 use ouzel_storage::format::FormatError;
+use ouzel_storage::{LogOffsets, StorageError};
 
 use super::machine::StateMachine;
 use super::snapshot::{self, SnapshotError, SnapshotReader};
@@ -59,8 +59,7 @@ pub(super) async fn from_disk<M: StateMachine>(
     shared: &M::Shared,
 ) -> Result<LoadedState<M>, LoadError> {
     let Partition { partition_id, set, .. } = state.topics.owned(at).map_err(LoadError::NotHere)?;
-    let start = state.store.log_start(partition_id)?;
-    let end = state.store.durable_end(partition_id)?;
+    let LogOffsets { log_start: start, high_watermark: end } = state.store.offsets(partition_id)?;
     let empty = || LoadedState::new(M::empty(shared, &state.topics.image()));
     let (mut loaded, from) = match from_snapshot(state, partition_id, (start, end), empty()).await {
         Ok(Some(from_snapshot)) => from_snapshot,

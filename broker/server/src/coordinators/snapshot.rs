@@ -114,7 +114,7 @@ async fn take<M: StateMachine>(at: &CoordinatorRef<M>) -> Result<u64, SnapshotEr
     let state = at.state();
     let partition_id = owned(at)?;
     let included_bytes = at.stored().tail_bytes.get();
-    let offset = state.store.durable_end(partition_id).map_err(|_| SnapshotError::Gone)?;
+    let offset = state.store.offsets(partition_id).map_err(|_| SnapshotError::Gone)?.high_watermark;
     let mut writer = SnapshotWriter::create(&state.shard.fs(), state.store.data_dir(), partition_id).await?;
     let taken = async {
         write_state(at, &mut writer).await?;

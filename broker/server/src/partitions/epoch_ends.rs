@@ -9,7 +9,7 @@ use std::collections::btree_map::Entry;
 
 use ouzel_protocol::batch::BatchHeader;
 use ouzel_protocol::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, TopicId};
-use ouzel_storage::StorageError;
+use ouzel_storage::{LogOffsets, StorageError};
 
 use crate::error_map;
 use crate::partition_requests::{EpochEnd, PartitionRef};
@@ -37,14 +37,14 @@ async fn end(state: &ShardState, hold: Hold, at: PartitionRef, epoch: LeaderEpoc
     let id = partition.partition_id;
     let current = partition.leader_epoch;
     let code = |error: StorageError| error_map::of_storage(&error);
-    let log_end = state.store.durable_end(id).map_err(code)?;
+    let LogOffsets { log_start, high_watermark: log_end } = state.store.offsets(id).map_err(code)?;
     let end = if epoch > current {
         // An epoch with this number has not begun.
         None
     } else if epoch == current {
         Some((epoch, log_end))
     } else {
-        let mut search = Search::new(epoch, state.store.log_start(id).map_err(code)?, log_end);
+        let mut search = Search::new(epoch, log_start, log_end);
         while let Some(offset) = search.next() {
             match state.store.header_at(id, offset).await {
                 Ok(Some(header)) => search.saw(offset, &header),

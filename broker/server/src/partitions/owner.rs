@@ -325,9 +325,9 @@ pub(crate) async fn offset_in(
     let id = partition.partition_id;
     let store = &state.store;
     let code = |error: StorageError| error_map::of_storage(&error);
-    let high_watermark = store.durable_end(id).map_err(code)?;
+    let offsets = store.offsets(id).map_err(code)?;
     let found = match spec {
-        OffsetSpec::Earliest => Ok(Some((store.log_start(id).map_err(code)?, -1))),
+        OffsetSpec::Earliest => Ok(Some((offsets.log_start, -1))),
         OffsetSpec::Latest => Ok(None),
         OffsetSpec::MaxTimestamp => store.newest_record(id).await,
         OffsetSpec::Timestamp(timestamp) => store.offset_for_timestamp(id, timestamp).await,
@@ -338,7 +338,7 @@ pub(crate) async fn offset_in(
         }
         code(error)
     })?;
-    Ok(found.unwrap_or((high_watermark, -1)))
+    Ok(found.unwrap_or((offsets.high_watermark, -1)))
 }
 
 /// Raises the log start of partitions durably, to an offset or to the high watermark. Returns the new log starts.
@@ -374,7 +374,7 @@ async fn delete_records_of(
     let partition = hold.confirmed(state, at).await?;
     let id = partition.partition_id;
     let code = |error: StorageError| error_map::of_storage(&error);
-    let high_watermark = state.store.durable_end(id).map_err(code)?;
+    let high_watermark = state.store.offsets(id).map_err(code)?.high_watermark;
     let to = to.unwrap_or(high_watermark);
     if to > high_watermark {
         return Err(ErrorCode::OffsetOutOfRange);
@@ -393,9 +393,10 @@ pub(crate) fn status(state: &ShardState, partitions: &[PartitionRef]) -> Vec<Par
     let (state_word, _) = status::log_state(&state.store.stats());
     let of_partition = |at: &PartitionRef| {
         let id = state.topics.image().partition(at.topic_id, at.partition)?.partition_id;
+        let offsets = state.store.offsets(id).ok()?;
         Some(PartitionStatus {
-            log_start: state.store.log_start(id).ok()?,
-            end_offset: state.store.durable_end(id).ok()?,
+            log_start: offsets.log_start,
+            end_offset: offsets.high_watermark,
             bytes: state.store.stored_bytes(id).ok()?,
             segments: state.store.segments(id).ok()?,
             state: state_word,

@@ -10,7 +10,7 @@ use ouzel_broker_core::Partition;
 use ouzel_protocol::batch::{BATCH_HEADER_BYTES, parse_header};
 use ouzel_protocol::{BatchHeader, ErrorCode, Offset, PartitionId};
 use ouzel_runtime::{Instant, SharedSlice};
-use ouzel_storage::StorageError;
+use ouzel_storage::{LogOffsets, StorageError};
 
 use crate::cluster::repair::others::{FailedRead, read_instead};
 use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
@@ -105,10 +105,8 @@ fn outcome_without_records(
     bytes_max: usize,
     at_least_one: bool,
 ) -> Result<(Option<PartitionId>, ReadOutcome), ErrorCode> {
-    let store = &state.store;
-    let code = |error: StorageError| error_map::of_storage(&error);
-    let high_watermark = store.durable_end(id).map_err(code)?;
-    let log_start = store.log_start(id).map_err(code)?;
+    let LogOffsets { log_start, high_watermark } =
+        state.store.offsets(id).map_err(|error| error_map::of_storage(&error))?;
     let mut outcome = ReadOutcome { high_watermark, log_start, ..ReadOutcome::refused(ErrorCode::None) };
     if request.offset == high_watermark || (bytes_max == 0 && !at_least_one) {
         let is_out_of_range = request.offset < log_start || request.offset > high_watermark;
@@ -193,7 +191,7 @@ async fn read_one(
 async fn led(state: &ShardState, hold: Hold, request: &ReadRequest) -> Result<Partition, ErrorCode> {
     let partition = hold.leased(state, request.at).await?;
     // A successor may have this offset, and the refusal would make the consumer reset its position (rule G22).
-    if state.store.durable_end(partition.partition_id).is_ok_and(|end| request.offset > end) {
+    if state.store.offsets(partition.partition_id).is_ok_and(|own| request.offset > own.high_watermark) {
         return hold.confirmed(state, request.at).await;
     }
     Ok(partition)

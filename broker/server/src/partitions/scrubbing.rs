@@ -27,7 +27,7 @@ pub(crate) async fn scrubber(state: Rc<ShardState>) {
             image.topics().flat_map(|topic| &topic.partitions).filter(|partition| state.topics.stores(partition));
         let partitions: Vec<PartitionId> = ours.map(|partition| partition.partition_id).collect();
         drop(image);
-        let offsets = |id| Some(state.store.log_start(id).ok()?..state.store.durable_end(id).ok()?);
+        let offsets = |id| Some(state.store.offsets(id).ok()?.visible());
         for (id, offsets) in round(&partitions, offsets, || state.shard.random() as u64) {
             if scrub(&state, id, offsets).await {
                 return;

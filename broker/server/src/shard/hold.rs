@@ -66,7 +66,7 @@ impl Hold {
 
     /// Waits until a follower's copy has reached `offset`. Otherwise only the leader can say whether the offset exists.
     pub(crate) async fn caught_up(self, state: &ShardState, id: PartitionId, offset: Offset) -> Result<(), ErrorCode> {
-        let has_offset = || state.store.durable_end(id).is_ok_and(|end| offset <= end);
+        let has_offset = || state.store.offsets(id).is_ok_and(|own| offset <= own.high_watermark);
         if !has_offset() {
             let reached = state.store.wait_durable(id, Offset(offset.0.saturating_sub(1)));
             let _ = timeout_at(&state.shard, self.begun + FOLLOWER_HOLD_MAX, reached).await;

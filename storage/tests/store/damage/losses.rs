@@ -129,7 +129,9 @@ impl Node {
             }
             let trimmed = self.store(TRIMMED);
             match rng.random_range(0..12) {
-                0 => drop(trimmed.advance_log_start(TRIMMED, trimmed.durable_end(TRIMMED).expect("open")).await),
+                0 => drop(
+                    trimmed.advance_log_start(TRIMMED, trimmed.offsets(TRIMMED).expect("open").high_watermark).await,
+                ),
                 1 => drop(self.store(COMPACTED).compact(COMPACTED, COMPACTION).await.expect("compacted")),
                 _ => {}
             }
@@ -157,7 +159,7 @@ impl Node {
             let producers = ProducerSnapshot::decode(&producers.encode()).expect("a checkpoint can hold the producers");
             let start = store.log_start(id).expect("open");
             let mut log = Log { start, end: start, batches: Vec::new(), producers };
-            while log.end < store.durable_end(id).expect("open") {
+            while log.end < store.offsets(id).expect("open").high_watermark {
                 let bytes = store.read(store.plan_read(id, log.end, 1, true).expect("in range")).await;
                 let bytes = bytes.expect("readable").concat();
                 let (header, stored) = batches(&bytes).next().expect("a batch below the end").expect("a header");
@@ -165,7 +167,7 @@ impl Node {
                 log.end = header.end_offset();
                 log.batches.push((header, stored.to_vec()));
             }
-            assert_eq!(log.end, store.durable_end(id).expect("open"));
+            assert_eq!(log.end, store.offsets(id).expect("open").high_watermark);
             let newest = store.newest_record(id).await.expect("searched");
             assert!(newest.is_some() || log.batches.iter().all(|(batch, _)| batch.is_placeholder()), "partition {id}");
             logs.insert(id, log);

@@ -241,7 +241,7 @@ pub(crate) async fn read_all(store: &Store) -> Result<Outcome, StorageError> {
     let mut outcome = Outcome { partitions: BTreeMap::new(), cut: Vec::new(), mended: Vec::new(), refused: Vec::new() };
     for id in live().into_keys() {
         let log_start = store.log_start(id)?;
-        let end = store.durable_end(id)?;
+        let end = store.offsets(id)?.high_watermark;
         let mut producers = store.producers(id)?;
         producers.producers.iter_mut().for_each(|(_, producer)| producer.last_used_ms = 0);
         let mut bytes = Vec::new();

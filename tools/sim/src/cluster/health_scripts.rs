@@ -60,7 +60,9 @@ fn a_node_with_a_new_disk_is_neither_ready_nor_well_before_it_has_the_records() 
         for shard in nodes.of(STRUCK).shards() {
             let ledger = ledger.borrow();
             let id = shard.image().partition(ledger.topic_id, ledger.partition).expect("a topic stays").partition_id;
-            assert!(shard.store().durable_end(id).expect("the partition is open").0 >= ledger.floor.end.max(1));
+            assert!(
+                shard.store().offsets(id).expect("the partition is open").high_watermark.0 >= ledger.floor.end.max(1)
+            );
         }
         await_well(cluster);
     });

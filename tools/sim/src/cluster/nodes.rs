@@ -282,7 +282,8 @@ impl Cluster {
 }
 
 fn range(store: &Store, id: PartitionId) -> (u64, u64) {
-    (store.log_start(id).expect("the partition is open").0, store.durable_end(id).expect("the partition is open").0)
+    let offsets = store.offsets(id).expect("the partition is open");
+    (offsets.log_start.0, offsets.high_watermark.0)
 }
 
 /// Returns the offsets of the batches that a replica recognises if a producer sends them again.

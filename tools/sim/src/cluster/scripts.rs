@@ -69,7 +69,8 @@ fn a_follower_skips_the_entries_whose_batches_it_has_copied() {
             // The follower's requests take so long that further batches are committed meanwhile.
             cluster.world.slow_down(cluster.machines[follower], 40_000);
             cluster.start(follower);
-            let has_records = |shard: &SimulatedShard| shard.store().durable_end(id).is_ok_and(|end| end.0 > 0);
+            let has_records =
+                |shard: &SimulatedShard| shard.store().offsets(id).is_ok_and(|own| own.high_watermark.0 > 0);
             let has_copied = |cluster: &Cluster| cluster.nodes.of(follower).shards().iter().any(has_records);
             cluster.expect(|cluster| (!has_copied(cluster)).then(|| "the follower copies nothing".to_owned()));
             cluster.world.heal_links();

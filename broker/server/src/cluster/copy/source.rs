@@ -11,7 +11,7 @@ use ouzel_protocol::peer::{
 };
 use ouzel_protocol::{ErrorCode, MetadataVersion, NodeId, Offset, PartitionId, batches};
 use ouzel_runtime::timeout_at;
-use ouzel_storage::{StorageError, Store};
+use ouzel_storage::{LogOffsets, StorageError, Store};
 
 use crate::cluster::member::Member;
 use crate::error_map;
@@ -138,8 +138,7 @@ async fn read(
 ) -> Result<(), StorageError> {
     let id = extent.partition;
     let mut next = extent.from;
-    let end = store.durable_end(extent.partition)?;
-    let log_start = store.log_start(id)?;
+    let LogOffsets { log_start, high_watermark: end } = store.offsets(id)?;
     // The asker fills gaps, so it gets only offsets that this replica can prove (rule G19).
     let proven = store.read_proven(id, next.max(log_start)..end, bytes_max, at_least_one).await?;
     let bytes = proven.batches;

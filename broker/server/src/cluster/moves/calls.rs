@@ -18,7 +18,7 @@ use ouzel_protocol::peer::{
 };
 use ouzel_protocol::{ErrorCode, FeatureLevel, LeaderEpoch, MetadataVersion, NodeId, Offset, PartitionId, SetId};
 use ouzel_runtime::timeout_at;
-use ouzel_storage::{StorageError, Store};
+use ouzel_storage::Store;
 
 use crate::cluster::copy::pull::raise_log_starts;
 use crate::cluster::copy::source::await_metadata;
@@ -240,7 +240,7 @@ async fn arrive(state: &ShardState, seal: MetadataVersion, extents: &[Extent]) -
     let keeps_copies = |id| image.begun_move(id).is_some_and(|moving| matches!(moving.cause, Cause::Cores { .. }));
     let damaged = store.damaged_ranges();
     let is_whole = |&Extent { partition, end, .. }: &Extent| {
-        store.durable_end(partition).is_ok_and(|own| own == end)
+        store.offsets(partition).is_ok_and(|own| own.high_watermark == end)
             && (keeps_copies(partition) || !damaged.iter().any(|damage| damage.partition == partition))
     };
     sealed(state, seal, ids())?;
@@ -262,14 +262,8 @@ fn sealed(
 }
 
 fn extent(store: &Store, partition: PartitionId) -> Option<Extent> {
-    let read = || {
-        Ok::<_, StorageError>(Extent {
-            partition,
-            from: store.log_start(partition)?,
-            end: store.durable_end(partition)?,
-        })
-    };
-    read().ok()
+    let offsets = store.offsets(partition).ok()?;
+    Some(Extent { partition, from: offsets.log_start, end: offsets.high_watermark })
 }
 
 fn stopped() -> (ErrorCode, String) {

@@ -57,7 +57,7 @@ pub(crate) async fn read_instead(
     let FailedRead { id, set, from, bytes_max, at_least_one } = read;
     let is_of_disk = error.is_damage() || matches!(error, StorageError::Io { .. });
     let Some(set) = set.filter(|_| is_of_disk) else { return Err(error) };
-    let extent = Extent { partition: id, from, end: state.store.durable_end(id)? };
+    let extent = Extent { partition: id, from, end: state.store.offsets(id)?.high_watermark };
     // Boxed, so that the futures of ordinary reads stay small.
     match Box::pin(ask(state, set, RepairRequest { bytes_max, extent }, READ_WAIT)).await {
         Found::Proven(proven) if proven.batches.len() > bytes_max && !at_least_one => Ok(Vec::new()),
@@ -119,7 +119,7 @@ async fn call(link: &Link, request: RepairRequest) -> Option<RepairResponse> {
 pub(crate) async fn handle(state: &ShardState, request: &[u8]) -> Result<PeerResponse, DecodeError> {
     let RepairRequest { bytes_max, extent: Extent { partition: id, from, end } } = RepairRequest::decode(request)?;
     let read = async {
-        if from >= state.store.durable_end(id)? {
+        if from >= state.store.offsets(id)?.high_watermark {
             return Ok(RepairResponse::Lacking { end });
         }
         // A replica must not depend on slow clients, so it reads without a loan if the wait takes too long.

@@ -47,7 +47,9 @@ fn a_new_disk_that_copies_from_two_sources_in_turn_misses_no_tombstone() {
             let id = partition(cluster, ledger).partition_id;
             cluster.world.replace_disk(cluster.machines[follower]);
             cluster.start(follower);
-            let copied = |cluster: &Cluster| cluster.nodes.of(follower).shards().first()?.store().durable_end(id).ok();
+            let copied = |cluster: &Cluster| {
+                cluster.nodes.of(follower).shards().first()?.store().offsets(id).map(|own| own.high_watermark).ok()
+            };
             let end = Some(ledger.borrow().floor.end);
             cluster
                 .expect(|cluster| (copied(cluster).map(|at| at.0) < end).then(|| "the value is not copied".to_owned()));

@@ -112,7 +112,7 @@ impl Stage {
     /// Runs until a node has all acknowledged records of a partition.
     pub(super) fn until_copied(&mut self, actor: &Actor, node: usize) {
         let end = actor.ledger.borrow().floor.end;
-        let has_all = |store: Store| store.durable_end(actor.id).is_ok_and(|own| own.0 >= end);
+        let has_all = |store: Store| store.offsets(actor.id).is_ok_and(|own| own.high_watermark.0 >= end);
         self.until("the copy", |nodes| has_all(shard(nodes, node, SLOT).store()));
     }
 
