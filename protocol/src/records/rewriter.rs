@@ -1,4 +1,4 @@
-//! The rewriting of a stored batch with only some of its records, for compaction.
+//! The rewriting of a stored batch in Kafka's dialect: with some of its records for compaction, or with all.
 //!
 //! Owns the layout of the new batch. Never decides which records stay. The new batch always has Kafka's dialect, since
 //! [`BatchBuilder`](super::BatchBuilder) writes native batches only without gaps between offsets. Any core.

@@ -6,8 +6,8 @@
 //! without records. Only if there are no records at all, the last placeholder batch moves the client on.
 
 use bytes::Bytes;
-use ouzel_protocol::batch::{BATCH_HEADER_BYTES, Magic, parse_header, patched_prefix};
-use ouzel_protocol::records::{BatchBuilder, DecodeLimits, DecodedBatch, Dialect};
+use ouzel_protocol::batch::{BATCH_HEADER_BYTES, Magic, parse_header};
+use ouzel_protocol::records::{BatchRewriter, DecodeLimits, DecodedBatch};
 use ouzel_protocol::{BatchError, BatchHeader};
 use ouzel_runtime::Shard;
 
@@ -94,7 +94,7 @@ pub(super) async fn for_kafka(shard: &Shard, pieces: Vec<Bytes>) -> Result<Vec<B
         } else if header.magic == Magic::Kafka2 {
             out.push(batch);
         } else {
-            out.push(converted(&header, &batch)?.into());
+            out.extend(converted(&header, &batch)?.map(Bytes::from));
             shard.yield_now().await;
         }
         walk.advance(header.total_bytes());
@@ -102,18 +102,46 @@ pub(super) async fn for_kafka(shard: &Shard, pieces: Vec<Bytes>) -> Result<Vec<B
     Ok(if out.is_empty() { last_placeholder.into_iter().collect() } else { out })
 }
 
-fn converted(header: &BatchHeader, batch: &[u8]) -> Result<Vec<u8>, BatchError> {
+/// Rewrites a native batch. Consumers need its producer and its attributes to skip aborted records, and to tell the
+/// kind of its timestamps.
+fn converted(header: &BatchHeader, batch: &[u8]) -> Result<Option<Vec<u8>>, BatchError> {
     let decoded = DecodedBatch::decode(batch, &DecodeLimits::default())?;
-    let codec = header.codec().map_err(BatchError::Codec)?;
-    let mut builder = BatchBuilder::new(Dialect::Kafka2, codec, None);
+    let mut rewriter = BatchRewriter::new(header, None)?;
     for record in decoded.records() {
-        builder.push_record(&record?);
+        rewriter.push(&record?);
     }
-    let mut bytes = builder.build()?;
-    let built = parse_header(&bytes)?;
-    let prefix = patched_prefix(&built, header.base_offset, header.leader_epoch);
-    if let Some(slot) = bytes.get_mut(..prefix.len()) {
-        slot.copy_from_slice(&prefix);
+    rewriter.build()
+}
+
+#[cfg(test)]
+mod tests {
+    use ouzel_protocol::batch::{attributes, batch_crc, check_batch};
+    use ouzel_protocol::records::{BatchBuilder, Dialect};
+    use ouzel_protocol::{Codec, LeaderEpoch, Offset};
+
+    use super::*;
+
+    /// Returns a batch as the log has it.
+    fn stored(dialect: Dialect, flags: u16) -> (BatchHeader, Vec<u8>) {
+        let mut builder = BatchBuilder::new(dialect, Codec::None, None);
+        builder.set_producer(7, 2, 40);
+        (0..3).for_each(|_| builder.push(1_000, Some(b"key"), Some(b"value"), &[("name", None)]));
+        let mut batch = builder.build().expect("it is small");
+        let mut header = parse_header(&batch).expect("it is a batch");
+        header.base_offset = Offset(100);
+        header.leader_epoch = LeaderEpoch(5);
+        header.attributes |= flags;
+        batch[..BATCH_HEADER_BYTES].copy_from_slice(&header.to_bytes());
+        header.crc = batch_crc(&batch);
+        batch[..BATCH_HEADER_BYTES].copy_from_slice(&header.to_bytes());
+        (check_batch(&batch).expect("it is whole"), batch)
     }
-    Ok(bytes)
+
+    #[test]
+    fn a_converted_batch_equals_that_of_a_kafka_producer() {
+        for flags in [0, attributes::LOG_APPEND_TIME, attributes::TRANSACTIONAL] {
+            let (header, native) = stored(Dialect::Native, flags);
+            assert_eq!(converted(&header, &native), Ok(Some(stored(Dialect::Kafka2, flags).1)), "{flags:#x}");
+        }
+    }
 }
