@@ -66,9 +66,9 @@ class Client:
         producer.flush(WITHIN_S)
         return outcomes
 
-    def produce(self, topic, records):
+    def produce(self, topic, records, **settings):
         """Produces records. Returns the errors."""
-        return [outcome for outcome in self.send(topic, records) if isinstance(outcome, str)]
+        return [outcome for outcome in self.send(topic, records, **settings) if isinstance(outcome, str)]
 
     def consumer(self, group="suites", **settings):
         return confluent_kafka.Consumer({**self.settings, "group.id": group, "enable.auto.commit": False, "enable.partition.eof": True,

@@ -58,7 +58,8 @@ class Cluster:
             partition, key, value = number % len(self.records), b"key %d" % (number % 100), f"{self.name} {number}".encode()
             self.records[partition].append((key, value))
             sent.append({"partition": partition, "key": key, "value": value})
-        return self.kafka.produce(TOPIC, sent)
+        # Kafka refuses the first batch if a new partition has no leader yet. Later ones must not overtake it.
+        return self.kafka.produce(TOPIC, sent, **{"max.in.flight": 1})
 
     def copy(self, target):
         """Returns the records of each partition in the copy on the other cluster."""
