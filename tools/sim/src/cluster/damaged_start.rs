@@ -117,6 +117,7 @@ impl Edit {
     async fn make(&self, fs: &Fs) -> io::Result<()> {
         let path = self.path();
         match self {
+            Self::Write(.., bytes) if bytes.is_empty() => {}
             Self::Write(_, position, bytes) => {
                 let mut buf = AlignedBuf::zeroed(bytes.len());
                 buf.copy_from_slice(bytes);
