@@ -413,8 +413,10 @@ async fn the_offsets_of_a_topic_that_is_deleted_while_their_group_has_no_coordin
         nodes.create(topic, 1, &[]);
         in_time(admin.reset_offsets("g", &[OffsetReset { at: at(topic), from: None, to: Offset(0) }])).await;
     }
-    let found = nodes.kafka(0).ask(3, &FindCoordinatorRequest { key: "g", ..Default::default() });
-    let coordinator = found.decode::<FindCoordinatorResponse<'_>>().node_id as usize;
+    let coordinator = until("node 0 knows the coordinator", || {
+        let found = nodes.kafka(0).ask(3, &FindCoordinatorRequest { key: "g", ..Default::default() });
+        usize::try_from(found.decode::<FindCoordinatorResponse<'_>>().node_id).ok()
+    });
     nodes.stop(coordinator);
     in_time(connect(&nodes, (coordinator + 1) % 3).await.admin().delete_topic("deleted")).await;
     nodes.start(coordinator);
