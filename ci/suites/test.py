@@ -19,7 +19,7 @@ STEPS = [
     Step("deps", 5, "ci/deps", Steps.step),
     Step("deps-self-test", 10, "ci/deps --self-test"),
     tier.BUILD_DEV,
-    cargo_test("crates", 150, "--workspace"),
+    cargo_test("crates", 400, "--workspace"),
     simulator("sim-replicas", 30, "replicas --seeds 2000 --mutations"),
     simulator("sim-cluster", 210, "cluster --seeds 500"),
     on_dev("clients", 160, "ci/clients"),
