@@ -30,6 +30,7 @@ pub enum BenchCommand {
     #[command(after_help = "Examples:\n  ouzel bench produce --embedded --seconds 5\n  \
                             ouzel bench produce --embedded --durability disk --partitions 1024 --seconds 5 --json\n  \
                             ouzel bench produce --embedded --shards 1 --wraps 2 --broker-cpu 0 --cpu 1\n  \
+                            ouzel bench produce --embedded --transaction-records 1 --seconds 5\n  \
                             ouzel bench produce --rate 100000 --seconds 30")]
     Produce(ProduceArgs),
     /// Read a topic from its start, measure each fetch
@@ -266,6 +267,14 @@ pub struct ProduceArgs {
     // `all` is the only value that is no number.
     #[arg(long, default_value = "all", value_parser = acks().map(|name| name.parse::<i8>().unwrap_or(-1)))]
     pub(crate) acks: i8,
+    /// Commit transactions of this many records, one after another, and measure the time from begin to commit
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(conflicts_with_all = ["rate", "batches_per_request", "skew", "wraps", "acks", "connections", "in_flight"])]
+    pub(crate) transaction_records: Option<u64>,
+    /// Producers that commit transactions at the same time
+    #[arg(long, value_name = "N", default_value_t = 1, requires = "transaction_records")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=4096))]
+    pub(crate) transactional_producers: u32,
 }
 
 /// `ouzel bench consume`.

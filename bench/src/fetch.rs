@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use ouzel_protocol::native::{Api, FetchPartition, FetchRequest, FetchResponse, request_frame};
-use ouzel_protocol::{CorrelationId, ErrorCode, Offset, PartitionIndex, TopicId};
+use ouzel_protocol::{CorrelationId, ErrorCode, IsolationLevel, Offset, PartitionIndex, TopicId};
 
 use crate::load::{Run, Worker};
 use crate::wire::{FrameWriter, Wire, check_whole};
@@ -120,8 +120,13 @@ async fn request(
     if partitions.is_empty() {
         return Ok(false);
     }
-    let request =
-        FetchRequest { max_wait_ms: settings.wait_ms_max, min_bytes: 1, max_bytes: settings.bytes_max, partitions };
+    let request = FetchRequest {
+        max_wait_ms: settings.wait_ms_max,
+        min_bytes: 1,
+        max_bytes: settings.bytes_max,
+        partitions,
+        isolation: IsolationLevel::ReadUncommitted,
+    };
     let frame = request_frame(Api::Fetch, CorrelationId(index as u64), |out| request.encode(out));
     writer.send(vec![Bytes::from(frame)]).await?;
     Ok(true)

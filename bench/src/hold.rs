@@ -12,7 +12,7 @@ use ouzel_protocol::native::{
     Api, FRAME_HEADER_BYTES, FetchPartition, FetchRequest, ProducePartition, ProduceRequest, ProduceResponse,
     request_frame,
 };
-use ouzel_protocol::{BatchBuilder, Codec, CorrelationId, Dialect, ErrorCode, Offset, OffsetSpec};
+use ouzel_protocol::{BatchBuilder, Codec, CorrelationId, Dialect, ErrorCode, IsolationLevel, Offset, OffsetSpec};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -159,6 +159,7 @@ fn opening_bytes(args: &HoldArgs, topic: &Topic, end_offset: Offset) -> Result<V
             min_bytes: 1,
             max_bytes: u32::MAX,
             partitions,
+            isolation: IsolationLevel::ReadUncommitted,
         };
         request_frame(Api::Fetch, CorrelationId(correlation), |out| request.encode(out))
     };

@@ -29,5 +29,6 @@ mod stamped;
 mod templates;
 mod timer;
 mod topic;
+mod transactions;
 pub mod verify;
 mod wire;

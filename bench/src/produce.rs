@@ -13,9 +13,13 @@ use crate::report::Report;
 use crate::session::{ReportHead, Session, block_on, connect_workers, report, run_workers};
 use crate::skew::Skew;
 use crate::templates::{self, Templates};
+use crate::transactions;
 
 /// Runs the benchmark on this thread. Refused batches are in the report.
 pub fn run(args: &ProduceArgs, progress: &Arc<Progress>) -> Result<Report> {
+    if let Some(records) = args.transaction_records {
+        return block_on(transactions::run(args, records, progress));
+    }
     let load = &args.load;
     let batches_per_request = args.batches_per_request as usize;
     let wraps = args.wraps.map(|measured| WrapLimits {

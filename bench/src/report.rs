@@ -77,6 +77,10 @@ pub struct Report {
     pub storage: Option<StorageWork>,
     /// Batches in one produce request.
     pub batches_per_request: usize,
+    /// Records in one transaction. Null without transactions.
+    pub transaction_records: Option<u64>,
+    /// Committed transactions a second. Null without transactions.
+    pub transactions_per_s: Option<f64>,
     /// Share of one core that the generator used during the measurement.
     pub generator_cpu_share: f64,
     /// Whether the generator itself was the bottleneck. Compare such runs only by `broker_cpu_s_per_gb`.
@@ -109,6 +113,10 @@ impl Report {
             ("p99.9".to_string(), human_us(self.p999_us)),
             ("max".to_string(), human_us(self.max_us)),
         ];
+        if let (Some(rate), Some(records)) = (self.transactions_per_s, self.transaction_records) {
+            let rate = grouped(rate.round() as u64);
+            rows.push(("transactions/s".to_string(), format!("{rate}, each of {}", counted(records, "record"))));
+        }
         if let (Some(p50), Some(p99)) = (self.ack_p50_us, self.ack_p99_us) {
             rows.push(("ack p50, p99".to_string(), format!("{}, {}", human_us(p50), human_us(p99))));
         }

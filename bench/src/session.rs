@@ -27,6 +27,8 @@ pub(crate) struct Session {
     pub(crate) topic: Topic,
     /// The process id of the broker, if it is known.
     pub(crate) broker_pid: Option<u32>,
+    /// The addresses of a broker that is not embedded.
+    bootstrap: String,
     status: Option<Http>,
     security: ClientSecurity,
 }
@@ -47,7 +49,13 @@ impl Session {
         let topic = Topic::open(&admin, args).await?;
         let admin_port = embedded.as_ref().map_or_else(|| args.admin(), |own| own.admin().map(str::to_owned));
         let status = admin_port.map(|address| Http::new(&address).with_security(&security));
-        Ok(Session { embedded, admin, topic, broker_pid, status, security })
+        Ok(Session { embedded, admin, topic, broker_pid, bootstrap, status, security })
+    }
+
+    /// Returns a new client, with connections of its own.
+    pub(crate) async fn connect_client(&self) -> Result<Client> {
+        let bootstrap = self.embedded.as_ref().map_or(self.bootstrap.as_str(), Embedded::bootstrap);
+        Ok(Client::connect(bootstrap, client_config(&self.security)).await?)
     }
 
     /// Plans the connections of a load; see [`Topic::workers`].
@@ -190,6 +198,8 @@ pub(crate) fn report(
         broker_device_bytes: cost.as_ref().and_then(|cost| cost.broker_device_bytes),
         storage: cost.and_then(|cost| cost.storage),
         batches_per_request: 1,
+        transaction_records: None,
+        transactions_per_s: None,
         generator_cpu_share: rounded(share, 3),
         client_bound: is_client_bound(share),
         cancelled: progress.is_cancelled(),

@@ -7,16 +7,16 @@ import re
 
 # The largest circle that each crate may have, in files. Numbers may only go down.
 LARGEST = {"bench": 2, "broker/admin": 1, "broker/core": 2, "broker/groups": 3, "broker/server": 5,
-           "client": 4, "protocol": 5, "runtime": 2, "security": 1, "storage": 2}
+           "broker/transactions": 1, "client": 4, "protocol": 5, "runtime": 2, "security": 1, "storage": 2}
 # The folders of a crate, from the lowest to the highest. A folder imports only from the folders before it. `*` stands
 # for the files outside of folders. Without it, such files lie between the folders, and only circles limit them.
 LAYERS = {
     "broker/server": ["security", "*", "peers", "replication", "shard", "health", "cluster", "connection", "partitions", "coordinators",
-                      "groups", "kafka", "native", "handle", "node"],
+                      "groups", "transactions", "kafka", "native", "handle", "node"],
     "protocol": ["codec", "records", "kafka", "native", "peer"],
     "runtime": ["sync", "tail", "ring", "executor", "socket", "host", "sim"],
     "storage": ["format", "*", "metadata_log", "state", "space", "segment", "journal", "core", "read", "write", "cleanup",
-                "recovery", "store", "replicated", "repair", "handover"],
+                "recovery", "store", "transactions", "replicated", "repair", "handover"],
 }
 
 COMMENTS_AND_STRINGS = re.compile(r'//[^\n]*|/\*.*?\*/|"(?:[^"\\]|\\.)*"|r#".*?"#', re.DOTALL)

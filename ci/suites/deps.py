@@ -20,7 +20,9 @@ ALLOWED = {
     "ouzel-storage": "ouzel-runtime ouzel-protocol",
     "ouzel-broker-core": "ouzel-protocol",
     "ouzel-groups": "ouzel-protocol ouzel-broker-core",
-    "ouzel-broker": "ouzel-protocol ouzel-security ouzel-runtime ouzel-storage ouzel-broker-core ouzel-groups",
+    "ouzel-transactions": "ouzel-protocol ouzel-broker-core",
+    "ouzel-broker": "ouzel-protocol ouzel-security ouzel-runtime ouzel-storage ouzel-broker-core ouzel-groups "
+                    "ouzel-transactions",
     "ouzel-admin": "ouzel-protocol ouzel-security ouzel-runtime ouzel-broker-core ouzel-groups ouzel-broker "
                    "ouzel-client",
     "ouzel-client": "ouzel-protocol ouzel-security",
@@ -28,7 +30,8 @@ ALLOWED = {
     "ouzel": "ouzel-protocol ouzel-security ouzel-runtime ouzel-storage ouzel-broker-core ouzel-groups ouzel-broker "
              "ouzel-admin ouzel-client ouzel-bench",
     "ouzel-sim": "ouzel-broker ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol",
-    "ouzel-fuzz": "ouzel-broker ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol ouzel-security",
+    "ouzel-fuzz": "ouzel-broker ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol ouzel-security "
+                  "ouzel-transactions",
     "ouzel-vdisk": "",
 }
 # Further edges for tests and examples. The broker is tested through the real client and admin server.

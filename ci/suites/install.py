@@ -91,15 +91,15 @@ class Installed:
                           f"-Daether.connector.connectTimeout={REACH_S_MAX * 1000}"])
         return jars
 
-    def compiled(self, name, source, *kind, services=()):
+    def compiled(self, name, source, *kind, services=(), parts=()):
         """Returns the class path of a Java program that uses the jars of this kind. `services` are pairs of an
-        interface and its class.
+        interface and its class. `parts` are further source files.
         """
         jars = self.jars(*kind)
         need("javac")
-        with self.fresh(name, jars, contents(source), repr(services)) as missing:
+        with self.fresh(name, jars, *map(contents, (source, *parts)), repr(services)) as missing:
             if missing:
-                self.run(["javac", "-nowarn", "-cp", os.path.join(jars, "*"), "-d", self.path(name), source])
+                self.run(["javac", "-nowarn", "-cp", os.path.join(jars, "*"), "-d", self.path(name), source, *parts])
                 os.makedirs(self.path(name, "META-INF", "services"))
                 for interface, implementation in services:
                     with open(self.path(name, "META-INF", "services", interface), "w") as file:
@@ -108,7 +108,7 @@ class Installed:
 
     def java(self):
         """Returns the class path of JavaClient."""
-        return self.compiled("java-client", os.path.join(HOSTS, "JavaClient.java"))
+        return self.compiled("java-client", os.path.join(HOSTS, "JavaClient.java"), parts=[os.path.join(HOSTS, "JavaTransactions.java")])
 
     @once
     def node(self):
@@ -124,15 +124,15 @@ class Installed:
         return self.path("node", "node_modules")
 
     @once
-    def go(self):
-        """Returns the path of the program that uses kafka-go. go.mod and go.sum pin its versions."""
+    def go(self, name="go"):
+        """Returns the path of the Go program in this directory of the hosts. go.mod and go.sum pin its versions."""
         need("go")
-        source = os.path.join(HOSTS, "go")
-        with self.fresh("go", *(contents(os.path.join(source, name)) for name in ("go.mod", "go.sum", "main.go", "login.go"))) as missing:
+        source = os.path.join(HOSTS, name)
+        with self.fresh(name, *(contents(os.path.join(source, file)) for file in sorted(os.listdir(source)))) as missing:
             if missing:
-                self.run(["go", "build", "-mod=readonly", "-o", self.path("go", "client"), "."], cwd=source,
+                self.run(["go", "build", "-mod=readonly", "-o", self.path(name, "client"), "."], cwd=source,
                          env={**os.environ, "GOTOOLCHAIN": "local", "GOFLAGS": ""})
-        return self.path("go", "client")
+        return self.path(name, "client")
 
     @contextlib.contextmanager
     def fresh(self, kind, *pins):

@@ -24,6 +24,9 @@ ONCE = [
     on_release("groups-all", 400, "ci/groups --all"),
     on_release("groups-on-cluster", 200, "ci/groups --nodes 3"),
     on_release("groups-kill-on-cluster", 200, "ci/groups --kill --nodes 3"),
+    on_release("transactions-long", 200, "ci/transactions --long"),
+    on_release("transactions-growth", 400, "ci/transactions --growth 1000000"),
+    on_release("nemesis-transactions", 720, "ci/nemesis --transactions --minutes 10"),
     # These runs check the expectations of the suites.
     on_dev("kafka-clients", 200, "ci/clients --broker kafka"),
     on_dev("kafka-groups", 200, "ci/groups --broker kafka"),

@@ -14,6 +14,8 @@ NO_LEADER_HERE = (5, 6)
 # COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE and NOT_COORDINATOR.
 NO_COORDINATOR_HERE = (14, 15, 16)
 WITHIN_MS = 60_000
+# Attributes of a batch.
+TRANSACTIONAL, CONTROL = 0x10, 0x20
 
 # The table of CRC-32C for one byte at a time.
 CRC = []
@@ -46,14 +48,27 @@ def array(elements):
     return struct.pack(">i", len(elements)) + b"".join(elements)
 
 
-def batch(*values, timestamp=0, producer=(-1, -1, -1)):
-    """Returns a batch with these values. `producer` is (id, epoch, sequence). docs/formats/batches.md has the layout."""
+def sized(data):
+    """Returns a key or a value of a record, with its length."""
+    return varint(-1) if data is None else varint(len(data)) + data
+
+
+def batch(*values, timestamp=0, producer=(-1, -1, -1), attributes=0):
+    """Returns a batch with these values, or pairs of key and value. `producer` is (id, epoch, sequence).
+    docs/formats/batches.md has the layout.
+    """
     records = b""
     for index, value in enumerate(values):
-        record = b"\0\0" + varint(index) + varint(-1) + varint(len(value)) + value + b"\0"
+        key, value = value if isinstance(value, tuple) else (None, value)
+        record = b"\0\0" + varint(index) + sized(key) + sized(value) + b"\0"
         records += varint(len(record)) + record
-    covered = struct.pack(">hiqqqhii", 0, len(values) - 1, timestamp, timestamp, *producer, len(values)) + records
-    return struct.pack(">qiibI", 0, 9 + len(covered), -1, 2, crc32c(covered)) + covered
+    return with_header(records, len(values), timestamp, producer, attributes)
+
+
+def with_header(records, count, timestamp, producer, attributes, magic=2):
+    """Returns a batch of encoded records."""
+    covered = struct.pack(">hiqqqhii", attributes, count - 1, timestamp, timestamp, *producer, count) + records
+    return struct.pack(">qiibI", 0, 9 + len(covered), -1, magic, crc32c(covered)) + covered
 
 
 def batches(records):
@@ -107,6 +122,18 @@ class Reader:
 
     def text(self):
         return self.bytes(self.take("h")).decode()
+
+    def varint(self):
+        value = shift = 0
+        while (byte := self.take("B")) & 0x80:
+            value, shift = value | (byte & 0x7F) << shift, shift + 7
+        value |= byte << shift
+        return value >> 1 ^ -(value & 1)
+
+    def sized(self):
+        """Reads a key or a value of a record."""
+        count = self.varint()
+        return None if count < 0 else self.bytes(count)
 
     def elements(self):
         """Returns the indices of the elements of an array."""

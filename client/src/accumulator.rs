@@ -14,13 +14,12 @@ use ouzel_protocol::limits::BATCH_BYTES_MAX;
 use ouzel_protocol::{BatchBuilder, PartitionIndex};
 
 pub(crate) use batch::{Batch, Dispatch, InFlightBatch};
-pub(crate) use identity::Identity;
 use identity::{Identities, SequenceCounter};
 
 use crate::address::Address;
 use crate::backoff::Backoff;
 use crate::config::{Acks, ProducerConfig};
-use crate::delivery::{BatchAck, Completion, Delivery};
+use crate::delivery::{Completion, Delivery};
 use crate::error::ClientError;
 use crate::metadata::{MetadataImage, Topic, TopicState};
 use crate::partitioner::PartitionerState;
@@ -111,6 +110,8 @@ pub(crate) struct Accumulator {
     batches: usize,
     freed_bytes: usize,
     first_error: Option<ClientError>,
+    /// The reason why the present transaction cannot commit. No further batch of that transaction is sent.
+    transaction_error: Option<ClientError>,
     status: ProducerStatus,
     closed: bool,
     identities: Identities,
@@ -143,6 +144,7 @@ impl Accumulator {
             batches: 0,
             freed_bytes: 0,
             first_error: None,
+            transaction_error: None,
             status: ProducerStatus::default(),
             closed: false,
             seed,
@@ -190,6 +192,9 @@ impl Accumulator {
     ) -> Result<PushOutcome, ClientError> {
         if self.closed {
             return Err(ClientError::Closed);
+        }
+        if let Some(error) = &self.transaction_error {
+            return Err(error.clone());
         }
         let Some(&topic) = self.by_name.get(record.topic) else {
             return Ok(PushOutcome::UnknownTopic);
@@ -286,6 +291,7 @@ impl Accumulator {
             records: u32::try_from(open.builder.len()).unwrap_or(u32::MAX),
             stamp: None,
             built_stamp: None,
+            is_transactional: self.identities.is_transactional,
             builder: open.builder,
             built: None,
             completion: open.completion,
@@ -392,11 +398,12 @@ impl Accumulator {
     }
 
     /// Returns the owner and the size of a ready queue's first batch, or `None` if the queue has nothing to send.
-    /// Batches whose delivery timeout has passed fail.
+    /// Batches whose delivery timeout has passed fail, and so do those of a failed transaction.
     fn head(&mut self, key: QueueKey, now: Instant) -> Option<(Option<Address>, usize)> {
-        while self.queue(key).closed.front().is_some_and(|batch| batch.deadline <= now) {
+        let has_failed = self.transaction_error.is_some();
+        while self.queue(key).closed.front().is_some_and(|batch| has_failed || batch.deadline <= now) {
             let batch = self.queue(key).closed.pop_front().expect("looked at above");
-            let error = self.delivery_timeout(key, &batch);
+            let error = self.transaction_error.clone().unwrap_or_else(|| self.delivery_timeout(key, &batch));
             self.give_up(key, batch, error);
         }
         let topic = &mut self.topics[key.topic];
@@ -457,28 +464,6 @@ impl Accumulator {
             partition: key.partition,
             after: self.config.delivery_timeout,
             last: last.map_or_else(|| "it was never sent".to_owned(), ClientError::to_string),
-        }
-    }
-
-    fn settle(&mut self, batch: Batch, result: Result<BatchAck, ClientError>) {
-        let records = u64::from(batch.records);
-        match &result {
-            Ok(_) => {
-                self.status.acknowledged += records;
-                self.status.obstacle = None;
-            }
-            Err(error) => {
-                self.status.failed += records;
-                self.first_error.get_or_insert_with(|| error.clone());
-            }
-        }
-        self.batches -= 1;
-        self.freed_bytes += batch.reserved_bytes;
-        batch.completion.complete(result);
-        if self.spare.len() < SPARE_BUILDERS {
-            let mut builder = batch.builder;
-            builder.clear();
-            self.spare.push(builder);
         }
     }
 

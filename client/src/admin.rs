@@ -16,7 +16,9 @@ use ouzel_protocol::native::{
     Api, DescribeTopicRequest, DescribeTopicResponse, Health, HealthRequest, MetadataRequest, MetadataResponse,
     TopicHealth,
 };
-use ouzel_protocol::{ErrorCode, NodeId, Offset, OffsetSpec, PartitionIndex, TopicId, check_topic_name};
+use ouzel_protocol::{
+    ErrorCode, IsolationLevel, NodeId, Offset, OffsetSpec, PartitionIndex, TopicId, check_topic_name,
+};
 
 use crate::cluster::Cluster;
 use crate::config::StartAt;
@@ -278,7 +280,20 @@ impl Admin {
         topic: &str,
         partitions: &[(PartitionIndex, OffsetSpec)],
     ) -> Result<Vec<Offset>, ClientError> {
-        self.cluster.list_offsets(topic, partitions).await
+        self.cluster.list_offsets(topic, partitions, IsolationLevel::ReadUncommitted).await
+    }
+
+    /// Returns offsets like [`list_offsets`](Self::list_offsets), as a consumer of committed records sees them: a
+    /// partition ends at its last stable offset, where its first open transaction begins.
+    ///
+    /// # Errors
+    /// As for [`list_offsets`](Self::list_offsets).
+    pub async fn stable_offsets(
+        &self,
+        topic: &str,
+        partitions: &[(PartitionIndex, OffsetSpec)],
+    ) -> Result<Vec<Offset>, ClientError> {
+        self.cluster.list_offsets(topic, partitions, IsolationLevel::ReadCommitted).await
     }
 
     /// Returns the number of partitions of a topic.

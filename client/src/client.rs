@@ -11,6 +11,7 @@ use crate::error::ClientError;
 use crate::group_config::GroupConsumerConfig;
 use crate::group_consumer::GroupConsumer;
 use crate::producer::Producer;
+use crate::transaction::{CommitError, PreparedTransaction, TransactionalProducer, check_transactional_id};
 
 /// A connected client. Clones share connections and metadata.
 #[derive(Clone)]
@@ -45,6 +46,32 @@ impl Client {
         Ok(Producer::start(Arc::clone(&self.cluster), config))
     }
 
+    /// Creates a producer that writes in transactions. Fences the producer that had the transactional id `id` before,
+    /// and aborts its open transaction. Give each instance of a program an id that stays the same after a restart.
+    ///
+    /// # Errors
+    /// If a setting is invalid, no ACL allows the id, or its coordinator did not respond within the operation timeout.
+    pub async fn transactional_producer(
+        &self,
+        id: &str,
+        config: ProducerConfig,
+    ) -> Result<TransactionalProducer, ClientError> {
+        check_transactional_id(id)?;
+        config.check_transactional()?;
+        TransactionalProducer::start(Arc::clone(&self.cluster), id, config).await
+    }
+
+    /// Commits a transaction that any process has [prepared](crate::Transaction::prepare). The call may be repeated
+    /// until the next transaction or producer of that transactional id begins. So after a restart, call it before
+    /// [`transactional_producer`](Self::transactional_producer). If the future is dropped, the transaction may or may
+    /// not be committed.
+    ///
+    /// # Errors
+    /// See [`CommitError`].
+    pub async fn commit_prepared(&self, prepared: &PreparedTransaction) -> Result<(), CommitError> {
+        prepared.commit(&self.cluster).await
+    }
+
     /// Creates a consumer without assigned partitions.
     ///
     /// # Errors
@@ -63,7 +90,7 @@ impl Client {
         Ok(GroupConsumer::start(Arc::clone(&self.cluster), config))
     }
 
-    /// Returns the interface to administer topics, groups, users, ACLs and quotas.
+    /// Returns the interface to administer topics, groups, transactions, users, ACLs and quotas.
     #[must_use]
     pub fn admin(&self) -> Admin {
         Admin::new(Arc::clone(&self.cluster))

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ouzel_protocol::kafka::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic};
-use ouzel_protocol::{ErrorCode, Offset, OffsetSpec, PartitionIndex, check_topic_name};
+use ouzel_protocol::{ErrorCode, IsolationLevel, Offset, OffsetSpec, PartitionIndex, check_topic_name};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -32,8 +32,8 @@ pub(crate) struct Cluster {
     refreshing: tokio::sync::Mutex<Option<String>>,
     /// Signals that a connection has ended. With `acks` 0, that is the only sign of a new leader.
     doubted: Arc<tokio::sync::Notify>,
-    /// The coordinators that were looked up, by group.
-    pub(crate) coordinators: Mutex<HashMap<String, Address>>,
+    /// The coordinators that were looked up, by the type of the key and the group or transactional id.
+    pub(crate) coordinators: Mutex<HashMap<(i8, String), Address>>,
 }
 
 /// The connection to one address, or its failures.
@@ -137,6 +137,20 @@ impl Cluster {
         self.unless_outdated(Duration::ZERO, self.connection(address), |image| !image.is_live(address)).await
     }
 
+    /// Returns a connection to each node that runs.
+    pub(crate) async fn connections_to_all_nodes(&self) -> Result<Vec<Connection>, ClientError> {
+        let image = self.refresh(self.image().generation).await?;
+        if !image.has_several_nodes() {
+            return Ok(vec![self.any_connection().await?]);
+        }
+        let nodes: Vec<_> = image.live_nodes().collect();
+        let mut connections = Vec::new();
+        for (_, address) in nodes {
+            connections.push(self.connection_to_node(address).await?);
+        }
+        Ok(connections)
+    }
+
     /// Drops connections to addresses that no longer belong to the cluster.
     fn drop_strangers(&self, image: &MetadataImage) {
         let known = image.addresses();
@@ -207,11 +221,12 @@ impl Cluster {
         &self,
         name: &str,
         wanted: &[(PartitionIndex, OffsetSpec)],
+        isolation: IsolationLevel,
     ) -> Result<Vec<Offset>, ClientError> {
         let mut retries = self.retries();
         let mut topic = self.topic(name).await?;
         loop {
-            match self.offsets_or_ends(&topic, wanted).await {
+            match self.offsets_or_ends(&topic, wanted, isolation).await {
                 Ok(offsets) => return Ok(offsets),
                 Err(error) => retries.pause(error).await?,
             }
@@ -224,11 +239,12 @@ impl Cluster {
         &self,
         topic: &Topic,
         wanted: &[(PartitionIndex, OffsetSpec)],
+        isolation: IsolationLevel,
     ) -> Result<Vec<Offset>, ClientError> {
-        let found = self.ask_for_offsets(topic, wanted).await?;
+        let found = self.ask_for_offsets(topic, wanted, isolation).await?;
         let without = wanted.iter().zip(&found).filter(|(_, offset)| offset.is_none());
         let without: Vec<_> = without.map(|((partition, _), _)| (*partition, OffsetSpec::Latest)).collect();
-        let mut ends = self.ask_for_offsets(topic, &without).await?.into_iter().flatten();
+        let mut ends = self.ask_for_offsets(topic, &without, isolation).await?.into_iter().flatten();
         Ok(found.into_iter().filter_map(|offset| offset.or_else(|| ends.next())).collect())
     }
 
@@ -237,6 +253,7 @@ impl Cluster {
         &self,
         topic: &Topic,
         wanted: &[(PartitionIndex, OffsetSpec)],
+        isolation: IsolationLevel,
     ) -> Result<Vec<Option<Offset>>, ClientError> {
         let mut offsets = vec![None; wanted.len()];
         for (owner, indices) in by_owner(topic, wanted)? {
@@ -247,7 +264,12 @@ impl Cluster {
                 ..ListOffsetsPartition::default()
             });
             let of_topic = ListOffsetsTopic { name: &topic.name, partitions: partitions.collect() };
-            let request = ListOffsetsRequest { replica_id: -1, topics: [of_topic].into(), ..Default::default() };
+            let request = ListOffsetsRequest {
+                replica_id: -1,
+                isolation_level: isolation.to_kafka(),
+                topics: [of_topic].into(),
+                ..Default::default()
+            };
             let response = self.ask_at(&connection, version::LIST_OFFSETS, &request).await?;
             let found = response.only(&response.decode::<ListOffsetsResponse<'_>>()?.topics)?.partitions;
             if found.len() != indices.len() {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ouzel_protocol::limits::BATCH_BYTES_MAX;
-use ouzel_protocol::{Codec, Dialect, Offset, PartitionIndex};
+use ouzel_protocol::{Codec, Dialect, IsolationLevel, Offset, PartitionIndex};
 
 use crate::backoff::Backoff;
 use crate::error::ClientError;
@@ -127,6 +127,9 @@ pub struct ProducerConfig {
     pub idempotence: bool,
     /// Chooses the partition of each record that names none. By key as in Kafka's Java client, sticky without a key.
     pub partitioner: Partitioner,
+    /// Time from the first write of a transaction until its coordinator aborts it. The broker's
+    /// `transaction.max.timeout.ms` is the limit. Only a transactional producer uses it. 60 s.
+    pub transaction_timeout: Duration,
 }
 
 impl Default for ProducerConfig {
@@ -144,6 +147,7 @@ impl Default for ProducerConfig {
             delivery_timeout: Duration::from_secs(120),
             idempotence: true,
             partitioner: Partitioner::default(),
+            transaction_timeout: Duration::from_secs(60),
         }
     }
 }
@@ -163,6 +167,16 @@ impl ProducerConfig {
             return Err(invalid("delivery_timeout", "expected more than zero"));
         }
         Ok(())
+    }
+
+    pub(crate) fn check_transactional(&self) -> Result<(), ClientError> {
+        if self.acks != Acks::All || !self.idempotence {
+            return Err(invalid("acks and idempotence", "a transactional producer needs acks all and idempotence"));
+        }
+        if self.transaction_timeout < Duration::from_millis(1) {
+            return Err(invalid("transaction_timeout", "expected at least 1 ms"));
+        }
+        self.check()
     }
 }
 
@@ -216,6 +230,9 @@ pub struct ConsumerConfig {
     pub prefetch_bytes: usize,
     /// The policy for a position that is outside the log. Error.
     pub out_of_range: OutOfRange,
+    /// Whether records of open and of aborted transactions are hidden. If they are, a partition ends at its last stable
+    /// offset, where its first open transaction begins. Read committed.
+    pub isolation: IsolationLevel,
 }
 
 impl Default for ConsumerConfig {
@@ -227,6 +244,7 @@ impl Default for ConsumerConfig {
             partition_bytes_max: 1024 * 1024,
             prefetch_bytes: 32 * 1024 * 1024,
             out_of_range: OutOfRange::Error,
+            isolation: IsolationLevel::ReadCommitted,
         }
     }
 }
@@ -265,6 +283,8 @@ mod tests {
         assert!(ProducerConfig { batch_bytes: 0, ..default() }.check().is_err());
         assert!(ProducerConfig { buffer_bytes: 1, ..default() }.check().is_err());
         assert!(ProducerConfig { requests_in_flight: 0, ..default() }.check().is_err());
+        assert!(ProducerConfig { acks: Acks::One, ..default() }.check_transactional().is_err());
+        assert!(ProducerConfig { transaction_timeout: Duration::ZERO, ..default() }.check_transactional().is_err());
         assert!("2".parse::<Acks>().is_err());
     }
 }

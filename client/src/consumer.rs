@@ -19,6 +19,9 @@ use crate::metadata::Topic;
 /// Restarts of a broker, moves of a partition and lost connections only cause a wait. Every record from the start
 /// position on is returned once, in the order of its partition. While no broker can be reached, [`next`](Self::next)
 /// waits. Use a timeout to limit the wait.
+///
+/// The markers of transactions have offsets, but are never returned. See [`ConsumerConfig::isolation`] for the records
+/// of open and of aborted transactions.
 pub struct Consumer {
     pub(crate) shared: Arc<Shared>,
     /// Decoded records of one batch that were not returned yet.
@@ -156,7 +159,7 @@ impl Consumer {
             (spec, _) => {
                 let spec = spec.unwrap_or(OffsetSpec::Latest);
                 let wanted: Vec<_> = partitions.iter().map(|partition| (*partition, spec)).collect();
-                self.shared.cluster.list_offsets(topic, &wanted).await?
+                self.shared.list_offsets(topic, &wanted).await?
             }
         };
         self.move_to(topic, topic_id, partitions.iter().copied().zip(offsets));
@@ -291,7 +294,11 @@ impl Consumer {
         }
         let topic = &chunk.topic;
         let partition = chunk.partition;
-        let read = read_batch(&chunk.batch, chunk.from, topic, partition, &mut self.decoded);
+        let read = if chunk.batch.is_empty() {
+            Ok(())
+        } else {
+            read_batch(&chunk.batch, chunk.from, topic, partition, &mut self.decoded)
+        };
         if let Err(source) = read {
             let topic = topic.to_string();
             let error = ClientError::Corrupt { topic, partition, offset: chunk.from, source };
@@ -300,7 +307,7 @@ impl Consumer {
         }
         self.decoded_slot = Some((chunk.slot, chunk.end));
         if self.decoded.is_empty() {
-            // The batch is a control batch or a placeholder batch, or all its records are below the position.
+            // The batch is hidden or a placeholder batch, or all its records are below the position.
             self.positions[chunk.slot] = chunk.end;
         }
         self.cut_decoded(topic, partition);

@@ -39,6 +39,13 @@ pub(crate) mod version {
     pub(crate) const CREATE_TOPICS: i16 = 7;
     pub(crate) const DELETE_TOPICS: i16 = 6;
     pub(crate) const INIT_PRODUCER_ID: i16 = 4;
+    /// Raises the epoch, and returns the new one.
+    pub(crate) const END_TXN: i16 = 5;
+    /// Adds its group to the transaction, and names topics by id.
+    pub(crate) const TXN_OFFSET_COMMIT: i16 = 6;
+    pub(crate) const WRITE_TXN_MARKERS: i16 = 1;
+    pub(crate) const DESCRIBE_TRANSACTIONS: i16 = 0;
+    pub(crate) const LIST_TRANSACTIONS: i16 = 0;
     pub(crate) const CREATE_PARTITIONS: i16 = 3;
     pub(crate) const DELETE_GROUPS: i16 = 2;
     pub(crate) const INCREMENTAL_ALTER_CONFIGS: i16 = 1;
@@ -177,6 +184,11 @@ mod tests {
             (ApiKey::CreateTopics, version::CREATE_TOPICS),
             (ApiKey::DeleteTopics, version::DELETE_TOPICS),
             (ApiKey::InitProducerId, version::INIT_PRODUCER_ID),
+            (ApiKey::EndTxn, version::END_TXN),
+            (ApiKey::TxnOffsetCommit, version::TXN_OFFSET_COMMIT),
+            (ApiKey::WriteTxnMarkers, version::WRITE_TXN_MARKERS),
+            (ApiKey::DescribeTransactions, version::DESCRIBE_TRANSACTIONS),
+            (ApiKey::ListTransactions, version::LIST_TRANSACTIONS),
             (ApiKey::CreatePartitions, version::CREATE_PARTITIONS),
             (ApiKey::DeleteGroups, version::DELETE_GROUPS),
             (ApiKey::IncrementalAlterConfigs, version::INCREMENTAL_ALTER_CONFIGS),

@@ -49,6 +49,9 @@ pub enum ClientError {
     /// The broker refused a request about one group.
     #[error("{}", about("group", group, *code, message))]
     Group { group: String, code: ErrorCode, message: String },
+    /// The broker refused a request about one transactional id, or the state of its transaction forbids a call.
+    #[error("transactional id {id}: {}", refusal(*code, message))]
+    Transaction { id: String, code: ErrorCode, message: String },
     /// The broker refused one partition of a request.
     #[error("topic {topic} partition {partition}: {code}")]
     Partition { topic: String, partition: PartitionIndex, code: ErrorCode },
@@ -133,6 +136,7 @@ impl ClientError {
             ClientError::Refused { code, .. }
             | ClientError::Topic { code, .. }
             | ClientError::Group { code, .. }
+            | ClientError::Transaction { code, .. }
             | ClientError::Partition { code, .. } => code.is_retriable(),
             _ => false,
         }
@@ -141,12 +145,30 @@ impl ClientError {
     /// Returns whether TLS or the login has failed, or an ACL is missing. No such error is retriable.
     #[must_use]
     pub fn is_denied(&self) -> bool {
-        use ErrorCode::{ClusterAuthorizationFailed, GroupAuthorizationFailed, TopicAuthorizationFailed};
+        use ErrorCode::{
+            ClusterAuthorizationFailed, GroupAuthorizationFailed, TopicAuthorizationFailed,
+            TransactionalIdAuthorizationFailed,
+        };
         matches!(self, ClientError::Tls { .. } | ClientError::Login { .. })
             || matches!(
                 self.code(),
-                Some(TopicAuthorizationFailed | GroupAuthorizationFailed | ClusterAuthorizationFailed)
+                Some(
+                    TopicAuthorizationFailed
+                        | GroupAuthorizationFailed
+                        | ClusterAuthorizationFailed
+                        | TransactionalIdAuthorizationFailed
+                )
             )
+    }
+
+    /// Returns whether the coordinator has fenced a transactional producer, which can then never write again.
+    #[must_use]
+    pub fn is_fenced(&self) -> bool {
+        use ErrorCode::{InvalidProducerEpoch, InvalidProducerIdMapping, ProducerFenced};
+        matches!(
+            self,
+            ClientError::Transaction { code: ProducerFenced | InvalidProducerEpoch | InvalidProducerIdMapping, .. }
+        )
     }
 
     /// Returns whether newer metadata may solve the problem: the partition moved, the topic changed, or the node is
@@ -175,6 +197,7 @@ impl ClientError {
             ClientError::Refused { code, .. }
             | ClientError::Topic { code, .. }
             | ClientError::Group { code, .. }
+            | ClientError::Transaction { code, .. }
             | ClientError::Partition { code, .. } => Some(*code),
             ClientError::UnknownTopic { .. } | ClientError::UnknownPartition { .. } => {
                 Some(ErrorCode::UnknownTopicOrPartition)

@@ -2,13 +2,14 @@
 //! that every offset is returned once and in order, even if connections are lost or partitions move. Pure: no clock
 //! (`now` is an argument), no socket.
 
+mod chunks;
+
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
-use bytes::Bytes;
 use ouzel_protocol::native::{FetchPartition, FetchRequest, FetchResult};
-use ouzel_protocol::{ErrorCode, Offset, OffsetSpec, PartitionIndex, TopicId, batches};
+use ouzel_protocol::{ErrorCode, Offset, OffsetSpec, PartitionIndex, TopicId};
 
 use crate::address::Address;
 use crate::backoff::Backoff;
@@ -16,6 +17,7 @@ use crate::config::{ConsumerConfig, OutOfRange};
 use crate::error::ClientError;
 use crate::followers::Followers;
 use crate::metadata::{MetadataImage, TopicState};
+pub(crate) use chunks::Chunk;
 
 /// Fetches in flight to one owner. More than one, so that a long poll for idle partitions does not delay busy ones.
 const FETCHES_PER_OWNER: usize = 8;
@@ -24,19 +26,6 @@ const SHORT_WAIT_MS: u32 = 50;
 
 /// The index of an assigned partition. Never reused for another one.
 pub(crate) type Slot = usize;
-
-/// One prefetched batch.
-#[derive(Debug, Clone)]
-pub(crate) struct Chunk {
-    pub(crate) slot: Slot,
-    pub(crate) topic: Arc<str>,
-    pub(crate) partition: PartitionIndex,
-    /// The first wanted offset. Records below it are skipped.
-    pub(crate) from: Offset,
-    /// The position after the batch.
-    pub(crate) end: Offset,
-    pub(crate) batch: Bytes,
-}
 
 #[derive(Debug)]
 struct AssignedPartition {
@@ -107,7 +96,7 @@ pub(crate) struct ApplyOutcome {
 /// The state of all assigned partitions.
 #[derive(Debug)]
 pub(crate) struct FetchState {
-    config: ConsumerConfig,
+    pub(crate) config: ConsumerConfig,
     backoff: Backoff,
     slots: Vec<AssignedPartition>,
     by_name: HashMap<(Arc<str>, PartitionIndex), Slot>,
@@ -372,41 +361,6 @@ impl FetchState {
         ApplyOutcome { wake_reader: true, ..ApplyOutcome::default() }
     }
 
-    /// Buffers the batches of a result. Returns whether the partition has batches to read.
-    fn store(&mut self, slot: Slot, fetched: &FetchResult) -> Result<bool, ClientError> {
-        let assigned = &mut self.slots[slot];
-        let was_empty = assigned.chunks.is_empty();
-        for piece in &fetched.records {
-            for batch in batches(piece) {
-                let (header, bytes) = batch.map_err(|source| ClientError::Corrupt {
-                    topic: assigned.topic.to_string(),
-                    partition: assigned.partition,
-                    offset: assigned.fetch_at,
-                    source,
-                })?;
-                let end = header.end_offset();
-                if end <= assigned.fetch_at {
-                    continue;
-                }
-                assigned.chunks.push_back(Chunk {
-                    slot,
-                    topic: Arc::clone(&assigned.topic),
-                    partition: assigned.partition,
-                    from: assigned.fetch_at,
-                    end,
-                    batch: piece.slice_ref(bytes),
-                });
-                assigned.fetch_at = end;
-                assigned.buffered_bytes += bytes.len();
-                self.buffered_bytes += bytes.len();
-            }
-        }
-        if was_empty && !assigned.chunks.is_empty() {
-            self.readable.push_back(slot);
-        }
-        Ok(!self.slots[slot].chunks.is_empty())
-    }
-
     fn out_of_range(&mut self, slot: Slot) -> ApplyOutcome {
         let assigned = &mut self.slots[slot];
         let spec = match self.config.out_of_range {
@@ -456,32 +410,6 @@ impl FetchState {
     pub(crate) fn take_error(&mut self) -> Option<ClientError> {
         self.errors.pop_front()
     }
-
-    /// Returns the next batch; partitions take turns. The flag says whether a full buffer now has capacity for another
-    /// fetch.
-    pub(crate) fn take_chunk(&mut self) -> Option<(Chunk, bool)> {
-        let slot = self.readable.pop_front()?;
-        let assigned = &mut self.slots[slot];
-        let chunk = assigned.chunks.pop_front().expect("readable slots have chunks");
-        let full = |slot_bytes: usize, all_bytes: usize, config: &ConsumerConfig| {
-            slot_bytes >= config.partition_bytes_max as usize || all_bytes >= config.prefetch_bytes
-        };
-        let was_full = full(assigned.buffered_bytes, self.buffered_bytes, &self.config);
-        assigned.buffered_bytes -= chunk.batch.len();
-        self.buffered_bytes -= chunk.batch.len();
-        let is_full = full(assigned.buffered_bytes, self.buffered_bytes, &self.config);
-        if !assigned.chunks.is_empty() {
-            self.readable.push_back(slot);
-        }
-        Some((chunk, was_full && !is_full))
-    }
-
-    /// Stops a partition because a batch is damaged. Drops the batches after it. The partition waits for a seek.
-    pub(crate) fn damaged(&mut self, chunk: &Chunk, error: ClientError) {
-        self.restart(chunk.slot, Phase::Stopped);
-        self.slots[chunk.slot].fetch_at = chunk.from;
-        self.errors.push_back(error);
-    }
 }
 
 fn new_plan(config: &ConsumerConfig, owner: Option<Address>, capacity: usize) -> FetchPlan {
@@ -490,6 +418,7 @@ fn new_plan(config: &ConsumerConfig, owner: Option<Address>, capacity: usize) ->
         min_bytes: config.fetch_bytes_min,
         max_bytes: config.fetch_bytes_max.min(u32::try_from(capacity).unwrap_or(u32::MAX)),
         partitions: Vec::new(),
+        isolation: config.isolation,
     };
     FetchPlan { owner, request, requested: Vec::new() }
 }

@@ -5,14 +5,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ouzel_protocol::native::FetchResponse;
+use ouzel_protocol::native::{FEATURE_TRANSACTIONS, FetchResponse};
+use ouzel_protocol::{IsolationLevel, Offset, OffsetSpec, PartitionIndex};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::cluster::Cluster;
 use crate::connection::Connection;
 use crate::error::ClientError;
-use crate::fetch_state::{FetchPlan, FetchState, Reset};
+use crate::fetch_state::{FetchPlan, FetchState, PartitionRequest, Reset};
 use crate::followers;
 use crate::metadata::MetadataImage;
 
@@ -34,6 +35,16 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn new(cluster: Arc<Cluster>, state: FetchState) -> Shared {
         Shared { cluster, state: Mutex::new(state), wake: Notify::new(), arrived: Notify::new() }
+    }
+
+    /// Looks up offsets with the consumer's isolation level.
+    pub(crate) async fn list_offsets(
+        &self,
+        topic: &str,
+        wanted: &[(PartitionIndex, OffsetSpec)],
+    ) -> Result<Vec<Offset>, ClientError> {
+        let isolation = self.state.lock().config.isolation;
+        self.cluster.list_offsets(topic, wanted, isolation).await
     }
 }
 
@@ -99,14 +110,18 @@ async fn send_fetches(shared: &Arc<Shared>) {
     }
 }
 
-async fn fetch(shared: Arc<Shared>, plan: FetchPlan) {
+async fn fetch(shared: Arc<Shared>, mut plan: FetchPlan) {
     let cluster = &shared.cluster;
     let seen = cluster.image().generation;
     let max_wait = Duration::from_millis(plan.request.max_wait_ms.into());
     let responded = async {
         let connection = cluster.connection_towards(plan.owner.as_ref()).await?;
+        if connection.hello().features & FEATURE_TRANSACTIONS == 0 {
+            // An older broker has no transactions, and would refuse the level.
+            plan.request.isolation = IsolationLevel::ReadUncommitted;
+        }
         let response = connection.fetch(&plan.request, cluster.config.request_timeout + max_wait).await?;
-        check_partitions(&plan, &response, &connection)?;
+        check_partitions(&plan.requested, &response, &connection)?;
         Ok::<FetchResponse, ClientError>(response)
     };
     let has_moved = |image: &MetadataImage| {
@@ -149,9 +164,13 @@ async fn refresh(shared: Arc<Shared>, seen: u64) {
 }
 
 /// Checks that the partitions of a response are those of its request, in the same order.
-fn check_partitions(plan: &FetchPlan, response: &FetchResponse, connection: &Connection) -> Result<(), ClientError> {
-    let matches = plan.requested.len() == response.partitions.len()
-        && plan.requested.iter().zip(&response.partitions).all(|(requested, result)| {
+fn check_partitions(
+    requested: &[PartitionRequest],
+    response: &FetchResponse,
+    connection: &Connection,
+) -> Result<(), ClientError> {
+    let matches = requested.len() == response.partitions.len()
+        && requested.iter().zip(&response.partitions).all(|(requested, result)| {
             requested.topic_id == result.topic_id && requested.partition == result.partition
         });
     if matches {
@@ -163,7 +182,7 @@ fn check_partitions(plan: &FetchPlan, response: &FetchResponse, connection: &Con
 
 async fn look_up(shared: Arc<Shared>, reset: Reset) {
     let wanted = [(reset.partition, reset.spec)];
-    let found = shared.cluster.list_offsets(&reset.topic, &wanted).await;
+    let found = shared.list_offsets(&reset.topic, &wanted).await;
     let found = found.and_then(|offsets| match offsets.first() {
         Some(offset) => Ok(*offset),
         None => Err(ClientError::NothingAssigned),

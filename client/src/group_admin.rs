@@ -39,7 +39,7 @@ pub struct ListedGroup {
 pub enum ResetTo {
     /// The first record that the partition still has.
     Earliest,
-    /// The end of the partition now.
+    /// The last stable offset: the end of the partition now, or the start of its oldest open transaction.
     Latest,
     /// This offset.
     Offset(Offset),
@@ -77,15 +77,9 @@ impl Admin {
     }
 
     async fn ask_for_groups(&self, request: &ListGroupsRequest<'_>) -> Result<Vec<ListedGroup>, ClientError> {
-        let cluster = self.cluster();
-        let image = cluster.refresh(cluster.image().generation).await?;
-        if !image.has_several_nodes() {
-            return self.groups_of_node(&cluster.any_connection().await?, request).await;
-        }
-        let nodes: Vec<_> = image.live_nodes().collect();
         let mut groups = Vec::new();
-        for (_, address) in nodes {
-            groups.extend(self.groups_of_node(&cluster.connection_to_node(address).await?, request).await?);
+        for connection in self.cluster().connections_to_all_nodes().await? {
+            groups.extend(self.groups_of_node(&connection, request).await?);
         }
         Ok(groups)
     }
@@ -207,6 +201,10 @@ impl Admin {
         let ends = self.offsets_at(topic, count, OffsetSpec::Latest).await?;
         let wanted = match to {
             ResetTo::Timestamp(at) => self.offsets_at(topic, count, OffsetSpec::Timestamp(at)).await?,
+            ResetTo::Latest => {
+                let latest: Vec<_> = (0..count).map(|index| (PartitionIndex(index), OffsetSpec::Latest)).collect();
+                self.stable_offsets(topic, &latest).await?
+            }
             _ => Vec::new(),
         };
         let reset = |index: usize, (start, end): (&Offset, &Offset)| {
@@ -214,9 +212,8 @@ impl Admin {
             let from = committed.get(&at).copied();
             let to = match to {
                 ResetTo::Earliest => *start,
-                ResetTo::Latest => *end,
                 ResetTo::Offset(offset) => offset,
-                ResetTo::Timestamp(_) => wanted.get(index).copied().unwrap_or(*end),
+                ResetTo::Latest | ResetTo::Timestamp(_) => wanted.get(index).copied().unwrap_or(*end),
                 ResetTo::Shift(by) => Offset(from.unwrap_or(*start).0.saturating_add_signed(by)),
             };
             OffsetReset { at, from, to: to.clamp(*start, (*end).max(*start)) }
@@ -237,7 +234,7 @@ impl Admin {
     pub async fn reset_offsets(&self, group: &str, resets: &[OffsetReset]) -> Result<(), ClientError> {
         check_group_id(group)?;
         let offsets: Vec<_> = resets.iter().map(|reset| (reset.at.clone(), reset.to)).collect();
-        let committed = self.cluster().commit_offsets(group, None, &offsets, &HashMap::new()).await;
+        let committed = self.cluster().commit_offsets(group, None, &offsets, &HashMap::new(), None).await;
         committed.map_err(|error| match error {
             // The broker returns this code if a caller that is not a member commits for a group with members.
             ClientError::Group { group, code: ErrorCode::UnknownMemberId, .. } => {

@@ -9,6 +9,7 @@ use ouzel_protocol::kafka::{
     Array, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, KafkaError, MemberTopic, MetadataRequest,
     MetadataRequestTopic, MetadataResponse, OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse,
     OffsetCommitTopic, OffsetFetchGroup, OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopic,
+    TxnOffsetCommitPartition, TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitTopic,
 };
 use ouzel_protocol::{ErrorCode, MemberEpoch, Offset, PartitionIndex, TopicId};
 
@@ -17,6 +18,10 @@ use crate::config::invalid;
 use crate::control::{ControlResponse, code_of, index_of, version};
 use crate::error::ClientError;
 use crate::group_consumer::{Assignment, GroupMember, Heartbeat, HeartbeatResponse, by_topic};
+use crate::transaction::TransactionStamp;
+
+/// An offset to commit, with the id of its topic.
+type Commit<'a> = (TopicId, &'a TopicPartition, Offset);
 
 /// A partition with the name of its topic.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -128,7 +133,8 @@ impl Cluster {
         Ok(offsets)
     }
 
-    /// Returns the committed offsets of some partitions. Partitions without an offset are left out.
+    /// Returns the committed offsets of some partitions. Partitions without an offset are left out. If an open
+    /// transaction may still change one of the offsets, returns a retriable error.
     pub(crate) async fn fetch_offsets_of(
         &self,
         group: &str,
@@ -148,6 +154,9 @@ impl Cluster {
                 if partition.error_code == KafkaError::TOPIC_AUTHORIZATION_FAILED {
                     response.check(partition.error_code, None)?;
                 }
+                if partition.error_code == KafkaError::UNSTABLE_OFFSET_COMMIT {
+                    check_group(group, partition.error_code, None)?;
+                }
                 if let Ok(offset) = u64::try_from(partition.committed_offset) {
                     offsets.insert((topic.topic_id, partition_at(partition.partition_index)), Offset(offset));
                 }
@@ -162,8 +171,11 @@ impl Cluster {
         group: &str,
         topics: Option<Array<'_, OffsetFetchTopic<'_>>>,
     ) -> Result<ControlResponse, ClientError> {
+        // Members ask for some partitions, and must not start at an offset that a transaction is about to replace.
+        let require_stable = topics.is_some();
         let group_request = OffsetFetchGroup { group_id: group, topics, ..OffsetFetchGroup::default() };
-        let request = OffsetFetchRequest { groups: [group_request].into(), ..OffsetFetchRequest::default() };
+        let request =
+            OffsetFetchRequest { groups: [group_request].into(), require_stable, ..OffsetFetchRequest::default() };
         let response = self.ask_coordinator(group, version, &request).await?;
         let error = response.only(&response.decode::<OffsetFetchResponse<'_>>()?.groups)?.error_code;
         check_group(group, error, None)?;
@@ -186,36 +198,25 @@ impl Cluster {
 
     /// Commits offsets with one request. For partitions in `assigned`, the topic must still have the given id. The
     /// others are committed to the topic that has the name now. Offsets without an error of their own are committed
-    /// even if others fail.
+    /// even if others fail. With a `transaction`, the offsets share its fate.
     pub(crate) async fn commit_offsets(
         &self,
         group: &str,
         member: Option<GroupMember>,
         offsets: &[(TopicPartition, Offset)],
         assigned: &HashMap<TopicPartition, TopicId>,
+        transaction: Option<&TransactionStamp>,
     ) -> Result<(), ClientError> {
         let named = offsets.iter().map(|(at, _)| at).filter(|at| !assigned.contains_key(*at));
         let ids = self.topic_ids(named).await?;
         let topic_id = |at: &TopicPartition| assigned.get(at).copied().unwrap_or_else(|| ids[&at.topic]);
         let mut commits: Vec<_> = offsets.iter().map(|(at, offset)| (topic_id(at), at, *offset)).collect();
         commits.sort_unstable();
-        let topics = commits.chunk_by(|a, b| a.0 == b.0).map(|of_topic| OffsetCommitTopic {
-            topic_id: of_topic[0].0,
-            partitions: of_topic.iter().map(|(_, at, offset)| commit_partition(at.partition, *offset)).collect(),
-            ..OffsetCommitTopic::default()
-        });
-        let request = OffsetCommitRequest {
-            group_id: group,
-            generation_id_or_member_epoch: member.as_ref().map_or(-1, |member| member.epoch.0),
-            member_id: member.as_ref().map_or("", |member| &member.member_id),
-            group_instance_id: member.as_ref().and_then(|member| member.instance_id.as_deref()),
-            topics: topics.collect(),
-            ..OffsetCommitRequest::default()
+        let errors = match transaction {
+            None => self.ask_to_commit(group, member, &commits).await?,
+            Some(transaction) => self.ask_to_commit_in(transaction, group, member, &commits).await?,
         };
-        let response = self.ask_coordinator(group, version::OFFSET_COMMIT, &request).await?;
-        let response: OffsetCommitResponse<'_> = response.decode()?;
-        let codes = response.topics.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>());
-        let mut codes = codes.map(|result| code_of(result.error_code));
+        let mut codes = errors.into_iter().map(code_of);
         // The results of the response have the order of the request.
         let refused = commits.iter().find_map(|(_, at, _)| Some((*at, codes.next().filter(|code| !code.is_none())?)));
         let Some((at, code)) = refused else { return Ok(()) };
@@ -235,12 +236,70 @@ impl Cluster {
         }
         Err(ClientError::Partition { topic: at.topic.to_string(), partition: at.partition, code })
     }
-}
 
-fn commit_partition(partition: PartitionIndex, offset: Offset) -> OffsetCommitPartition<'static> {
-    OffsetCommitPartition {
-        partition_index: index_of(partition),
-        committed_offset: i64::try_from(offset.0).unwrap_or(i64::MAX),
-        ..OffsetCommitPartition::default()
+    /// Sends an OffsetCommit. Returns the error code for each of `commits`, which are sorted by topic.
+    async fn ask_to_commit(
+        &self,
+        group: &str,
+        member: Option<GroupMember>,
+        commits: &[Commit<'_>],
+    ) -> Result<Vec<KafkaError>, ClientError> {
+        let partition = |(_, at, offset): &Commit<'_>| OffsetCommitPartition {
+            partition_index: index_of(at.partition),
+            committed_offset: i64::try_from(offset.0).unwrap_or(i64::MAX),
+            ..OffsetCommitPartition::default()
+        };
+        let topics = commits.chunk_by(|a, b| a.0 == b.0).map(|of_topic| OffsetCommitTopic {
+            topic_id: of_topic[0].0,
+            partitions: of_topic.iter().map(partition).collect(),
+            ..OffsetCommitTopic::default()
+        });
+        let request = OffsetCommitRequest {
+            group_id: group,
+            generation_id_or_member_epoch: member.as_ref().map_or(-1, |member| member.epoch.0),
+            member_id: member.as_ref().map_or("", |member| &member.member_id),
+            group_instance_id: member.as_ref().and_then(|member| member.instance_id.as_deref()),
+            topics: topics.collect(),
+            ..OffsetCommitRequest::default()
+        };
+        let response = self.ask_coordinator(group, version::OFFSET_COMMIT, &request).await?;
+        let response: OffsetCommitResponse<'_> = response.decode()?;
+        let partitions = response.topics.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>());
+        Ok(partitions.map(|result| result.error_code).collect())
+    }
+
+    /// Sends a TxnOffsetCommit. Otherwise like [`ask_to_commit`](Self::ask_to_commit).
+    async fn ask_to_commit_in(
+        &self,
+        transaction: &TransactionStamp,
+        group: &str,
+        member: Option<GroupMember>,
+        commits: &[Commit<'_>],
+    ) -> Result<Vec<KafkaError>, ClientError> {
+        let partition = |(_, at, offset): &Commit<'_>| TxnOffsetCommitPartition {
+            partition_index: index_of(at.partition),
+            committed_offset: i64::try_from(offset.0).unwrap_or(i64::MAX),
+            ..TxnOffsetCommitPartition::default()
+        };
+        let (producer_id, producer_epoch) = transaction.producer.to_wire();
+        let topics = commits.chunk_by(|a, b| a.0 == b.0).map(|of_topic| TxnOffsetCommitTopic {
+            topic_id: of_topic[0].0,
+            partitions: of_topic.iter().map(partition).collect(),
+            ..TxnOffsetCommitTopic::default()
+        });
+        let request = TxnOffsetCommitRequest {
+            transactional_id: &transaction.id,
+            producer_id,
+            producer_epoch,
+            group_id: group,
+            generation_id_or_member_epoch: member.as_ref().map_or(-1, |member| member.epoch.0),
+            member_id: member.as_ref().map_or("", |member| &member.member_id),
+            group_instance_id: member.as_ref().and_then(|member| member.instance_id.as_deref()),
+            topics: topics.collect(),
+        };
+        let response = self.ask_coordinator(group, version::TXN_OFFSET_COMMIT, &request).await?;
+        let response: TxnOffsetCommitResponse<'_> = response.decode()?;
+        let partitions = response.topics.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>());
+        Ok(partitions.map(|result| result.error_code).collect())
     }
 }

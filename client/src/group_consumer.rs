@@ -6,10 +6,11 @@ mod commits;
 mod heartbeats;
 mod listener;
 mod membership;
+mod transactions;
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use ouzel_protocol::{Offset, PartitionIndex, TopicId};
 use tokio::sync::watch;
@@ -28,6 +29,7 @@ use heartbeats::Shared;
 pub use listener::{ListenerFuture, RebalanceListener};
 pub(crate) use membership::{Assignment, GroupMember, Heartbeat, HeartbeatResponse, by_topic};
 use membership::{Membership, MembershipId};
+pub(crate) use transactions::ConsumedOffsets;
 
 /// A consumer of the partitions that the group coordinator assigns to it.
 ///
@@ -52,6 +54,10 @@ pub struct GroupConsumer {
     owned: Assignment,
     /// The last committed offset of each partition that is read.
     committed: HashMap<TopicPartition, Offset>,
+    /// The position at which the member began to read each of those partitions.
+    starts: HashMap<TopicPartition, Offset>,
+    /// The count of revocations at the first record that no transaction covers yet. `u64::MAX` without such a record.
+    revocations_at_read: AtomicU64,
     /// Partitions that are no longer read. The listener must still be told that they are revoked.
     revoking: Assignment,
     /// The positions of revoked partitions, to be committed.
@@ -102,6 +108,8 @@ impl GroupConsumer {
             membership_id,
             owned: Assignment::new(),
             committed: HashMap::new(),
+            starts: HashMap::new(),
+            revocations_at_read: AtomicU64::new(u64::MAX),
             revoking: Assignment::new(),
             revoking_offsets: Vec::new(),
             announcing: Vec::new(),
@@ -165,11 +173,13 @@ impl GroupConsumer {
         if !self.is_unsettled()
             && let Some(record) = self.consumer.pop()
         {
+            self.note_read();
             return Ok(record);
         }
         loop {
             self.wait_for_records().await?;
             if let Some(record) = self.consumer.pop() {
+                self.note_read();
                 return Ok(record);
             }
         }
@@ -317,6 +327,8 @@ impl GroupConsumer {
     /// Stops reading all partitions, because the member has lost them.
     fn lose_all(&mut self, membership_id: MembershipId) {
         self.membership_id = membership_id;
+        self.order.count_revocation();
+        self.starts.clear();
         for at in self.owned.keys() {
             self.consumer.release(&at.topic, at.partition);
         }
@@ -348,6 +360,8 @@ impl GroupConsumer {
             self.consumer.release(&at.topic, at.partition);
             self.owned.remove(at);
             self.committed.remove(at);
+            self.starts.remove(at);
+            self.order.count_revocation();
         }
         self.announcing.retain(|at| self.owned.contains_key(at));
     }
@@ -414,67 +428,11 @@ impl GroupConsumer {
 
     fn own(&mut self, at: TopicPartition, topic_id: TopicId) {
         self.order.take(&at, topic_id);
+        let start = self.consumer.position(&at.topic, at.partition).expect("the partition was just assigned");
+        self.starts.insert(at.clone(), start);
         if self.owned.insert(at.clone(), topic_id).is_none() {
             self.announcing.push(at);
         }
-    }
-
-    /// Returns the positions that differ from the last commit.
-    fn uncommitted(&self) -> impl Iterator<Item = (TopicPartition, Offset)> + '_ {
-        self.owned.keys().filter_map(|at| {
-            let position = self.consumer.position(&at.topic, at.partition)?;
-            (self.committed.get(at) != Some(&position)).then(|| (at.clone(), position))
-        })
-    }
-
-    /// Marks all positions as uncommitted if a commit in the background has failed.
-    fn recall_failed_commits(&mut self) {
-        if self.shared.commit_failed.swap(false, Ordering::AcqRel) {
-            self.committed.clear();
-        }
-    }
-
-    /// Returns an object that commits offsets for this member until the member loses its partitions.
-    #[must_use]
-    pub fn committer(&self) -> OffsetCommitter {
-        OffsetCommitter::new(
-            Arc::clone(&self.shared),
-            Arc::clone(&self.group),
-            self.membership_id,
-            Arc::clone(&self.order),
-        )
-    }
-
-    /// Commits the positions of all partitions, so all returned records count as processed. The offsets are durable
-    /// when this returns. If the future is dropped, they may or may not be committed.
-    ///
-    /// # Errors
-    /// As for [`OffsetCommitter::commit`].
-    pub async fn commit(&mut self) -> Result<(), ClientError> {
-        self.recall_failed_commits();
-        let offsets: Vec<_> = self.uncommitted().collect();
-        self.committer().commit(&offsets).await?;
-        self.committed.extend(offsets);
-        Ok(())
-    }
-
-    /// Commits like [`commit`](Self::commit), but in the background. The task returns the result. It continues if its
-    /// handle is dropped.
-    pub fn commit_in_background(&mut self) -> JoinHandle<Result<(), ClientError>> {
-        let offsets: Vec<_> = self.uncommitted().collect();
-        self.committed.extend(offsets.iter().cloned());
-        let shared = Arc::clone(&self.shared);
-        let committer = self.committer();
-        let number = committer.number();
-        let group = Arc::clone(&self.group);
-        tokio::spawn(async move {
-            let committed = committer.commit_as(number, &offsets).await;
-            if let Err(error) = &committed {
-                tracing::warn!(%group, %error, "offsets were not committed");
-                shared.commit_failed.store(true, Ordering::Release);
-            }
-            committed
-        })
     }
 
     /// Commits if auto-commit is on, gives all partitions back, and leaves the group. A static member leaves only for a

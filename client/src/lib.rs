@@ -62,6 +62,35 @@
 //! # }
 //! ```
 //!
+//! # Exactly once
+//! A transaction commits its records and the offsets of a consumer together, or neither. Consumers read only committed
+//! records by default. `examples/transform.rs` is a whole program.
+//! ```no_run
+//! use ouzel_client::{Client, ClientConfig, CommitError, GroupConsumerConfig, ProducerConfig, Record, Subscription};
+//!
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! let client = Client::connect("127.0.0.1:9192", ClientConfig::default()).await?;
+//! // Fences the last producer with this id, and aborts its open transaction.
+//! let mut producer = client.transactional_producer("billing-0", ProducerConfig::default()).await?;
+//! let mut consumer = client.group_consumer(GroupConsumerConfig {
+//!     auto_commit_interval: None,
+//!     ..GroupConsumerConfig::new("billing", Subscription::topics(["orders"]))
+//! })?;
+//! loop {
+//!     let order = consumer.recv().await?;
+//!     let transaction = producer.begin();
+//!     transaction.enqueue(Record::to("invoices").value(order.value.as_deref().unwrap_or_default())).await?;
+//!     transaction.consumed(&consumer)?;
+//!     match transaction.commit().await {
+//!         Ok(()) => {}
+//!         Err(CommitError::Aborted(_)) => consumer.rewind_to_committed().await?,
+//!         // The next start continues at the committed offsets, which is right for either outcome.
+//!         Err(error) => return Err(error.into()),
+//!     }
+//! }
+//! # }
+//! ```
+//!
 //! # Administer
 //! ```no_run
 //! use ouzel_client::{Client, ClientConfig, NewTopic};
@@ -93,9 +122,9 @@
 //! # Ok(())
 //! # }
 //! ```
-//! A producer needs Write on its topic. A consumer needs Read on its topic and on its group. The client does not retry
-//! after a failed login or a missing ACL: see [`ClientError::is_denied`]. If a login has a lifetime, the client
-//! replaces each connection before its login expires.
+//! A producer needs Write on its topic, and on its transactional id if it has one. A consumer needs Read on its topic
+//! and on its group. The client does not retry after a failed login or a missing ACL: see [`ClientError::is_denied`].
+//! If a login has a lifetime, the client replaces each connection before its login expires.
 #![forbid(unsafe_code)]
 
 mod access_admin;
@@ -133,6 +162,8 @@ mod sender;
 mod stream;
 #[cfg(test)]
 mod testing;
+mod transaction;
+mod transaction_admin;
 
 pub use access_admin::UserDescription;
 pub use address::{Address, Bootstrap};
@@ -156,11 +187,13 @@ pub use record::Record;
 pub use replicas::Replicas;
 pub use security::{ClientSecurity, Login, Tls};
 pub use stream::Stream;
+pub use transaction::{CommitError, PendingCommit, PreparedTransaction, Transaction, TransactionalProducer};
+pub use transaction_admin::{TransactionDescription, TransactionListing};
 
 pub use ouzel_protocol as protocol;
 pub use ouzel_protocol::{
-    AssignedTopic, Codec, Dialect, Durability, ErrorCode, GroupDescription, MemberDescription, Offset, OffsetSpec,
-    PartitionIndex, TopicId, access,
+    AssignedTopic, Codec, Dialect, Durability, ErrorCode, GroupDescription, IsolationLevel, MemberDescription, NodeId,
+    Offset, OffsetSpec, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TransactionPhase, access,
 };
 pub use ouzel_security::sasl::Mechanism;
 pub use ouzel_security::{Secret, rustls};

@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
+use ouzel_protocol::ProducerIdentity;
+
 use crate::accumulator::{Accumulator, PushOutcome};
 use crate::cluster::Cluster;
 use crate::config::ProducerConfig;
@@ -154,6 +156,17 @@ impl Producer {
     pub async fn close(self) -> Result<(), ClientError> {
         self.handle.shared.close();
         self.flush().await
+    }
+
+    /// Makes all further records a part of the transaction with this identity. Earlier records must be settled.
+    pub(crate) fn begin_epoch(&self, identity: ProducerIdentity) {
+        self.handle.shared.accumulator.lock().begin_epoch(identity);
+    }
+
+    /// Fails the records of the present transaction that were not sent yet.
+    pub(crate) fn discard(&self, error: ClientError) {
+        self.handle.shared.accumulator.lock().discard(error);
+        self.handle.shared.wake.notify_one();
     }
 }
 

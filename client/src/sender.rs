@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use ouzel_protocol::kafka::{InitProducerIdRequest, InitProducerIdResponse};
 use ouzel_protocol::native::{ProducePartition, ProduceRequest, ProduceResponse, ProduceResult};
-use ouzel_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use ouzel_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerIdentity};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
-use crate::accumulator::{Accumulator, Dispatch, Identity, InFlightBatch};
+use crate::accumulator::{Accumulator, Dispatch, InFlightBatch};
 use crate::cluster::Cluster;
 use crate::config::Acks;
 use crate::control::version;
@@ -116,12 +116,12 @@ async fn identify(shared: Arc<Shared>) {
     shared.wake.notify_one();
 }
 
-async fn ask_for_identity(cluster: &Cluster) -> Result<Identity, ClientError> {
+async fn ask_for_identity(cluster: &Cluster) -> Result<ProducerIdentity, ClientError> {
     let request = InitProducerIdRequest { transactional_id: None, ..InitProducerIdRequest::default() };
     let response = cluster.ask(version::INIT_PRODUCER_ID, &request).await?;
     let InitProducerIdResponse { error_code, producer_id, producer_epoch, .. } = response.decode()?;
     response.check(error_code, None)?;
-    Ok(Identity { id: ProducerId(producer_id.cast_unsigned()), epoch: ProducerEpoch(producer_epoch.cast_unsigned()) })
+    response.identity(producer_id, producer_epoch)
 }
 
 /// Sends one request and returns each of its batches to the accumulator, with the result.

@@ -554,6 +554,8 @@ fn read(request: &FetchRequest, shard: u16, state: &State) -> FetchResponse {
             error: refusal(partition_request.topic_id, partition_request.partition, shard, state),
             high_watermark: Offset::ZERO,
             log_start: Offset::ZERO,
+            last_stable: Offset::ZERO,
+            aborted: Vec::new(),
             records: Vec::new(),
         };
         if result.error.is_none() {

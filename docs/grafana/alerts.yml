@@ -184,3 +184,10 @@ groups:
         annotations:
           summary: Groups of {{ $value }} partitions of __consumer_offsets are not served by {{ $labels.instance }}
           description: Their logs cannot be read; the log of the broker says why.
+      - alert: OuzelTransactionHoldsBackConsumers
+        expr: max by (job, instance) (ouzel_last_stable_offset_age_seconds) > 300
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: A transaction on {{ $labels.instance }} has been open for {{ $value | humanizeDuration }}
+          description: Consumers of committed records wait for it. `ouzel transaction list --older-than 5m` names it.

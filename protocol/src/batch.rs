@@ -39,6 +39,8 @@ pub mod attributes {
     pub const LAYOUT_MASK: u16 = 0x0f00;
     /// Shift of [`LAYOUT_MASK`] in bits.
     pub const LAYOUT_SHIFT: u32 = 8;
+    /// The marker commits its transaction; control batches only. Kafka's clients read the marker's key instead.
+    pub const COMMIT: u16 = 0x1000;
 }
 
 /// The dialect of the bytes after the header.
@@ -362,6 +364,9 @@ pub fn check_produced(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
     if header.producer_id >= 0 && header.producer_epoch < 0 {
         return refused("producer epoch", header.producer_epoch.into());
     }
+    if header.is_transactional() && header.producer_id < 0 {
+        return refused("producer id of a transaction", header.producer_id);
+    }
     if header.magic == Magic::Native {
         native::check_archive(&header, bytes, &DecodeLimits::default())?;
     }
@@ -394,6 +399,16 @@ pub fn with_max_timestamp(header: &BatchHeader, batch: &[u8], max_timestamp: i64
     let header = BatchHeader { max_timestamp, ..*header };
     let of_header = crc::crc32c(&header.to_bytes()[CRC_COVERS_FROM..]);
     BatchHeader { crc: crc::crc32c_append(of_header, batch.get(BATCH_HEADER_BYTES..).unwrap_or_default()), ..header }
+}
+
+/// Replaces the attributes of a whole batch, and its CRC. Returns the new header.
+///
+/// # Panics
+/// `batch` is shorter than a header.
+pub fn with_attributes(header: &BatchHeader, batch: &mut [u8], attributes: u16) -> BatchHeader {
+    let header = with_max_timestamp(&BatchHeader { attributes, ..*header }, batch, header.max_timestamp);
+    batch[..BATCH_HEADER_BYTES].copy_from_slice(&header.to_bytes());
+    header
 }
 
 /// Iterates over consecutive batches by their headers alone, without a check of the CRC. An incomplete batch at the end

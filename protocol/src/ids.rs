@@ -73,8 +73,10 @@ impl FeatureLevel {
     pub const SLOTS: FeatureLevel = FeatureLevel(3);
     /// The metadata has users, ACLs and quotas, and nodes report on their security.
     pub const SECURITY: FeatureLevel = FeatureLevel(4);
+    /// Partitions have transactions, and nodes call the owners of partitions.
+    pub const TRANSACTIONS: FeatureLevel = FeatureLevel(5);
     /// The highest level that this binary supports. It supports all lower ones.
-    pub const NEWEST: FeatureLevel = Self::SECURITY;
+    pub const NEWEST: FeatureLevel = Self::TRANSACTIONS;
 }
 
 impl SetId {

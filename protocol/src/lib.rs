@@ -11,6 +11,7 @@
 //! | `records` | Builds, reads, checks and rewrites records in both dialects. |
 //! | `codec` | Compresses and decompresses, within limits. |
 //! | `producer` | Describes idempotent producers and their sequences. |
+//! | `transaction` | Describes markers, isolation levels and aborted ranges. |
 //! | `kafka` | Encodes and decodes Kafka's messages, in every version. |
 //! | `native` | Encodes and decodes the frames and messages of the native protocol. |
 //! | `peer` | Encodes and decodes the messages between the nodes of a cluster. |
@@ -45,6 +46,7 @@ pub mod peer;
 pub mod producer;
 pub mod records;
 pub mod topic_name;
+pub mod transaction;
 pub mod units;
 
 pub use batch::{
@@ -64,3 +66,6 @@ pub use offset_spec::OffsetSpec;
 pub use producer::{ProducerStamp, Sequence};
 pub use records::{BatchBuilder, DecodeLimits, DecodedBatch, Dialect, Header, Headers, Record};
 pub use topic_name::{TopicNameError, check_topic_name};
+pub use transaction::{
+    AbortedRange, BatchFilter, IsolationLevel, Marker, Outcome, ProducerIdentity, TransactionNumber, TransactionPhase,
+};

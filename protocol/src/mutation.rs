@@ -138,6 +138,54 @@ pub enum Mutation {
     ProducersStayBehind,
     /// A node keeps the snapshot of groups from an earlier stay.
     OldGroupSnapshot,
+    /// A leader appends a transactional batch without asking its coordinator (rule X1).
+    AppendWithoutEnrolment,
+    /// A batch is acknowledged although its enrolment is not durable (rule X2).
+    AckBeforeEnrolment,
+    /// A partition that knows no marker of a producer takes an enrolment from memory (rule X2).
+    StrangerOnFastPath,
+    /// Transactional batches and markers are acknowledged at `written` (rule X2).
+    TransactionAtWritten,
+    /// Markers are written before the decision is durable (rule X3).
+    MarkerBeforeDecision,
+    /// A marker closes any open range of its epoch (rule X4).
+    MarkerIgnoresNumber,
+    /// Partitions are added and enrolled while the last transaction is ending (rule X5).
+    AddDoesNotWait,
+    /// A decision does not wait for the markers of the last one (rule X5).
+    DecisionDoesNotWait,
+    /// A range with an enrolment never asks its coordinator (rule X6).
+    RangeNeverAsks,
+    /// A leader keeps the enrolments of its earlier term (rule X6).
+    EnrolmentSurvivesTerm,
+    /// A coordinator confirms a repeated request without an append (rule X7).
+    SuccessFromMemory,
+    /// EndTxn below version 5 is accepted from an old connection (rule X8).
+    OldConnectionAccepted,
+    /// EndTxn 5 keeps the epoch.
+    EndKeepsEpoch,
+    /// A marker raises the last stable offset before it is visible.
+    StableFromStagedEnd,
+    /// A checkpoint lacks the open ranges.
+    OpenRangeNotSaved,
+    /// A checkpoint lacks the aborted list.
+    AbortedListNotSaved,
+    /// A producer with an open range is forgotten for want of memory.
+    OpenRangeEvicted,
+    /// A copy lacks a producer's last marker if retention has removed it.
+    MarkerStaysBehind,
+    /// Compaction goes beyond the last stable offset.
+    CompactionPassesStable,
+    /// An aborted record replaces the earlier records of its key.
+    AbortedKeysNoted,
+    /// Compaction leaves committed batches transactional.
+    CommittedStaysTransactional,
+    /// A marker is removed although a replica has not compacted its batches (rule G21).
+    MarkerLeavesEarly,
+    /// A native batch is not transactional any more after its conversion.
+    ConversionDropsTransaction,
+    /// The log continues behind a snapshot of groups at the high watermark, not at the last stable offset.
+    SnapshotSkipsPending,
 }
 
 thread_local! {

@@ -8,6 +8,7 @@ mod frame;
 mod message;
 mod moves;
 mod operations;
+mod owner_calls;
 mod repair;
 mod report;
 mod security;
@@ -22,6 +23,9 @@ pub use message::{
 };
 pub use moves::{ArriveRequest, DiskUse, MoveOutlook, MoveProgress, MoveRequest, SealedEnd, SizedExtent};
 pub use operations::{Operation, operations, write_batch, write_deletion, write_fence, write_log_start};
+pub use owner_calls::{
+    EnrolRequest, Enrolled, Enrolment, MarkersRequest, OwnerCall, OwnerRequest, OwnerResponse, ResolveRequest,
+};
 pub use repair::{RepairRequest, RepairResponse};
 pub use report::{Fault, NodeReport, Reason, ReportRequest};
 pub use security::{SecurityReport, Violation};

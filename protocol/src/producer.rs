@@ -61,11 +61,11 @@ impl ProducerStamp {
 }
 
 impl BatchHeader {
-    /// Returns the idempotent producer of the batch; `None` if one of the three numbers is negative.
+    /// Returns the idempotent producer of the batch; `None` if one of the three numbers is negative, and for a marker.
     #[must_use]
     pub fn producer(&self) -> Option<ProducerStamp> {
         Some(ProducerStamp {
-            id: ProducerId(u64::try_from(self.producer_id).ok()?),
+            id: ProducerId(u64::try_from(self.producer_id).ok().filter(|_| !self.is_control())?),
             epoch: ProducerEpoch(u16::try_from(self.producer_epoch).ok()?),
             base_sequence: Sequence(u32::try_from(self.base_sequence).ok()?),
         })

@@ -9,7 +9,7 @@ use ouzel_protocol::Durability;
 
 use crate::format::SEGMENT_BYTES_LIMIT;
 use crate::format::checkpoint::CHECKPOINT_BYTES_MAX;
-use crate::format::producers::PRODUCER_BYTES_MAX;
+use crate::format::producers::{ABORTED_BYTES, PRODUCER_BYTES_MAX};
 use crate::outsized::Outsized;
 
 /// Block size of every file, in bytes: the alignment of O_DIRECT offsets, lengths and buffers.
@@ -60,12 +60,15 @@ pub const INDEX_INTERVAL_BYTES: u64 = 32 * 1024;
 /// Largest value of [`StoreConfig::producers_max`].
 pub const PRODUCERS_LIMIT: usize = 1024 * 1024;
 
+/// Entries that an aborted list keeps even if those of its shard are full. Consumers at the tail need these.
+pub(crate) const ABORTED_COUNT_MIN: usize = 8;
+
 /// Memory for one remembered producer, rounded up: the producer and its entry in the order by age, in tables that are
 /// half empty just after they have grown.
 const PRODUCER_MEMORY_BYTES: usize = 512;
 
 // The other half of a checkpoint holds the rest of the state, and one producer for each partition beyond the limit.
-const _: () = assert!(PRODUCERS_LIMIT * PRODUCER_BYTES_MAX <= CHECKPOINT_BYTES_MAX / 2);
+const _: () = assert!(PRODUCERS_LIMIT * (PRODUCER_BYTES_MAX + ABORTED_BYTES) <= CHECKPOINT_BYTES_MAX / 2);
 const _: () = assert!(CARRY_BYTES_MAX.is_multiple_of(BLOCK) && WRITE_BACK_BYTES_TARGET > CARRY_BYTES_MAX);
 const _: () = assert!(CHUNK_BYTES_MAX.is_multiple_of(BLOCK) && CHUNK_BYTES_MAX <= SEGMENT_WRITE_BYTES_MAX);
 const _: () = assert!(SEGMENT_BYTES_LIMIT + ouzel_protocol::limits::BATCH_BYTES_MAX as u64 <= u32::MAX as u64);
@@ -103,7 +106,7 @@ pub struct StoreConfig {
     /// How long the journal must be quiet before a seal is written (rule J4), in milliseconds.
     pub seal_after_ms: u64,
     /// Limit of idempotent producers that all partitions together remember. Beyond it, a partition forgets one of its
-    /// own producers for each new one, unless the new one is its first.
+    /// own producers for each new one, unless the new one is its first. The aborted lists have as many entries.
     pub producers_max: usize,
     /// Limits for the producers that one partition remembers.
     pub producers: ProducerLimits,

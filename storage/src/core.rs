@@ -14,7 +14,7 @@ use ouzel_runtime::Shard;
 use ouzel_runtime::sync::{Semaphore, oneshot};
 
 use crate::background::BackgroundQueue;
-use crate::config::{StoreConfig, WRITE_BACK_BYTES_TARGET};
+use crate::config::{ABORTED_COUNT_MIN, StoreConfig, WRITE_BACK_BYTES_TARGET};
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
 use crate::journal::Journal;
@@ -32,7 +32,9 @@ use crate::state::damage::DamagedSegments;
 use crate::state::excess::Excess;
 use crate::state::partition::{Partition, align_up};
 use crate::state::partitions::{Partitions, Sizes};
+use crate::state::producers::{ProducerState, Transactions};
 use crate::state::read_cache::ReadCache;
+use crate::state::scans::AbortScans;
 use crate::state::write_back_queue::WriteBackQueue;
 
 /// Below this share of the dirty budget only full pieces are written back.
@@ -59,6 +61,7 @@ pub(crate) struct Core {
     pub(crate) cache: Cache,
     pub(crate) excess: Excess,
     pub(crate) reads: ReadCache,
+    pub(crate) abort_scans: AbortScans,
     /// Limits the searches by time.
     pub(crate) searches: Semaphore,
     pub(crate) space: Space,
@@ -90,6 +93,7 @@ impl Core {
             cache: Cache::new(config.cache_bytes_max),
             excess: Excess::default(),
             reads: ReadCache::default(),
+            abort_scans: AbortScans::default(),
             searches: Semaphore::new(SEARCH_COUNT_MAX),
             space: Space::new(Reserve::new(shard, &data_dir, shard_index, config.reserve_step_bytes())),
             background: BackgroundQueue::new(shard, config.background_bytes_per_second_max),
@@ -107,6 +111,25 @@ impl Core {
         let before = Sizes::of(partition);
         let changed = change(partition);
         self.resize(before, Sizes::of(partition));
+        changed
+    }
+
+    /// Changes the producers of a partition, as [`Self::change`] does. If the aborted lists of the shard have as many
+    /// entries as it may remember producers, a list that grows forgets its oldest one.
+    pub(crate) fn change_producers<T>(
+        &self,
+        partition: &mut Partition,
+        change: impl FnOnce(&mut ProducerState) -> T,
+    ) -> T {
+        let aborted_count = self.partitions.sizes().aborted;
+        let changed = self.change(partition, |partition| change(&mut partition.producers));
+        let Some(listed) = partition.producers.transactions() else { return changed };
+        self.partitions.note_open_ranges(partition);
+        if self.partitions.sizes().aborted > aborted_count.max(self.config.producers_max)
+            && listed.aborted_count() > ABORTED_COUNT_MIN
+        {
+            self.change(partition, |partition| partition.producers.transactions_mut().map(Transactions::unlist_oldest));
+        }
         changed
     }
 

@@ -52,6 +52,10 @@ pub enum StorageError {
     /// The producer has appended with a higher epoch.
     #[error("epoch {got} of producer {producer} of partition {partition} was replaced by epoch {current}")]
     ProducerFenced { partition: PartitionId, producer: ProducerId, current: ProducerEpoch, got: ProducerEpoch },
+    #[error("producer {producer} has an open transaction in partition {partition}, and sent a batch outside of it")]
+    OutsideTransaction { partition: PartitionId, producer: ProducerId },
+    #[error("partition {partition} has as many open transactions as there is memory for")]
+    TooManyTransactions { partition: PartitionId },
     #[error("storage is closing")]
     Closing,
 }

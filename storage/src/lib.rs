@@ -12,6 +12,7 @@
 //! | `handover` | Offers the API that gives a partition to another shard. |
 //! | `repair` | Offers the API for damage: list it, and rewrite its segments with the batches of other replicas. |
 //! | `replicated` | Offers the API for replica sets: store their logs, and apply their committed batches. |
+//! | `transactions` | Offers the API for transactions: open ranges and aborted lists. |
 //! | `store` | Offers the public API: open partitions, append, read, wait for an acknowledgement. |
 //! | `recovery/` | Scans and replays the journals after a start, creates the new store, and keeps the node state. |
 //! | `cleanup/` | Removes records by age, by key or with their partition, erases the journal, finds stray files. |
@@ -50,6 +51,7 @@ mod segment;
 mod space;
 mod state;
 mod store;
+mod transactions;
 mod write;
 mod zeros;
 
@@ -79,5 +81,6 @@ pub use state::recovered::{
     RecoveredShard, RecoveryProgress, RecoveryReport, RecoveryResult,
 };
 pub use store::Store;
+pub use transactions::OpenRange;
 pub use write::ack::{Ack, AppendResult};
 pub use write::append::PartitionHandle;

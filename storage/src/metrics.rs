@@ -142,6 +142,8 @@ pub struct StoreStats {
     pub producers: u64,
     /// Idempotent producers that were forgotten for want of memory, before they expired.
     pub producers_forgotten_early: u64,
+    /// Bytes that were read to find aborted transactions that the lists in memory had forgotten.
+    pub aborted_scan_bytes: u64,
     /// Whether appends are refused because the disk is full.
     pub disk_full: bool,
     /// Disk space held in reserve for a full disk.

@@ -3,10 +3,12 @@
 //! The tail is served from memory without a copy. Older records are read with O_DIRECT, without the page cache, and
 //! checked against the side file. If the last batch extends beyond the synced bytes, memory completes it.
 
+pub(crate) mod aborted;
 pub(crate) mod digests;
 pub(crate) mod epochs;
 pub(crate) mod fetch;
 pub(crate) mod large;
+pub(crate) mod outcomes;
 pub(crate) mod proven;
 pub(crate) mod scrub;
 pub(crate) mod timestamps;
@@ -18,7 +20,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use ouzel_protocol::batch::{BATCH_HEADER_BYTES, parse_header};
-use ouzel_protocol::{Offset, PartitionId};
+use ouzel_protocol::{IsolationLevel, Offset, PartitionId};
 use ouzel_runtime::SharedSlice;
 
 use crate::config::INDEX_INTERVAL_BYTES;
@@ -328,13 +330,13 @@ fn unless_repairable(partition: &Partition, offset: Offset, error: StorageError)
     }
 }
 
-/// See [`crate::Store::wait_durable`].
-pub(crate) async fn wait_durable(core: &Core, id: PartitionId, offset: Offset) {
+/// See [`crate::Store::wait_visible`].
+pub(crate) async fn wait_visible(core: &Core, id: PartitionId, offset: Offset, isolation: IsolationLevel) {
     loop {
         let Ok(handle) = core.partitions.find(id) else { return };
         let moved = {
             let partition = handle.borrow();
-            if partition.high_watermark() > offset
+            if partition.offsets().end(isolation) > offset
                 || partition.phase != Phase::Open
                 || core.lifecycle.is_poisoned()
                 || core.lifecycle.is_stopping()

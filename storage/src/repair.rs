@@ -156,6 +156,8 @@ struct Repair<'a, C> {
     /// The first offset that came from another replica.
     first_copied: Option<Offset>,
     copied_bytes: u64,
+    /// Set if a batch of a transaction came from another replica.
+    has_copied_transaction: bool,
 }
 
 impl<C> Drop for Repair<'_, C> {
@@ -168,7 +170,8 @@ impl<C> Drop for Repair<'_, C> {
 impl<'a, C: AsyncFn(Range<Offset>) -> Option<ProvenRange>> Repair<'a, C> {
     fn new(core: &'a Rc<Core>, handle: &'a SharedPartition, old: SegmentId, copy: C) -> Self {
         handle.borrow_mut().compacting = true;
-        Self { core, handle, old, copy, damaged: Range::default(), first_copied: None, copied_bytes: 0 }
+        let damaged = Range::default();
+        Self { core, handle, old, copy, damaged, first_copied: None, copied_bytes: 0, has_copied_transaction: false }
     }
 
     /// Returns the bytes that came from other replicas.
@@ -237,6 +240,7 @@ impl<'a, C: AsyncFn(Range<Offset>) -> Option<ProvenRange>> Repair<'a, C> {
                 self.copied_bytes += proven.batches.len() as u64;
             }
             for (header, batch) in batches(&proven.batches).map_while(Result::ok) {
+                self.has_copied_transaction |= is_copied && header.transaction().is_some();
                 // The gaps of two replicas need not begin at the same offset.
                 if header.is_placeholder() && (is_copied || header.base_offset < rewritten.reached) {
                     self.fill(&mut rewritten, next..header.end_offset().min(end)).await?;
@@ -322,6 +326,13 @@ impl<'a, C: AsyncFn(Range<Offset>) -> Option<ProvenRange>> Repair<'a, C> {
         if let Some(first) = self.first_copied.filter(|_| partition.may_have_gaps()) {
             partition.compacted_to = partition.compacted_to.min(first);
             partition.allow_gaps();
+        }
+        // It may also have aborted batches that this replica has never seen.
+        if self.has_copied_transaction {
+            let end = partition.high_watermark();
+            self.core.change_producers(&mut partition, |producers| {
+                producers.transactions_mut().into_iter().for_each(|listed| listed.unlist_below(end));
+            });
         }
         Ok(())
     }

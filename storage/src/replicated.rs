@@ -16,7 +16,8 @@ use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{DigestResponse, Write};
 use ouzel_protocol::producer::restamp;
 use ouzel_protocol::{
-    BatchHeader, Durability, LeaderEpoch, Offset, PartitionId, ProducerId, ProducerStamp, SetId, parse_header,
+    BatchHeader, Durability, LeaderEpoch, Marker, Offset, PartitionId, ProducerId, ProducerIdentity, ProducerStamp,
+    SetId, parse_header,
 };
 
 use crate::cleanup::compaction::{self, CompactionProgress};
@@ -25,6 +26,7 @@ use crate::cleanup::retention::{self, Retention};
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::format::commit::EntryKind;
+use crate::format::producers::LastMarker;
 use crate::format::sets::{BatchOrigin, StoredSets, encode_write};
 use crate::journal::replicated_direct_writes::ReplicatedDirectWrite;
 use crate::read::digests::digests;
@@ -105,7 +107,7 @@ impl Store {
         header: &BatchHeader,
     ) -> Result<StagedBatch, StorageError> {
         let mut partition = partition.0.borrow_mut();
-        check_batch(&self.0, &partition, header.total_bytes())?;
+        check_batch(&self.0, &partition, header)?;
         assert!(epoch >= partition.leader_epoch, "epochs never fall (rule G10)");
         // Another home may have appended batches since (rule V8).
         let is_current = |end: &Offset| *end > partition.end_offset || Mutation::StagedIsTrusted.is_active();
@@ -136,7 +138,8 @@ impl Store {
         for handle in self.0.partitions.all() {
             let mut partition = handle.borrow_mut();
             if partition.staged.take_if(|(of, _)| *of == set).is_some() {
-                self.0.change(&mut partition, |partition| partition.producers.roll_back(partition.end_offset));
+                let end_offset = partition.end_offset;
+                self.0.change_producers(&mut partition, |producers| producers.roll_back(end_offset));
             }
         }
     }
@@ -288,24 +291,31 @@ impl Store {
         Ack { core: self.0.clone(), index: self.0.journal.hurry(), durability: Durability::Disk }.await.map(drop)
     }
 
-    /// Returns a placeholder batch for each batch that a partition would recognise as a retry, in the order of the log.
-    /// Each has the producer and the sequences of its batch. If the batch is removed, another replica imports the
-    /// placeholder batch.
+    /// Returns the batches from which another replica learns the producers of a partition if their own batches are
+    /// removed, in the order of the log. A batch that the partition would recognise as a retry has a placeholder with
+    /// its producer and its sequences. The last marker of each producer is made anew.
     ///
     /// # Errors
     /// The errors of [`Store::producers`].
-    pub fn placeholders(&self, id: PartitionId) -> Result<Vec<BatchHeader>, StorageError> {
-        let mut headers = Vec::new();
-        for (id, producer) in self.producers(id)?.producers {
-            headers.extend(producer.batches().iter().map(|batch| {
+    pub fn stand_ins(&self, id: PartitionId) -> Result<Vec<(BatchHeader, Vec<u8>)>, StorageError> {
+        let mut stand_ins = Vec::new();
+        for (id, producer) in self.producers(id)? {
+            let epoch = producer.epoch;
+            stand_ins.extend(producer.batches().iter().map(|batch| {
                 let mut bytes =
                     BatchHeader::placeholder(batch.base_offset, batch.last_offset().next(), LeaderEpoch(0)).to_bytes();
-                restamp(&mut bytes, ProducerStamp { id, epoch: producer.epoch, base_sequence: batch.base_sequence });
-                parse_header(&bytes).expect("a placeholder is a batch")
+                restamp(&mut bytes, ProducerStamp { id, epoch, base_sequence: batch.base_sequence });
+                (parse_header(&bytes).expect("a placeholder is a batch"), bytes.to_vec())
+            }));
+            let last_marker = producer.marker.filter(|_| !Mutation::MarkerStaysBehind.is_active());
+            stand_ins.extend(last_marker.map(|LastMarker { offset, outcome, number }| {
+                let marker = Marker { producer: ProducerIdentity { id, epoch }, outcome, number };
+                let (header, bytes) = marker.to_batch(LeaderEpoch(0), -1);
+                (BatchHeader { base_offset: offset, leader_epoch: LeaderEpoch(0), ..header }, bytes)
             }));
         }
-        headers.sort_unstable_by_key(|header| header.base_offset);
-        Ok(headers)
+        stand_ins.sort_unstable_by_key(|(header, _)| header.base_offset);
+        Ok(stand_ins)
     }
 
     /// Raises the log start durably. [`Store::tidy`] removes the segments below it.
@@ -361,16 +371,21 @@ impl Store {
 }
 
 /// Remembers the producer of a committed batch, which was idle for `idle_ms`. A producer that the source of a copy has
-/// forgotten takes no room here. If the partition knows that producer already, it expires.
+/// forgotten takes no room here. If the partition knows that producer already, or needs it to find the end of a
+/// transaction, it expires.
 fn follow_producer(core: &Core, partition: &mut Partition, header: &BatchHeader, idle_ms: Option<u64>) {
-    let Some(stamp) = header.producer() else { return };
     let limits = core.config.producers;
-    let Some(idle_ms) = idle_ms.or_else(|| partition.producers.producer(stamp.id).map(|_| limits.expiration_ms)) else {
-        return;
+    let is_needed = match header.identity() {
+        Some(producer) => {
+            idle_ms.is_some() || header.is_transactional() || partition.producers.producer(producer.id).is_some()
+        }
+        None => header.is_placeholder(),
     };
-    let used_ms = core.shard.wall_ms().saturating_sub_unsigned(idle_ms);
-    let may_grow = core.partitions.sizes().producers < core.config.producers_max;
-    core.change(partition, |partition| partition.producers.follow(header, used_ms, may_grow, limits));
+    if is_needed {
+        let used_ms = core.shard.wall_ms().saturating_sub_unsigned(idle_ms.unwrap_or(limits.expiration_ms));
+        let may_grow = core.partitions.sizes().producers < core.config.producers_max;
+        core.change_producers(partition, |producers| producers.follow(header, used_ms, may_grow, limits));
+    }
 }
 
 /// The journal entry that has the bytes of a committed batch.

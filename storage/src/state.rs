@@ -11,4 +11,5 @@ pub mod producers;
 pub(crate) mod ranks;
 pub(crate) mod read_cache;
 pub(crate) mod recovered;
+pub(crate) mod scans;
 pub(crate) mod write_back_queue;

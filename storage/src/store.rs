@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use ouzel_protocol::batch::BatchHeader;
-use ouzel_protocol::{Incarnation, LeaderEpoch, Offset, PartitionId, ShardIndex};
+use ouzel_protocol::{Incarnation, IsolationLevel, LeaderEpoch, Offset, PartitionId, ProducerId, ShardIndex};
 use ouzel_runtime::{Shard, SharedSlice, prefetch};
 
 use crate::background::BackgroundTurn;
@@ -21,7 +21,7 @@ use crate::config::{CARRY_BYTES_MAX, PartitionConfig, StoreConfig};
 use crate::core::Core;
 use crate::core::full_disk::space_watch;
 use crate::error::StorageError;
-use crate::format::producers::ProducerSnapshot;
+use crate::format::producers::Producer;
 use crate::lifecycle::Stage;
 use crate::log_offsets::LogOffsets;
 use crate::metrics::{PartitionSegments, PartitionTraffic, StoreMeasures, StoreStats};
@@ -192,9 +192,7 @@ impl Store {
     /// # Errors
     /// [`StorageError::UnknownPartition`].
     pub fn offsets(&self, id: PartitionId) -> Result<LogOffsets, StorageError> {
-        let handle = self.0.partitions.find(id)?;
-        let partition = handle.borrow();
-        Ok(LogOffsets { log_start: partition.log_start, high_watermark: partition.high_watermark() })
+        Ok(self.0.partitions.find(id)?.borrow().offsets())
     }
 
     /// Returns the log start: the offset of the first record that the partition keeps.
@@ -205,14 +203,18 @@ impl Store {
         Ok(self.0.partitions.find(id)?.borrow().log_start)
     }
 
-    /// Returns the durable state of the partition's idempotent producers.
+    /// Returns the durable state of the partition's idempotent producers, by id.
     ///
     /// # Errors
     /// [`StorageError::UnknownPartition`].
-    pub fn producers(&self, id: PartitionId) -> Result<ProducerSnapshot, StorageError> {
+    pub fn producers(&self, id: PartitionId) -> Result<Vec<(ProducerId, Producer)>, StorageError> {
         let handle = self.0.partitions.find(id)?;
         let partition = handle.borrow();
-        Ok(partition.producers.snapshot(partition.high_watermark(), self.0.shard.wall_ms(), self.0.config.producers))
+        Ok(partition.producers.producers_at(
+            partition.high_watermark(),
+            self.0.shard.wall_ms(),
+            self.0.config.producers,
+        ))
     }
 
     /// Returns the first offset of each segment. The names of their files contain it.
@@ -343,7 +345,7 @@ impl Store {
 
     /// Waits until the durable end is beyond `offset`, the partition is dropped, or the store stops. Cancel-safe.
     pub async fn wait_durable(&self, id: PartitionId, offset: Offset) {
-        read::wait_durable(&self.0, id, offset).await;
+        read::wait_visible(&self.0, id, offset, IsolationLevel::ReadUncommitted).await;
     }
 
     /// Returns the header of the batch that holds an offset, or `None` at the durable end. If compaction has removed

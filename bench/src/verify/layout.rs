@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use ouzel_client::{Address, Admin, Client, ClientSecurity, NewTopic, OffsetSpec};
 use ouzel_protocol::native::{Api, FetchPartition, FetchRequest, FetchResponse};
-use ouzel_protocol::{Durability, LeaderEpoch, Offset, PartitionIndex, TopicId};
+use ouzel_protocol::{Durability, IsolationLevel, LeaderEpoch, Offset, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 
 use super::ledger::{Ledger, Loss, LostRecords, Violation};
@@ -190,8 +190,13 @@ async fn list_offset(admin: &Admin, target: &Target, at: OffsetSpec) -> Result<O
 async fn fetch(wire: &mut Wire, target: &Target, offset: Offset) -> Result<(Vec<bytes::Bytes>, Offset)> {
     let partition_request =
         FetchPartition { topic_id: target.topic_id, partition: target.partition, offset, max_bytes: PASS_FETCH_BYTES };
-    let request =
-        FetchRequest { max_wait_ms: 0, min_bytes: 1, max_bytes: PASS_FETCH_BYTES, partitions: vec![partition_request] };
+    let request = FetchRequest {
+        max_wait_ms: 0,
+        min_bytes: 1,
+        max_bytes: PASS_FETCH_BYTES,
+        partitions: vec![partition_request],
+        isolation: IsolationLevel::ReadUncommitted,
+    };
     let mut response = FetchResponse::decode(wire.call(Api::Fetch, |out| request.encode(out)).await?)?;
     let result = response.partitions.pop().ok_or_else(|| anyhow!("an empty response to a fetch"))?;
     ensure!(

@@ -12,8 +12,8 @@ use ouzel_protocol::native::{
     Api, FetchPartition, FetchRequest, FetchResponse, FrameHeader, ProducePartition, ProduceRequest, ProduceResponse,
 };
 use ouzel_protocol::{
-    BatchBuilder, Codec, CorrelationId, DecodeLimits, DecodedBatch, Dialect, ErrorCode, LeaderEpoch, Offset, Record,
-    batches,
+    BatchBuilder, Codec, CorrelationId, DecodeLimits, DecodedBatch, Dialect, ErrorCode, IsolationLevel, LeaderEpoch,
+    Offset, Record, batches,
 };
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
@@ -372,6 +372,7 @@ async fn watch(shared: &Shared, mut positions: Vec<Offset>) -> Result<()> {
             min_bytes: 1,
             max_bytes: FETCH_BYTES,
             partitions: partitions.collect(),
+            isolation: IsolationLevel::ReadUncommitted,
         };
         let response = FetchResponse::decode(wire.call(Api::Fetch, |out| request.encode(out)).await?)?;
         for (partition_index, result) in response.partitions.iter().enumerate() {

@@ -268,13 +268,13 @@ async fn warnings(admin: &Admin, client: &HttpClient, topic: &str) -> Option<Map
 }
 
 /// Records the person behind a change of the remote client. The coordinator records only the user of the token.
-fn audit(client: &HttpClient, change: std::fmt::Arguments<'_>) {
+pub(super) fn audit(client: &HttpClient, change: std::fmt::Arguments<'_>) {
     if client.authorizer.audited_principal().is_some() {
         client.requester().log(change);
     }
 }
 
-fn failed(subject: &str, done: &str, Failure { code, message }: Failure) -> Refusal {
+pub(super) fn failed(subject: &str, done: &str, Failure { code, message }: Failure) -> Refusal {
     match code {
         Some(code) => Refusal::of_code(code, format!("{subject} was not {done}"), message),
         None => Refusal::unavailable(

@@ -56,6 +56,7 @@ assets! {
     "/console/settings.js" = "settings.js" as SCRIPT;
     "/console/reset.js" = "reset.js" as SCRIPT;
     "/console/groups.js" = "groups.js" as SCRIPT;
+    "/console/transactions.js" = "transactions.js" as SCRIPT;
     "/console/session.js" = "session.js" as SCRIPT;
     "/console/access.js" = "access.js" as SCRIPT;
     "/console/shards.js" = "shards.js" as SCRIPT;

@@ -31,7 +31,7 @@ pub(super) enum Need {
     Nothing,
     /// A login. A permissive node does not list the client.
     Session,
-    /// A login. The handler shows only the topics and groups that the client may describe.
+    /// A login. The handler shows only the topics, groups and transactions that the client may describe.
     Filtered,
     /// A login. The resource or the operation is in the body, so the handler checks it.
     InBody,

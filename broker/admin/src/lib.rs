@@ -37,6 +37,7 @@ mod server;
 mod session;
 mod shards;
 mod topics;
+mod transactions;
 mod verifications;
 
 use std::io;
@@ -56,6 +57,7 @@ pub use presets::preset;
 pub use remote::token_security;
 pub use schemas::{SCHEMA_DECODER_COMMAND, run_schema_decoder};
 use shards::ShardCalls;
+pub use transactions::{is_unfinished, transaction_json};
 
 /// State that all request handlers share.
 #[derive(Debug)]

@@ -52,6 +52,10 @@ pub(crate) const SESSION_S_MAX: u64 = 8 * 3600;
 pub(crate) const LOGIN_FAILURE_PAUSE_MS: u64 = 100;
 /// Bytes of a client's `User-Agent` that logs and lists keep.
 pub(crate) const USER_AGENT_BYTES_MAX: usize = 255;
+/// Transactions in one list. Each needs a request to its coordinator.
+pub(crate) const TRANSACTION_COUNT_MAX: usize = 1_000;
+/// Such requests that are in flight at once.
+pub(crate) const TRANSACTION_REQUEST_COUNT_MAX: usize = 16;
 /// ACLs that one request adds or deletes.
 pub(crate) const ACL_CHANGE_COUNT_MAX: usize = 100;
 

@@ -15,7 +15,8 @@ use axum::http::StatusCode;
 use ouzel_broker::handle::{PartitionRef, ReadPart, ReadStart, View};
 use ouzel_broker_core::{ListenerProtocol, Topic};
 use ouzel_protocol::{
-    BatchError, BatchHeader, DecodeLimits, DecodedBatch, ErrorCode, Offset, PartitionIndex, Record, batches,
+    BatchError, BatchFilter, DecodeLimits, DecodedBatch, ErrorCode, IsolationLevel, Offset, PartitionIndex, Record,
+    batches,
 };
 use ouzel_runtime::remote_oneshot;
 use serde_json::{Value, json};
@@ -35,6 +36,7 @@ const TURN_TIME_MAX: Duration = Duration::from_millis(5);
 
 /// The rows of one response, and the counts that its limits apply to.
 struct RecordPage<'a> {
+    isolation: IsolationLevel,
     filter: Filter,
     registry: Option<&'a Registry>,
     limit: usize,
@@ -68,8 +70,9 @@ pub(super) async fn list(
     loop {
         let part = read(&admin, &view, topic, PartitionIndex(partition), from, &mut gathered).await?;
         let first = *first.get_or_insert(part.from);
+        let last_stable = (gathered.isolation == IsolationLevel::ReadCommitted).then_some(part.last_stable);
         // If the offset has not moved, another read would not find more.
-        let is_end = gathered.next >= part.high_watermark || gathered.next == part.from;
+        let is_end = gathered.next >= last_stable.unwrap_or(part.high_watermark) || gathered.next == part.from;
         if is_end || gathered.is_full() {
             if gathered.scanned > 0 {
                 client.authorizer.audit_read(&name);
@@ -79,6 +82,7 @@ pub(super) async fn list(
                 "partition": partition,
                 "log_start_offset": part.log_start.0,
                 "end_offset": part.high_watermark.0,
+                "last_stable_offset": last_stable.map(|offset| offset.0),
                 "first_offset": first.0,
                 "next_offset": gathered.next.0,
                 "scanned": gathered.scanned,
@@ -104,15 +108,18 @@ async fn read(
         Refusal::not_found(format!("there is no {location}"), format!("the topic has {}", topic.partitions.len()))
     })?;
     let at = PartitionRef { topic_id: topic.topic_id, partition };
+    let isolation = gathered.isolation;
     let (letting_go, released) = remote_oneshot::channel();
     let mut part = if let Some(shard) = view.shard_here(placed) {
-        let response = admin.calls().one_slow(shard, |shard| shard.read(at, from, released)).await;
+        let response = admin.calls().one_slow(shard, |shard| shard.read(at, from, isolation, released)).await;
         response.map_err(|why| Refusal::by_shard(shard, why))?.map_err(|error| refused(&location, error))?
     } else {
         let leader = view.resolve(placed).leader.and_then(|node| view.address(node, ListenerProtocol::Native));
         let leader = leader.ok_or_else(|| refused(&location, ErrorCode::LeaderNotAvailable))?;
         let remote = RemoteClient::new(admin, limits::ADMIN_TASK_MS_MAX);
-        remote.look(&location, |client| from_leader::read(&remote, client, &leader, &topic.name, at, from)).await?
+        remote
+            .look(&location, |client| from_leader::read(&remote, client, &leader, &topic.name, at, from, isolation))
+            .await?
     };
     let opened = gathered.open(&part).await;
     part.records.clear();
@@ -132,9 +139,10 @@ fn refused(location: &str, error: ErrorCode) -> Refusal {
 }
 
 impl<'a> RecordPage<'a> {
-    fn new(Query { limit, record_bytes, filter, .. }: Query, registry: Option<&'a Registry>) -> Self {
+    fn new(Query { limit, record_bytes, isolation, filter, .. }: Query, registry: Option<&'a Registry>) -> Self {
         let began = Instant::now();
         Self {
+            isolation,
             filter,
             registry,
             limit,
@@ -166,8 +174,8 @@ impl<'a> RecordPage<'a> {
             || self.opened_bytes >= limits::ADMIN_OPENED_BYTES_MAX
     }
 
-    /// Decodes batches until the part ends or the response is full. Fails if the bytes are not a batch and no row
-    /// precedes them.
+    /// Decodes batches until the part ends or the response is full. Skips markers and aborted batches. Fails if
+    /// the bytes are not a batch and no row precedes them.
     async fn open(&mut self, part: &ReadPart) -> Result<(), BatchError> {
         self.next = part.from;
         let joined;
@@ -179,6 +187,7 @@ impl<'a> RecordPage<'a> {
             }
         };
         self.read_bytes += bytes.len();
+        let mut shown = BatchFilter::new(part.aborted.clone());
         for batch in batches(bytes) {
             if self.is_done() || self.opened_bytes >= limits::ADMIN_OPENED_BYTES_MAX {
                 break;
@@ -188,7 +197,11 @@ impl<'a> RecordPage<'a> {
                 Err(why) if self.rows.is_empty() => return Err(why),
                 Err(_) => break,
             };
-            match self.open_batch(&header, batch).await {
+            if !shown.admits(&header) {
+                self.next = self.next.max(header.end_offset());
+                continue;
+            }
+            match self.open_batch(batch).await {
                 Ok(true) => self.next = self.next.max(header.end_offset()),
                 Ok(false) => break,
                 Err(why) => {
@@ -205,12 +218,9 @@ impl<'a> RecordPage<'a> {
     }
 
     /// Adds the records of one batch. Returns false if the response was full before the end of the batch.
-    async fn open_batch(&mut self, header: &BatchHeader, batch: &[u8]) -> Result<bool, BatchError> {
+    async fn open_batch(&mut self, batch: &[u8]) -> Result<bool, BatchError> {
         let opening = DecodeLimits { bytes_max: limits::ADMIN_BATCH_OPENED_BYTES_MAX, ..DecodeLimits::default() };
         let decoded = DecodedBatch::decode(batch, &opening)?;
-        if header.is_control() {
-            return Ok(true);
-        }
         for record in decoded.records() {
             let record = record?;
             if self.turn_began.elapsed() > TURN_TIME_MAX {

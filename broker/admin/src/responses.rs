@@ -39,9 +39,10 @@ impl Refusal {
     pub(super) fn of_code(error: ErrorCode, what: impl Into<String>, why: impl Into<String>) -> Self {
         let status = match error {
             ErrorCode::TopicAlreadyExists | ErrorCode::NonEmptyGroup => StatusCode::CONFLICT,
-            ErrorCode::UnknownTopicOrPartition | ErrorCode::GroupIdNotFound | ErrorCode::UnknownNode => {
-                StatusCode::NOT_FOUND
-            }
+            ErrorCode::UnknownTopicOrPartition
+            | ErrorCode::GroupIdNotFound
+            | ErrorCode::TransactionalIdNotFound
+            | ErrorCode::UnknownNode => StatusCode::NOT_FOUND,
             error if error.is_retriable() => StatusCode::SERVICE_UNAVAILABLE,
             ErrorCode::Unknown | ErrorCode::StorageError => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::BAD_REQUEST,
@@ -115,6 +116,12 @@ pub(super) fn json_of(value: &Value) -> Response {
 pub(super) fn with_status(status: StatusCode, value: &Value) -> Response {
     let headers = [(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")];
     (status, headers, format!("{value}\n")).into_response()
+}
+
+/// Returns the time since `since_ms` on this node's clock, because a browser's clock may be wrong.
+pub(super) fn age_ms(since_ms: i64) -> u64 {
+    let now_ms = std::time::UNIX_EPOCH.elapsed().map_or(0, |elapsed| elapsed.as_millis() as u64);
+    now_ms.saturating_sub(u64::try_from(since_ms).unwrap_or(0))
 }
 
 #[cfg(test)]

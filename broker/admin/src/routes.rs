@@ -15,7 +15,7 @@ use super::gate::Routes;
 use super::responses::Refusal;
 use super::{
     Admin, access, changes, cluster, configuration, connections, console, group_summaries, groups, guard, health,
-    history, metrics, moves, records, security, session, topics, verifications,
+    history, metrics, moves, records, security, session, topics, transactions, verifications,
 };
 
 const GET: MethodFilter = MethodFilter::GET;
@@ -68,6 +68,8 @@ fn api(admin: &Arc<Admin>) -> Routes {
         .add(GET, "/groups/{group}", Group(Describe), groups::describe)
         .add(DELETE, "/groups/{group}", Group(Delete), changes::delete_group)
         .add(POST, "/groups/{group}/reset", Group(Read), changes::reset_group)
+        .add(GET, "/transactions", Filtered, transactions::list)
+        .add(POST, "/transactions/{id}/abort", Cluster(Alter), transactions::abort)
         .add(POST, "/verifications", Cluster(Alter), verifications::begin)
         .add(GET, "/verifications/{id}", Cluster(Alter), verifications::report)
         .add(GET, "/connections", Cluster(Describe), connections::list)
@@ -96,7 +98,7 @@ async fn unknown(uri: Uri) -> Refusal {
     Refusal::not_found(
         format!("nothing is served at {}", uri.path()),
         "valid paths are the console at /, /metrics, /health, /ready and, under /api/v1, cluster, shards, topics, \
-         groups, history, connections, configuration, security, users and acls",
+         groups, transactions, history, connections, configuration, security, users and acls",
     )
 }
 

@@ -1,20 +1,24 @@
 //! Topics and partitions as JSON, in the formats of `ouzel topic list --json` and `ouzel topic describe --json`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::State;
 use ouzel_broker::handle::{PartitionRef, PartitionStatus, ShardHandle, View};
 use ouzel_broker_core::{ConfigOrigin, Partition, Topic};
-use ouzel_protocol::ShardIndex;
 use ouzel_protocol::native::TopicHealth;
+use ouzel_protocol::{Offset, OffsetSpec, PartitionIndex, ShardIndex};
 use serde_json::{Map, Value, json};
 
 use super::Admin;
 use super::gate::HttpClient;
 use super::remote::{LOOK_MS_MAX, RemoteClient};
-use super::responses::{HandlerResult, PathParams, Refusal, json_of};
+use super::responses::{HandlerResult, PathParams, Refusal, age_ms, json_of};
 use super::shards::ShardCalls;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
+
+/// The state of a partition without a copy on this node.
+const REMOTE: &str = "remote";
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>, client: HttpClient) -> HandlerResult {
     let mut calls = admin.calls();
@@ -43,11 +47,14 @@ pub(super) async fn describe(
     let mut calls = admin.calls();
     let view = calls.view().await?;
     let topic = view.image.topic_named(&name).ok_or_else(|| Refusal::no_topic(&name))?;
-    let statuses = of_topic(&mut calls, &RemoteClient::new(&admin, LOOK_MS_MAX), &view, topic).await;
+    let remote = RemoteClient::new(&admin, LOOK_MS_MAX);
+    let statuses = of_topic(&mut calls, &remote, &view, topic).await;
+    let stable = stable_offsets(&remote, topic, &statuses).await;
     let partitions = topic.indexed().zip(statuses).map(|((index, partition), status)| {
         let led = view.resolve(partition);
         let state = if led.leader.is_some() { status.state } else { PartitionStatus::OFFLINE.state };
-        json!({
+        let last_stable = stable.get(&index).filter(|_| led.leader.is_some());
+        let mut row = json!({
             "partition": index.0,
             "shard": led.shard.0,
             "leader": led.leader.map(|node| node.0),
@@ -56,13 +63,18 @@ pub(super) async fn describe(
             "in_sync": view.leaders.in_sync(&view.image, partition).map(|node| node.0).collect::<Vec<_>>(),
             "log_start_offset": status.log_start.0,
             "end_offset": status.end_offset.0,
+            "last_stable_offset": last_stable.map(|offset| offset.min(&status.end_offset).0),
             "bytes": status.bytes,
             "segments": status.segments.count,
             "oldest_ms": status.segments.oldest_ms,
             "newest_ms": status.segments.newest_ms,
             "uncompacted_bytes": status.segments.uncompacted_bytes,
             "state": state,
-        })
+        });
+        if let Some(since_ms) = status.open_since_ms {
+            row["open_for_ms"] = age_ms(since_ms).into();
+        }
+        row
     });
     let (configs, warnings) =
         if client.sees_settings(&name) { (configs(topic), warnings(topic)) } else { Default::default() };
@@ -128,10 +140,32 @@ pub(super) async fn of_topic(
             let segments = &mut status.segments;
             (segments.count, segments.uncompacted_bytes) = (of_leader.segments.into(), of_leader.uncompacted_bytes);
             (segments.oldest_ms, segments.newest_ms) = (of_leader.oldest_ms, of_leader.newest_ms);
-            status.state = "remote";
+            status.state = REMOTE;
         }
     }
     statuses
+}
+
+/// Returns the last stable offsets that are known. Asks the leaders of the partitions without a copy on this node.
+async fn stable_offsets(
+    remote: &RemoteClient<'_>,
+    topic: &Topic,
+    statuses: &[PartitionStatus],
+) -> BTreeMap<PartitionIndex, Offset> {
+    let mut stable = BTreeMap::new();
+    let mut wanted = Vec::new();
+    for (index, status) in (0..).map(PartitionIndex).zip(statuses) {
+        if status.state == REMOTE {
+            wanted.push((index, OffsetSpec::Latest));
+        } else if status.is_known() {
+            stable.insert(index, status.last_stable);
+        }
+    }
+    if !wanted.is_empty() {
+        let offsets = remote.ask(|client| async { client.admin().stable_offsets(&topic.name, &wanted).await }).await;
+        stable.extend(wanted.iter().map(|(index, _)| *index).zip(offsets.unwrap_or_default()));
+    }
+    stable
 }
 
 /// Returns the warning for each setting that ouzel does not obey as written, by the name of the setting.

@@ -30,6 +30,7 @@ pub enum ClusterKey {
     RetentionCheckMs,
     SessionMsMax,
     SessionMsMin,
+    TransactionTimeoutMsMax,
 }
 
 impl ClusterKey {
@@ -96,6 +97,7 @@ impl ClusterKey {
             Self::RetentionCheckMs => ("log.retention.check.interval.ms", 300_000, time),
             Self::SessionMsMax => ("group.max.session.timeout.ms", 1_800_000, time),
             Self::SessionMsMin => ("group.min.session.timeout.ms", 6_000, time),
+            Self::TransactionTimeoutMsMax => ("transaction.max.timeout.ms", 900_000, time),
         }
     }
 }

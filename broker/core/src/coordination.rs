@@ -15,6 +15,11 @@ pub fn partition_for(key: &str, partition_count: u32) -> PartitionIndex {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Waiter(pub u64);
 
+impl Waiter {
+    /// The shard itself. A response to it is work that may begin once the records before it are durable.
+    pub const SHARD: Waiter = Waiter(u64::MAX);
+}
+
 /// The records and responses that follow from an event.
 ///
 /// The shard appends `records` as one batch to the coordinator's partition, and sends `responses` when the batch is

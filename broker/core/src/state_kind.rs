@@ -10,11 +10,13 @@ pub enum StateKind {
     Members,
     /// Topics with their settings and partitions.
     Topics,
+    /// Transactional ids, with the partitions of their transactions.
+    Transactions,
 }
 
 impl StateKind {
     /// All kinds, in the order of their numbers.
-    pub const ALL: [Self; 3] = [Self::Groups, Self::Members, Self::Topics];
+    pub const ALL: [Self; 4] = [Self::Groups, Self::Members, Self::Topics, Self::Transactions];
 
     /// Returns the name of the kind in logs and metrics.
     pub fn name(self) -> &'static str {
@@ -22,6 +24,7 @@ impl StateKind {
             Self::Groups => "groups",
             Self::Members => "members",
             Self::Topics => "topics",
+            Self::Transactions => "transactions",
         }
     }
 
@@ -31,6 +34,7 @@ impl StateKind {
             Self::Groups => "delete unused groups, lower offsets.retention.minutes, or raise memory.bytes.max",
             Self::Members => "stop unused consumers, or raise memory.bytes.max",
             Self::Topics => "delete unused topics, or raise memory.bytes.max",
+            Self::Transactions => "let producers keep their transactional ids, or raise memory.bytes.max",
         }
     }
 }

@@ -11,6 +11,7 @@ mod consumer;
 mod footprint;
 mod listing;
 mod loading;
+mod pending;
 mod snapshot;
 mod sweep;
 
@@ -35,6 +36,7 @@ use super::request::{Caller, JoinRequest, LeavingMember, SyncRequest};
 use super::room::{Claimant, Footprint, Room};
 use super::topics::Topics;
 pub use listing::{GroupDescription, GroupListing};
+use pending::PendingOffsets;
 pub use snapshot::SnapshotCursor;
 use sweep::Sweep;
 
@@ -146,6 +148,7 @@ pub struct GroupCoordinator {
     names: BTreeSet<TopicName>,
     name_bytes: usize,
     offset_count: usize,
+    pending: PendingOffsets,
     /// Memory of all groups, without `names`.
     footprint: Footprint,
     room: Room,
@@ -169,6 +172,7 @@ impl GroupCoordinator {
             names: BTreeSet::new(),
             name_bytes: 0,
             offset_count: 0,
+            pending: PendingOffsets::default(),
             footprint: Footprint::default(),
             room: Room::default(),
             sweeps: VecDeque::new(),

@@ -27,6 +27,19 @@ pub enum GroupRecord {
 }
 
 impl GroupRecord {
+    /// Returns the record that sets an offset, or removes it.
+    pub(crate) fn of_offset(
+        group_id: GroupId,
+        topic: TopicName,
+        partition: PartitionIndex,
+        commit: Option<CommittedOffset>,
+    ) -> Self {
+        match commit {
+            Some(commit) => Self::OffsetCommit { group_id, topic, partition, commit },
+            None => Self::OffsetTombstone { group_id, topic, partition },
+        }
+    }
+
     /// Returns the id of the group.
     pub fn group_id(&self) -> &GroupId {
         match self {

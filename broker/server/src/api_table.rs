@@ -18,7 +18,7 @@ pub(crate) enum Need {
     Grants(Operation),
     /// This operation on the group that the request names. The dispatcher checks it.
     Group(Operation),
-    /// A permission for each topic or group in the request. The handler checks them.
+    /// A permission for each topic, group or transactional id in the request. The handler checks them.
     Rows,
 }
 
@@ -33,9 +33,9 @@ pub(crate) enum Class {
     Description,
     /// Waits for a majority of the nodes.
     Change,
-    /// Is about groups, and may wait for their coordinators.
+    /// Is about groups or transactions, and may wait for their coordinators.
     Groups,
-    /// Comes from a member, which expires if the request waits too long.
+    /// Comes from a member or a transaction, which expires if the request waits too long.
     Member,
     /// May wait for the other members of its group.
     Rebalance,
@@ -65,11 +65,17 @@ pub(crate) fn of_kafka(api: ApiKey) -> (Need, Class) {
         | ApiKey::DescribeGroups
         | ApiKey::ConsumerGroupDescribe
         | ApiKey::ListGroups
+        | ApiKey::DescribeTransactions
+        | ApiKey::ListTransactions
         | ApiKey::DeleteGroups => (Need::Rows, Class::Groups),
         ApiKey::JoinGroup | ApiKey::SyncGroup => (Need::Group(Read), Class::Rebalance),
         ApiKey::Heartbeat | ApiKey::LeaveGroup | ApiKey::ConsumerGroupHeartbeat | ApiKey::OffsetCommit => {
             (Need::Group(Read), Class::Member)
         }
+        ApiKey::AddPartitionsToTxn | ApiKey::AddOffsetsToTxn | ApiKey::TxnOffsetCommit | ApiKey::EndTxn => {
+            (Need::Rows, Class::Member)
+        }
+        ApiKey::WriteTxnMarkers => (Need::Rows, Class::Change),
         ApiKey::OffsetDelete => (Need::Group(Delete), Class::Groups),
         ApiKey::DescribeLogDirs | ApiKey::DescribeQuorum | ApiKey::ListPartitionReassignments => {
             (Need::Cluster(Describe), Class::Description)

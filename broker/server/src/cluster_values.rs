@@ -2,6 +2,7 @@
 
 use ouzel_broker_core::{ClusterKey, ClusterSettings, MetadataImage, TopicConfig};
 use ouzel_groups::GroupConfig;
+use ouzel_transactions::TransactionConfig;
 
 use crate::setup::TopicDefaults;
 
@@ -12,6 +13,7 @@ pub(crate) fn of_node(
     topics: &TopicConfig,
     defaults: TopicDefaults,
     groups: GroupConfig,
+    transactions: TransactionConfig,
 ) -> Result<ClusterSettings, (&'static str, String)> {
     let mut settings = ClusterSettings::of_topics(topics.clone());
     for key in ClusterKey::ALL.iter().copied() {
@@ -29,6 +31,7 @@ pub(crate) fn of_node(
             ClusterKey::RetentionCheckMs => defaults.retention_check_ms,
             ClusterKey::SessionMsMax => groups.session_timeout_ms_max.into(),
             ClusterKey::SessionMsMin => groups.session_timeout_ms_min.into(),
+            ClusterKey::TransactionTimeoutMsMax => transactions.timeout_ms_max.into(),
         };
         if value != key.default_value() {
             settings.set(key.name(), Some(&key.text(value))).map_err(|error| (key.name(), error.to_string()))?;
@@ -51,6 +54,15 @@ pub(crate) fn of_groups(image: &MetadataImage, mut groups: GroupConfig) -> Group
     groups
 }
 
+/// Returns the settings of transactions that are in force. Those without a key come from `transactions`.
+pub(crate) fn of_transactions(image: &MetadataImage, transactions: TransactionConfig) -> TransactionConfig {
+    let timeout_ms_max = image.setting(ClusterKey::TransactionTimeoutMsMax);
+    TransactionConfig {
+        timeout_ms_max: timeout_ms_max.try_into().expect("the legal values have 31 bits"),
+        ..transactions
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -68,7 +80,8 @@ mod tests {
                 assert_eq!(bounds.map(|value| key.parse(&value.to_string()).is_ok()), [false, true, true, false]);
             }
         }
-        let defaults = of_node(&TopicConfig::default(), TopicDefaults::default(), GroupConfig::default());
+        let defaults =
+            of_node(&TopicConfig::default(), TopicDefaults::default(), GroupConfig::default(), Default::default());
         assert_eq!(defaults, Ok(ClusterSettings::default()));
     }
 
@@ -82,7 +95,10 @@ mod tests {
             let mut image = MetadataImage::new();
             image.set_node_settings(settings.clone());
             let groups = of_groups(&image, GroupConfig::default());
-            assert_eq!(of_node(&TopicConfig::default(), TopicDefaults::default(), groups), Ok(settings));
+            assert_eq!(
+                of_node(&TopicConfig::default(), TopicDefaults::default(), groups, Default::default()),
+                Ok(settings)
+            );
         }
     }
 }

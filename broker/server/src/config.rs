@@ -14,6 +14,7 @@ use ouzel_protocol::{NodeId, ShardIndex};
 use ouzel_runtime::ExecutorKind;
 use ouzel_runtime::sync::RemoteLock;
 use ouzel_storage::{ExcessLines, StoreConfig};
+use ouzel_transactions::TransactionConfig;
 
 use crate::advertise::{AdvertisedAddress, ListenerConfig, ListenerPlan};
 use crate::budget::ConnectionBudget;
@@ -89,6 +90,8 @@ pub struct BrokerConfig {
     pub topic_config: TopicConfig,
     /// Settings of consumer groups.
     pub groups: GroupConfig,
+    /// Settings of transactions.
+    pub transactions: TransactionConfig,
     /// Starts without acknowledged records that are damaged in the journal, instead of refusing to start. In a
     /// cluster, only partitions with one replica need that. Also lets an empty data directory replace a node that has
     /// the only replica of a partition.
@@ -157,6 +160,7 @@ impl BrokerConfig {
             topic_defaults: TopicDefaults::default(),
             topic_config: TopicConfig::default(),
             groups: GroupConfig::default(),
+            transactions: TransactionConfig::default(),
             accept_loss: false,
             schema_registry: None,
             settings: Vec::new(),
@@ -176,7 +180,7 @@ impl BrokerConfig {
 
     /// Returns this node's values of the settings that a cluster shares.
     pub fn cluster_settings(&self) -> Result<ClusterSettings, ImpossibleSetting> {
-        let settings = cluster_values::of_node(&self.topic_config, self.topic_defaults, self.groups);
+        let settings = cluster_values::of_node(&self.topic_config, self.topic_defaults, self.groups, self.transactions);
         settings.map_err(|(key, reason)| ImpossibleSetting { key, reason })
     }
 
@@ -382,6 +386,7 @@ impl BrokerConfig {
     pub(crate) fn shard_setups(&self) -> Vec<ShardSetup> {
         let budget = self.connection_budget();
         let first = ShardSetup {
+            coordinator_tail_bytes: crate::limits::COORDINATOR_TAIL_BYTES,
             index: ShardIndex(0),
             node: self.node,
             cluster: self.cluster.clone(),

@@ -15,6 +15,7 @@ pub(crate) mod gate;
 pub(crate) mod opening;
 pub(crate) mod request;
 pub(crate) mod response_queue;
+mod transactional_ids;
 pub(crate) mod watch;
 pub(crate) mod work_queue;
 
@@ -37,6 +38,7 @@ use crate::connection::frame_reader::FrameReader;
 use crate::connection::gate::Gate;
 use crate::connection::request::{BodyPermits, ReceivedRequest, RequestResources};
 use crate::connection::response_queue::ResponseQueue;
+use crate::connection::transactional_ids::TransactionalIds;
 use crate::connection::watch::{ReceiveState, Watch};
 use crate::connection_error::ConnectionError;
 use crate::limits;
@@ -75,6 +77,7 @@ pub(crate) struct Connection {
     pub(crate) reads_disk: Cell<bool>,
     /// The client's login, permissions and quotas.
     pub(crate) gate: Rc<Gate>,
+    pub(crate) transactional_ids: TransactionalIds,
     transport: Transport,
     watch: Watch,
     slots: Semaphore,
@@ -108,6 +111,7 @@ impl Connection {
             is_handling: Cell::new(false),
             reads_disk: Cell::new(false),
             gate,
+            transactional_ids: TransactionalIds::default(),
             transport: transport.clone(),
             watch: Watch::new(),
             slots: Semaphore::new(limits::CONNECTION_REQUEST_COUNT_MAX),
@@ -301,7 +305,10 @@ impl Connection {
                 tracing::debug!(shard, peer = %self.peer, fault = %error, "connection closed");
             } else if matches!(
                 error,
-                ConnectionError::Idle | ConnectionError::SessionExpired | ConnectionError::Revoked
+                ConnectionError::Idle
+                    | ConnectionError::Superseded
+                    | ConnectionError::SessionExpired
+                    | ConnectionError::Revoked
             ) {
                 tracing::info!(shard, peer = %self.peer, fault = %error, "connection closed");
             } else {

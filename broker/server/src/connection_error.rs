@@ -36,6 +36,9 @@ pub(crate) enum ConnectionError {
     SessionExpired,
     #[error("the password of the client's user was changed or deleted")]
     Revoked,
+    /// The request may be a delayed one, which must not end the next transaction (rule X8).
+    #[error("EndTxn came on an older connection than the producer's last request: the producer will send it again")]
+    Superseded,
     /// The client sent no request for too long.
     #[error("idle for too long")]
     Idle,

@@ -12,6 +12,7 @@ mod error;
 mod load;
 mod machine;
 mod snapshot;
+mod writer;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -33,6 +34,7 @@ use crate::shard::hold::Hold;
 use crate::shard::state::ShardState;
 use coordinator::Coordinator;
 
+pub(crate) use batches::Framing;
 pub(crate) use clock::{clock, now};
 pub(crate) use coordinator::CoordinatorRef;
 pub use error::CoordinatorError;
@@ -45,10 +47,14 @@ pub fn partition_of(topic: &Topic, key: &str) -> PartitionRef {
     PartitionRef { topic_id: topic.topic_id, partition: partition_for(key, count) }
 }
 
+/// Begins the work that a coordinator asks of its shard, with a response to `Waiter::SHARD`.
+type Act<M> = fn(&CoordinatorRef<M>, <M as StateMachine>::Response);
+
 /// The coordinators of one kind on one shard.
 pub(crate) struct Coordinators<M: StateMachine> {
     pub(crate) state: Rc<ShardState>,
     pub(crate) shared: M::Shared,
+    act: Act<M>,
     /// Size at which a batch of records accepts no further one.
     batch_bytes_max: usize,
     /// Links to the coordinators of each shard, by index.
@@ -69,6 +75,7 @@ impl<M: StateMachine> Coordinators<M> {
     pub(crate) fn new(
         state: &Rc<ShardState>,
         shared: M::Shared,
+        act: Act<M>,
         log_batch_bytes_max: usize,
         links: Vec<Mailbox<Call<Self>>>,
     ) -> Rc<Self> {
@@ -76,6 +83,7 @@ impl<M: StateMachine> Coordinators<M> {
         Rc::new(Self {
             state: Rc::clone(state),
             shared,
+            act,
             batch_bytes_max: limits::COORDINATOR_BATCH_BYTES_MAX.min(log_batch_bytes_max / 2),
             links: links.into_iter().map(link).collect(),
             coordinators: RefCell::default(),
@@ -105,6 +113,16 @@ impl<M: StateMachine> Coordinators<M> {
         let shard = self.state.topics.route(at).map_err(|_| CoordinatorError::NotHere)?.shard;
         let call = async move |host: Rc<Self>| Ok(work(CoordinatorRef::open(&host, hold, at).await?).await);
         self.at_shard(shard, call).await?
+    }
+
+    /// Returns the coordinator of a partition that this shard owns, once it has read its log.
+    pub(crate) async fn open(
+        self: &Rc<Self>,
+        hold: Hold,
+        at: PartitionRef,
+    ) -> Result<CoordinatorRef<M>, CoordinatorError> {
+        self.topic().filter(|topic| topic.topic_id == at.topic_id).ok_or(CoordinatorError::NotHere)?;
+        CoordinatorRef::open(self, hold, at).await
     }
 
     /// Runs `work` on a shard.

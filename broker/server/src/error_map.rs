@@ -9,7 +9,7 @@ use ouzel_storage::StorageError;
 
 use crate::wire_protocol::TopicNaming;
 
-/// Refuses requests that need transactions, which this broker does not have.
+/// Refuses requests that need transactions, while the feature level of the cluster is too low for them.
 ///
 /// When librdkafka looks for the coordinator of a transaction, it gives up at two codes only: this one and
 /// TRANSACTIONAL_ID_AUTHORIZATION_FAILED. At any other code it asks again for ever. For this code the Java client also
@@ -34,6 +34,8 @@ pub(crate) fn of_storage(error: &StorageError) -> ErrorCode {
         StorageError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequence,
         StorageError::DuplicateSequence { .. } => ErrorCode::DuplicateSequence,
         StorageError::ProducerFenced { .. } => ErrorCode::InvalidProducerEpoch,
+        StorageError::OutsideTransaction { .. } => ErrorCode::InvalidTransactionState,
+        StorageError::TooManyTransactions { .. } => ErrorCode::Overloaded,
         StorageError::Closing => ErrorCode::ShuttingDown,
     }
 }
@@ -106,7 +108,7 @@ pub(crate) fn without_producer_id(cause: ErrorCode) -> KafkaError {
     }
 }
 
-/// Maps the error of creating `__consumer_offsets` to the code for a group without a coordinator. Clients look for a
+/// Maps the error of creating an internal topic to the code for a client without a coordinator. Clients look for a
 /// coordinator again as long as there may be one.
 pub(crate) fn without_coordinator(cause: ErrorCode) -> KafkaError {
     if cause.is_retriable() { KafkaError::COORDINATOR_NOT_AVAILABLE } else { kafka(cause) }
@@ -235,6 +237,8 @@ mod tests {
             E::ProducerFenced { .. } => E::ProducerFenced {
                 partition, producer, current: ProducerEpoch(1), got: ProducerEpoch(0),
             }, false;
+            E::OutsideTransaction { .. } => E::OutsideTransaction { partition, producer }, false;
+            E::TooManyTransactions { .. } => E::TooManyTransactions { partition }, true;
             E::Closing => E::Closing, true;
         }}
     }

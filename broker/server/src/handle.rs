@@ -10,6 +10,7 @@ pub(crate) mod view;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+pub use crate::transactions::TransactionStats;
 pub use reading::{ReadPart, ReadStart};
 pub use shard_handle::{NoResponse, PendingResponse, ShardHandle};
 pub use snapshots::{

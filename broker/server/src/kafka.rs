@@ -46,6 +46,7 @@ mod response_order;
 mod row_response;
 mod sasl;
 mod topic_partitions;
+mod transactions;
 mod users;
 
 use std::rc::Rc;

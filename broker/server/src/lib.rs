@@ -1,7 +1,8 @@
 //! The broker: its shards, and the path of a request from a socket to storage and to other nodes.
 //!
 //! One shard is one thread with one ring. Shards share no partition and send each other messages. Rules that need no
-//! I/O belong to `ouzel_broker_core` and `ouzel_groups`, files to `ouzel_storage`, and HTTP to `ouzel_admin`.
+//! I/O belong to `ouzel_broker_core`, `ouzel_groups` and `ouzel_transactions`, files to `ouzel_storage`, and HTTP to
+//! `ouzel_admin`.
 //!
 //! The folders are layers. Each imports only from those below it; `ci/deps` checks this.
 //!
@@ -11,6 +12,7 @@
 //! | `handle` | Gives the admin server copies of each shard's state. |
 //! | `native` | Handles the requests of the native protocol. Passes those that it shares with Kafka to `kafka`. |
 //! | `kafka` | Handles the requests of Kafka's protocol. |
+//! | `transactions` | Makes transactions a kind of coordinator; sends their markers, and watches open ranges. |
 //! | `groups` | Makes consumer groups a kind of coordinator; lists and describes them. |
 //! | `coordinators` | Runs state machines whose records are a partition: loads them, appends, takes snapshots. |
 //! | `partitions` | Appends and reads, here or at the owner of a partition. Runs storage's background work. |
@@ -29,6 +31,7 @@
 mod addresses;
 mod advertise;
 mod api_table;
+mod batch_walk;
 mod budget;
 mod change_log;
 mod cluster;
@@ -67,6 +70,7 @@ mod shard;
 mod size_limits;
 mod state_memory;
 mod tls_stream;
+mod transactions;
 mod transport;
 mod wire_protocol;
 mod work_budget;
@@ -87,6 +91,7 @@ pub use node::survivor::{Inventory, RecoverError, SurvivingCopy, recover_cluster
 pub use node::{Broker, RunningBroker, ServeError, StartAdmin, serve};
 pub use ouzel_broker_core::{Endpoint, ListenerProtocol};
 pub use ouzel_storage::RecoveryProgress;
+pub use ouzel_transactions::TransactionConfig;
 pub use security::audit::AUDIT_TARGET;
 pub use security::config::{BearerConfig, SecurityConfig, TokenSource, token_link};
 pub use security::keys::write_token_file;

@@ -53,6 +53,8 @@ pub(crate) const WORK_CHECK_PAUSE: Duration = Duration::from_millis(250);
 pub(crate) const FETCH_PARTITION_BYTES: usize = 512;
 /// Work memory of one batch of a produce request, in bytes, without its records.
 pub(crate) const PRODUCE_PARTITION_BYTES: usize = 1024;
+/// Further work memory of a transactional batch, in bytes: the task in which it is parked.
+pub(crate) const PARKED_BATCH_BYTES: usize = 2048;
 /// Work memory of one partition whose owner is asked for its status, in bytes.
 pub(crate) const STATUS_PARTITION_BYTES: usize = 512;
 /// Work memory for one byte of a name or another string: copies, an error message, and the response while it grows.
@@ -165,6 +167,8 @@ pub const ACCEPT_RETRY_MS: u64 = 50;
 pub(crate) const PRODUCE_QUEUE_COUNT_MAX: usize = 256;
 /// Calls from one shard to one other without a result yet (rule T2).
 pub(crate) const REQUEST_CREDIT_COUNT: usize = 256;
+/// Calls about transactions from one shard to one other without a result yet, in each of their two queues.
+pub(crate) const OWNER_CREDIT_COUNT: usize = 1_024;
 /// Parked long polls of one shard at one other.
 pub(crate) const PARKED_CREDIT_COUNT: usize = 16_384;
 /// Versions of the metadata in the mailbox of one shard.

@@ -52,6 +52,10 @@ pub(crate) struct ConnectionLines {
     pub(crate) not_accepted: LogLimit,
     /// Requests that were refused because they need too much memory.
     pub(crate) over_budget: LogLimit,
+    /// Producers that were refused because of their transaction timeout.
+    pub(crate) timeout_refused: LogLimit,
+    /// Transactions that were aborted at their timeout.
+    pub(crate) timed_out: LogLimit,
 }
 
 impl ConnectionLines {
@@ -62,6 +66,8 @@ impl ConnectionLines {
             (&self.refused, "more connections were refused: there are too many"),
             (&self.not_accepted, "more connections were not accepted"),
             (&self.over_budget, "more requests were refused: they need too much memory"),
+            (&self.timeout_refused, "more producers were refused because of their transaction timeout"),
+            (&self.timed_out, "more transactions were aborted at their timeout"),
         ] {
             if let Some(count) = limit.take_left_out(now) {
                 tracing::warn!(shard, count, "{what}");

@@ -1,9 +1,13 @@
-//! Requests of shards to the owners of partitions, and their results. Data alone.
+//! Requests of shards to the owners of partitions, and their results. Holds no logic.
+
+use std::rc::Rc;
 
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
+use ouzel_protocol::peer::{OwnerCall, OwnerResponse};
 use ouzel_protocol::{
-    BatchHeader, Durability, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId,
-    Sequence, TopicId,
+    AbortedRange, BatchHeader, Durability, ErrorCode, IsolationLevel, LeaderEpoch, NodeId, Offset, PartitionIndex,
+    ProducerEpoch, ProducerId, Sequence, TopicId,
 };
 use ouzel_runtime::Instant;
 use ouzel_storage::PartitionSegments;
@@ -27,6 +31,31 @@ impl PartitionRef {
     }
 }
 
+/// The response of an owner, or the reason why there is none.
+pub(crate) type OwnerResult = Result<OwnerResponse, ErrorCode>;
+
+/// The handler of the calls that reach the owners on a shard, from any shard of any node.
+pub(crate) trait OwnerService {
+    /// Handles a call. The future is cancel-safe.
+    fn handle(self: Rc<Self>, call: OwnerCall) -> LocalBoxFuture<'static, OwnerResult>;
+}
+
+/// The way in which a partition becomes part of a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TransactionProtocol {
+    /// Protocol 1: the producer adds it by a request of its own.
+    Explicit,
+    /// Protocol 2 (KIP-890): the first write adds it.
+    Implicit,
+}
+
+impl TransactionProtocol {
+    /// Returns the protocol of a request's version.
+    pub(crate) fn of(version: i16, implicit_from: i16) -> Self {
+        if version >= implicit_from { Self::Implicit } else { Self::Explicit }
+    }
+}
+
 /// Append time of a batch that keeps its producer's timestamps.
 pub(crate) const NO_STAMP: i64 = -1;
 
@@ -43,6 +72,8 @@ pub(crate) struct AppendRequest {
     pub(crate) copies_min: usize,
     /// As `AppendOutcome::log_append_ms`.
     pub(crate) log_append_ms: i64,
+    /// The protocol of a client's request. `None` for a batch of the broker itself, which needs no enrolment.
+    pub(crate) protocol: Option<TransactionProtocol>,
 }
 
 /// The result of one appended or refused batch.
@@ -108,8 +139,11 @@ impl AsRef<ReadRequest> for ReadRequest {
 pub(crate) struct ReadOutcome {
     pub(crate) error: ErrorCode,
     pub(crate) high_watermark: Offset,
+    pub(crate) last_stable: Offset,
     pub(crate) log_start: Offset,
     pub(crate) records: Vec<Bytes>,
+    /// For `read_committed`, the aborted transactions among the records.
+    pub(crate) aborted: Vec<AbortedRange>,
     /// Whether the records were read from disk.
     pub(crate) is_from_disk: bool,
     /// The follower at which the consumer should read instead. There are no records then.
@@ -118,9 +152,26 @@ pub(crate) struct ReadOutcome {
 
 impl ReadOutcome {
     pub(crate) fn refused(error: ErrorCode) -> Self {
-        let high_watermark = Offset::ZERO;
-        let log_start = Offset::ZERO;
-        Self { error, high_watermark, log_start, records: Vec::new(), is_from_disk: false, preferred: None }
+        Self {
+            error,
+            high_watermark: Offset::ZERO,
+            last_stable: Offset::ZERO,
+            log_start: Offset::ZERO,
+            records: Vec::new(),
+            aborted: Vec::new(),
+            is_from_disk: false,
+            preferred: None,
+        }
+    }
+
+    /// Returns the offset after the last record that the consumer may get.
+    pub(crate) fn end(&self, isolation: IsolationLevel) -> Offset {
+        if isolation == IsolationLevel::ReadCommitted { self.last_stable } else { self.high_watermark }
+    }
+
+    /// Returns the bytes that count towards the limit of a response.
+    pub(crate) fn response_bytes(&self) -> usize {
+        self.bytes() + size_of_val(self.aborted.as_slice())
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -179,6 +230,10 @@ pub struct PartitionStatus {
     pub log_start: Offset,
     /// Offset after the last record that consumers can read.
     pub end_offset: Offset,
+    /// Offset after the last record that `read_committed` consumers can read.
+    pub last_stable: Offset,
+    /// Time at which the oldest open transaction got its first batch here, in milliseconds since 1970.
+    pub open_since_ms: Option<i64>,
     /// Size of the stored batches.
     pub bytes: u64,
     /// Number and age of the segments.
@@ -189,8 +244,15 @@ pub struct PartitionStatus {
 
 impl PartitionStatus {
     /// The status of a partition whose owner is not known or does not respond.
-    pub const OFFLINE: Self =
-        Self { log_start: Offset::ZERO, end_offset: Offset::ZERO, bytes: 0, segments: NO_SEGMENTS, state: "offline" };
+    pub const OFFLINE: Self = Self {
+        log_start: Offset::ZERO,
+        end_offset: Offset::ZERO,
+        last_stable: Offset::ZERO,
+        open_since_ms: None,
+        bytes: 0,
+        segments: NO_SEGMENTS,
+        state: "offline",
+    };
 
     /// Returns whether the status is from the partition's owner.
     pub fn is_known(&self) -> bool {
@@ -205,8 +267,10 @@ pub(crate) struct KnownProducer {
     pub(crate) id: ProducerId,
     /// Its current epoch.
     pub(crate) epoch: ProducerEpoch,
-    /// Sequence of the producer's last record.
-    pub(crate) last_sequence: Sequence,
-    /// Newest timestamp of the producer's last batch.
+    /// Sequence of the producer's last record in this epoch.
+    pub(crate) last_sequence: Option<Sequence>,
+    /// Newest timestamp of the producer's last batch, or else the time of its last marker.
     pub(crate) last_timestamp: i64,
+    /// First offset of the producer's open range.
+    pub(crate) open_from: Option<Offset>,
 }

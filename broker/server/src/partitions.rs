@@ -1,5 +1,6 @@
 //! Partitions: the work of their owners, and the calls of other shards to them.
 
+pub(crate) mod committed;
 pub(crate) mod compacting;
 pub(crate) mod epoch_ends;
 pub(crate) mod fetch;
@@ -7,6 +8,7 @@ pub(crate) mod local_fetch;
 pub(crate) mod owner;
 pub(crate) mod owner_reads;
 pub(crate) mod owners;
+pub(crate) mod participation;
 pub(crate) mod produce;
 pub(crate) mod produce_queues;
 pub(crate) mod retention;

@@ -31,6 +31,8 @@ pub(crate) struct ShardSetup {
     pub(crate) journal_bytes_max: u64,
     pub(crate) accept_loss: bool,
     pub(crate) store: StoreConfig,
+    /// [`COORDINATOR_TAIL_BYTES`](crate::limits::COORDINATOR_TAIL_BYTES), except for a simulated node.
+    pub(crate) coordinator_tail_bytes: u64,
     pub(crate) budget: ConnectionBudget,
     pub(crate) size_limits: SizeLimits,
     pub(crate) work_budget: WorkBudget,

@@ -15,6 +15,8 @@ pub(crate) mod leaders;
 pub(crate) mod memory;
 pub(crate) mod metadata_changes;
 pub(crate) mod metrics;
+pub(crate) mod owner_calls;
+pub(crate) mod participants;
 pub(crate) mod probes;
 pub(crate) mod producer_ids;
 pub(crate) mod queues;

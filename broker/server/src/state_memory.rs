@@ -1,6 +1,7 @@
-//! The memory of the state that clients create and that stays: groups, members and topics. Owns the limits and the sums
-//! of the node, and reports refusals. The state machines estimate the bytes and decide. All shards share one value,
-//! because a large group lives on one shard and must fit however many shards there are (decision 24).
+//! The memory of the state that clients create and that stays: groups, members, topics and transactional ids. Owns
+//! the limits and the sums of the node, and reports refusals. The state machines estimate the bytes and decide. All
+//! shards share one value, because a large group lives on one shard and must fit however many shards there are
+//! (decision 24).
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -44,6 +45,7 @@ impl StateMemory {
             bytes_max: match kind {
                 StateKind::Groups | StateKind::Topics => node_bytes / 4,
                 StateKind::Members => node_bytes / 8,
+                StateKind::Transactions => node_bytes / 16,
             },
             used_bytes: AtomicUsize::new(0),
             refusals: AtomicU64::new(0),
@@ -96,31 +98,27 @@ impl StateMemory {
 /// One coordinator's part of the node's sums. Dropping the value takes the part out of them.
 pub(crate) struct Charge {
     memory: Arc<StateMemory>,
-    footprint: Footprint,
+    /// The bytes of each kind.
+    parts: [usize; StateKind::ALL.len()],
 }
 
 impl Charge {
     pub(crate) fn new(memory: &Arc<StateMemory>) -> Self {
-        Self { memory: Arc::clone(memory), footprint: Footprint::default() }
+        Self { memory: Arc::clone(memory), parts: Default::default() }
     }
 
-    /// Replaces the part. Writes to shared memory only if the part has changed.
-    pub(crate) fn set(&mut self, footprint: Footprint) {
-        let before = std::mem::replace(&mut self.footprint, footprint);
-        for (kind, before, after) in [
-            (StateKind::Groups, before.group_bytes, footprint.group_bytes),
-            (StateKind::Members, before.member_bytes, footprint.member_bytes),
-        ] {
-            if after != before {
-                // The addition wraps around, so it subtracts if the part has shrunk.
-                self.memory.account(kind).used_bytes.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
-            }
+    /// Replaces the part of one kind. Writes to shared memory only if the part has changed.
+    pub(crate) fn set(&mut self, kind: StateKind, bytes: usize) {
+        let before = std::mem::replace(&mut self.parts[kind as usize], bytes);
+        if bytes != before {
+            // The addition wraps around, so it subtracts if the part has shrunk.
+            self.memory.account(kind).used_bytes.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
         }
     }
 }
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        self.set(Footprint::default());
+        StateKind::ALL.into_iter().for_each(|kind| self.set(kind, 0));
     }
 }

@@ -24,6 +24,7 @@ use std::time::{Duration, Instant};
 
 use nodes::{Nodes, PATIENCE, until};
 use ouzel_broker_core::Command;
+use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_client::{
     Client, ClientConfig, ConsumerConfig, GroupConsumerConfig, NewTopic, OffsetReset, OutOfRange, Partitions,
     ProducerConfig, Record, StartAt, Subscription, TopicPartition,
@@ -401,7 +402,9 @@ async fn an_empty_directory_replaces_the_only_replica_of_a_partition_only_if_the
 async fn the_offsets_of_a_topic_that_is_deleted_while_their_group_has_no_coordinator_are_removed() {
     let mut nodes = Nodes::new([1; 3]);
     // With one replica, the group has no coordinator for as long as its node is down.
-    let Command::CreateTopic { name, partitions, configs, .. } = Command::create_offsets_topic(TopicId(2)) else {
+    let Command::CreateTopic { name, partitions, configs, .. } =
+        Command::create_internal_topic(OFFSETS_TOPIC, TopicId(2))
+    else {
         unreachable!("the command creates a topic")
     };
     let offsets = NewTopic::named(name).partitions(partitions).replication_factor(1);

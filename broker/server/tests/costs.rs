@@ -12,7 +12,7 @@ use bytes::Bytes;
 use ouzel_broker::BrokerConfig;
 use ouzel_protocol::kafka::KafkaError;
 use ouzel_protocol::native::{Api, FetchPartition, FetchRequest, ProducePartition, ProduceRequest, request_frame};
-use ouzel_protocol::{BatchBuilder, Codec, CorrelationId, Dialect, Offset, PartitionIndex, TopicId};
+use ouzel_protocol::{BatchBuilder, Codec, CorrelationId, Dialect, IsolationLevel, Offset, PartitionIndex, TopicId};
 use ouzel_runtime::ExecutorKind;
 use ouzel_runtime::counting::{CountingAllocator, Counts, counts, exempt_this_thread};
 use support::kafka::{self, KafkaClient, session_request};
@@ -69,8 +69,13 @@ fn fetch(client: &mut Client, topic: TopicId, partition: u32, bytes: usize) -> C
         offset: Offset(0),
         max_bytes: bytes as u32,
     };
-    let request =
-        FetchRequest { max_wait_ms: 1000, min_bytes: 1, max_bytes: bytes as u32, partitions: vec![partition] };
+    let request = FetchRequest {
+        max_wait_ms: 1000,
+        min_bytes: 1,
+        max_bytes: bytes as u32,
+        partitions: vec![partition],
+        isolation: IsolationLevel::ReadUncommitted,
+    };
     let frame = request_frame(Api::Fetch, CorrelationId(7), |out| request.encode(out));
     exchange(client, &frame, bytes as u64, |body| assert!(body.len() >= bytes / 2, "records came"))
 }

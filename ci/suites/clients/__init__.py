@@ -2,9 +2,10 @@
 has, and all others read the records back. The results of its other features are compared with those that it has with
 Apache Kafka.
 
-Without --all and --kill: 10,000 records without a codec, 500 with each, all features. Installs missing clients, at
-pinned versions, below target/clients, and kcat from Debian. A client whose registry cannot be reached fails. The
-last line is `N passed, N failed, N skipped`.
+Without --all and --kill: 10,000 records without a codec, 500 with each, all features. franz-go and sarama run only the
+transactions, and only with --all, --only or `--feature transactions`. Installs missing clients, at pinned versions,
+below target/clients, and kcat from Debian. A client whose registry cannot be reached fails.
+The last line is `N passed, N failed, N skipped`.
 """
 import json
 import os
@@ -12,7 +13,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from suites import brokers, command, hosts, install, nodes
-from suites.clients import features, matrix, native, sizes, table
+from suites.clients import features, matrix, native, native_transactions, sizes, table, transactions
 from suites.results import Cells
 
 HERE = os.path.dirname(os.path.abspath(__file__))
@@ -26,7 +27,8 @@ def arguments():
     parser.add_argument("--all", action="store_true", help="100,000 and 2,000 records; against ouzel with all clients it writes docs/clients.md")
     parser.add_argument("--kill", action="store_true", help="an idempotent producer (confluent-kafka) sends 100,000 records while the "
                         "broker is killed with -9 and started again: no loss, no duplicate, order kept")
-    parser.add_argument("--only", action="append", default=[], choices=list(hosts.kinds(None)), help="only this client, may be repeated")
+    parser.add_argument("--only", action="append", default=[], choices=[*hosts.kinds(None), *hosts.transactional_kinds(None)],
+                        help="only this client, may be repeated")
     parser.add_argument("--feature", action="append", default=[], choices=["matrix", *features.FEATURES],
                         help="only this column, may be repeated; `matrix` is producing and reading")
     parser.add_argument("--broker", choices=["ouzel", "kafka", "start"], default="ouzel", help="kafka: Apache Kafka, which is installed "
@@ -81,9 +83,9 @@ def broker_of(asked, binary, jars, directory):
     return nodes.ouzel(binary, directory, asked.nodes, shards=asked.shards) if binary else brokers.Started(directory)
 
 
-def run(asked, installed, broker, results, logs):
-    started, clients = time.monotonic(), []
-    for name, recipe in hosts.kinds(installed).items():
+def started_clients(kinds, asked, broker, results, logs):
+    clients = []
+    for name, recipe in kinds.items():
         if asked.only and name not in asked.only:
             continue
         try:
@@ -99,6 +101,16 @@ def run(asked, installed, broker, results, logs):
         else:
             results.cells[name, "version"] = client.version
             clients.append(client)
+    return clients
+
+
+def run(asked, installed, broker, results, logs):
+    started, guests = time.monotonic(), []
+    clients = started_clients(hosts.kinds(installed), asked, broker, results, logs)
+    has_transactions = not asked.feature or "transactions" in asked.feature
+    # The first build of these clients takes a minute.
+    if has_transactions and (asked.all or asked.only or asked.feature):
+        guests = started_clients(hosts.transactional_kinds(installed), asked, broker, results, logs)
     print(f"{len(clients)} clients at hand after {time.monotonic() - started:.0f} s")
     if not any(client.profile == "full" for client in clients):
         results.fail("no remaining client can create topics")
@@ -116,9 +128,12 @@ def run(asked, installed, broker, results, logs):
             if isinstance(broker, brokers.Ouzel):
                 sizes.run(broker, results, prefix, base)
             print(f"everything read by everyone after {time.monotonic() - started:.0f} s")
-        run_features(asked, clients, results, prefix, base, logs)
+        run_features(asked, clients, guests, results, prefix, base, logs)
+        if has_transactions:
+            print(f"features done after {time.monotonic() - started:.0f} s")
+            cross_transactions(asked, [*clients, *guests], broker, helper, results, prefix, logs)
     finally:
-        for client in {*clients, helper}:
+        for client in {*clients, *guests, helper}:
             client.stop()
     print(f"done after {time.monotonic() - started:.0f} s\n")
     shown = table.shown(results.cells)
@@ -138,7 +153,20 @@ def helper_of(clients, logs, name):
     return helper
 
 
-def run_features(asked, clients, results, prefix, base, logs):
+def cross_transactions(asked, clients, broker, helper, results, prefix, logs):
+    """Lets all clients read the transactions of all others. With ouzel, its own client is among them."""
+    if not isinstance(broker, (brokers.Ouzel, nodes.Cluster)):
+        transactions.cross(clients, helper, results, prefix, is_ouzel=False)
+        return
+    own = native_transactions.Native(broker, command.built("ouzel-bench", "transactor", asked.profile, "example"), logs)
+    try:
+        native_transactions.run(own, helper, results, prefix)
+        transactions.cross([*clients, own], helper, results, prefix, is_ouzel=True)
+    finally:
+        own.stop()
+
+
+def run_features(asked, clients, guests, results, prefix, base, logs):
     expected, differences = {}, []
     if os.path.exists(EXPECTED):
         with open(EXPECTED) as file:
@@ -154,12 +182,13 @@ def run_features(asked, clients, results, prefix, base, logs):
         """Runs all features of one client, in order. Rows run at the same time, because they mostly wait."""
         own = helper_of(clients, logs, client.name)
         try:
-            return {name: features.run(name, client, own, f"{prefix}-{client.name}-{name.replace(' ', '-')}", base) for name in names}
+            return {name: features.run(name, client, own, f"{prefix}-{client.name}-{name.replace(' ', '-')}", base)
+                    for name in (["transactions"] if client in guests else names)}
         finally:
             own.stop()
 
     with ThreadPoolExecutor(4) as pool:
-        rows = dict(zip(clients, pool.map(row, clients)))
+        rows = dict(zip(clients + guests, pool.map(row, clients + guests)))
     for client, found in rows.items():
         for name, (outcomes, can) in found.items():
             if asked.record:

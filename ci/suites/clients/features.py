@@ -5,6 +5,7 @@ own refusal.
 import re
 import time
 
+from suites.clients.transactions import tool_steps, transaction_steps
 from suites.hosts.records import expected
 
 FEATURES = {}
@@ -54,6 +55,12 @@ class Steps:
             self.can = True
         self.outcomes[title] = outcome
         return response.get("ok")
+
+    def note(self, title, response):
+        """Stores the outcome of a response that has no value. Returns whether it is a success."""
+        self.outcomes[title] = self.outcome(response, done)
+        self.can |= "unsupported" not in response
+        return "ok" in response
 
     def outcome(self, response, show):
         if "unsupported" in response:
@@ -218,15 +225,12 @@ def idempotent(s):
 
 @feature
 def transactions(s):
-    t = s.topic()
-    s.made(t, 1)
-    # The first call takes longer, because the client loads its code.
-    s.client.call("transact", topic=t)
-    started = time.monotonic()
-    s.step("one record", "transact", done, topic=t)
-    # After a retriable error, clients try again for 20 s and longer.
-    if s.outcomes["one record"].startswith("error") and time.monotonic() - started > 3:
-        s.outcomes["one record"] += " after more than 3 seconds"
+    transaction_steps(s)
+
+
+@feature
+def transactions_tool(s):
+    tool_steps(s)
 
 
 @feature

@@ -2,22 +2,39 @@
 import json
 import os
 
-from suites import command, install, results
-from suites.clients import features
+from suites import command, hosts, install, results
+from suites.clients import features, transactions
 
 DOCUMENT = os.path.join(command.ROOT, "docs", "clients.md")
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
+TRANSACTIONS = """## Transactions
+
+- *transactions*: the client commits, aborts, sends offsets, and is fenced by its successor. `kafka-transactions` runs
+  `list`, `describe`, `describe-producers`, `find-hanging` and `abort` in the column *transactions tool* above.
+- For the other two columns, all clients commit and abort in one partition at the same time, with each codec. Each client
+  must read the committed records with `read_committed`, and all records with `read_uncommitted`. kafka-go shows aborted
+  records and markers at both levels, with Apache Kafka as well. kafkajs shows aborted records of overlapping transactions
+  with Apache Kafka, but not with ouzel.
+- franz-go and sarama run only these checks. `ouzel` is the Rust client, with `ouzel produce` and `ouzel consume`.
+"""
 
 
 def shown(cells):
+    """Returns the table of all features, and the table of transactions."""
     # The checks of the whole run have a row of their own, without a version.
-    clients = [client for client, column in cells if column == "version"]
+    clients = [client for client, column in cells if column == "version" and client not in hosts.transactional_kinds(None)]
     columns = ["version", *CODECS, "reads", *features.FEATURES]
     titles = {"none": "no codec", "reads": "reads the others"}
     rows = [["client", *(titles.get(column, column) for column in columns)]]
     for client in clients:
         rows.append([client, *(cells.get((client, column), "") for column in columns)])
-    return results.table(rows)
+    return results.table(rows) + shown_transactions(cells)
+
+
+def shown_transactions(cells):
+    columns = ["version", "transactions", transactions.WRITTEN, transactions.READS]
+    rows = [[client, *(cells.get((client, name), "") for name in columns)] for client, column in cells if column == transactions.READS]
+    return f"\n\n{TRANSACTIONS}\n{results.table([['client', *columns], *rows])}" if rows else ""
 
 
 def differences(path):

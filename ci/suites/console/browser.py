@@ -7,6 +7,7 @@ from urllib.parse import urlsplit
 from selenium import webdriver
 from selenium.common.exceptions import TimeoutException
 from selenium.webdriver.common.by import By
+from selenium.webdriver.support.expected_conditions import alert_is_present
 from selenium.webdriver.support.ui import WebDriverWait
 
 # Time limit for a page, long enough for slow machines.
@@ -68,6 +69,10 @@ class Browser:
         self.find(selector)
         if not self.run(script, selector, value):
             raise Failed(f"{selector} has no choice {value}")
+
+    def confirm(self):
+        """Waits for a question of the page, and agrees."""
+        WebDriverWait(self.driver, PATIENCE_S, 0.03).until(alert_is_present()).accept()
 
     def press(self, *keys):
         """Presses keys one after the other, with the current focus."""

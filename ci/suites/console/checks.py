@@ -316,6 +316,36 @@ class Checks:
         self.browser.until("the list of groups is shown", "return location.hash === '#/groups'")
         expect(group not in self.broker.run("group", "list").split(), "the group is gone")
 
+    def transactions(self, partitions=1):
+        """An open transaction hides records until the button aborts it. Aborted records are shown only on request."""
+        browser, topic, name = self.browser, "payments", "till/<b>1"
+        self.broker.run("topic", "create", topic, "--partitions", partitions, "--replication-factor", 1)
+        for partition in range(partitions):
+            produce, messages = ["produce", topic, "--partition", str(partition)], f"topics/{topic}/messages?partition={partition}"
+            self.broker.run(*produce, "--transactional-id", name, lines="paid\n")
+            words = [self.broker.binary, *produce, "--transactional-id", name, "--verbose", "--bootstrap", self.broker.native]
+            with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, bufsize=0) as producer:
+                producer.stdin.write(b"pending\n")
+                expect(producer.stdout.readline(), "the transaction has a record")
+                self.broker.run(*produce, lines="later\n")
+                self.page(f"topics/{topic}", "Last stable offset")
+                browser.screenshot(f"{self.pictures}/topic-held-back-{partitions}.png")
+                self.page(messages, "hides its records")
+                self.listed(["paid"])
+                browser.screenshot(f"{self.pictures}/messages-held-back-{partitions}.png")
+                self.page("transactions", name, "Ongoing", f"{topic} {partition}")
+                browser.screenshot(f"{self.pictures}/transactions-{partitions}.png")
+                # The table is drawn again while the age grows, so one script finds the button and clicks it.
+                browser.run("setTimeout(() => document.querySelector('td button').click())")
+                browser.confirm()
+                browser.see(f"Aborted: the transaction of {name}.")
+                browser.see("No transaction is open")
+            expect(producer.returncode == 1, "the producer cannot commit")
+            self.page(messages)
+            self.listed(["later", "paid"])
+            browser.choose("#field-transactions", "read_uncommitted")
+            self.listed(["later", "pending", "paid"])
+
     def cluster(self):
         """On a dark phone, one node shows and changes the partitions and groups of others, and shows a lost node."""
         browser, directory = self.browser, os.path.join(self.broker.directory, "cluster")
@@ -338,6 +368,7 @@ class Checks:
             there.page("topics/spread/groups", *groups)
             expect(sorted(self.texts("[data-name=Lag]")) == [*"000003"], "each group has its whole lag")
             there.delete_group(foreign[0])
+            there.transactions(partitions=3)
             browser.size(*LARGE_SCREEN)
             browser.scheme("light")
             cluster.nodes[2].kill()
@@ -429,4 +460,5 @@ class Checks:
 
 
 ALL = ["nothing_yet", "create", "messages", "follow", "headers", "commands", "filters", "search", "produce", "settings", "schemas",
-       "lag", "reset", "shards", "configuration", "overview", "screens", "delete_group", "delete", "cluster", "quiet", "gone"]
+       "lag", "reset", "transactions", "shards", "configuration", "overview", "screens", "delete_group", "delete",
+       "cluster", "quiet", "gone"]

@@ -73,7 +73,7 @@ class Checks:
         self.log_in(USER, PASSWORD)
         browser.see("orders")
         expect("salaries" not in browser.find("main").text, "the other topic is hidden")
-        expect(browser.find("#nav").text.split() == ["Topics", "Groups"], "the pages of the cluster are hidden")
+        expect(browser.find("#nav").text.split() == ["Topics", "Groups", "Transactions"], "the pages of the cluster are hidden")
         self.page("topics/salaries")
         browser.see(f"User:{USER} lacks describe on topic salaries")
 

@@ -22,6 +22,7 @@ import org.apache.kafka.connect.data.Schema;
 import org.apache.kafka.connect.sink.SinkConnector;
 import org.apache.kafka.connect.sink.SinkRecord;
 import org.apache.kafka.connect.sink.SinkTask;
+import org.apache.kafka.connect.source.ExactlyOnceSupport;
 import org.apache.kafka.connect.source.SourceConnector;
 import org.apache.kafka.connect.source.SourceRecord;
 import org.apache.kafka.connect.source.SourceTask;
@@ -39,6 +40,7 @@ public class FileLines {
         public void start(Map<String, String> settings) { this.settings = settings; }
         public Class<? extends Task> taskClass() { return SourceLines.class; }
         public List<Map<String, String>> taskConfigs(int max) { return List.of(settings); }
+        public ExactlyOnceSupport exactlyOnceSupport(Map<String, String> settings) { return ExactlyOnceSupport.SUPPORTED; }
         public void stop() {}
         public ConfigDef config() { return SETTINGS; }
         public String version() { return VERSION; }
@@ -48,6 +50,7 @@ public class FileLines {
         private Path file;
         private String topic;
         private BufferedReader reader;
+        private final StringBuilder partial = new StringBuilder();
         private long sent;
 
         public void start(Map<String, String> settings) {
@@ -57,17 +60,16 @@ public class FileLines {
             long skipped = offset == null ? 0 : (Long) offset.get("lines");
             try {
                 reader = Files.newBufferedReader(file);
-                while (sent < skipped && reader.readLine() != null) sent++;
+                while (sent < skipped && nextLine() != null) sent++;
             } catch (IOException e) {
                 throw new UncheckedIOException(e);
             }
         }
 
-        // A line must be complete when the task reads it: append to the file only while no task runs.
         public List<SourceRecord> poll() throws InterruptedException {
             List<SourceRecord> records = new ArrayList<>();
             try {
-                for (String line; records.size() < LINES_MAX && (line = reader.readLine()) != null; ) {
+                for (String line; records.size() < LINES_MAX && (line = nextLine()) != null; ) {
                     sent++;
                     records.add(new SourceRecord(partition(), Map.of("lines", sent), topic, Schema.STRING_SCHEMA, line));
                 }
@@ -76,6 +78,15 @@ public class FileLines {
             }
             if (records.isEmpty()) Thread.sleep(100);
             return records;
+        }
+
+        // Returns the next line, or null until the file has its line feed.
+        private String nextLine() throws IOException {
+            for (int letter; (letter = reader.read()) != '\n'; partial.append((char) letter))
+                if (letter < 0) return null;
+            String line = partial.toString();
+            partial.setLength(0);
+            return line;
         }
 
         private Map<String, String> partition() { return Collections.singletonMap("file", file.toString()); }

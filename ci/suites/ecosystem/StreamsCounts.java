@@ -1,5 +1,6 @@
 // A Kafka Streams application with two state stores. Arguments: bootstrap address, application id, state directory,
-// input topic.
+// input topic, and optionally an output topic. With it, the guarantee is `exactly_once_v2`, and each new count of
+// `by-value` is written there.
 // Store `by-value` counts the records of each value, after a repartition topic. Store `by-minute` counts the records of
 // each key and minute.
 // On each line of stdin, prints the lines `state NAME`, `restored STORE RECORDS` and `count STORE KEY [MINUTE] COUNT`,
@@ -33,11 +34,12 @@ public class StreamsCounts {
     static final Duration MINUTE = Duration.ofMinutes(1);
 
     public static void main(String[] arguments) throws Exception {
+        boolean isExact = arguments.length > 4;
         Properties settings = new Properties();
         settings.put(StreamsConfig.BOOTSTRAP_SERVERS_CONFIG, arguments[0]);
         settings.put(StreamsConfig.APPLICATION_ID_CONFIG, arguments[1]);
         settings.put(StreamsConfig.STATE_DIR_CONFIG, arguments[2]);
-        settings.put(StreamsConfig.PROCESSING_GUARANTEE_CONFIG, StreamsConfig.AT_LEAST_ONCE);
+        settings.put(StreamsConfig.PROCESSING_GUARANTEE_CONFIG, isExact ? StreamsConfig.EXACTLY_ONCE_V2 : StreamsConfig.AT_LEAST_ONCE);
         settings.put(StreamsConfig.DEFAULT_KEY_SERDE_CLASS_CONFIG, Serdes.StringSerde.class);
         settings.put(StreamsConfig.DEFAULT_VALUE_SERDE_CLASS_CONFIG, Serdes.StringSerde.class);
         settings.put(StreamsConfig.COMMIT_INTERVAL_MS_CONFIG, 200);
@@ -53,8 +55,9 @@ public class StreamsCounts {
 
         StreamsBuilder builder = new StreamsBuilder();
         KStream<String, String> records = builder.stream(arguments[3]);
-        records.groupBy((key, value) -> value, Grouped.as("by-value"))
+        var byValue = records.groupBy((key, value) -> value, Grouped.as("by-value"))
             .count(Materialized.<String, Long, KeyValueStore<Bytes, byte[]>>as("by-value"));
+        if (isExact) byValue.toStream().mapValues(count -> count.toString()).to(arguments[4]);
         records.groupByKey()
             .windowedBy(TimeWindows.ofSizeAndGrace(MINUTE, Duration.ofHours(1)))
             .count(Materialized.<String, Long, WindowStore<Bytes, byte[]>>as("by-minute"));

@@ -9,17 +9,20 @@ import os
 import time
 import traceback
 
-from suites import brokers, command, install
+from suites import brokers, command, install, nodes
 from suites.results import Results
 
-# Each tool is a module with a function `run`, and may have `BROKER_SETTINGS`. The first one is the short form.
+# Each tool is a module with a function `run`, and may have `BROKER_SETTINGS`, and `NODES` for a cluster of ouzel. The
+# first one is the short form.
 TOOLS = {"streams": "Kafka Streams", "connect": "Kafka Connect", "debezium": "Debezium", "flink": "Apache Flink",
-         "mirror": "MirrorMaker 2", "migration": "Migration from Apache Kafka", "faust": "Faust", "quix": "Quix Streams"}
+         "mirror": "MirrorMaker 2", "migration": "Migration from Apache Kafka", "faust": "Faust", "quix": "Quix Streams",
+         "streams-once": "Kafka Streams, exactly once", "flink-once": "Apache Flink, exactly once",
+         "connect-once": "Kafka Connect, exactly once"}
 
 
-def broker_of(kind, asked, found, directory, given):
+def broker_of(kind, asked, found, directory, given, count):
     if kind == "ouzel":
-        return brokers.Ouzel(asked.ouzel, directory, shards=2, settings={"log.retention.check.interval.ms": 100} | given)
+        return nodes.ouzel(asked.ouzel, directory, count, shards=2, settings={"log.retention.check.interval.ms": 100} | given)
     # By default Kafka looks for records to compact every 15 s and for records to delete every 5 min, and creates 50
     # partitions for committed offsets.
     settings = {"log.cleaner.backoff.ms": 200, "log.retention.check.interval.ms": 200, "log.initial.task.delay.ms": 200,
@@ -37,19 +40,20 @@ def try_tool(name, asked, found, checks, directory):
     print(TOOLS[name])
     os.makedirs(directory)
 
-    def start(subdirectory, settings=None, kind=asked.broker):
+    def start(subdirectory, settings=None, kind=asked.broker, count=1):
         """Starts a broker, which runs until the checks end. Returns its client."""
-        broker = broker_of(kind, asked, found, os.path.join(directory, subdirectory), settings or {})
+        broker = broker_of(kind, asked, found, os.path.join(directory, subdirectory), settings or {}, count)
         running.callback(broker.stop)
         broker.start()
-        client = kafka.Client(broker.bootstrap)
+        client = kafka.Client(broker.bootstrap, count if kind == "ouzel" else 1)
         client.broker, client.start_another = broker, start
         return client
 
     with contextlib.ExitStack() as running:
         try:
-            tool = importlib.import_module(f"suites.ecosystem.{name}")
-            tool.run(start("broker", getattr(tool, "BROKER_SETTINGS", None)), found, checks, directory)
+            tool = importlib.import_module(f"suites.ecosystem.{name.replace('-', '_')}")
+            client = start("broker", getattr(tool, "BROKER_SETTINGS", None), count=getattr(tool, "NODES", 1))
+            tool.run(client, found, checks, directory)
         except install.Unavailable as why:
             checks.fail(why)
         except Exception as error:
@@ -63,7 +67,8 @@ def main():
     parser.add_argument("--short", action="store_true", help="Kafka Streams alone")
     parser.add_argument("--only", action="append", choices=list(TOOLS), default=[], help="only this tool, may be repeated")
     parser.add_argument("--broker", choices=["ouzel", "kafka"], default="ouzel",
-                        help="kafka: check the checks against Apache Kafka, which is installed from its jars")
+                        help="kafka: check the checks against Apache Kafka, which is installed from its jars. It has one node, "
+                        "so the exactly-once checks run only with --only")
     asked, checks, found = parser.parse_args(), Results(), install.Installed()
     command.prepare_clients()
     if not asked.short and not os.path.exists("/usr/lib/postgresql"):
@@ -76,6 +81,7 @@ def main():
         return checks.end()
     asked.ouzel = command.ouzel(asked.profile) if asked.broker == "ouzel" else None
     with checks.directory("ecosystem", asked.keep) as directory:
-        for name in asked.only or list(TOOLS)[:1 if asked.short else None]:
+        usual = [name for name in TOOLS if asked.broker == "ouzel" or not name.endswith("-once")]
+        for name in asked.only or usual[:1 if asked.short else None]:
             try_tool(name, asked, found, checks, os.path.join(directory, name))
     return checks.end()

@@ -21,7 +21,7 @@ SERVICES = (("org.apache.kafka.connect.source.SourceConnector", "FileLines$Sourc
 class Worker:
     """A worker of a Connect cluster, and its REST interface."""
 
-    def __init__(self, kafka, found, directory, plugins=(), name="connect"):
+    def __init__(self, kafka, found, directory, plugins=(), name="connect", settings=None):
         self.rest = f"http://127.0.0.1:{brokers.free_ports()}"
         found.compiled("ecosystem/connectors/file-lines", packages.path("FileLines.java"), *packages.KAFKA, services=SERVICES)
         config = os.path.join(directory, f"{name}.properties")
@@ -33,12 +33,12 @@ class Worker:
                 "key.converter": "org.apache.kafka.connect.storage.StringConverter",
                 "value.converter": "org.apache.kafka.connect.storage.StringConverter",
                 **{f"{kind}.storage.topic": topic for kind, topic in INTERNAL.items()},
-                **{f"{kind}.storage.replication.factor": 1 for kind in INTERNAL},
+                **{f"{kind}.storage.replication.factor": kafka.replicas for kind in INTERNAL},
                 "offset.flush.interval.ms": 500,
                 # A killed worker and the consumers of its sinks leave their groups soon.
                 "session.timeout.ms": 6000, "consumer.session.timeout.ms": 6000,
                 # Another worker takes over its tasks at once.
-                "scheduled.rebalance.max.delay.ms": 0}.items())
+                "scheduled.rebalance.max.delay.ms": 0, **(settings or {})}.items())
         self.program = Jvm("org.apache.kafka.connect.cli.ConnectDistributed", os.path.join(found.jars(*packages.KAFKA), "*"),
                                    os.path.join(directory, f"{name}.log"), [config])
 

@@ -116,6 +116,7 @@ public class JavaClient {
     static Object done(JsonNode c) throws Exception {
         String topic = c.path("topic").asText();
         int partition = c.path("partition").asInt(-1), partitions = c.path("partitions").asInt();
+        if (c.path("do").asText().startsWith("transaction_")) return JavaTransactions.handle(c);
         switch (c.path("do").asText()) {
             case "hello":
                 return Map.of("name", "kafka-clients (Java)", "version", AppInfoParser.getVersion(), "codecs",
@@ -215,8 +216,8 @@ public class JavaClient {
                 return produce(c, topic, partitions);
             case "send":
                 return send(c, topic);
-            case "transact":
-                return transact(topic);
+            case "values":
+                return JavaTransactions.values(c);
             case "read":
                 return read(topic, partitions, c.path("dump").asText(null));
             case "fetch":
@@ -335,17 +336,6 @@ public class JavaClient {
             RecordMetadata placed = wait(producer.send(new ProducerRecord<>(topic, partition, timestamp, null, value)));
             return Map.of("partition", placed.partition(), "offset", placed.offset());
         }
-    }
-
-    static Object transact(String topic) throws Exception {
-        Map<String, Object> more = Map.of("transactional.id", topic, "max.block.ms", 20_000);
-        try (var producer = new KafkaProducer<>(settings(more), new ByteArraySerializer(), new ByteArraySerializer())) {
-            producer.initTransactions();
-            producer.beginTransaction();
-            producer.send(new ProducerRecord<>(topic, text("x")));
-            producer.commitTransaction();
-        }
-        return null;
     }
 
     static KafkaConsumer<byte[], byte[]> consumer() {

@@ -223,6 +223,28 @@ class Tools(Client):
         return sentences(self.tool("org.apache.kafka.tools.LeaderElectionCommand", "--bootstrap-server", "BOOTSTRAP",
                                    "--election-type", kind, "--topic", topic, "--partition", 0), topic)
 
+    def transactions(self, *words):
+        """Runs `kafka-transactions`. Returns the rows of its table, each with the headings as keys."""
+        printed = self.tool("org.apache.kafka.tools.TransactionsCommand", "--bootstrap-server", "BOOTSTRAP", *words)
+        rows = [[cell.strip() for cell in line.split("\t")] for line in printed.splitlines() if "\t" in line]
+        return [dict(zip(rows[0], row)) for row in rows[1:]]
+
+    def do_transactions_list(self):
+        return {row["TransactionalId"]: row["TransactionState"] for row in self.transactions("list")}
+
+    def do_transactions_describe(self, id):
+        return self.transactions("describe", "--transactional-id", id)[0]
+
+    def do_transactions_producers(self, topic):
+        return self.transactions("describe-producers", "--topic", topic, "--partition", 0)
+
+    def do_transactions_hanging(self, topic):
+        # With a timeout of 0, the tool asks the coordinator about every open transaction.
+        return self.transactions("find-hanging", "--topic", topic, "--partition", 0, "--max-transaction-timeout", 0)
+
+    def do_transactions_abort(self, topic, offset):
+        return self.transactions("abort", "--topic", topic, "--partition", 0, "--start-offset", offset)
+
     def do_log_dirs(self, topic, broker):
         printed = self.tool("org.apache.kafka.tools.LogDirsCommand", "--bootstrap-server", "BOOTSTRAP", "--describe", "--topic-list", topic)
         [found] = [json.loads(line) for line in printed.splitlines() if line.startswith("{")]
@@ -242,10 +264,10 @@ class Tools(Client):
                   f"acks={acks}", "--command-property", f"enable.idempotence={'true' if idempotent else 'false'}", input=lines)
         return {"acked": count}
 
-    def consume(self, topic, partition, offset, count, wait_ms=20000):
+    def consume(self, topic, partition, offset, count, wait_ms=20000, options=()):
         shown = [word for name in ("timestamp", "offset", "key") for word in ("--formatter-property", f"print.{name}=true")]
         printed = self.tool("org.apache.kafka.tools.consumer.ConsoleConsumer", "--bootstrap-server", "BOOTSTRAP", "--topic", topic,
-                            "--partition", partition, "--offset", offset, "--max-messages", count, "--timeout-ms", wait_ms, *shown)
+                            "--partition", partition, "--offset", offset, "--max-messages", count, "--timeout-ms", wait_ms, *shown, *options)
         return [(kind, int(time_ms), int(at), key, value) for kind, time_ms, at, key, value in
                 re.findall(r"^(\w+):(\d+)\tOffset:(\d+)\t([^\t\n]*)\t(.*)$", printed, re.M)]
 
@@ -256,6 +278,14 @@ class Tools(Client):
             for _, time_ms, at, key, value in self.consume(topic, partition, "earliest", count) if count > 0 else []:
                 digests.add(partition, at, key.encode(), value.encode(), [], time_ms)
         return digests.result()
+
+    def do_values(self, topic, isolation, last):
+        """The tool cannot stop at a value, so it reads until no record has arrived for a while."""
+        for wait_ms in (500, 2000, 10_000):
+            found = self.consume(topic, 0, "earliest", -1, wait_ms, ["--isolation-level", isolation])
+            if found and found[-1][-1] == last:
+                break
+        return [[at, value] for _, _, at, _, value in found]
 
     def do_fetch(self, topic, partition, offset):
         found = self.consume(topic, partition, offset, 1, 5000)
@@ -292,3 +322,9 @@ def kinds(installed):
         "kcat": lambda: (Client, ["python3", "-m", "suites.hosts.kcat", install.need("kcat")], None),
         "kafka-tools": lambda: java(Tools),
     }
+
+
+def transactional_kinds(installed):
+    """Returns the like of `kinds` for the libraries whose host program has only the commands for transactions."""
+    go = lambda name: lambda: (Client, [installed.go("go-transactions"), name], None)
+    return {name: go(name) for name in ("franz-go", "sarama")}

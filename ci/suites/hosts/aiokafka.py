@@ -93,7 +93,7 @@ class Verbs(Members):
 
     def __init__(self):
         super().__init__()
-        self.loop, self.started_admin = asyncio.new_event_loop(), None
+        self.loop, self.started_admin, self.producers = asyncio.new_event_loop(), None, {}
         threading.Thread(target=self.loop.run_forever, daemon=True).start()
 
     async def admin(self):
@@ -204,14 +204,45 @@ class Verbs(Members):
             await asyncio.wait_for(producer.stop(), 10)
 
     @blocking
-    async def do_transact(self, topic):
-        producer = AIOKafkaProducer(bootstrap_servers=BOOTSTRAP, transactional_id=topic)
-        await asyncio.wait_for(producer.start(), 20)
-        try:
-            async with producer.transaction():
-                await asyncio.wait_for(producer.send_and_wait(topic, value=b"x"), 20)
-        finally:
-            await asyncio.wait_for(producer.stop(), 10)
+    async def do_transaction_init(self, name, id, codec="none", timeout_ms=60_000, **_):
+        self.producers[name] = AIOKafkaProducer(bootstrap_servers=BOOTSTRAP, transactional_id=id, transaction_timeout_ms=timeout_ms,
+                                                compression_type=None if codec == "none" else codec)
+        await asyncio.wait_for(self.producers[name].start(), 20)
+
+    @blocking
+    async def do_transaction_begin(self, name):
+        await self.producers[name].begin_transaction()
+
+    @blocking
+    async def do_transaction_send(self, name, topic, values):
+        futures = [await self.producers[name].send(topic, value.encode()) for value in values]
+        await asyncio.wait_for(asyncio.gather(*futures), 30)
+
+    @blocking
+    async def do_transaction_offset(self, name, group, input, offset):
+        await self.producers[name].send_offsets_to_transaction({TopicPartition(input, 0): offset}, group)
+
+    @blocking
+    async def do_transaction_commit(self, name):
+        await self.producers[name].commit_transaction()
+
+    @blocking
+    async def do_transaction_abort(self, name):
+        await self.producers[name].abort_transaction()
+
+    @blocking
+    async def do_transaction_close(self, name):
+        await asyncio.wait_for(self.producers.pop(name).stop(), 10)
+
+    @blocking
+    async def do_values(self, topic, isolation, last):
+        async with AIOKafkaConsumer(topic, bootstrap_servers=BOOTSTRAP, isolation_level=isolation, auto_offset_reset="earliest",
+                                    fetch_max_wait_ms=100) as consumer:
+            found = []
+            while not found or found[-1][1] != last:
+                message = await asyncio.wait_for(consumer.getone(), 30)
+                found.append([message.offset, message.value.decode()])
+            return found
 
     @blocking
     async def do_send_as(self, login, topic, value):

@@ -1,4 +1,5 @@
 """confluent-kafka, which uses librdkafka. Arguments: bootstrap address."""
+import contextlib
 import functools
 import sys
 import threading
@@ -124,12 +125,65 @@ class Verbs(Members):
             raise Refused(error.code(), error.str())
         return {"partition": message.partition(), "offset": message.offset()}
 
-    def do_transact(self, topic):
-        producer = Producer({**COMMON, "transactional.id": topic})
+    @functools.cached_property
+    def producers(self):
+        return {}
+
+    def do_transaction_init(self, name, id, codec="none", timeout_ms=60_000, **_):
+        producer = Producer({**COMMON, "transactional.id": id, "compression.type": codec, "transaction.timeout.ms": timeout_ms})
+        # Without a connection, the library looks for the coordinator again only after 500 ms.
+        producer.list_topics(timeout=WAIT_S)
         producer.init_transactions(WAIT_S)
-        producer.begin_transaction()
-        producer.produce(topic, value=b"x")
-        producer.commit_transaction(WAIT_S)
+        self.producers[name] = producer
+
+    def do_transaction_begin(self, name):
+        self.producers[name].begin_transaction()
+
+    def do_transaction_send(self, name, topic, values):
+        errors = []
+        for value in values:
+            self.producers[name].produce(topic, value, on_delivery=lambda error, _: errors.append(error))
+        # Otherwise the library learns the partitions of a new topic only after a second.
+        self.producers[name].list_topics(topic, WAIT_S)
+        self.producers[name].flush(WAIT_S)
+        if errors != [None] * len(values):
+            raise Refused(None, f"the deliveries are {errors}")
+
+    def do_transaction_offset(self, name, group, input, offset):
+        consumer = Consumer({**COMMON, "group.id": group})
+        self.producers[name].send_offsets_to_transaction([TopicPartition(input, 0, offset)], consumer.consumer_group_metadata(), WAIT_S)
+        consumer.close()
+
+    def do_transaction_commit(self, name):
+        self.producers[name].commit_transaction(WAIT_S)
+
+    def do_transaction_abort(self, name):
+        self.producers[name].abort_transaction(WAIT_S)
+
+    def do_transaction_close(self, name):
+        del self.producers[name]
+
+    def do_stable_offset(self, group, input):
+        """Returns the group's offset of partition 0, once no transaction has a pending one."""
+        with contextlib.closing(Consumer({**COMMON, "group.id": group})) as consumer:
+            return consumer.committed([TopicPartition(input, 0)], WAIT_S)[0].offset
+
+    def do_values(self, topic, isolation, last):
+        """Without `last`, reads up to the end of the partition."""
+        settings = {"isolation.level": isolation, "enable.partition.eof": last is None, "fetch.wait.max.ms": 100}
+        with contextlib.closing(self.consumer(settings)) as consumer:
+            consumer.assign([TopicPartition(topic, 0, 0)])
+            found = []
+            while not found or found[-1][1] != last:
+                message = consumer.poll(WAIT_S)
+                if message is None:
+                    raise Refused(None, f"the last value does not follow {found[-1:]}")
+                if message.error() and message.error().code() == KafkaError._PARTITION_EOF:
+                    break
+                if message.error():
+                    raise KafkaException(message.error())
+                found.append([message.offset(), message.value().decode()])
+            return found
 
     def do_send_as(self, login, topic, value):
         outcomes = []
@@ -153,9 +207,9 @@ class Verbs(Members):
         consumer.close()
         return message.value().decode()
 
-    def consumer(self):
+    def consumer(self, more=None):
         return Consumer({**COMMON, "group.id": "never-joined", "enable.auto.commit": False,
-                         "auto.offset.reset": "error", "allow.auto.create.topics": False})
+                         "auto.offset.reset": "error", "allow.auto.create.topics": False, **(more or {})})
 
     def do_read(self, topic, partitions, dump=None):
         consumer, digests = self.consumer(), Digests(partitions, dump)

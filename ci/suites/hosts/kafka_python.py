@@ -150,15 +150,46 @@ class Verbs(Members):
         finally:
             producer.close(timeout=1)
 
-    def do_transact(self, topic):
-        producer = KafkaProducer(bootstrap_servers=BOOTSTRAP, transactional_id=topic, max_block_ms=20_000)
+    @functools.cached_property
+    def producers(self):
+        return {}
+
+    def do_transaction_init(self, name, id, codec="none", timeout_ms=60_000, **_):
+        self.producers[name] = self.producer(transactional_id=id, compression_type=None if codec == "none" else codec,
+                                             transaction_timeout_ms=timeout_ms, max_block_ms=20_000)
+        self.producers[name].init_transactions()
+
+    def do_transaction_begin(self, name):
+        self.producers[name].begin_transaction()
+
+    def do_transaction_send(self, name, topic, values):
+        for future in [self.producers[name].send(topic, value.encode()) for value in values]:
+            future.get(30)
+
+    def do_transaction_offset(self, name, group, input, offset):
+        self.producers[name].send_offsets_to_transaction({TopicPartition(input, 0): OffsetAndMetadata(offset, "", -1)}, group)
+
+    def do_transaction_commit(self, name):
+        self.producers[name].commit_transaction()
+
+    def do_transaction_abort(self, name):
+        self.producers[name].abort_transaction()
+
+    def do_transaction_close(self, name):
+        self.producers.pop(name).close(timeout=1)
+
+    def do_values(self, topic, isolation, last):
+        consumer = KafkaConsumer(bootstrap_servers=BOOTSTRAP, isolation_level=isolation, auto_offset_reset="earliest",
+                                 fetch_max_wait_ms=100, consumer_timeout_ms=30_000)
+        consumer.assign([TopicPartition(topic, 0)])
+        found = []
         try:
-            producer.init_transactions()
-            producer.begin_transaction()
-            producer.send(topic, value=b"x")
-            producer.commit_transaction()
+            while not found or found[-1][1] != last:
+                message = next(consumer)
+                found.append([message.offset, message.value.decode()])
+            return found
         finally:
-            producer.close(timeout=1)
+            consumer.close()
 
     def do_send_as(self, login, topic, value):
         producer = self.producer(**secured(login), bootstrap_timeout_ms=5000)

@@ -125,6 +125,14 @@ function secured({ authority, user, password, mechanism, bearer, certificate, ke
   return new Kafka({ ...common, ssl: { ca: read(authority), cert: read(certificate), key: read(key) }, sasl })
 }
 
+const transactional = new Map()
+
+// Returns a verb that works with the transactional producer that a command names.
+const ofProducer = work => async command => {
+  await work(transactional.get(command.name), command)
+  return null
+}
+
 const verbs = {
   send_as: async ({ login, topic, value }) => {
     const producer = secured(login).producer({ idempotent: true })
@@ -159,17 +167,37 @@ const verbs = {
     if (!made) throw Object.assign(new Error('topic exists'), { code: 36 })
     return null
   },
-  transact: async ({ topic }) => {
-    const producer = kafka.producer({ transactionalId: topic, idempotent: true, maxInFlightRequests: 1 })
+  transaction_init: async ({ name, id, codec = 'none', timeout_ms = 60000 }) => {
+    const producer = kafka.producer({ transactionalId: id, transactionTimeout: timeout_ms, idempotent: true, maxInFlightRequests: 1 })
     await producer.connect()
-    try {
-      const transaction = await producer.transaction()
-      await transaction.send({ topic, messages: [{ value: 'x' }] })
-      await transaction.commit()
-    } finally {
-      await producer.disconnect()
-    }
+    // kafkajs gets its producer id when the first transaction begins.
+    transactional.set(name, { producer, compression: CODECS[codec], transaction: await producer.transaction() })
     return null
+  },
+  transaction_begin: ofProducer(async named => {
+    if (!named.transaction.isActive()) named.transaction = await named.producer.transaction()
+  }),
+  transaction_send: ofProducer(({ transaction, compression }, { topic, values }) =>
+    transaction.send({ topic, compression, messages: values.map(value => ({ value })) })),
+  transaction_offset: ofProducer(({ transaction }, { group, input, offset }) =>
+    transaction.sendOffsets({ consumerGroupId: group, topics: [{ topic: input, partitions: [{ partition: 0, offset: String(offset) }] }] })),
+  transaction_commit: ofProducer(({ transaction }) => transaction.commit()),
+  transaction_abort: ofProducer(({ transaction }) => transaction.abort()),
+  transaction_close: ofProducer(({ producer }) => producer.disconnect()),
+  // Only a consumer in a group hides aborted records.
+  values: async ({ topic, isolation, last }) => {
+    const consumer = kafka.consumer({ groupId: `${topic}-${isolation}`, readUncommitted: isolation !== 'read_committed', maxWaitTimeInMs: 100 })
+    await consumer.connect()
+    await consumer.subscribe({ topic, fromBeginning: true })
+    const found = []
+    await new Promise((resolve, reject) => {
+      setTimeout(reject, 30000, new Error('the last value does not arrive'))
+      consumer.run({ autoCommit: false, eachMessage: async ({ message }) => {
+        found.push([Number(message.offset), String(message.value)])
+        if (String(message.value) === last) resolve()
+      } }).catch(reject)
+    }).finally(() => consumer.disconnect())
+    return found
   },
   delete: async ({ topic }) => { await admin.deleteTopics({ topics: [topic] }); return null },
   list: async () => (await admin.listTopics()).sort(),

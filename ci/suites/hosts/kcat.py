@@ -5,6 +5,7 @@ import json
 import re
 import subprocess
 import sys
+import time
 
 from suites import logins
 from suites.hosts.records import Digests, record
@@ -71,6 +72,14 @@ class Verbs:
         for row in rows(kcat("-C", "-t", topic, "-o", "beginning", "-e", "-q", "-f", FORMAT)):
             digests.add(*row)
         return digests.result()
+
+    def do_values(self, topic, isolation, last):
+        found, deadline = [], time.monotonic() + 30
+        while last not in (value for _, value in found) and time.monotonic() < deadline:
+            output = kcat("-C", "-t", topic, "-o", "beginning", "-e", "-q", "-f", FORMAT, "-X", f"isolation.level={isolation}",
+                          "-X", "fetch.wait.max.ms=100")
+            found = [[offset, value.decode()] for _, offset, _, value, _, _ in rows(output)]
+        return found
 
     def do_fetch(self, topic, partition, offset):
         found = list(rows(kcat("-C", "-t", topic, "-p", str(partition), "-o", str(offset), "-c", "1", "-e", "-q", "-f", FORMAT)))

@@ -13,6 +13,9 @@ producers, consumers, groups, and a compacted topic. One seed draws the faults, 
 With --moves, partitions move during each fault: a node joins, is drained or is removed, or a topic is reassigned.
 With --upgrade, the nodes begin with an older binary. Before each fault one gets this binary, and at last the level rises.
 With --secure, all nodes have a token, and all clients and probes use TLS and log in with SCRAM as a user with ACLs.
+With --transactions, Java, librdkafka, franz-go and the native client also commit and abort, read with read_committed,
+and copy a topic exactly once. Their processes are killed, or paused and replaced. Partitions move as with --moves.
+With --secure as well, the native client is left out.
 
 A seed repeats the faults, but not the timing. Needs root and loop devices. The disks are in memory: a run of five minutes
 takes about 1.5 GiB. The last line is `N passed, N failed, N skipped`. See docs/testing.md.
@@ -31,6 +34,7 @@ import sys
 import threading
 
 from suites import command, install, older, vdisk
+from suites.hosts import transactors
 from suites.nemesis import faults, machines, page
 from suites.results import Results, table
 
@@ -42,7 +46,7 @@ SCENARIOS = {"faults": "the faults above (default)",
 PROGRAMS = ["nft:nftables", "ip:iproute2", "tc:iproute2", "setpriv:util-linux", "faketime:faketime", "java:default-jdk-headless", "mvn:maven"]
 UNSHARE = ["unshare", "--net", "--mount"]
 
-Job = collections.namedtuple("Job", "binary scenario seed nodes minutes faults moves older secure keep")
+Job = collections.namedtuple("Job", "binary scenario seed nodes minutes faults moves older secure transactor keep")
 
 
 def arguments():
@@ -57,6 +61,7 @@ def arguments():
     parser.add_argument("--upgrade", action="store_true", help="begin with an older binary, and upgrade between faults")
     parser.add_argument("--older", metavar="BINARY|REVISION", help="that binary, as for ci/cluster")
     parser.add_argument("--secure", action="store_true", help="give the nodes a token; clients use TLS and log in")
+    parser.add_argument("--transactions", action="store_true", help="add clients with transactions, and their checks; implies --moves")
     parser.add_argument("--scenario", choices=SCENARIOS, default="faults", help="; ".join(f"{name}: {text}" for name, text in SCENARIOS.items()))
     parser.add_argument("--planted", action="store_const", dest="scenario", const="planted", help="the same as --scenario planted")
     parser.add_argument("--report", type=os.path.abspath, metavar="FILE", help="write a page with a timeline of each run")
@@ -65,6 +70,11 @@ def arguments():
         parser.error(f"{', '.join(unknown)}: there are only {', '.join(faults.FAULTS)}")
     if asked.secure and asked.upgrade:
         parser.error("--secure does not work with --upgrade, because the older binary knows no token")
+    if asked.transactions and (asked.upgrade or asked.scenario not in ("faults", "planted")):
+        parser.error("--transactions works neither with --upgrade nor with a scenario that measures")
+    # The scenario `planted` always has its histories of transactions, and needs no such clients.
+    asked.transactions &= asked.scenario == "faults"
+    asked.moves |= asked.transactions
     if asked.scenario == "planted" and asked.nodes not in (None, [3]):
         parser.error("the planted faults need three nodes")
     return asked
@@ -76,13 +86,14 @@ def main():
         results.excuse(why)
         return results.end()
     try:
-        prepare()
+        prepare(asked.transactions)
     except install.Unavailable as why:
         results.fail(why)
         return results.end()
     binary, first_binary = command.ouzel(asked.profile), asked.upgrade and older.binary(asked.older)
+    transactor = asked.transactions and command.built("ouzel-bench", "transactor", asked.profile, "example")
     jobs = [Job(binary, asked.scenario, asked.seed + number, nodes, asked.minutes, asked.faults, asked.moves,
-                first_binary, asked.secure, asked.keep)
+                first_binary, asked.secure, transactor, asked.keep)
             for number in range(asked.seeds) for nodes in asked.nodes or [3]]
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with results.directory("nemesis", asked.keep) as directory:
@@ -100,7 +111,7 @@ def main():
     return results.end()
 
 
-def prepare():
+def prepare(has_transactions):
     """Installs the programs and the clients, and continues with the interpreter that has confluent-kafka."""
     command.prepare_python()
     if not command.prepared("install_programs", *PROGRAMS) or not glob.glob(machines.FAKETIME):
@@ -108,6 +119,9 @@ def prepare():
     installed = install.Installed()
     installed.use()
     installed.java()
+    if has_transactions:
+        command.prepared("install_programs", "go:golang-go")
+        transactors.stock(installed)
     if not os.environ.get("OUZEL_BIN") and not os.environ.get("CI_PREBUILT") and not command.prepare_rust():
         raise install.Unavailable("Rust cannot be installed")
 

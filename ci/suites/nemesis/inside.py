@@ -9,6 +9,7 @@ import sys
 
 from suites import install, logins
 from suites.nemesis import JOB, OUTCOME, machines, planted, run, silent_leader, slow_links
+from suites.nemesis.transactions import run as transactions
 
 # The disks are sparse. They take only the memory of their files.
 DISK_BYTES, DISK_BYTES_PER_MINUTE = 1 << 30, 32 << 20
@@ -49,7 +50,8 @@ def play(job, cluster, directory):
         return slow_links.play(cluster)
     if job.scenario == "silent-leader":
         return silent_leader.play(cluster, install.Installed(), directory)
-    one = run.Run(cluster, install.Installed(), directory, job.seed)
+    parts = cluster, install.Installed(), directory, job.seed
+    one = transactions.Run(*parts, job.transactor) if job.transactor else run.Run(*parts)
     # The nodes that join have the new binary at once.
     cluster.binary = job.binary
     return planted.play(one) if job.scenario == "planted" else one.play(job.faults, 60 * job.minutes, job.moves)

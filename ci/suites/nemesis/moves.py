@@ -5,6 +5,7 @@ Each change is a context that takes the cluster and the chance, and yields its d
 returns the reason why the change has not ended, or None.
 """
 import contextlib
+import functools
 
 from suites import keyed
 from suites.nemesis import load, probes
@@ -13,9 +14,10 @@ from suites.nemesis import load, probes
 TOPICS = [probes.TOPIC, probes.OFFSETS_TOPIC, load.BULK, load.KEYS, load.LIBRDKAFKA]
 
 
-def draw(cluster, count, chance):
+def draw(cluster, count, topics, chance):
     """Returns a change for a cluster that began with `count` nodes. It never has fewer, and at most one more."""
-    return chance.choice([join, join, reassign] if len(cluster.nodes) == count else [drain, remove, reassign])
+    reassign_one = functools.partial(reassign, topics)
+    return chance.choice([join, join, reassign_one] if len(cluster.nodes) == count else [drain, remove, reassign_one])
 
 
 @contextlib.contextmanager
@@ -65,8 +67,8 @@ def remove(cluster, chance):
 
 
 @contextlib.contextmanager
-def reassign(cluster, chance):
-    topic = chance.choice(TOPICS)
+def reassign(topics, cluster, chance):
+    topic = chance.choice(topics)
     targets = [[node.id for node in chance.sample(cluster.nodes, 3)] for _ in cluster.replicas_of(topic)]
 
     def lack():

@@ -21,6 +21,8 @@ class Outcome:
     shards: list = field(default_factory=list)
     # A table of measurements.
     figures: list = field(default_factory=list)
+    # A table with the numbers of transactions of each client.
+    transactions: list = field(default_factory=list)
 
     @classmethod
     def of(cls, history, checks, began, ended, streams=(), acked=0):

@@ -27,6 +27,8 @@ def judge(title, outcome, results):
     with results.lock:
         print(f"\n{title}, {outcome.acked} acknowledged records")
         print(f"\n{table(outcome.figures or fault_rows(outcome))}\n")
+        if outcome.transactions:
+            print(f"{table(outcome.transactions)}\n")
         for check, fact in outcome.checks.items():
             results.check(not outcome.texts(check), f"{check}: {outcome.verdict(check) or fact}")
 
@@ -71,7 +73,7 @@ def section(name, outcome):
         checks += f"<tr><td>{escape(check)}{result}<td>{escape(fact)}{shown and f'<ul>{shown}</ul>'}"
     details = ["details", *(fault.text for fault in outcome.faults)]
     rows = outcome.figures or [[*row, text] for row, text in zip(fault_rows(outcome), details)]
-    return f"<h2>{escape(name)}</h2>{Timeline(outcome).svg()}<table>{checks}</table>{html_table(rows)}"
+    return f"<h2>{escape(name)}</h2>{Timeline(outcome).svg()}<table>{checks}</table>{html_table(rows)}{html_table(outcome.transactions)}"
 
 
 def html_table(rows):

@@ -8,6 +8,7 @@ import time
 from suites import wire
 from suites.nemesis import damage, faults, load, probes, records, slow_links
 from suites.nemesis.history import CHECKS, NOTICED_WITHIN_S, STALL_S_MAX, Fault, Violation
+from suites.nemesis.transactions import planted as transactions
 from suites.results import until
 
 DELETE_RECORDS = 21
@@ -130,6 +131,10 @@ def judged(outcome):
         checks[f"slow-links, {check}"] = "caught"
         if [found for found, _ in slow_links.violations(*measurements)] != [check]:
             missed.append(Violation(f"slow-links, {check}", "not caught"))
+    for check, fact, reason in transactions.verdicts():
+        checks[check] = fact
+        if reason:
+            missed.append(Violation(check, reason))
     checks["each check"] = "has a planted fault"
     missed += [Violation("each check", check) for check in {*CHECKS} - {row[0] for row in PLANTED} | {*slow_links.CHECKS} - {*MEASUREMENTS}]
     outcome.checks, outcome.violations = checks, missed

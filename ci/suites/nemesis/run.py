@@ -44,7 +44,7 @@ class Run:
         self.probes = probes.Probes(cluster, self.history)
         self.records = load.Records(cluster.bootstrap, directory, random.Random(seed), self.has_defaults)
         self.streams = [load.stream(installed, client, client, cluster.bootstrap, directory) for client in load.CLIENTS]
-        self.is_old = False
+        self.is_old, self.reassigned = False, moves.TOPICS
         self.read_copy, self.settled_within_s = records.copy_of, SETTLED_WITHIN_S
 
     @property
@@ -79,11 +79,15 @@ class Run:
             stack.callback(self.groups.host.kill)
             for stream in self.streams:
                 stream.wait_for("read", 0)
-            with self.records, self.probes:
+            with self.more_load(), self.records, self.probes:
                 self.began = time.monotonic()
                 yield
                 self.ended = time.monotonic()
             self.end_clients()
+
+    def more_load(self):
+        """Returns a context in which further clients run."""
+        return contextlib.nullcontext()
 
     def create_topics(self):
         with keyed.Client(self.cluster.bootstrap) as client:
@@ -107,7 +111,7 @@ class Run:
         time.sleep(chance.uniform(*CALM_S))
         if not (self.heal() and self.upgrade(chance)):
             return False
-        with moves.draw(self.cluster, count, chance)(self.cluster, chance) as (text, lack):
+        with moves.draw(self.cluster, count, self.reassigned, chance)(self.cluster, chance) as (text, lack):
             print(f"{time.monotonic() - self.began:4.0f} s  {text}")
             self.probes.watch_new_nodes()
             time.sleep(chance.uniform(0, HEAD_START_S_MAX))

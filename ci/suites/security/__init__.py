@@ -1,6 +1,7 @@
 """Checks with real brokers that nobody gets in who does not belong, and that everybody else does.
 
 permissions  each API with no permission, the exact one and all others, compared with Apache Kafka
+impostors    requests with the producer id of another user's transaction
 strangers    attacks before a login, bad input, and secrets in output
 sessions     bearer tokens, client certificates, changed passwords and replaced certificates
 quotas       the rates of producers and consumers
@@ -21,7 +22,7 @@ from suites.results import Results
 from suites.security.stage import Stage
 
 # Each scenario is a module with `run(results, stage)`.
-SCENARIOS = ["permissions", "strangers", "sessions", "quotas", "clients", "tools", "hosts", "migration", "operations"]
+SCENARIOS = ["permissions", "impostors", "strangers", "sessions", "quotas", "clients", "tools", "hosts", "migration", "operations"]
 MEASUREMENTS = ["costs"]
 
 

@@ -12,10 +12,11 @@ PREFIX = "guarded-"
 TOPIC, ABSENT, GROUP, TRANSACTION = f"{PREFIX}topic", f"{PREFIX}absent", f"{PREFIX}group", f"{PREFIX}transaction"
 # Everybody may read this topic, so that a request can have an allowed row next to a denied one.
 PUBLIC = "public"
-# The name of a topic and of a group for which nobody has an ACL.
+# The name of a topic, of a group and of a transactional id for which nobody has an ACL.
 PRIVATE = "nobodys-business"
 RECORD = b"a confidential record"
 NODE = "1"
+TRANSACTION_TIMEOUT_MS = 600_000
 # The types of resources that have settings.
 OF_TOPIC, OF_BROKER, OF_GROUP = 2, 4, 32
 
@@ -37,6 +38,9 @@ class Scene:
         self.committed(GROUP)
         self.committed(PRIVATE)
         admin.create_topic(PRIVATE)
+        self.settle(lambda: admin.request("FindCoordinator", 3, Key=TRANSACTION, KeyType=1))
+        for name in (TRANSACTION, PRIVATE):
+            self.producer(name)
 
     def settle(self, ask):
         if errors := until([], lambda: schemas.errors(ask())):
@@ -62,6 +66,23 @@ class Scene:
         self.settle(lambda: self.admin.request("OffsetCommit", 8, GroupId=group, Topics=self.rows(CommittedOffset=1)))
         return group
 
+    def producer(self, name=None):
+        """Returns the fields that name a new transactional producer."""
+        fields = {"TransactionalId": name or self.fresh(), "TransactionTimeoutMs": TRANSACTION_TIMEOUT_MS}
+
+        def ask():
+            fields.update(self.admin.request("InitProducerId", 2, **fields))
+            return fields
+        self.settle(ask)
+        return {name: fields[name] for name in ("TransactionalId", "ProducerId", "ProducerEpoch")}
+
+    def transaction(self):
+        """Returns the same as `producer`, with an open transaction that has the guarded topic and group."""
+        producer = self.producer()
+        self.settle(lambda: self.admin.request("AddPartitionsToTxn", 3, **additions(producer, TOPIC)))
+        self.settle(lambda: self.admin.request("AddOffsetsToTxn", 3, GroupId=GROUP, **producer))
+        return producer
+
     def joining(self, **subscription):
         return {"GroupId": self.fresh(), "MemberId": "member", "RebalanceTimeoutMs": 60_000, "TopicPartitions": [], **subscription}
 
@@ -77,10 +98,20 @@ class Scene:
         return fields["GroupId"]
 
 
-def transactional_batch():
-    batch = wire.batch(RECORD, timestamp=-1, producer=(7, 0, 0))
-    covered = b"\0\x10" + batch[23:]
-    return batch[:17] + wire.crc32c(covered).to_bytes(4) + covered
+def transactional_produce(scene):
+    producer = scene.transaction()
+    stamp = (producer["ProducerId"], producer["ProducerEpoch"], 0)
+    batch = wire.batch(RECORD, timestamp=-1, producer=stamp, attributes=wire.TRANSACTIONAL)
+    return {**produce_fields(TOPIC, batch, topic_id=scene.topic_id), **producer}
+
+
+def additions(producer, topic):
+    fields = {**producer, "Topics": [{"Name": topic, "Partitions": [0]}]}
+    return {f"V3AndBelow{name}": value for name, value in fields.items()}
+
+
+def abort_marker(scene):
+    return {"Markers": [{**scene.transaction(), "Topics": [{"Name": TOPIC, "PartitionIndexes": [0]}]}]}
 
 
 def offsets(topics):
@@ -128,8 +159,7 @@ CASES = [
     Case("DescribeCluster", "operations", "Describe Cluster", lambda _: {"IncludeClusterAuthorizedOperations": True}, RIGHTS),
     Case("Produce", "", "Write Topic", lambda s: produce_fields(TOPIC, wire.batch(RECORD, timestamp=-1), topic_id=s.topic_id), versions="3+"),
     Case("Produce", "absent topic", "Write Topic", lambda _: produce_fields(ABSENT, wire.batch(RECORD, timestamp=-1)), versions="3-12"),
-    Case("Produce", "transaction", "Write TransactionalId, Write Topic",
-         lambda _: {**produce_fields(TOPIC, transactional_batch()), "TransactionalId": TRANSACTION}, versions="9"),
+    Case("Produce", "transaction", "Write TransactionalId, Write Topic", transactional_produce, versions="9+"),
     Case("Fetch", "", "Read Topic", lambda s: {"Topics": s.rows(PartitionMaxBytes=100)}),
     Case("Fetch", "absent topic", "Read Topic", lambda _: fetch_fields(ABSENT), versions="4-12"),
     Case("ListOffsets", "", "Describe Topic", lambda s: {"ReplicaId": -1, "Topics": s.rows(Timestamp=-2)}, "Offset"),
@@ -174,7 +204,24 @@ CASES = [
     Case("ListConfigResources", "", "DescribeConfigs Cluster", lambda _: {"ResourceTypes": [OF_TOPIC]}),
     Case("InitProducerId", "", "Write Topic", lambda _: {"TransactionalId": None}),
     Case("InitProducerId", "by the cluster", "IdempotentWrite Cluster", lambda _: {"TransactionalId": None}),
-    Case("InitProducerId", "transaction", "Write TransactionalId", lambda _: {"TransactionalId": TRANSACTION, "TransactionTimeoutMs": -1}),
+    Case("InitProducerId", "transaction", "Write TransactionalId",
+         lambda s: {"TransactionalId": s.fresh(), "TransactionTimeoutMs": TRANSACTION_TIMEOUT_MS}),
+    Case("InitProducerId", "bad timeout", "Write TransactionalId",
+         lambda _: {"TransactionalId": TRANSACTION, "TransactionTimeoutMs": -1}, versions="4"),
+    Case("AddPartitionsToTxn", "", "Write TransactionalId, Write Topic", lambda s: additions(s.producer(), TOPIC)),
+    Case("AddPartitionsToTxn", "absent topic", "Write TransactionalId, Write Topic",
+         lambda s: additions(s.producer(), ABSENT), versions="3"),
+    Case("AddOffsetsToTxn", "", "Write TransactionalId, Read Group", lambda s: {**s.producer(), "GroupId": GROUP}),
+    Case("TxnOffsetCommit", "", "Write TransactionalId, Read Group, Read Topic",
+         lambda s: {**s.transaction(), "GroupId": GROUP, "Topics": s.rows(CommittedOffset=1)}),
+    Case("TxnOffsetCommit", "absent topic", "Write TransactionalId, Read Group, Read Topic",
+         lambda s: {**s.transaction(), "GroupId": GROUP, "Topics": ABSENT_ROWS}, versions="3"),
+    Case("EndTxn", "", "Write TransactionalId", lambda s: {**s.transaction(), "Committed": True}),
+    Case("WriteTxnMarkers", "", "Alter Cluster", abort_marker),
+    Case("DescribeTransactions", "", "Describe TransactionalId, Describe Topic",
+         lambda s: {"TransactionalIds": [s.transaction()["TransactionalId"]]}, "Topic"),
+    Case("DescribeTransactions", "absent id", "Describe TransactionalId", lambda _: {"TransactionalIds": [ABSENT]}),
+    Case("ListTransactions", "", "Describe TransactionalId", lambda _: {}),
     Case("FindCoordinator", "", "Describe Group", lambda _: {"Key": GROUP, "CoordinatorKeys": [GROUP]}),
     Case("FindCoordinator", "transaction", "Describe TransactionalId", lambda _: {"Key": TRANSACTION, "CoordinatorKeys": [TRANSACTION], "KeyType": 1},
          versions="1+"),

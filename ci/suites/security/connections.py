@@ -185,6 +185,13 @@ class Native(Kafka):
         self.socket.sendall(native_frame(api, body))
         return self.next_frame()
 
+    def produce_natively(self, topic_id, partition, batch):
+        """Returns the error of a batch."""
+        place = native_id(topic_id) + struct.pack("<I", partition)
+        body = struct.pack("<bI?I", -1, 30_000, False, 1) + place + struct.pack("<I", len(batch)) + batch
+        error, response = self.native(PRODUCE, body)
+        return error or struct.unpack_from("<H", response, response.index(place) + len(place))[0]
+
 
 def native_frame(api, body, length=None):
     return struct.pack("<IHHHHIQ", length or 20 + len(body), api, 1, 0, 0, 0, 1) + body

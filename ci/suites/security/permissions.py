@@ -19,10 +19,6 @@ REVOKED_WITHIN_S = 1
 NATIVE_SETTINGS = "Describe Topic, DescribeConfigs Topic"
 # The deliberate differences from Kafka: the denial up to which a case is equal, and ouzel's outcome after that check.
 DIFFERENCES = {
-    # ouzel has no transactions.
-    ("Produce", "transaction"): (TRANSACTION_DENIED, {"errors": [48]}),
-    ("InitProducerId", "transaction"): (TRANSACTION_DENIED, {"errors": [CLUSTER_DENIED]}),
-    ("FindCoordinator", "transaction"): (TRANSACTION_DENIED, {"errors": [CLUSTER_DENIED]}),
     # A group has no settings of its own.
     **{(api, "group"): (GROUP_DENIED, {"errors": [42]}) for api in ("DescribeConfigs", "AlterConfigs", "IncrementalAlterConfigs")},
     # The first response has the new topic. Kafka's client must ask again.

@@ -7,7 +7,7 @@ import re
 from suites import command, install
 from suites.results import some
 from suites.security import users
-from suites.security.cases import GROUP, PRIVATE, PUBLIC, RECORD, TOPIC
+from suites.security.cases import GROUP, PREFIX, PRIVATE, PUBLIC, RECORD, TOPIC
 from suites.security.connections import Kafka
 from suites.security.stage import ADMIN, basic, password_of
 
@@ -29,7 +29,8 @@ ROUTES = [
         ("DELETE", "/users/{user}", None), ("POST", "/users", {"user": "by-http", "password": "new"}), ("POST", "/acls", NEW_ACLS),
         ("DELETE", "/acls", NEW_ACLS)]),
     *(Route(method, path, "") for method, path in [("GET", "/topics"), ("GET", "/groups"), ("GET", "/cluster/groups"), ("GET", "/session"),
-                                                   ("POST", "/session")]),
+                                                   ("POST", "/session"), ("GET", "/transactions")]),
+    Route("POST", "/transactions/{id}/abort", "Alter Cluster", {}),
     Route("GET", "/configuration", "DescribeConfigs Cluster"),
     Route("POST", "/topics", "Create Topic", {"topic": f"{TOPIC}-by-http"}),
     Route("GET", "/topics/{topic}", "Describe Topic"),
@@ -61,14 +62,16 @@ def check(results, node):
     results.equal("/health and /ready need neither TLS nor a login", [status_without_tls(node, path) for path in ("/health", "/ready")], [200, 200])
     results.check(status_without_tls(node, "/api/v1/topics", basic(ADMIN, node.stage.admin_password)) >= 400, "a password without TLS is refused")
     reads = [route for route in ROUTES if route.method == "GET" and route.path not in NAMING_ALL]
-    rows = [("Describe Group", [TOPIC]), ("Describe Topic", [GROUP, RECORD.decode(), "retention.ms"]), ("Describe Cluster", [TOPIC, GROUP])]
+    rows = [("Describe Group", [TOPIC]), ("Describe Topic", [GROUP, RECORD.decode(), "retention.ms"]), ("Describe Cluster", [TOPIC, GROUP]),
+            ("Describe TransactionalId", [TOPIC, GROUP])]
     for needs, hidden in rows:
         responses = {route.path: send(node, route, users.exact(needs).name) for route in reads}
         results.equal(f"HTTP omits everything else for a user with only {needs}",
                       [(path, word) for path, (status, body) in responses.items() for word in [*hidden, PRIVATE] if status == 200 and word in body], [])
     listed = [name in send(node, Route("GET", path, needs), users.exact(needs).name)[1]
-              for path, needs, name in [("/topics", "Describe Topic", TOPIC), ("/groups", "Describe Group", GROUP)]]
-    results.equal("HTTP lists the topics and groups that a user may see", listed, [True, True])
+              for path, needs, name in [("/topics", "Describe Topic", TOPIC), ("/groups", "Describe Group", GROUP),
+                                        ("/transactions", "Describe TransactionalId", PREFIX)]]
+    results.equal("HTTP lists the topics, groups and transactions that a user may see", listed, [True] * 3)
 
 
 def faults_of(node, route):

@@ -27,6 +27,7 @@ def api_names():
     return {schema["apiKey"]: name.removesuffix("Request") for name, schema in schemas().items() if name.endswith("Request")}
 
 
+@functools.cache
 def has(versions, version):
     """Returns whether a range such as `3+`, `0-7` or `none` has a version."""
     low, _, high = versions.replace("+", "-32767").partition("-")

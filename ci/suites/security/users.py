@@ -4,7 +4,8 @@ import collections
 from suites.security.cases import PREFIX, PUBLIC
 from suites.security.connections import DENY, OPERATIONS, PREFIXED, RESOURCES, acl
 
-# In Kafka, ClusterAction lets a client act as a broker. In ouzel it grants nothing, so no user here has it.
+# In Kafka, ClusterAction lets a client act as a broker. In ouzel it grants only WriteTxnMarkers, so no user here
+# has it.
 AS_BROKER = ("ClusterAction", "Cluster")
 EVERYTHING = [(operation, kind) for kind in RESOURCES for operation in OPERATIONS if operation not in ("All", "ClusterAction")]
 # The operations whose permission includes that of another one.

@@ -28,6 +28,7 @@ pub(crate) struct Batch {
     /// idempotence.
     pub(super) stamp: Option<ProducerStamp>,
     pub(super) built_stamp: Option<ProducerStamp>,
+    pub(super) is_transactional: bool,
     pub(super) deadline: Instant,
     pub(super) attempts: u32,
     pub(super) last_error: Option<ClientError>,
@@ -54,6 +55,9 @@ impl Batch {
             let (id, epoch, sequence) = stamp.to_wire();
             self.builder.set_producer(id, epoch, sequence);
             self.built_stamp = Some(stamp);
+        }
+        if self.is_transactional {
+            self.builder.set_transactional();
         }
         let mut out = Vec::with_capacity(self.estimate_bytes);
         self.builder.build_into(&mut out)?;

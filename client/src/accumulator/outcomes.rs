@@ -2,9 +2,9 @@
 
 use std::time::Instant;
 
-use ouzel_protocol::{ErrorCode, LeaderEpoch, Offset};
+use ouzel_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerIdentity};
 
-use super::{Accumulator, Batch, Identity, InFlightBatch, QueueKey, QueueState};
+use super::{Accumulator, Batch, InFlightBatch, QueueKey, QueueState, SPARE_BUILDERS};
 use crate::delivery::BatchAck;
 use crate::error::ClientError;
 
@@ -65,6 +65,8 @@ impl Accumulator {
             ErrorCode::DuplicateSequence => {
                 Ok(BatchAck { base_offset: Offset::MAX, leader_epoch: LeaderEpoch::NONE, durability: None })
             }
+            // A transaction keeps its producer id and epoch. The batch fails, and the transaction aborts.
+            _ if self.identities.is_transactional => result,
             // Only one batch is in flight, so all earlier ones were acknowledged. The broker has lost them or forgotten
             // the producer. This batch is not in the log, or it would be a duplicate. It is sent again, as the first of
             // a new epoch.
@@ -92,6 +94,31 @@ impl Accumulator {
         self.settle(batch, Err(error));
     }
 
+    fn settle(&mut self, batch: Batch, result: Result<BatchAck, ClientError>) {
+        let records = u64::from(batch.records);
+        match &result {
+            Ok(_) => {
+                self.status.acknowledged += records;
+                self.status.obstacle = None;
+            }
+            Err(error) => {
+                self.status.failed += records;
+                self.first_error.get_or_insert_with(|| error.clone());
+                if self.identities.is_transactional {
+                    self.transaction_error.get_or_insert_with(|| error.clone());
+                }
+            }
+        }
+        self.batches -= 1;
+        self.freed_bytes += batch.reserved_bytes;
+        batch.completion.complete(result);
+        if self.spare.len() < SPARE_BUILDERS {
+            let mut builder = batch.builder;
+            builder.clear();
+            self.spare.push(builder);
+        }
+    }
+
     /// Fails ready batches whose delivery timeout has passed.
     pub(super) fn give_up_overdue(&mut self, now: Instant) {
         for key in std::mem::take(&mut self.ready) {
@@ -115,9 +142,24 @@ impl Accumulator {
     }
 
     /// Sets the producer id and epoch that a broker has assigned.
-    pub(crate) fn identified(&mut self, identity: Identity) {
+    pub(crate) fn identified(&mut self, identity: ProducerIdentity) {
         self.identities.current = Some(identity);
         self.identities.is_requested = false;
+    }
+
+    /// Makes all further batches a part of the transaction with this identity. Earlier batches must be settled.
+    pub(crate) fn begin_epoch(&mut self, identity: ProducerIdentity) {
+        assert_eq!(self.batches, 0, "a batch belongs to the epoch in which its records were taken");
+        self.identities.is_transactional = true;
+        self.identities.current = Some(identity);
+        self.first_error = None;
+        self.transaction_error = None;
+    }
+
+    /// Fails the batches of the present transaction instead of sending them, and refuses its further records.
+    pub(crate) fn discard(&mut self, error: ClientError) {
+        self.transaction_error.get_or_insert(error);
+        self.close_all();
     }
 
     /// Ends the request for a producer id, because no batch waits for one.

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use ouzel_protocol::{
-    Durability, ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerStamp, Sequence, TopicId,
+    Durability, ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerIdentity, ProducerStamp, Sequence,
+    TopicId,
 };
 use proptest::prelude::*;
 
 use super::*;
+use crate::delivery::BatchAck;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -18,7 +20,7 @@ fn config() -> ProducerConfig {
 fn accumulator(config: ProducerConfig, partitions: usize) -> Accumulator {
     let backoff = Backoff { min: SECOND, max: SECOND };
     let mut accumulator = Accumulator::new(config, backoff, 1);
-    accumulator.identified(Identity { id: ProducerId(7), epoch: ProducerEpoch(0) });
+    accumulator.identified(ProducerIdentity { id: ProducerId(7), epoch: ProducerEpoch(0) });
     // Even partitions belong to one shard, odd ones to another.
     let owner = |index: usize| Some(Address::new("b", 9193 + (index % 2) as u16));
     accumulator.add_topic(&Arc::new(Topic {
@@ -68,6 +70,27 @@ fn a_batch_is_sent_after_its_linger() {
     let ready = accumulator.take_ready(start + SECOND);
     assert_eq!((ready.len(), ready[0].batches.len()), (1, 1));
     assert_eq!(accumulator.next_deadline(), None);
+}
+
+#[test]
+fn a_failed_batch_fails_the_rest_of_its_transaction_and_the_next_epoch_starts_at_sequence_zero() {
+    let now = Instant::now();
+    let mut accumulator = accumulator(config(), 1);
+    let identity = |epoch| ProducerIdentity { id: ProducerId(9), epoch: ProducerEpoch(epoch) };
+    for (epoch, code) in [(3, ErrorCode::OutOfOrderSequence), (4, ErrorCode::InvalidProducerEpoch)] {
+        accumulator.begin_epoch(identity(epoch));
+        push(&mut accumulator, 0, &[0; 1000], now);
+        push(&mut accumulator, 0, &[1; 1000], now);
+        let Dispatch { owner, mut batches, .. } = accumulator.take_ready(now).remove(0);
+        let header = ouzel_protocol::parse_header(&batches[0].batch.build().unwrap()).unwrap();
+        assert_eq!((header.transaction(), header.base_sequence), (Some(identity(epoch)), 0));
+        let error = ClientError::Partition { topic: "t".to_owned(), partition: PartitionIndex(0), code };
+        accumulator.returned(batches.remove(0), Err(error), now, 0.5);
+        accumulator.request_done(&owner);
+        assert!(accumulator.take_ready(now).is_empty() && accumulator.outstanding().is_empty());
+        assert_eq!(accumulator.push(&Record::to("t"), 0, 0, now).unwrap_err().code(), Some(code));
+        assert_eq!(accumulator.identities.current, Some(identity(epoch)), "only the coordinator changes it");
+    }
 }
 
 #[test]
@@ -351,7 +374,7 @@ fn batches_wait_for_a_producer_id_until_their_delivery_timeout() {
     assert!(matches!(accumulator.take_error(), Some(ClientError::Closed)));
     push(&mut accumulator, 0, b"3", start);
     accumulator.close_all();
-    accumulator.identified(Identity { id: ProducerId(8), epoch: ProducerEpoch(0) });
+    accumulator.identified(ProducerIdentity { id: ProducerId(8), epoch: ProducerEpoch(0) });
     assert_eq!(accumulator.take_ready(start).len(), 1);
 }
 

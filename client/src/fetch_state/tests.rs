@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use ouzel_protocol::native::{MetadataResponse, NodeInfo, PartitionInfo, TopicInfo};
-use ouzel_protocol::{BatchBuilder, Codec, Dialect, LeaderEpoch, MetadataVersion, NodeId, ShardIndex, patched_prefix};
+use ouzel_protocol::{
+    AbortedRange, BatchBuilder, Codec, Dialect, LeaderEpoch, Marker, MetadataVersion, NodeId, Outcome, ProducerEpoch,
+    ProducerId, ProducerIdentity, ShardIndex, patched_prefix,
+};
 
 use super::*;
 
@@ -40,7 +44,10 @@ fn batch(base: u64, count: u32) -> Bytes {
     for _ in 0..count {
         builder.push(0, None, Some(b"value"), &[]);
     }
-    let mut bytes = builder.build().unwrap();
+    placed(builder.build().unwrap(), base)
+}
+
+fn placed(mut bytes: Vec<u8>, base: u64) -> Bytes {
     let header = ouzel_protocol::parse_header(&bytes).unwrap();
     bytes[..16].copy_from_slice(&patched_prefix(&header, Offset(base), LeaderEpoch(1)));
     bytes.into()
@@ -53,6 +60,8 @@ fn fetch_result(requested: &PartitionRequest, error: ErrorCode, records: Vec<Byt
         error,
         high_watermark: Offset(1000),
         log_start: Offset(0),
+        last_stable: Offset(1000),
+        aborted: Vec::new(),
         records,
     }
 }
@@ -88,6 +97,29 @@ fn the_position_follows_fetched_batches_and_older_records_are_skipped() {
     assert_eq!((chunk.from, chunk.end), (Offset(10), Offset(13)));
     assert!(state.take_chunk().is_none());
     assert_eq!(only(state.plan(&image(1), now)).request.partitions[0].offset, Offset(13));
+}
+
+#[test]
+fn markers_and_aborted_batches_only_move_the_position() {
+    let producer = ProducerIdentity { id: ProducerId(7), epoch: ProducerEpoch(0) };
+    let written = |base| {
+        let mut builder = BatchBuilder::new(Dialect::Native, Codec::None, None);
+        builder.push(0, None, Some(b"value"), &[]);
+        builder.set_producer(7, 0, 0);
+        builder.set_transactional();
+        placed(builder.build().unwrap(), base)
+    };
+    let marker = |base, outcome| placed(Marker { producer, outcome, number: None }.to_batch(LeaderEpoch(1), 0).1, base);
+    let now = Instant::now();
+    let mut state = state(ConsumerConfig::default(), 1);
+    let plan = only(state.plan(&image(1), now));
+    let records = vec![written(0), marker(1, Outcome::Abort), written(2), marker(3, Outcome::Commit)];
+    let mut result = fetch_result(&plan.requested[0], ErrorCode::None, records);
+    result.aborted.push(AbortedRange { producer: producer.id, first_offset: Offset(0) });
+    assert!(state.apply(&plan.requested[0], Ok(&result), now, 0.5).wake_reader);
+    let chunks = std::iter::from_fn(|| state.take_chunk()).map(|(chunk, _)| (chunk.batch, chunk.end));
+    assert_eq!(chunks.collect::<Vec<_>>(), [(Bytes::new(), Offset(2)), (written(2), Offset(4))]);
+    assert_eq!(state.buffered_bytes, 0);
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! Commits of one member. They keep the order of the calls, and use the member epoch at the time of sending. This
-//! module retries, but does not choose the offsets.
+//! module also finds the positions that are not committed yet.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,12 +8,15 @@ use std::time::Duration;
 
 use ouzel_protocol::{ErrorCode, Offset, TopicId};
 use tokio::sync::Mutex;
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
+use super::GroupConsumer;
 use super::heartbeats::Shared;
 use super::membership::MembershipId;
 use crate::error::ClientError;
 use crate::group_calls::TopicPartition;
+use crate::transaction::TransactionStamp;
 
 /// Longest wait for a new member epoch before a commit is retried.
 const EPOCH_WAIT: Duration = Duration::from_millis(500);
@@ -31,6 +34,8 @@ pub struct OffsetCommitter {
 #[derive(Default)]
 pub(super) struct CommitOrder {
     next: AtomicU64,
+    /// The number of times that the member has given back or lost partitions.
+    revocations: AtomicU64,
     /// The number of the last successful commit of each partition.
     last: Mutex<HashMap<TopicPartition, u64>>,
     /// Partitions that the member has given back.
@@ -53,6 +58,15 @@ impl CommitOrder {
         self.given_back().remove(at);
     }
 
+    /// Counts that the member stops reading some partitions.
+    pub(super) fn count_revocation(&self) {
+        self.revocations.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn revocations(&self) -> u64 {
+        self.revocations.load(Ordering::Relaxed)
+    }
+
     // Ignores a poisoned lock: set and map are plain values and stay valid.
     fn given_back(&self) -> MutexGuard<'_, HashSet<TopicPartition>> {
         self.given_back.lock().unwrap_or_else(PoisonError::into_inner)
@@ -66,6 +80,66 @@ impl CommitOrder {
     fn topics_of(&self, offsets: &[(TopicPartition, Offset)]) -> HashMap<TopicPartition, TopicId> {
         let known = self.topic_ids();
         offsets.iter().filter_map(|(at, _)| Some((at.clone(), *known.get(at)?))).collect()
+    }
+}
+
+impl GroupConsumer {
+    /// Returns the positions that differ from the last commit.
+    fn uncommitted(&self) -> impl Iterator<Item = (TopicPartition, Offset)> + '_ {
+        self.owned.keys().filter_map(|at| {
+            let position = self.consumer.position(&at.topic, at.partition)?;
+            (self.committed.get(at) != Some(&position)).then(|| (at.clone(), position))
+        })
+    }
+
+    /// Marks all positions as uncommitted if a commit in the background has failed.
+    pub(super) fn recall_failed_commits(&mut self) {
+        if self.shared.commit_failed.swap(false, Ordering::AcqRel) {
+            self.committed.clear();
+        }
+    }
+
+    /// Returns an object that commits offsets for this member until the member loses its partitions.
+    #[must_use]
+    pub fn committer(&self) -> OffsetCommitter {
+        OffsetCommitter::new(
+            Arc::clone(&self.shared),
+            Arc::clone(&self.group),
+            self.membership_id,
+            Arc::clone(&self.order),
+        )
+    }
+
+    /// Commits the positions of all partitions, so all returned records count as processed. The offsets are durable
+    /// when this returns. If the future is dropped, they may or may not be committed.
+    ///
+    /// # Errors
+    /// As for [`OffsetCommitter::commit`].
+    pub async fn commit(&mut self) -> Result<(), ClientError> {
+        self.recall_failed_commits();
+        let offsets: Vec<_> = self.uncommitted().collect();
+        self.committer().commit(&offsets).await?;
+        self.committed.extend(offsets);
+        Ok(())
+    }
+
+    /// Commits like [`commit`](Self::commit), but in the background. The task returns the result. It continues if its
+    /// handle is dropped.
+    pub fn commit_in_background(&mut self) -> JoinHandle<Result<(), ClientError>> {
+        let offsets: Vec<_> = self.uncommitted().collect();
+        self.committed.extend(offsets.iter().cloned());
+        let shared = Arc::clone(&self.shared);
+        let committer = self.committer();
+        let number = committer.number();
+        let group = Arc::clone(&self.group);
+        tokio::spawn(async move {
+            let committed = committer.commit_as(number, &offsets).await;
+            if let Err(error) = &committed {
+                tracing::warn!(%group, %error, "offsets were not committed");
+                shared.commit_failed.store(true, Ordering::Release);
+            }
+            committed
+        })
     }
 }
 
@@ -115,16 +189,34 @@ impl OffsetCommitter {
         if offsets.is_empty() {
             return Ok(());
         }
-        self.send(&offsets).await?;
+        self.send(&offsets, None).await?;
         last.extend(offsets.into_iter().map(|(at, _)| (at, number)));
         Ok(())
+    }
+
+    /// Returns whether both objects commit for the same consumer.
+    pub(super) fn has_member_of(&self, other: &OffsetCommitter) -> bool {
+        Arc::ptr_eq(&self.order, &other.order)
+    }
+
+    /// Returns an error if the member has given up partitions since it had this count of revocations.
+    pub(super) fn check_revocations(&self, revocations: u64) -> Result<(), ClientError> {
+        if self.order.revocations() == revocations {
+            return Ok(());
+        }
+        Err(self.refused("partitions were revoked during the transaction".to_owned()))
     }
 
     fn refused(&self, message: String) -> ClientError {
         ClientError::Group { group: self.group.to_string(), code: ErrorCode::UnknownMemberId, message }
     }
 
-    async fn send(&self, offsets: &[(TopicPartition, Offset)]) -> Result<(), ClientError> {
+    /// Commits offsets, or writes them as a part of `transaction`.
+    pub(super) async fn send(
+        &self,
+        offsets: &[(TopicPartition, Offset)],
+        transaction: Option<&TransactionStamp>,
+    ) -> Result<(), ClientError> {
         let cluster = &self.shared.cluster;
         let assigned = self.order.topics_of(offsets);
         let mut news = self.shared.news();
@@ -134,14 +226,14 @@ impl OffsetCommitter {
             let Some(member) = self.shared.membership().committer(self.membership_id) else {
                 return Err(self.refused("the member was fenced and has lost its partitions".to_owned()));
             };
-            let error = match cluster.commit_offsets(&self.group, Some(member), offsets, &assigned).await {
+            let error = match cluster.commit_offsets(&self.group, Some(member), offsets, &assigned, transaction).await {
                 Ok(()) => return Ok(()),
                 Err(error) => error,
             };
             match error.code() {
                 // The member epoch is out of date, or was when the request was sent. A heartbeat returns the current
-                // one.
-                Some(ErrorCode::StaleMemberEpoch) if retries.has_time() => {
+                // one. TxnOffsetCommit has the second code for this.
+                Some(ErrorCode::StaleMemberEpoch | ErrorCode::IllegalGeneration) if retries.has_time() => {
                     self.shared.heartbeat.notify_one();
                     let _ = timeout(EPOCH_WAIT, news.changed()).await;
                 }

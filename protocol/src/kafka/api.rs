@@ -93,8 +93,13 @@ apis! {
     CreateTopics                = 19, 0..=7,   Some(0..=7),   5,       ADMIN_ELEMENTS_MAX;
     DeleteTopics                = 20, 0..=6,   Some(0..=6),   4,       ADMIN_ELEMENTS_MAX;
     DeleteRecords               = 21, 0..=2,   Some(0..=2),   2,       ADMIN_ELEMENTS_MAX;
-    InitProducerId              = 22, 0..=5,   Some(0..=4),   2,       FEW_ELEMENTS_MAX;
+    InitProducerId              = 22, 0..=5,   Some(0..=5),   2,       FEW_ELEMENTS_MAX;
     OffsetForLeaderEpoch        = 23, 2..=4,   Some(2..=4),   4,       DATA_ELEMENTS_MAX;
+    AddPartitionsToTxn          = 24, 0..=3,   Some(0..=3),   3,       DATA_ELEMENTS_MAX;
+    AddOffsetsToTxn             = 25, 0..=4,   Some(0..=4),   3,       FEW_ELEMENTS_MAX;
+    EndTxn                      = 26, 0..=5,   Some(0..=5),   3,       FEW_ELEMENTS_MAX;
+    WriteTxnMarkers             = 27, 1..=2,   Some(1..=2),   1,       ADMIN_ELEMENTS_MAX;
+    TxnOffsetCommit             = 28, 0..=6,   Some(0..=6),   3,       DATA_ELEMENTS_MAX;
     DescribeAcls                = 29, 1..=3,   Some(1..=3),   2,       ADMIN_ELEMENTS_MAX;
     CreateAcls                  = 30, 1..=3,   Some(1..=3),   2,       ADMIN_ELEMENTS_MAX;
     DeleteAcls                  = 31, 1..=3,   Some(1..=3),   2,       ADMIN_ELEMENTS_MAX;
@@ -118,6 +123,8 @@ apis! {
     DescribeCluster             = 60, 0..=2,   Some(0..=2),   0,       FEW_ELEMENTS_MAX;
     DescribeProducers           = 61, 0..=0,   Some(0..=0),   0,       DATA_ELEMENTS_MAX;
     UnregisterBroker            = 64, 0..=0,   Some(0..=0),   0,       FEW_ELEMENTS_MAX;
+    DescribeTransactions        = 65, 0..=0,   Some(0..=0),   0,       DATA_ELEMENTS_MAX;
+    ListTransactions            = 66, 0..=2,   Some(0..=2),   0,       DATA_ELEMENTS_MAX;
     ConsumerGroupHeartbeat      = 68, 0..=1,   Some(0..=1),   0,       DATA_ELEMENTS_MAX;
     ConsumerGroupDescribe       = 69, 0..=1,   Some(0..=1),   0,       DATA_ELEMENTS_MAX;
     ListConfigResources         = 74, 0..=1,   Some(0..=1),   0,       ADMIN_ELEMENTS_MAX;
@@ -199,7 +206,7 @@ mod tests {
 
     /// The keys of the APIs that are not offered in Kafka's newest version, by the feature that they need.
     const GAPS: [(&str, &[i16]); 7] = [
-        ("transactions", &[22, 24, 25, 26, 27, 28, 65, 66]),
+        ("the checks of transactions between Kafka's brokers", &[24]),
         ("delegation tokens", &[38, 39, 40, 41]),
         ("several log directories", &[34]),
         ("KRaft's voters and controllers", &[80, 81, 94]),
@@ -223,7 +230,7 @@ mod tests {
     #[test]
     fn keys_ascend_and_others_are_unknown() {
         assert!(ApiKey::ALL.is_sorted());
-        for key in [-1, 4, 27, 71, i16::MAX, i16::MIN] {
+        for key in [-1, 4, 34, 71, i16::MAX, i16::MIN] {
             assert_eq!(ApiKey::from_wire(key), None);
         }
     }

@@ -86,9 +86,12 @@ numbers! {
     DUPLICATE_SEQUENCE_NUMBER = 46, false, "the batch is a duplicate, and its offset is no longer known";
     INVALID_PRODUCER_EPOCH = 47, false, "the producer was replaced by one with a higher epoch";
     INVALID_TXN_STATE = 48, false, "the transaction's state does not allow this operation";
+    INVALID_PRODUCER_ID_MAPPING = 49, false, "the producer id does not belong to the transactional id";
+    INVALID_TRANSACTION_TIMEOUT = 50, false, "the transaction timeout is outside the broker's range";
     CONCURRENT_TRANSACTIONS = 51, true, "the producer's last transaction is not yet ended";
     TRANSACTIONAL_ID_AUTHORIZATION_FAILED = 53, false, "not allowed with this transactional id";
     SECURITY_DISABLED = 54, false, "security is disabled on the broker";
+    OPERATION_NOT_ATTEMPTED = 55, false, "another part of the request was refused";
     KAFKA_STORAGE_ERROR = 56, true, "the broker cannot write to or read from its disk";
     SASL_AUTHENTICATION_FAILED = 58, false, "the login has failed";
     UNKNOWN_PRODUCER_ID = 59, false, "the broker has no state for the producer";
@@ -111,6 +114,7 @@ numbers! {
     NO_REASSIGNMENT_IN_PROGRESS = 85, false, "the partition is not being moved";
     GROUP_SUBSCRIBED_TO_TOPIC = 86, false, "the group still reads the topic";
     INVALID_RECORD = 87, false, "the batch failed the broker's validation";
+    UNSTABLE_OFFSET_COMMIT = 88, true, "an open transaction may still change the committed offset";
     PRODUCER_FENCED = 90, false, "the producer was fenced by a newer one";
     RESOURCE_NOT_FOUND = 91, false, "there is no such resource";
     DUPLICATE_RESOURCE = 92, false, "the request names a resource twice";
@@ -122,6 +126,7 @@ numbers! {
     BROKER_ID_NOT_REGISTERED = 102, false, "there is no such broker";
     INCONSISTENT_TOPIC_ID = 103, true, "the topic was deleted and created again";
     INCONSISTENT_CLUSTER_ID = 104, false, "the cluster id does not match";
+    TRANSACTIONAL_ID_NOT_FOUND = 105, false, "there is no such transactional id";
     FETCH_SESSION_TOPIC_ID_ERROR = 106, true, "the fetch session mixes topic ids and names";
     INELIGIBLE_REPLICA = 107, false, "a replica is not eligible for the in-sync set";
     NEW_LEADER_ELECTED = 108, false, "a new leader was elected for the partition";
@@ -132,6 +137,7 @@ numbers! {
     MISMATCHED_ENDPOINT_TYPE = 114, false, "the request was sent to an endpoint of the wrong type";
     UNSUPPORTED_ENDPOINT_TYPE = 115, false, "there is no endpoint of this kind";
     UNKNOWN_CONTROLLER_ID = 116, false, "there is no such controller";
+    TRANSACTION_ABORTABLE = 120, false, "the producer must abort its transaction";
     INVALID_REGULAR_EXPRESSION = 128, false, "the regular expression is invalid";
     REBOOTSTRAP_REQUIRED = 129, false, "the client has reached another cluster or node than it expected";
     UNKNOWN_SERVER_ERROR = -1, false, "an unexpected error occurred on the broker";

@@ -117,6 +117,11 @@ messages! {
     DeleteRecords: DeleteRecordsRequest<'a>, DeleteRecordsResponse<'a>;
     InitProducerId: InitProducerIdRequest<'a>, InitProducerIdResponse;
     OffsetForLeaderEpoch: OffsetForLeaderEpochRequest<'a>, OffsetForLeaderEpochResponse<'a>;
+    AddPartitionsToTxn: AddPartitionsToTxnRequest<'a>, AddPartitionsToTxnResponse<'a>;
+    AddOffsetsToTxn: AddOffsetsToTxnRequest<'a>, AddOffsetsToTxnResponse;
+    EndTxn: EndTxnRequest<'a>, EndTxnResponse;
+    WriteTxnMarkers: WriteTxnMarkersRequest<'a>, WriteTxnMarkersResponse<'a>;
+    TxnOffsetCommit: TxnOffsetCommitRequest<'a>, TxnOffsetCommitResponse<'a>;
     DescribeAcls: DescribeAclsRequest<'a>, DescribeAclsResponse<'a>;
     CreateAcls: CreateAclsRequest<'a>, CreateAclsResponse<'a>;
     DeleteAcls: DeleteAclsRequest<'a>, DeleteAclsResponse<'a>;
@@ -140,6 +145,8 @@ messages! {
     DescribeCluster: DescribeClusterRequest, DescribeClusterResponse<'a>;
     DescribeProducers: DescribeProducersRequest<'a>, DescribeProducersResponse<'a>;
     UnregisterBroker: UnregisterBrokerRequest, UnregisterBrokerResponse<'a>;
+    DescribeTransactions: DescribeTransactionsRequest<'a>, DescribeTransactionsResponse<'a>;
+    ListTransactions: ListTransactionsRequest<'a>, ListTransactionsResponse<'a>;
     ConsumerGroupHeartbeat: ConsumerGroupHeartbeatRequest<'a>, ConsumerGroupHeartbeatResponse<'a>;
     ConsumerGroupDescribe: ConsumerGroupDescribeRequest<'a>, ConsumerGroupDescribeResponse<'a>;
     ListConfigResources: ListConfigResourcesRequest<'a>, ListConfigResourcesResponse<'a>;

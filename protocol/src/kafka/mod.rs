@@ -56,6 +56,8 @@ mod scram;
 mod table;
 mod topic_partitions;
 mod topics;
+mod transaction_admin;
+mod transactions;
 mod writer;
 
 pub use acls::*;
@@ -85,6 +87,8 @@ pub use sasl::*;
 pub use scram::*;
 pub use topic_partitions::*;
 pub use topics::*;
+pub use transaction_admin::*;
+pub use transactions::*;
 
 pub use api::{Api, ApiKey};
 pub use array::{Array, Iter};

@@ -12,20 +12,46 @@ use crate::error_code::ErrorCode;
 use crate::ids::{CorrelationId, Offset, PartitionIndex, TopicId};
 use crate::kafka::DecodeError;
 use crate::limits::BATCH_BYTES_MAX;
+use crate::transaction::{AbortedRange, IsolationLevel};
 
-structures! {
-    /// A request for batches of partitions, each from an offset on.
-    FetchRequest = "fetch request" {
-        /// Time that the broker may wait for `min_bytes`, in ms.
-        max_wait_ms: u32;
-        /// Bytes of records that are enough for a response before `max_wait_ms` has passed.
-        min_bytes: u32;
-        /// Target for the size of all records in the response. The first batch is sent even if it is larger.
-        max_bytes: u32;
-        /// Partitions to read, each with its first offset.
-        partitions: Vec<FetchPartition>;
+/// The byte at the end of a request for `read_committed`. A request for all records has none.
+const READ_COMMITTED: u8 = 1;
+
+/// A request for batches of partitions, each from an offset on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FetchRequest {
+    /// Time that the broker may wait for `min_bytes`, in ms.
+    pub max_wait_ms: u32,
+    /// Bytes of records that are enough for a response before `max_wait_ms` has passed.
+    pub min_bytes: u32,
+    /// Target for the size of all records in the response. The first batch is sent even if it is larger.
+    pub max_bytes: u32,
+    /// Partitions to read, each with its first offset.
+    pub partitions: Vec<FetchPartition>,
+    /// `read_committed` needs [`FEATURE_TRANSACTIONS`](super::FEATURE_TRANSACTIONS).
+    pub isolation: IsolationLevel,
+}
+
+impl FetchRequest {
+    /// Appends the body to `out`. Panics when the list exceeds its limit.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        [self.max_wait_ms, self.min_bytes, self.max_bytes].iter().for_each(|number| number.write(out));
+        self.partitions.write(out);
+        out.extend((self.isolation == IsolationLevel::ReadCommitted).then_some(READ_COMMITTED));
     }
 
+    /// Reads a body.
+    ///
+    /// # Errors
+    /// The client sent a malformed body.
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let view = FetchView::parse(bytes)?;
+        let FetchView { max_wait_ms, min_bytes, max_bytes, isolation, .. } = view;
+        Ok(Self { max_wait_ms, min_bytes, max_bytes, partitions: view.partitions().collect(), isolation })
+    }
+}
+
+structures! {
     /// One partition to read.
     #[derive(Copy)]
     FetchPartition {
@@ -52,9 +78,10 @@ structures! {
     }
 }
 
-// A response fits one frame even with all partitions, a full byte budget and one oversized batch.
+// A response fits one frame even with all partitions, a full byte budget and one oversized batch. The broker counts the
+// aborted ranges of the trailer towards that budget.
 const _: () = assert!(
-    FRAME_HEADER_BYTES + 4 + PARTITIONS_MAX * FetchResultHeader::BYTES_MIN + FETCH_BYTES_MAX + BATCH_BYTES_MAX
+    FRAME_HEADER_BYTES + 4 + PARTITIONS_MAX * (FetchResultHeader::BYTES_MIN + 16) + FETCH_BYTES_MAX + BATCH_BYTES_MAX
         <= FRAME_BYTES_MAX
 );
 
@@ -67,6 +94,8 @@ pub struct FetchView<'a> {
     pub min_bytes: u32,
     /// As [`FetchRequest::max_bytes`].
     pub max_bytes: u32,
+    /// As [`FetchRequest::isolation`].
+    pub isolation: IsolationLevel,
     /// Number of the partitions.
     pub partition_count: usize,
     /// At the first partition of the table. All partitions were read once.
@@ -88,8 +117,15 @@ impl<'a> FetchView<'a> {
         for _ in 0..partition_count {
             reader.read::<FetchPartition>("partitions")?;
         }
+        let mut rest = reader;
+        let isolation = if rest.read("isolation") == Ok(READ_COMMITTED) {
+            reader = rest;
+            IsolationLevel::ReadCommitted
+        } else {
+            IsolationLevel::ReadUncommitted
+        };
         reader.finish()?;
-        Ok(FetchView { max_wait_ms, min_bytes, max_bytes, partition_count, table })
+        Ok(FetchView { max_wait_ms, min_bytes, max_bytes, isolation, partition_count, table })
     }
 
     /// Iterates over the partitions in order.
@@ -101,7 +137,7 @@ impl<'a> FetchView<'a> {
 
 /// The batches that were read. The headers of all results come first, and all records after them, in the same order.
 /// The broker can therefore send one buffer of its own and then log memory without a copy, and the client reads all
-/// headers at once.
+/// headers at once. A response for `read_committed` may end with a trailer: see [`append_fetch_trailer`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchResponse {
     /// One result for each partition of the request, in the same order.
@@ -117,6 +153,10 @@ pub struct FetchResult {
     pub error: ErrorCode,
     pub high_watermark: Offset,
     pub log_start: Offset,
+    /// The offset below which no transaction is open. For `read_uncommitted`, it is the high watermark.
+    pub last_stable: Offset,
+    /// The aborted transactions that `records` may have batches of. For `read_uncommitted`, it is empty.
+    pub aborted: Vec<AbortedRange>,
     /// Whole batches in pieces. The wire does not separate the pieces. A decoded result has one piece, which is a slice
     /// of the frame, or none.
     pub records: Vec<Bytes>,
@@ -136,17 +176,32 @@ impl FetchResult {
 }
 
 /// Appends a whole response without its records to `out`. The caller must send the records after it, partition by
-/// partition. Panics as [`FetchResponse::encode_parts`] does.
+/// partition, and then a trailer of `trailer_bytes`. Panics as [`FetchResponse::encode_parts`] does.
 pub fn append_fetch_response(
     out: &mut Vec<u8>,
     correlation: CorrelationId,
     headers: impl ExactSizeIterator<Item = FetchResultHeader> + Clone,
+    trailer_bytes: usize,
 ) {
-    let records_bytes = headers.clone().map(|header| header.records_bytes).sum();
+    let records_bytes: usize = headers.clone().map(|header| header.records_bytes).sum();
     append_response(out, Api::Fetch, correlation, |out| {
         write_list(headers, out);
-        records_bytes
+        records_bytes + trailer_bytes
     });
+}
+
+/// Appends the part of a response's trailer for the result with this index: the index (`u32`), the last stable offset,
+/// and the list of aborted ranges. Appends nothing for a partition that has no transaction to report.
+pub fn append_fetch_trailer(
+    out: &mut Vec<u8>,
+    index: usize,
+    (last_stable, high_watermark): (Offset, Offset),
+    aborted: &[AbortedRange],
+) {
+    if last_stable < high_watermark || !aborted.is_empty() {
+        (index, last_stable).write(out);
+        write_list(aborted.iter().copied(), out);
+    }
 }
 
 impl FetchResponse {
@@ -156,6 +211,15 @@ impl FetchResponse {
         for piece in self.partitions.iter().flat_map(|result| &result.records) {
             out.extend_from_slice(piece);
         }
+        out.extend(self.trailer());
+    }
+
+    fn trailer(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        for (index, result) in self.partitions.iter().enumerate() {
+            append_fetch_trailer(&mut out, index, (result.last_stable, result.high_watermark), &result.aborted);
+        }
+        out
     }
 
     /// Returns the whole frame as parts to be sent one after the other: all headers, then all pieces of records in
@@ -164,8 +228,10 @@ impl FetchResponse {
     #[must_use]
     pub fn encode_parts(&self, correlation: CorrelationId) -> Vec<Bytes> {
         let mut out = Vec::with_capacity(FRAME_HEADER_BYTES + 4 + self.partitions.len() * FetchResultHeader::BYTES_MIN);
-        append_fetch_response(&mut out, correlation, self.partitions.iter().map(FetchResult::header));
-        let pieces = self.partitions.iter().flat_map(|result| &result.records).filter(|piece| !piece.is_empty());
+        let trailer = Bytes::from(self.trailer());
+        append_fetch_response(&mut out, correlation, self.partitions.iter().map(FetchResult::header), trailer.len());
+        let pieces = self.partitions.iter().flat_map(|result| &result.records).chain([&trailer]);
+        let pieces = pieces.filter(|piece| !piece.is_empty());
         std::iter::once(Bytes::from(out)).chain(pieces.cloned()).collect()
     }
 
@@ -185,10 +251,19 @@ impl FetchResponse {
                 error: header.error,
                 high_watermark: header.high_watermark,
                 log_start: header.log_start,
+                last_stable: header.high_watermark,
+                aborted: Vec::new(),
                 records: if records.is_empty() { Vec::new() } else { vec![body.slice_ref(records)] },
             });
         }
-        reader.finish()?;
+        while reader.finish().is_err() {
+            let start = reader;
+            let index: u32 = reader.read("index in the trailer")?;
+            let unknown = || start.unknown("index in the trailer", "the index of a result", index);
+            let result = partitions.get_mut(index as usize).ok_or_else(unknown)?;
+            result.last_stable = reader.read("last_stable")?;
+            result.aborted = reader.read("aborted")?;
+        }
         Ok(FetchResponse { partitions })
     }
 }
@@ -217,6 +292,7 @@ mod tests {
                 offset: Offset(3),
                 max_bytes: 4,
             }],
+            isolation: IsolationLevel::ReadUncommitted,
         };
         let golden = "f4010000 01000000 00001000 01000000
             01000000000000000000000000000000 02000000 0300000000000000 04000000";
@@ -230,6 +306,8 @@ mod tests {
             error,
             high_watermark: Offset(9),
             log_start: Offset(2),
+            last_stable: Offset(9),
+            aborted: Vec::new(),
             records,
         };
         FetchResponse {
@@ -250,6 +328,29 @@ mod tests {
             aabbcc dd";
         let sample = response(vec![Bytes::from_static(b"\xaa\xbb\xcc")]);
         check_golden(&sample, golden, FetchResponse::encode, decode_copied);
+    }
+
+    #[test]
+    fn only_a_partition_with_transactions_has_a_part_of_the_trailer() {
+        let mut sample = response(vec![]);
+        let mut plain = Vec::new();
+        sample.encode(&mut plain);
+        sample.partitions[2].last_stable = Offset(8);
+        sample.partitions[2].aborted.push(AbortedRange { producer: 7.into(), first_offset: Offset(5) });
+        let mut body = Vec::new();
+        sample.encode(&mut body);
+        let numbers: [&[u8]; 5] = [
+            &2_u32.to_le_bytes(),
+            &8_u64.to_le_bytes(),
+            &1_u32.to_le_bytes(),
+            &7_u64.to_le_bytes(),
+            &5_u64.to_le_bytes(),
+        ];
+        assert_eq!(body, [plain.clone(), numbers.concat()].concat());
+        assert_eq!(sample.encode_parts(CorrelationId(3)).concat()[FRAME_HEADER_BYTES..], body);
+        assert!((plain.len() + 1..body.len()).all(|cut| decode_copied(&body[..cut]).is_err()));
+        body[plain.len()] = 3;
+        assert_eq!(decode_copied(&body).unwrap_err().what, "index in the trailer");
     }
 
     #[test]
@@ -300,7 +401,8 @@ mod tests {
                     max_bytes,
                 })
                 .collect();
-            let request = FetchRequest { max_wait_ms, min_bytes, max_bytes, partitions };
+            let isolation = IsolationLevel::from_kafka((min_bytes % 2) as i8);
+            let request = FetchRequest { max_wait_ms, min_bytes, max_bytes, partitions, isolation };
             check_round_trip(&request, FetchRequest::encode, FetchRequest::decode);
             let partitions = entries
                 .into_iter()
@@ -310,6 +412,8 @@ mod tests {
                     error: ErrorCode::None,
                     high_watermark: Offset(offset),
                     log_start: Offset::ZERO,
+                    last_stable: Offset(offset - offset % 2),
+                    aborted: vec![AbortedRange { producer: 7.into(), first_offset: Offset(1) }; partition as usize % 3],
                     records: vec![records.into()],
                 })
                 .collect();

@@ -11,9 +11,10 @@ use crate::durability::Durability;
 use crate::error_code::ErrorCode;
 use crate::ids::{
     DirectoryId, FeatureLevel, Incarnation, LeaderEpoch, MetadataVersion, NodeId, Offset, PartitionId, PartitionIndex,
-    ProducerId, ReplicaId, SetId, ShardIndex, TopicId,
+    ProducerEpoch, ProducerId, ReplicaId, SetId, ShardIndex, TopicId,
 };
 use crate::kafka::DecodeError;
+use crate::transaction::{AbortedRange, Marker, Outcome, ProducerIdentity, TransactionNumber};
 
 /// A type with an encoding: an integer, an id, a text, an option, a list, or a structure of these. Structures implement
 /// it by their table.
@@ -83,11 +84,50 @@ ids! {
     NodeId(u32),
     PartitionId(u64),
     PartitionIndex(u32),
+    ProducerEpoch(u16),
     ProducerId(u64),
     ReplicaId(u64),
     SetId(u32),
     ShardIndex(u16),
     TopicId(u128),
+    TransactionNumber(u32),
+}
+
+/// Implements the encoding of structures that other modules define: their fields in this order.
+macro_rules! sequences {
+    ($($name:ident {$($field:ident: $type:ty),*} $(list $list_max:expr)?;)*) => {$(
+        impl Field for $name {
+            const BYTES_MIN: usize = 0 $(+ <$type>::BYTES_MIN)*;
+            $(const LIST_MAX: usize = $list_max;)?
+
+            fn read(reader: &mut Reader<'_>, _: &'static str) -> Result<Self, DecodeError> {
+                Ok(Self {$($field: reader.read(stringify!($field))?,)*})
+            }
+
+            fn write(&self, out: &mut Vec<u8>) {
+                $(self.$field.write(out);)*
+            }
+        }
+    )*};
+}
+
+sequences! {
+    AbortedRange { producer: ProducerId, first_offset: Offset } list FRAME_BYTES_MAX / 16;
+    Marker { producer: ProducerIdentity, outcome: Outcome, number: Option<TransactionNumber> };
+    ProducerIdentity { id: ProducerId, epoch: ProducerEpoch };
+}
+
+/// One byte: 0 for an abort, 1 for a commit.
+impl Field for Outcome {
+    const BYTES_MIN: usize = 1;
+
+    fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
+        Ok(if reader.read(what)? { Self::Commit } else { Self::Abort })
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        (*self == Self::Commit).write(out);
+    }
 }
 
 /// A `u64` of at most `i64::MAX`.

@@ -14,6 +14,8 @@ pub const FEATURE_FOLLOWER_READS: u64 = 1;
 /// Set by a broker that handles no request until the client has logged in, with Kafka's SASL requests in Control
 /// frames.
 pub const FEATURE_LOGIN_REQUIRED: u64 = 2;
+/// Set by a broker that knows transactions. Only such a broker takes a fetch with `read_committed`.
+pub const FEATURE_TRANSACTIONS: u64 = 4;
 
 structures! {
     /// The client, and the protocol versions that it speaks. [`HELLO_MAGIC`] precedes the fields, so that any other

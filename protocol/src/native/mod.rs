@@ -27,7 +27,7 @@ mod produce;
 pub(crate) mod reader;
 pub(crate) mod table;
 #[cfg(test)]
-mod testing;
+pub(crate) mod testing;
 
 pub use crate::kafka::{DecodeError, DecodeProblem};
 pub use control::{decode_control_response, encode_control};
@@ -35,6 +35,7 @@ pub use describe_topic::{DescribeTopicRequest, DescribeTopicResponse, DescribedP
 pub use error_response::ErrorResponse;
 pub use fetch::{
     FetchPartition, FetchRequest, FetchResponse, FetchResult, FetchResultHeader, FetchView, append_fetch_response,
+    append_fetch_trailer,
 };
 pub use field::{Field, write_text};
 pub use frame::{
@@ -42,7 +43,9 @@ pub use frame::{
     append_response, encode_frame, error_frame, request_frame, response_frame,
 };
 pub use health::{DiskSpace, Finding, Health, HealthRequest, NodeHealth, TopicHealth};
-pub use hello::{FEATURE_FOLLOWER_READS, FEATURE_LOGIN_REQUIRED, HELLO_MAGIC, HelloRequest, HelloResponse};
+pub use hello::{
+    FEATURE_FOLLOWER_READS, FEATURE_LOGIN_REQUIRED, FEATURE_TRANSACTIONS, HELLO_MAGIC, HelloRequest, HelloResponse,
+};
 pub use metadata::{MetadataRequest, MetadataResponse, NodeInfo, PartitionInfo, TopicInfo};
 pub use produce::{
     ProducePartition, ProducePartitionView, ProduceRequest, ProduceResponse, ProduceResult, ProduceView, StageTimings,

@@ -124,6 +124,8 @@ choices! {
         20: Remains;
         /// Is empty. The response is a [`SecurityReport`](super::SecurityReport).
         21: Security;
+        /// Has an [`OwnerCall`](super::OwnerCall). The response is an [`OwnerResponse`](super::OwnerResponse).
+        22: Owner;
     }
 }
 

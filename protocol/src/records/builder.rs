@@ -29,6 +29,7 @@ pub struct BatchBuilder {
     producer_id: i64,
     producer_epoch: i16,
     base_sequence: i32,
+    is_transactional: bool,
     count: u32,
     base_timestamp: i64,
     max_timestamp: i64,
@@ -62,6 +63,7 @@ impl BatchBuilder {
             producer_id: -1,
             producer_epoch: -1,
             base_sequence: -1,
+            is_transactional: false,
             count: 0,
             base_timestamp: 0,
             max_timestamp: 0,
@@ -160,6 +162,11 @@ impl BatchBuilder {
         self.base_sequence = sequence;
     }
 
+    /// Makes one batch a part of its producer's open transaction.
+    pub fn set_transactional(&mut self) {
+        self.is_transactional = true;
+    }
+
     /// Builds the batch.
     ///
     /// # Errors
@@ -186,6 +193,7 @@ impl BatchBuilder {
         self.count = 0;
         self.refused_bytes = None;
         self.set_producer(-1, -1, -1);
+        self.is_transactional = false;
         match &mut self.body {
             Body::Kafka2(records) => records.clear(),
             Body::Native(body) => {
@@ -226,13 +234,14 @@ impl BatchBuilder {
             Magic::Kafka2 => 0,
             Magic::Native => u16::from(native::LAYOUT_VERSION) << attributes::LAYOUT_SHIFT,
         };
+        let transactional = if self.is_transactional { attributes::TRANSACTIONAL } else { 0 };
         let mut header = BatchHeader {
             base_offset: Offset::ZERO,
             batch_length: (out.len() - 12) as u32,
             leader_epoch: LeaderEpoch::NONE,
             magic,
             crc: 0,
-            attributes: u16::from(codec.to_wire()) | layout,
+            attributes: u16::from(codec.to_wire()) | layout | transactional,
             last_offset_delta: self.count - 1,
             base_timestamp: self.base_timestamp,
             max_timestamp: self.max_timestamp,

@@ -16,6 +16,9 @@
 //! removes the older records writes the end of that time into the batch, as Kafka does (KIP-534). So a run must never
 //! skip a segment: if one cannot be rewritten, the run ends there. A batch that was copied from another replica has the
 //! time of that replica's run. So a tombstone also stays until an earlier run of this replica has passed it (rule G21).
+//!
+//! A run ends at the last stable offset. It removes aborted batches, and makes committed ones plain batches. No marker
+//! is needed then, so a later run removes it, under rule G21 too. Only the last marker of each producer stays.
 
 mod keys;
 mod range;
@@ -24,7 +27,7 @@ mod source;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ouzel_protocol::batch::attributes;
+use ouzel_protocol::batch::{attributes, with_attributes};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::records::{BatchRewriter, DecodedBatch, Record};
 use ouzel_protocol::{BatchError, BatchHeader, Offset, PartitionId};
@@ -35,6 +38,7 @@ use crate::core::Core;
 use crate::error::{IoContext, StorageError};
 use crate::format::check::SegmentId;
 use crate::format::segment_times::SegmentTimes;
+use crate::read::outcomes::Outcomes;
 use crate::segment::partition_dir;
 use crate::state::partition::{Partition, Phase, Segment, SharedPartition};
 use crate::write::output::{Output, OutputSize};
@@ -63,6 +67,8 @@ pub struct Compaction {
     pub tombstone_ms: u64,
     /// Tombstones from this offset on stay, however old they are.
     pub tombstones_end: Offset,
+    /// Markers from this offset on stay.
+    pub markers_end: Offset,
     /// Longest time between the appends of segments that are joined, in milliseconds. Retention deletes a segment by
     /// its newest record, so it would never delete one that is joined with each new segment.
     pub span_ms_max: u64,
@@ -76,6 +82,7 @@ impl Compaction {
         lag_ms_max: u64::MAX,
         tombstone_ms: 0,
         tombstones_end: Offset(u64::MAX),
+        markers_end: Offset(u64::MAX),
         span_ms_max: u64::MAX,
     };
 }
@@ -98,6 +105,8 @@ pub struct CompactionProgress {
     pub compacted_to: Offset,
     /// Set if a run has kept tombstones.
     pub has_tombstones: bool,
+    /// Set if the partition has had a transaction.
+    pub has_markers: bool,
     /// Set if the retention of all these tombstones has passed.
     pub is_expired: bool,
 }
@@ -107,6 +116,7 @@ pub(crate) fn progress(partition: &Partition, now_ms: i64) -> CompactionProgress
     CompactionProgress {
         compacted_to: partition.compacted_to.min(partition.compacted_to_durable),
         has_tombstones: partition.delete_horizon_ms.is_some(),
+        has_markers: partition.producers.transactions().is_some(),
         is_expired: partition.delete_horizon_ms.is_some_and(|horizon_ms| horizon_ms <= now_ms),
     }
 }
@@ -164,6 +174,7 @@ struct Cleaner<'a> {
     rules: Compaction,
     now_ms: i64,
     latest: LatestOffsets,
+    outcomes: Outcomes,
     /// The keys of all records below this offset are noted, or were compacted before.
     end: Offset,
     /// The durable end when the run began. The batch that ends there keeps its last record.
@@ -196,6 +207,7 @@ impl<'a> Cleaner<'a> {
         if !Mutation::TombstoneLeavesEarly.is_active() {
             rules.tombstones_end = rules.tombstones_end.min(handle.borrow().compacted_to);
         }
+        rules.markers_end = rules.markers_end.min(handle.borrow().compacted_to);
         let id = handle.borrow().id;
         let log_end = handle.borrow().durable_end;
         let latest = LatestOffsets::new(core.config.compaction_bytes_max);
@@ -208,6 +220,7 @@ impl<'a> Cleaner<'a> {
             rules,
             now_ms,
             latest,
+            outcomes: Outcomes::new(id),
             end: Offset::ZERO,
             log_end,
             delete_horizon_ms: None,
@@ -259,6 +272,10 @@ impl<'a> Cleaner<'a> {
             let mut reader = self.read(segment).await?;
             while let Some(batch) = reader.next().await? {
                 if batch.header.end_offset() <= from || batch.header.is_control() {
+                    continue;
+                }
+                if self.outcomes.is_aborted(self.core, &batch.header).await? && !Mutation::AbortedKeysNoted.is_active()
+                {
                     continue;
                 }
                 for record in reader.decode(&batch).await?.records() {
@@ -327,6 +344,11 @@ impl<'a> Cleaner<'a> {
             return Err(StorageError::UnknownPartition { partition: self.id });
         }
         partition.allow_gaps();
+        // The markers of the group are gone, or no replica has their batches any more.
+        let unneeded_end = group.last().map_or(base, |last| last.end_offset).min(self.rules.markers_end);
+        self.core.change_producers(&mut partition, |producers| {
+            producers.transactions_mut().into_iter().for_each(|listed| listed.remove_below(unneeded_end));
+        });
         if is_last {
             partition.compacted_to = partition.compacted_to.max(self.end);
             partition.delete_horizon_ms = self.delete_horizon_ms;
@@ -364,14 +386,36 @@ impl<'a> Cleaner<'a> {
     /// Decides which records of a batch stay.
     async fn judge(&mut self, batch: &StoredBatch, reader: &BatchReader) -> Result<BatchOutcome, StorageError> {
         let header = &batch.header;
-        if header.is_control() || header.base_offset >= self.end {
+        if header.base_offset >= self.end {
             return Ok(BatchOutcome::Stays);
+        }
+        if header.is_control() {
+            return Ok(if self.is_marker_needed(header) { BatchOutcome::Stays } else { BatchOutcome::Goes });
         }
         if header.is_placeholder() {
             return Ok(if header.end_offset() == self.log_end { BatchOutcome::Stays } else { BatchOutcome::Goes });
         }
+        if self.outcomes.is_aborted(self.core, header).await? {
+            self.result.records_removed += u64::from(header.record_count);
+            return Ok(BatchOutcome::Goes);
+        }
         let decoded = reader.decode(batch).await?;
-        self.judge_records(header, decoded).map_err(|error| reader.damaged(batch, &error))
+        let outcome = self.judge_records(header, decoded).map_err(|error| reader.damaged(batch, &error))?;
+        let is_committed = header.is_transactional() && !Mutation::CommittedStaysTransactional.is_active();
+        Ok(match outcome {
+            BatchOutcome::Stays if is_committed => BatchOutcome::Changes(made_plain(batch.bytes.to_vec())),
+            BatchOutcome::Changes(bytes) if is_committed => BatchOutcome::Changes(made_plain(bytes)),
+            outcome => outcome,
+        })
+    }
+
+    /// Returns whether a replica may still have the batches of a marker, or needs it as its producer's last one.
+    fn is_marker_needed(&self, header: &BatchHeader) -> bool {
+        let producers = &self.handle.borrow().producers;
+        let last = header.identity().and_then(|producer| producers.producer(producer.id)?.marker);
+        header.base_offset >= self.rules.markers_end
+            || header.end_offset() == self.log_end
+            || last.is_some_and(|last| last.offset == header.base_offset)
     }
 
     fn judge_records(&mut self, header: &BatchHeader, decoded: DecodedBatch<'_>) -> Result<BatchOutcome, BatchError> {
@@ -413,6 +457,13 @@ impl<'a> Cleaner<'a> {
         let later = |key| self.latest.get(key).is_some_and(|latest| latest > record.offset);
         record.offset >= self.end || record.key.is_some_and(|key| !later(key))
     }
+}
+
+/// Returns a committed batch as one that is no part of a transaction.
+fn made_plain(mut batch: Vec<u8>) -> Vec<u8> {
+    let header = ouzel_protocol::batch::parse_header(&batch).expect("it was read or built");
+    with_attributes(&header, &mut batch, header.attributes & !attributes::TRANSACTIONAL);
+    batch
 }
 
 /// The outcome for one batch.

@@ -10,7 +10,9 @@ use ouzel_protocol::{BatchHeader, DecodeLimits, DecodedBatch, Offset, PartitionI
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::read::large::scan_turn_at;
+use crate::read::outcomes::Outcomes;
 use crate::read::{execute, plan_check};
+use crate::state::partition::Partition;
 
 /// Bytes that are read for one response, unless the first batch is larger.
 const READ_BYTES_MAX: usize = 256 * 1024;
@@ -26,10 +28,12 @@ pub(crate) async fn digests(
     offsets: Range<Offset>,
     is_by_record: bool,
 ) -> Result<DigestResponse, StorageError> {
+    // Compaction treats the records of a transaction by their outcome, so they are compared once that is known.
+    let end = |partition: &Partition| if is_by_record { partition.last_stable() } else { partition.high_watermark() };
     let offsets = {
         let handle = core.partitions.find(id)?;
         let partition = handle.borrow();
-        offsets.start.max(partition.log_start)..offsets.end.min(partition.high_watermark())
+        offsets.start.max(partition.log_start)..offsets.end.min(end(&partition))
     };
     let mut response = DigestResponse { reached: offsets.start, ..DigestResponse::default() };
     if !offsets.is_empty() {
@@ -43,7 +47,7 @@ pub(crate) async fn digests(
     let partition = handle.borrow();
     Ok(DigestResponse {
         log_start: partition.log_start,
-        end: partition.high_watermark(),
+        end: end(&partition),
         compacted_to: partition.compacted_to,
         active_from: partition.segments.back().map_or(Offset::ZERO, |segment| segment.base),
         ..response
@@ -67,11 +71,16 @@ async fn read(
     let bytes = if parts.len() == 1 { parts.remove(0) } else { parts.concat().into() };
     response.read_bytes = bytes.len() as u64;
     response.reached = offsets.end;
+    let mut outcomes = Outcomes::new(id);
     let mut slice_ends = core.shard.now() + SLICE;
     for (header, batch) in batches(&bytes).flatten() {
         let wanted = header.base_offset.max(offsets.start)..header.end_offset().min(offsets.end);
         response.reached = wanted.end;
         if wanted.is_empty() || header.is_placeholder() {
+            continue;
+        }
+        // Each replica removes markers and aborted batches at its own time, and they replace no record.
+        if is_by_record && (header.is_control() || outcomes.is_aborted(core, &header).await?) {
             continue;
         }
         let room = DIGEST_COUNT_MAX + 1 - response.digests.len();

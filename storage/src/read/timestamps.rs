@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use ouzel_protocol::batch::BatchHeader;
 use ouzel_protocol::records::{Inspection, Inspector, OffsetAndTimestamp, RecordQuery};
-use ouzel_protocol::{Offset, PartitionId};
+use ouzel_protocol::{IsolationLevel, Offset, PartitionId};
 use ouzel_runtime::timeout_at;
 
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::read::large::scan_turn;
 use crate::read::view::SegmentView;
-use crate::read::{unless_repairable, wait_durable};
+use crate::read::{unless_repairable, wait_visible};
 use crate::state::partition::{Segment, SharedPartition};
 
 /// How long a search waits for records that are not durable yet: many times the duration of a commit.
@@ -106,7 +106,8 @@ pub(crate) async fn newest_record(
     let (Some(newest), Some(last)) = (newest, end.0.checked_sub(1)) else { return Ok(None) };
     // After the deadline, the search below finds the newest durable record.
     let deadline = core.shard.now() + DURABLE_WAIT_MAX;
-    let _ = timeout_at(&core.shard, deadline, wait_durable(core, id, Offset(last))).await;
+    let _ =
+        timeout_at(&core.shard, deadline, wait_visible(core, id, Offset(last), IsolationLevel::ReadUncommitted)).await;
     if let Some(found) = offset_for_timestamp(core, id, newest).await? {
         return Ok(Some(found));
     }

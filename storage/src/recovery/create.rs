@@ -141,7 +141,6 @@ fn restore(ledger: Arc<ChunkLedger>, recovered: RecoveredPartition, config: Part
     let mut partition = Partition::new(recovered.id, config, ledger);
     partition.ownership_epoch = recovered.ownership_epoch;
     partition.leader_epoch = recovered.leader_epoch;
-    partition.log_start = recovered.log_start;
     partition.compacted_to = recovered.compacted_to;
     partition.compacted_to_durable = recovered.compacted_to;
     partition.delete_horizon_ms = recovered.delete_horizon_ms;
@@ -169,6 +168,7 @@ fn restore(ledger: Arc<ChunkLedger>, recovered: RecoveredPartition, config: Part
     let refs = batch_refs(&recovered.tail, recovered.tail_first_batch, position);
     partition.restore_tail(&recovered.tail, refs.into_iter());
     partition.producers = recovered.producers;
+    partition.raise_log_start(recovered.log_start);
     partition
 }
 

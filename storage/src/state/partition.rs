@@ -37,6 +37,7 @@ use crate::config::{BLOCK, PartitionConfig, StoreConfig};
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
 use crate::format::segment_times::SegmentTimes;
+use crate::log_offsets::LogOffsets;
 use crate::metrics::{PartitionSegments, PartitionTraffic};
 use crate::state::block_checksums::BlockChecksums;
 use crate::state::producers::ProducerState;
@@ -159,6 +160,8 @@ pub(crate) struct Partition {
     pub(crate) delete_horizon_ms: Option<i64>,
     /// Time at which retention last ended a segment since the start, in milliseconds since 1970.
     pub(crate) rolled_ms: Option<i64>,
+    /// How often compactions and repairs have replaced segments since the partition was opened.
+    pub(crate) rewrite_count: u64,
     /// Set while a compaction or a repair is running.
     pub(crate) compacting: bool,
     /// Set while a write-back of this partition is in progress.
@@ -212,6 +215,7 @@ impl Partition {
             first_tombstone: Offset::ZERO,
             delete_horizon_ms: None,
             rolled_ms: None,
+            rewrite_count: 0,
             compacting: false,
             is_writing_back: false,
             ranked: PartitionRanks::default(),
@@ -251,6 +255,23 @@ impl Partition {
     /// Returns the offset after the last record that readers see.
     pub(crate) fn high_watermark(&self) -> Offset {
         if self.is_replica { self.end_offset } else { self.durable_end }
+    }
+
+    /// Returns the offset below which readers see no open transaction.
+    pub(crate) fn last_stable(&self) -> Offset {
+        let end = self.high_watermark();
+        self.producers.transactions().map_or(end, |listed| listed.last_stable(end).max(self.log_start.min(end)))
+    }
+
+    /// Returns the bounds of the log for its readers.
+    pub(crate) fn offsets(&self) -> LogOffsets {
+        LogOffsets { log_start: self.log_start, last_stable: self.last_stable(), high_watermark: self.high_watermark() }
+    }
+
+    /// Raises the log start, and forgets the transactions below it.
+    pub(crate) fn raise_log_start(&mut self, to: Offset) {
+        self.log_start = self.log_start.max(to);
+        self.producers.forget_deleted(self.log_start);
     }
 
     /// Returns the log position of the high watermark.
@@ -531,6 +552,7 @@ impl Partition {
             next_start = segment.start;
         }
         self.leaving.extend(old);
+        self.rewrite_count += 1;
         true
     }
 

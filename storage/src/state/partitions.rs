@@ -2,7 +2,7 @@
 //! change in one place: [`Partitions::resize`]. Lives on the owner shard.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use ouzel_protocol::PartitionId;
@@ -25,6 +25,8 @@ pub(crate) struct Sizes {
     pub(crate) cached: usize,
     /// Number of idempotent producers that are remembered.
     pub(crate) producers: usize,
+    /// Number of entries in aborted lists.
+    pub(crate) aborted: usize,
 }
 
 impl Sizes {
@@ -35,6 +37,7 @@ impl Sizes {
             cached_bytes,
             cached: usize::from(cached_bytes > 0),
             producers: partition.producers.len(),
+            aborted: partition.producers.transactions().map_or(0, |listed| listed.aborted_count()),
         }
     }
 }
@@ -42,6 +45,8 @@ impl Sizes {
 #[derive(Default)]
 pub(crate) struct Partitions {
     open: RefCell<BTreeMap<PartitionId, SharedPartition>>,
+    /// The partitions with open ranges, and some that have had one.
+    transacting: RefCell<BTreeSet<PartitionId>>,
     sizes: Cell<Sizes>,
     /// Time of the next search for expired producers, in milliseconds since 1970.
     producers_expire_at_ms: Cell<i64>,
@@ -65,8 +70,26 @@ impl Partitions {
     /// Adds a partition. There must be none of the same id.
     pub(crate) fn add(&self, partition: Partition) {
         self.resize(Sizes::default(), Sizes::of(&partition));
+        self.note_open_ranges(&partition);
         let earlier = self.open.borrow_mut().insert(partition.id, Rc::new(RefCell::new(partition)));
         assert!(earlier.is_none(), "a partition is opened once");
+    }
+
+    /// Notes that a partition may have got an open range.
+    pub(crate) fn note_open_ranges(&self, partition: &Partition) {
+        if has_open_range(partition) {
+            self.transacting.borrow_mut().insert(partition.id);
+        }
+    }
+
+    /// Returns the partitions that have open ranges, in order of id.
+    pub(crate) fn with_open_ranges(&self) -> Vec<SharedPartition> {
+        let mut found = Vec::new();
+        self.transacting.borrow_mut().retain(|id| {
+            let handle = self.find(*id).ok().filter(|handle| has_open_range(&handle.borrow()));
+            handle.map(|handle| found.push(handle)).is_some()
+        });
+        found
     }
 
     /// Removes a partition. Its sizes still count.
@@ -87,6 +110,7 @@ impl Partitions {
             cached_bytes: sum.cached_bytes + after.cached_bytes - before.cached_bytes,
             cached: sum.cached + after.cached - before.cached,
             producers: sum.producers + after.producers - before.producers,
+            aborted: sum.aborted + after.aborted - before.aborted,
         });
     }
 
@@ -107,4 +131,8 @@ impl Partitions {
             self.resize(before, Sizes::of(&partition));
         }
     }
+}
+
+fn has_open_range(partition: &Partition) -> bool {
+    partition.producers.transactions().is_some_and(|listed| listed.open().len() > 0)
 }

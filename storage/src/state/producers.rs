@@ -7,19 +7,27 @@
 //! shard. If that limit is reached first, the oldest producer is forgotten early. This is counted, because a batch that
 //! the producer sends again would be stored twice.
 //!
+//! A producer with an open range is never forgotten. `producers/transactions.rs` orders the ranges by their offsets.
+//!
 //! The state describes the end of the log, where appends are judged. A checkpoint needs the state at the durable end,
 //! because a batch that a power cut may remove must not be remembered. So for each batch that is not durable yet, the
 //! state before it is kept, and [`ProducerState::snapshot`] restores it. The effect of a batch depends only on the
 //! batches before it, never on the clock, so replay arrives at the same state.
 
+mod transactions;
+
 use std::cmp::Reverse;
+use std::collections::binary_heap::PeekMut;
 use std::collections::{BTreeMap, BinaryHeap, HashMap, VecDeque};
 
 use ouzel_protocol::batch::BatchHeader;
-use ouzel_protocol::{Offset, ProducerEpoch, ProducerId, ProducerStamp, Sequence};
+use ouzel_protocol::mutation::Mutation;
+use ouzel_protocol::{Marker, Offset, ProducerEpoch, ProducerId, ProducerIdentity, ProducerStamp, Sequence};
 
 use crate::config::ProducerLimits;
-use crate::format::producers::{Producer, ProducerSnapshot, RememberedBatch};
+use crate::format::producers::{LastMarker, OpenTransaction, Producer, ProducerSnapshot, RememberedBatch};
+
+pub use transactions::Transactions;
 
 /// Time and position of a batch that is about to be appended.
 #[derive(Clone, Copy, Debug)]
@@ -55,25 +63,32 @@ pub enum Refusal {
     TooOld { expected: Sequence },
     /// The producer has appended with the higher epoch `current`.
     Fenced { current: ProducerEpoch },
+    /// The batch is not transactional, and its producer has an open range.
+    OutsideTransaction,
+    /// The producer is new, and all producers that there is memory for have open ranges.
+    Crowded,
 }
 
 /// See the module.
 #[derive(Clone, Debug, Default)]
 pub struct ProducerState {
     producers: HashMap<ProducerId, Producer>,
-    /// One entry for each producer: an offset at or below that of its last batch. An append does not update the entry.
+    /// One entry for each producer: an offset at or below its last one. An append does not update the entry.
     /// The search for the oldest producer corrects it.
     by_age: BinaryHeap<Reverse<(Offset, ProducerId)>>,
     /// The changes of batches that are not durable yet, oldest first.
     undo: VecDeque<Undo>,
     /// Producers that were forgotten before they expired, since the last [`ProducerState::take_forgotten_early`].
     forgotten_early: u64,
+    /// `None` until the first transactional batch or marker.
+    transactions: Option<Box<Transactions>>,
 }
 
 impl PartialEq for ProducerState {
     /// Returns whether two states judge every batch alike.
     fn eq(&self, other: &Self) -> bool {
-        self.producers == other.producers && self.undo == other.undo
+        let aborted = |state: &Self| state.transactions().map(|listed| listed.aborted.clone());
+        self.producers == other.producers && self.undo == other.undo && aborted(self) == aborted(other)
     }
 }
 
@@ -100,12 +115,29 @@ enum PreviousState {
 impl ProducerState {
     /// Returns the state that a snapshot describes.
     pub fn from_snapshot(snapshot: ProducerSnapshot) -> Self {
-        Self::of(snapshot.producers.into_iter().collect())
+        let transactions = snapshot.transactions.map(|listed| Box::new(Transactions::from_snapshot(listed)));
+        let mut state = Self { producers: snapshot.producers.into_iter().collect(), transactions, ..Self::default() };
+        state.reorder();
+        state
     }
 
-    fn of(producers: HashMap<ProducerId, Producer>) -> Self {
-        let by_age = producers.iter().map(|(id, producer)| Reverse((producer.last().base_offset, *id))).collect();
-        Self { producers, by_age, ..Self::default() }
+    /// Orders the producers by age and the open ranges by offset anew.
+    fn reorder(&mut self) {
+        self.by_age = self.producers.iter().map(|(id, producer)| Reverse((producer.last_offset(), *id))).collect();
+        if let Some(transactions) = &mut self.transactions {
+            let open = self.producers.iter().filter_map(|(id, producer)| Some((producer.open?.first_offset, *id)));
+            transactions.open = open.collect();
+        }
+    }
+
+    /// Returns the open ranges and the aborted list; `None` if the partition has never had a transaction.
+    pub fn transactions(&self) -> Option<&Transactions> {
+        self.transactions.as_deref()
+    }
+
+    /// Returns the same as [`Self::transactions`], for changes of the aborted list.
+    pub fn transactions_mut(&mut self) -> Option<&mut Transactions> {
+        self.transactions.as_deref_mut()
     }
 
     /// Returns the number of known producers.
@@ -132,12 +164,7 @@ impl ProducerState {
     /// Forgets expired producers. Does nothing while a batch is not durable, because a snapshot without that batch may
     /// need them.
     pub fn forget_expired(&mut self, now_ms: i64, limits: ProducerLimits) {
-        while self.undo.is_empty()
-            && let Some(oldest) = self.oldest()
-            && is_expired(&self.producers[&oldest], now_ms, limits)
-        {
-            self.remove_oldest();
-        }
+        while self.undo.is_empty() && self.remove_oldest_if(|oldest| is_expired(oldest, now_ms, limits)).is_some() {}
         // Other partitions take the room of forgotten producers, so this one must not keep their memory.
         if self.by_age.capacity() > 4 * self.by_age.len() {
             self.producers.shrink_to_fit();
@@ -155,38 +182,56 @@ impl ProducerState {
         context: AppendContext,
         limits: ProducerLimits,
     ) -> Verdict {
-        if let Some(producer) = self.producers.get_mut(&stamp.id) {
-            match judge(producer, stamp, header.last_offset_delta) {
-                Verdict::Refused(_) if is_expired(producer, context.now_ms, limits) => {}
-                Verdict::Append => {}
-                verdict => return verdict,
+        let identity = ProducerIdentity { id: stamp.id, epoch: stamp.epoch };
+        let Some(producer) = self.producers.get_mut(&stamp.id) else {
+            // Open ranges may exceed the limit of the shard. The memory of their coordinators limits them.
+            let open_count = self.transactions().map_or(0, |listed| listed.open.len());
+            if header.is_transactional() && open_count >= limits.partition_producers_max {
+                return Verdict::Refused(Refusal::Crowded);
             }
-            let batch = remembered(stamp, header, context);
-            let before = extend(producer, stamp.epoch, batch, context.now_ms);
-            self.undo.push_back(Undo { end_offset: batch.last_offset().next(), id: stamp.id, before });
+            self.insert(identity, Some(stamp), header, context, limits);
             return Verdict::Append;
+        };
+        match judge(producer, stamp, header) {
+            Verdict::Refused(_) if is_expired(producer, context.now_ms, limits) => {}
+            Verdict::Append => {}
+            verdict => return verdict,
         }
-        self.insert(stamp, header, context, limits);
+        let before = remember(producer, &mut self.transactions, identity, Some(stamp), header, context);
+        self.undo.push_back(Undo { end_offset: end_offset(header, context), id: stamp.id, before });
         Verdict::Append
     }
 
     /// Remembers a batch that is in the log. Called during replay.
     pub fn replay(&mut self, header: &BatchHeader, now_ms: i64, limits: ProducerLimits) {
         self.follow(header, now_ms, true, limits);
-        self.undo.clear();
+        self.settle(header.end_offset());
         // They were counted when the batch was appended.
         self.forgotten_early = 0;
     }
 
     /// Remembers a batch that a leader has judged.
     pub fn follow(&mut self, header: &BatchHeader, now_ms: i64, may_grow: bool, limits: ProducerLimits) {
-        let Some(stamp) = header.producer() else { return };
-        let context = AppendContext { base_offset: header.base_offset, journal_index: 0, now_ms, may_grow };
-        let Some(producer) = self.producers.get_mut(&stamp.id) else {
-            return self.insert(stamp, header, context, limits);
+        self.accept(
+            header,
+            AppendContext { base_offset: header.base_offset, journal_index: 0, now_ms, may_grow },
+            limits,
+        );
+    }
+
+    /// Remembers any batch without a verdict. Markers and the offsets of a transaction need none: they have no
+    /// sequence.
+    pub fn accept(&mut self, header: &BatchHeader, context: AppendContext, limits: ProducerLimits) {
+        if let Some(transactions) = self.transactions.as_mut().filter(|_| header.is_placeholder()) {
+            transactions.gap_end = end_offset(header, context);
+        }
+        let stamp = header.producer();
+        let Some(identity) = header.identity().filter(|_| stamp.is_some() || header.is_transactional()) else { return };
+        let Some(producer) = self.producers.get_mut(&identity.id) else {
+            return self.insert(identity, stamp, header, context, limits);
         };
-        let before = extend(producer, stamp.epoch, remembered(stamp, header, context), now_ms);
-        self.undo.push_back(Undo { end_offset: header.end_offset(), id: stamp.id, before });
+        let before = remember(producer, &mut self.transactions, identity, stamp, header, context);
+        self.undo.push_back(Undo { end_offset: end_offset(header, context), id: identity.id, before });
     }
 
     /// Forgets the batches from `end_offset` on. It must not be below the last [`settle`](Self::settle).
@@ -196,60 +241,101 @@ impl ProducerState {
             take_back(&mut producer, &undo);
             self.producers.extend(producer.map(|producer| (undo.id, producer)));
         }
-        *self = Self { undo: std::mem::take(&mut self.undo), ..Self::of(std::mem::take(&mut self.producers)) };
+        self.transactions.iter_mut().for_each(|transactions| drop(transactions.cut(end_offset)));
+        self.forgotten_early = 0;
+        self.reorder();
     }
 
-    /// Forgets the batches from `end_offset` on, because they are lost. Forgets a producer that has no older batch, so
-    /// that any of its sequences is accepted. Called during replay.
+    /// Forgets the batches from `end_offset` on, because they are lost. Forgets a producer that has nothing older, so
+    /// that any of its sequences is accepted. A range whose abort marker is lost is open again. Called during replay.
     pub(crate) fn forget_from(&mut self, end_offset: Offset) {
         assert!(self.undo.is_empty(), "replay takes no batch back");
-        let mut producers = std::mem::take(&mut self.producers);
-        producers.retain(|_, producer| producer.batches()[0].last_offset() < end_offset);
-        for producer in producers.values_mut() {
-            while producer.last().last_offset() >= end_offset {
+        for producer in self.producers.values_mut() {
+            while producer.last().is_some_and(|last| last.last_offset() >= end_offset) {
                 producer.unpush(None);
             }
+            producer.complete &= producer.last().is_some();
+            producer.open.take_if(|open| open.first_offset >= end_offset);
+            producer.marker.take_if(|marker| marker.offset >= end_offset);
         }
-        *self = Self::of(producers);
+        let unmarked = self.transactions.as_mut().map(|transactions| transactions.cut(end_offset)).unwrap_or_default();
+        for aborted in unmarked.iter().filter(|aborted| aborted.first_offset < end_offset) {
+            let unknown = || Producer::without_batches(ProducerEpoch(0), 0);
+            let producer = self.producers.entry(aborted.producer).or_insert_with(unknown);
+            producer.open =
+                Some(OpenTransaction { first_offset: aborted.first_offset, opened_ms: producer.last_used_ms });
+        }
+        self.producers.retain(|_, one| one.has_state());
+        self.reorder();
     }
 
-    /// Returns the offset after the newest remembered batch.
+    /// Forgets the aborted transactions below the log start. Also forgets an open range if all of its batches are
+    /// deleted and a gap follows them: its marker may have been in that gap, and no other one would come.
+    pub fn forget_deleted(&mut self, log_start: Offset) {
+        let Some(transactions) = &mut self.transactions else { return };
+        transactions.remove_below(log_start);
+        let end = log_start.min(transactions.gap_end);
+        let is_deleted = |_: &Offset, id: &mut ProducerId| {
+            let producer = self.producers.get_mut(id).expect("an open range has its producer");
+            producer.last_offset() < end && producer.open.take().is_some()
+        };
+        transactions.open.extract_if(..end, is_deleted).for_each(drop);
+    }
+
+    /// Returns the offset after the newest remembered batch or marker.
     pub(crate) fn end_offset(&self) -> Offset {
-        self.producers.values().map(|producer| producer.last().last_offset().next()).max().unwrap_or(Offset::ZERO)
+        let last_abort = self.transactions().and_then(Transactions::last_abort);
+        self.producers.values().map(Producer::last_offset).chain(last_abort).max().map_or(Offset::ZERO, Offset::next)
     }
 
-    fn insert(&mut self, stamp: ProducerStamp, header: &BatchHeader, context: AppendContext, limits: ProducerLimits) {
-        let batch = remembered(stamp, header, context);
-        let end_offset = batch.last_offset().next();
-        let full = self.producers.len() >= limits.partition_producers_max || !context.may_grow;
-        if full && let Some(oldest) = self.oldest() {
-            let producer = self.remove_oldest();
-            self.forgotten_early += u64::from(!is_expired(&producer, context.now_ms, limits));
-            self.undo.push_back(Undo { end_offset, id: oldest, before: PreviousState::Was(Box::new(producer)) });
+    fn is_full(&self, context: AppendContext, limits: ProducerLimits) -> bool {
+        self.producers.len() >= limits.partition_producers_max || !context.may_grow
+    }
+
+    fn insert(
+        &mut self,
+        identity: ProducerIdentity,
+        stamp: Option<ProducerStamp>,
+        header: &BatchHeader,
+        context: AppendContext,
+        limits: ProducerLimits,
+    ) {
+        let end_offset = end_offset(header, context);
+        if self.is_full(context, limits)
+            && let Some((id, oldest)) = self.remove_oldest_if(|_| true)
+        {
+            self.forgotten_early += u64::from(!is_expired(&oldest, context.now_ms, limits));
+            self.undo.push_back(Undo { end_offset, id, before: PreviousState::Was(Box::new(oldest)) });
         }
-        self.producers.insert(stamp.id, Producer::new(stamp.epoch, batch, context.now_ms));
-        self.by_age.push(Reverse((batch.base_offset, stamp.id)));
-        self.undo.push_back(Undo { end_offset, id: stamp.id, before: PreviousState::Unknown });
+        let mut producer = Producer::without_batches(identity.epoch, context.now_ms);
+        match stamp.filter(|_| !header.is_transactional()) {
+            Some(stamp) => producer = Producer::new(stamp.epoch, remembered(stamp, header, context), context.now_ms),
+            None => drop(remember(&mut producer, &mut self.transactions, identity, stamp, header, context)),
+        }
+        self.by_age.push(Reverse((producer.last_offset(), identity.id)));
+        self.producers.insert(identity.id, producer);
+        self.undo.push_back(Undo { end_offset, id: identity.id, before: PreviousState::Unknown });
     }
 
-    /// Returns the producer whose last batch is the oldest. Replay finds the same order.
-    fn oldest(&mut self) -> Option<ProducerId> {
-        loop {
-            let mut first = self.by_age.peek_mut()?;
+    /// Finds the producer without an open range whose last batch is the oldest, and removes it if it `is_due`. Replay
+    /// finds the same order.
+    fn remove_oldest_if(&mut self, is_due: impl FnOnce(&Producer) -> bool) -> Option<(ProducerId, Producer)> {
+        let mut pinned = Vec::new();
+        let oldest = loop {
+            let Some(mut first) = self.by_age.peek_mut() else { break None };
             let Reverse((offset, id)) = *first;
-            let last = self.producers[&id].last().base_offset;
-            if offset == last {
-                return Some(id);
+            let producer = &self.producers[&id];
+            if producer.open.is_some() && !Mutation::OpenRangeEvicted.is_active() {
+                pinned.push(PeekMut::pop(first));
+            } else if offset == producer.last_offset() {
+                break is_due(producer).then(|| PeekMut::pop(first).0.1);
+            } else {
+                // The producer has appended since. Dropping the guard moves the entry to its position.
+                *first = Reverse((producer.last_offset(), id));
             }
-            // The producer has appended since. Dropping the guard moves the entry to its position.
-            *first = Reverse((last, id));
-        }
-    }
-
-    /// Removes the producer that [`Self::oldest`] found.
-    fn remove_oldest(&mut self) -> Producer {
-        let Reverse((_, id)) = self.by_age.pop().expect("there is an oldest producer");
-        self.producers.remove(&id).expect("each entry is of a producer that is known")
+        };
+        self.by_age.extend(pinned);
+        self.producers.remove_entry(&oldest?)
     }
 
     /// Forgets the earlier states for batches below `durable_end`, which will never be taken back.
@@ -257,11 +343,22 @@ impl ProducerState {
         while self.undo.front().is_some_and(|undo| undo.end_offset <= durable_end) {
             self.undo.pop_front();
         }
+        self.transactions.iter_mut().for_each(|transactions| transactions.settle(durable_end));
     }
 
-    /// Returns the producers that have not expired, as of `end_offset`. It must not be below the last
-    /// [`settle`](Self::settle).
+    /// Returns the whole state as of `end_offset`, as [`Self::producers_at`] does.
     pub fn snapshot(&self, end_offset: Offset, now_ms: i64, limits: ProducerLimits) -> ProducerSnapshot {
+        let mut producers = self.producers_at(end_offset, now_ms, limits);
+        if Mutation::OpenRangeNotSaved.is_active() {
+            producers.iter_mut().filter(|(_, one)| one.last().is_some()).for_each(|(_, one)| one.open = None);
+        }
+        let transactions = self.transactions().map(|transactions| transactions.snapshot(end_offset));
+        ProducerSnapshot { end_offset, producers, transactions }
+    }
+
+    /// Returns the producers that have not expired, as of `end_offset`, by id. That must not be below the last
+    /// [`settle`](Self::settle).
+    pub fn producers_at(&self, end_offset: Offset, now_ms: i64, limits: ProducerLimits) -> Vec<(ProducerId, Producer)> {
         // Producers whose state was different at `end_offset`, or that were not known then.
         let mut earlier: BTreeMap<ProducerId, Option<Producer>> = BTreeMap::new();
         for undo in self.undo.iter().rev().take_while(|undo| undo.end_offset > end_offset) {
@@ -271,11 +368,16 @@ impl ProducerState {
         let is_same = |id: &ProducerId| !earlier.contains_key(id);
         let same = self.producers.iter().filter(|(id, _)| is_same(id)).map(|(id, producer)| (*id, *producer));
         let earlier = earlier.iter().filter_map(|(id, producer)| Some((*id, (*producer)?)));
-        let is_alive = |(_, producer): &(ProducerId, Producer)| !is_expired(producer, now_ms, limits);
+        let is_alive =
+            |(_, producer): &(ProducerId, Producer)| producer.has_state() && !is_expired(producer, now_ms, limits);
         let mut producers: Vec<(ProducerId, Producer)> = same.chain(earlier).filter(is_alive).collect();
         producers.sort_unstable_by_key(|(id, _)| *id);
-        ProducerSnapshot { end_offset, producers }
+        producers
     }
+}
+
+fn end_offset(header: &BatchHeader, context: AppendContext) -> Offset {
+    (context.base_offset + header.last_offset_delta.into()).next()
 }
 
 fn remembered(stamp: ProducerStamp, header: &BatchHeader, context: AppendContext) -> RememberedBatch {
@@ -290,12 +392,16 @@ fn remembered(stamp: ProducerStamp, header: &BatchHeader, context: AppendContext
 
 fn is_expired(producer: &Producer, now_ms: i64, limits: ProducerLimits) -> bool {
     let idle_ms = now_ms.saturating_sub(producer.last_used_ms);
-    u64::try_from(idle_ms).is_ok_and(|idle_ms| idle_ms >= limits.expiration_ms)
+    producer.open.is_none() && u64::try_from(idle_ms).is_ok_and(|idle_ms| idle_ms >= limits.expiration_ms)
 }
 
-fn judge(producer: &Producer, stamp: ProducerStamp, last_offset_delta: u32) -> Verdict {
+fn judge(producer: &Producer, stamp: ProducerStamp, header: &BatchHeader) -> Verdict {
+    let last_offset_delta = header.last_offset_delta;
     if stamp.epoch < producer.epoch {
         return Verdict::Refused(Refusal::Fenced { current: producer.epoch });
+    }
+    if producer.open.is_some() && !header.is_transactional() {
+        return Verdict::Refused(Refusal::OutsideTransaction);
     }
     if stamp.epoch > producer.epoch {
         let begins = stamp.base_sequence == Sequence::ZERO;
@@ -305,10 +411,9 @@ fn judge(producer: &Producer, stamp: ProducerStamp, last_offset_delta: u32) -> V
             Verdict::Refused(Refusal::OutOfOrder { expected: Sequence::ZERO })
         };
     }
-    let expected = producer.last().last_sequence().after(1);
-    if stamp.base_sequence == expected {
+    let Some(expected) = producer.next_sequence().filter(|expected| *expected != stamp.base_sequence) else {
         return Verdict::Append;
-    }
+    };
     let is_same = |batch: &&RememberedBatch| {
         batch.base_sequence == stamp.base_sequence && batch.last_offset_delta == last_offset_delta
     };
@@ -316,7 +421,7 @@ fn judge(producer: &Producer, stamp: ProducerStamp, last_offset_delta: u32) -> V
         return Verdict::Duplicate(*batch);
     }
     let end = stamp.base_sequence.after(last_offset_delta).after(1);
-    let is_older = end.is_at_most(producer.batches()[0].base_sequence);
+    let is_older = producer.batches().first().is_some_and(|oldest| end.is_at_most(oldest.base_sequence));
     // If a producer was first seen in the middle of its sequence, nobody knows whether the log has its earlier batches.
     Verdict::Refused(if is_older && producer.complete {
         Refusal::TooOld { expected }
@@ -325,14 +430,53 @@ fn judge(producer: &Producer, stamp: ProducerStamp, last_offset_delta: u32) -> V
     })
 }
 
-/// Remembers an appended batch: after the others if it follows them, otherwise in their place.
-fn extend(producer: &mut Producer, epoch: ProducerEpoch, batch: RememberedBatch, now_ms: i64) -> PreviousState {
-    if epoch == producer.epoch && batch.base_sequence == producer.last().last_sequence().after(1) {
+/// Remembers an appended batch or marker of a producer. Returns the producer's state before it.
+fn remember(
+    producer: &mut Producer,
+    transactions: &mut Option<Box<Transactions>>,
+    identity: ProducerIdentity,
+    stamp: Option<ProducerStamp>,
+    header: &BatchHeader,
+    context: AppendContext,
+) -> PreviousState {
+    let AppendContext { base_offset, now_ms, .. } = context;
+    let opens = header.transaction().is_some() && producer.open.is_none();
+    let batch = stamp.map(|stamp| remembered(stamp, header, context));
+    let follows = |batch: &RememberedBatch| {
+        identity.epoch == producer.epoch && producer.next_sequence() == Some(batch.base_sequence)
+    };
+    let is_next = batch.as_ref().is_some_and(follows);
+    if let Some(batch) = batch.filter(|_| is_next && !opens) {
         let last_used_ms = std::mem::replace(&mut producer.last_used_ms, now_ms);
         return PreviousState::Shorter { forgotten: producer.push(batch), last_used_ms };
     }
-    let was = std::mem::replace(producer, Producer::new(epoch, batch, now_ms));
-    PreviousState::Was(Box::new(was))
+    let was = Box::new(*producer);
+    producer.last_used_ms = now_ms;
+    match batch {
+        Some(batch) if !is_next => producer.restart(identity.epoch, batch.base_sequence == Sequence::ZERO),
+        None if identity.epoch > producer.epoch => producer.restart(identity.epoch, true),
+        _ => {}
+    }
+    batch.into_iter().for_each(|batch| _ = producer.push(batch));
+    if opens {
+        producer.open = Some(OpenTransaction { first_offset: base_offset, opened_ms: now_ms });
+        transactions.get_or_insert_default().open.insert(base_offset, identity.id);
+    }
+    if let Some(marker) = header.marker() {
+        mark(producer, transactions.get_or_insert_default(), marker, base_offset);
+    }
+    PreviousState::Was(was)
+}
+
+/// Closes the open range of a producer, if it has one.
+fn mark(producer: &mut Producer, transactions: &mut Transactions, marker: Marker, offset: Offset) {
+    if let Some(open) = producer.open.take() {
+        transactions.close(open.first_offset, offset, marker.outcome);
+    }
+    let earlier = producer.marker.and_then(|earlier| earlier.number);
+    let is_later = |number: &_| earlier.is_none_or(|earlier| earlier.is_at_most(*number));
+    let number = marker.number.filter(is_later).or(earlier);
+    producer.marker = Some(LastMarker { offset, outcome: marker.outcome, number });
 }
 
 fn take_back(producer: &mut Option<Producer>, undo: &Undo) {

@@ -129,9 +129,8 @@ fn records_that_a_follower_copies_are_written_once() {
 #[test]
 fn a_follower_remembers_only_the_producers_that_its_source_remembers() {
     const IDLE_MS: u64 = 5_000;
-    let remembered = |store: &Store| -> Vec<u64> {
-        store.producers(ID).expect("open").producers.iter().map(|(id, _)| id.0).collect()
-    };
+    let remembered =
+        |store: &Store| -> Vec<u64> { store.producers(ID).expect("open").iter().map(|(id, _)| id.0).collect() };
     for live in [vec![3], vec![]] {
         let disk = SimDisk::new(1);
         // Each new producer would displace the last one.

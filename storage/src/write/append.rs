@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use ouzel_protocol::batch::BatchHeader;
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{Durability, LeaderEpoch, Offset, ProducerId};
 
 use crate::core::Core;
@@ -51,10 +52,12 @@ pub(crate) fn append(
 ) -> Result<AppendResult, StorageError> {
     assert!(reservation.bytes() >= batch.len());
     let mut partition = handle.borrow_mut();
-    check_batch(core, &partition, batch.len())?;
+    check_batch(core, &partition, header)?;
     // The partition may have moved here. Its copy was durable at the switch (rule V3).
     partition.is_replica = false;
-    let durability = partition.config.durability;
+    // A power cut must not take one part of a transaction back (rule X2).
+    let is_bound = header.is_transactional() && !Mutation::TransactionAtWritten.is_active();
+    let durability = if is_bound { Durability::Disk } else { partition.config.durability };
     let log_start = partition.log_start;
     let base_offset = partition.end_offset;
     let ack = |index| Ack { core: core.clone(), index, durability };
@@ -80,11 +83,12 @@ pub(crate) fn append(
     Ok(AppendResult { base_offset, last_offset, max_timestamp: header.max_timestamp, log_start, ack: ack(index) })
 }
 
-/// Checks that the partition takes a batch of this size now.
-pub(crate) fn check_batch(core: &Core, partition: &Partition, bytes: usize) -> Result<(), StorageError> {
+/// Checks that the partition takes a batch of this size now. No marker is too large.
+pub(crate) fn check_batch(core: &Core, partition: &Partition, header: &BatchHeader) -> Result<(), StorageError> {
     core.check_appends()?;
+    let bytes = header.total_bytes();
     let limit = partition.config.batch_bytes_max as usize;
-    if bytes > limit {
+    if bytes > limit && !header.is_control() {
         return Err(StorageError::BatchTooLarge { bytes, limit });
     }
     if partition.phase == Phase::Open {
@@ -125,15 +129,21 @@ pub(crate) fn admit_producer(
     header: &BatchHeader,
     base_offset: Offset,
 ) -> Result<Option<RememberedBatch>, StorageError> {
-    let Some(stamp) = header.producer() else { return Ok(None) };
+    if header.producer_id < 0 {
+        return Ok(None);
+    }
     let now_ms = core.shard.wall_ms();
     let may_grow = || core.partitions.sizes().producers < core.config.producers_max;
     if !may_grow() {
         core.partitions.forget_expired_producers(now_ms, core.config.producers);
     }
     let context = AppendContext { base_offset, journal_index: core.journal.next_index(), now_ms, may_grow: may_grow() };
-    let admit = |partition: &mut Partition| partition.producers.admit(stamp, header, context, core.config.producers);
-    let verdict = core.change(partition, admit);
+    let limits = core.config.producers;
+    let Some(stamp) = header.producer() else {
+        core.change_producers(partition, |producers| producers.accept(header, context, limits));
+        return Ok(None);
+    };
+    let verdict = core.change_producers(partition, |producers| producers.admit(stamp, header, context, limits));
     match partition.producers.take_forgotten_early() {
         0 => {}
         count => core.metrics.count(|stats| stats.producers_forgotten_early += count),
@@ -153,5 +163,7 @@ pub(crate) fn admit_producer(
         Verdict::Refused(Refusal::Fenced { current }) => {
             Err(StorageError::ProducerFenced { partition, producer, current, got: stamp.epoch })
         }
+        Verdict::Refused(Refusal::OutsideTransaction) => Err(StorageError::OutsideTransaction { partition, producer }),
+        Verdict::Refused(Refusal::Crowded) => Err(StorageError::TooManyTransactions { partition }),
     }
 }

@@ -142,7 +142,7 @@ pub(crate) fn partition_checkpoint(core: &Core, partition: &Partition) -> Partit
 /// from the journal. The checkpoint's `end_offset` may be lower: the journal has all batches between the two.
 fn producers_of(core: &Core, partition: &Partition) -> Vec<u8> {
     // A replica may have imported batches without their producers.
-    if partition.producers.is_empty() && !partition.is_replica {
+    if partition.producers.is_empty() && partition.producers.transactions().is_none() && !partition.is_replica {
         return Vec::new();
     }
     let now_ms = core.shard.wall_ms();

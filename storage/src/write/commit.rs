@@ -374,7 +374,9 @@ fn apply(core: &Rc<Core>, effect: Effect) {
             // The log start moves here and not in the task that waits, because a checkpoint that covers this commit
             // must contain it.
             EntryKind::LogStart if Mutation::LateLogStart.is_active() => {}
-            EntryKind::LogStart => partition.log_start = partition.log_start.max(effect.end_offset),
+            EntryKind::LogStart => {
+                core.change(&mut partition, |partition| partition.raise_log_start(effect.end_offset))
+            }
             EntryKind::Drop => partition.phase = Phase::Gone,
             EntryKind::SetEntry | EntryKind::SetState | EntryKind::ReplicatedDirectWrite => {}
         }

@@ -8,3 +8,4 @@ mod handovers;
 mod model;
 mod repair;
 mod returns;
+mod transactions;

@@ -152,7 +152,7 @@ impl Node {
             // There are eight producers, and a partition remembers six of them.
             let producer = ProducerId(self.rng.random_range(0..8));
             let known = self.models[&id].producers().producer(producer).copied();
-            let next = known.map_or(Sequence::ZERO, |known| known.last().last_sequence().after(1));
+            let next = known.and_then(|known| known.next_sequence()).unwrap_or(Sequence::ZERO);
             let epoch = known.map_or(ProducerEpoch(0), |known| known.epoch);
             let begins_again = self.rng.random_ratio(1, 30);
             let (epoch, next) = if begins_again { (epoch.next().expect("few"), Sequence::ZERO) } else { (epoch, next) };
@@ -185,7 +185,7 @@ impl Node {
         let stored = parse_header(&batch).expect("own batch");
         let Some(stamp) = stored.producer() else { return };
         let Some(known) = model.producers().producer(stamp.id).copied() else { return };
-        let next = known.last().last_sequence().after(1);
+        let next = known.next_sequence().expect("it has a batch");
         if stamp.epoch > known.epoch || stamp.base_sequence == next {
             return; // The batch is older than the store's memory of the producer, which was forgotten in between.
         }
@@ -195,7 +195,7 @@ impl Node {
         let first = known.batches().iter().filter(|_| known.epoch == stamp.epoch).find(is_it);
         let leaves_gap = self.rng.random_ratio(1, 4);
         if leaves_gap {
-            let base_sequence = known.last().last_sequence().after(2);
+            let base_sequence = next.after(1);
             restamp(&mut batch, ProducerStamp { base_sequence, epoch: known.epoch, ..stamp });
         }
         let header = parse_header(&batch).expect("own batch");
@@ -219,7 +219,9 @@ impl Node {
     }
 
     fn check_producers(&self, store: &Store, id: PartitionId) {
-        let found = without_times(store.producers(id).expect("open"));
+        let producers = store.producers(id).expect("open");
+        let end_offset = store.offsets(id).expect("open").high_watermark;
+        let found = without_times(ProducerSnapshot { end_offset, producers, transactions: None });
         let model = &self.models[&id];
         let all = model.producers();
         let expected = without_times(all.snapshot(model.end(), 0, small_config().producers));

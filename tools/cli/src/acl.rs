@@ -23,9 +23,14 @@ pub(crate) fn run(command: &AclCommand, broker: &BrokerArgs, json: bool) -> Resu
     // Flags that no broker could accept are refused before the connection is made.
     block_on(async {
         match command {
-            AclCommand::List { user, topic, group } => {
-                let topic = topic.clone().map(|name| (ResourceType::Topic, name));
-                let (resource_type, name) = topic.or(group.clone().map(|name| (ResourceType::Group, name))).unzip();
+            AclCommand::List { user, topic, group, transactional_id } => {
+                let flags = [
+                    (ResourceType::Topic, topic),
+                    (ResourceType::Group, group),
+                    (ResourceType::TransactionalId, transactional_id),
+                ];
+                let (resource_type, name) =
+                    flags.into_iter().find_map(|(kind, name)| Some((kind, name.clone()?))).unzip();
                 let principal = user.as_deref().map(principal);
                 let pattern = PatternFilter::Match;
                 let filter = AclBindingFilter { resource_type, pattern, name, principal, ..Default::default() };
@@ -105,11 +110,15 @@ fn of_preset(preset: Preset, principal: &str, resources: &[Resource]) -> Result<
         "a consumer needs --group or --group-prefix; '*' stands for all groups"
     );
     ensure!(groups.is_empty() || !is_producer, "a producer has no group; leave it out, or use --preset consumer");
-    ensure!(ids.is_empty() || is_producer, "--transactional-id needs --preset producer");
+    ensure!(ids.is_empty() || !is_consumer, "--transactional-id needs --preset producer or reader");
     let mut acls = presets::preset(preset, principal, &topics, &groups);
-    for (_, id) in ids {
-        let allow = |operation| AclBinding::allow(principal, operation, ResourceType::TransactionalId, &id);
-        acls.extend([Operation::Write, Operation::Describe].map(allow));
+    for (pattern_type, id) in ids {
+        let allow = |operation| AclBinding {
+            pattern_type,
+            ..AclBinding::allow(principal, operation, ResourceType::TransactionalId, &id)
+        };
+        acls.extend(is_producer.then(|| allow(Operation::Write)));
+        acls.push(allow(Operation::Describe));
     }
     Ok(acls)
 }
@@ -180,6 +189,7 @@ fn resources(args: &AclArgs) -> Vec<Resource> {
         (ResourceType::Group, PatternType::Literal, &args.groups),
         (ResourceType::Group, PatternType::Prefixed, &args.group_prefixes),
         (ResourceType::TransactionalId, PatternType::Literal, &args.transactional_ids),
+        (ResourceType::TransactionalId, PatternType::Prefixed, &args.transactional_id_prefixes),
         (ResourceType::Cluster, PatternType::Literal, &cluster),
     ];
     let named =

@@ -15,6 +15,7 @@ use crate::profile::{Port, ProfileCommand, Target};
 use crate::record_args::{ConsumeArgs, ProduceArgs};
 use crate::security_args::{AclCommand, QuotaCommand, SecurityCommand, TokenCommand, UserCommand, long_login_user};
 use crate::topic_args::TopicCommand;
+use crate::transaction_args::TransactionCommand;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -128,6 +129,9 @@ pub(crate) enum Command {
     /// List, describe, reset and delete consumer groups
     #[command(after_help = "Examples:\n  ouzel group list\n  ouzel group describe billing")]
     Group(BrokerCommand<GroupCommand>),
+    /// List, describe and abort transactions
+    #[command(after_help = "Examples:\n  ouzel transaction list --older-than 5m\n  ouzel transaction abort billing-0")]
+    Transaction(BrokerCommand<TransactionCommand>),
     /// Show the status and the settings of a cluster, or try one on this host
     #[command(subcommand, after_help = "Examples:\n  ouzel cluster status\n  ouzel cluster try")]
     Cluster(ClusterCommand),

@@ -2,7 +2,6 @@
 //! on the CLI's main thread.
 
 mod format;
-mod interrupt;
 mod ranges;
 mod selection;
 
@@ -16,11 +15,11 @@ use ouzel_protocol::units::counted;
 use tokio::time::{Instant, timeout};
 
 use crate::connect::{block_on, connect_from};
+use crate::interrupt::Interrupt;
 use crate::output::{Output, print_note};
 use crate::position::Position;
 use crate::record_args::ConsumeArgs;
 use format::Format;
-use interrupt::Interrupt;
 use ranges::Ranges;
 use selection::Selection;
 
@@ -105,7 +104,8 @@ fn check_group(args: &ConsumeArgs) -> Result<()> {
 
 fn member_of(client: &Client, group: &str, args: &ConsumeArgs, selection: &Selection) -> Result<GroupConsumer> {
     let offset_reset = if args.start() == Position::EARLIEST { OutOfRange::Earliest } else { OutOfRange::Latest };
-    let config = GroupConsumerConfig { offset_reset, ..GroupConsumerConfig::new(group, selection.subscription()) };
+    let mut config = GroupConsumerConfig { offset_reset, ..GroupConsumerConfig::new(group, selection.subscription()) };
+    config.fetch.isolation = args.isolation;
     Ok(client.group_consumer(config)?)
 }
 

@@ -58,7 +58,7 @@ pub(crate) struct GroupResetArgs {
     /// To the first record that is kept
     #[arg(long)]
     pub(crate) to_earliest: bool,
-    /// To the next record that is written
+    /// To the next record that is written, or to the start of an open transaction
     #[arg(long)]
     pub(crate) to_latest: bool,
     /// To this offset, or the nearest that a partition has

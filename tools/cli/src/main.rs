@@ -3,11 +3,11 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `args`, `cluster_args`, `group_args`, `record_args`, `security_args`, `topic_args` | Define commands and flags. |
+//! | `args`, and the modules that end with `_args` | Define commands and flags. |
 //! | `profile`, `login`, `connect` | Choose a broker and a login, and connect. |
 //! | `serve`, `notify`, `watchdog` | Run a broker, and report its state to systemd. |
 //! | `config`, `settings` | Combine flags, environment and file into settings, and print them. |
-//! | `topic`, `group`, `cluster`, `produce`, `consume` | Run commands against a broker. |
+//! | `topic`, `group`, `transaction`, `cluster`, `produce`, `consume` | Run commands against a broker. |
 //! | `token`, `user`, `acl`, `quota`, `security` | Secure a cluster, and manage its users and their rights. |
 //! | `top` | Shows a live view of a broker, from its admin port. |
 //! | `doctor` | Examines the host and suggests changes. |
@@ -31,6 +31,7 @@ mod escapes;
 mod group;
 mod group_args;
 mod inspect;
+mod interrupt;
 mod lines;
 mod logging;
 mod login;
@@ -54,6 +55,8 @@ mod token;
 mod top;
 mod topic;
 mod topic_args;
+mod transaction;
+mod transaction_args;
 mod units;
 mod user;
 mod watchdog;
@@ -106,6 +109,7 @@ fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Consume(args) => consume::run(&args, cli.global.json),
         Command::Profile(command) => profile::run(command, cli.global.json),
         Command::Group(asking) => group::run(asking.command, &asking.broker, cli.global.json),
+        Command::Transaction(asking) => transaction::run(asking.command, &asking.broker, cli.global.json),
         Command::Cluster(ClusterCommand::Status(args)) => cluster::status(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Drain(args)) => cluster::moves::drain(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Remove(args)) => cluster::moves::remove(&args, cli.global.json),

@@ -2,13 +2,15 @@
 //! are refused or have to wait. The client does batching, order and retries.
 
 mod input;
+mod sink;
+mod transactional;
 
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use indicatif::{ProgressBar, ProgressStyle};
-use ouzel_client::{ClientError, Delivery, PartitionIndex, Producer, ProducerConfig, Record, RecordMetadata};
+use ouzel_client::{Acks, ClientError, Delivery, PartitionIndex, ProducerConfig, Record, RecordMetadata};
 use ouzel_protocol::check_topic_name;
 use ouzel_protocol::limits::BATCH_BYTES_MAX;
 use ouzel_protocol::units::counted;
@@ -24,6 +26,8 @@ use crate::record_args::ProduceArgs;
 use crate::refusal::explained;
 use crate::units::{exact_bytes, human_bytes};
 use input::{Input, name_of, unit_of};
+use sink::Sink;
+use transactional::{in_transaction, is_aborted_by_broker};
 
 /// Most records whose offsets `--verbose` has yet to print.
 const UNPRINTED_MAX: usize = 64 * 1024;
@@ -53,6 +57,7 @@ pub(crate) fn run(args: &ProduceArgs, json: bool) -> Result<()> {
     let topic = args.topic();
     let started = Instant::now();
     check_topic_name(topic)?;
+    ensure!(args.transactional_id.is_none() || args.acks == Acks::All, "a transaction needs --acks all");
     let SentTotals { records, bytes } = block_on(send(args, json))?;
     if json {
         return print_json(&json!({ "topic": topic, "records": records, "bytes": bytes }));
@@ -60,7 +65,8 @@ pub(crate) fn run(args: &ProduceArgs, json: bool) -> Result<()> {
     if !args.quiet {
         let records = counted(records, "record");
         let seconds = started.elapsed().as_secs_f64();
-        print_note(&format!("sent {records} ({}) to {topic} in {seconds:.2} s", human_bytes(bytes)));
+        let done = if args.transactional_id.is_some() { "committed" } else { "sent" };
+        print_note(&format!("{done} {records} ({}) to {topic} in {seconds:.2} s", human_bytes(bytes)));
     }
     Ok(())
 }
@@ -78,21 +84,29 @@ async fn send(args: &ProduceArgs, json: bool) -> Result<SentTotals> {
     }
     let limit = topic.configs.iter().find(|(key, ..)| key == "max.message.bytes");
     let limit = limit.and_then(|(_, value, _)| value.parse().ok()).unwrap_or(BATCH_BYTES_MAX);
-    let producer = client.producer(ProducerConfig {
+    let config = ProducerConfig {
         acks: args.acks,
         compression: args.compression,
         idempotence: !args.no_idempotence,
         delivery_timeout: DELIVERY_TIMEOUT,
+        transaction_timeout: Duration::from_millis(args.transaction_timeout_ms),
         // Small records must not add up to a batch that the topic refuses.
         batch_bytes: (limit / 2).clamp(1, ProducerConfig::default().batch_bytes),
         buffer_bytes: ProducerConfig::default().buffer_bytes.max(limit),
         ..ProducerConfig::default()
-    })?;
+    };
+    match &args.transactional_id {
+        Some(id) => in_transaction(&client, id, config, async |sink| deliver(args, sink, limit, json).await).await,
+        None => deliver(args, Sink::Plain(client.producer(config)?), limit, json).await,
+    }
+}
 
+/// Sends all records, and reports progress, offsets and the first refusal. `limit` is the topic's largest batch.
+async fn deliver(args: &ProduceArgs, producer: Sink<'_>, limit: usize, json: bool) -> Result<SentTotals> {
     let bar = progress_bar(args);
     let (refusals, mut refused) = mpsc::channel(1);
     let (deliveries, unprinted) = mpsc::channel(UNPRINTED_MAX);
-    let printing = tokio::spawn(print_offsets(topic.name, unprinted, json));
+    let printing = tokio::spawn(print_offsets(args.topic().to_owned(), unprinted, json));
     let outcome = tokio::select! {
         biased;
         Some(refusal) = refused.recv() => Err(refusal),
@@ -117,7 +131,7 @@ async fn send(args: &ProduceArgs, json: bool) -> Result<SentTotals> {
 /// Reads and sends all records, and waits until they are acknowledged.
 async fn send_records(
     args: &ProduceArgs,
-    producer: &Producer,
+    producer: &Sink<'_>,
     bar: &ProgressBar,
     refusals: mpsc::Sender<Refusal>,
     deliveries: mpsc::Sender<Delivery>,
@@ -139,7 +153,8 @@ async fn send_records(
                     producer.flush().await?;
                     let name = name_of(args, number);
                     let separator = separator.escape_ascii();
-                    bail!("{name} has no key separator `{separator}`; the {} before it were sent", sent.records);
+                    let before = unless_aborted(args, format!("; the {} before it were sent", sent.records));
+                    bail!("{name} has no key separator `{separator}`{before}");
                 };
                 blank.key(key).value(value)
             }
@@ -197,7 +212,11 @@ async fn watch(delivery: Delivery, line: u64, refusals: mpsc::Sender<Refusal>) {
 }
 
 /// Waits for the lines in flight. Returns an error that names the refused line and counts the others.
-async fn stopped_at(args: &ProduceArgs, (number, reason): Refusal, limit: usize, producer: Producer) -> anyhow::Error {
+async fn stopped_at(args: &ProduceArgs, (number, reason): Refusal, limit: usize, producer: Sink<'_>) -> anyhow::Error {
+    if args.transactional_id.is_some() && is_aborted_by_broker(&reason) {
+        // The line is not at fault. `in_transaction` words this error.
+        return reason.into();
+    }
     // An error of this flush only repeats the refusal.
     let _ = timeout(SETTLE_MAX, producer.flush()).await;
     let status = producer.status();
@@ -214,17 +233,17 @@ async fn stopped_at(args: &ProduceArgs, (number, reason): Refusal, limit: usize,
         ),
         reason => explained(reason),
     };
-    anyhow!(
-        "{} was refused: {reason}; {}s acknowledged: {}, refused: {}",
-        name_of(args, number),
-        unit_of(args),
-        status.acknowledged,
-        status.failed
-    )
+    let counts = format!("; {}s acknowledged: {}, refused: {}", unit_of(args), status.acknowledged, status.failed);
+    anyhow!("{} was refused: {reason}{}", name_of(args, number), unless_aborted(args, counts))
+}
+
+/// Returns an error's words about the records that were sent. Returns none for a transaction, which the error aborts.
+fn unless_aborted(args: &ProduceArgs, words: String) -> String {
+    if args.transactional_id.is_some() { String::new() } else { words }
 }
 
 /// Prints why lines have to wait, once for each interruption.
-async fn tell_of_obstacles(producer: &Producer, bar: &ProgressBar, json: bool) {
+async fn tell_of_obstacles(producer: &Sink<'_>, bar: &ProgressBar, json: bool) {
     let mut since = None;
     let mut is_reported = false;
     loop {

@@ -4,10 +4,10 @@
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use clap::builder::TypedValueParser;
+use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use ouzel_bench::args::{acks, codec};
-use ouzel_client::{Acks, Codec};
+use ouzel_client::{Acks, Codec, IsolationLevel};
 use ouzel_protocol::units::parse_ms;
 
 use crate::args::BrokerArgs;
@@ -24,6 +24,7 @@ Examples:
   echo tea | ouzel produce orders -k alice -H source=shop -v
   ouzel produce orders --key alice --tombstone
   ouzel produce pictures --file logo.png
+  ouzel produce orders --transactional-id import < orders.txt
   ouzel produce logs --compression zstd < app.log")]
 pub(crate) struct ProduceArgs {
     /// Name of the topic
@@ -65,6 +66,15 @@ pub(crate) struct ProduceArgs {
     /// Disable idempotence: a line may be stored twice if its response is lost
     #[arg(long)]
     pub(crate) no_idempotence: bool,
+    /// Send all records in one transaction: commit at the end of the input, abort at an error or a signal. Fences any
+    /// other producer with this id
+    #[arg(long, value_name = "ID", conflicts_with = "no_idempotence", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) transactional_id: Option<String>,
+    /// Time after its first record at which the broker aborts the transaction, like 30s or 10m; a bare number is
+    /// in milliseconds
+    #[arg(long = "transaction-timeout", value_name = "TIME", default_value = "60s", value_parser = parse_ms)]
+    #[arg(requires = "transactional_id")]
+    pub(crate) transaction_timeout_ms: u64,
     /// Print partition and offset of each record when it is acknowledged
     #[arg(short, long)]
     pub(crate) verbose: bool,
@@ -102,6 +112,7 @@ Examples:
   ouzel consume 'orders.*' --from -1h --until end
   ouzel consume orders --print timestamp,headers,key
   ouzel consume -t orders -p 2 -o 4711 -n 1 -f json
+  ouzel consume orders -e --isolation read_uncommitted
   ouzel consume orders --group billing --from earliest")]
 pub(crate) struct ConsumeArgs {
     /// Names of topics, or regular expressions that match whole names, like 'orders.*'
@@ -119,7 +130,8 @@ pub(crate) struct ConsumeArgs {
     /// Stop at the end, like --until end
     #[arg(short = 'e', conflicts_with = "until")]
     pub(crate) until_end: bool,
-    /// Print the last N records of each partition, and exit; --from -N keeps following
+    /// Print the records at the last N offsets of each partition, and exit; markers of transactions and aborted records
+    /// take offsets too. --from -N keeps following
     #[arg(long, value_name = "N", conflicts_with = "from")]
     pub(crate) last: Option<u64>,
     /// Read only these partitions, separated by commas
@@ -129,6 +141,9 @@ pub(crate) struct ConsumeArgs {
     /// earliest or latest, applies to partitions without a committed offset
     #[arg(short, short_alias = 'G', long, value_name = "GROUP")]
     pub(crate) group: Option<String>,
+    /// With read_committed, skip aborted records, and end or wait before the first open transaction
+    #[arg(long, value_name = "LEVEL", default_value = "read_committed", value_parser = isolation())]
+    pub(crate) isolation: IsolationLevel,
     /// Exit after this many records
     #[arg(short = 'n', short_alias = 'c', long, value_name = "N")]
     pub(crate) count: Option<u64>,
@@ -170,6 +185,10 @@ impl ConsumeArgs {
     pub(crate) fn stop(&self) -> Option<Position> {
         self.until.or((self.until_end || self.last.is_some()).then_some(Position::END))
     }
+}
+
+fn isolation() -> impl TypedValueParser<Value = IsolationLevel> {
+    PossibleValuesParser::new(["read_committed", "read_uncommitted"]).try_map(|name| name.parse::<IsolationLevel>())
 }
 
 /// A printable part of a record.

@@ -87,9 +87,13 @@ pub(crate) enum AclCommand {
         /// Only the ACLs that apply to this group
         #[arg(long, value_name = "GROUP")]
         group: Option<String>,
+        /// Only the ACLs that apply to this transactional id
+        #[arg(long, value_name = "ID", conflicts_with_all = ["topic", "group"])]
+        transactional_id: Option<String>,
     },
     /// Allow or deny operations to a user
     #[command(after_help = "Examples:\n  ouzel acl add --user alice --preset producer --topic orders\n  \
+                            ouzel acl add --user alice --preset producer --topic orders --transactional-id shop-1\n  \
                             ouzel acl add --user bob --preset consumer --topic-prefix shop. --group billing\n  \
                             ouzel acl add --user carol --preset reader --topic '*' --group '*'\n  \
                             ouzel acl add --user prometheus --operation describe --cluster\n  \
@@ -132,6 +136,9 @@ pub(crate) struct AclArgs {
     /// A transactional id, may be repeated; '*' stands for all ids
     #[arg(long = "transactional-id", value_name = "ID")]
     pub(crate) transactional_ids: Vec<String>,
+    /// All transactional ids that begin with this, may be repeated
+    #[arg(long = "transactional-id-prefix", value_name = "PREFIX")]
+    pub(crate) transactional_id_prefixes: Vec<String>,
     /// The cluster itself
     #[arg(long)]
     pub(crate) cluster: bool,

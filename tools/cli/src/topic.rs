@@ -2,13 +2,15 @@
 //! decides which requests are legal. Runs on the CLI's main thread.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use ouzel_broker_core::metadata::internal::is_internal;
-use ouzel_client::{Admin, ClientError, ErrorCode, NewTopic, Replicas, TopicChange};
+use ouzel_broker_core::metadata::internal::{OFFSETS_TOPIC, is_internal};
+use ouzel_client::{Admin, ClientError, ErrorCode, NewTopic, Offset, OffsetSpec, Replicas, TopicChange};
 use ouzel_protocol::native::{DescribeTopicResponse, DescribedPartition, TopicHealth};
 use ouzel_protocol::{PartitionIndex, check_topic_name};
 use serde_json::{Map, Value, json};
+use tokio::time::timeout;
 
 use crate::args::BrokerArgs;
 use crate::connect::{block_on, connect};
@@ -17,6 +19,9 @@ use crate::position::now_ms;
 use crate::refusal::{explained, is_broken_pipe};
 use crate::topic_args::{TopicAlterArgs, TopicCommand, TopicCreateArgs};
 use crate::units::{human_age, human_bytes};
+
+/// Time for the leaders to report their last stable offsets. A topic is described without them too.
+const STABLE_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Warnings about a topic, by the name of their setting.
 type Warnings = BTreeMap<String, String>;
@@ -71,8 +76,10 @@ fn check_name(topic: &str) -> Result<()> {
 fn check_delete(topic: &str, force: bool) -> Result<()> {
     check_name(topic)?;
     if is_internal(topic) && !force {
+        let lost =
+            if topic == OFFSETS_TOPIC { "all groups and their offsets" } else { "the state of all transactions" };
         bail!(
-            "topic {topic} is internal, and deleting it deletes all groups and their offsets; to delete it anyway: \
+            "topic {topic} is internal, and deleting it deletes {lost}; to delete it anyway: \
              `ouzel topic delete {topic} --force`"
         );
     }
@@ -196,9 +203,13 @@ async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
     let topic = admin.describe_topic(name).await?;
     let replicas = admin.replicas(topic.topic_id).await?;
     let warnings = permitted_warnings(admin, name).await?;
+    let stable = stable_offsets(admin, &topic).await;
     if json {
-        return print_json(&as_json(&topic, &replicas, &warnings));
+        return print_json(&as_json(&topic, &replicas, &stable, &warnings));
     }
+    let is_behind =
+        |partition: &DescribedPartition| stable.get(&partition.index).is_some_and(|at| *at < partition.end_offset);
+    let is_held_back = topic.partitions.iter().any(is_behind);
     let policy = topic.configs.iter().find(|(key, ..)| key == "cleanup.policy").map_or("", |(_, value, _)| value);
     let is_compacted = policy.split(',').any(|part| part == "compact");
     let now_ms = now_ms();
@@ -223,13 +234,23 @@ async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
             partition.state.clone(),
         ];
         row.extend(nodes_of(&replicas, partition).iter().filter(|_| is_replicated).map(|nodes| listed(nodes)));
+        if is_held_back {
+            row.insert(4, stable.get(&partition.index).map_or_else(|| "-".to_string(), Offset::to_string));
+        }
         row
     });
     // The share of bytes that are not compacted yet, or the age of the oldest segment.
     let last = if is_compacted { "new" } else { "oldest" };
     let mut header = vec!["partition", "shard", "leader", "log start", "end", "segments", "bytes", last, "state"];
     header.extend(["replicas", "in sync"].iter().filter(|_| is_replicated));
-    let partitions = table(&header, &[0, 1, 2, 3, 4, 5, 6, 7], rows);
+    if is_held_back {
+        header.insert(4, "stable");
+    }
+    let mut partitions = table(&header, &Vec::from_iter(0..8 + usize::from(is_held_back)), rows);
+    if is_held_back {
+        partitions +=
+            "\n\ncommitted reads end at the stable offset: `ouzel transaction list` shows the open transactions";
+    }
     if topic.configs.is_empty() {
         let hidden = "the configuration needs the permission describe-configs";
         return print_line(&format!("{} ({})\n\n{partitions}\n\n{hidden}", topic.name, topic.topic_id));
@@ -248,7 +269,23 @@ async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
     Ok(())
 }
 
-fn as_json(topic: &DescribeTopicResponse, replicas: &BTreeMap<PartitionIndex, Replicas>, warnings: &Warnings) -> Value {
+/// Returns the last stable offset of each partition that is online; none if a leader does not respond in time.
+async fn stable_offsets(admin: &Admin, topic: &DescribeTopicResponse) -> BTreeMap<PartitionIndex, Offset> {
+    let online = topic.partitions.iter().filter(|partition| partition.leader.is_some() && partition.state != "offline");
+    let wanted: Vec<_> = online.clone().map(|partition| (partition.index, OffsetSpec::Latest)).collect();
+    let Ok(Ok(offsets)) = timeout(STABLE_WAIT_MAX, admin.stable_offsets(&topic.name, &wanted)).await else {
+        return BTreeMap::new();
+    };
+    // The partitions may have grown since they were described.
+    online.zip(offsets).map(|(partition, offset)| (partition.index, offset.min(partition.end_offset))).collect()
+}
+
+fn as_json(
+    topic: &DescribeTopicResponse,
+    replicas: &BTreeMap<PartitionIndex, Replicas>,
+    stable: &BTreeMap<PartitionIndex, Offset>,
+    warnings: &Warnings,
+) -> Value {
     let partitions: Vec<Value> = topic
         .partitions
         .iter()
@@ -263,6 +300,7 @@ fn as_json(topic: &DescribeTopicResponse, replicas: &BTreeMap<PartitionIndex, Re
                 "in_sync": in_sync,
                 "log_start_offset": partition.log_start.0,
                 "end_offset": partition.end_offset.0,
+                "last_stable_offset": stable.get(&partition.index).map(|offset| offset.0),
                 "bytes": partition.bytes,
                 "segments": partition.segments,
                 "oldest_ms": partition.oldest_ms,

@@ -13,6 +13,7 @@ mod metadata;
 mod peers;
 mod request_memory;
 mod store;
+mod transactions;
 
 use crate::corpus::Input;
 
@@ -26,6 +27,7 @@ pub fn of(target: &str) -> Vec<Input> {
         .or_else(|| logins::of(target))
         .or_else(|| peers::of(target))
         .or_else(|| store::of(target))
+        .or_else(|| transactions::of(target))
         .or_else(|| metadata::of(target))
         .unwrap_or_default();
     let named = |(index, bytes)| Input { name: format!("seed-{index}"), bytes };

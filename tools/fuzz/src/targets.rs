@@ -12,14 +12,18 @@ mod metadata;
 mod peers;
 pub mod request_memory;
 mod store;
+mod transactions;
 
 use std::sync::LazyLock;
 
 use ouzel_broker_core::Command;
 use ouzel_protocol::kafka::ApiKey;
-use ouzel_protocol::peer::{CompactedRequest, CopyRequest, DigestResponse, ListRequest, Manifest, NodeReport};
+use ouzel_protocol::peer::{
+    CompactedRequest, CopyRequest, DigestResponse, ListRequest, Manifest, NodeReport, OwnerCall, OwnerResponse,
+};
 use ouzel_protocol::{Codec, Magic};
 pub(crate) use store::{INCARNATION, SEGMENT};
+pub(crate) use transactions::write_record;
 
 use crate::reseal::{self, CHECKPOINT, COMMIT, METADATA, both};
 
@@ -81,12 +85,16 @@ const OTHERS: &[Target] = &[
     target("peer-list-request", peers::body::<ListRequest>, PARSE),
     target("peer-copy-request", peers::body::<CopyRequest>, PARSE),
     target("peer-report", peers::body::<NodeReport>, PARSE),
+    target("peer-owner-call", peers::body::<OwnerCall>, PARSE),
+    target("peer-owner-response", peers::body::<OwnerResponse>, PARSE),
     target("login", logins::login, INFLATE),
     target("client-certificate", logins::client_certificate, PARSE),
     target("kafka-records", kafka::records, PARSE),
     target("request-memory", request_memory::run, SERVE),
     target("group-assignment", groups::assignment, PARSE),
     target("group-record", groups::record, PARSE),
+    target("transaction-record", transactions::record, PARSE),
+    target("producer-snapshot", transactions::producer_snapshot, PARSE),
     target("batch-header", batches::header, PARSE),
     target("batch-kafka2", |bytes| both(batches::batch, bytes, &reseal::batch(bytes, Magic::Kafka2 as u8)), INFLATE),
     target("batch-native", |bytes| both(batches::batch, bytes, &reseal::batch(bytes, Magic::Native as u8)), INFLATE),

@@ -138,9 +138,14 @@ fn forget_newer(tree: &mut Tree) {
         Tree::Atom(_) => {}
         Tree::List(elements) => elements.iter_mut().for_each(forget_newer),
         Tree::Fields(fields) => {
-            // Fields of InitProducerId 6, and fields without a version so far.
-            const NEWER: [&str; 4] =
-                ["enable_2_pc", "keep_prepared_txn", "ongoing_txn_producer_epoch", "ongoing_txn_producer_id"];
+            // Fields of InitProducerId 6 and WriteTxnMarkers 2, and fields without a version so far.
+            const NEWER: [&str; 5] = [
+                "transaction_version",
+                "enable_2_pc",
+                "keep_prepared_txn",
+                "ongoing_txn_producer_epoch",
+                "ongoing_txn_producer_id",
+            ];
             let has = |wanted: &str| fields.iter().any(|(name, _)| name == wanted);
             let is_api_versions = has("client_software_name");
             let is_deleted_group = has("group_id") && has("error_code") && fields.len() == 3 && has("error_message");
@@ -154,6 +159,52 @@ fn forget_newer(tree: &mut Tree) {
                 name => !NEWER.contains(&name),
             });
             fields.iter_mut().for_each(|(_, value)| forget_newer(value));
+        }
+    }
+}
+
+/// Returns the fields that the other side names differently, with their names here. A field without a name here belongs
+/// to a version that only Kafka's brokers send.
+fn other_names(key: ApiKey) -> &'static [(&'static str, Option<&'static str>)] {
+    match key {
+        ApiKey::AddPartitionsToTxn => &[
+            ("transactions", None),
+            ("results_by_transaction", None),
+            ("error_code", None),
+            ("v3_and_below_transactional_id", Some("transactional_id")),
+            ("v3_and_below_producer_id", Some("producer_id")),
+            ("v3_and_below_producer_epoch", Some("producer_epoch")),
+            ("v3_and_below_topics", Some("topics")),
+            ("results_by_topic_v3_and_below", Some("topics")),
+            ("results_by_partition", Some("partitions")),
+            ("partition_error_code", Some("error_code")),
+        ],
+        ApiKey::WriteTxnMarkers => {
+            &[("transaction_result", Some("committed")), ("partition_indexes", Some("partitions"))]
+        }
+        ApiKey::TxnOffsetCommit => &[("generation_id", Some("generation_id_or_member_epoch"))],
+        ApiKey::DescribeTransactions | ApiKey::ListTransactions => &[
+            ("transaction_states", Some("transactions")),
+            ("transaction_state", Some("state")),
+            ("transaction_timeout_ms", Some("timeout_ms")),
+            ("transaction_start_time_ms", Some("start_time_ms")),
+            ("topic", Some("name")),
+        ],
+        _ => &[],
+    }
+}
+
+fn rename(tree: &mut Tree, names: &[(&str, Option<&str>)]) {
+    match tree {
+        Tree::Atom(_) => {}
+        Tree::List(elements) => elements.iter_mut().for_each(|element| rename(element, names)),
+        Tree::Fields(fields) => {
+            fields.retain_mut(|(name, value)| {
+                rename(value, names);
+                let Some((_, ours)) = names.iter().find(|(theirs, _)| theirs == name) else { return true };
+                ours.map(|ours| *name = ours.to_owned()).is_some()
+            });
+            fields.sort_by(|a, b| a.0.cmp(&b.0));
         }
     }
 }
@@ -185,6 +236,7 @@ fn check<Ours: Debug + PartialEq, Theirs: Debug>(side: &Side<Ours, Theirs>) {
                     assert!(input.is_empty(), "{}: {} bytes are left", context(), input.len());
                     let mut seen = tree(&value);
                     let mut expected = tree(&their_value);
+                    rename(&mut expected, other_names(key));
                     forget_newer(&mut seen);
                     forget_newer(&mut expected);
                     assert_eq!(seen, expected, "{}", context());

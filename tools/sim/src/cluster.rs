@@ -25,6 +25,7 @@ mod round;
 #[cfg(test)]
 mod scripts;
 mod stories;
+mod transactions;
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -72,6 +73,10 @@ pub(crate) struct Options {
     /// Move partitions all the time, and aim the faults at their seals.
     #[arg(long, conflicts_with_all = ["catch_up", "deadlines", "busy"])]
     moves: bool,
+    /// Let transactional clients write and read, instead of idempotent ones. With --mutations --only, look for that
+    /// fault in such seeds, instead of its story or its test.
+    #[arg(long, conflicts_with_all = ["catch_up", "deadlines", "busy"])]
+    transactions: bool,
     /// Break each rule in turn; passes only if every fault is caught.
     #[arg(long, conflicts_with_all = ["seed", "seeds", "seconds", "catch_up", "deadlines", "busy", "moves"])]
     mutations: bool,
@@ -90,14 +95,15 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<bool> {
         anyhow::ensure!(mutation::IS_AVAILABLE && cfg!(panic = "unwind"), "--mutations needs the dev profile");
         return Ok(std::thread::scope(|scope| {
             let search = |fault| scope.spawn(move || is_caught(fault, options));
-            let is_wanted = |fault: &Mutation| options.only.is_empty() || options.only.contains(fault);
-            let searches: Vec<_> = Simulator::Cluster.mutations().filter(is_wanted).map(search).collect();
+            let all = Simulator::Cluster.mutations().filter(|_| options.only.is_empty());
+            let searches: Vec<_> = all.chain(options.only.iter().copied()).map(search).collect();
             searches.into_iter().all(|search| search.join().unwrap_or(false))
         }));
     }
     let begun = Instant::now();
     let totals = Mutex::new((0_u64, 0, Counts::new()));
-    let is_random = !options.catch_up && !options.deadlines && !options.moves && options.busy.is_none();
+    let is_random =
+        !(options.catch_up || options.deadlines || options.moves || options.transactions) && options.busy.is_none();
     let count = options.seconds.map_or(options.seeds, |_| u64::MAX);
     let range = options.first..options.first.saturating_add(count);
     let seeds = Mutex::new(options.seed.into_iter().chain(range.take_while(|_| options.seed.is_none())));
@@ -135,7 +141,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<bool> {
 }
 
 fn is_caught(fault: Mutation, options: &Options) -> bool {
-    if let Some(story) = stories::of(fault) {
+    if let Some(story) = stories::of(fault).filter(|_| !options.transactions || options.only.is_empty()) {
         let is_caught = on_thread("its story".to_owned(), Some(fault), story).is_none()
             && on_thread(format!("the story of {fault}"), None, story).is_some();
         println!("{fault}: {}", if is_caught { "caught by its story" } else { "NOT CAUGHT" });
@@ -143,7 +149,8 @@ fn is_caught(fault: Mutation, options: &Options) -> bool {
     }
     // Random seeds have too little load for a brake.
     let needs_load = matches!(fault, Mutation::CatchUpWithoutBrake | Mutation::BrakeWithoutLimit);
-    let options = &Options { busy: needs_load.then_some(BUSY_PARTITIONS), ..options.clone() };
+    let transactions = options.transactions && !options.only.is_empty();
+    let options = &Options { busy: needs_load.then_some(BUSY_PARTITIONS), transactions, ..options.clone() };
     let seed = (options.first..options.first + MUTATION_SEEDS).find(|seed| play(*seed, Some(fault), options).is_none());
     let is_caught = seed.is_some_and(|seed| play(seed, None, options).is_some());
     match seed.filter(|_| is_caught) {
@@ -164,11 +171,12 @@ fn play_checked(seed: u64, options: &Options) -> Option<Counts> {
 
 /// Returns the hash of the trace and the counts of events; `None` after a panic.
 fn play(seed: u64, fault: Option<Mutation>, options: &Options) -> Option<(u64, Counts)> {
-    let Options { catch_up, deadlines, busy, moves, .. } = *options;
+    let Options { catch_up, deadlines, busy, moves, transactions, .. } = *options;
     let scenario = move |seed| match busy {
         Some(partitions) => busy::play(seed, partitions),
         None if catch_up => catch_up::play(seed),
         None if deadlines => deadlines::play(seed),
+        None if transactions => transactions::play(seed, moves),
         None if moves => moves::play(seed),
         None => round::play(seed),
     };

@@ -18,12 +18,14 @@ const SHOWN_CHARS: usize = 140;
 
 const MISSING: &str = "this build has no mutations: use the dev profile, or RUSTFLAGS=\"--cfg ouzel_mutations\"";
 
-/// A simulator that has the option `--mutations`.
+/// A simulator that has the option `--mutations`, or the tests of a crate.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Simulator {
     PowerCut,
     Replicas,
     Cluster,
+    /// The tests of the transaction coordinator and of the storage, with `Mutation::assert_caught_by`.
+    Tests,
 }
 
 impl Simulator {
@@ -93,7 +95,31 @@ impl Simulator {
             | Mutation::OldGroupSnapshot
             | Mutation::SwitchKeepsEpoch
             | Mutation::StagedIsTrusted
-            | Mutation::AckAfterLostTerm => Self::Cluster,
+            | Mutation::AckAfterLostTerm
+            | Mutation::AppendWithoutEnrolment
+            | Mutation::AckBeforeEnrolment
+            | Mutation::TransactionAtWritten
+            | Mutation::MarkerBeforeDecision
+            | Mutation::RangeNeverAsks
+            | Mutation::EnrolmentSurvivesTerm
+            | Mutation::OldConnectionAccepted
+            | Mutation::EndKeepsEpoch
+            | Mutation::MarkerStaysBehind
+            | Mutation::MarkerLeavesEarly
+            | Mutation::ConversionDropsTransaction
+            | Mutation::SnapshotSkipsPending
+            | Mutation::OpenRangeNotSaved
+            | Mutation::AbortedListNotSaved
+            | Mutation::StableFromStagedEnd => Self::Cluster,
+            Mutation::StrangerOnFastPath
+            | Mutation::MarkerIgnoresNumber
+            | Mutation::AddDoesNotWait
+            | Mutation::DecisionDoesNotWait
+            | Mutation::SuccessFromMemory
+            | Mutation::OpenRangeEvicted
+            | Mutation::CompactionPassesStable
+            | Mutation::AbortedKeysNoted
+            | Mutation::CommittedStaysTransactional => Self::Tests,
         }
     }
 }
@@ -178,4 +204,28 @@ fn run(args: &PowerCut, rounds: u64, mutation: Option<&str>) -> anyhow::Result<O
     }
     let stdout = String::from_utf8_lossy(&output.stdout);
     Ok(Some(stdout.lines().last().unwrap_or("the process exited without output").to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    /// Returns the text of all files below a path.
+    fn text_of(path: &Path) -> String {
+        match std::fs::read_dir(path) {
+            Ok(entries) => entries.map(|entry| text_of(&entry.unwrap().path())).collect(),
+            Err(_) => std::fs::read_to_string(path).unwrap_or_default(),
+        }
+    }
+
+    #[test]
+    fn a_mutation_that_no_simulator_catches_has_a_test() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let text = ["broker/transactions/tests", "storage/tests"].map(|tests| text_of(&root.join(tests))).concat();
+        for mutation in Simulator::Tests.mutations() {
+            assert!(text.contains(&format!("{mutation:?}")), "no test names {mutation:?}");
+        }
+    }
 }

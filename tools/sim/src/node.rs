@@ -430,7 +430,7 @@ fn batches_of(part: &[u8]) -> impl Iterator<Item = (BatchHeader, &[u8])> {
 /// Checks that the producer state of a partition agrees with its log, as far as the log goes back.
 fn check_producers(open: &OpenPartition, log_start: Offset, log: &ProducerState) -> Result<(), String> {
     let found = open.store.producers(open.partition).map_err(|error| error.to_string())?;
-    for (id, producer) in &found.producers {
+    for (id, producer) in &found {
         let mut retained = producer.batches().iter().filter(|batch| batch.last_offset() >= log_start).peekable();
         let known = log.producer(*id);
         if retained.peek().is_some() && known.is_none() {
@@ -450,7 +450,7 @@ fn check_producers(open: &OpenPartition, log_start: Offset, log: &ProducerState)
             ));
         }
     }
-    if found.producers.len() < log.len() {
+    if found.len() < log.len() {
         return Err(format!("partition {}: remembers {found:?}, its log says {log:?}", open.partition));
     }
     Ok(())
@@ -459,8 +459,8 @@ fn check_producers(open: &OpenPartition, log_start: Offset, log: &ProducerState)
 impl OpenPartition {
     /// Sets the next sequence of each producer from the state of the partition.
     fn learn_sequences(&self) {
-        let known = self.store.producers(self.partition).map(|known| known.producers).unwrap_or_default();
-        let next = known.iter().map(|(id, producer)| (*id, producer.last().last_sequence().after(1)));
+        let known = self.store.producers(self.partition).unwrap_or_default();
+        let next = known.iter().filter_map(|(id, producer)| Some((*id, producer.last()?.last_sequence().after(1))));
         *self.sequences.borrow_mut() = next.collect();
     }
 }

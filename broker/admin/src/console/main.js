@@ -8,6 +8,7 @@ import { topics } from "./topics.js";
 import { topic } from "./topic.js";
 import { messages } from "./messages.js";
 import { group, groups, readers } from "./groups.js";
+import { transactions } from "./transactions.js";
 import { settings } from "./settings.js";
 import { cluster } from "./cluster.js";
 import { shards } from "./shards.js";
@@ -24,6 +25,7 @@ const ROUTES = [
   [/^topics\/([^/]+)\/settings$/, settings],
   [/^groups$/, groups],
   [/^groups\/([^/]+)$/, group],
+  [/^transactions$/, () => transactions(session)],
   [/^cluster$/, cluster],
   [/^shards$/, shards],
   [/^configuration$/, configuration],

@@ -1,7 +1,7 @@
 // The records of a topic in one list. Owns the filter, which is also in the URL, the pages of a scan, and following.
 
 import { get } from "./api.js";
-import { command, el, empty, failure, field, fill, notice, pending, select } from "./dom.js";
+import { command, el, empty, failure, field, fill, link, notice, pending, select } from "./dom.js";
 import { count, counted } from "./format.js";
 import { producePanel } from "./produce.js";
 import { record } from "./record.js";
@@ -46,6 +46,7 @@ function filterForm(partitions, query, ...more) {
     field("Search", el("input", { name: "search", type: "search", maxLength: 1000, autocomplete: "off", placeholder: "text in a key or a value" })),
     field("Partition", select([["", "all"], ...partitions.map(({ partition }) => [partition])], { name: "partition" })),
     field("Order", select([["", "newest first"], ["oldest", "oldest first"]], { name: "order" })),
+    field("Transactions", select([["", "only committed"], ["read_uncommitted", "also open and aborted"]], { name: "isolation" })),
     reveal, el("button", { class: "main" }, "Read"), more), range);
   for (const control of form.querySelectorAll("[name]")) control.value = query.get(control.name) ?? "";
   return form;
@@ -131,17 +132,21 @@ class Browser {
 
   /** Returns a scan of the selected offsets that no earlier scan of this reading has covered. */
   #scanOfNew(reading, partitions) {
-    const { asked: { partition: only, search = "", since, until, first = 0, last = Infinity, order }, ends } = reading;
+    const { asked: { partition: only, search = "", since, until, first = 0, last = Infinity, order, isolation }, ends } = reading;
     const selected = partitions.filter(({ partition }) => only === undefined || partition === Number(only));
     reading.offline = selected.filter(({ state }) => state === "offline").map(({ partition }) => partition);
     reading.isEmpty = selected.every(({ log_start_offset, end_offset }) => log_start_offset === end_offset);
-    const ranges = selected.map(({ partition, log_start_offset, end_offset }) => {
-      const seen = ends.get(partition) ?? 0;
-      ends.set(partition, Math.max(seen, end_offset));
-      return { partition, low: Math.max(log_start_offset, seen, Number(first)), high: Math.min(end_offset, Number(last) + 1) };
+    const endOf = ({ last_stable_offset, end_offset }) => (isolation ? end_offset : last_stable_offset ?? end_offset);
+    reading.isHeldBack = selected.some((described) => endOf(described) < described.end_offset);
+    const ranges = selected.map((described) => {
+      const { partition, log_start_offset } = described;
+      const [seen, end] = [ends.get(partition) ?? 0, endOf(described)];
+      ends.set(partition, Math.max(seen, end));
+      return { partition, low: Math.max(log_start_offset, seen, Number(first)), high: Math.min(end, Number(last) + 1) };
     });
     // The form has whole seconds, and the last one is included.
-    const filter = { search, ...(since && { since: Date.parse(since) }), ...(until && { until: Date.parse(until) + 999 }) };
+    const filter = { search, ...(since && { since: Date.parse(since) }), ...(until && { until: Date.parse(until) + 999 }),
+      ...(isolation && { isolation }) };
     return new Scan(this.#topic, ranges, filter, !order);
   }
 
@@ -164,7 +169,7 @@ class Browser {
     return rows.map((row) => record(this.#topic, row, this.#view.value));
   }
 
-  #say({ scan, asked, offline, isBusy, isPaused, isEmpty, hasGaps }) {
+  #say({ scan, asked, offline, isBusy, isPaused, isEmpty, isHeldBack, hasGaps }) {
     this.#stop.hidden = this.#progress.hidden = !isBusy;
     this.#progress.value = scan.progress;
     this.#more.hidden = isBusy || scan.isDone;
@@ -175,6 +180,7 @@ class Browser {
     const hasNone = !isBusy && scan.isDone && this.#rows.length + scan.failures.length + offline.length === 0;
     const hint = `echo hello | ouzel produce ${this.#topic}${asked.partition ? ` --partition ${asked.partition}` : ""}`;
     fill(this.#notes, offline.length > 0 && notice("bad", `Offline partitions: ${offline.join(", ")}.`, "Their records may be missing here."),
+      isHeldBack && el("p", { class: "notice" }, "An ", link("#/transactions", "open transaction"), " hides its records and all later ones of its partitions."),
       scan.failures.slice(0, 3).map(failure),
       hasNone && (isEmpty ? empty("There is nothing to show yet.", !isInternal(this.#topic) && ["Produce a message above, or: ", command(hint)])
         : empty("No record matches.", "Change the search, the partition, the times or the offsets.")));

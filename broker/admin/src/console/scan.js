@@ -21,7 +21,7 @@ export class Scan {
   #sign;
   #isPaused = false;
 
-  /** Takes ranges `{ partition, low, high }`, without `high` itself, and a filter `{ search, since, until }`. */
+  /** Takes ranges `{ partition, low, high }`, without `high` itself, and a filter `{ search, since, until, isolation }`. */
   constructor(topic, ranges, filter, isNewestFirst) {
     this.#topic = topic;
     this.#filter = filter;

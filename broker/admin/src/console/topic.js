@@ -3,9 +3,15 @@
 import { change, get } from "./api.js";
 import { REPLICA_COLUMNS } from "./cluster.js";
 import { badge, el, facts, field, fill, link, notice, pending, table, warningNotices } from "./dom.js";
-import { bytes, count } from "./format.js";
+import { bytes, count, duration } from "./format.js";
 import { deletion, form, panel } from "./forms.js";
 import { isInternal, messagesHash, topicPage } from "./topics.js";
+
+/** The columns of a topic with an open transaction. Its age is known only where this node has a copy. */
+const STABLE_COLUMNS = [
+  { name: "Open transaction", kind: "number", of: ({ open_for_ms: ms }) => (ms === undefined ? "–" : link("#/transactions", duration(ms))) },
+  { name: "Last stable offset", kind: "number", of: ({ last_stable_offset: offset }) => (offset === null ? "–" : count(offset)) },
+];
 
 export function topic(name) {
   const shown = pending(name);
@@ -32,6 +38,7 @@ function described({ topic: name, topic_id, partitions, warnings }) {
   const total = (value) => partitions.reduce((sum, partition) => sum + value(partition), 0);
   const at = (partition) => `${messagesHash(name)}?partition=${partition}`;
   const known = (name, say) => (partition) => (partition.state === "offline" ? "–" : say(partition[name]));
+  const isHeldBack = partitions.some(({ last_stable_offset, end_offset }) => (last_stable_offset ?? end_offset) < end_offset);
   return [
     partitions.some(({ state }) => state === "offline")
       && notice("bad", "Some partitions are offline.", "The sums leave them out."),
@@ -45,6 +52,7 @@ function described({ topic: name, topic_id, partitions, warnings }) {
     table("Partitions", [
       { name: "Partition", kind: "number", of: ({ partition }) => link(at(partition), String(partition)) },
       { name: "First offset", kind: "number", of: known("log_start_offset", count) },
+      ...(isHeldBack ? STABLE_COLUMNS : []),
       { name: "End offset", kind: "number", of: known("end_offset", count) },
       { name: "Size", kind: "number", of: known("bytes", bytes) },
       { name: "Shard", kind: "number", of: ({ shard }) => String(shard) },

@@ -1,5 +1,5 @@
-//! Metrics of each shard: state, connections, journal, memory, cache. A shard that did not respond has only two: the
-//! fact itself, and the length of its queues, which the admin thread can read.
+//! Metrics of each shard: state, connections, journal, memory, cache, transactions. A shard that did not respond has
+//! only two: the fact itself, and the length of its queues, which the admin thread can read.
 
 use std::sync::Arc;
 
@@ -51,6 +51,16 @@ static VALUES: &[(&Metric, Value)] = &[
     (&table::PRODUCERS, |shard| shard.stats.producers.to_string()),
     (&table::PRODUCERS_FORGOTTEN, |shard| shard.stats.producers_forgotten_early.to_string()),
     (&table::RESERVE_BYTES, |shard| shard.stats.reserve_bytes.to_string()),
+    (&table::LAST_STABLE_AGE, |shard| (shard.last_stable_age_ms as f64 / 1e3).to_string()),
+    (&table::TRANSACTIONAL_IDS, |shard| shard.transactions.id_count.to_string()),
+    (&table::TRANSACTIONAL_IDS_EVICTED, |shard| shard.transactions.evicted.to_string()),
+    (&table::TRANSACTIONS_OPEN, |shard| shard.transactions.open_count.to_string()),
+    (&table::TRANSACTIONS_ENDING, |shard| shard.transactions.ending_count.to_string()),
+    (&table::TRANSACTIONS_COMMITTED, |shard| shard.transactions.committed.to_string()),
+    (&table::TRANSACTIONS_ABORTED, |shard| shard.transactions.aborted.to_string()),
+    (&table::TRANSACTIONS_TIMED_OUT, |shard| shard.transactions.timed_out.to_string()),
+    (&table::TRANSACTION_ORPHANS, |shard| shard.transactions.orphans.to_string()),
+    (&table::ABORTED_SCAN, |shard| shard.stats.aborted_scan_bytes.to_string()),
 ];
 
 /// Metrics with one value for each shard and protocol.

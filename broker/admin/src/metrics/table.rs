@@ -97,7 +97,7 @@ metrics! {
     THREAD_CPU = Counter "ouzel_thread_cpu_seconds_total" ["thread"]
         "CPU time of a thread. A shard is one thread, so a rate of 1 means that the shard is saturated. Threads with \
          the same name are summed; kernel workers count only in process_cpu_seconds_total.";
-    STATE_MEMORY = Gauge "ouzel_state_memory_bytes" ["kind"] "Memory of the state that stays: groups with their offsets, members, or topics with their partitions.";
+    STATE_MEMORY = Gauge "ouzel_state_memory_bytes" ["kind"] "Memory of the state that stays: groups with their offsets, members, transactional ids, or topics with their partitions.";
     STATE_MEMORY_LIMIT = Gauge "ouzel_state_memory_limit_bytes" ["kind"] "Limit of that memory. New groups and new members are refused at three quarters of it.";
     STATE_REFUSALS = Counter "ouzel_state_refusals_total" ["kind"] "Requests and assignments that were refused because that memory is used up.";
 
@@ -178,6 +178,27 @@ metrics! {
     GROUP_OFFSET = Gauge "ouzel_consumergroup_current_offset" ["consumergroup", "topic", "partition"] "Offset that the group has committed.";
     GROUP_LAG = Gauge "ouzel_consumergroup_lag" ["consumergroup", "topic", "partition"] "Records between the group's committed offset and the high watermark; missing if this node has no copy of the partition.";
     GROUP_LAG_SUM = Gauge "ouzel_consumergroup_lag_sum" ["consumergroup"] "Sum of the lag over all partitions of the group that are shown.";
+
+    LAST_STABLE_AGE = Gauge "ouzel_last_stable_offset_age_seconds" ["shard"]
+        "Time for which the oldest open transaction in a partition of the shard has held back consumers; 0 without one.";
+    TRANSACTIONAL_IDS = Gauge "ouzel_transactional_ids" ["shard"]
+        "Transactional ids that the shard coordinates.";
+    TRANSACTIONAL_IDS_EVICTED = Counter "ouzel_transactional_ids_evicted_total" ["shard"]
+        "Idle transactional ids that were removed early for lack of memory.";
+    TRANSACTIONS_OPEN = Gauge "ouzel_transactions_open" ["shard"]
+        "Open transactions that the shard coordinates.";
+    TRANSACTIONS_ENDING = Gauge "ouzel_transactions_ending" ["shard"]
+        "Decided transactions whose markers are not all durable yet.";
+    TRANSACTIONS_COMMITTED = Counter "ouzel_transactions_committed_total" ["shard"]
+        "Transactions that were committed.";
+    TRANSACTIONS_ABORTED = Counter "ouzel_transactions_aborted_total" ["shard"]
+        "Transactions that were aborted, for any reason.";
+    TRANSACTIONS_TIMED_OUT = Counter "ouzel_transactions_timed_out_total" ["shard"]
+        "Transactions that the coordinator aborted at their timeout.";
+    TRANSACTION_ORPHANS = Counter "ouzel_transaction_orphans_total" ["shard"]
+        "Open ranges of partitions that were aborted because no transaction claimed them.";
+    ABORTED_SCAN = Counter "ouzel_aborted_scan_bytes_total" ["shard"]
+        "Bytes of the log that were read to find aborted transactions that are not listed in memory any more.";
 
     LEFT_OUT = Gauge "ouzel_series_left_out" ["kind"] "Topics, groups and partitions of groups that have no series of their own because there are too many.";
 }

@@ -2,8 +2,8 @@
 
 use ouzel_broker::handle::{PartitionRef, ReadPart, ReadStart};
 use ouzel_client::{Address, Client, Connection};
-use ouzel_protocol::native::{FetchPartition, FetchRequest};
-use ouzel_protocol::{ErrorCode, Offset, OffsetSpec};
+use ouzel_protocol::native::{FEATURE_TRANSACTIONS, FetchPartition, FetchRequest};
+use ouzel_protocol::{ErrorCode, IsolationLevel, Offset, OffsetSpec};
 
 use crate::limits::ADMIN_READ_BYTES_MAX;
 use crate::remote::{CLIENT_TIMEOUT, Failure, RemoteClient};
@@ -17,10 +17,16 @@ pub(super) async fn read(
     topic: &str,
     at: PartitionRef,
     from: ReadStart,
+    isolation: IsolationLevel,
 ) -> Result<ReadPart, Failure> {
     let PartitionRef { topic_id, partition } = at;
     let found = |spec: OffsetSpec| async move {
-        client.admin().list_offsets(topic, &[(partition, spec)]).await?.pop().ok_or_else(|| refused(ErrorCode::Unknown))
+        let (admin, wanted) = (client.admin(), [(partition, spec)]);
+        let offsets = match (isolation, spec) {
+            (IsolationLevel::ReadCommitted, OffsetSpec::Latest) => admin.stable_offsets(topic, &wanted).await?,
+            _ => admin.list_offsets(topic, &wanted).await?,
+        };
+        offsets.first().copied().ok_or_else(|| refused(ErrorCode::Unknown))
     };
     let from = match from {
         ReadStart::Offset(offset) => offset,
@@ -31,8 +37,11 @@ pub(super) async fn read(
     };
     let max_bytes = ADMIN_READ_BYTES_MAX as u32;
     let partitions = vec![FetchPartition { topic_id, partition, offset: from, max_bytes }];
-    let request = FetchRequest { max_wait_ms: 0, min_bytes: 0, max_bytes, partitions };
     let connection = Connection::connect(Address::parse(address)?, &remote.config()).await?;
+    // An older node has no transactions.
+    let has_transactions = connection.hello().features & FEATURE_TRANSACTIONS != 0;
+    let isolation = if has_transactions { isolation } else { IsolationLevel::ReadUncommitted };
+    let request = FetchRequest { max_wait_ms: 0, min_bytes: 0, max_bytes, partitions, isolation };
     let result = connection
         .fetch(&request, CLIENT_TIMEOUT)
         .await?
@@ -46,7 +55,9 @@ pub(super) async fn read(
         from,
         log_start: result.log_start,
         high_watermark: result.high_watermark,
+        last_stable: result.last_stable,
         records: result.records.to_vec(),
+        aborted: result.aborted,
     })
 }
 

@@ -3,7 +3,7 @@
 
 use axum::http::StatusCode;
 use ouzel_broker::handle::ReadStart;
-use ouzel_protocol::{Offset, OffsetSpec};
+use ouzel_protocol::{IsolationLevel, Offset, OffsetSpec};
 use percent_encoding::percent_decode_str;
 
 use super::super::responses::Refusal;
@@ -18,6 +18,7 @@ pub(super) struct Query {
     pub(super) limit: usize,
     /// The limit for the shown bytes of one record: key, headers and value together.
     pub(super) record_bytes: usize,
+    pub(super) isolation: IsolationLevel,
     pub(super) filter: Filter,
 }
 
@@ -59,12 +60,14 @@ impl Filter {
 }
 
 impl Query {
-    /// Parses `from=earliest`, `from=latest`, `offset=N` or `timestamp=MS`, `limit=N`, `record_bytes=N` and a filter.
+    /// Parses `from=earliest`, `from=latest`, `offset=N` or `timestamp=MS`, `limit=N`, `record_bytes=N`,
+    /// `isolation=LEVEL` and a filter.
     pub(super) fn parse(text: &str) -> Result<Self, Refusal> {
         let mut from = None;
         let mut limit = ADMIN_RECORD_COUNT_DEFAULT;
         let mut record_bytes = ADMIN_RECORD_BYTES_DEFAULT;
         let mut latest = false;
+        let mut isolation = IsolationLevel::ReadCommitted;
         let mut filter = Filter::default();
         for pair in text.split('&').filter(|pair| !pair.is_empty()) {
             let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -90,11 +93,16 @@ impl Query {
                     record_bytes = size(key, value, ADMIN_RECORD_BYTES_MAX)?;
                     continue;
                 }
+                ("isolation", value) => {
+                    let why = "expected read_committed or read_uncommitted";
+                    isolation = value.parse().map_err(|_| illegal(format!("{key}={value} is invalid"), why))?;
+                    continue;
+                }
                 _ => {
                     return Err(illegal(
                         format!("{key}={value} is invalid"),
                         "valid parameters are from=earliest, from=latest, offset, timestamp, end, since, until, \
-                         search, limit and record_bytes",
+                         search, isolation, limit and record_bytes",
                     ));
                 }
             };
@@ -104,7 +112,7 @@ impl Query {
         }
         let from =
             if latest { ReadStart::Last(limit as u64) } else { from.unwrap_or(ReadStart::At(OffsetSpec::Earliest)) };
-        Ok(Self { from, limit, record_bytes, filter })
+        Ok(Self { from, limit, record_bytes, isolation, filter })
     }
 }
 
@@ -127,9 +135,17 @@ mod tests {
 
     #[test]
     fn unknown_parameters_and_illegal_values_are_refused() {
-        for text in
-            ["form=latest", "from=", "offset=-1", "limit=0", "limit=501", "offset=1&from=latest", "limit", "a&b"]
-        {
+        for text in [
+            "form=latest",
+            "from=",
+            "offset=-1",
+            "limit=0",
+            "limit=501",
+            "offset=1&from=latest",
+            "limit",
+            "a&b",
+            "isolation=all",
+        ] {
             assert!(Query::parse(text).is_err(), "{text}");
         }
         for text in ["", "&", "from=latest&limit=500", "timestamp=1764000000000", "offset=9223372036854775807"] {

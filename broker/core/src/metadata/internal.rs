@@ -11,12 +11,14 @@ use crate::topic_config::ACCEPT_LOSS;
 
 /// The topic that stores groups, with Kafka's name.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
-/// Number of partitions of [`OFFSETS_TOPIC`], as in Kafka (`offsets.topic.num.partitions`). It never changes, because a
-/// group's partition follows from it.
-pub const OFFSETS_PARTITION_COUNT: u32 = 50;
+/// The topic that stores transactional ids, with Kafka's name.
+pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+/// Number of partitions of each of these topics, as in Kafka. It never changes, because the partition of a group or of
+/// a transactional id follows from it.
+pub const INTERNAL_PARTITION_COUNT: u32 = 50;
 
 /// Names of internal topics, here and in Kafka.
-const INTERNAL: [&str; 3] = [OFFSETS_TOPIC, "__transaction_state", "__share_group_state"];
+const INTERNAL: [&str; 3] = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, "__share_group_state"];
 
 /// Returns whether a topic with this name is internal.
 pub fn is_internal(name: &str) -> bool {
@@ -31,34 +33,37 @@ impl Topic {
 }
 
 impl Command {
-    /// Returns the command that creates [`OFFSETS_TOPIC`].
-    pub fn create_offsets_topic(topic_id: TopicId) -> Self {
+    /// Returns the command that creates [`OFFSETS_TOPIC`] or [`TRANSACTIONS_TOPIC`].
+    pub fn create_internal_topic(name: &str, topic_id: TopicId) -> Self {
         Self::CreateTopic {
-            name: OFFSETS_TOPIC.to_owned(),
+            name: name.to_owned(),
             topic_id,
-            partitions: OFFSETS_PARTITION_COUNT,
+            partitions: INTERNAL_PARTITION_COUNT,
             replication_factor: 0,
-            configs: offsets_configs(),
+            configs: internal_configs(name),
         }
     }
 }
 
-/// Returns the settings of [`OFFSETS_TOPIC`]. The largest batches are allowed, because the record of a group has the
-/// metadata of all its members. Segments are small, because compaction reaches only those that have ended; their size
-/// is Kafka's.
-fn offsets_configs() -> Vec<(String, String)> {
+/// Returns the settings of an internal topic. The largest batches are allowed, because the record of a group has the
+/// metadata of all its members. Segments are small, because compaction reaches only those that have ended. For groups,
+/// their size is Kafka's. Transactions write far more records for each key.
+fn internal_configs(name: &str) -> Vec<(String, String)> {
+    let segment_mib = if name == TRANSACTIONS_TOPIC { 2 } else { 100 };
     let configs = [
         ("cleanup.policy", "compact".to_owned()),
         ("max.message.bytes", MESSAGE_BYTES_MAX_MAX.to_string()),
-        ("segment.bytes", (100 * 1024 * 1024).to_string()),
+        ("segment.bytes", (segment_mib * 1024 * 1024).to_string()),
     ];
     configs.map(|(key, value)| (key.to_owned(), value)).to_vec()
 }
 
-/// Refuses to create an internal topic, except for [`OFFSETS_TOPIC`] with the broker's own partitions and settings.
+/// Refuses to create an internal topic, except for those that exist here, with the broker's own partitions and
+/// settings.
 pub(super) fn check_create(name: &str, partitions: u32, configs: &[(String, String)]) -> Result<(), MetadataError> {
-    let is_as_made_here =
-        name == OFFSETS_TOPIC && partitions == OFFSETS_PARTITION_COUNT && configs == offsets_configs().as_slice();
+    let is_as_made_here = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&name)
+        && partitions == INTERNAL_PARTITION_COUNT
+        && configs == internal_configs(name).as_slice();
     if is_internal(name) && !is_as_made_here { Err(refusal(name)) } else { Ok(()) }
 }
 

@@ -83,7 +83,7 @@ impl MetadataImage {
 
     /// Returns whether a setting can be changed at run time. A single node reads most of them from its configuration.
     pub fn is_changeable(&self, key: ClusterKey) -> bool {
-        self.shares_settings() || key == ClusterKey::Partitions
+        self.shares_settings() || matches!(key, ClusterKey::Partitions | ClusterKey::TransactionTimeoutMsMax)
     }
 
     /// Returns whether the configuration of `node` would become that of the cluster. The first one stays, unless its

@@ -2,8 +2,9 @@
 //! group. Lives on the shard that owns the partition.
 
 use ouzel_broker_core::coordination::{Now, Waiter, WallMs};
-use ouzel_protocol::PartitionIndex;
+use ouzel_protocol::{PartitionIndex, ProducerId};
 
+use super::pending::PendingOffsets;
 use super::{GroupCoordinator, GroupKind, check_group_id, find_or_create};
 use crate::effects::{Effects, PartitionOutcome, Response, TopicOutcomes};
 use crate::error::GroupError;
@@ -23,9 +24,22 @@ impl GroupCoordinator {
         group_id: &str,
         request: OffsetCommitRequest<'_>,
     ) -> Effects {
+        self.commit_as(None, now, waiter, group_id, request)
+    }
+
+    /// Commits offsets as [`Self::commit_offsets`] does. With a `producer`, they stay pending until
+    /// [`Self::end_transaction`], and the caller writes the records as a batch of that producer's transaction.
+    pub fn commit_as(
+        &mut self,
+        producer: Option<ProducerId>,
+        now: Now,
+        waiter: Waiter,
+        group_id: &str,
+        request: OffsetCommitRequest<'_>,
+    ) -> Effects {
         let mut effects = Effects::new();
         let claimant = if self.groups.contains_key(group_id) { Claimant::Resident } else { Claimant::Newcomer };
-        if let Err(error) = self.check_commit(now, group_id, &request) {
+        if let Err(error) = self.check_commit(now, group_id, &request, producer.is_some()) {
             effects.respond(waiter, Response::OffsetCommit(Err(error)));
             self.settle(group_id);
             return effects;
@@ -45,14 +59,21 @@ impl GroupCoordinator {
                     expires_at,
                     topic_id: topic.topic_id,
                 });
-                let outcome = match commit {
-                    Some(commit) => self.commit_one(&key, claimant, &name, requested.partition, commit, &mut effects),
-                    None => {
-                        self.uncommit_one(&key, &name, requested.partition, &mut effects);
+                let partition = requested.partition;
+                let outcome = check_metadata(commit.as_ref()).and_then(|()| match (producer, commit) {
+                    (Some(producer), commit) => {
+                        self.room.grow_group(claimant, PendingOffsets::growth(&key, &name, commit.as_ref()))?;
+                        self.pending.add(producer, &key, (name.clone(), partition), commit.clone());
+                        effects.record(GroupRecord::of_offset(key.clone(), name.clone(), partition, commit));
                         Ok(())
                     }
-                };
-                partitions.push(PartitionOutcome { partition: requested.partition, outcome });
+                    (None, Some(commit)) => self.commit_one(&key, claimant, &name, partition, commit, &mut effects),
+                    (None, None) => {
+                        self.uncommit_one(&key, &name, partition, &mut effects);
+                        Ok(())
+                    }
+                });
+                partitions.push(PartitionOutcome { partition, outcome });
             }
             results.push(TopicOutcomes { topic: name, partitions });
         }
@@ -61,14 +82,26 @@ impl GroupCoordinator {
         effects
     }
 
-    fn check_commit(&mut self, now: Now, group_id: &str, request: &OffsetCommitRequest<'_>) -> Result<(), GroupError> {
+    fn check_commit(
+        &mut self,
+        now: Now,
+        group_id: &str,
+        request: &OffsetCommitRequest<'_>,
+        is_transactional: bool,
+    ) -> Result<(), GroupError> {
         let caller = request.caller;
         check_group_id(group_id, 0)?;
         if caller.generation.0 >= 0 && !self.groups.contains_key(group_id) {
             return Err(GroupError::UnknownGroup);
         }
+        // Producers from before KIP-447 name no member. Others may commit between a join and its sync.
+        let is_nameless = caller.generation.0 < 0 && caller.member_id.is_empty() && caller.instance_id.is_none();
         match &mut find_or_create(&mut self.groups, &self.room, group_id, now)?.kind {
-            GroupKind::Classic(group) => group.check_commit(caller, now),
+            _ if is_transactional && is_nameless => Ok(()),
+            GroupKind::Classic(group) => match group.check_commit(caller, now) {
+                Err(GroupError::RebalanceInProgress) if is_transactional => Ok(()),
+                checked => checked,
+            },
             GroupKind::Consumer(group) => group.check_commit(caller.member_id, caller.generation, &request.topics),
         }
     }
@@ -82,17 +115,13 @@ impl GroupCoordinator {
         commit: CommittedOffset,
         effects: &mut Effects,
     ) -> Result<(), GroupError> {
-        let got = commit.metadata.len();
-        let max = OFFSET_METADATA_BYTES_MAX;
-        if got > max {
-            return Err(GroupError::OffsetMetadataTooLarge { got, max });
-        }
         let offsets = &self.groups[group_id].offsets;
         // A commit that replaces an earlier one always has room: a consumer that reads on must be able to commit.
         if self.offset_count >= OFFSET_COUNT_MAX && !offsets.has(topic, partition) {
             return Err(GroupError::LimitReached { what: "committed offsets", limit: OFFSET_COUNT_MAX });
         }
         self.room.grow_group(claimant, offsets.growth(topic, partition, &commit))?;
+        self.pending.supersede(group_id, topic, partition);
         let topic = self.share_name(topic);
         let offsets = &mut self.groups.get_mut(group_id).expect("it was found").offsets;
         self.offset_count += usize::from(offsets.set(&topic, partition, commit.clone()));
@@ -109,11 +138,10 @@ impl GroupCoordinator {
         effects: &mut Effects,
     ) {
         let offsets = &mut self.groups.get_mut(group_id).expect("it was found").offsets;
-        if offsets.remove(topic.as_str(), partition) {
-            self.offset_count -= 1;
-            let group_id = group_id.clone();
-            let topic = topic.clone();
-            effects.record(GroupRecord::OffsetTombstone { group_id, topic, partition });
+        let was_committed = offsets.remove(topic.as_str(), partition);
+        self.offset_count -= usize::from(was_committed);
+        if self.pending.remove(group_id, topic, partition) || was_committed {
+            effects.record(GroupRecord::of_offset(group_id.clone(), topic.clone(), partition, None));
         }
     }
 
@@ -162,6 +190,9 @@ impl GroupCoordinator {
             Some((_, group)) if !group.has_no_member() => Err(GroupError::NonEmptyGroup),
             Some((key, _)) => {
                 let key = key.clone();
+                for (topic, partition) in self.pending.partitions(&key) {
+                    self.uncommit_one(&key, &topic, partition, &mut effects);
+                }
                 self.remove_group(&key, &mut effects);
                 Ok(())
             }
@@ -182,6 +213,12 @@ impl GroupCoordinator {
             group.write_tombstones(group_id, effects);
         }
     }
+}
+
+fn check_metadata(commit: Option<&CommittedOffset>) -> Result<(), GroupError> {
+    let got = commit.map_or(0, |commit| commit.metadata.len());
+    let max = OFFSET_METADATA_BYTES_MAX;
+    if got > max { Err(GroupError::OffsetMetadataTooLarge { got, max }) } else { Ok(()) }
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use crate::room::{Footprint, Room};
 impl GroupCoordinator {
     /// Returns the memory that the groups take. Loaded groups count from [`GroupCoordinator::start`] on.
     pub fn footprint(&self) -> Footprint {
-        self.footprint + Footprint { group_bytes: self.name_bytes, member_bytes: 0 }
+        self.footprint + Footprint { group_bytes: self.name_bytes + self.pending.bytes(), member_bytes: 0 }
     }
 
     /// Sets the memory that the next events may add. Without a call, there is no limit.

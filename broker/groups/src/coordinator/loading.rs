@@ -2,13 +2,14 @@
 //! that owns the partition.
 
 use ouzel_broker_core::coordination::Now;
+use ouzel_protocol::PartitionIndex;
 
 use super::{Group, GroupCoordinator, GroupKind};
 use crate::classic::{ClassicGroup, Context};
 use crate::effects::Effects;
 use crate::error::StoredGroupError;
-use crate::ids::GroupId;
-use crate::record::GroupRecord;
+use crate::ids::{GroupId, TopicName};
+use crate::record::{CommittedOffset, GroupRecord};
 
 impl GroupCoordinator {
     /// Applies a record of the log, in the order of the log, before [`GroupCoordinator::start`]. The last record of a
@@ -17,17 +18,12 @@ impl GroupCoordinator {
     pub fn apply(&mut self, record: GroupRecord) -> Result<(), StoredGroupError> {
         match record {
             GroupRecord::OffsetCommit { group_id, topic, partition, commit } => {
-                let topic = self.share_name(&topic);
-                let is_new = self.loaded(&group_id).offsets.set(&topic, partition, commit);
-                self.offset_count += usize::from(is_new);
+                self.pending.supersede(&group_id, &topic, partition);
+                self.set_offset(&group_id, &topic, partition, Some(commit));
             }
             GroupRecord::OffsetTombstone { group_id, topic, partition } => {
-                if let Some(group) = self.groups.get_mut(&group_id)
-                    && group.offsets.remove(topic.as_str(), partition)
-                {
-                    self.offset_count -= 1;
-                    self.settle(group_id.as_str());
-                }
+                self.pending.remove(&group_id, &topic, partition);
+                self.set_offset(&group_id, &topic, partition, None);
             }
             GroupRecord::ClassicGroup { group_id, state } => {
                 let kind = GroupKind::Classic(Box::new(ClassicGroup::from_record(group_id.clone(), &state)?));
@@ -44,6 +40,24 @@ impl GroupCoordinator {
             GroupRecord::Consumer { group_id, record } => self.apply_consumer(&group_id, record),
         }
         Ok(())
+    }
+
+    /// Sets or removes a committed offset that the log has.
+    pub(super) fn set_offset(
+        &mut self,
+        group_id: &GroupId,
+        topic: &TopicName,
+        partition: PartitionIndex,
+        commit: Option<CommittedOffset>,
+    ) {
+        if let Some(commit) = commit {
+            let topic = self.share_name(topic);
+            let is_new = self.loaded(group_id).offsets.set(&topic, partition, commit);
+            self.offset_count += usize::from(is_new);
+        } else if self.groups.get_mut(group_id).is_some_and(|group| group.offsets.remove(topic.as_str(), partition)) {
+            self.offset_count -= 1;
+            self.settle(group_id.as_str());
+        }
     }
 
     pub(super) fn loaded(&mut self, group_id: &GroupId) -> &mut Group {

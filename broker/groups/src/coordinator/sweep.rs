@@ -109,6 +109,10 @@ impl GroupCoordinator {
         slice: Slice<'_>,
         effects: &mut Effects,
     ) -> SweepStep {
+        // A tombstone would replace a pending offset. A later search finds the offsets of this group.
+        if self.pending.has_group(group_id) && matches!(target, SweepTarget::Expired) {
+            return SweepStep { gone_count: 0, looked: 0, until: None, is_done: true };
+        }
         let group = self.groups.get_mut(group_id).expect("it was found");
         let removed = match target {
             SweepTarget::Topic { topic, topic_id } => group.offsets.remove_topic(topic, *topic_id, slice.gone_max),
@@ -130,6 +134,7 @@ impl GroupCoordinator {
         let gone_count = gone.len();
         self.offset_count -= gone_count;
         for (topic, partition) in gone {
+            self.pending.remove(group_id, &topic, partition);
             effects.record(GroupRecord::OffsetTombstone { group_id: group_id.clone(), topic, partition });
         }
         if is_over {

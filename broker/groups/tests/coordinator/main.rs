@@ -15,3 +15,4 @@ mod group_migration;
 mod group_schedules;
 mod group_snapshots;
 mod static_members;
+mod transactional_offsets;

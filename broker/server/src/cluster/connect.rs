@@ -26,6 +26,7 @@ use crate::peers::link::{Link, response};
 use crate::peers::proof;
 use crate::peers::session::Session;
 use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
+use crate::shard::owner_calls;
 use crate::shard::state::ShardState;
 
 /// Longest time from a connect to the end of both hellos.
@@ -311,6 +312,7 @@ fn handle(member: &Rc<Member>, peer: Peer, session: &Rc<Session>, message: Messa
                     Call::Copy => copy::source::handle(&member, peer.0, body.bytes()).await.unwrap_or_else(malformed),
                     Call::List => member.changes.handle(&member.state, peer.0, body.bytes()).unwrap_or_else(malformed),
                     Call::Report => health::node::handle(&member.state, body.bytes()).await.unwrap_or_else(malformed),
+                    Call::Owner => owner_calls::handle(&member.state, body.bytes()).await.unwrap_or_else(malformed),
                     Call::Security => health::security::handle(&member.state),
                     Call::LogStarts => log_starts::handle(&member.state.store, body.bytes()).unwrap_or_else(malformed),
                     Call::Relay => relay::handle(&member, body.bytes()).await.unwrap_or_else(malformed),

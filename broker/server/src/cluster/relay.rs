@@ -1,7 +1,5 @@
 //! Reaches a node through a third one while the link to it is down. Gossip, the messages of the metadata and calls take
 //! such a detour; records do not. A detour has one third node. Lives on shard 0.
-//!
-//! A relayed call has the id of its receiver (`u32`), the kind of the call, and then the body.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -92,14 +90,7 @@ pub(super) fn pass(member: &Member, sender: NodeId, relay: Relay) -> Option<(Nod
 
 /// Calls shard 0 of a node, through a third node if necessary. Cancel-safe.
 pub(super) async fn call(member: &Member, node: NodeId, call: Call, body: Vec<u8>) -> PeerResponse {
-    let link = member.link((node, ShardIndex(0)));
-    let via = link.detour.borrow().as_ref().and_then(|detour| detour.via.upgrade());
-    let Some(via) = via.filter(|_| !link.is_up()) else { return link.call(call, body).await };
-    let mut request = Vec::new();
-    node.write(&mut request);
-    call.write(&mut request);
-    request.extend(body);
-    via.call(Call::Relay, request).await
+    member.link((node, ShardIndex(0))).call_by_any_way(call, body).await
 }
 
 /// Handles a call for another node.

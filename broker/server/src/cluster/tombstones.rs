@@ -1,5 +1,6 @@
-//! Finds the offset below which a replica may remove tombstones: the lowest one up to which all replicas have compacted
-//! (rule G21). No disk has an older value of such a key, so no copy can bring one back, from any source.
+//! Finds the offset below which a replica may remove tombstones and markers: the lowest one up to which all replicas
+//! have compacted (rule G21). No disk has an older value of such a key, or a batch that needs such a marker. So no copy
+//! can bring one back, from any source.
 //!
 //! The replicas are asked twice. A node that gets a new disk after its first response may copy an old value from a
 //! replica that has not responded yet. Its second response then comes from the new disk.
@@ -67,7 +68,7 @@ impl TombstoneWaits {
             ends.insert(partition, wait.map_or(Offset::ZERO, |wait| wait.end));
             if let Some(wait) = wait.filter(|wait| !wait.is_due(now)) {
                 self.0.insert(partition, wait);
-            } else if own.has_tombstones {
+            } else if own.has_tombstones || own.has_markers {
                 let awaited = if own.is_expired { own.compacted_to } else { Offset::ZERO };
                 questions.entry(set).or_default().push(CompactedPartition { partition, awaited });
             }

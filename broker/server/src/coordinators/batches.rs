@@ -3,10 +3,21 @@
 use ouzel_broker_core::coordination::WallMs;
 use ouzel_protocol::kafka::EncodeError;
 use ouzel_protocol::records::{BatchBuilder, Dialect};
-use ouzel_protocol::{BatchError, Codec};
+use ouzel_protocol::{BatchError, Codec, LeaderEpoch, Marker, ProducerIdentity};
 
 use super::machine::StateMachine;
 use crate::limits;
+
+/// The place of an event's records in the transactions of a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Framing {
+    /// The records are no part of a transaction.
+    Plain,
+    /// The records are part of a producer's open transaction.
+    Transaction(ProducerIdentity),
+    /// The event has no records. It is a marker, from a coordinator with this leader epoch.
+    Marker(Marker, LeaderEpoch),
+}
 
 /// The reason why records cannot be written.
 #[derive(Debug, thiserror::Error)]
@@ -20,22 +31,30 @@ pub(super) enum RecordError {
 }
 
 /// Encodes records as batches, in the same order, one at a time. A batch accepts no further record once it has
-/// `bytes_max`. Records repeat their ids, so all batches together can be far larger than the state.
+/// `bytes_max`. Records repeat their ids, so all batches together can be far larger than the state. With a `producer`,
+/// the batches are part of its transaction.
 pub(super) fn encode<'a, M: StateMachine>(
     records: impl Iterator<Item = &'a M::Record>,
-    now: WallMs,
+    (now, producer): (WallMs, Option<ProducerIdentity>),
     bytes_max: usize,
 ) -> impl Iterator<Item = Result<Vec<u8>, RecordError>> {
     let mut records = records.peekable();
-    std::iter::from_fn(move || records.peek().is_some().then(|| next_batch::<M>(&mut records, now, bytes_max)))
+    std::iter::from_fn(move || {
+        records.peek().is_some().then(|| next_batch::<M>(&mut records, (now, producer), bytes_max))
+    })
 }
 
 fn next_batch<'a, M: StateMachine>(
     records: impl Iterator<Item = &'a M::Record>,
-    now: WallMs,
+    (now, producer): (WallMs, Option<ProducerIdentity>),
     bytes_max: usize,
 ) -> Result<Vec<u8>, RecordError> {
     let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
+    if let Some((id, epoch)) = producer.map(ProducerIdentity::to_wire) {
+        // The producer does not send this batch, so it has no sequence.
+        builder.set_producer(id, epoch, -1);
+        builder.set_transactional();
+    }
     let mut key = Vec::new();
     let mut value = Vec::new();
     for record in records.take(limits::COORDINATOR_BATCH_RECORD_COUNT_MAX) {

@@ -13,22 +13,21 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use ouzel_broker_core::coordination::{Effects, MonotonicMs, Now, Waiter};
 use ouzel_broker_core::{MetadataImage, Topic};
-use ouzel_protocol::batch::check_batch;
-use ouzel_protocol::{ErrorCode, LeaderEpoch};
+use ouzel_protocol::LeaderEpoch;
+use ouzel_protocol::mutation::Mutation;
 use ouzel_runtime::sync::{Event, oneshot};
 use ouzel_runtime::{Instant, timeout_at};
 
+use super::batches::Framing;
 use super::error::CoordinatorError;
 use super::load::{self, LoadedState};
 use super::machine::{EffectsOf, StateMachine};
 use super::snapshot::{self, StoredSizes};
-use super::{Coordinators, batches, clock};
+use super::{Coordinators, clock, writer};
 use crate::limits;
-use crate::partition_requests::{AppendRequest, NO_STAMP, PartitionRef};
-use crate::partitions::owner;
+use crate::partition_requests::PartitionRef;
 use crate::shard::hold::Hold;
 use crate::shard::metadata_changes::catch_up;
 use crate::shard::state::ShardState;
@@ -64,8 +63,15 @@ struct LoadedCoordinator<M: StateMachine> {
 /// Effects to make durable, and a reader to notify afterwards.
 struct PendingEffects<M: StateMachine> {
     effects: EffectsOf<M>,
+    framing: Framing,
     /// A caller of [`CoordinatorRef::read`] that waits until the state that it saw is durable.
     reader: Option<oneshot::Sender<()>>,
+}
+
+impl<M: StateMachine> PendingEffects<M> {
+    fn plain(effects: EffectsOf<M>) -> Self {
+        Self { effects, framing: Framing::Plain, reader: None }
+    }
 }
 
 /// A coordinator and the others of its shard, as requests use them.
@@ -91,6 +97,11 @@ impl<M: StateMachine> CoordinatorRef<M> {
 
     pub(crate) fn partition(&self) -> PartitionRef {
         self.coordinator.at
+    }
+
+    /// Returns the leader epoch in which the log was read.
+    pub(crate) fn epoch(&self) -> LeaderEpoch {
+        self.coordinator.epoch
     }
 
     /// Returns how many bytes a start would read for this coordinator.
@@ -176,7 +187,7 @@ impl<M: StateMachine> CoordinatorRef<M> {
                 let now = clock::now(self.state());
                 let _ = self.with(|serving| {
                     let effects = serving.machine.start(now);
-                    serving.take(effects, None);
+                    serving.take(PendingEffects::plain(effects));
                 });
                 self.stored().snapshot_bytes.set(snapshot_bytes);
                 self.stored().snapshot_offset.set(snapshot_offset.0);
@@ -251,13 +262,16 @@ impl<M: StateMachine> CoordinatorRef<M> {
         &self,
         event: impl FnOnce(&mut M, Now, Waiter) -> EffectsOf<M>,
     ) -> Result<M::Response, CoordinatorError> {
-        if self.state().stopping.is_set() {
-            return Err(CoordinatorError::Failed);
-        }
-        if self.refuses_appends() {
-            self.turn_away();
-            return Err(CoordinatorError::Failed);
-        }
+        self.ask_in(Framing::Plain, event).await
+    }
+
+    /// Does the same as [`Self::ask`], for an event whose records may be part of a transaction.
+    pub(crate) async fn ask_in(
+        &self,
+        framing: Framing,
+        event: impl FnOnce(&mut M, Now, Waiter) -> EffectsOf<M>,
+    ) -> Result<M::Response, CoordinatorError> {
+        self.check_appends()?;
         let now = clock::now(self.state());
         let response = self.with(|serving| {
             let (sender, receiver) = oneshot::channel();
@@ -265,10 +279,48 @@ impl<M: StateMachine> CoordinatorRef<M> {
             serving.next_waiter += 1;
             serving.waiting.insert(waiter, sender);
             let effects = event(&mut serving.machine, now, waiter);
-            serving.take(effects, None);
+            serving.take(PendingEffects { effects, framing, reader: None });
             receiver
         })?;
         response.await.map_err(|_| CoordinatorError::Failed)
+    }
+
+    /// Handles an event and returns its result at once, before its records are durable. [`Self::read`] waits for them.
+    pub(crate) fn submit<R>(
+        &self,
+        event: impl FnOnce(&mut M, Now) -> (R, EffectsOf<M>),
+    ) -> Result<R, CoordinatorError> {
+        self.check_appends()?;
+        let now = clock::now(self.state());
+        self.with(|serving| {
+            let (result, effects) = event(&mut serving.machine, now);
+            serving.take(PendingEffects::plain(effects));
+            result
+        })
+    }
+
+    /// Changes the state as a marker does, and waits until that marker is durable.
+    pub(crate) async fn mark(&self, framing: Framing, change: impl FnOnce(&mut M)) -> Result<(), CoordinatorError> {
+        self.check_appends()?;
+        let (sender, durable) = oneshot::channel();
+        self.with(|serving| {
+            change(&mut serving.machine);
+            serving.take(PendingEffects { effects: Effects::new(), framing, reader: Some(sender) });
+        })?;
+        durable.await.map_err(|_| CoordinatorError::Failed)
+    }
+
+    /// Returns whether every change of the state is durable.
+    pub(crate) fn is_settled(&self) -> bool {
+        matches!(&*self.coordinator.phase.borrow(), Phase::Serving(serving) if !serving.is_writing)
+    }
+
+    fn check_appends(&self) -> Result<(), CoordinatorError> {
+        let is_refused = self.refuses_appends();
+        if is_refused {
+            self.turn_away();
+        }
+        if is_refused || self.state().stopping.is_set() { Err(CoordinatorError::Failed) } else { Ok(()) }
     }
 
     /// Returns whether the log accepts no appends, because this disk or too many disks of its replica set are full.
@@ -307,7 +359,7 @@ impl<M: StateMachine> CoordinatorRef<M> {
     /// Waits until a majority confirms that no successor has newer commits (rule G22).
     pub(crate) async fn confirm(&self, hold: Hold) -> Result<(), CoordinatorError> {
         let confirmed = hold.confirmed(self.state(), self.coordinator.at).await;
-        confirmed.map(drop).map_err(|_| CoordinatorError::NotHere)
+        confirmed.ok().filter(|now| now.leader_epoch == self.epoch()).map(drop).ok_or(CoordinatorError::NotHere)
     }
 
     /// Reads the state, and waits until every change in it is durable.
@@ -318,7 +370,7 @@ impl<M: StateMachine> CoordinatorRef<M> {
                 return (response, None);
             }
             let (sender, receiver) = oneshot::channel();
-            serving.take(Effects::new(), Some(sender));
+            serving.take(PendingEffects { reader: Some(sender), ..PendingEffects::plain(Effects::new()) });
             (response, Some(receiver))
         })?;
         if let Some(settled) = settled {
@@ -347,7 +399,7 @@ impl<M: StateMachine> CoordinatorRef<M> {
         let next = self.with(|serving| {
             if serving.machine.next_deadline() <= now.monotonic {
                 let effects = serving.machine.tick(now);
-                serving.take(effects, None);
+                serving.take(PendingEffects::plain(effects));
             }
             serving.machine.next_deadline()
         });
@@ -366,7 +418,7 @@ impl<M: StateMachine> CoordinatorRef<M> {
     /// Appends the queued effects until the queue is empty.
     async fn write(&self) {
         loop {
-            let batch = {
+            let mut batch = {
                 let mut phase = self.coordinator.phase.borrow_mut();
                 let Phase::Serving(serving) = &mut *phase else { return };
                 let batch = serving.next_batch();
@@ -376,46 +428,43 @@ impl<M: StateMachine> CoordinatorRef<M> {
             if batch.is_empty() {
                 return;
             }
-            if let Err(error) = self.append(&batch).await {
+            if Mutation::MarkerBeforeDecision.is_active() {
+                let early = batch
+                    .iter_mut()
+                    .flat_map(|one| one.effects.responses.extract_if(.., |(to, _)| *to == Waiter::SHARD));
+                early.for_each(|(_, response)| (self.host.act)(self, response));
+            }
+            let events: Vec<_> = batch.iter().map(|one| (one.framing, one.effects.records.as_slice())).collect();
+            let at = (self.partition(), self.epoch());
+            let written = writer::append::<M>(self.state(), at, &events, self.host.batch_bytes_max).await;
+            if let Err(error) = written.map(|bytes| snapshot::grown(self, bytes)) {
                 let shard = self.state().index.0;
                 let partition = self.coordinator.at.partition.0;
                 tracing::warn!(shard, partition, ?error, "records could not be stored: reloading the {}", M::SUBJECT);
                 self.coordinator.give_up();
                 return;
             }
-            self.coordinator.respond(batch);
+            self.respond(batch);
         }
     }
 
-    /// Makes the records of a batch durable.
-    async fn append(&self, batch: &[PendingEffects<M>]) -> Result<(), ErrorCode> {
-        let all = batch.iter().flat_map(|pending| &pending.effects.records);
-        for bytes in batches::encode::<M>(all, clock::now(self.state()).wall, self.host.batch_bytes_max) {
-            self.append_one(bytes.map_err(|_| ErrorCode::MessageTooLarge)?).await?;
+    /// Sends the responses of effects that are durable.
+    fn respond(&self, batch: Vec<PendingEffects<M>>) {
+        for PendingEffects { effects, reader, .. } in batch {
+            for (waiter, response) in effects.responses {
+                let sender = match &mut *self.coordinator.phase.borrow_mut() {
+                    Phase::Serving(serving) => serving.waiting.remove(&waiter),
+                    _ => continue,
+                };
+                match sender {
+                    // The request may have been dropped meanwhile.
+                    Some(sender) => drop(sender.send(response)),
+                    None if waiter == Waiter::SHARD => (self.host.act)(self, response),
+                    None => {}
+                }
+            }
+            let _ = reader.map(|reader| reader.send(()));
         }
-        Ok(())
-    }
-
-    async fn append_one(&self, bytes: Vec<u8>) -> Result<(), ErrorCode> {
-        let state = self.state();
-        if !self.coordinator.is_current(state) {
-            return Err(ErrorCode::NotLeader);
-        }
-        let batch_bytes = bytes.len();
-        let request = AppendRequest {
-            at: self.coordinator.at,
-            header: check_batch(&bytes).expect("what was built is a batch"),
-            batch: Bytes::from(bytes),
-            copies_min: 1,
-            log_append_ms: NO_STAMP,
-        };
-        let mut batches = owner::append(state, std::iter::once(request).collect()).await;
-        owner::produced(state, &mut batches).await;
-        match batches.iter().map(|batch| batch.outcome.error).find(|error| !error.is_none()) {
-            Some(error) => return Err(error),
-            None => snapshot::grown(self, batch_bytes as u64),
-        }
-        Ok(())
     }
 }
 
@@ -439,32 +488,22 @@ impl<M: StateMachine> Coordinator<M> {
         drop(phase);
         self.loaded.set();
     }
-
-    fn respond(&self, batch: Vec<PendingEffects<M>>) {
-        for PendingEffects { effects, reader } in batch {
-            for (waiter, response) in effects.responses {
-                let sender = match &mut *self.phase.borrow_mut() {
-                    Phase::Serving(serving) => serving.waiting.remove(&waiter),
-                    _ => None,
-                };
-                // The request may have been dropped meanwhile.
-                let _ = sender.map(|sender| sender.send(response));
-            }
-            let _ = reader.map(|reader| reader.send(()));
-        }
-    }
 }
 
 impl<M: StateMachine> LoadedCoordinator<M> {
     /// Queues effects. If there is nothing to write or to wait for, sends the responses at once.
-    fn take(&mut self, effects: EffectsOf<M>, reader: Option<oneshot::Sender<()>>) {
-        if effects.records.is_empty() && !self.is_writing && self.queue.is_empty() {
+    fn take(&mut self, pending: PendingEffects<M>) {
+        let PendingEffects { effects, framing, reader } = pending;
+        let is_work = !effects.records.is_empty()
+            || matches!(framing, Framing::Marker(..))
+            || effects.responses.iter().any(|(waiter, _)| *waiter == Waiter::SHARD);
+        if !is_work && !self.is_writing && self.queue.is_empty() {
             for (waiter, response) in effects.responses {
                 let _ = self.waiting.remove(&waiter).map(|sender| sender.send(response));
             }
             let _ = reader.map(|reader| reader.send(()));
         } else if !effects.is_empty() || reader.is_some() {
-            self.queue.push_back(PendingEffects { effects, reader });
+            self.queue.push_back(PendingEffects { effects, framing, reader });
         }
     }
 

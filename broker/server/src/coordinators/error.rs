@@ -1,5 +1,7 @@
 //! The reasons why a coordinator does not handle a request. Plain values, any core.
 
+use ouzel_protocol::ErrorCode;
+
 /// Reason why a coordinator is not available. All of these states pass.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CoordinatorError {
@@ -9,6 +11,16 @@ pub enum CoordinatorError {
     Loading,
     /// The log of the coordinator cannot be read or written now.
     Failed,
+}
+
+impl From<CoordinatorError> for ErrorCode {
+    fn from(error: CoordinatorError) -> Self {
+        match error {
+            CoordinatorError::NotHere => Self::NotCoordinator,
+            CoordinatorError::Loading => Self::CoordinatorLoadInProgress,
+            CoordinatorError::Failed => Self::CoordinatorNotAvailable,
+        }
+    }
 }
 
 impl CoordinatorError {

@@ -1,10 +1,12 @@
 //! Loading of a coordinator from the log of its partition, and from its snapshot if there is one. Owns the reading; the
 //! state machine decides the effect of a record. Lives on the shard that owns the partition.
 
+use std::collections::BTreeSet;
+
 use ouzel_broker_core::Partition;
 use ouzel_protocol::batch::{batches, check_batch};
 use ouzel_protocol::records::{DecodeLimits, DecodedBatch};
-use ouzel_protocol::{BatchError, BatchHeader, ErrorCode, Offset, PartitionId, SetId};
+use ouzel_protocol::{BatchError, BatchHeader, ErrorCode, Offset, Outcome, PartitionId, ProducerId, SetId};
 use ouzel_storage::format::FormatError;
 use ouzel_storage::{LogOffsets, StorageError};
 
@@ -44,6 +46,8 @@ pub(super) struct LoadedState<M> {
     pub(super) snapshot_bytes: u64,
     /// Offset at which the log continues after the snapshot, 0 if none was used.
     pub(super) snapshot_offset: Offset,
+    /// The producers whose records have had no marker yet.
+    unmarked: BTreeSet<ProducerId>,
     record_count: u64,
     skipped_count: u64,
     /// Damaged parts of the log that were skipped.
@@ -59,7 +63,7 @@ pub(super) async fn from_disk<M: StateMachine>(
     shared: &M::Shared,
 ) -> Result<LoadedState<M>, LoadError> {
     let Partition { partition_id, set, .. } = state.topics.owned(at).map_err(LoadError::NotHere)?;
-    let LogOffsets { log_start: start, high_watermark: end } = state.store.offsets(partition_id)?;
+    let LogOffsets { log_start: start, high_watermark: end, .. } = state.store.offsets(partition_id)?;
     let empty = || LoadedState::new(M::empty(shared, &state.topics.image()));
     let (mut loaded, from) = match from_snapshot(state, partition_id, (start, end), empty()).await {
         Ok(Some(from_snapshot)) => from_snapshot,
@@ -75,6 +79,12 @@ pub(super) async fn from_disk<M: StateMachine>(
     };
     let snapshot_records = loaded.record_count;
     loaded.read_log(state, (partition_id, set), from, end).await?;
+    // Only damage takes a marker from the log. Its transaction would stay pending for ever.
+    let is_closed =
+        |id: &ProducerId| state.store.producer(partition_id, *id).ok().flatten().is_none_or(|it| it.open.is_none());
+    for producer in std::mem::take(&mut loaded.unmarked).into_iter().filter(is_closed) {
+        loaded.machine.replay_marker(producer, Outcome::Abort);
+    }
     if loaded.record_count > 0 {
         tracing::info!(
             shard = state.index.0,
@@ -133,6 +143,7 @@ impl<M: StateMachine> LoadedState<M> {
             tail_bytes: 0,
             snapshot_bytes: 0,
             snapshot_offset: Offset::ZERO,
+            unmarked: BTreeSet::new(),
             record_count: 0,
             skipped_count: 0,
             damaged_count: 0,
@@ -199,11 +210,22 @@ impl<M: StateMachine> LoadedState<M> {
 
     /// Applies the records of a batch whose checksum is correct. Lets other tasks run in between.
     async fn apply_batch(&mut self, state: &ShardState, header: BatchHeader, batch: &[u8]) -> Result<(), BatchError> {
+        if let Some(marker) = header.marker() {
+            self.unmarked.remove(&marker.producer.id);
+            self.machine.replay_marker(marker.producer.id, marker.outcome);
+            return Ok(());
+        }
+        let producer = header.transaction().map(|producer| producer.id);
+        self.unmarked.extend(producer);
         let decoded = DecodedBatch::decode_checked(header, batch, &DecodeLimits::default())?;
         for record in decoded.records() {
             let record = record?;
             self.record_count += 1;
-            self.skipped_count += u64::from(!record.key.is_some_and(|key| self.machine.replay(key, record.value)));
+            let has_meaning = record.key.is_some_and(|key| match producer {
+                Some(producer) => self.machine.replay_pending(producer, key, record.value),
+                None => self.machine.replay(key, record.value),
+            });
+            self.skipped_count += u64::from(!has_meaning);
             if self.record_count.is_multiple_of(limits::COORDINATOR_LOAD_RECORDS) {
                 state.shard.yield_now().await;
             }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use ouzel_broker_core::coordination::{Effects, MonotonicMs, Now, Waiter};
 use ouzel_broker_core::{MetadataImage, StateKind, Topic};
 use ouzel_protocol::kafka::EncodeError;
+use ouzel_protocol::{Outcome, ProducerId};
 
 use crate::state_memory::{Charge, StateMemory};
 
@@ -33,6 +34,20 @@ pub(crate) trait StateMachine: Sized + 'static {
 
     /// Applies a record of a snapshot or of the log, before the start. Returns whether the record had a meaning.
     fn replay(&mut self, key: &[u8], value: Option<&[u8]>) -> bool;
+
+    /// Returns the thing whose whole state a record has, if it is such a record. Of several records for one thing in
+    /// one append, only the last is written.
+    fn subject_of(_: &Self::Record) -> Option<&str> {
+        None
+    }
+
+    /// Applies a record of a producer's open transaction, as [`Self::replay`] does. Only a participant has any.
+    fn replay_pending(&mut self, _: ProducerId, _key: &[u8], _value: Option<&[u8]>) -> bool {
+        false
+    }
+
+    /// Applies a marker of the log.
+    fn replay_marker(&mut self, _: ProducerId, _: Outcome) {}
 
     /// Ends the replay. All deadlines count from `now`.
     fn start(&mut self, now: Now) -> EffectsOf<Self>;

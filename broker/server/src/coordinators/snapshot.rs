@@ -2,8 +2,9 @@
 //! a time for each kind; the state machine decides the content. Lives on every shard.
 //!
 //! A snapshot is taken in slices, while events change the state. It shows the state in memory, which may be ahead of
-//! the log. So it gets its final name only when all of its content is durable in the log. Its offset is the durable end
-//! of the log at the time when it was begun, and a load reads the log from there on. Only the log is authoritative. If
+//! the log. So it gets its final name only when all of its content is durable in the log. Its offset is the last stable
+//! one at the time when it was begun, because it has nothing of open transactions. A load reads the log from there on.
+//! Only the log is authoritative. If
 //! a snapshot is damaged, belongs to another partition or is ahead of the log, it is removed and the whole log is read.
 //!
 //! One limit applies to the log bytes that a start would read for all coordinators of one kind and shard, because a
@@ -19,6 +20,7 @@ use std::rc::Rc;
 
 use ouzel_broker_core::Topic;
 use ouzel_protocol::PartitionId;
+use ouzel_protocol::mutation::Mutation;
 
 use super::coordinator::{Coordinator, CoordinatorRef};
 use super::machine::StateMachine;
@@ -71,7 +73,7 @@ fn due<M: StateMachine>(host: &Coordinators<M>) -> Option<Rc<Coordinator<M>>> {
     let coordinators = host.coordinators.borrow();
     let serving = || coordinators.values().filter(|one| one.is_serving());
     let snapshots: u64 = serving().map(|one| one.stored.snapshot_bytes.get()).sum();
-    let allowed = limits::COORDINATOR_TAIL_BYTES.max(snapshots / 2).max(host.snapshots.retry_at.get());
+    let allowed = host.state.coordinator_tail_bytes.max(snapshots / 2).max(host.snapshots.retry_at.get());
     let is_due = tail_bytes(host) >= allowed;
     serving().max_by_key(|one| one.stored.tail_bytes.get()).filter(|_| is_due).cloned()
 }
@@ -98,9 +100,10 @@ async fn take_all<M: StateMachine>(host: &Rc<Coordinators<M>>) {
                 snapshots.is_full.set(false);
             }
             Err(error) => {
-                snapshots.retry_at.set(tail_bytes(host) + limits::COORDINATOR_TAIL_BYTES);
+                snapshots.retry_at.set(tail_bytes(host) + state.coordinator_tail_bytes);
                 let is_known = error.is_full() && snapshots.is_full.replace(true);
-                if !is_known && !state.stopping.is_set() {
+                // A coordinator that has gone to another leader needs no snapshot here.
+                if !is_known && !matches!(error, SnapshotError::Gone) && !state.stopping.is_set() {
                     tracing::warn!(shard, partition, %error, "a snapshot of {} failed: retrying later", M::SUBJECT);
                 }
                 return;
@@ -114,7 +117,8 @@ async fn take<M: StateMachine>(at: &CoordinatorRef<M>) -> Result<u64, SnapshotEr
     let state = at.state();
     let partition_id = owned(at)?;
     let included_bytes = at.stored().tail_bytes.get();
-    let offset = state.store.offsets(partition_id).map_err(|_| SnapshotError::Gone)?.high_watermark;
+    let offsets = state.store.offsets(partition_id).map_err(|_| SnapshotError::Gone)?;
+    let offset = if Mutation::SnapshotSkipsPending.is_active() { offsets.high_watermark } else { offsets.last_stable };
     let mut writer = SnapshotWriter::create(&state.shard.fs(), state.store.data_dir(), partition_id).await?;
     let taken = async {
         write_state(at, &mut writer).await?;
@@ -151,7 +155,7 @@ async fn write_state<M: StateMachine>(
         }
         let slice = at.look(|machine| machine.next_slice(&mut cursor, limits::COORDINATOR_SNAPSHOT_SLICE_RECORDS));
         let Some(slice) = slice.map_err(|_| SnapshotError::Gone)? else { return Ok(()) };
-        for batch in batches::encode::<M>(slice.iter(), clock::now(state).wall, at.host.batch_bytes_max) {
+        for batch in batches::encode::<M>(slice.iter(), (clock::now(state).wall, None), at.host.batch_bytes_max) {
             writer.write(&batch.map_err(SnapshotError::Record)?).await?;
         }
         state.shard.yield_now().await;

@@ -6,11 +6,7 @@ use ouzel_protocol::kafka::KafkaError;
 use crate::coordinators::CoordinatorError;
 
 pub(crate) fn of_unavailable(error: CoordinatorError) -> KafkaError {
-    match error {
-        CoordinatorError::NotHere => KafkaError::NOT_COORDINATOR,
-        CoordinatorError::Loading => KafkaError::COORDINATOR_LOAD_IN_PROGRESS,
-        CoordinatorError::Failed => KafkaError::COORDINATOR_NOT_AVAILABLE,
-    }
+    crate::error_map::kafka(error.into())
 }
 
 pub(crate) fn of_group(error: &GroupError) -> KafkaError {

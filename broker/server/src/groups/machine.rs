@@ -8,6 +8,7 @@ use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_broker_core::{MetadataImage, StateKind, Topic};
 use ouzel_groups::{GroupConfig, GroupCoordinator, GroupRecord, HeartbeatPace, Response, SnapshotCursor};
 use ouzel_protocol::kafka::{EncodeError, StoredGroupRecord};
+use ouzel_protocol::{Outcome, ProducerId};
 
 use super::records;
 use crate::cluster_values;
@@ -47,11 +48,15 @@ impl StateMachine for GroupCoordinator {
     }
 
     fn replay(&mut self, key: &[u8], value: Option<&[u8]>) -> bool {
-        let warn = |error: &dyn std::error::Error| tracing::warn!(%error, "a record of a group was skipped");
-        let stored = StoredGroupRecord::decode(key, value).inspect_err(|error| warn(error)).ok().flatten();
-        stored
-            .and_then(records::meaning)
-            .is_some_and(|record| self.apply(record).inspect_err(|error| warn(error)).is_ok())
+        decode(key, value).is_some_and(|record| self.apply(record).inspect_err(|error| warn(error)).is_ok())
+    }
+
+    fn replay_pending(&mut self, producer: ProducerId, key: &[u8], value: Option<&[u8]>) -> bool {
+        decode(key, value).is_some_and(|record| self.apply_pending(producer, record))
+    }
+
+    fn replay_marker(&mut self, producer: ProducerId, outcome: Outcome) {
+        self.end_transaction(producer, outcome);
     }
 
     fn start(&mut self, now: Now) -> EffectsOf<Self> {
@@ -101,7 +106,17 @@ impl StateMachine for GroupCoordinator {
     }
 
     fn charge(&self, charge: &mut Charge) -> Option<StateKind> {
-        charge.set(self.footprint());
+        let footprint = self.footprint();
+        charge.set(StateKind::Groups, footprint.group_bytes);
+        charge.set(StateKind::Members, footprint.member_bytes);
         self.room().refused()
     }
+}
+
+fn decode(key: &[u8], value: Option<&[u8]>) -> Option<GroupRecord> {
+    StoredGroupRecord::decode(key, value).inspect_err(|error| warn(error)).ok().flatten().and_then(records::meaning)
+}
+
+fn warn(error: &dyn std::error::Error) {
+    tracing::warn!(%error, "a record of a group was skipped");
 }

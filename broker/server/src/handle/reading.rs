@@ -7,15 +7,16 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use ouzel_broker_core::Partition;
-use ouzel_protocol::{ErrorCode, Offset, OffsetSpec};
+use ouzel_protocol::{AbortedRange, ErrorCode, IsolationLevel, Offset, OffsetSpec};
 use ouzel_runtime::remote_oneshot::Receiver;
-use ouzel_storage::StorageError;
+use ouzel_storage::{LogOffsets, StorageError};
 
 use super::snapshots::ShardParts;
 use crate::cluster::repair::others::{FailedRead, read_instead};
 use crate::error_map;
 use crate::limits::ADMIN_READ_BYTES_MAX;
 use crate::partition_requests::PartitionRef;
+use crate::partitions::committed::StableRead;
 use crate::partitions::owner;
 use crate::shard::large_reads::ReadLoan;
 use crate::shard::state::ShardState;
@@ -38,6 +39,9 @@ pub struct ReadPart {
     pub from: Offset,
     pub log_start: Offset,
     pub high_watermark: Offset,
+    pub last_stable: Offset,
+    /// For `read_committed`, the aborted transactions among the records.
+    pub aborted: Vec<AbortedRange>,
     /// Whole batches in one piece or several. The last batch may be cut.
     pub records: Vec<Bytes>,
 }
@@ -48,6 +52,7 @@ pub(crate) async fn read(
     here: Rc<ShardParts>,
     at: PartitionRef,
     from: ReadStart,
+    isolation: IsolationLevel,
     released: Receiver<()>,
 ) -> Result<ReadPart, ErrorCode> {
     let state = &*here.state;
@@ -57,19 +62,29 @@ pub(crate) async fn read(
     }
     let topic = state.topics.image().topic(at.topic_id).cloned().ok_or(ErrorCode::UnknownTopicId)?;
     let partition = *topic.partition(at.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    let found = async |spec| owner::offset_in(state, partition, spec).await.map(|(offset, _)| offset);
-    let log_start = found(OffsetSpec::Earliest).await?;
-    let high_watermark = found(OffsetSpec::Latest).await?;
+    let found = async |spec| owner::offset_in(state, partition, spec, isolation).await.map(|(offset, _)| offset);
+    let code = |error: StorageError| error_map::of_storage(&error);
+    let offsets = state.store.offsets(partition.partition_id).map_err(code)?;
+    let LogOffsets { log_start, last_stable, high_watermark } = offsets;
+    let end = offsets.end(isolation);
     let from = match from {
         ReadStart::Offset(offset) => offset,
         ReadStart::At(spec) => found(spec).await?,
-        ReadStart::Last(count) => Offset(high_watermark.0.saturating_sub(count)).max(log_start),
+        ReadStart::Last(count) => Offset(end.0.saturating_sub(count)).max(log_start),
     };
     let largest = bytes_max.max(topic.config.rules().message_bytes_max as usize).min(state.budget.record_bytes);
     let mut permit = state.memory.try_reserve_records(largest).ok_or(ErrorCode::Overloaded)?;
     let loan = ReadLoan::take(state, partition.partition_id, from).await.ok_or(ErrorCode::Overloaded)?;
-    let records = if from == high_watermark { Ok(Vec::new()) } else { stored(state, partition, from).await };
-    let records = records.map_err(|error| error_map::of_storage(&error))?;
+    let stable = StableRead::begin(&state.store, partition.partition_id, last_stable).map_err(code)?;
+    let is_at_end = (end..=high_watermark).contains(&from);
+    let (mut records, is_borrowed) =
+        if is_at_end { Default::default() } else { stored(state, partition, from).await.map_err(code)? };
+    let aborted = match isolation {
+        IsolationLevel::ReadCommitted => {
+            stable.finish(&state.store, from, (&mut records, is_borrowed)).await.map_err(code)?
+        }
+        IsolationLevel::ReadUncommitted => Vec::new(),
+    };
     let unused = permit.count().saturating_sub(records.iter().map(Bytes::len).sum());
     drop(permit.split(unused));
     state.shard.spawn(async move {
@@ -77,20 +92,22 @@ pub(crate) async fn read(
         let _ = released.await;
         drop((permit, loan));
     });
-    Ok(ReadPart { from, log_start, high_watermark, records })
+    Ok(ReadPart { from, log_start, high_watermark, last_stable, aborted, records })
 }
 
-async fn stored(state: &ShardState, partition: Partition, from: Offset) -> Result<Vec<Bytes>, StorageError> {
+/// Returns the records, and whether they are from another replica.
+async fn stored(state: &ShardState, partition: Partition, from: Offset) -> Result<(Vec<Bytes>, bool), StorageError> {
     let id = partition.partition_id;
     let bytes_max = ADMIN_READ_BYTES_MAX;
     let plan = state.store.plan_read(id, from, bytes_max, true)?;
     if !plan.needs_disk() {
-        return state.store.read(plan).await;
+        return Ok((state.store.read(plan).await?, false));
     }
     match state.store.fetch(id, from, bytes_max, true).await {
-        Ok(records) => Ok(records),
+        Ok(records) => Ok((records, false)),
         Err(error) => {
-            read_instead(state, FailedRead { id, set: partition.set, from, bytes_max, at_least_one: true }, error).await
+            let read = FailedRead { id, set: partition.set, from, bytes_max, at_least_one: true };
+            Ok((read_instead(state, read, error).await?, true))
         }
     }
 }

@@ -9,7 +9,7 @@ use ouzel_broker_core::Command;
 use ouzel_broker_core::outlook::Copies;
 use ouzel_broker_core::rescue::Rescue;
 use ouzel_protocol::peer::{DiskUse, MoveOutlook, SecurityReport};
-use ouzel_protocol::{ErrorCode, NodeId};
+use ouzel_protocol::{ErrorCode, IsolationLevel, NodeId};
 use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_runtime::{Mailbox, SendError};
 
@@ -33,12 +33,14 @@ use crate::shard::metadata_changes;
 use crate::shard::metrics::MetricsSnapshot;
 use crate::shard::queues::ShardAddress;
 use crate::shard::status::ShardStatus;
+use crate::transactions::Transactions;
 
 /// The senders into one shard.
 #[derive(Clone, Debug)]
 pub struct ShardHandle {
     pub(crate) queues: ShardAddress,
     pub(crate) groups: Mailbox<Call<Groups>>,
+    pub(crate) transactions: Mailbox<Call<Transactions>>,
     pub(crate) admin: Mailbox<Call<ShardParts>>,
 }
 
@@ -64,13 +66,14 @@ impl ShardHandle {
     }
 
     /// Returns the name of each queue into the shard, and the number of messages that wait in it.
-    pub fn queue_lengths(&self) -> [(&'static str, usize); 7] {
-        let ShardAddress { produce, requests, parked, publish, controller } = &self.queues;
+    pub fn queue_lengths(&self) -> [(&'static str, usize); 8] {
+        let ShardAddress { produce, requests, parked, markers, enrolments, publish, controller } = &self.queues;
         [
             ("produce", produce.queued()),
             ("requests", requests.queued()),
             ("parked", parked.queued()),
             ("groups", self.groups.queued()),
+            ("transactions", self.transactions.queued() + markers.queued() + enrolments.queued()),
             ("admin", self.admin.queued()),
             ("publish", publish.queued()),
             ("plane", controller.queued()),
@@ -140,9 +143,10 @@ impl ShardHandle {
         &self,
         at: PartitionRef,
         from: ReadStart,
+        isolation: IsolationLevel,
         released: Receiver<()>,
     ) -> PendingResponse<Result<ReadPart, ErrorCode>> {
-        self.send(Call::in_task(move |here| reading::read(here, at, from, released)))
+        self.send(Call::in_task(move |here| reading::read(here, at, from, isolation, released)))
     }
 
     /// Proposes a change of the metadata. The result names the part of the change that failed after the commit, and is
@@ -225,7 +229,8 @@ mod tests {
             let (queues, _inboxes) = queues::open(&shard, 1);
             let (groups, _group_inbox) = shard.mailbox(1);
             let (admin, inbox) = shard.mailbox(limits::ADMIN_QUEUE_COUNT_MAX);
-            let handle = ShardHandle { queues, groups, admin };
+            let (transactions, _transaction_inbox) = shard.mailbox(1);
+            let handle = ShardHandle { queues, groups, transactions, admin };
             for _ in 0..limits::ADMIN_QUEUE_COUNT_MAX {
                 assert_eq!(handle.view().err(), None);
             }

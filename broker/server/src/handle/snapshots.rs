@@ -41,6 +41,7 @@ use crate::shard::state::ShardState;
 use crate::shard::status::{self, ShardStatus};
 use crate::shard::work_memory::Growth;
 use crate::state_memory::StateUsage;
+use crate::transactions::{TransactionStats, Transactions};
 
 /// Bytes of the client's request that a probe imitates.
 const PROBE_BYTES: usize = 100;
@@ -50,6 +51,7 @@ const PROBE_BYTES: usize = 100;
 pub(crate) struct ShardParts {
     pub(crate) state: Rc<ShardState>,
     pub(crate) groups: Rc<Groups>,
+    pub(crate) transactions: Rc<Transactions>,
     pub(crate) connections: Rc<Connections>,
     pub(crate) verifications: Rc<Verifications>,
 }
@@ -83,6 +85,9 @@ pub struct ShardSnapshot {
     pub connection_bytes: u64,
     pub compared_bytes: u64,
     pub differing_partitions: usize,
+    pub transactions: TransactionStats,
+    /// The age of the oldest open range in the shard's partitions, also in the copies of followers; 0 without one.
+    pub last_stable_age_ms: u64,
     /// The memory of the whole node's state, by kind.
     pub state_memory: [StateUsage; StateKind::ALL.len()],
 }
@@ -245,6 +250,8 @@ pub(crate) async fn probe(here: Rc<ShardParts>) -> Option<ShardStatus> {
 /// Returns the shard's counters.
 pub(crate) async fn shard(here: Rc<ShardParts>) -> Box<ShardSnapshot> {
     let state = &*here.state;
+    let opened_ms = state.store.open_ranges().iter().map(|range| range.opened_ms).min();
+    let age_ms = opened_ms.map_or(0, |opened_ms| state.shard.wall_ms().saturating_sub(opened_ms));
     Box::new(ShardSnapshot {
         described: status::describe(state),
         uptime_ms: status::uptime_ms(state),
@@ -255,6 +262,8 @@ pub(crate) async fn shard(here: Rc<ShardParts>) -> Box<ShardSnapshot> {
         compared_bytes: state.comparisons.read_bytes.get(),
         differing_partitions: state.comparisons.differing(&state.store).len(),
         connection_bytes: state.connection_bytes() as u64,
+        transactions: here.transactions.stats(),
+        last_stable_age_ms: u64::try_from(age_ms).unwrap_or(0),
         state_memory: StateKind::ALL.map(|kind| state.state_memory.usage(kind)),
     })
 }

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::net::SocketAddr;
 
-use ouzel_broker_core::metadata::internal::OFFSETS_PARTITION_COUNT;
+use ouzel_broker_core::metadata::internal::INTERNAL_PARTITION_COUNT;
 use ouzel_broker_core::{
     ClusterKey, ConfigKind, ConfigOrigin, ConfigWarning, ListenerProtocol, MetadataImage, Topic, TopicConfig,
     TopicSetting,
@@ -178,7 +178,7 @@ pub(super) fn broker_entries(state: &ShardState, peer: SocketAddr) -> Vec<Config
         fixed("listeners", LIST, bound, false, "Where this broker listens."),
         fixed("log.dirs", STRING, state.log_dir(), false, "Where this broker keeps its data."),
         fixed("node.id", INT, metadata::node(state.node), false, "The id of this node in the cluster."),
-        fixed("offsets.topic.num.partitions", INT, OFFSETS_PARTITION_COUNT, true, "Partitions of __consumer_offsets."),
+        fixed("offsets.topic.num.partitions", INT, INTERNAL_PARTITION_COUNT, true, "Partitions of __consumer_offsets."),
         fixed(
             "socket.request.max.bytes",
             INT,

@@ -15,12 +15,15 @@ use crate::kafka::produce::{ProduceContext, Topics};
 use crate::kafka::response_order::ResponseOrder;
 use crate::partitions::Scratch;
 use crate::partitions::produce_queues::ProduceQueues;
+use crate::transactions::{ShardCoordinators, Transactions};
 
 /// A connection, as the handlers of Kafka requests use it.
 pub(crate) struct KafkaConnection {
     connection: Rc<Connection>,
     /// The consumer groups of the connection's shard.
     pub(super) groups: Rc<Groups>,
+    /// The transactional ids of the connection's shard.
+    pub(super) transactions: Rc<Transactions>,
     /// Holds each response back until the earlier ones are ready.
     pub(super) response_order: Rc<ResponseOrder>,
     /// The partitions that a fetch request need not name again.
@@ -38,10 +41,15 @@ pub(crate) struct KafkaConnection {
 }
 
 impl KafkaConnection {
-    pub(crate) fn new(connection: &Rc<Connection>, groups: &Rc<Groups>, scratch: &Rc<Scratch>) -> Rc<Self> {
+    pub(crate) fn new(
+        connection: &Rc<Connection>,
+        coordinators: &ShardCoordinators,
+        scratch: &Rc<Scratch>,
+    ) -> Rc<Self> {
         Rc::new(Self {
             connection: Rc::clone(connection),
-            groups: Rc::clone(groups),
+            groups: Rc::clone(&coordinators.groups),
+            transactions: Rc::clone(&coordinators.transactions),
             response_order: Rc::default(),
             fetch_session: SessionSlot::default(),
             fetches: Rc::default(),

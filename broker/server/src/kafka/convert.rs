@@ -6,70 +6,17 @@
 //! without records. Only if there are no records at all, the last placeholder batch moves the client on.
 
 use bytes::Bytes;
-use ouzel_protocol::batch::{BATCH_HEADER_BYTES, Magic, parse_header};
+use ouzel_protocol::batch::{Magic, attributes};
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::records::{BatchRewriter, DecodeLimits, DecodedBatch};
 use ouzel_protocol::{BatchError, BatchHeader};
 use ouzel_runtime::Shard;
 
-/// A position in a sequence of whole batches. The sequence is spread over several pieces of memory, so a batch may
-/// begin in one piece and end in the next.
-struct Walk<'a, P> {
-    pieces: &'a [P],
-    /// Bytes of the first piece that were passed already.
-    at: usize,
-}
-
-impl<P: AsRef<[u8]>> Walk<'_, P> {
-    /// Returns the header of the next batch.
-    fn header(&self) -> Option<BatchHeader> {
-        let first = self.pieces.first()?.as_ref().get(self.at..).unwrap_or_default();
-        if first.len() >= BATCH_HEADER_BYTES {
-            return parse_header(first).ok();
-        }
-        parse_header(&self.copy(BATCH_HEADER_BYTES)?).ok()
-    }
-
-    /// Returns a copy of the next `bytes` bytes, or `None` if there are fewer.
-    fn copy(&self, bytes: usize) -> Option<Vec<u8>> {
-        let mut copy = Vec::with_capacity(bytes);
-        let mut skip = self.at;
-        for piece in self.pieces {
-            let rest = piece.as_ref().get(skip..).unwrap_or_default();
-            copy.extend_from_slice(rest.get(..bytes - copy.len()).unwrap_or(rest));
-            skip = 0;
-            if copy.len() == bytes {
-                return Some(copy);
-            }
-        }
-        None
-    }
-
-    fn advance(&mut self, bytes: usize) {
-        self.at += bytes;
-        while let Some((first, rest)) = self.pieces.split_first()
-            && self.at >= first.as_ref().len()
-        {
-            self.at -= first.as_ref().len();
-            self.pieces = rest;
-        }
-    }
-}
-
-impl Walk<'_, Bytes> {
-    /// Returns the next `bytes` bytes, or `None` if there are fewer. Copies them only if they are in more than one
-    /// piece.
-    fn peek(&self, bytes: usize) -> Option<Bytes> {
-        let first = self.pieces.first()?;
-        match first.get(self.at..self.at + bytes) {
-            Some(whole) => Some(first.slice_ref(whole)),
-            None => self.copy(bytes).map(Bytes::from),
-        }
-    }
-}
+use crate::batch_walk::Walk;
 
 /// Returns whether any batch has the native dialect, or is a placeholder.
 pub(super) fn is_needed(pieces: &[impl AsRef<[u8]>]) -> bool {
-    let mut walk = Walk { pieces, at: 0 };
+    let mut walk = Walk::new(pieces);
     while let Some(header) = walk.header() {
         if header.magic != Magic::Kafka2 || header.is_placeholder() {
             return true;
@@ -86,7 +33,7 @@ pub(super) async fn for_kafka(shard: &Shard, pieces: Vec<Bytes>) -> Result<Vec<B
     }
     let mut out = Vec::new();
     let mut last_placeholder = None;
-    let mut walk = Walk { pieces: &pieces, at: 0 };
+    let mut walk = Walk::new(&pieces);
     while let Some(header) = walk.header() {
         let Some(batch) = walk.peek(header.total_bytes()) else { break };
         if header.is_placeholder() {
@@ -106,7 +53,8 @@ pub(super) async fn for_kafka(shard: &Shard, pieces: Vec<Bytes>) -> Result<Vec<B
 /// kind of its timestamps.
 fn converted(header: &BatchHeader, batch: &[u8]) -> Result<Option<Vec<u8>>, BatchError> {
     let decoded = DecodedBatch::decode(batch, &DecodeLimits::default())?;
-    let mut rewriter = BatchRewriter::new(header, None)?;
+    let dropped = if Mutation::ConversionDropsTransaction.is_active() { attributes::TRANSACTIONAL } else { 0 };
+    let mut rewriter = BatchRewriter::new(&BatchHeader { attributes: header.attributes & !dropped, ..*header }, None)?;
     for record in decoded.records() {
         rewriter.push(&record?);
     }
@@ -115,7 +63,7 @@ fn converted(header: &BatchHeader, batch: &[u8]) -> Result<Option<Vec<u8>>, Batc
 
 #[cfg(test)]
 mod tests {
-    use ouzel_protocol::batch::{attributes, batch_crc, check_batch};
+    use ouzel_protocol::batch::{BATCH_HEADER_BYTES, batch_crc, check_batch, parse_header};
     use ouzel_protocol::records::{BatchBuilder, Dialect};
     use ouzel_protocol::{Codec, LeaderEpoch, Offset};
 

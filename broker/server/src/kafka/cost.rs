@@ -2,7 +2,8 @@
 //! more for the state that it describes. The fuzz target `request-memory` checks these figures against the allocator.
 
 use ouzel_protocol::kafka::{
-    ApiKey, DecodeError, Message, OffsetCommitRequest, OffsetDeleteRequest, Weight, weigh_request,
+    ApiKey, DecodeError, Message, OffsetCommitRequest, OffsetDeleteRequest, TxnOffsetCommitRequest, Weight,
+    weigh_request,
 };
 use ouzel_protocol::limits::TOPIC_NAME_BYTES_MAX;
 
@@ -27,6 +28,10 @@ fn row_bytes(api: ApiKey) -> (usize, usize) {
         ApiKey::Produce => (256, PRODUCE_PARTITION_BYTES),
         ApiKey::Fetch => (256, FETCH_PARTITION_BYTES),
         ApiKey::OffsetCommit | ApiKey::OffsetDelete => (384, 448),
+        ApiKey::TxnOffsetCommit => (384, 1024),
+        ApiKey::AddPartitionsToTxn => (256, 256),
+        ApiKey::DescribeTransactions => (768, 128),
+        ApiKey::ListTransactions => (128, 128),
         ApiKey::OffsetFetch => (512, 320),
         ApiKey::Metadata | ApiKey::ConsumerGroupHeartbeat => (224, 128),
         ApiKey::ListOffsets
@@ -59,6 +64,10 @@ fn of_offset_keys(api: ApiKey, version: i16, body: &[u8]) -> Result<usize, Decod
     Ok(match api {
         ApiKey::OffsetCommit => {
             let body = OffsetCommitRequest::decode_from(body, version)?;
+            body.topics.iter().map(|topic| 2 * keys(body.group_id, topic.name, topic.partitions.len())).sum()
+        }
+        ApiKey::TxnOffsetCommit => {
+            let body = TxnOffsetCommitRequest::decode_from(body, version)?;
             body.topics.iter().map(|topic| 2 * keys(body.group_id, topic.name, topic.partitions.len())).sum()
         }
         ApiKey::OffsetDelete => {

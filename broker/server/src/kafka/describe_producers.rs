@@ -80,11 +80,11 @@ fn partition(partition_index: i32, outcome: &Result<Vec<KnownProducer>, ErrorCod
     let to_active = |producer: &KnownProducer| ActiveProducer {
         producer_id: i64::try_from(producer.id.0).unwrap_or(i64::MAX),
         producer_epoch: producer.epoch.0.into(),
-        last_sequence: i32::try_from(producer.last_sequence.0).unwrap_or(i32::MAX),
+        last_sequence: producer.last_sequence.map_or(-1, |sequence| sequence.0.cast_signed()),
         last_timestamp: producer.last_timestamp,
-        // There are no transactions, so there is no transaction coordinator.
+        // Numbers of transactions order the markers here, so no partition keeps this epoch.
         coordinator_epoch: -1,
-        current_txn_start_offset: -1,
+        current_txn_start_offset: producer.open_from.map_or(-1, |offset| offset.0.cast_signed()),
     };
     ProducersPartition {
         partition_index,

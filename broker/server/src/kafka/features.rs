@@ -12,12 +12,14 @@ use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 
 /// A feature and the only version that this broker has of it.
-const FEATURES: [(&str, i16); 1] = [
+const FEATURES: [(&str, i16); 2] = [
     // Groups whose broker assigns partitions (KIP-848).
     ("group.version", 1),
+    // Transactions whose writes add their partitions, and whose ends raise the epoch (KIP-890).
+    ("transaction.version", 2),
 ];
 
-/// Adds the features to the API versions that are offered. The features never change, so their epoch is always 0.
+/// Adds the features to the API versions that are offered. Their epoch rises only with a binary that has more of them.
 pub(super) fn listed(response: ApiVersionsResponse<'static>) -> ApiVersionsResponse<'static> {
     let supported =
         FEATURES.map(|(name, version)| SupportedFeature { name, min_version: version, max_version: version });
@@ -28,7 +30,7 @@ pub(super) fn listed(response: ApiVersionsResponse<'static>) -> ApiVersionsRespo
     });
     ApiVersionsResponse {
         supported_features: supported.into_iter().collect(),
-        finalized_features_epoch: 0,
+        finalized_features_epoch: 1,
         finalized_features: finalized.into_iter().collect(),
         ..response
     }
@@ -71,7 +73,7 @@ mod tests {
     #[test]
     fn a_feature_can_only_be_set_to_its_one_version() {
         assert_eq!(refusal("group.version", 1), None);
-        for (name, version) in [("group.version", 0), ("group.version", 2), ("transaction.version", 2)] {
+        for (name, version) in [("group.version", 0), ("group.version", 2), ("share.version", 1)] {
             assert!(refusal(name, version).is_some_and(|reason| reason.contains(name)), "{name} {version}");
         }
     }

@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ouzel_broker_core::MetadataImage;
+use ouzel_protocol::IsolationLevel;
 use ouzel_protocol::access::{Operation, QuotaKey};
 use ouzel_protocol::kafka::{FetchRequest, FetchResponse, FetchTopicResponse, KafkaError};
-use ouzel_protocol::native::FetchResultHeader;
 use ouzel_runtime::sync::Permit;
 use ouzel_runtime::{Instant, Outgoing};
+use ouzel_storage::LogOffsets;
 use smallvec::SmallVec;
 
 use super::fetch_session::{ChangedResults, FetchSession, PartitionResult, read_request};
@@ -27,7 +28,8 @@ use crate::kafka::connection::KafkaConnection;
 use crate::limits;
 use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::partitions::fetch::{FetchLimits, collect, trim};
-use crate::partitions::local_fetch::{FetchResults, FetchResultsGuard, gather, next_of};
+use crate::partitions::local_fetch::{FetchResults, FetchResultsGuard, LocalResult, gather, next_of};
+use crate::partitions::owner_reads::Viewer;
 use crate::shard::client_rack::ClientRack;
 use crate::shard::state::ShardState;
 use crate::shard::work_memory::{Growth, WorkGrant};
@@ -184,7 +186,10 @@ fn fetch_limits(state: &ShardState, fetch: &FetchRequest<'_>, received: Instant)
         bytes_min: usize::try_from(fetch.min_bytes).unwrap_or(0),
         bytes_max: u32::try_from(fetch.max_bytes).unwrap_or(0),
         deadline: received + Duration::from_millis(wait_ms),
-        rack: ClientRack::named(state, fetch.rack_id),
+        viewer: Viewer {
+            rack: ClientRack::named(state, fetch.rack_id),
+            isolation: IsolationLevel::from_kafka(fetch.isolation_level),
+        },
     }
 }
 
@@ -208,7 +213,8 @@ async fn handle_outside(
     let mut records = Vec::new();
     let mut partition_results = Vec::with_capacity(outcomes.len());
     for (outcome, refused) in outcomes.into_iter().zip(refused) {
-        partition_results.push(found(state, outcome, refused, topics_by, &mut records).await);
+        partition_results
+            .push(found(state, outcome, refused, (topics_by, fetch_limits.viewer.isolation), &mut records).await);
     }
     ticket.resources.records =
         Some(trim(permits, partition_results.iter().map(|partition_result| partition_result.records_bytes).sum()));
@@ -233,7 +239,7 @@ fn gather_outside(
     let mut ticket = Ticket::new(header, request.resources);
     ticket.resources.records = Some(permits);
     let FetchResults { results, pieces } = &mut *fetched;
-    let partition_results = results.iter().map(|result| result_of(result, topics_by));
+    let partition_results = results.iter().map(|result| result_of(result, topics_by, fetch_limits.viewer.isolation));
     respond_outside(connection, fetch, partition_results, ticket, next_of(pieces.drain(..), Outgoing::share))
         .map(|()| None)
 }
@@ -310,13 +316,8 @@ fn gather_for_kafka<'c>(
     gather(connection, &connection.scratch.fetch_results, reads, fetch_limits, |pieces| !convert::is_needed(pieces))
 }
 
-fn result_of(result: &FetchResultHeader, topics_by: TopicNaming) -> PartitionResult {
-    PartitionResult::new(
-        error_map::of_fetch(result.error, topics_by),
-        result.high_watermark,
-        result.log_start,
-        result.records_bytes,
-    )
+fn result_of(result: &LocalResult, topics_by: TopicNaming, isolation: IsolationLevel) -> PartitionResult {
+    PartitionResult::new(error_map::of_fetch(result.error, topics_by), result.offsets, isolation, result.records_bytes)
 }
 
 /// Handles a request in a session, and puts the session back. The response has only partitions with news for the
@@ -341,7 +342,8 @@ async fn handle_within(
     let mut records = Vec::new();
     let mut news = ChangedResults::new();
     for (position, (outcome, refused)) in outcomes.into_iter().zip(refused).enumerate() {
-        let partition_result = found(state, outcome, refused, session.topics_by(), &mut records).await;
+        let partition_result =
+            found(state, outcome, refused, (session.topics_by(), fetch_limits.viewer.isolation), &mut records).await;
         if session.note(position, &partition_result) {
             news.push((position, partition_result));
         }
@@ -372,7 +374,7 @@ fn respond_gathered(
     };
     let mut news = ChangedResults::new();
     for (position, result) in fetched.results.iter().enumerate() {
-        let partition_result = result_of(result, session.topics_by());
+        let partition_result = result_of(result, session.topics_by(), fetch_limits.viewer.isolation);
         if session.note(position, &partition_result) {
             news.push((position, partition_result));
         }
@@ -439,10 +441,11 @@ async fn found(
     state: &ShardState,
     outcome: ReadOutcome,
     refused: Option<KafkaError>,
-    topics_by: TopicNaming,
+    (topics_by, isolation): (TopicNaming, IsolationLevel),
     records: &mut Vec<Bytes>,
 ) -> PartitionResult {
-    let ReadOutcome { error, high_watermark, log_start, records: stored, preferred, .. } = outcome;
+    let ReadOutcome { error, high_watermark, last_stable, log_start, records: stored, aborted, preferred, .. } =
+        outcome;
     let (error, pieces) = match refused {
         Some(error) => (error, Vec::new()),
         None => match convert::for_kafka(&state.shard, stored).await {
@@ -456,7 +459,9 @@ async fn found(
     let records_bytes = pieces.iter().map(Bytes::len).sum();
     records.extend(pieces);
     let preferred = preferred.filter(|_| error.is_none());
-    PartitionResult { preferred, ..PartitionResult::new(error, high_watermark, log_start, records_bytes) }
+    let result =
+        PartitionResult::new(error, LogOffsets { log_start, last_stable, high_watermark }, isolation, records_bytes);
+    PartitionResult { preferred, aborted: result.aborted.is_some().then_some(aborted), ..result }
 }
 
 /// Compares the leader epochs that a client knows with the current ones. Returns an error for each one that differs.

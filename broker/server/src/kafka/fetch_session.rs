@@ -17,9 +17,11 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use ouzel_protocol::kafka::{
-    FetchPartition, FetchPartitionResponse, FetchRequest, FetchTopicResponse, ForgottenTopic, KafkaError, Records,
+    AbortedTransaction, FetchPartition, FetchPartitionResponse, FetchRequest, FetchTopicResponse, ForgottenTopic,
+    KafkaError, Records,
 };
-use ouzel_protocol::{MetadataVersion, NodeId, Offset, TopicId};
+use ouzel_protocol::{AbortedRange, IsolationLevel, MetadataVersion, NodeId, Offset, TopicId};
+use ouzel_storage::LogOffsets;
 use smallvec::SmallVec;
 
 use super::names;
@@ -94,17 +96,22 @@ pub(crate) struct CachedPartition {
     had_records: bool,
     /// The offsets that the client was told last.
     high_watermark: i64,
+    last_stable: i64,
     log_start: i64,
 }
 
 /// The state of a partition after a read, for the response.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct PartitionResult {
     pub(crate) error: KafkaError,
     /// -1 if it is unknown.
     pub(crate) high_watermark: i64,
     /// -1 if it is unknown.
+    pub(crate) last_stable: i64,
+    /// -1 if it is unknown.
     pub(crate) log_start: i64,
+    /// The aborted transactions among the records; `None` unless the client reads only committed ones.
+    pub(crate) aborted: Option<Vec<AbortedRange>>,
     pub(crate) records_bytes: usize,
     /// The follower at which the client should read instead.
     pub(crate) preferred: Option<NodeId>,
@@ -204,7 +211,8 @@ impl CachedPartition {
 
 impl PartitionResult {
     /// Creates a result. The offsets of a partition that is not here are unknown.
-    pub(crate) fn new(error: KafkaError, high_watermark: Offset, log_start: Offset, records_bytes: usize) -> Self {
+    pub(crate) fn new(error: KafkaError, offsets: LogOffsets, isolation: IsolationLevel, records_bytes: usize) -> Self {
+        let LogOffsets { log_start, last_stable, high_watermark } = offsets;
         let is_known = !matches!(
             error,
             KafkaError::UNKNOWN_TOPIC_OR_PARTITION | KafkaError::UNKNOWN_TOPIC_ID | KafkaError::NOT_LEADER_OR_FOLLOWER
@@ -213,20 +221,26 @@ impl PartitionResult {
         Self {
             error,
             high_watermark: signed(high_watermark),
+            last_stable: signed(last_stable),
             log_start: signed(log_start),
+            aborted: (isolation == IsolationLevel::ReadCommitted).then(Vec::new),
             records_bytes,
             preferred: None,
         }
     }
 
-    pub(crate) fn response(self, partition: i32) -> FetchPartitionResponse<'static> {
+    pub(crate) fn response(&self, partition: i32) -> FetchPartitionResponse<'static> {
+        let to_wire = |range: &AbortedRange| AbortedTransaction {
+            producer_id: range.producer.0.cast_signed(),
+            first_offset: range.first_offset.0.cast_signed(),
+        };
         FetchPartitionResponse {
             partition_index: partition,
             error_code: self.error,
             high_watermark: self.high_watermark,
-            last_stable_offset: self.high_watermark,
+            last_stable_offset: self.last_stable,
             log_start_offset: self.log_start,
-            aborted_transactions: None,
+            aborted_transactions: self.aborted.as_ref().map(|aborted| aborted.iter().map(to_wire).collect()),
             preferred_read_replica: self.preferred.map_or(-1, |node| node.0.cast_signed()),
             records: Records::Elsewhere(self.records_bytes),
             ..FetchPartitionResponse::default()
@@ -374,6 +388,7 @@ impl FetchSession {
             key,
             had_records: false,
             high_watermark: UNKNOWN_OFFSET,
+            last_stable: UNKNOWN_OFFSET,
             log_start: UNKNOWN_OFFSET,
         });
         Ok(())
@@ -435,10 +450,13 @@ impl FetchSession {
     /// an error, a follower, or an offset that the client does not know. The first result after an error is news.
     pub(crate) fn note(&mut self, position: usize, partition_result: &PartitionResult) -> bool {
         let cached = self.partitions.get_mut(position).expect("a finding is of a partition that was read");
-        let PartitionResult { error, high_watermark, log_start, records_bytes, preferred } = *partition_result;
+        let PartitionResult { error, high_watermark, last_stable, log_start, records_bytes, preferred, .. } =
+            *partition_result;
         cached.had_records = records_bytes > 0;
-        let is_known = (cached.high_watermark, cached.log_start) == (high_watermark, log_start);
+        let is_known =
+            (cached.high_watermark, cached.last_stable, cached.log_start) == (high_watermark, last_stable, log_start);
         cached.high_watermark = if error.is_none() { high_watermark } else { UNKNOWN_OFFSET };
+        cached.last_stable = last_stable;
         cached.log_start = log_start;
         cached.had_records || !error.is_none() || preferred.is_some() || !is_known
     }

@@ -7,6 +7,8 @@ pub(super) mod commits;
 pub(super) mod consumer;
 pub(super) mod find;
 pub(super) mod members;
+pub(super) mod offset_fetch;
+pub(super) mod pending;
 
 use std::sync::Arc;
 

@@ -12,14 +12,14 @@ use crate::api_table::{self, Class, Need};
 use crate::connection::advertised_nodes::await_elections;
 use crate::connection_error::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::groups::{admin, commits, consumer, find, members};
+use crate::kafka::groups::{admin, commits, consumer, find, members, offset_fetch, pending};
 use crate::kafka::refusal::Refusal;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::kafka::{
     acls, alter_configs, api_versions, cluster, config_resources, cost, create_partitions, create_topics,
     delete_records, delete_topics, describe_configs, describe_producers, elect_leaders, features, groups,
     init_producer_id, leader_epoch, list_offsets, log_dirs, metadata, quorum, quotas, reassignments, refused_response,
-    sasl, topic_partitions, users,
+    sasl, topic_partitions, transactions, users,
 };
 use crate::security::node_security::SecurityMode;
 use crate::shard::metadata_changes::catch_up;
@@ -100,8 +100,15 @@ async fn call_handler(connection: &KafkaConnection, request: &KafkaRequest, tick
         ApiKey::Heartbeat => members::heartbeat(connection, request, ticket).await,
         ApiKey::LeaveGroup => members::leave(connection, request, ticket).await,
         ApiKey::OffsetCommit => commits::commit(connection, request, ticket).await,
-        ApiKey::OffsetFetch => commits::fetch(connection, request, ticket).await,
+        ApiKey::OffsetFetch => offset_fetch::handle(connection, request, ticket).await,
         ApiKey::OffsetDelete => commits::delete(connection, request, ticket).await,
+        ApiKey::AddPartitionsToTxn => transactions::add_partitions(connection, request, ticket).await,
+        ApiKey::AddOffsetsToTxn => transactions::add_offsets(connection, request, ticket).await,
+        ApiKey::TxnOffsetCommit => pending::commit(connection, request, ticket).await,
+        ApiKey::EndTxn => transactions::end(connection, request, ticket).await,
+        ApiKey::WriteTxnMarkers => transactions::admin::abort(connection, request, ticket).await,
+        ApiKey::DescribeTransactions => transactions::admin::describe(connection, request, ticket).await,
+        ApiKey::ListTransactions => transactions::admin::list(connection, request, ticket).await,
         ApiKey::DescribeGroups => admin::describe(connection, request, ticket).await,
         ApiKey::ListGroups => admin::list(connection, request, ticket).await,
         ApiKey::DeleteGroups => admin::delete(connection, request, ticket).await,

@@ -6,7 +6,7 @@ use ouzel_protocol::kafka::{
     KafkaError, ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopicResponse,
 };
-use ouzel_protocol::{ErrorCode, LeaderEpoch, OffsetSpec};
+use ouzel_protocol::{ErrorCode, IsolationLevel, LeaderEpoch, OffsetSpec};
 
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
@@ -45,7 +45,8 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
             (names::partition_ref(topic_id, partition.partition_index), point.map_or(OffsetSpec::Latest, Point::spec))
         }));
     }
-    let mut outcomes = owners::offsets(state, &requests).await.into_iter();
+    let mut outcomes =
+        owners::offsets(state, &requests, IsolationLevel::from_kafka(body.isolation_level)).await.into_iter();
     let topics = body.topics.iter().map(|topic| ListOffsetsTopicResponse {
         name: topic.name,
         partitions: topic

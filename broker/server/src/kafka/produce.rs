@@ -8,8 +8,8 @@ use bytes::Bytes;
 use ouzel_broker_core::access::Resource;
 use ouzel_protocol::access::{Operation, QuotaKey, ResourceType};
 use ouzel_protocol::kafka::{
-    ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopic, ProduceTopicResponse, RecordError,
-    check_records, range_in,
+    KafkaError, ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopic, ProduceTopicResponse,
+    RecordError, check_records, range_in,
 };
 use ouzel_protocol::records::InvalidRecord;
 use ouzel_protocol::{BatchHeader, ErrorCode, TopicId};
@@ -24,6 +24,7 @@ use crate::connection_error::ConnectionError;
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::limits::WORK_FREE_BYTES;
+use crate::partition_requests::TransactionProtocol;
 use crate::partitions::produce::{self, Batch, Targets};
 use crate::partitions::produce_queues::{
     PartitionAppend, PendingProduce, ProduceConnection, ProduceQueues, may_keep_spare,
@@ -33,6 +34,10 @@ use crate::wire_protocol::TopicNaming;
 
 const ACKS: [i16; 3] = [-1, 0, 1];
 
+/// First version with TRANSACTION_ABORTABLE.
+const ABORTABLE_FROM: i16 = 11;
+/// First version whose batches add their partitions to their transaction (KIP-890).
+const JOINS_FROM: i16 = 12;
 /// First version in which requests name topics by id (KIP-516).
 pub(super) const IDS_FROM: i16 = 13;
 
@@ -76,6 +81,10 @@ impl ProduceConnection for KafkaConnection {
         &self.producing
     }
 
+    fn transaction_protocol(request: &ProduceContext) -> TransactionProtocol {
+        TransactionProtocol::of(request.header.version, JOINS_FROM)
+    }
+
     fn respond(&self, pending: PendingProduce<ProduceContext>, appends: &[PartitionAppend]) {
         let PendingProduce { acks, resources, request: ProduceContext { header, topics }, .. } = pending;
         let ticket = Ticket::new(header, resources);
@@ -84,14 +93,13 @@ impl ProduceConnection for KafkaConnection {
         if acks == 0 {
             ticket.respond_nothing(self);
         } else {
-            let topics_by = TopicNaming::of(header.version, IDS_FROM);
             let mut hints = LeaderHints::default();
             let refused = appends.iter().filter(|append| !append.outcome().error.is_none()).take(EXPLAINED_COUNT_MAX);
             let refusals: Vec<String> = refused.map(|append| append.refusal(&self.state)).collect();
             let mut refusals = refusals.iter().map(String::as_str);
             let partitions: SmallVec<[ProducePartitionResponse<'_>; 4]> = appends
                 .iter()
-                .map(|append| partition_response(self, append, topics_by, &mut refusals, &mut hints))
+                .map(|append| partition_response(self, append, header.version, &mut refusals, &mut hints))
                 .collect();
             let mut name_from = 0;
             let mut partitions_from = 0;
@@ -160,7 +168,7 @@ pub(crate) fn try_dispatch(
         }
     }
     let pending = pending_produce(&produce, header, topics, request);
-    let left = produce::try_dispatch(connection, pending, targets, frame, parse(header.version));
+    let left = produce::try_dispatch(connection, pending, targets, frame, parse(&produce, header.version));
     Ok(left.map(|PendingProduce { received, resources, .. }| ReceivedRequest {
         header: Some(header),
         received,
@@ -177,7 +185,8 @@ pub(crate) async fn dispatch(
 ) -> Result<(), ConnectionError> {
     let (produce, weight): (ProduceRequest<'_>, _) = request.weighed(&request.frame)?;
     let state = &connection.state;
-    let bytes = cost::of_weight(request.api, weight);
+    let parked_count = produce.transactional_id.map_or(0, |_| weight.inner_rows as usize);
+    let bytes = cost::of_weight(request.api, weight) + parked_count * crate::limits::PARKED_BATCH_BYTES;
     if must_wait_for_fetches(connection, request.header, bytes) {
         connection.response_order.turn_of(request.slot).await;
     }
@@ -207,7 +216,7 @@ pub(crate) async fn dispatch(
         topics,
         ReceivedRequest { header: Some(header), received: request.received, resources },
     );
-    produce::dispatch(connection, pending, batches, parse(header.version)).await;
+    produce::dispatch(connection, pending, batches, parse(&produce, header.version)).await;
     Ok(())
 }
 
@@ -230,8 +239,7 @@ fn refusal(connection: &KafkaConnection, produce: &ProduceRequest<'_>) -> Option
         Some(ErrorCode::InvalidRequiredAcks)
     } else if let Some(id) = produce.transactional_id {
         let checked = connection.gate.authorizer().check(Operation::Write, Resource(ResourceType::TransactionalId, id));
-        // Transactions need a coordinator, which this broker does not have.
-        Some(checked.map_or_else(|denial| denial.code, |()| ErrorCode::InvalidTransactionState))
+        checked.err().map(|denial| denial.code)
     } else {
         None
     }
@@ -249,15 +257,19 @@ fn pending_produce(
 }
 
 /// Returns the check of a batch by the rules of the Kafka protocol.
-fn parse(version: i16) -> impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode> {
-    move |bytes| check_records(Some(bytes), version).map_err(|error| error_map::of_records(&error))
+fn parse(produce: &ProduceRequest<'_>, version: i16) -> impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode> + use<> {
+    let has_id = produce.transactional_id.is_some();
+    move |bytes| match check_records(Some(bytes), version) {
+        Ok(header) if header.is_transactional() && !has_id => Err(ErrorCode::TransactionalIdAuthorizationFailed),
+        checked => checked.map_err(|error| error_map::of_records(&error)),
+    }
 }
 
 /// Returns the response for one batch. A refused batch takes the next of `refusals` as its message, if one is left.
 fn partition_response<'a>(
     connection: &KafkaConnection,
     append: &PartitionAppend,
-    topics_by: TopicNaming,
+    version: i16,
     refusals: &mut impl Iterator<Item = &'a str>,
     hints: &mut LeaderHints,
 ) -> ProducePartitionResponse<'a> {
@@ -272,7 +284,10 @@ fn partition_response<'a>(
             ..ProducePartitionResponse::default()
         }
     } else {
-        let error_code = error_map::of_produce(outcome.error, topics_by);
+        let error_code = match outcome.error {
+            ErrorCode::TransactionAbortable if version < ABORTABLE_FROM => KafkaError::INVALID_TXN_STATE,
+            error => error_map::of_produce(error, TopicNaming::of(version, IDS_FROM)),
+        };
         ProducePartitionResponse {
             index,
             error_code,

@@ -96,6 +96,13 @@ impl<'a> Refused<'a> {
             ApiKey::DeleteTopics => self.delete_topics(),
             ApiKey::DeleteRecords => self.delete_records(),
             ApiKey::InitProducerId => self.whole(refused!(self, InitProducerIdResponse)),
+            ApiKey::AddPartitionsToTxn => self.add_partitions(),
+            ApiKey::AddOffsetsToTxn => self.whole(refused!(self, AddOffsetsToTxnResponse)),
+            ApiKey::EndTxn => self.whole(refused!(self, EndTxnResponse)),
+            ApiKey::WriteTxnMarkers => self.write_markers(),
+            ApiKey::TxnOffsetCommit => self.pending_offsets(),
+            ApiKey::DescribeTransactions => self.describe_transactions(),
+            ApiKey::ListTransactions => self.whole(refused!(self, ListTransactionsResponse)),
             ApiKey::OffsetForLeaderEpoch => self.leader_epochs(),
             ApiKey::DescribeAcls => self.whole(refused!(self, DescribeAclsResponse { error_message })),
             ApiKey::CreateAcls => self.create_acls(),
@@ -218,6 +225,45 @@ impl<'a> Refused<'a> {
         }
         let row = |key| refused!(self, Coordinator { key, node_id: -1, port: -1, error_message: Some(self.message) });
         self.rows(around!(FindCoordinatorResponse.coordinators), body.coordinator_keys.iter().map(row))
+    }
+
+    fn add_partitions(&self) -> RefusalResult {
+        let body: AddPartitionsToTxnRequest<'a> = self.request.message()?;
+        self.write(around!(AddPartitionsToTxnResponse.topics), body.topics.iter(), |writer, topic| {
+            let rows = topic.partitions.iter().map(|index| self.transaction_partition(index));
+            writer.push_nested(around!(TransactionTopicResponse.partitions, name: topic.name), rows)
+        })
+    }
+
+    fn write_markers(&self) -> RefusalResult {
+        let body: WriteTxnMarkersRequest<'a> = self.request.message()?;
+        self.write(around!(WriteTxnMarkersResponse.markers), body.markers.iter(), |writer, marker| {
+            let row = |topic: TransactionTopic<'a>| TransactionTopicResponse {
+                name: topic.name,
+                partitions: topic.partitions.iter().map(|index| self.transaction_partition(index)).collect(),
+            };
+            let head = around!(WritableMarkerResponse.topics, producer_id: marker.producer_id);
+            writer.push_nested(head, marker.topics.iter().map(row))
+        })
+    }
+
+    fn pending_offsets(&self) -> RefusalResult {
+        let body: TxnOffsetCommitRequest<'a> = self.request.message()?;
+        self.write(around!(TxnOffsetCommitResponse.topics), body.topics.iter(), |writer, topic| {
+            let rows = topic.partitions.iter().map(|row| self.transaction_partition(row.partition_index));
+            let head = around!(TxnOffsetCommitTopicResponse.partitions, name: topic.name, topic_id: topic.topic_id);
+            writer.push_nested(head, rows)
+        })
+    }
+
+    fn transaction_partition(&self, partition_index: i32) -> TransactionPartitionResponse {
+        refused!(self, TransactionPartitionResponse { partition_index })
+    }
+
+    fn describe_transactions(&self) -> RefusalResult {
+        let body: DescribeTransactionsRequest<'a> = self.request.message()?;
+        let row = |transactional_id| refused!(self, DescribedTransaction { transactional_id });
+        self.rows(around!(DescribeTransactionsResponse.transactions), body.transactional_ids.iter().map(row))
     }
 
     fn describe_groups(&self) -> RefusalResult {

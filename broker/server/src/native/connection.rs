@@ -6,17 +6,17 @@ use std::ops::Deref;
 use std::rc::Rc;
 
 use crate::connection::Connection;
-use crate::groups::Groups;
 use crate::kafka::connection::KafkaConnection;
 use crate::native::produce::ProduceContext;
 use crate::partitions::Scratch;
 use crate::partitions::produce_queues::ProduceQueues;
 use crate::shard::client_rack::ClientRack;
+use crate::transactions::ShardCoordinators;
 
 /// The state of one native connection.
 pub(crate) struct NativeConnection {
     connection: Rc<Connection>,
-    groups: Rc<Groups>,
+    coordinators: Rc<ShardCoordinators>,
     /// The same connection for the handlers of Kafka's requests, once it sends one.
     kafka: OnceCell<Rc<KafkaConnection>>,
     /// Its produce requests between dispatch and response.
@@ -27,7 +27,11 @@ pub(crate) struct NativeConnection {
 }
 
 impl NativeConnection {
-    pub(crate) fn new(connection: &Rc<Connection>, groups: &Rc<Groups>, scratch: &Rc<Scratch>) -> Rc<Self> {
+    pub(crate) fn new(
+        connection: &Rc<Connection>,
+        coordinators: &Rc<ShardCoordinators>,
+        scratch: &Rc<Scratch>,
+    ) -> Rc<Self> {
         let producing = Rc::new(ProduceQueues::default());
         connection.at_end({
             let producing = Rc::clone(&producing);
@@ -35,7 +39,7 @@ impl NativeConnection {
         });
         Rc::new(Self {
             connection: Rc::clone(connection),
-            groups: Rc::clone(groups),
+            coordinators: Rc::clone(coordinators),
             kafka: OnceCell::new(),
             producing,
             scratch: Rc::clone(scratch),
@@ -45,7 +49,7 @@ impl NativeConnection {
 
     /// Returns this connection for the handlers of Kafka's requests.
     pub(super) fn kafka(&self) -> &Rc<KafkaConnection> {
-        self.kafka.get_or_init(|| KafkaConnection::new(&self.connection, &self.groups, &self.scratch))
+        self.kafka.get_or_init(|| KafkaConnection::new(&self.connection, &self.coordinators, &self.scratch))
     }
 }
 

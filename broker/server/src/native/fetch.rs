@@ -4,8 +4,11 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use ouzel_protocol::IsolationLevel;
 use ouzel_protocol::access::QuotaKey;
-use ouzel_protocol::native::{FetchRequest, FetchResultHeader, FetchView, FrameHeader, append_fetch_response};
+use ouzel_protocol::native::{
+    FetchRequest, FetchResultHeader, FetchView, FrameHeader, append_fetch_response, append_fetch_trailer,
+};
 use ouzel_runtime::{Instant, Outgoing};
 
 use crate::connection::request::{ReceivedRequest, Request, RequestResources};
@@ -14,7 +17,8 @@ use crate::limits;
 use crate::native::connection::NativeConnection;
 use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::partitions::fetch::{FetchLimits, collect, trim};
-use crate::partitions::local_fetch::gather;
+use crate::partitions::local_fetch::{LocalResult, gather};
+use crate::partitions::owner_reads::Viewer;
 use crate::shard::work_memory::Growth;
 
 /// Handles a fetch if all of its records are in this shard's memory and they are enough for a response. Otherwise
@@ -31,8 +35,12 @@ pub(crate) fn try_handle(
         offset: partition_request.offset,
         bytes_max: partition_request.max_bytes as usize,
     });
-    let fetch_limits =
-        fetch_limits(connection, (fetch.min_bytes, fetch.max_bytes), fetch.max_wait_ms, request.received);
+    let fetch_limits = fetch_limits(
+        connection,
+        (fetch.min_bytes, fetch.max_bytes),
+        (fetch.max_wait_ms, request.received),
+        fetch.isolation,
+    );
     let Some((mut gathered, permits)) =
         gather(connection, &connection.scratch.fetch_results, reads, &fetch_limits, |_| true)
     else {
@@ -43,7 +51,15 @@ pub(crate) fn try_handle(
     resources.records = Some(permits);
     resources.work = work;
     let gathered = &mut *gathered;
-    respond(connection, header, resources, gathered.results.iter().copied(), |out| {
+    let to_header = |&LocalResult { at, error, offsets, records_bytes }: &LocalResult| FetchResultHeader {
+        topic_id: at.topic_id,
+        partition: at.partition,
+        error,
+        high_watermark: offsets.high_watermark,
+        log_start: offsets.log_start,
+        records_bytes,
+    };
+    respond(connection, header, resources, (gathered.results.iter().map(to_header), &[]), |out| {
         gathered.pieces.drain(..).for_each(|piece| out.share(piece));
     });
     Ok(None)
@@ -71,7 +87,8 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
             bytes_max: partition_request.max_bytes as usize,
         })
         .collect();
-    let fetch_limits = fetch_limits(connection, (fetch.min_bytes, fetch.max_bytes), fetch.max_wait_ms, received);
+    let fetch_limits =
+        fetch_limits(connection, (fetch.min_bytes, fetch.max_bytes), (fetch.max_wait_ms, received), fetch.isolation);
     let (outcomes, permits) = collect(connection, &reads, fetch_limits).await?;
     resources.records = Some(trim(permits, outcomes.iter().map(ReadOutcome::bytes).sum()));
     let to_header = |(read, outcome): (&ReadRequest, &ReadOutcome)| FetchResultHeader {
@@ -82,7 +99,16 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
         log_start: outcome.log_start,
         records_bytes: outcome.bytes(),
     };
-    respond(connection, header, resources, reads.iter().zip(&outcomes).map(to_header), |out| {
+    let mut trailer = Vec::new();
+    for (index, outcome) in outcomes.iter().enumerate() {
+        append_fetch_trailer(
+            &mut trailer,
+            index,
+            (outcome.end(fetch.isolation), outcome.high_watermark),
+            &outcome.aborted,
+        );
+    }
+    respond(connection, header, resources, (reads.iter().zip(&outcomes).map(to_header), &trailer), |out| {
         outcomes.iter().flat_map(|outcome| &outcome.records).for_each(|piece| out.push(piece.clone()));
     });
     Ok(())
@@ -95,11 +121,16 @@ fn work_bytes(fetch: &FetchView<'_>) -> usize {
 fn fetch_limits(
     connection: &NativeConnection,
     (bytes_min, bytes_max): (u32, u32),
-    wait_ms: u32,
-    received: Instant,
+    (wait_ms, received): (u32, Instant),
+    isolation: IsolationLevel,
 ) -> FetchLimits {
     let deadline = received + Duration::from_millis(wait_ms.min(limits::FETCH_WAIT_MS_MAX).into());
-    FetchLimits { bytes_min: bytes_min as usize, bytes_max, deadline, rack: connection.rack.get() }
+    FetchLimits {
+        bytes_min: bytes_min as usize,
+        bytes_max,
+        deadline,
+        viewer: Viewer { rack: connection.rack.get(), isolation },
+    }
 }
 
 /// Sends a response. `records` appends the records of all partitions.
@@ -107,15 +138,18 @@ fn respond(
     connection: &NativeConnection,
     header: FrameHeader,
     resources: RequestResources,
-    results: impl ExactSizeIterator<Item = FetchResultHeader> + Clone,
+    (results, trailer): (impl ExactSizeIterator<Item = FetchResultHeader> + Clone, &[u8]),
     records: impl FnOnce(&mut Outgoing),
 ) {
     connection.gate.charge(QuotaKey::ConsumerByteRate, results.clone().map(|result| result.records_bytes).sum());
     connection.responses.push(|out| {
         let before = out.len();
-        out.write(|out| append_fetch_response(out, header.correlation, results));
-        let own_bytes = out.len() - before;
+        out.write(|out| append_fetch_response(out, header.correlation, results, trailer.len()));
+        let own_bytes = out.len() - before + trailer.len();
         records(out);
+        if !trailer.is_empty() {
+            out.write(|out| out.extend_from_slice(trailer));
+        }
         resources.with_response(&connection.state, own_bytes)
     });
 }

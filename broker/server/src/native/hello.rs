@@ -4,7 +4,8 @@ use std::rc::Rc;
 
 use ouzel_protocol::ErrorCode;
 use ouzel_protocol::native::{
-    Api, FEATURE_FOLLOWER_READS, FEATURE_LOGIN_REQUIRED, HelloRequest, HelloResponse, PROTOCOL_VERSION, response_frame,
+    Api, FEATURE_FOLLOWER_READS, FEATURE_LOGIN_REQUIRED, FEATURE_TRANSACTIONS, HelloRequest, HelloResponse,
+    PROTOCOL_VERSION, response_frame,
 };
 
 use crate::connection::request::Request;
@@ -36,8 +37,8 @@ pub(crate) fn handle(connection: &Rc<NativeConnection>, request: Request) -> Res
         connection.refuse(&request.header, ErrorCode::TlsRequired, message, request.resources);
         return Ok(false);
     }
-    let features = hello.features & FEATURE_FOLLOWER_READS;
-    if features != 0 {
+    let features = hello.features & FEATURE_FOLLOWER_READS | FEATURE_TRANSACTIONS;
+    if features & FEATURE_FOLLOWER_READS != 0 {
         connection.rack.set(ClientRack::own(state));
     }
     let response = HelloResponse {

@@ -19,7 +19,7 @@ use crate::connection::request::{ReceivedRequest, Request};
 use crate::connection_error::ConnectionError;
 use crate::limits;
 use crate::native::connection::NativeConnection;
-use crate::partition_requests::{AppendOutcome, PartitionRef};
+use crate::partition_requests::{AppendOutcome, PartitionRef, TransactionProtocol};
 use crate::partitions::produce::{self, Batch, Targets, refused};
 use crate::partitions::produce_queues::{PartitionAppend, PendingProduce, ProduceConnection, ProduceQueues};
 use crate::shard::work_memory::Growth;
@@ -35,6 +35,10 @@ impl ProduceConnection for NativeConnection {
 
     fn producing(&self) -> &ProduceQueues<ProduceContext> {
         &self.producing
+    }
+
+    fn transaction_protocol(_: &ProduceContext) -> TransactionProtocol {
+        TransactionProtocol::Implicit
     }
 
     fn respond(&self, pending: PendingProduce<ProduceContext>, appends: &[PartitionAppend]) {
@@ -88,7 +92,9 @@ pub(crate) fn try_dispatch(
 pub(crate) async fn dispatch(connection: &Rc<NativeConnection>, request: Request) -> Result<(), ConnectionError> {
     let Request { header, body, received, mut resources } = request;
     let view = ProduceView::parse(&body)?;
-    match connection.state.work.grant(work_bytes(&view), Growth::Fixed).await {
+    let headers = view.partitions().filter_map(|row| ouzel_protocol::batch::parse_header(row.batch).ok());
+    let parked_bytes = headers.filter(BatchHeader::is_transactional).count() * limits::PARKED_BATCH_BYTES;
+    match connection.state.work.grant(work_bytes(&view) + parked_bytes, Growth::Fixed).await {
         Ok(work) => resources.work = work,
         Err(error) if view.acks == 0 => return Err(ConnectionError::OverBudget(error.to_string())),
         Err(error) => {

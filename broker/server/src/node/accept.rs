@@ -11,7 +11,6 @@ use crate::connection::Connection;
 use crate::connection::connections::{ConnectionGuard, Connections};
 use crate::connection::frame_reader::FrameReader;
 use crate::connection::opening::{self, Opening};
-use crate::groups::Groups;
 use crate::kafka;
 use crate::kafka::connection::KafkaConnection;
 use crate::limits::ACCEPT_RETRY_MS;
@@ -19,6 +18,7 @@ use crate::native;
 use crate::native::connection::NativeConnection;
 use crate::partitions::Scratch;
 use crate::shard::state::ShardState;
+use crate::transactions::ShardCoordinators;
 use crate::wire_protocol::WireProtocol;
 
 /// The accept loops of a shard.
@@ -30,7 +30,7 @@ pub(crate) struct AcceptLoops {
 /// Starts one accept loop for each listener.
 pub(crate) fn start(
     state: &Rc<ShardState>,
-    groups: &Rc<Groups>,
+    coordinators: &Rc<ShardCoordinators>,
     connections: &Rc<Connections>,
     listeners: Vec<ShardListener>,
 ) -> AcceptLoops {
@@ -41,7 +41,7 @@ pub(crate) fn start(
         let listener = Rc::new(state.shard.adopt_listener(socket));
         accepting.tasks.push(state.shard.spawn(accept(
             Rc::clone(state),
-            Rc::clone(groups),
+            Rc::clone(coordinators),
             Rc::clone(connections),
             Rc::clone(&scratch),
             Rc::clone(&listener),
@@ -63,7 +63,7 @@ impl AcceptLoops {
 
 async fn accept(
     state: Rc<ShardState>,
-    groups: Rc<Groups>,
+    coordinators: Rc<ShardCoordinators>,
     connections: Rc<Connections>,
     scratch: Rc<Scratch>,
     listener: Rc<Listener>,
@@ -76,14 +76,14 @@ async fn accept(
                 Some(open) => {
                     let seat = connections.seat(&socket);
                     let state = Rc::clone(&state);
-                    let groups = Rc::clone(&groups);
+                    let coordinators = Rc::clone(&coordinators);
                     let scratch = Rc::clone(&scratch);
                     drop(state.shard.clone().spawn(async move {
                         let Some(Opening { transport, first, gate }) = opening::open(&state, socket, seat).await else {
                             return;
                         };
                         let connection = Connection::new(&state, &transport, Rc::new(gate), came_by, protocol);
-                        serve(open, connection, groups, scratch, FrameReader::new(transport, first)).await;
+                        serve(open, connection, coordinators, scratch, FrameReader::new(transport, first)).await;
                     }));
                 }
                 None => socket.shutdown(),
@@ -102,7 +102,7 @@ async fn accept(
 async fn serve(
     mut open: ConnectionGuard,
     mut connection: Rc<Connection>,
-    groups: Rc<Groups>,
+    coordinators: Rc<ShardCoordinators>,
     scratch: Rc<Scratch>,
     mut frames: FrameReader,
 ) {
@@ -120,11 +120,11 @@ async fn serve(
     let sender = connection.start_sending();
     let read = match connection.protocol {
         WireProtocol::Native => {
-            let native = NativeConnection::new(&connection, &groups, &scratch);
+            let native = NativeConnection::new(&connection, &coordinators, &scratch);
             native::read_requests(&native, &mut frames).await
         }
         WireProtocol::Kafka => {
-            let kafka = KafkaConnection::new(&connection, &groups, &scratch);
+            let kafka = KafkaConnection::new(&connection, &coordinators, &scratch);
             kafka::read_requests(&kafka, &mut frames).await
         }
     };

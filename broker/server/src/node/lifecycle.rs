@@ -9,17 +9,19 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use ouzel_broker_core::MetadataImage;
+use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_groups::GroupConfig;
 use ouzel_protocol::{Incarnation, ShardIndex};
 use ouzel_runtime::remote_oneshot::Sender;
 use ouzel_runtime::sync::Event;
 use ouzel_runtime::{BoundListener, Inbox, Listener, Mailbox, Shard, timeout_at};
 use ouzel_storage::{NodeStateFile, RecoveredShard, RecoveryProgress, StorageError, Store};
+use ouzel_transactions::TransactionConfig;
 
 use crate::addresses::{Addresses, ShardListener};
 use crate::cluster::{self, member::Member};
 use crate::connection::connections::{self, Connections};
-use crate::coordinators;
+use crate::coordinators::{self, Coordinators, StateMachine};
 use crate::data_dir;
 use crate::error::StartError;
 use crate::groups::{Groups, SharedByGroups};
@@ -34,6 +36,7 @@ use crate::node::pulse;
 use crate::node::recovery::{self, DamagedJournals, NodeRecovery};
 use crate::node::secure;
 use crate::node::set_aside;
+use crate::partition_requests::OwnerService;
 use crate::partitions::{compacting, owner, retention, scrubbing};
 use crate::peers::callers::PeerPort;
 use crate::setup::ShardSetup;
@@ -42,6 +45,7 @@ use crate::shard::calls::Call;
 use crate::shard::controller::{Controller, OpenError};
 use crate::shard::queues::{self, MetadataUpdate, ShardInboxes};
 use crate::shard::state::{ShardState, StartedNode};
+use crate::transactions::{self, ShardCoordinators, SharedByTransactions, Transactions};
 
 /// The steps of a shard, in the order in which the thread that starts and stops the broker requests them. Each gets one
 /// response, except `Fail`.
@@ -77,6 +81,7 @@ pub(crate) struct ServeSetup {
     pub(crate) node: StartedNode,
     /// The senders to the groups of each shard, by index.
     pub(crate) groups: Vec<Mailbox<Call<Groups>>>,
+    pub(crate) transactions: Vec<Mailbox<Call<Transactions>>>,
     pub(crate) listeners: Vec<ShardListener>,
 }
 
@@ -94,21 +99,22 @@ pub(crate) struct ShardSenders {
 pub(crate) fn begin(
     shard: Shard,
     setup: ShardSetup,
-    group_config: GroupConfig,
+    coordinator_configs: (GroupConfig, TransactionConfig),
     watch: impl Fn(Weak<ShardState>) + 'static,
 ) -> (ShardSenders, impl Future<Output = ()>) {
     let (address, queues) = queues::open(&shard, setup.shards);
     let (groups, group_inbox) = shard.mailbox(limits::COORDINATOR_CREDIT_COUNT * usize::from(setup.shards));
+    let (transactions, transaction_inbox) = shard.mailbox(limits::COORDINATOR_CREDIT_COUNT * usize::from(setup.shards));
     let (admin, admin_inbox) = shard.mailbox(limits::ADMIN_QUEUE_COUNT_MAX);
-    let handle = ShardHandle { queues: address, groups, admin };
-    let inboxes = Inboxes { queues, groups: group_inbox, admin: admin_inbox };
+    let handle = ShardHandle { queues: address, groups, transactions, admin };
+    let inboxes = Inboxes { queues, groups: group_inbox, transactions: transaction_inbox, admin: admin_inbox };
     let (control, inbox) = shard.mailbox(limits::CONTROL_COUNT_MAX);
     let up = ShardSenders { index: setup.index.0, handle: handle.clone(), control, pulse: pulse::respond(&shard) };
     let lifecycle = Lifecycle {
         watch: Box::new(watch),
         shard,
         setup,
-        group_config,
+        coordinator_configs,
         inboxes: Some(inboxes),
         _handle: handle,
         controller: None,
@@ -145,6 +151,7 @@ async fn run(mut lifecycle: Lifecycle, mut inbox: Inbox<Control>) {
 struct Inboxes {
     queues: ShardInboxes,
     groups: Inbox<Call<Groups>>,
+    transactions: Inbox<Call<Transactions>>,
     admin: Inbox<Call<ShardParts>>,
 }
 
@@ -152,7 +159,7 @@ struct Lifecycle {
     watch: Box<dyn Fn(Weak<ShardState>)>,
     shard: Shard,
     setup: ShardSetup,
-    group_config: GroupConfig,
+    coordinator_configs: (GroupConfig, TransactionConfig),
     inboxes: Option<Inboxes>,
     /// Keeps every queue open. Without an admin server, for example, the admin queue has no other sender.
     _handle: ShardHandle,
@@ -164,7 +171,7 @@ struct Lifecycle {
     /// The listeners for clients, until they accept.
     listeners: Vec<ShardListener>,
     store: Option<Store>,
-    running: Option<(Rc<Groups>, Rc<Connections>)>,
+    running: Option<(Rc<ShardCoordinators>, Rc<Connections>)>,
     tasks: Vec<ouzel_runtime::TaskHandle>,
     accepting: Option<accept::AcceptLoops>,
     /// Set when a task has ended that must not end.
@@ -289,22 +296,39 @@ impl Lifecycle {
     fn serve(&mut self, serving: ServeSetup) -> Result<(), StartError> {
         let store = self.store.clone().expect("a shard serves from an open store");
         let inboxes = self.inboxes.take().expect("a shard serves once");
-        let ServeSetup { node, groups: group_links, mut listeners } = serving;
+        let ServeSetup { node, groups: group_links, transactions: transaction_links, mut listeners } = serving;
         let state = ShardState::new(&self.shard, &self.setup, store, node);
         (self.watch)(Rc::downgrade(&state));
-        let shared = SharedByGroups::new(self.group_config);
-        let groups = Groups::new(&state, shared, self.setup.store.batch_bytes_max(), group_links);
+        let (of_groups, of_transactions) = self.coordinator_configs;
+        let batch_bytes_max = self.setup.store.batch_bytes_max();
+        let coordinators = Rc::new(ShardCoordinators {
+            groups: Groups::new(&state, SharedByGroups::new(of_groups), |_, _| {}, batch_bytes_max, group_links),
+            transactions: Transactions::new(
+                &state,
+                SharedByTransactions::new(of_transactions),
+                transactions::act,
+                batch_bytes_max,
+                transaction_links,
+            ),
+        });
+        state.owner_service.get_or_init(|| Rc::downgrade(&coordinators) as Weak<dyn OwnerService>);
+        let ShardCoordinators { groups, transactions } = &*coordinators;
         let connections = Rc::new(Connections::new(&state, Arc::clone(&self.setup.connections)));
         state.count_topics();
         state.store.begin();
         if let Some(needs) = self.setup.descriptors {
             self.spawn_vital(&state, "limit of open files", open_files::follow_limit(Rc::clone(&state), needs));
         }
-        let Inboxes { queues: ShardInboxes { produce, requests, parked, publish, controller }, groups: calls, admin } =
-            inboxes;
+        let ShardInboxes { produce, requests, parked, markers, enrolments, publish, controller } = inboxes.queues;
         let snapshot_offset = {
-            let groups = Rc::clone(&groups);
-            move |partition| groups.snapshot_offset(partition)
+            let of = Rc::clone(&coordinators);
+            move |topic: &str, index| {
+                if topic == OFFSETS_TOPIC {
+                    of.groups.snapshot_offset(index)
+                } else {
+                    of.transactions.snapshot_offset(index)
+                }
+            }
         };
         self.spawn_vital(&state, "produce queue", owner::serve_produce_queue(Rc::clone(&state), produce));
         self.spawn_vital(&state, "request queue", calls::serve(Rc::clone(&state), requests));
@@ -313,16 +337,18 @@ impl Lifecycle {
         self.spawn_vital(&state, "retention", retention::keeper(Rc::clone(&state)));
         self.spawn_vital(&state, "compaction", compacting::compactor(Rc::clone(&state), snapshot_offset));
         self.spawn_vital(&state, "scrub", scrubbing::scrubber(Rc::clone(&state)));
-        self.spawn_vital(&state, "group queue", calls::serve(Rc::clone(&groups), calls));
-        self.spawn_vital(&state, "clock of groups", coordinators::clock(Rc::clone(&groups)));
+        self.spawn_vital(&state, "queue of markers", calls::serve(Rc::clone(&state), markers));
+        self.spawn_vital(&state, "queue of enrolments", calls::serve(Rc::clone(&state), enrolments));
+        self.spawn_vital(&state, "watch of open ranges", transactions::watch_open_ranges(Rc::clone(&coordinators)));
         let parts = ShardParts {
             state: Rc::clone(&state),
-            groups: Rc::clone(&groups),
+            groups: Rc::clone(groups),
+            transactions: Rc::clone(transactions),
             connections: Rc::clone(&connections),
             verifications: Rc::default(),
         };
-        self.spawn_vital(&state, "admin queue", calls::serve(Rc::new(parts), admin));
-        self.spawn_vital(&state, "publish queue", serve_publish_queue(Rc::clone(&groups), publish));
+        self.spawn_vital(&state, "admin queue", calls::serve(Rc::new(parts), inboxes.admin));
+        self.spawn_vital(&state, "publish queue", serve_publish_queue(Rc::clone(&coordinators), publish));
         self.tasks.extend((0..state.links.len()).map(|link| self.shard.spawn(send_batches(Rc::clone(&state), link))));
         let peer = ShardListener::take_peer(&mut listeners).map(|socket| self.shard.adopt_listener(socket));
         if let Some(peer) = peer.or(self.peer.take()) {
@@ -332,27 +358,38 @@ impl Lifecycle {
             }
             cluster::start(member, peer, self.controller.take().zip(Some(controller)));
             self.spawn_vital(&state, "comparison", cluster::comparing::background::comparer(Rc::clone(&state)));
-            self.spawn_vital(&state, "leaders of groups", Rc::clone(&groups).follow_leaders());
         } else if let Some(metadata) = self.controller.take() {
             self.spawn_vital(&state, "controller", metadata.run(controller, Rc::clone(&state)));
         }
-        // Members from before the start expire one session timeout after the load.
-        groups.load_all();
+        self.start_coordinators(groups, inboxes.groups);
+        self.start_coordinators(transactions, inboxes.transactions);
         if state.index == ShardIndex(0) {
             self.shard.spawn(async move { coordinators::remove_stray_snapshots(&state).await });
         }
         self.listeners = listeners;
-        self.running = Some((groups, connections));
+        self.running = Some((coordinators, connections));
         Ok(())
+    }
+
+    /// Starts the coordinators of one kind. They load at once, because their deadlines count from then.
+    fn start_coordinators<M: StateMachine>(&mut self, host: &Rc<Coordinators<M>>, inbox: Inbox<Call<Coordinators<M>>>) {
+        let state = &host.state;
+        self.spawn_vital(state, "queue of coordinators", calls::serve(Rc::clone(host), inbox));
+        self.spawn_vital(state, "clock of coordinators", coordinators::clock(Rc::clone(host)));
+        if self.member.is_some() {
+            self.spawn_vital(state, "leaders of coordinators", Rc::clone(host).follow_leaders());
+        }
+        host.load_all();
     }
 
     /// Accepts clients once the metadata is up to date, or after a while without a majority of the cluster.
     async fn accept(&mut self) {
-        let (groups, connections) = self.running.as_ref().expect("a shard serves before it accepts");
-        let topics = &groups.state.topics;
-        let deadline = groups.state.serving_since + limits::CLUSTER_WAIT;
+        let (coordinators, connections) = self.running.as_ref().expect("a shard serves before it accepts");
+        let state = coordinators.state();
+        let topics = &state.topics;
+        let deadline = state.serving_since + limits::CLUSTER_WAIT;
         let _ = timeout_at(&self.shard, deadline, topics.until(|| topics.leaders().is_started)).await;
-        self.accepting = Some(accept::start(&groups.state, groups, connections, std::mem::take(&mut self.listeners)));
+        self.accepting = Some(accept::start(state, coordinators, connections, std::mem::take(&mut self.listeners)));
     }
 
     async fn drain(&mut self) {
@@ -360,10 +397,11 @@ impl Lifecycle {
             cluster::hand_over(member).await;
         }
         self.stop_accepting();
-        let Some((groups, _)) = &self.running else { return };
-        let state = &groups.state;
+        let Some((coordinators, _)) = &self.running else { return };
+        let state = coordinators.state();
         state.stopping.set();
-        groups.stop();
+        coordinators.groups.stop();
+        coordinators.transactions.stop();
         let deadline = self.shard.now() + Duration::from_millis(limits::DRAIN_WAIT_MS_MAX);
         if timeout_at(&self.shard, deadline, state.until_no_requests()).await.is_err() {
             let left = state.request_in_flight_count();
@@ -417,8 +455,8 @@ async fn send_batches(state: Rc<ShardState>, link: usize) {
 }
 
 /// Applies new versions of the metadata, one after another.
-async fn serve_publish_queue(groups: Rc<Groups>, mut inbox: Inbox<MetadataUpdate>) {
-    let state = Rc::clone(&groups.state);
+async fn serve_publish_queue(coordinators: Rc<ShardCoordinators>, mut inbox: Inbox<MetadataUpdate>) {
+    let state = Rc::clone(coordinators.state());
     while let Some(MetadataUpdate { image, changed, response }) = inbox.recv().await {
         let before = state.topics.image();
         let gone = changed.iter().filter(|topic_id| image.topic(**topic_id).is_none());
@@ -432,7 +470,8 @@ async fn serve_publish_queue(groups: Rc<Groups>, mut inbox: Inbox<MetadataUpdate
             state.access_changed.notify_one();
         }
         state.count_topics();
-        groups.metadata_changed(&gone);
+        coordinators.groups.metadata_changed(&gone);
+        coordinators.transactions.metadata_changed(&gone);
         gone.iter().for_each(|topic| state.metrics.forget_topic(topic.topic_id));
         drop(response.send(shortfalls));
     }

@@ -28,6 +28,9 @@ use crate::setup::ShardSetup;
 use crate::shard::metadata_changes::propose;
 use crate::shard::state::ShardState;
 
+/// The logs of coordinators are short in a simulation, so snapshots must come early.
+const COORDINATOR_TAIL_BYTES: u64 = 2 * 1024;
+
 /// One start of a node. A failed start, a failed stop and a shard that ends by itself are panics, except for
 /// [`Self::allow_full_disk`] and a start that another cluster forbids.
 #[derive(Default)]
@@ -43,21 +46,38 @@ pub struct SimulatedNode {
 pub struct SimulatedShard(Rc<ShardState>);
 
 impl SimulatedNode {
-    /// Begins a start. `store` replaces the sizes that follow from `config`.
+    /// Begins a start with small sizes: `store` replaces those that follow from `config`, and snapshots come early.
     pub fn start(world: &mut World, machine: MachineId, config: &BrokerConfig, store: &StoreConfig) -> Rc<Self> {
+        let shrink =
+            |setup| ShardSetup { store: store.clone(), coordinator_tail_bytes: COORDINATOR_TAIL_BYTES, ..setup };
+        Self::start_shards(world, machine, config, config.shard_setups().into_iter().map(shrink))
+    }
+
+    /// Begins a start with the sizes that follow from `config`.
+    pub fn start_in_full_size(world: &mut World, machine: MachineId, config: &BrokerConfig) -> Rc<Self> {
+        Self::start_shards(world, machine, config, config.shard_setups().into_iter())
+    }
+
+    fn start_shards(
+        world: &mut World,
+        machine: MachineId,
+        config: &BrokerConfig,
+        setups: impl Iterator<Item = ShardSetup>,
+    ) -> Rc<Self> {
         config.check().expect("the settings are possible");
         let bound = listeners::bind_with(config, &|_, address, _| Ok(world.listen(address)), false);
         let listeners::BoundSockets { addresses, shards: listeners, .. } = bound.expect("simulated ports are free");
         let node = Rc::<Self>::default();
         let mut shards = Vec::new();
-        for setup in config.shard_setups() {
+        for setup in setups {
             let index = setup.index.0;
-            let setup = ShardSetup { store: store.clone(), ..setup };
             let watcher = Rc::clone(&node);
             let node = Rc::clone(&node);
             world.start(machine, index, |shard| {
                 let (up, lifecycle) =
-                    lifecycle::begin(shard, setup, config.groups, move |state| watcher.shards.borrow_mut().push(state));
+                    lifecycle::begin(shard, setup, (config.groups, config.transactions), move |state| {
+                        watcher.shards.borrow_mut().push(state)
+                    });
                 shards.push(up);
                 async move {
                     lifecycle.await;
@@ -83,11 +103,6 @@ impl SimulatedNode {
             steps::shut_down(&shards).await.expect("a stop succeeds");
         });
         node
-    }
-
-    /// Returns the sizes of a shard's storage that follow from `config`.
-    pub fn store_config(config: &BrokerConfig) -> StoreConfig {
-        config.store_config()
     }
 
     /// Lets the start fail on a full disk. The node then ends, as its process would.

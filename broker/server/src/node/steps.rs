@@ -38,6 +38,7 @@ pub(crate) async fn bring_up(
     let image = step(first, |response| Control::CommitStart { incarnation, response }).await?;
     let shard_addresses: Vec<_> = shards.iter().map(|up| up.handle.queues.clone()).collect();
     let groups: Vec<_> = shards.iter().map(|up| up.handle.groups.clone()).collect();
+    let transactions: Vec<_> = shards.iter().map(|up| up.handle.transactions.clone()).collect();
     for (shard, listeners) in shards.iter().zip(listeners) {
         let node = StartedNode {
             image: Arc::clone(&image),
@@ -45,7 +46,8 @@ pub(crate) async fn bring_up(
             shard_addresses: shard_addresses.clone(),
             addresses: Arc::clone(addresses),
         };
-        let serving = Box::new(ServeSetup { node, groups: groups.clone(), listeners });
+        let serving =
+            Box::new(ServeSetup { node, groups: groups.clone(), transactions: transactions.clone(), listeners });
         step(shard, |response| Control::Serve { serving, response }).await?;
     }
     for shard in shards {

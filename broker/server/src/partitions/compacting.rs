@@ -68,8 +68,8 @@ impl Erasures {
 }
 
 /// Compacts partitions until the broker stops. `snapshot_offset` returns the offset up to which a snapshot covers a
-/// partition of committed offsets; `None` if that is not known now. Later tombstones must stay.
-pub(crate) async fn compactor(state: Rc<ShardState>, snapshot_offset: impl Fn(PartitionIndex) -> Option<Offset>) {
+/// partition of an internal topic; `None` if that is not known now. Later tombstones must stay.
+pub(crate) async fn compactor(state: Rc<ShardState>, snapshot_offset: impl Fn(&str, PartitionIndex) -> Option<Offset>) {
     let mut visited_count = 0;
     let mut erasures = Erasures::default();
     let mut waits = TombstoneWaits::default();
@@ -122,7 +122,7 @@ pub(crate) async fn compactor(state: Rc<ShardState>, snapshot_offset: impl Fn(Pa
 /// returns the number of topics and partitions that it has visited.
 async fn look(
     state: &ShardState,
-    snapshot_offset: &impl Fn(PartitionIndex) -> Option<Offset>,
+    snapshot_offset: &impl Fn(&str, PartitionIndex) -> Option<Offset>,
 ) -> (Vec<CompactionCandidate>, usize) {
     let image = state.topics.image();
     let mut found = Vec::new();
@@ -139,7 +139,7 @@ async fn look(
                 state.shard.yield_now().await;
             }
             let tombstones_end = match topic.is_internal() {
-                true => snapshot_offset(PartitionIndex(index)).or(partition.set.map(|_| Offset::ZERO)),
+                true => snapshot_offset(&topic.name, PartitionIndex(index)).or(partition.set.map(|_| Offset::ZERO)),
                 false => Some(Offset(u64::MAX)),
             };
             let Some(tombstones_end) = tombstones_end else { continue };
@@ -153,6 +153,7 @@ async fn look(
                 lag_ms_max: rules.lag_ms_max,
                 tombstone_ms: rules.tombstone_ms,
                 tombstones_end,
+                markers_end: if is_moving { Offset::ZERO } else { Offset::MAX },
                 span_ms_max: retention_ms.filter(|_| !topic.is_internal()).map_or(u64::MAX, |ms| ms / 10),
             };
             let id = partition.partition_id;
@@ -167,7 +168,8 @@ async fn look(
     (found, visited_count)
 }
 
-/// Keeps the tombstones that other replicas still need (rule G21). Returns the candidates that have other work left.
+/// Keeps the tombstones and markers that other replicas still need (rule G21). Returns the candidates that have other
+/// work left.
 async fn agree_with_replicas(
     state: &ShardState,
     waits: &mut TombstoneWaits,
@@ -177,6 +179,9 @@ async fn agree_with_replicas(
     candidates.retain_mut(|due| {
         let Some(end) = ends.get(&due.id) else { return true };
         due.rules.tombstones_end = due.rules.tombstones_end.min(*end);
+        if !Mutation::MarkerLeavesEarly.is_active() {
+            due.rules.markers_end = due.rules.markers_end.min(*end);
+        }
         matches!(state.store.compaction_due(due.id, due.rules), Ok(Some(_)))
     });
     candidates

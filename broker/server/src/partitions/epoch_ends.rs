@@ -37,7 +37,7 @@ async fn end(state: &ShardState, hold: Hold, at: PartitionRef, epoch: LeaderEpoc
     let id = partition.partition_id;
     let current = partition.leader_epoch;
     let code = |error: StorageError| error_map::of_storage(&error);
-    let LogOffsets { log_start, high_watermark: log_end } = state.store.offsets(id).map_err(code)?;
+    let LogOffsets { log_start, high_watermark: log_end, .. } = state.store.offsets(id).map_err(code)?;
     let end = if epoch > current {
         // An epoch with this number has not begun.
         None

@@ -17,9 +17,8 @@ use crate::connection::Connection;
 use crate::connection_error::ConnectionError;
 use crate::limits;
 use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
-use crate::partitions::owner_reads;
+use crate::partitions::owner_reads::{self, Viewer};
 use crate::partitions::owners::{by_shard, routes};
-use crate::shard::client_rack::ClientRack;
 use crate::shard::hold::Hold;
 use crate::shard::state::ShardState;
 use crate::shard::topic_table::Route;
@@ -30,11 +29,11 @@ pub(crate) struct FetchLimits {
     pub(crate) bytes_min: usize,
     pub(crate) bytes_max: u32,
     pub(crate) deadline: Instant,
-    pub(crate) rack: ClientRack,
+    pub(crate) viewer: Viewer,
 }
 
-/// The shard that serves each partition of a fetch, and the rack that they were chosen for.
-type Sources<'a> = (&'a [Result<Route, ErrorCode>], ClientRack);
+/// The shard that serves each partition of a fetch, and the consumer that they were chosen for.
+type Sources<'a> = (&'a [Result<Route, ErrorCode>], Viewer);
 
 /// Reads until there are enough records for a response, or until the deadline. Also ends if the connection or the
 /// broker does. Returns the outcomes in the order of the partitions, and the permits for the memory of their records.
@@ -45,14 +44,14 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
     fetch_limits: FetchLimits,
 ) -> Result<(Vec<ReadOutcome>, (Permit, Permit)), ConnectionError> {
     let state = &connection.state;
-    let FetchLimits { deadline, rack, .. } = fetch_limits;
+    let FetchLimits { deadline, viewer, .. } = fetch_limits;
     let bytes_most = bytes_most(state, fetch_limits.bytes_max);
     let bytes_min = fetch_limits.bytes_min.min(bytes_most);
     let mut seen = Vec::new();
     loop {
         let mut routes = routes(state, requests.iter().map(|request| request.as_ref().at)).await;
         for (route, request) in routes.iter_mut().zip(requests).filter(|(route, _)| route.is_err()) {
-            rack.route(state, request.as_ref().at).into_iter().for_each(|of_follower| *route = Ok(of_follower));
+            viewer.rack.route(state, request.as_ref().at).into_iter().for_each(|of_follower| *route = Ok(of_follower));
         }
         // The client's rights may have ended while the fetch was parked.
         connection.gate.check_login()?;
@@ -72,10 +71,10 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
             None
         };
         let (outcomes, permits, is_small) =
-            read_within_memory(connection, (&routes, rack), requests, bytes_max, quota_bytes > 0).await?;
+            read_within_memory(connection, (&routes, viewer), requests, bytes_max, quota_bytes > 0).await?;
         drop(among_few);
         connection.reads_disk.set(outcomes.iter().any(|outcome| outcome.is_from_disk));
-        let marks: Vec<Offset> = outcomes.iter().map(|outcome| outcome.high_watermark).collect();
+        let marks: Vec<Offset> = outcomes.iter().map(|outcome| outcome.end(viewer.isolation)).collect();
         let is_over = state.shard.now() >= deadline || state.stopping.is_set() || connection.ended.is_set();
         // The fetch was woken without new records, because the log is poisoned or closing. Waiting again would be a
         // busy loop.
@@ -88,7 +87,7 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
             return Ok((outcomes, permits));
         }
         drop((outcomes, permits));
-        park(connection, (&routes, rack), requests, &marks, deadline).await;
+        park(connection, (&routes, viewer), requests, &marks, deadline).await;
         seen = marks;
     }
 }
@@ -112,7 +111,7 @@ fn first_batch_bytes(state: &ShardState, routes: &[Result<Route, ErrorCode>]) ->
 /// not wait for clients that take no responses.
 async fn read_within_memory<Read: AsRef<ReadRequest>>(
     connection: &Connection,
-    (routes, rack): Sources<'_>,
+    (routes, viewer): Sources<'_>,
     requests: &[Read],
     bytes_max: usize,
     at_least_one: bool,
@@ -126,8 +125,8 @@ async fn read_within_memory<Read: AsRef<ReadRequest>>(
     if of_shard.is_none()
         && let Some(small) = memory.try_reserve_small_records()
     {
-        let outcomes = read(state, (routes, rack), requests, bytes_max.min(small.count()), false).await;
-        if !is_left_out(requests, &outcomes) {
+        let outcomes = read(state, (routes, viewer), requests, bytes_max.min(small.count()), false).await;
+        if !is_left_out(requests, &outcomes, viewer) {
             return Ok((outcomes, (of_connection, small), true));
         }
         of_shard = memory.try_reserve_records(bytes);
@@ -144,13 +143,15 @@ async fn read_within_memory<Read: AsRef<ReadRequest>>(
             connection.unless_closed(in_line).await?
         }
     };
-    Ok((read(state, (routes, rack), requests, bytes_max, at_least_one).await, (of_connection, of_shard), false))
+    Ok((read(state, (routes, viewer), requests, bytes_max, at_least_one).await, (of_connection, of_shard), false))
 }
 
 /// Returns whether nothing was read although there are records, because no first batch was small enough.
-fn is_left_out<Read: AsRef<ReadRequest>>(requests: &[Read], outcomes: &[ReadOutcome]) -> bool {
+fn is_left_out<Read: AsRef<ReadRequest>>(requests: &[Read], outcomes: &[ReadOutcome], viewer: Viewer) -> bool {
     let is_behind = |(request, outcome): (&Read, &ReadOutcome)| {
-        outcome.error.is_none() && outcome.preferred.is_none() && request.as_ref().offset < outcome.high_watermark
+        outcome.error.is_none()
+            && outcome.preferred.is_none()
+            && request.as_ref().offset < outcome.end(viewer.isolation)
     };
     outcomes.iter().all(|outcome| outcome.bytes() == 0) && requests.iter().zip(outcomes).any(is_behind)
 }
@@ -178,7 +179,7 @@ fn is_enough<Read: AsRef<ReadRequest>>(requests: &[Read], outcomes: &[ReadOutcom
 /// With `at_least_one`, the first batch may be larger.
 async fn read<Read: AsRef<ReadRequest>>(
     state: &ShardState,
-    (routes, rack): Sources<'_>,
+    (routes, viewer): Sources<'_>,
     requests: &[Read],
     bytes_max: usize,
     at_least_one: bool,
@@ -196,9 +197,9 @@ async fn read<Read: AsRef<ReadRequest>>(
         let left = bytes_max.saturating_sub(used);
         let at_least_one = at_least_one && used == 0 && state.shard.now() < large_read_deadline;
         for (index, outcome) in
-            indices.iter().zip(read_from(state, (hold, rack), shard, requests, left, at_least_one).await)
+            indices.iter().zip(read_from(state, (hold, viewer), shard, requests, left, at_least_one).await)
         {
-            used += outcome.bytes();
+            used += outcome.response_bytes();
             if let Some(slot) = outcomes.get_mut(*index) {
                 *slot = outcome;
             }
@@ -209,7 +210,7 @@ async fn read<Read: AsRef<ReadRequest>>(
 
 async fn read_from(
     state: &ShardState,
-    terms: (Hold, ClientRack),
+    terms: (Hold, Viewer),
     shard: ShardIndex,
     requests: Vec<ReadRequest>,
     bytes_max: usize,
@@ -230,7 +231,7 @@ async fn read_from(
 /// the broker does, or if other requests need the work memory of this one.
 async fn park<Read: AsRef<ReadRequest>>(
     connection: &Connection,
-    (routes, rack): Sources<'_>,
+    (routes, viewer): Sources<'_>,
     requests: &[Read],
     marks: &[Offset],
     deadline: Instant,
@@ -248,12 +249,13 @@ async fn park<Read: AsRef<ReadRequest>>(
         let beyond: Vec<(PartitionRef, Offset)> =
             indices.iter().filter_map(|index| Some((requests.get(*index)?.as_ref().at, *marks.get(*index)?))).collect();
         if shard == state.index {
-            waiting.push(Box::pin(async move { owner_reads::park(state, rack, &beyond, deadline).await }));
+            waiting.push(Box::pin(async move { owner_reads::park(state, viewer, &beyond, deadline).await }));
         } else {
             waiting.push(Box::pin(async move {
                 let version = state.topics.version();
                 // If the other shard has ended, the fetch is woken too. The next read reports that error.
-                let park = async move |owner: Rc<ShardState>| owner_reads::park(&owner, rack, &beyond, deadline).await;
+                let park =
+                    async move |owner: Rc<ShardState>| owner_reads::park(&owner, viewer, &beyond, deadline).await;
                 let _ = state.link(shard).parked.call(version, park).await;
             }));
         }

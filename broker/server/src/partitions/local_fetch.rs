@@ -5,23 +5,32 @@
 use std::cell::{RefCell, RefMut};
 use std::ops::{Deref, DerefMut};
 
+use ouzel_protocol::ErrorCode;
 use ouzel_protocol::access::Operation;
-use ouzel_protocol::native::FetchResultHeader;
 use ouzel_runtime::sync::Permit;
 use ouzel_runtime::{Outgoing, SharedSlice};
+use ouzel_storage::LogOffsets;
 
 use crate::connection::Connection;
 use crate::limits;
 use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::partitions::fetch::{FetchLimits, bytes_most, trim};
-use crate::partitions::owner_reads;
-use crate::shard::client_rack::ClientRack;
+use crate::partitions::owner_reads::{self, Viewer};
 use crate::shard::state::ShardState;
+
+/// The result for one partition. It has no aborted transaction.
+#[derive(Clone, Copy)]
+pub(crate) struct LocalResult {
+    pub(crate) at: PartitionRef,
+    pub(crate) error: ErrorCode,
+    pub(crate) offsets: LogOffsets,
+    pub(crate) records_bytes: usize,
+}
 
 /// The results and records of a fetch for its response.
 #[derive(Default)]
 pub(crate) struct FetchResults {
-    pub(crate) results: Vec<FetchResultHeader>,
+    pub(crate) results: Vec<LocalResult>,
     pub(crate) pieces: Vec<SharedSlice>,
 }
 
@@ -55,7 +64,7 @@ impl FetchResults {
     fn read(
         &mut self,
         state: &ShardState,
-        rack: ClientRack,
+        viewer: Viewer,
         requests: impl Iterator<Item = ReadRequest>,
         bytes_max: usize,
     ) -> Option<usize> {
@@ -64,19 +73,12 @@ impl FetchResults {
             let left = bytes_max.saturating_sub(used).min(request.bytes_max);
             let first = self.pieces.len();
             let request = ReadRequest { bytes_max: left, ..request };
-            let read = owner_reads::try_read(state, rack, &request, used == 0, &mut self.pieces)?;
-            let ReadOutcome { error, high_watermark, log_start, .. } = read;
+            let read = owner_reads::try_read(state, viewer, &request, used == 0, &mut self.pieces)?;
+            let ReadOutcome { error, high_watermark, last_stable, log_start, .. } = read;
             let records_bytes = self.pieces.iter().skip(first).map(|piece| piece.len()).sum();
             used += records_bytes;
-            let PartitionRef { topic_id, partition } = request.at;
-            self.results.push(FetchResultHeader {
-                topic_id,
-                partition,
-                error,
-                high_watermark,
-                log_start,
-                records_bytes,
-            });
+            let offsets = LogOffsets { log_start, last_stable, high_watermark };
+            self.results.push(LocalResult { at: request.at, error, offsets, records_bytes });
         }
         Some(used)
     }
@@ -96,7 +98,7 @@ pub(crate) fn gather<'s>(
     let mut largest = 0;
     for request in requests.clone() {
         connection.gate.check_topic(Operation::Read, request.at.topic_id).ok()?;
-        let route = state.topics.route(request.at).ok().or_else(|| fetch_limits.rack.route(state, request.at));
+        let route = state.topics.route(request.at).ok().or_else(|| fetch_limits.viewer.rack.route(state, request.at));
         let route = route.filter(|route| route.shard == state.index)?;
         largest = largest.max(route.topic.config.rules().message_bytes_max as usize);
     }
@@ -108,13 +110,13 @@ pub(crate) fn gather<'s>(
     let of_connection = connection.response_bytes.try_acquire(memory.min(limits::CONNECTION_RESPONSE_BYTES_MAX))?;
     let of_shard = state.memory.try_reserve_records(memory)?;
     let mut gathered = FetchResultsGuard(scratch.borrow_mut());
-    let used = gathered.read(state, fetch_limits.rack, requests, bytes_max)?;
+    let used = gathered.read(state, fetch_limits.viewer, requests, bytes_max)?;
     let has_error = || gathered.results.iter().any(|result| !result.error.is_none());
     if !suits(&gathered.pieces) || (used < bytes_min && !has_error() && state.shard.now() < fetch_limits.deadline) {
         return None;
     }
     connection.reads_disk.set(false);
-    gathered.results.iter().for_each(|result| state.metrics.read(result.topic_id, result.records_bytes));
+    gathered.results.iter().for_each(|result| state.metrics.read(result.at.topic_id, result.records_bytes));
     Some((gathered, trim((of_connection, of_shard), used)))
 }
 

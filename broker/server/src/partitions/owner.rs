@@ -6,6 +6,8 @@
 //! own metadata. So a request for a partition that was just deleted is refused. A request from newer metadata waits
 //! until this shard has applied that metadata.
 
+pub(crate) mod parked;
+
 use std::rc::Rc;
 
 use futures_util::future::join_all;
@@ -13,8 +15,9 @@ use ouzel_broker_core::Partition;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{write_batch, write_deletion};
 use ouzel_protocol::{
-    BatchHeader, Durability, ErrorCode, LeaderEpoch, Offset, OffsetSpec, PartitionId, ProducerId, SetId,
+    BatchHeader, Durability, ErrorCode, IsolationLevel, LeaderEpoch, Offset, OffsetSpec, PartitionId, ProducerId, SetId,
 };
+use ouzel_runtime::sync::oneshot;
 use ouzel_runtime::{Inbox, Instant};
 use ouzel_storage::{Ack, PartitionHandle, Reservation, StorageError};
 
@@ -44,6 +47,8 @@ pub(crate) enum PendingAck {
     Majority(PendingProposal),
     /// The batch was refused in this epoch. The refusal holds once a majority confirms the leader.
     Confirmation(PartitionRef, LeaderEpoch),
+    /// The batch is part of a transaction, and a task of its own sends the outcome.
+    Parked(oneshot::Receiver<AppendOutcome>),
 }
 
 /// The capacity that is reserved for a batch, in the journal or in a replica set.
@@ -82,19 +87,23 @@ impl AsMut<DispatchedBatch> for DispatchedBatch {
 }
 
 /// Appends batches in order. When this returns, their positions in the log are fixed (dispatched). Waits only for
-/// capacity in the journal and in memory.
-pub(crate) async fn append(state: &ShardState, requests: Vec<AppendRequest>) -> Vec<DispatchedBatch> {
+/// capacity in the journal and in memory. A transactional batch of a client has only its position among the batches of
+/// its producer then, and keeps its bytes until it is produced.
+pub(crate) async fn append(state: &Rc<ShardState>, requests: Vec<AppendRequest>) -> Vec<DispatchedBatch> {
     let mut dispatched = Vec::with_capacity(requests.len());
     let mut refused = Vec::new();
     for request in requests {
         let taken = state.shard.now();
-        let reservation = reserve(state, &request).await;
-        let appended = append_in_order(&mut refused, request.at, &request.header, || {
-            append_reserved(state, reservation?, &request, taken)
-        });
+        let AppendRequest { at, header, .. } = request;
+        let appended = if let Some(transaction) = header.transaction().zip(request.protocol) {
+            append_in_order(&mut refused, at, &header, || parked::park(state, request, transaction, taken))
+        } else {
+            let reservation = reserve(state, &request).await;
+            append_in_order(&mut refused, at, &header, || append_reserved(state, reservation?, &request, taken))
+        };
         dispatched.push(match appended {
             Ok(batch) => DispatchedBatch { outcome: batch.outcome.appended_at(state.shard.now()), ..batch },
-            Err(error) => DispatchedBatch::refused_by_owner(state, request.at, error, taken),
+            Err(error) => DispatchedBatch::refused_by_owner(state, at, error, taken),
         });
     }
     dispatched
@@ -269,6 +278,10 @@ pub(crate) async fn produced(state: &ShardState, batches: &mut [impl AsMut<Dispa
                 let is_judge = confirmed.is_ok_and(|partition| partition.leader_epoch == epoch);
                 Err(if is_judge { batch.outcome.error } else { ErrorCode::NotLeader })
             }
+            PendingAck::Parked(outcome) => outcome.await.map_err(|_| ErrorCode::ShuttingDown).map(|outcome| {
+                batch.outcome = outcome;
+                outcome.durability
+            }),
         };
         match outcome {
             Ok(durability) => batch.outcome.durability = durability,
@@ -287,12 +300,12 @@ pub(crate) async fn produced(state: &ShardState, batches: &mut [impl AsMut<Dispa
 /// Looks up offsets: the earliest, the latest, that of the newest timestamp, or the first at or after a time.
 pub(crate) async fn offsets(
     state: &ShardState,
-    hold: Hold,
+    (hold, isolation): (Hold, IsolationLevel),
     requests: &[(PartitionRef, OffsetSpec)],
 ) -> Vec<OffsetOutcome> {
     let mut outcomes = Vec::with_capacity(requests.len());
     for (at, spec) in requests {
-        outcomes.push(match offset_one(state, hold, *at, *spec).await {
+        outcomes.push(match offset_one(state, (hold, isolation), *at, *spec).await {
             Ok(outcome) => outcome,
             Err(error) => OffsetOutcome::refused(error),
         });
@@ -302,12 +315,12 @@ pub(crate) async fn offsets(
 
 async fn offset_one(
     state: &ShardState,
-    hold: Hold,
+    (hold, isolation): (Hold, IsolationLevel),
     at: PartitionRef,
     spec: OffsetSpec,
 ) -> Result<OffsetOutcome, ErrorCode> {
     let partition = hold.confirmed(state, at).await?;
-    let (offset, timestamp) = offset_in(state, partition, spec).await?;
+    let (offset, timestamp) = offset_in(state, partition, spec, isolation).await?;
     let current_epoch = partition.leader_epoch;
     // The offset is right even if its batch is damaged or was just deleted. A fetch reports that.
     let written = state.store.epoch_at(partition.partition_id, offset).await.ok();
@@ -321,6 +334,7 @@ pub(crate) async fn offset_in(
     state: &ShardState,
     partition: Partition,
     spec: OffsetSpec,
+    isolation: IsolationLevel,
 ) -> Result<(Offset, i64), ErrorCode> {
     let id = partition.partition_id;
     let store = &state.store;
@@ -338,7 +352,10 @@ pub(crate) async fn offset_in(
         }
         code(error)
     })?;
-    Ok(found.unwrap_or((offsets.high_watermark, -1)))
+    // A lookup may have waited for its record.
+    let end = store.offsets(id).map_err(code)?.end(isolation);
+    let is_visible = |(offset, _): &(Offset, i64)| *offset < end || spec == OffsetSpec::Earliest;
+    Ok(found.filter(is_visible).unwrap_or((offsets.end(isolation), -1)))
 }
 
 /// Raises the log start of partitions durably, to an offset or to the high watermark. Returns the new log starts.
@@ -397,6 +414,8 @@ pub(crate) fn status(state: &ShardState, partitions: &[PartitionRef]) -> Vec<Par
         Some(PartitionStatus {
             log_start: offsets.log_start,
             end_offset: offsets.high_watermark,
+            last_stable: offsets.last_stable,
+            open_since_ms: state.store.oldest_open_range(id).map(|range| range.opened_ms),
             bytes: state.store.stored_bytes(id).ok()?,
             segments: state.store.segments(id).ok()?,
             state: state_word,
@@ -414,11 +433,12 @@ pub(crate) fn producers(
         let image = state.topics.image();
         let partition = image.partition(at.topic_id, at.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let known = state.store.producers(partition.partition_id).map_err(|error| error_map::of_storage(&error))?;
-        let known = known.producers.iter().map(|(id, producer)| KnownProducer {
+        let known = known.iter().map(|(id, producer)| KnownProducer {
             id: *id,
             epoch: producer.epoch,
-            last_sequence: producer.last().last_sequence(),
-            last_timestamp: producer.last().max_timestamp,
+            last_sequence: producer.last().map(|last| last.last_sequence()),
+            last_timestamp: producer.last().map_or(producer.last_used_ms, |last| last.max_timestamp),
+            open_from: producer.open.map(|open| open.first_offset),
         });
         Ok(known.collect())
     };

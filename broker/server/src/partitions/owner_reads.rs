@@ -8,23 +8,31 @@ use bytes::Bytes;
 use futures_util::future::select_all;
 use ouzel_broker_core::Partition;
 use ouzel_protocol::batch::{BATCH_HEADER_BYTES, parse_header};
-use ouzel_protocol::{BatchHeader, ErrorCode, Offset, PartitionId};
+use ouzel_protocol::{AbortedRange, BatchHeader, ErrorCode, IsolationLevel, Offset, PartitionId};
 use ouzel_runtime::{Instant, SharedSlice};
 use ouzel_storage::{LogOffsets, StorageError};
 
 use crate::cluster::repair::others::{FailedRead, read_instead};
 use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
+use crate::partitions::committed::StableRead;
 use crate::shard::client_rack::ClientRack;
 use crate::shard::hold::Hold;
 use crate::shard::large_reads::ReadLoan;
 use crate::shard::state::ShardState;
 use crate::{error_map, limits};
 
+/// The properties of a consumer that decide what it reads, and where.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Viewer {
+    pub(crate) rack: ClientRack,
+    pub(crate) isolation: IsolationLevel,
+}
+
 /// Reads partitions in order until `bytes_max` is used up. With `at_least_one`, the first batch of all may be larger,
 /// so that a batch above every limit can still be read.
 pub(crate) async fn read(
     state: &ShardState,
-    (hold, rack): (Hold, ClientRack),
+    terms: (Hold, Viewer),
     requests: &[ReadRequest],
     mut bytes_max: usize,
     mut at_least_one: bool,
@@ -36,11 +44,11 @@ pub(crate) async fn read(
     let large_read_deadline = state.shard.now() + limits::LARGE_READ_WAIT_MAX;
     for request in requests {
         let left = bytes_max.saturating_sub(used).min(request.bytes_max);
-        let outcome = match read_one(state, (hold, rack), request, left, at_least_one && used == 0).await {
+        let outcome = match read_one(state, terms, request, left, at_least_one && used == 0).await {
             Ok(outcome) => outcome,
             Err(error) => ReadOutcome::refused(error),
         };
-        used += outcome.bytes();
+        used += outcome.response_bytes();
         // After a long wait for the memory of one large batch, the fetch does not wait for that of the next one.
         at_least_one &= !outcome.is_from_disk || state.shard.now() < large_read_deadline;
         if outcome.is_from_disk
@@ -71,10 +79,10 @@ fn prefetch(state: &ShardState, requests: &[ReadRequest], mut bytes_max: usize) 
 }
 
 /// Appends the records of a partition to `pieces` if they are in memory. The returned outcome has no records. If the
-/// disk, a majority or another node is needed, returns `None` and appends nothing.
+/// disk, a majority or another node is needed, or transactions must be hidden, returns `None` and appends nothing.
 pub(crate) fn try_read(
     state: &ShardState,
-    rack: ClientRack,
+    Viewer { rack, isolation }: Viewer,
     request: &ReadRequest,
     at_least_one: bool,
     pieces: &mut Vec<SharedSlice>,
@@ -84,8 +92,13 @@ pub(crate) fn try_read(
         Ok(led) => led.partition_id,
         Err(_) => rack.followed(state, request.at)?.partition_id,
     };
-    let (id, outcome) = match outcome_without_records(state, id, request, request.bytes_max, at_least_one) {
-        Ok((_, outcome)) if request.offset > outcome.high_watermark => return None,
+    let hides = |outcome: &ReadOutcome| {
+        isolation == IsolationLevel::ReadCommitted
+            && (outcome.last_stable < outcome.high_watermark || state.store.may_have_aborted(id, request.offset))
+    };
+    let (id, outcome) = match outcome_without_records(state, id, (request, isolation), request.bytes_max, at_least_one)
+    {
+        Ok((_, outcome)) if request.offset > outcome.high_watermark || hides(&outcome) => return None,
         Ok((Some(id), outcome)) => (id, outcome),
         Ok((None, outcome)) => return Some(outcome),
         Err(error) => return Some(ReadOutcome::refused(error)),
@@ -101,14 +114,14 @@ pub(crate) fn try_read(
 fn outcome_without_records(
     state: &ShardState,
     id: PartitionId,
-    request: &ReadRequest,
+    (request, isolation): (&ReadRequest, IsolationLevel),
     bytes_max: usize,
     at_least_one: bool,
 ) -> Result<(Option<PartitionId>, ReadOutcome), ErrorCode> {
-    let LogOffsets { log_start, high_watermark } =
+    let LogOffsets { log_start, last_stable, high_watermark } =
         state.store.offsets(id).map_err(|error| error_map::of_storage(&error))?;
-    let mut outcome = ReadOutcome { high_watermark, log_start, ..ReadOutcome::refused(ErrorCode::None) };
-    if request.offset == high_watermark || (bytes_max == 0 && !at_least_one) {
+    let mut outcome = ReadOutcome { high_watermark, last_stable, log_start, ..ReadOutcome::refused(ErrorCode::None) };
+    if (outcome.end(isolation)..=high_watermark).contains(&request.offset) || (bytes_max == 0 && !at_least_one) {
         let is_out_of_range = request.offset < log_start || request.offset > high_watermark;
         outcome.error = if is_out_of_range { ErrorCode::OffsetOutOfRange } else { ErrorCode::None };
         return Ok((None, outcome));
@@ -118,7 +131,7 @@ fn outcome_without_records(
 
 async fn read_one(
     state: &ShardState,
-    (hold, rack): (Hold, ClientRack),
+    (hold, Viewer { rack, isolation }): (Hold, Viewer),
     request: &ReadRequest,
     bytes_max: usize,
     at_least_one: bool,
@@ -128,15 +141,18 @@ async fn read_one(
         Some(partition) => hold.caught_up(state, partition.partition_id, request.offset).await.map(|()| partition)?,
         None => led(state, hold, request).await?,
     };
-    let (id, mut outcome) = outcome_without_records(state, partition.partition_id, request, bytes_max, at_least_one)?;
+    let (id, mut outcome) =
+        outcome_without_records(state, partition.partition_id, (request, isolation), bytes_max, at_least_one)?;
     if (outcome.log_start..=outcome.high_watermark).contains(&request.offset) {
         outcome.preferred = rack.preferred(state, &partition);
     }
     let Some(id) = id.filter(|_| outcome.preferred.is_none()) else { return Ok(outcome) };
     let store = &state.store;
     let code = |error: StorageError| error_map::of_storage(&error);
+    let stable = StableRead::begin(store, id, outcome.last_stable).map_err(code)?;
     let mut from = request.offset;
     let mut skipped_count = 0;
+    let mut is_borrowed = false;
     let read = loop {
         // The plan keeps alive the memory and the files that it names. Appends and drops meanwhile do not change it.
         let plan = match store.plan_read(id, from, bytes_max, at_least_one) {
@@ -156,19 +172,36 @@ async fn read_one(
         let read = match read {
             Ok(records) => Ok(records),
             Err(error) => {
+                is_borrowed = true;
                 let set = followed.map_or_else(|| state.topics.owned(request.at), Ok)?.set;
                 read_instead(state, FailedRead { id, set, from, bytes_max, at_least_one }, error).await
             }
         };
         // Some clients do not advance after a response that has batches but no records.
         match read.as_deref().ok().and_then(end_of_placeholders) {
-            Some(end) if end < outcome.high_watermark && skipped_count < limits::SKIPPED_READ_COUNT_MAX => from = end,
+            Some(end) if end < outcome.end(isolation) && skipped_count < limits::SKIPPED_READ_COUNT_MAX => from = end,
             _ => break read,
         }
         skipped_count += 1;
     };
+    let read = match read {
+        Ok(mut records) if isolation == IsolationLevel::ReadCommitted => {
+            stable.finish(store, from, (&mut records, is_borrowed)).await.map(|aborted| (records, aborted))
+        }
+        read => read.map(|records| (records, Vec::new())),
+    };
+    Ok(with_records(state, (id, request.offset), outcome, read))
+}
+
+/// Completes an outcome with the result of its read.
+fn with_records(
+    state: &ShardState,
+    (id, offset): (PartitionId, Offset),
+    mut outcome: ReadOutcome,
+    read: Result<(Vec<Bytes>, Vec<AbortedRange>), StorageError>,
+) -> ReadOutcome {
     match read {
-        Ok(records) => outcome.records = records,
+        Ok(read) => (outcome.records, outcome.aborted) = read,
         Err(error) => {
             // The store logs damaged records itself, once for each place. A deletion may overtake a read.
             if !matches!(
@@ -178,13 +211,13 @@ async fn read_one(
                     | StorageError::OffsetOutOfRange { .. }
                     | StorageError::UnknownPartition { .. }
             ) {
-                let offset = request.offset.0;
+                let offset = offset.0;
                 tracing::error!(shard = state.index.0, partition = id.0, offset, %error, "a read failed");
             }
-            outcome.error = code(error);
+            outcome.error = error_map::of_storage(&error);
         }
     }
-    Ok(outcome)
+    outcome
 }
 
 /// Returns a partition that this shard leads, and whose end it may name to this request.
@@ -212,7 +245,7 @@ fn end_of_placeholders(pieces: &[Bytes]) -> Option<Offset> {
 /// deadline, or until the broker stops.
 pub(crate) async fn park(
     state: &ShardState,
-    rack: ClientRack,
+    Viewer { rack, isolation }: Viewer,
     partitions: &[(PartitionRef, Offset)],
     deadline: Instant,
 ) {
@@ -225,7 +258,9 @@ pub(crate) async fn park(
     waiting.push(Box::pin(state.shard.sleep_until(deadline)));
     for (at, beyond) in partitions {
         match state.topics.owned(*at).ok().or_else(|| rack.followed(state, *at)) {
-            Some(partition) => waiting.push(Box::pin(state.store.wait_durable(partition.partition_id, *beyond))),
+            Some(partition) => {
+                waiting.push(Box::pin(state.store.wait_visible(partition.partition_id, *beyond, isolation)))
+            }
             None => return,
         }
     }

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ouzel_protocol::{ErrorCode, OffsetSpec};
+use ouzel_protocol::{ErrorCode, IsolationLevel, OffsetSpec};
 use ouzel_runtime::timeout_at;
 
 use crate::partition_requests::{OffsetOutcome, PartitionRef, PartitionStatus};
@@ -136,10 +136,14 @@ pub(crate) async fn statuses(state: &ShardState, partitions: &[PartitionRef]) ->
 }
 
 /// Looks up offsets at the owners, in the order of the partition requests.
-pub(crate) async fn offsets(state: &ShardState, requests: &[(PartitionRef, OffsetSpec)]) -> Vec<OffsetOutcome> {
+pub(crate) async fn offsets(
+    state: &ShardState,
+    requests: &[(PartitionRef, OffsetSpec)],
+    isolation: IsolationLevel,
+) -> Vec<OffsetOutcome> {
     let hold = Hold::begin(state);
     let look_up = async move |state: &ShardState, requests: &[(PartitionRef, OffsetSpec)]| {
-        owner::offsets(state, hold, requests).await
+        owner::offsets(state, (hold, isolation), requests).await
     };
     of_owners(state, requests, OffsetOutcome::refused, look_up).await
 }

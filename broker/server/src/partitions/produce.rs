@@ -98,7 +98,7 @@ impl<'s> Targets<'s> {
     }
 
     /// Inspects the records of all batches. Returns false if that takes longer than a slice, if a batch is malformed,
-    /// has an invalid record, needs a pass for its oldest timestamp, or must be compressed again.
+    /// has an invalid record, needs a pass for its oldest timestamp, must be compressed again, or needs an enrolment.
     fn inspect(&mut self, state: &ShardState, body: &[u8], now_ms: i64) -> bool {
         let mut inspector = state.inspectors.inline();
         self.list.iter_mut().all(|target| {
@@ -107,6 +107,7 @@ impl<'s> Targets<'s> {
             let Ok(header) = parse_header(batch) else { return false };
             if rules.compression().is_some_and(|(codec, _)| header.codec() != Ok(codec))
                 || needs_oldest_timestamp(&target.topic, &header)
+                || transactional_producer(&header).is_some()
             {
                 return false;
             }
@@ -115,6 +116,12 @@ impl<'s> Targets<'s> {
             inspected.fault(&record_rules(&target.topic, now_ms)).is_none()
         })
     }
+}
+
+/// Returns the producer of a batch if a transactional id governs it. That includes a plain batch in the name of a
+/// transactional producer, which could take that producer's sequences or fence it.
+fn transactional_producer(header: &BatchHeader) -> Option<ProducerId> {
+    header.identity().map(|producer| producer.id).filter(|id| header.is_transactional() || id.coordinator().is_some())
 }
 
 /// Dispatches a request if there is capacity for its batches and they are quickly checked. Otherwise returns the
@@ -205,11 +212,21 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
     let mut appends = connection.producing().appends();
     let mut checked = Vec::with_capacity(batches.len());
     let mut checks = RequestChecks::default();
+    let protocol = Some(C::transaction_protocol(&pending.request));
+    let mut is_any_parked = false;
     for (Batch { at, bytes, refused }, route) in batches.into_iter().zip(&routes) {
         let length = bytes.len();
         let request = match refused.map_or(route.as_ref().map_err(|error| *error), Err) {
             Ok(route) => check_whole(state, (&route.topic, pending.acks), at, bytes, &mut checks, &parse).await,
             Err(error) => Err(error),
+        };
+        let request = match request.as_ref().ok().and_then(|request| transactional_producer(&request.header)) {
+            Some(producer) => {
+                is_any_parked = true;
+                let allowed = Box::pin(connection.transactional_ids.check(state, &connection.gate, producer)).await;
+                allowed.and(request).map(|request| AppendRequest { protocol, ..request })
+            }
+            None => request,
         };
         let error = request.as_ref().err().copied().unwrap_or(ErrorCode::Unknown);
         let batch = DispatchedBatch::refused(error, state.shard.now());
@@ -239,7 +256,7 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
             append.batch = batch;
         }
     }
-    if remote.is_empty() {
+    if remote.is_empty() && !is_any_parked {
         // The batches were copied, so the memory can be released.
         pending.resources.body = None;
         checks.compressed.clear();
@@ -336,7 +353,7 @@ async fn check_whole(
         batch = made.into();
     }
     let (header, log_append_ms) = stamp(topic, header, &batch, &inspected, state.shard.wall_ms());
-    Ok(AppendRequest { at, header, batch, copies_min: copies_min(topic, acks), log_append_ms })
+    Ok(AppendRequest { at, header, batch, copies_min: copies_min(topic, acks), log_append_ms, protocol: None })
 }
 
 /// Returns the replicas that must have a batch. Its owner asks for no more than the partition has.
@@ -360,9 +377,7 @@ fn check(
     if batch.len() > batch_bytes_max(state, topic) {
         return Err(ErrorCode::MessageTooLarge);
     }
-    let header = parse(batch)?;
-    // Transactions need a coordinator, which this broker does not have.
-    if header.is_transactional() { Err(ErrorCode::InvalidRecord) } else { Ok(header) }
+    parse(batch)
 }
 
 /// Returns the size of the largest batch that both the cluster and the topic accept.

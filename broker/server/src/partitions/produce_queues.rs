@@ -21,7 +21,7 @@ use crate::connection::request::RequestResources;
 use crate::connection::work_queue::WorkQueue;
 use crate::connection_error::ConnectionError;
 use crate::limits::WORK_FREE_BYTES;
-use crate::partition_requests::{AppendOutcome, PartitionRef};
+use crate::partition_requests::{AppendOutcome, PartitionRef, TransactionProtocol};
 use crate::partitions::owner::{self, DispatchedBatch, PendingAck};
 use crate::shard::memory::BodyGrant;
 use crate::shard::state::ShardState;
@@ -38,6 +38,9 @@ pub(crate) trait ProduceConnection: Deref<Target = Connection> + 'static {
     type Request;
 
     fn producing(&self) -> &ProduceQueues<Self::Request>;
+
+    /// Returns the protocol of the transactional batches in a request.
+    fn transaction_protocol(request: &Self::Request) -> TransactionProtocol;
 
     /// Sends the response to a request whose outcomes are all final. There is no response if `acks` is 0.
     fn respond(&self, request: PendingProduce<Self::Request>, appends: &[PartitionAppend]);

@@ -27,7 +27,9 @@ impl Lane {
                 let is_of_move = matches!(request.call, Call::Extents | Call::Progress | Call::End | Call::Arrive);
                 let is_report =
                     matches!(request.call, Call::Report | Call::Security | Call::Outlook | Call::Sizes | Call::Remains);
-                is_of_move || is_report || matches!(request.call, Call::Propose | Call::Compacted | Call::Relay)
+                is_of_move
+                    || is_report
+                    || matches!(request.call, Call::Propose | Call::Compacted | Call::Relay | Call::Owner)
             }
             // Relayed messages keep their order, because their sender cannot see that one of them waits.
             _ => return Self::Control,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{Either, select};
-use ouzel_protocol::native::FRAME_BYTES_MAX;
+use ouzel_protocol::native::{FRAME_BYTES_MAX, Field};
 use ouzel_protocol::peer::{Call, Message, Payload, Relay, Request, Response};
 use ouzel_protocol::{ErrorCode, NodeId, SetId};
 use ouzel_runtime::sync::{Notify, oneshot};
@@ -111,6 +111,17 @@ impl Link {
         }
         let lost = |_| (ErrorCode::RequestTimedOut, "the connection to another node ended".to_owned());
         opened(receiver.await.map_err(lost)?)
+    }
+
+    /// Calls as [`Self::call`] does, through a third node if the link is down and has a detour. The relayed call has
+    /// the id of its receiver (`u32`), the kind of the call, and then the body.
+    pub(crate) async fn call_by_any_way(&self, call: Call, body: Vec<u8>) -> PeerResponse {
+        let detour = self.detour.borrow().as_ref().and_then(|detour| Some((detour.via.upgrade()?, detour.to)));
+        let Some((via, node)) = detour.filter(|_| !self.is_up()) else { return self.call(call, body).await };
+        let mut request = Vec::new();
+        (node, call).write(&mut request);
+        request.extend(body);
+        via.call(Call::Relay, request).await
     }
 
     /// Makes a connection the present one of its lane, and ends an earlier one. A dialer begins with the control

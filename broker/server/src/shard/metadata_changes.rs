@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
+use ouzel_broker_core::metadata::internal::is_internal;
 use ouzel_broker_core::{Command, Record, Topic};
 use ouzel_protocol::{ErrorCode, MetadataVersion, ProducerId, TopicId};
 
@@ -95,8 +95,8 @@ pub(crate) async fn create_with_defaults(
     requester: Option<&Requester>,
 ) -> Result<Arc<Topic>, ErrorCode> {
     let topic_id = TopicId(state.shard.random().max(1));
-    let command = if name == OFFSETS_TOPIC {
-        Command::create_offsets_topic(topic_id)
+    let command = if is_internal(name) {
+        Command::create_internal_topic(name, topic_id)
     } else {
         Command::CreateTopic {
             name: name.to_owned(),

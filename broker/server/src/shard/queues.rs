@@ -1,11 +1,11 @@
 //! The queues between shards: the senders to every shard. The senders live on the calling shard, the inboxes on the
 //! called one.
 //!
-//! Separate queues ensure that no kind of message starves another. There are four: produce (in order, one message a
-//! turn), short calls, calls that wait for new records, and metadata. A call holds one of the sender's credits until
-//! its result is back, so queues never overflow (rule T2). Calls have one direction only: connection -> owner,
-//! connection -> controller -> every shard. No queue waits for the queue that feeds it. Groups and the admin server
-//! have queues of their own, which `node/lifecycle.rs` opens.
+//! Separate queues ensure that no kind of message starves another. There are six: produce (in order, one message a
+//! turn), short calls, calls that wait for new records, markers, other calls about transactions, and metadata. A call
+//! holds one of the sender's credits until its result is back, so queues never overflow (rule T2). Calls have one
+//! direction only: connection -> owner, connection -> controller -> every shard. No queue waits for the queue that
+//! feeds it. Groups and the admin server have queues of their own, which `node/lifecycle.rs` opens.
 //!
 //! Work for another shard is a closure (`calls.rs`). Four messages are typed instead, each for a reason:
 //! - [`ProduceMessage`] carries all batches of one turn, without a closure and a task for each.
@@ -62,6 +62,10 @@ pub(crate) struct ShardAddress {
     pub(crate) requests: Mailbox<Call<ShardState>>,
     /// Calls that wait for records.
     pub(crate) parked: Mailbox<Call<ShardState>>,
+    /// Calls that write markers. They may wait for calls of the next queue.
+    pub(crate) markers: Mailbox<Call<ShardState>>,
+    /// Calls of participants to their coordinators.
+    pub(crate) enrolments: Mailbox<Call<ShardState>>,
     /// New versions of the metadata.
     pub(crate) publish: Mailbox<MetadataUpdate>,
     /// Only the inbox of shard 0 is read.
@@ -74,6 +78,8 @@ pub(crate) struct ShardInboxes {
     pub(crate) produce: Inbox<ProduceMessage>,
     pub(crate) requests: Inbox<Call<ShardState>>,
     pub(crate) parked: Inbox<Call<ShardState>>,
+    pub(crate) markers: Inbox<Call<ShardState>>,
+    pub(crate) enrolments: Inbox<Call<ShardState>>,
     /// New versions of the metadata.
     pub(crate) publish: Inbox<MetadataUpdate>,
     /// Requests to the controller.
@@ -87,14 +93,18 @@ pub(crate) fn open(shard: &Shard, shards: u16) -> (ShardAddress, ShardInboxes) {
     // There is capacity for every credit of every shard, so a sender that holds a credit never finds the queue full.
     let (requests, requests_inbox) = shard.mailbox(limits::REQUEST_CREDIT_COUNT * shard_count);
     let (parked, parked_inbox) = shard.mailbox(limits::PARKED_CREDIT_COUNT * shard_count);
+    let (markers, markers_inbox) = shard.mailbox(limits::OWNER_CREDIT_COUNT * shard_count);
+    let (enrolments, enrolments_inbox) = shard.mailbox(limits::OWNER_CREDIT_COUNT * shard_count);
     let (publish, publish_inbox) = shard.mailbox(limits::PUBLISH_COUNT_MAX);
     let (controller, controller_inbox) = shard.mailbox(limits::CONTROLLER_QUEUE_COUNT_MAX);
     (
-        ShardAddress { produce, requests, parked, publish, controller },
+        ShardAddress { produce, requests, parked, markers, enrolments, publish, controller },
         ShardInboxes {
             produce: produce_inbox,
             requests: requests_inbox,
             parked: parked_inbox,
+            markers: markers_inbox,
+            enrolments: enrolments_inbox,
             publish: publish_inbox,
             controller: controller_inbox,
         },
@@ -108,6 +118,9 @@ pub(crate) struct ShardLink {
     pub(crate) requests: CallLink<ShardState>,
     /// Queue for long polls. A call ends when a partition has new records, or at the deadline of a fetch.
     pub(crate) parked: CallLink<ShardState>,
+    /// Queues for transactions (`owner_calls.rs`).
+    pub(crate) markers: CallLink<ShardState>,
+    pub(crate) enrolments: CallLink<ShardState>,
     produce: Mailbox<ProduceMessage>,
     publish: Mailbox<MetadataUpdate>,
     controller: Mailbox<ControllerMessage>,
@@ -122,6 +135,8 @@ impl ShardLink {
         Self {
             requests: CallLink::new(address.requests, limits::REQUEST_CREDIT_COUNT),
             parked: CallLink::new(address.parked, limits::PARKED_CREDIT_COUNT),
+            markers: CallLink::new(address.markers, limits::OWNER_CREDIT_COUNT),
+            enrolments: CallLink::new(address.enrolments, limits::OWNER_CREDIT_COUNT),
             produce: address.produce,
             publish: address.publish,
             controller: address.controller,

@@ -1,10 +1,10 @@
 //! The state of one shard, which its tasks share: the store, the view of the metadata, the links to the other shards,
 //! and the memory of connections. One thread, no locks. Lives on every shard.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use futures_util::future::select;
 use ouzel_broker_core::{MetadataImage, Partition};
 use ouzel_protocol::peer::{MoveOutlook, MoveProgress};
 use ouzel_protocol::{ClusterId, ErrorCode, Incarnation, MetadataVersion, NodeId, PartitionId, SetId, ShardIndex};
-use ouzel_runtime::sync::{Event, Notify, Semaphore};
+use ouzel_runtime::sync::{Event, Notify, Semaphore, oneshot};
 use ouzel_runtime::{Instant, Shard};
 use ouzel_storage::Store;
 
@@ -23,7 +23,7 @@ use crate::descriptors::DescriptorBudget;
 use crate::join_list::JoinList;
 use crate::limits;
 use crate::log_limit::ConnectionLines;
-use crate::partition_requests::PartitionRef;
+use crate::partition_requests::{OwnerService, PartitionRef};
 use crate::replication::local::LocalReplica;
 use crate::replication::pool::ReplicaPools;
 use crate::security::node_security::Security;
@@ -33,6 +33,7 @@ use crate::shard::comparisons::Comparisons;
 use crate::shard::inspector_pool::InspectorPool;
 use crate::shard::memory::{ConnectionMemory, Shortage};
 use crate::shard::metrics::Metrics;
+use crate::shard::participants::Participants;
 use crate::shard::probes::Probes;
 use crate::shard::producer_ids::ProducerIds;
 use crate::shard::queues::{ShardAddress, ShardLink};
@@ -78,6 +79,10 @@ pub(crate) struct ShardState {
     pub(crate) budget: ConnectionBudget,
     pub(crate) size_limits: SizeLimits,
     pub(crate) producer_ids: ProducerIds,
+    /// The partitions of this shard in transactions.
+    pub(crate) participants: Participants,
+    /// The handler of calls to the owners on this shard. It needs the coordinators, which are created after this state.
+    pub(crate) owner_service: OnceCell<Weak<dyn OwnerService>>,
     /// Limits after which connections are refused or closed.
     pub(crate) limits: ClientLimits,
     /// The present division of the limit of open files.
@@ -92,6 +97,8 @@ pub(crate) struct ShardState {
     pub(crate) state_memory: Arc<StateMemory>,
     /// Largest memory of the log's chunks.
     cache_bytes_max: usize,
+    /// Bytes in the logs of one kind of coordinators after which a snapshot is due.
+    pub(crate) coordinator_tail_bytes: u64,
     pub(crate) spare_bodies: SpareBodies,
     pub(crate) comparisons: Comparisons,
     /// Limits the fetches of this shard's connections that hold memory while they read from disk, here or on other
@@ -143,12 +150,15 @@ impl ShardState {
             budget,
             size_limits: setup.size_limits,
             producer_ids: ProducerIds::new(),
+            participants: Participants::default(),
+            owner_service: OnceCell::new(),
             limits: setup.limits,
             descriptors: Cell::new(DescriptorBudget::UNLIMITED),
             memory: ConnectionMemory::new(budget, setup.pools.clone()),
             work: WorkMemory::new(shard, setup.work_budget, &setup.work_excess),
             state_memory: Arc::clone(&setup.state_memory),
             cache_bytes_max: setup.store.cache_bytes_max,
+            coordinator_tail_bytes: setup.coordinator_tail_bytes,
             spare_bodies: SpareBodies::default(),
             comparisons: Comparisons::default(),
             disk_readers: Semaphore::new(limits::DISK_READER_COUNT_MAX),
@@ -245,6 +255,14 @@ impl ShardState {
     pub(crate) async fn stops_within(&self, pause: Duration) -> bool {
         select(pin!(self.shard.sleep(pause)), pin!(self.stopping.wait())).await;
         self.stopping.is_set()
+    }
+
+    /// Runs work that must not be cancelled in a task of its own, and waits for it. Cancel-safe.
+    pub(crate) async fn to_the_end<R: 'static>(&self, work: impl Future<Output = R> + 'static) -> Result<R, ErrorCode> {
+        let (sender, receiver) = oneshot::channel();
+        // Nobody waits any more if the caller was cancelled.
+        self.shard.spawn(async move { drop(sender.send(work.await)) });
+        receiver.await.map_err(|_| ErrorCode::ShuttingDown)
     }
 
     /// Returns the number of requests without a response yet, over all connections.

@@ -21,9 +21,9 @@ use crate::support;
 use crate::support::directory;
 
 /// Time limit for a step of a test. Only a failed test reaches it.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
-fn start_at(data_dir: &Path, native: SocketAddr) -> RunningBroker {
+pub(crate) fn start_at(data_dir: &Path, native: SocketAddr) -> RunningBroker {
     let mut config = support::config(data_dir, 2);
     config.native = native;
     config.groups.consumer.heartbeat_interval_ms = 50;
@@ -37,21 +37,21 @@ fn start_at(data_dir: &Path, native: SocketAddr) -> RunningBroker {
     }
 }
 
-fn start(data_dir: &Path) -> RunningBroker {
+pub(crate) fn start(data_dir: &Path) -> RunningBroker {
     start_at(data_dir, SocketAddr::from(([127, 0, 0, 1], 0)))
 }
 
-async fn connect(broker: &RunningBroker) -> Client {
+pub(crate) async fn connect(broker: &RunningBroker) -> Client {
     let address = broker.addresses().native.to_string();
     Client::connect(address.as_str(), ClientConfig::default()).await.expect("the broker responds")
 }
 
-async fn create(client: &Client, topic: &str, partitions: u32) {
+pub(crate) async fn create(client: &Client, topic: &str, partitions: u32) {
     client.admin().create_topic(NewTopic::named(topic).partitions(partitions)).await.expect("created");
 }
 
 /// Produces values to the partitions of a topic in turn.
-async fn produce(client: &Client, topic: &str, partitions: u32, values: std::ops::Range<u32>) {
+pub(crate) async fn produce(client: &Client, topic: &str, partitions: u32, values: std::ops::Range<u32>) {
     let producer = client.producer(ProducerConfig::default()).expect("a producer");
     for value in values {
         let text = value.to_string();
@@ -73,7 +73,7 @@ async fn value(consumer: &mut GroupConsumer) -> u32 {
     std::str::from_utf8(&record.value.expect("a value")).expect("text").parse().expect("a number")
 }
 
-async fn values(consumer: &mut GroupConsumer, count: usize) -> BTreeSet<u32> {
+pub(crate) async fn values(consumer: &mut GroupConsumer, count: usize) -> BTreeSet<u32> {
     let mut values = BTreeSet::new();
     while values.len() < count {
         assert!(values.insert(value(consumer).await), "nothing is given out twice");

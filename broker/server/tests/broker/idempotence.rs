@@ -9,12 +9,9 @@ use ouzel_protocol::{ErrorCode, ProducerEpoch, ProducerId, ProducerStamp, Sequen
 
 use crate::support::{Client, batch, directory, fetch_one, numbered, start};
 
-fn init(client: &mut Client, transactional_id: Option<&str>) -> InitProducerIdResponse {
-    client.control(4, &InitProducerIdRequest { transactional_id, ..InitProducerIdRequest::default() }).decode()
-}
-
 fn producer_id(client: &mut Client) -> u64 {
-    let response = init(client, None);
+    let request = InitProducerIdRequest { transactional_id: None, ..InitProducerIdRequest::default() };
+    let response: InitProducerIdResponse = client.control(4, &request).decode();
     assert_eq!((response.error_code, response.producer_epoch), (KafkaError::NONE, 0));
     response.producer_id.cast_unsigned()
 }
@@ -145,6 +142,5 @@ fn no_producer_id_is_given_twice_on_any_shard_or_after_a_restart() {
     for _ in 0..1100 {
         assert!(ids.insert(producer_id(&mut client)), "given before");
     }
-    assert!(!init(&mut client, Some("t")).error_code.is_none(), "there are no transactions");
     broker.stop().expect("a clean stop");
 }

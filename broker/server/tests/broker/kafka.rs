@@ -37,11 +37,12 @@ fn every_version_of_api_versions_gets_a_response() {
         assert_eq!(versions.error_code, KafkaError::NONE);
         let produce = versions.api_keys.iter().find(|api| api.api_key == 0).expect("produce");
         assert_eq!(produce.min_version, 0, "librdkafka before 2.11.1 asks for no less");
-        // The broker does not report `transaction.version`. If it were 2, Java's producers would use another kind of
-        // transactions.
         let features: Vec<_> =
             versions.finalized_features.iter().map(|feature| (feature.name, feature.max_version_level)).collect();
-        assert_eq!(features, if version >= 3 { vec![("group.version", 1)] } else { vec![] });
+        assert_eq!(
+            features,
+            if version >= 3 { vec![("group.version", 1), ("transaction.version", 2)] } else { vec![] }
+        );
     }
     let nameless = client.ask(3, &ApiVersionsRequest { client_software_name: "-", ..request });
     assert_eq!(nameless.decode::<ApiVersionsResponse<'_>>().error_code, KafkaError::INVALID_REQUEST);

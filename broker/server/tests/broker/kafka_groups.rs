@@ -12,12 +12,11 @@ use ouzel_protocol::TopicId;
 use ouzel_protocol::kafka::{
     ApiKey, Array, DeleteGroupsRequest, DeleteGroupsResponse, DeleteTopicsRequest, DescribeGroupsRequest,
     DescribeGroupsResponse, FindCoordinatorRequest, FindCoordinatorResponse, HeartbeatRequest, HeartbeatResponse,
-    InitProducerIdRequest, InitProducerIdResponse, JoinGroupRequest, JoinGroupResponse, JoinProtocol, KafkaError,
-    LeaveGroupRequest, LeaveGroupResponse, LeavingMember, ListGroupsRequest, ListGroupsResponse, MetadataRequest,
-    MetadataResponse, OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
-    OffsetDeletePartition, OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteTopic, OffsetFetchGroup,
-    OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopic, SyncAssignment, SyncGroupRequest, SyncGroupResponse,
-    coordinator_type,
+    JoinGroupRequest, JoinGroupResponse, JoinProtocol, KafkaError, LeaveGroupRequest, LeaveGroupResponse,
+    LeavingMember, ListGroupsRequest, ListGroupsResponse, MetadataRequest, MetadataResponse, OffsetCommitPartition,
+    OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic, OffsetDeletePartition, OffsetDeleteRequest,
+    OffsetDeleteResponse, OffsetDeleteTopic, OffsetFetchGroup, OffsetFetchRequest, OffsetFetchResponse,
+    OffsetFetchTopic, SyncAssignment, SyncGroupRequest, SyncGroupResponse, coordinator_type,
 };
 
 use crate::support;
@@ -312,34 +311,24 @@ fn offsets_are_committed_and_fetched_by_topic_id() {
 }
 
 #[test]
-fn coordinators_for_transactions_and_share_groups_are_refused_with_a_final_error() {
+fn coordinators_for_share_groups_are_refused_with_a_final_error() {
     let dir = directory();
     let broker = start(dir.path(), 1);
     let mut client = KafkaClient::connect(&broker);
-    for kind in [coordinator_type::TRANSACTION, coordinator_type::SHARE] {
-        for version in 1..=4 {
-            let several = version == 4;
-            let request = FindCoordinatorRequest {
-                key: if several { "" } else { "x" },
-                key_type: kind,
-                coordinator_keys: if several { ["x"].into() } else { Array::EMPTY },
-            };
-            let response = client.ask(version, &request);
-            let response: FindCoordinatorResponse<'_> = response.decode();
-            let result = response
-                .coordinators
-                .iter()
-                .next()
-                .map(|coordinator| (coordinator.error_code, coordinator.error_message));
-            let (error, message) = result.unwrap_or((response.error_code, response.error_message));
-            assert!(!error.is_none() && !error.is_retriable(), "kind {kind}, version {version}: {error:?}");
-            assert!(message.is_some_and(|message| message.starts_with("This broker has no")), "{message:?}");
-        }
-    }
-    for version in 0..=4 {
-        let request = InitProducerIdRequest { transactional_id: Some("x"), ..InitProducerIdRequest::default() };
-        let error = client.ask(version, &request).decode::<InitProducerIdResponse>().error_code;
-        assert_eq!(error, KafkaError::CLUSTER_AUTHORIZATION_FAILED);
+    for version in 1..=4 {
+        let several = version == 4;
+        let request = FindCoordinatorRequest {
+            key: if several { "" } else { "x" },
+            key_type: coordinator_type::SHARE,
+            coordinator_keys: if several { ["x"].into() } else { Array::EMPTY },
+        };
+        let response = client.ask(version, &request);
+        let response: FindCoordinatorResponse<'_> = response.decode();
+        let result =
+            response.coordinators.iter().next().map(|coordinator| (coordinator.error_code, coordinator.error_message));
+        let (error, message) = result.unwrap_or((response.error_code, response.error_message));
+        assert!(!error.is_none() && !error.is_retriable(), "version {version}: {error:?}");
+        assert!(message.is_some_and(|message| message.starts_with("This broker has no")), "{message:?}");
     }
 }
 

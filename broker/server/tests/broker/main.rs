@@ -5,6 +5,7 @@
 mod support;
 
 mod admin;
+mod client_transactions;
 mod cluster_id;
 mod console;
 mod faults;

@@ -198,6 +198,7 @@ fn a_fetch_stops_at_max_bytes_but_returns_at_least_one_batch() {
             min_bytes: 1,
             max_bytes,
             partitions: vec![to_partition(0), to_partition(1)],
+            isolation: ouzel_protocol::IsolationLevel::ReadUncommitted,
         };
         let response = client.fetch(&request);
         let counts: Vec<usize> = response.partitions.iter().map(|result| values(&result.records, 0).len()).collect();

@@ -29,8 +29,8 @@ use ouzel_protocol::native::{
     ProduceRequest, ProduceResponse, ProduceResult, TopicInfo, encode_control, request_frame,
 };
 use ouzel_protocol::{
-    BatchBuilder, Codec, CorrelationId, DecodeLimits, DecodedBatch, Dialect, ErrorCode, Offset, OffsetSpec,
-    PartitionIndex, TopicId, batches,
+    BatchBuilder, Codec, CorrelationId, DecodeLimits, DecodedBatch, Dialect, ErrorCode, IsolationLevel, Offset,
+    OffsetSpec, PartitionIndex, TopicId, batches,
 };
 use tempfile::TempDir;
 
@@ -340,7 +340,13 @@ pub fn fetch_one(topic_id: TopicId, partition: u32, offset: u64, max_wait_ms: u3
     let max_bytes = 16 * 1024 * 1024;
     let partition =
         FetchPartition { topic_id, partition: PartitionIndex(partition), offset: Offset(offset), max_bytes };
-    FetchRequest { max_wait_ms, min_bytes, max_bytes, partitions: vec![partition] }
+    FetchRequest {
+        max_wait_ms,
+        min_bytes,
+        max_bytes,
+        partitions: vec![partition],
+        isolation: IsolationLevel::ReadUncommitted,
+    }
 }
 
 /// Returns the offsets and values of fetched records, from an offset on.

@@ -25,7 +25,7 @@ import (
 
 type command struct {
 	Do, Topic, Codec, Profile, Acks, Name, Value, At, Dump string
-	Group                                                  string
+	Group, Isolation, Last                                 string
 	Login                                                  login
 	Partitions, Count, Size, Replicas                      int
 	Partition                                              *int
@@ -203,6 +203,8 @@ func done(c command) (any, error) {
 		return send(ctx, c)
 	case "read":
 		return read(ctx, c)
+	case "values":
+		return values(ctx, c)
 	case "fetch":
 		r := kafka.NewReader(kafka.ReaderConfig{Brokers: []string{bootstrap}, Topic: c.Topic, Partition: partition, MinBytes: 1,
 			MaxBytes: 10_000_000, MaxWait: time.Second, OffsetOutOfRangeError: true, MaxAttempts: 2})

@@ -1,5 +1,7 @@
 //! The part of a log that may be compacted, and whether that is due. Does no I/O. Lives on the owner shard.
 
+use ouzel_protocol::mutation::Mutation;
+
 use super::Compaction;
 use crate::cleanup::retention::is_past;
 use crate::state::partition::{Partition, Phase, Segment};
@@ -25,12 +27,14 @@ impl CleanableRange {
         if partition.phase != Phase::Open {
             return range;
         }
+        let last_stable = partition.last_stable();
+        let is_stable = last_stable == partition.high_watermark() || Mutation::CompactionPassesStable.is_active();
         let segments = &partition.segments;
         for (segment, next) in segments.iter().zip(segments.iter().skip(1)) {
             let is_clean = next.base <= partition.compacted_to;
             let newest_ms = segment.times.newest_ms(segment.max_timestamp);
             let is_young = rules.lag_ms_min > 0 && !is_past(newest_ms, rules.lag_ms_min, now_ms);
-            if segment.end > synced || (is_young && !is_clean) {
+            if segment.end > synced || (!is_stable && next.base > last_stable) || (is_young && !is_clean) {
                 break;
             }
             if is_clean {

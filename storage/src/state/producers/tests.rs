@@ -121,7 +121,7 @@ impl Model {
         let known = self.known(end_offset);
         let producers = known.iter().map(|(id, run)| (*id, of_run(run)));
         let alive = |(_, producer): &(_, Producer)| ((now_ms - producer.last_used_ms) as u64) < limits.expiration_ms;
-        ProducerSnapshot { end_offset, producers: producers.filter(alive).collect() }
+        ProducerSnapshot { end_offset, producers: producers.filter(alive).collect(), transactions: None }
     }
 
     fn verdict(&self, stamp: ProducerStamp, delta: u32, now_ms: i64) -> &'static str {
@@ -169,6 +169,8 @@ fn word(verdict: Verdict) -> &'static str {
         Verdict::Refused(Refusal::OutOfOrder { .. }) => "out of order",
         Verdict::Refused(Refusal::TooOld { .. }) => "too old",
         Verdict::Refused(Refusal::Fenced { .. }) => "fenced",
+        Verdict::Refused(Refusal::OutsideTransaction) => "outside of its transaction",
+        Verdict::Refused(Refusal::Crowded) => "crowded",
     }
 }
 
@@ -344,6 +346,6 @@ fn a_batch_that_is_not_durable_is_not_in_the_snapshot() {
     state.settle(Offset(1));
     for end in 1..=4 {
         let snapshot = state.snapshot(Offset(end), 0, LIMITS);
-        assert_eq!(snapshot.producers[0].1.last().base_offset, Offset(end - 1));
+        assert_eq!(snapshot.producers[0].1.last().map(|last| last.base_offset), Some(Offset(end - 1)));
     }
 }

@@ -115,9 +115,9 @@ impl Node {
             for _ in 0..rng.random_range(1..4) {
                 let id = PartitionId(rng.random_range(0..LIVE));
                 let producer = ProducerId(rng.random_range(0..3));
-                let known = self.store(id).producers(id).expect("open").producers;
+                let known = self.store(id).producers(id).expect("open");
                 let known = known.iter().find(|(known, _)| *known == producer);
-                let base_sequence = known.map_or(Sequence::ZERO, |(_, known)| known.last().last_sequence().after(1));
+                let base_sequence = known.and_then(|(_, known)| known.next_sequence()).unwrap_or(Sequence::ZERO);
                 let mut batch = batch(shard, rng);
                 if producer.0 > 0 {
                     restamp(&mut batch, ProducerStamp { id: producer, epoch: ProducerEpoch(0), base_sequence });
@@ -153,9 +153,11 @@ impl Node {
         for id in live().into_keys() {
             let store = self.store(id);
             let mut producers = store.producers(id).expect("open");
-            for (_, producer) in &mut producers.producers {
+            for (_, producer) in &mut producers {
                 producer.last_used_ms = 0;
             }
+            let end_offset = store.offsets(id).expect("open").high_watermark;
+            let producers = ProducerSnapshot { end_offset, producers, transactions: None };
             let producers = ProducerSnapshot::decode(&producers.encode()).expect("a checkpoint can hold the producers");
             let start = store.log_start(id).expect("open");
             let mut log = Log { start, end: start, batches: Vec::new(), producers };
@@ -268,7 +270,7 @@ fn check_loss(sound: &Log, found: &Log, lost: Option<&LostRecords>) {
     assert!(placeholders.iter().all(|(batch, _)| batch.end_offset() > kept_end), "{lost:?}");
     let kept = kept.into_iter().filter(|(batch, _)| batch.end_offset() > sound.start);
     assert!(kept.eq(sound.batches.iter().filter(|(batch, _)| batch.end_offset() <= kept_end)), "{lost:?}");
-    assert!(found.producers.producers.iter().all(|(_, producer)| producer.last().last_offset() < kept_end));
+    assert!(found.producers.producers.iter().all(|(_, producer)| producer.last_offset() < kept_end));
     // Batches below the log start do not count as lost, but their producers may be unknown.
     let is_whole = kept_end == sound.end && found.start < found.end;
     assert!(!is_whole || found.producers == sound.producers, "other producers without a loss");

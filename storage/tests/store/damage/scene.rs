@@ -14,6 +14,7 @@ use ouzel_protocol::{
 use ouzel_runtime::Shard;
 use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
 use ouzel_storage::format::commit::parse_commit;
+use ouzel_storage::format::producers::ProducerSnapshot;
 use ouzel_storage::{
     AssignedIds, CommittedStart, CutReport, PartitionConfig, ProducerLimits, RecoveryReport, RecoveryResult, Retention,
     StorageError, Store, StoreConfig, recover,
@@ -242,7 +243,7 @@ pub(crate) async fn read_all(store: &Store) -> Result<Outcome, StorageError> {
     for id in live().into_keys() {
         let log_start = store.log_start(id)?;
         let end = store.offsets(id)?.high_watermark;
-        let mut producers = store.producers(id)?;
+        let mut producers = ProducerSnapshot { end_offset: end, producers: store.producers(id)?, transactions: None };
         producers.producers.iter_mut().for_each(|(_, producer)| producer.last_used_ms = 0);
         let mut bytes = Vec::new();
         let mut from = log_start;

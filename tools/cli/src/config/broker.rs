@@ -55,6 +55,7 @@ impl EffectiveSettings {
         if let Some(minutes) = self.number("offsets.retention.minutes") {
             groups.offsets_retention_ms = minutes * 60_000;
         }
+        self.set_number("transaction.max.timeout.ms", &mut config.transactions.timeout_ms_max);
         config.settings = self.shown(&config);
         config.check().map_err(|refusal| {
             let source = &self.value(refusal.key).source;

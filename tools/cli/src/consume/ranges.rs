@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use ouzel_client::{
-    Admin, Client, ClientError, ConsumedRecord, Consumer, ConsumerConfig, Offset, OffsetSpec, PartitionIndex,
-    Partitions, StartAt,
+    Admin, Client, ClientError, ConsumedRecord, Consumer, ConsumerConfig, IsolationLevel, Offset, OffsetSpec,
+    PartitionIndex, Partitions, StartAt,
 };
 use tokio::time::{Instant, timeout};
 
@@ -37,14 +37,14 @@ impl<'a> Ranges<'a> {
         topics: Topics,
     ) -> Result<Ranges<'a>> {
         let admin = client.admin();
-        let consumer = client.consumer(ConsumerConfig::default())?;
+        let consumer = client.consumer(ConsumerConfig { isolation: args.isolation, ..ConsumerConfig::default() })?;
         let stop = args.stop().filter(|stop| args.last.is_some() || !is_ahead(*stop));
         let is_bounded = stop.is_some();
         let searched = Instant::now();
         let mut ranges = Ranges { args, selection, admin, consumer, topics, is_bounded, searched };
         let logs = ranges.logs().await?;
         if let Position::Offset(offset) = args.start() {
-            check_offset(offset, &logs)?;
+            check_offset(&ranges.admin, offset, &logs, args.isolation).await?;
         }
         for logs in &logs {
             ranges.assign(logs, stop).await?;
@@ -133,7 +133,9 @@ impl<'a> Ranges<'a> {
         }
         let mut all = Vec::new();
         for (topic, count) in &self.topics {
-            let mut logs = Logs { topic: topic.clone(), partitions: self.wanted(0..*count), bounds: Vec::new() };
+            let partitions = self.wanted(0..*count);
+            let mut logs =
+                Logs { topic: topic.clone(), partitions, isolation: self.args.isolation, bounds: Vec::new() };
             let starts = logs.list(&self.admin, OffsetSpec::Earliest).await?;
             let ends = logs.list(&self.admin, OffsetSpec::Latest).await?;
             logs.bounds = starts.into_iter().zip(ends).map(|(start, end)| (start.0, end.0)).collect();
@@ -152,7 +154,8 @@ impl<'a> Ranges<'a> {
 struct Logs {
     topic: String,
     partitions: Vec<PartitionIndex>,
-    /// The log start and the end of each partition.
+    isolation: IsolationLevel,
+    /// The log start and the end of each partition. With `read_committed`, the end is the last stable offset.
     bounds: Vec<(u64, u64)>,
 }
 
@@ -171,7 +174,10 @@ impl Logs {
 
     async fn list(&self, admin: &Admin, spec: OffsetSpec) -> Result<Vec<Offset>> {
         let wanted: Vec<_> = self.partitions.iter().map(|partition| (*partition, spec)).collect();
-        Ok(admin.list_offsets(&self.topic, &wanted).await?)
+        Ok(match (self.isolation, spec) {
+            (IsolationLevel::ReadCommitted, OffsetSpec::Latest) => admin.stable_offsets(&self.topic, &wanted).await?,
+            _ => admin.list_offsets(&self.topic, &wanted).await?,
+        })
     }
 }
 
@@ -180,15 +186,24 @@ fn is_ahead(position: Position) -> bool {
 }
 
 /// Refuses a start offset that no selected partition has.
-fn check_offset(offset: u64, all: &[Logs]) -> Result<()> {
+async fn check_offset(admin: &Admin, offset: u64, all: &[Logs], isolation: IsolationLevel) -> Result<()> {
     let partitions =
         all.iter().flat_map(|logs| logs.partitions.iter().zip(&logs.bounds).map(|partition| (&logs.topic, partition)));
     let distance = |(start, end): &(u64, u64)| start.saturating_sub(offset).max(offset.saturating_sub(*end));
-    match partitions.min_by_key(|(_, (_, bounds))| distance(bounds)) {
-        Some((topic, (partition, bounds @ (start, end)))) if distance(bounds) > 0 => bail!(
-            "offset {offset} is outside topic {topic} partition {partition}, which starts at {start} and ends at \
-             {end}; choose an offset between them, --from earliest or --last 10"
-        ),
-        _ => Ok(()),
+    let nearest = partitions.min_by_key(|(_, (_, bounds))| distance(bounds));
+    let Some((topic, (partition, (start, end)))) = nearest.filter(|(_, (_, bounds))| distance(bounds) > 0) else {
+        return Ok(());
+    };
+    let high_watermarks = admin.list_offsets(topic, &[(*partition, OffsetSpec::Latest)]).await?;
+    let is_past_stable = isolation == IsolationLevel::ReadCommitted && offset > *end;
+    if is_past_stable && high_watermarks.iter().any(|high_watermark| offset <= high_watermark.0) {
+        bail!(
+            "offset {offset} of topic {topic} partition {partition} is behind an open transaction, which starts at \
+             {end}; see `ouzel transaction list`, or add --isolation read_uncommitted"
+        );
     }
+    bail!(
+        "offset {offset} is outside topic {topic} partition {partition}, which starts at {start} and ends at {end}; \
+         choose an offset between them, --from earliest or --last 10"
+    )
 }

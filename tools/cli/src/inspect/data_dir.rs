@@ -336,8 +336,9 @@ fn producers_json(snapshot: &ProducerSnapshot) -> Value {
         json!({
             "producer_id": id.0,
             "epoch": producer.epoch.0,
-            "last_sequence": producer.last().last_sequence().0,
-            "last_offset": producer.last().last_offset().0,
+            "last_sequence": producer.last().map(|batch| batch.last_sequence().0),
+            "last_offset": producer.last_offset().0,
+            "open_from": producer.open.map(|open| open.first_offset.0),
             "batches": producer.batches().len(),
             "last_used_ms": producer.last_used_ms,
         })

@@ -25,6 +25,10 @@ pub(crate) fn explained(error: &ClientError) -> String {
         ClientError::Partition { topic, code: ErrorCode::InvalidTopic, .. } => {
             format!("topic {topic} is internal, and only the broker writes to it; choose another topic")
         }
+        ClientError::Transaction { id, code: ErrorCode::ConcurrentTransactions, .. } => format!(
+            "{error}; `ouzel transaction describe {id}` shows its partitions, and `ouzel cluster status` the nodes \
+             that are down"
+        ),
         _ => remedy(error).map_or_else(|| error.to_string(), |remedy| format!("{error}; {remedy}")),
     }
 }
@@ -55,6 +59,10 @@ fn remedy(error: &ClientError) -> Option<&'static str> {
             ErrorCode::InvalidReplicationFactor => "leave --replication-factor out, or add nodes",
             ErrorCode::GroupIdNotFound => "see `ouzel group list`",
             ErrorCode::NonEmptyGroup => "`ouzel group describe` shows the members to stop",
+            ErrorCode::TransactionalIdNotFound => "see `ouzel transaction list`",
+            ErrorCode::InvalidTransactionTimeout => {
+                "change --transaction-timeout, or raise transaction.max.timeout.ms with `ouzel cluster config`"
+            }
             ErrorCode::MissingKey => "add --key or --key-separator",
             ErrorCode::InvalidTimestamp => "check the clocks of this host and of the broker",
             ErrorCode::DiskFull => "free some space, or delete a topic",

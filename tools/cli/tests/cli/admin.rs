@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::common::{Broker, SMALL, directory, run, stdout_of};
 
 /// Returns the body of a path that must exist.
-fn get(broker: &Broker, path: &str) -> String {
+pub(crate) fn get(broker: &Broker, path: &str) -> String {
     get_at(&broker.admin, path)
 }
 
@@ -26,7 +26,7 @@ fn get_at(admin: &str, path: &str) -> String {
     body.to_owned()
 }
 
-fn json(broker: &Broker, path: &str) -> Value {
+pub(crate) fn json(broker: &Broker, path: &str) -> Value {
     serde_json::from_str(&get(broker, path)).expect("one JSON object")
 }
 

@@ -19,6 +19,7 @@ mod security;
 mod stop;
 mod tables;
 mod top;
+mod transactions;
 mod unpacking;
 mod warnings;
 mod words;

@@ -100,6 +100,30 @@ fn a_refusal_names_the_flag_or_the_command_that_helps() {
 }
 
 #[test]
+fn the_preset_of_a_producer_allows_transactions_with_the_named_ids() {
+    let secured = Secured::start();
+    secured.save("alice.pass", "user create alice");
+    let ids = "--transactional-id shop --transactional-id-prefix till-";
+    for line in ["topic create orders", &format!("acl add --user alice --preset producer --topic orders {ids}")] {
+        stdout_of(&secured.run_with_token(line));
+    }
+    let as_alice =
+        |line: &str| secured.run(&format!("{line} --user alice --password-file alice.pass --ca-file ca.pem"));
+    let produce = |id| format!("produce orders --key k --tombstone --transactional-id {id}");
+    stdout_of(&as_alice(&produce("shop")));
+    stdout_of(&as_alice(&produce("till-1")));
+    assert_refused(&as_alice(&produce("bank")), &["bank", "write", "ouzel acl add"]);
+    stdout_of(&secured.run_with_token(&produce("bank")));
+    let listed = stdout_of(&as_alice("transaction list"));
+    assert!(listed.contains("shop") && !listed.contains("bank"), "{listed}");
+    assert_refused(&as_alice("transaction describe bank"), &["bank", "allows describe"]);
+    stdout_of(&secured.run_with_token("acl add --user alice --preset reader --transactional-id bank"));
+    stdout_of(&as_alice("transaction describe bank"));
+    let acls = stdout_of(&secured.run_with_token("acl list --transactional-id bank"));
+    assert!(acls.contains("bank") && !acls.contains("write"), "{acls}");
+}
+
+#[test]
 fn a_star_within_a_name_gets_a_warning() {
     let secured = Secured::start();
     for (resource, is_warned) in [("--topic shop.*", true), ("--group-prefix *", true), ("--topic *", false)] {

@@ -8,7 +8,7 @@ use std::process::{Child, ChildStderr, ChildStdout, Stdio};
 use ouzel_protocol::native::{
     Api, FRAME_HEADER_BYTES, FetchPartition, FetchRequest, HelloRequest, PROTOCOL_VERSION, request_frame,
 };
-use ouzel_protocol::{CorrelationId, Offset, PartitionIndex, TopicId};
+use ouzel_protocol::{CorrelationId, IsolationLevel, Offset, PartitionIndex, TopicId};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::common::{directory, ouzel, run, stdout_of};
@@ -160,7 +160,13 @@ fn reads_nothing(native: &str, topic_id: TopicId) -> TcpStream {
     let version_max = PROTOCOL_VERSION;
     let hello = HelloRequest { version_min, version_max, features: 0, client: "test".to_owned() };
     let row = FetchPartition { topic_id, partition: PartitionIndex(0), offset: Offset(0), max_bytes: u32::MAX };
-    let fetch = FetchRequest { max_wait_ms: 0, min_bytes: 1, max_bytes: u32::MAX, partitions: vec![row] };
+    let fetch = FetchRequest {
+        max_wait_ms: 0,
+        min_bytes: 1,
+        max_bytes: u32::MAX,
+        partitions: vec![row],
+        isolation: IsolationLevel::ReadUncommitted,
+    };
     let mut frames = request_frame(Api::Hello, CorrelationId(0), |out| hello.encode(out));
     // The largest number of requests in flight. When the broker sends the first response, it has received all of them.
     for correlation in 1..=60 {

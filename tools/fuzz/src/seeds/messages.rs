@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use ouzel_protocol::native::*;
 use ouzel_protocol::{
-    CorrelationId, Durability, ErrorCode, LeaderEpoch, MetadataVersion, NodeId, Offset, PartitionIndex, ShardIndex,
-    TopicId,
+    AbortedRange, CorrelationId, Durability, ErrorCode, IsolationLevel, LeaderEpoch, MetadataVersion, NodeId, Offset,
+    PartitionIndex, ShardIndex, TopicId,
 };
 
 const TOPIC: TopicId = TopicId(0x0123_4567_89ab_cdef_0011_2233_4455_6677);
@@ -60,12 +60,19 @@ fn requests(target: &str) -> Option<Vec<Vec<u8>>> {
             let to_partition =
                 |offset| FetchPartition { topic_id: TOPIC, partition: PARTITION, offset, max_bytes: 1 << 20 };
             encoded![
-                FetchRequest { max_wait_ms: 0, min_bytes: 0, max_bytes: 0, partitions: vec![] },
+                FetchRequest {
+                    max_wait_ms: 0,
+                    min_bytes: 0,
+                    max_bytes: 0,
+                    partitions: vec![],
+                    isolation: IsolationLevel::ReadUncommitted
+                },
                 FetchRequest {
                     max_wait_ms: 500,
                     min_bytes: 1,
                     max_bytes: 1 << 24,
                     partitions: vec![to_partition(Offset::ZERO), to_partition(Offset::MAX)],
+                    isolation: IsolationLevel::ReadCommitted,
                 },
             ]
         }
@@ -100,6 +107,8 @@ fn responses_of_records(target: &str) -> Option<Vec<Vec<u8>>> {
                 partition: PARTITION,
                 error: ErrorCode::None,
                 high_watermark: Offset(9),
+                last_stable: Offset(8),
+                aborted: vec![AbortedRange { producer: 7.into(), first_offset: Offset(5) }; records.len()],
                 log_start: Offset(2),
                 records: records.iter().map(|piece| Bytes::from_static(piece)).collect(),
             };

@@ -156,7 +156,7 @@ impl Scene {
         let mut world = World::new(1);
         let machine = world.add_machine(ADDRESS.0);
         let clients = world.add_machine([10, 0, 0, 2]);
-        let node = SimulatedNode::start(&mut world, machine, &config, &SimulatedNode::store_config(&config));
+        let node = SimulatedNode::start_in_full_size(&mut world, machine, &config);
         assert!(world.run_until(PATIENCE, || node.has_started()), "the broker starts");
         let mut scene = Self { world, clients, node };
         scene.run_client(move |shard| fill(shard, is_assigned_by_broker)).expect("the broker responds");

@@ -3,6 +3,8 @@
 
 use std::cell::RefCell;
 
+use ouzel_protocol::{PartitionIndex, TopicId};
+
 use super::events;
 use super::ledger::Ledger;
 use super::nodes::Cluster;
@@ -19,9 +21,9 @@ pub(super) fn begin_all(cluster: &Cluster) {
 }
 
 /// Checks that the last node finds the replicas of a partition equal. That node may have no replica itself.
-pub(super) fn check_agreement(cluster: &mut Cluster, ledger: &Ledger) {
+pub(super) fn check_agreement(cluster: &mut Cluster, topic_id: TopicId, partition: PartitionIndex) {
     let node = cluster.node_count() - 1;
-    let compare = |cluster: &Cluster| cluster.nodes.of(node).shards()[0].compare(ledger.topic_id, ledger.partition);
+    let compare = |cluster: &Cluster| cluster.nodes.of(node).shards()[0].compare(topic_id, partition);
     let compared = RefCell::new(compare(cluster));
     cluster.expect(|cluster| {
         let Some(outcome) = compared.borrow_mut().try_recv() else { return Some("a comparison runs".to_owned()) };

@@ -1,20 +1,20 @@
-//! The connection of a simulated client to one node, in the native protocol. A client finds a leader by trying node
-//! after node, so deposed leaders get requests too.
+//! The connection of a simulated client to one node, in the native protocol or in Kafka's. A client finds a leader by
+//! trying node after node, so deposed leaders get requests too.
 
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use ouzel_protocol::kafka::ApiKey;
+use ouzel_protocol::kafka::{ApiKey, FRAME_LENGTH_BYTES};
 use ouzel_protocol::native::{
     Api, FEATURE_FOLLOWER_READS, FRAME_HEADER_BYTES, FetchPartition, FetchRequest, FetchResponse, FetchResult,
     FrameHeader, HelloRequest, PROTOCOL_VERSION, request_frame,
 };
-use ouzel_protocol::{CorrelationId, Offset};
+use ouzel_protocol::{CorrelationId, IsolationLevel, Offset};
 use ouzel_runtime::{Shard, Socket, timeout_at};
 
 use super::clients::SharedLedger;
 use super::ledger::Ledger;
-use super::nodes::native_address;
+use super::nodes::{kafka_address, native_address};
 
 pub(super) struct Connection {
     shard: Shard,
@@ -25,6 +25,8 @@ pub(super) struct Connection {
     pub(super) misses: usize,
     /// Set if followers may serve the fetches.
     pub(super) reads_at_followers: bool,
+    /// Set if the connection goes to Kafka's port. It then carries only the bodies of Control frames.
+    pub(super) is_kafka: bool,
     /// Names the next node, instead of their order.
     guide: Option<Box<dyn Fn() -> Option<usize>>>,
 }
@@ -39,6 +41,7 @@ impl Connection {
             patience,
             misses: 0,
             reads_at_followers: false,
+            is_kafka: false,
             guide: None,
         }
     }
@@ -73,7 +76,8 @@ impl Connection {
     pub(super) async fn fetch(&mut self, ledger: &SharedLedger, offset: u64, max_wait_ms: u32) -> Option<FetchResult> {
         let Ledger { topic_id, partition, .. } = *ledger.borrow();
         let partitions = vec![FetchPartition { topic_id, partition, offset: Offset(offset), max_bytes: 32_000 }];
-        let request = FetchRequest { max_wait_ms, min_bytes: 1, max_bytes: 32_000, partitions };
+        let isolation = IsolationLevel::ReadUncommitted;
+        let request = FetchRequest { max_wait_ms, min_bytes: 1, max_bytes: 32_000, partitions, isolation };
         let response = self.call(Api::Fetch, &[encoded(|out| request.encode(out))]).await.pop()?;
         Some(FetchResponse::decode(response).expect("a fetch response").partitions.remove(0))
     }
@@ -110,7 +114,12 @@ impl Connection {
                 Some(socket) => socket,
                 None => self.connect().await?,
             };
-            Some((exchange(&socket, api, requests).await?, socket))
+            let responses = if self.is_kafka {
+                exchange_with_kafka(&socket, requests).await
+            } else {
+                exchange(&socket, api, requests).await
+            };
+            Some((responses?, socket))
         };
         let Ok(Some((responses, socket))) = timeout_at(&self.shard, self.shard.now() + self.patience, call).await
         else {
@@ -120,7 +129,20 @@ impl Connection {
         responses
     }
 
+    /// Connects, and returns a connection that has the socket. The next call of this one connects again.
+    pub(super) async fn split_off(&mut self) -> Option<Self> {
+        self.call(Api::Control, &[]).await;
+        let mut other = Self { is_kafka: self.is_kafka, node: self.node, ..Self::new(&self.shard, self.sockets.len()) };
+        other.sockets[self.node] = Some(self.sockets[self.node].take()?);
+        Some(other)
+    }
+
     async fn connect(&self) -> Option<Socket> {
+        if self.is_kafka {
+            let socket = self.shard.connect(kafka_address(self.node)).await.ok()?;
+            let api_versions = [&(ApiKey::ApiVersions as i16).to_be_bytes()[..], &[0; 8]].concat();
+            return exchange_with_kafka(&socket, &[api_versions]).await.map(|_| socket);
+        }
         let socket = self.shard.connect(native_address(self.node)).await.ok()?;
         let hello = HelloRequest {
             version_min: PROTOCOL_VERSION,
@@ -148,6 +170,19 @@ async fn exchange(socket: &Socket, api: Api, requests: &[Vec<u8>]) -> Option<Vec
         let header = FrameHeader::parse(&receive(FRAME_HEADER_BYTES).await?).expect("a node sends frames");
         let body = receive(header.body_bytes()).await.filter(|_| header.error.is_none())?;
         responses[header.correlation.0 as usize] = body.freeze();
+    }
+    Some(responses)
+}
+
+async fn exchange_with_kafka(socket: &Socket, requests: &[Vec<u8>]) -> Option<Vec<Bytes>> {
+    for request in requests {
+        socket.send([&(request.len() as u32).to_be_bytes(), &request[..]].concat().into()).await.ok()?;
+    }
+    let mut responses = Vec::new();
+    let receive = async |bytes| socket.recv_exact(BytesMut::with_capacity(bytes), bytes).await.ok();
+    for _ in requests {
+        let length = u32::from_be_bytes(*receive(FRAME_LENGTH_BYTES).await?.first_chunk()?);
+        responses.push(receive(length as usize).await?.freeze());
     }
     Some(responses)
 }

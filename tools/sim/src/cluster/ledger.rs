@@ -31,6 +31,12 @@ pub(super) enum Kind {
     Newer,
 }
 
+impl Kind {
+    pub(super) fn moves_log_start(self) -> bool {
+        matches!(self, Self::Trimmed | Self::Retained)
+    }
+}
+
 /// The producer of a record, and the record's sequence.
 pub(super) type RecordId = (u32, u32);
 

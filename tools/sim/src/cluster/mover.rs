@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use ouzel_broker_core::{Cause, Command, Departure};
-use ouzel_protocol::{ErrorCode, NodeId};
+use ouzel_broker_core::{Cause, Command, Departure, MetadataImage};
+use ouzel_protocol::{ErrorCode, NodeId, PartitionId};
 
 use super::admin;
 use super::clients::Clients;
@@ -44,6 +44,20 @@ fn draw_move(clients: &Clients, nodes: &Processes) -> Option<Command> {
     let image = nodes.shards().first()?.image();
     // The check of progress needs a majority for its topics.
     let id = image.partition(topic_id, partition).filter(|_| kind < Kind::Older)?.partition_id;
+    let command = draw_change(clients, &image, id, &[1, 3, 3, 3, 5])?;
+    if let Command::QueueMoves { cause: Cause::Reassignment, targets } = &command {
+        ledger.may_be_single |= targets[0].1.len() == 1;
+    }
+    Some(command)
+}
+
+/// Draws the next change of a partition: a cancellation, another slot, or other nodes with one of these factors.
+pub(super) fn draw_change(
+    clients: &Clients,
+    image: &MetadataImage,
+    id: PartitionId,
+    factors: &[usize],
+) -> Option<Command> {
     if image.move_of(id).is_some() && clients.draw(2) == 0 {
         return Some(Command::CancelMoves { seen: u64::MAX.into(), partitions: vec![id] });
     }
@@ -52,9 +66,8 @@ fn draw_move(clients: &Clients, nodes: &Processes) -> Option<Command> {
         let cause = Cause::Cores { slot: clients.draw(4) as u16 };
         return Some(Command::QueueMoves { cause, targets: vec![(id, nodes)] });
     }
-    let factor = [1, 3, 3, 3, 5][clients.draw(5) as usize].min((clients.node_count - 1) | 1);
+    let factor = factors[clients.draw(factors.len() as u64) as usize].min((clients.node_count - 1) | 1);
     let mut free: Vec<_> = (0..clients.node_count).filter(|node| factor > 1 || *node != ROTTING_NODE).collect();
     let target = (0..factor).map(|_| NodeId(free.swap_remove(clients.draw(free.len() as u64) as usize) as u32));
-    ledger.may_be_single |= factor == 1;
     Some(Command::QueueMoves { cause: Cause::Reassignment, targets: vec![(id, target.collect())] })
 }

@@ -15,7 +15,7 @@ use super::nodes::{Cluster, ShardSize};
 use super::{admin, mover, round};
 
 const KINDS: [Kind; 4] = [Kind::Plain, Kind::Trimmed, Kind::Compacted, Kind::Single];
-const FAULTS: [Fault; 10] = [
+pub(super) const FAULTS: [Fault; 10] = [
     Fault::Kill,
     Fault::PowerCut,
     Fault::PowerCutOfAll,
@@ -43,17 +43,22 @@ pub(super) fn play(seed: u64) -> u64 {
     cluster.clients.spawn(async move |clients| admin::run_topic(&clients, &nodes, kind, load).await);
     for _ in 0..FAULT_COUNT {
         let fault = *FAULTS.choose(rng).expect("there are faults");
-        if nemesis::prepare(&mut cluster, rng, fault) {
-            await_seal(&mut cluster);
-            cluster.world.run_for(Duration::from_micros(rng.random_range(0..15_000)));
-            let node = rng.random_range(0..count);
-            nemesis::inflict(&mut cluster, rng, fault, node);
-        }
+        strike_at_seal(&mut cluster, rng, fault);
         let ms_max = if rng.random() { 100 } else { 1_500 };
         cluster.world.run_for(Duration::from_millis(rng.random_range(0..ms_max)));
         nemesis::heal(&mut cluster, rng);
     }
     cluster.finish()
+}
+
+/// Begins a fault shortly after the next seal.
+pub(super) fn strike_at_seal(cluster: &mut Cluster, rng: &mut SmallRng, fault: Fault) {
+    if nemesis::prepare(cluster, rng, fault) {
+        await_seal(cluster);
+        cluster.world.run_for(Duration::from_micros(rng.random_range(0..15_000)));
+        let node = rng.random_range(0..cluster.node_count());
+        nemesis::inflict(cluster, rng, fault, node);
+    }
 }
 
 fn await_seal(cluster: &mut Cluster) {

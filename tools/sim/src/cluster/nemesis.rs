@@ -57,6 +57,11 @@ impl Fault {
         self != Self::PowerCutOfAll
     }
 
+    /// Returns whether the fault may lose a partition that has one copy.
+    pub(super) fn loses_data(self) -> bool {
+        matches!(self, Self::EmptyDisk | Self::DamagedFile | Self::Rot)
+    }
+
     fn casualty(self, node: usize) -> Casualty {
         match self {
             Self::OneWayCut | Self::LinkCut | Self::Reset | Self::DamagedPacket | Self::SlowInterface => Casualty::None,

@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use ouzel_broker::{BrokerConfig, SimulatedNode, SimulatedShard};
-use ouzel_protocol::{NodeId, Offset, PartitionId, SetId};
+use ouzel_broker::{BrokerConfig, SimulatedNode, SimulatedShard, TransactionConfig};
+use ouzel_protocol::{NodeId, Offset, PartitionId, PartitionIndex, SetId, TopicId};
 use ouzel_runtime::sim::{MachineId, World};
 use ouzel_storage::{Store, StoreConfig};
 
@@ -27,6 +27,10 @@ static DEFAULTS: LazyLock<BrokerConfig> = LazyLock::new(|| BrokerConfig::new("/d
 
 pub(super) fn native_address(node: usize) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, 1 + node as u8], 9192))
+}
+
+pub(super) fn kafka_address(node: usize) -> SocketAddr {
+    SocketAddr::new(native_address(node).ip(), 9092)
 }
 
 /// The sizes of each shard of one node.
@@ -84,6 +88,8 @@ pub(super) struct Cluster {
     pub(super) forgets_join: bool,
     /// The shards of each node that surely have a reserve for the full disk.
     pub(super) reserves: Vec<u16>,
+    /// The settings of a cluster for transactions. Such a cluster listens for Kafka's clients too.
+    transactions: Option<TransactionConfig>,
 }
 
 impl Cluster {
@@ -94,6 +100,16 @@ impl Cluster {
 
     /// Starts nodes with these shards and sizes, and waits until they have joined.
     pub(super) fn found_unequal(seed: u64, shards: Vec<u16>, sizes: Vec<ShardSize>) -> Self {
+        Self::found_for(seed, shards, sizes, None)
+    }
+
+    /// Does the same as [`Self::found_unequal`], with settings for transactions.
+    pub(super) fn found_for(
+        seed: u64,
+        shards: Vec<u16>,
+        sizes: Vec<ShardSize>,
+        transactions: Option<TransactionConfig>,
+    ) -> Self {
         let count = shards.len();
         let mut world = ManuallyDrop::new(World::new(seed));
         let machines = (0..count).map(|node| world.add_machine(native_address(node).ip())).collect();
@@ -114,6 +130,7 @@ impl Cluster {
             accepts_loss: false,
             forgets_join: false,
             reserves: vec![0; count],
+            transactions,
         };
         (0..count).for_each(|node| cluster.start(node));
         cluster.expect(Self::unstarted);
@@ -135,6 +152,8 @@ impl Cluster {
         let mut config = BrokerConfig {
             node: NodeId(node as u32),
             native,
+            kafka: self.transactions.map(|_| kafka_address(node)),
+            transactions: self.transactions.unwrap_or_default(),
             shards,
             memory_bytes_max: u64::from(shards) * size.memory_bytes,
             journal_bytes_max: u64::from(shards) * size.journal_bytes,
@@ -144,6 +163,10 @@ impl Cluster {
         let seeds = if std::mem::take(&mut self.forgets_join) { 0..0 } else { 0..self.node_count() };
         config.cluster.join = seeds.map(|seed| (native_address(seed).ip().to_string(), PEER_PORT)).collect();
         config.cluster.peer = Some(SocketAddr::new(native.ip(), PEER_PORT));
+        // A cluster waits for three nodes before it creates an internal topic. A broker without peers does not.
+        if self.transactions.is_some() && self.node_count() == 1 {
+            config.cluster = DEFAULTS.cluster.clone();
+        }
         config.topic_defaults.retention_check_ms = 200;
         // The last checks need partitions that stay where they are.
         config.topic_defaults.balances = false;
@@ -225,20 +248,25 @@ impl Cluster {
         }
         for ledger in self.clients.ledgers.take().iter().filter(|ledger| !ledger.borrow().is_void) {
             self.expect(|cluster| cluster.lag(&ledger.borrow()));
-            let replicas = self.replicas(&ledger.borrow());
-            let known: Vec<_> = replicas.iter().map(|(shard, id)| remembered(&shard.store(), *id)).collect();
-            assert!(known.iter().all(|one| *one == known[0]), "replicas would recognise different retries: {known:?}");
-            drop(replicas);
+            let Ledger { topic_id, partition, .. } = *ledger.borrow();
+            self.check_producers(topic_id, partition);
             for records in self.read_replicas(ledger).iter().filter(|_| ledger.borrow().kind == Kind::Compacted) {
                 ledger.borrow().check_live_keys(records);
             }
             ledger.borrow().check_total();
-            comparisons::check_agreement(&mut self, &ledger.borrow());
+            comparisons::check_agreement(&mut self, topic_id, partition);
         }
         (0..self.node_count()).for_each(|node| self.count(node));
         events::count("simulated milliseconds", World::last_turn().0.as_millis() as u64);
         drop(self.clients);
         ManuallyDrop::into_inner(self.world).end()
+    }
+
+    /// Checks that all replicas of a partition remember the same batches and markers.
+    pub(super) fn check_producers(&self, topic_id: TopicId, partition: PartitionIndex) {
+        let replicas = self.replicas_of(topic_id, partition);
+        let known: Vec<_> = replicas.iter().map(|(shard, id)| remembered(&shard.store(), *id)).collect();
+        assert!(known.iter().all(|one| *one == known[0]), "replicas would recognise different retries: {known:?}");
     }
 
     /// Returns the records of each replica of a partition, and notes them in its ledger.
@@ -273,8 +301,12 @@ impl Cluster {
     }
 
     fn replicas(&self, ledger: &Ledger) -> Vec<(SimulatedShard, PartitionId)> {
+        self.replicas_of(ledger.topic_id, ledger.partition)
+    }
+
+    fn replicas_of(&self, topic_id: TopicId, partition: PartitionIndex) -> Vec<(SimulatedShard, PartitionId)> {
         let stored = |shard: SimulatedShard| {
-            let id = shard.image().partition(ledger.topic_id, ledger.partition).expect("a topic stays").partition_id;
+            let id = shard.image().partition(topic_id, partition).expect("a topic stays").partition_id;
             shard.store().has_partition(id).then_some((shard, id))
         };
         self.nodes.shards().into_iter().filter_map(stored).collect()
@@ -286,10 +318,12 @@ fn range(store: &Store, id: PartitionId) -> (u64, u64) {
     (offsets.log_start.0, offsets.high_watermark.0)
 }
 
-/// Returns the offsets of the batches that a replica recognises if a producer sends them again.
+/// Returns the offsets of the batches that a replica recognises if a producer sends them again, and those of the
+/// last markers.
 fn remembered(store: &Store, id: PartitionId) -> Vec<u64> {
-    let known = store.producers(id).expect("the partition is open").producers;
-    known.iter().flat_map(|(_, producer)| producer.batches()).map(|batch| batch.base_offset.0).collect()
+    let known = store.producers(id).expect("the partition is open");
+    let batches = known.iter().flat_map(|(_, producer)| producer.batches()).map(|batch| batch.base_offset.0);
+    batches.chain(known.iter().filter_map(|(_, producer)| Some(producer.marker?.offset.0))).collect()
 }
 
 async fn read_all(store: Store, id: PartitionId, ledger: SharedLedger) -> Vec<RecordId> {

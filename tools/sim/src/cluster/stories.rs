@@ -1,5 +1,5 @@
-//! Stories of moves: one fixed schedule for each mutation of the rules V. Random seeds hardly find these schedules,
-//! because a seal lasts milliseconds, and most faults need a node with old metadata at that moment.
+//! Stories of moves and transactions: one fixed schedule for each mutation of the rules V and X. Random seeds hardly
+//! find these schedules. A seal lasts milliseconds, and most faults need a node with old metadata at that moment.
 //!
 //! A story holds without its mutation. It usually ends with [`Cluster::finish`](super::nodes::Cluster::finish), which
 //! checks that every replica has every acknowledged record.
@@ -12,6 +12,8 @@ mod stage;
 mod stays;
 
 use ouzel_protocol::mutation::Mutation;
+
+use super::transactions::stories as transactions;
 
 /// Lists the story of each mutation, and makes a test of it.
 macro_rules! stories {
@@ -57,4 +59,19 @@ stories! {
     a_set_continues_at_the_end_of_another_home: StagedIsTrusted => stays::return_to_a_set;
     a_start_replays_only_the_last_stay: DropIsReplayed => stays::return_to_a_node;
     a_node_forgets_the_groups_of_an_earlier_stay: OldGroupSnapshot => stays::old_groups;
+    a_late_batch_joins_no_transaction: AppendWithoutEnrolment => transactions::late_batch;
+    an_acknowledged_batch_has_a_durable_enrolment: AckBeforeEnrolment => transactions::lost_enrolment;
+    a_transactional_batch_is_durable_in_any_topic: TransactionAtWritten => transactions::power_cut_after_a_batch;
+    markers_follow_the_durable_decision: MarkerBeforeDecision => transactions::lost_decision;
+    a_range_that_the_coordinator_has_forgotten_is_closed: RangeNeverAsks => transactions::forgotten_range;
+    an_end_on_an_old_connection_ends_no_later_transaction: OldConnectionAccepted => transactions::late_end;
+    a_repeated_end_of_protocol_2_ends_no_later_transaction: EndKeepsEpoch => transactions::repeated_end;
+    a_staged_marker_leaves_the_last_stable_offset: StableFromStagedEnd => transactions::lost_marker;
+    an_open_transaction_stays_hidden_after_a_restart: OpenRangeNotSaved => transactions::restart_while_open;
+    an_aborted_transaction_stays_hidden_after_a_restart: AbortedListNotSaved => transactions::restart_after_abort;
+    a_client_of_kafka_skips_aborted_native_batches: ConversionDropsTransaction => transactions::native_abort;
+    a_marker_waits_for_a_follower_that_has_its_batches: MarkerLeavesEarly => transactions::absent_follower;
+    a_leader_that_returns_has_no_enrolment: EnrolmentSurvivesTerm => transactions::returning_leader;
+    a_new_copy_knows_the_last_marker: MarkerStaysBehind => transactions::copy_without_the_marker;
+    a_pending_offset_survives_a_snapshot: SnapshotSkipsPending => transactions::snapshot_with_a_pending_offset;
 }

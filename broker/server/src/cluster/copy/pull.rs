@@ -152,7 +152,7 @@ impl Puller {
             unless_deleted(match operation? {
                 (id, Operation::LogStart(end)) => store.fill(id, end).await,
                 (id, Operation::Batch { header, bytes, .. }) => {
-                    let idle_ms = header.producer().map(|stamp| live.get(&(id, stamp.id)).copied());
+                    let idle_ms = header.identity().map(|producer| live.get(&(id, producer.id)).copied());
                     pull.has_forgotten_producers |= idle_ms == Some(None);
                     let idle_ms = idle_ms.flatten().filter(|_| !Mutation::ProducersStayBehind.is_active());
                     store.import(id, &header, bytes, idle_ms).await

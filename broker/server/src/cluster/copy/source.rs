@@ -119,7 +119,7 @@ async fn read_one(
 /// Returns the producers of the batches in `body` that their partitions remember.
 fn live_producers(store: &Store, body: &[u8]) -> Vec<LiveProducer> {
     let producer = |(partition, operation): (PartitionId, Operation<'_>)| match operation {
-        Operation::Batch { header, .. } => Some((partition, header.producer()?.id)),
+        Operation::Batch { header, .. } => Some((partition, header.identity()?.id)),
         _ => None,
     };
     let producers: BTreeSet<_> = operations(body).map_while(Result::ok).filter_map(producer).collect();
@@ -128,7 +128,7 @@ fn live_producers(store: &Store, body: &[u8]) -> Vec<LiveProducer> {
 }
 
 /// Appends the next batches of a partition, or its log start if it has no records. Removed batches that a producer may
-/// still send again are appended without their records.
+/// still send again are appended without their records, and so is its last marker.
 async fn read(
     store: &Store,
     extent: Extent,
@@ -138,16 +138,16 @@ async fn read(
 ) -> Result<(), StorageError> {
     let id = extent.partition;
     let mut next = extent.from;
-    let LogOffsets { log_start, high_watermark: end } = store.offsets(id)?;
+    let LogOffsets { log_start, high_watermark: end, .. } = store.offsets(id)?;
     // The asker fills gaps, so it gets only offsets that this replica can prove (rule G19).
     let proven = store.read_proven(id, next.max(log_start)..end, bytes_max, at_least_one).await?;
     let bytes = proven.batches;
     out.reserve(bytes.len() + bytes.len() / 8);
-    let placeholders = LazyCell::new(|| store.placeholders(id).unwrap_or_default());
+    let stand_ins = LazyCell::new(|| store.stand_ins(id).unwrap_or_default());
     let write_gap = |from: Offset, end: Offset, out: &mut Vec<u8>| {
         if from < end {
-            let at = |offset| placeholders.partition_point(|header| header.base_offset < offset);
-            placeholders[at(from)..at(end)].iter().for_each(|header| write_batch(id, header, &header.to_bytes(), out));
+            let at = |offset| stand_ins.partition_point(|(header, _)| header.base_offset < offset);
+            stand_ins[at(from)..at(end)].iter().for_each(|(header, batch)| write_batch(id, header, batch, out));
         }
     };
     for (header, batch) in batches(&bytes).flatten() {

@@ -37,7 +37,7 @@ fn a_few() -> Vec<Vec<u8>> {
     };
     let slice = |partitions: std::ops::Range<u32>| {
         let slice: Vec<_> = partitions.map(|partition| commit(partition, "note")).collect();
-        let batches = encode::<GroupCoordinator>(slice.iter(), WallMs(1_700_000_000_001), usize::MAX);
+        let batches = encode::<GroupCoordinator>(slice.iter(), (WallMs(1_700_000_000_001), None), usize::MAX);
         batches.collect::<Result<Vec<_>, _>>().expect("they fit")
     };
     [slice(0..2), slice(2..5)].concat()

@@ -11,8 +11,15 @@ use super::*;
 const ID: i32 = 77;
 const PLENTY: usize = usize::MAX;
 /// A result without records and errors. It is news only once.
-const IDLE: PartitionResult =
-    PartitionResult { preferred: None, error: KafkaError::NONE, high_watermark: 5, log_start: 0, records_bytes: 0 };
+const IDLE: PartitionResult = PartitionResult {
+    preferred: None,
+    error: KafkaError::NONE,
+    high_watermark: 5,
+    last_stable: 5,
+    log_start: 0,
+    aborted: None,
+    records_bytes: 0,
+};
 
 fn asks<'a>(session_id: i32, session_epoch: i32, partitions: &[(&'a str, i32, i64)]) -> FetchRequest<'a> {
     let topic = |&(topic, partition, fetch_offset): &(&'a str, i32, i64)| FetchTopic {
@@ -136,10 +143,12 @@ fn a_partition_is_news_with_records_an_error_or_a_new_offset_and_after_an_error(
         (IDLE, false, "nothing changed"),
         (PartitionResult { records_bytes: 1, ..IDLE }, true, "records"),
         (IDLE, false, "nothing changed"),
+        (PartitionResult { last_stable: 4, ..IDLE }, true, "another last stable offset"),
+        (IDLE, true, "the transaction has ended"),
         (PartitionResult { high_watermark: 6, ..IDLE }, true, "another high watermark"),
         (PartitionResult { high_watermark: 6, log_start: 1, ..IDLE }, true, "another log start"),
         (PartitionResult { high_watermark: 6, log_start: 1, ..IDLE }, false, "nothing changed"),
-        (unknown, true, "an error"),
+        (unknown.clone(), true, "an error"),
         (unknown, true, "the same error"),
         (IDLE, true, "the error went away"),
         (PartitionResult { error: KafkaError::FENCED_LEADER_EPOCH, ..IDLE }, true, "an error with the same offsets"),

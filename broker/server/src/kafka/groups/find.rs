@@ -1,8 +1,8 @@
-//! FindCoordinator: returns the leader of the group's partition of `__consumer_offsets`. Creates that topic on first
-//! use, as Kafka does.
+//! FindCoordinator: returns the leader of a key's partition of `__consumer_offsets` or `__transaction_state`. Creates
+//! that topic on first use, as Kafka does.
 
 use ouzel_broker_core::access::Resource;
-use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
+use ouzel_broker_core::metadata::internal::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use ouzel_protocol::access::{Operation, ResourceType};
 use ouzel_protocol::kafka::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse, KafkaError, coordinator_type,
@@ -11,11 +11,12 @@ use ouzel_protocol::kafka::{
 use crate::connection::advertised_nodes::{AdvertisedNode, advertised_nodes};
 use crate::coordinators::partition_of;
 use crate::error_map;
-use crate::groups::{ensure_offsets_topic, offsets_topic};
+use crate::groups::ensure_offsets_topic;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::metadata;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::shard::state::ShardState;
+use crate::transactions;
 
 /// First version that can ask for several coordinators (KIP-699).
 const SEVERAL_FROM: i16 = 4;
@@ -43,7 +44,8 @@ pub(in crate::kafka) async fn handle(
     };
     let nodes = advertised_nodes(connection);
     let outcomes = keys.iter().zip(&denials).map(|(key, denial)| (key, denial.as_ref().unwrap_or(&found)));
-    let mut coordinators = outcomes.map(|(key, outcome)| coordinator_response(state, &nodes, outcome, key));
+    let mut coordinators =
+        outcomes.map(|(key, outcome)| coordinator_response(state, &nodes, outcome, (body.key_type, key)));
     let response = if request.version >= SEVERAL_FROM {
         FindCoordinatorResponse { coordinators: coordinators.collect(), ..FindCoordinatorResponse::default() }
     } else {
@@ -64,7 +66,7 @@ fn coordinator_response<'a>(
     state: &ShardState,
     nodes: &'a [AdvertisedNode],
     found: &'a LookupOutcome,
-    key: &'a str,
+    (kind, key): (i8, &'a str),
 ) -> Coordinator<'a> {
     let error_code = found.error;
     let error_message = found.message.as_deref();
@@ -72,8 +74,11 @@ fn coordinator_response<'a>(
     if !error_code.is_none() {
         return nobody;
     }
-    let leader = offsets_topic(state)
-        .and_then(|topic| state.topics.resolve(topic.partition(partition_of(&topic, key).partition)?).leader);
+    let leader = state
+        .topics
+        .image()
+        .topic_named(topic_of(kind))
+        .and_then(|topic| state.topics.resolve(topic.partition(partition_of(topic, key).partition)?).leader);
     match nodes.iter().find(|advertised| Some(advertised.id) == leader) {
         Some(advertised) => Coordinator {
             node_id: metadata::node(advertised.id),
@@ -87,25 +92,32 @@ fn coordinator_response<'a>(
 
 async fn find(state: &ShardState, kind: i8) -> LookupOutcome {
     let refused = |error, message: String| LookupOutcome { error, message: Some(message) };
-    match kind {
-        coordinator_type::GROUP => {}
-        coordinator_type::TRANSACTION => {
-            let message = "This broker has no transactions: remove transactional.id from the producer's settings.";
-            return refused(error_map::WITHOUT_TRANSACTIONS, message.to_owned());
-        }
+    let ensured = match kind {
+        coordinator_type::GROUP => ensure_offsets_topic(state).await.map(|()| true),
+        coordinator_type::TRANSACTION => transactions::ensure_topic(state).await,
         coordinator_type::SHARE => {
             return refused(KafkaError::INVALID_REQUEST, "This broker has no share groups.".to_owned());
         }
         _ => return refused(KafkaError::INVALID_REQUEST, format!("Unknown coordinator type {kind}.")),
-    }
-    match ensure_offsets_topic(state).await {
-        Ok(()) => LookupOutcome { error: KafkaError::NONE, message: None },
+    };
+    let topic = topic_of(kind);
+    match ensured {
+        Ok(true) => LookupOutcome { error: KafkaError::NONE, message: None },
+        Ok(false) => {
+            let message =
+                "Transactions need a higher feature level: update all nodes, then run `ouzel cluster upgrade`.";
+            refused(error_map::WITHOUT_TRANSACTIONS, message.to_owned())
+        }
         Err(error) => {
-            tracing::warn!(shard = state.index.0, ?error, "the topic {OFFSETS_TOPIC} could not be created");
+            tracing::warn!(shard = state.index.0, ?error, "the topic {topic} could not be created");
             refused(
                 error_map::without_coordinator(error),
-                format!("The topic {OFFSETS_TOPIC} could not be created: {}", error_map::kafka(error)),
+                format!("The topic {topic} could not be created: {}", error_map::kafka(error)),
             )
         }
     }
+}
+
+fn topic_of(kind: i8) -> &'static str {
+    if kind == coordinator_type::TRANSACTION { TRANSACTIONS_TOPIC } else { OFFSETS_TOPIC }
 }

@@ -1,5 +1,6 @@
 //! Scripted faults of the network: full links, cut links, resets, and lapsed leases.
 
+use ouzel_broker_core::metadata::internal;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -62,7 +63,13 @@ fn a_pause_of_the_followers_holds_requests_and_causes_no_refusal() {
         let ledger = create_topic(cluster, Kind::Plain);
         let nodes = Rc::clone(&cluster.nodes);
         cluster.clients.spawn(async move |clients| {
-            admin::change(&clients, &nodes, Command::create_offsets_topic(TopicId(7)), ErrorCode::None).await;
+            admin::change(
+                &clients,
+                &nodes,
+                Command::create_internal_topic(internal::OFFSETS_TOPIC, TopicId(7)),
+                ErrorCode::None,
+            )
+            .await;
         });
         cluster.settle();
         let leader = await_leader(cluster, &ledger, None);

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ouzel_broker_core::Command;
+use ouzel_protocol::IsolationLevel;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::native::{Api, FetchPartition, FetchRequest, FetchResponse};
 use ouzel_protocol::{ErrorCode, Offset};
@@ -158,7 +159,8 @@ fn consume(cluster: &mut Cluster, ledger: &SharedLedger, expected: ErrorCode) {
         let mut offset = 0;
         while offset < floor.end {
             let partitions = vec![FetchPartition { topic_id, partition, offset: Offset(offset), max_bytes: 8_000 }];
-            let request = FetchRequest { max_wait_ms: 0, min_bytes: 1, max_bytes: 8_000, partitions };
+            let isolation = IsolationLevel::ReadUncommitted;
+            let request = FetchRequest { max_wait_ms: 0, min_bytes: 1, max_bytes: 8_000, partitions, isolation };
             let body = connection.call(Api::Fetch, &[encoded(|out| request.encode(out))]).await.remove(0);
             let result = FetchResponse::decode(body).expect("a fetch response").partitions.remove(0);
             match result.error {

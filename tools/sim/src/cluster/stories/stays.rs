@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::path::PathBuf;
 use std::rc::Rc;
 
+use ouzel_broker_core::metadata::internal;
 use ouzel_broker_core::{Cause, Command};
 use ouzel_protocol::{NodeId, TopicId};
 use ouzel_runtime::OpenMode;
@@ -106,7 +107,7 @@ pub(super) fn return_to_a_node() {
 /// a day, so this story checks the file and not the groups.
 pub(super) fn old_groups() {
     let mut stage = Stage::new(4, &[1]);
-    stage.change(Command::create_offsets_topic(TopicId(3)));
+    stage.change(Command::create_internal_topic(internal::OFFSETS_TOPIC, TopicId(3)));
     let image = shard(&stage.cluster.nodes, 0, 0).image();
     let partitions = &image.topic(TopicId(3)).expect("it was created").partitions;
     let id =

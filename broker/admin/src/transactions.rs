@@ -1,0 +1,91 @@
+//! The unfinished transactions of all nodes as JSON, and their abort. Both go through a client (`remote.rs`).
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use futures_util::{StreamExt, stream};
+use ouzel_broker_core::access::Resource;
+use ouzel_client::{ErrorCode, TransactionDescription, TransactionPhase};
+use ouzel_protocol::access::{Operation, ResourceType};
+use serde_json::{Value, json};
+
+use super::Admin;
+use super::changes::{audit, failed};
+use super::gate::HttpClient;
+use super::remote::{LOOK_MS_MAX, RemoteClient};
+use super::responses::{HandlerResult, PathParams, Refusal, age_ms, first_rows, json_of};
+use crate::limits::{ADMIN_TASK_MS_MAX, TRANSACTION_COUNT_MAX, TRANSACTION_REQUEST_COUNT_MAX};
+
+/// Returns whether a transaction in this phase may hold back consumers.
+#[must_use]
+pub fn is_unfinished(phase: TransactionPhase) -> bool {
+    matches!(phase, TransactionPhase::Ongoing | TransactionPhase::PrepareCommit | TransactionPhase::PrepareAbort)
+}
+
+/// Returns the JSON of a transaction, for the admin port and for `ouzel transaction describe`.
+#[must_use]
+pub fn transaction_json(described: &TransactionDescription) -> Value {
+    let partitions =
+        described.partitions.iter().map(|(topic, partition)| json!({ "topic": topic, "partition": partition.0 }));
+    json!({
+        "transactional_id": described.id,
+        "state": <&str>::from(described.phase),
+        "producer_id": described.producer_id.0,
+        "epoch": described.epoch.0,
+        "timeout_ms": described.timeout.as_millis() as u64,
+        "started_ms": described.started_ms,
+        "partitions": partitions.collect::<Value>(),
+    })
+}
+
+/// Lists the unfinished transactions whose ids the client may describe, the oldest first.
+pub(super) async fn list(State(admin): State<Arc<Admin>>, client: HttpClient) -> HandlerResult {
+    let remote = &RemoteClient::new(&admin, LOOK_MS_MAX);
+    let listings = remote.look("the transactions", |client| async { client.admin().transactions().await }).await?;
+    let sees = |id: &str| client.authorizer.allows(Operation::Describe, Resource(ResourceType::TransactionalId, id));
+    let listings = listings.into_iter().filter(|listing| is_unfinished(listing.phase) && sees(&listing.id));
+    let mut ids: Vec<String> = listings.map(|listing| listing.id).collect();
+    let excess_count = ids.len().saturating_sub(TRANSACTION_COUNT_MAX);
+    ids.truncate(TRANSACTION_COUNT_MAX);
+    let describe = |id: String| remote.ask(move |client| async move { client.admin().describe_transaction(&id).await });
+    let responses: Vec<_> = stream::iter(ids).map(describe).buffered(TRANSACTION_REQUEST_COUNT_MAX).collect().await;
+    let mut found = Vec::new();
+    for response in responses {
+        match response {
+            Ok(described) => found.push(described),
+            // The id has expired since the list was made.
+            Err(failure) if failure.code == Some(ErrorCode::TransactionalIdNotFound) => {}
+            Err(failure) => {
+                let why = format!("{}; `ouzel cluster status` shows the nodes that are down", failure.message);
+                return Err(Refusal::unavailable("the transactions cannot be shown", why));
+            }
+        }
+    }
+    found.retain(|described| is_unfinished(described.phase));
+    found.sort_by_key(|described| described.started_ms.unwrap_or(i64::MAX));
+    let rows = first_rows(found.iter_mut().map(|described| {
+        described.partitions.retain(|(topic, _)| client.authorizer.sees_topic(topic));
+        described.partitions.sort();
+        let mut row = transaction_json(described);
+        row["open_for_ms"] = described.started_ms.map(age_ms).into();
+        row
+    }));
+    Ok(json_of(&json!({ "left_out": excess_count + found.len() - rows.len(), "transactions": rows })))
+}
+
+/// Aborts the open transaction of an id, and fences its producer.
+pub(super) async fn abort(
+    State(admin): State<Arc<Admin>>,
+    client: HttpClient,
+    PathParams(id): PathParams<String>,
+) -> HandlerResult {
+    let remote = RemoteClient::new(&admin, ADMIN_TASK_MS_MAX).on_behalf_of(&client);
+    let aborted = remote.ask(|client| async { client.admin().abort_transaction(&id).await }).await;
+    let is_aborted = aborted.map_err(|failure| failed(&format!("the transaction of {id}"), "aborted", failure))?;
+    if is_aborted {
+        audit(&client, format_args!("abort the transaction of {id}"));
+    }
+    let described = remote.ask(|client| async { client.admin().describe_transaction(&id).await }).await;
+    let state = described.ok().map(|described| <&str>::from(described.phase));
+    Ok(json_of(&json!({ "transactional_id": id, "aborted": is_aborted, "state": state })))
+}

@@ -1,0 +1,176 @@
+//! Tests of offsets in transactions. The offset that was written last wins: in the live coordinator, after a replay of
+//! the log, and after a snapshot with the log from the last stable offset on.
+
+use std::collections::BTreeMap;
+
+use ouzel_groups::{
+    Caller, CommitPartition, CommitTopic, GroupConfig, GroupCoordinator, GroupError, GroupRecord, OffsetCommitRequest,
+};
+use ouzel_protocol::{Offset, Outcome, PartitionIndex, ProducerId};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
+
+use crate::support::seeds::{SeedOnPanic, seeds};
+use crate::support::{GROUP, JoinFields, Scene, again, at, caller, hasty, snapshot};
+
+const TOPIC: &str = "bills";
+const PARTITION_COUNT: u32 = 3;
+const PRODUCER: ProducerId = ProducerId(1);
+
+#[derive(Debug)]
+enum Entry {
+    Record(Option<ProducerId>, GroupRecord),
+    Marker(ProducerId, Outcome),
+}
+
+fn commit_as(
+    scene: &mut Scene,
+    producer: ProducerId,
+    caller: Caller<'_>,
+    partition: u32,
+    offset: Option<u64>,
+) -> Result<(), GroupError> {
+    let partition = PartitionIndex(partition);
+    let partitions = vec![CommitPartition { partition, offset: offset.map(Offset), leader_epoch: None, metadata: "" }];
+    let topics = vec![CommitTopic { topic: TOPIC, topic_id: None, partitions }];
+    let (waiter, request) = (scene.waiter(), OffsetCommitRequest { caller, retention_ms: None, topics });
+    let effects = scene.coordinator.commit_as(Some(producer), scene.now, waiter, GROUP, request);
+    scene.take(effects);
+    scene.committed(waiter).and_then(|results| results[0].partitions[0].outcome.clone())
+}
+
+/// Returns the committed offset of each partition, and whether an offset is pending.
+fn offsets_of(coordinator: &GroupCoordinator) -> Vec<(Option<Offset>, bool)> {
+    let committed = |partition| Some(coordinator.group(GROUP)?.offsets().get(TOPIC, partition)?.offset);
+    let partitions = (0..PARTITION_COUNT).map(PartitionIndex);
+    partitions.map(|partition| (committed(partition), coordinator.is_pending(GROUP, TOPIC, partition))).collect()
+}
+
+/// Returns the same as [`offsets_of`], by a search from the end of the log.
+fn expected(log: &[Entry]) -> Vec<(Option<Offset>, bool)> {
+    let of_partition = |wanted| {
+        let (mut outcomes, mut latest, mut is_pending) = (BTreeMap::new(), None, false);
+        for entry in log.iter().rev() {
+            let (producer, partition, offset) = match entry {
+                Entry::Marker(producer, outcome) => {
+                    outcomes.insert(*producer, *outcome);
+                    continue;
+                }
+                Entry::Record(by, GroupRecord::OffsetCommit { partition, commit, .. }) => {
+                    (by, partition, Some(commit.offset))
+                }
+                Entry::Record(by, GroupRecord::OffsetTombstone { partition, .. }) => (by, partition, None),
+                Entry::Record(..) => continue,
+            };
+            match producer.map_or(Some(&Outcome::Commit), |producer| outcomes.get(&producer)) {
+                _ if partition.0 != wanted => {}
+                // A deletion drops the pending offsets before it. A commit leaves them pending.
+                _ if producer.is_none() && offset.is_none() => break,
+                Some(Outcome::Commit) => latest = latest.or(Some(offset)),
+                Some(Outcome::Abort) => {}
+                None => is_pending = true,
+            }
+        }
+        (latest.flatten(), is_pending)
+    };
+    (0..PARTITION_COUNT).map(of_partition).collect()
+}
+
+fn load(snapshot: &[GroupRecord], log: &[Entry]) -> GroupCoordinator {
+    let mut coordinator = GroupCoordinator::new(hasty());
+    snapshot.iter().for_each(|record| coordinator.apply(record.clone()).expect("readable"));
+    for entry in log {
+        match entry {
+            Entry::Record(None, record) => coordinator.apply(record.clone()).expect("readable"),
+            Entry::Record(Some(producer), record) => assert!(coordinator.apply_pending(*producer, record.clone())),
+            Entry::Marker(producer, outcome) => coordinator.end_transaction(*producer, *outcome),
+        }
+    }
+    assert!(coordinator.start(at(0)).is_empty());
+    coordinator.assert_invariants();
+    coordinator
+}
+
+#[test]
+fn the_offset_that_was_written_last_wins_in_any_schedule() {
+    for seed in seeds(200) {
+        let (_guard, mut rng) = (SeedOnPanic(seed), SmallRng::seed_from_u64(seed));
+        let (mut scene, mut log) = (Scene::new(hasty()), Vec::new());
+        // The first entry of each open transaction.
+        let mut open = BTreeMap::new();
+        let (mut snapshot, mut snapshot_from) = (Vec::new(), 0);
+        for step in 0..60 {
+            let (producer, partition) = (ProducerId(rng.random_range(0..3)), rng.random_range(0..PARTITION_COUNT));
+            let mut writer = None;
+            match rng.random_range(0..20) {
+                0..8 => {
+                    let offset = rng.random_ratio(7, 8).then_some(step);
+                    assert_eq!(commit_as(&mut scene, producer, caller("", -1), partition, offset), Ok(()));
+                    open.entry(producer).or_insert(log.len());
+                    writer = Some(producer);
+                }
+                8..14 => {
+                    let outcome = if rng.random() { Outcome::Commit } else { Outcome::Abort };
+                    scene.coordinator.end_transaction(producer, outcome);
+                    open.remove(&producer);
+                    log.push(Entry::Marker(producer, outcome));
+                }
+                14 | 15 => assert_eq!(scene.commit(caller("", -1), TOPIC, partition, step), Ok(())),
+                16 => _ = scene.delete_offsets(TOPIC, &[partition]),
+                17 => _ = scene.delete_group(),
+                _ => {
+                    snapshot = snapshot::all(&scene.coordinator);
+                    snapshot_from = open.values().copied().fold(log.len(), usize::min);
+                }
+            }
+            log.extend(scene.log.drain(..).map(|record| Entry::Record(writer, record)));
+            scene.coordinator.assert_invariants();
+            for coordinator in [&scene.coordinator, &load(&[], &log), &load(&snapshot, &log[snapshot_from..])] {
+                assert_eq!(offsets_of(coordinator), expected(&log), "{log:#?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_transaction_commits_without_a_member_and_before_the_sync_but_not_with_an_old_generation() {
+    let mut scene = Scene::new(hasty());
+    let ids = scene.stable(&[JoinFields::default()]);
+    assert_eq!(commit_as(&mut scene, PRODUCER, caller("", -1), 0, Some(1)), Ok(()));
+    assert_eq!(commit_as(&mut scene, PRODUCER, caller("stranger", 1), 0, Some(2)), Err(GroupError::UnknownMember));
+    let waiter = scene.ask_join(&again(&ids[0], &JoinFields::default()));
+    assert!(scene.joined(waiter).is_ok());
+    assert_eq!(scene.commit(caller(&ids[0], 2), TOPIC, 1, 3), Err(GroupError::RebalanceInProgress));
+    assert_eq!(commit_as(&mut scene, PRODUCER, caller(&ids[0], 2), 1, Some(3)), Ok(()));
+    let refused = commit_as(&mut scene, PRODUCER, caller(&ids[0], 1), 2, Some(4));
+    assert!(matches!(refused, Err(GroupError::IllegalGeneration { .. })), "{refused:?}");
+    scene.coordinator.end_transaction(PRODUCER, Outcome::Commit);
+    assert_eq!([0, 1, 2].map(|partition| scene.offset(TOPIC, partition)), [Some(1), Some(3), None]);
+}
+
+#[test]
+fn an_offset_does_not_expire_while_the_next_one_is_pending() {
+    let limits = GroupConfig { offsets_retention_ms: 10_000, offsets_retention_check_interval_ms: 1_000, ..hasty() };
+    let mut scene = Scene::new(limits);
+    assert_eq!(scene.commit(caller("", -1), TOPIC, 0, 1), Ok(()));
+    assert_eq!(commit_as(&mut scene, PRODUCER, caller("", -1), 0, Some(2)), Ok(()));
+    scene.pass(20_000);
+    assert_eq!(offsets_of(&scene.coordinator)[0], (Some(Offset(1)), true));
+    scene.coordinator.end_transaction(PRODUCER, Outcome::Commit);
+    assert_eq!(offsets_of(&scene.coordinator)[0], (Some(Offset(2)), false));
+    scene.pass(20_000);
+    assert_eq!(scene.coordinator.group_count(), 0);
+}
+
+#[test]
+fn an_abort_returns_the_memory_of_its_offsets() {
+    let mut scene = Scene::new(hasty());
+    let empty = scene.coordinator.footprint();
+    let footprints = [1, 2].map(|offset| {
+        assert_eq!(commit_as(&mut scene, PRODUCER, caller("", -1), 0, Some(offset)), Ok(()));
+        scene.coordinator.footprint()
+    });
+    assert!(footprints[0] != empty && footprints[0] == footprints[1], "{footprints:?}");
+    scene.coordinator.end_transaction(PRODUCER, Outcome::Abort);
+    assert_eq!((scene.coordinator.footprint(), scene.coordinator.group_count()), (empty, 0));
+}

@@ -1,0 +1,52 @@
+//! Checks that a client may write in the name of a transactional producer. A batch has only the producer's id, so the
+//! connection asks the coordinator once for the transactional id. Lives on the connection's shard.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use ouzel_broker_core::access::Resource;
+use ouzel_protocol::access::{Operation, ResourceType};
+use ouzel_protocol::peer::{OwnerRequest, OwnerResponse};
+use ouzel_protocol::{ErrorCode, ProducerId};
+
+use crate::connection::gate::Gate;
+use crate::security::node_security::SecurityMode;
+use crate::shard::owner_calls::call_coordinator;
+use crate::shard::state::ShardState;
+
+/// Bytes of the ids that a connection remembers.
+const ID_BYTES_MAX: usize = 16 * 1024;
+/// Memory of a remembered id without its text.
+const ENTRY_BYTES: usize = 64;
+
+/// The transactional ids of the producers that a connection has written for. A producer never changes its id.
+#[derive(Default)]
+pub(crate) struct TransactionalIds(RefCell<BTreeMap<ProducerId, String>>);
+
+impl TransactionalIds {
+    /// Checks the permission to write with the transactional id of a producer.
+    pub(crate) async fn check(&self, state: &ShardState, gate: &Gate, producer: ProducerId) -> Result<(), ErrorCode> {
+        if state.security.mode() == SecurityMode::Open {
+            return Ok(());
+        }
+        let check = |id: &str| {
+            let resource = Resource(ResourceType::TransactionalId, id);
+            gate.authorizer().check(Operation::Write, resource).map_err(|denial| denial.code)
+        };
+        if let Some(id) = self.0.borrow().get(&producer) {
+            return check(id);
+        }
+        let id = match call_coordinator(state, producer, OwnerRequest::Name(producer)).await {
+            Ok(OwnerResponse::Named(id)) => id,
+            Err(error) if !error.is_retriable() => return Err(error),
+            _ => return Err(ErrorCode::NotEnoughReplicas),
+        };
+        check(&id)?;
+        let mut known = self.0.borrow_mut();
+        while known.values().map(|id| ENTRY_BYTES + id.len()).sum::<usize>() > ID_BYTES_MAX {
+            known.pop_first();
+        }
+        known.insert(producer, id);
+        Ok(())
+    }
+}

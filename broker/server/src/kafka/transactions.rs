@@ -1,0 +1,179 @@
+//! The requests of transactional producers to their coordinator: InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn
+//! and EndTxn. Owns the step between the messages and the coordinator, and the error codes of each version.
+
+pub(super) mod admin;
+
+use ouzel_broker_core::ClusterKey;
+use ouzel_broker_core::access::Resource;
+use ouzel_protocol::access::{Operation, ResourceType};
+use ouzel_protocol::kafka::{
+    AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, Array,
+    EndTxnRequest, EndTxnResponse, InitProducerIdRequest, KafkaError, TransactionPartitionResponse, TransactionTopic,
+    TransactionTopicResponse,
+};
+use ouzel_protocol::{ErrorCode, Outcome, PartitionId, ProducerIdentity};
+use ouzel_transactions::Action;
+
+use crate::connection_error::ConnectionError;
+use crate::coordinators::partition_of;
+use crate::error_map;
+use crate::groups::{ensure_offsets_topic, offsets_topic};
+use crate::kafka::connection::KafkaConnection;
+use crate::kafka::names;
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::transactions::{TransactionError, ensure_topic};
+
+/// First version of InitProducerId with PRODUCER_FENCED.
+const INIT_FENCED_FROM: i16 = 4;
+/// First version of the other requests with PRODUCER_FENCED.
+const FENCED_FROM: i16 = 2;
+/// First version of EndTxn that raises the epoch (KIP-890).
+const RAISES_FROM: i16 = 5;
+
+/// The id and epoch with which a producer continues, or the error of its request.
+type ProducerResult = Result<ProducerIdentity, KafkaError>;
+
+/// Handles InitProducerId with a transactional id.
+pub(super) async fn init(
+    connection: &KafkaConnection,
+    ticket: &Ticket,
+    id: &str,
+    body: &InitProducerIdRequest<'_>,
+) -> Result<ProducerResult, ConnectionError> {
+    let state = &connection.state;
+    let known = ProducerIdentity::from_wire(body.producer_id, body.producer_epoch);
+    let is_malformed = id.is_empty() || (known.is_none() && (body.producer_id, body.producer_epoch) != (-1, -1));
+    let ready = match check_id(connection, Operation::Write, id) {
+        Err(error) => Err(error),
+        Ok(()) if is_malformed => Err(KafkaError::INVALID_REQUEST),
+        Ok(()) => ensure_topic(state).await.map_err(error_map::without_coordinator),
+    };
+    let action = ready.and_then(|has_level| {
+        let init = Action::Init { timeout_ms: body.transaction_timeout_ms, known };
+        has_level.then_some(init).ok_or(error_map::WITHOUT_TRANSACTIONS)
+    });
+    let result = ask(connection, ticket, id, action, INIT_FENCED_FROM).await?;
+    if result == Err(KafkaError::INVALID_TRANSACTION_TIMEOUT) && state.lines.timeout_refused.admits(state.shard.now()) {
+        let key = ClusterKey::TransactionTimeoutMsMax;
+        tracing::warn!(
+            transactional_id = %id.escape_debug(),
+            timeout_ms = body.transaction_timeout_ms,
+            limit_ms = state.topics.setting(key),
+            "a producer was refused: change its transaction.timeout.ms, or raise {}",
+            key.name()
+        );
+    }
+    Ok(result)
+}
+
+pub(super) async fn add_partitions(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    ticket: Ticket,
+) -> HandlerResult {
+    let body: AddPartitionsToTxnRequest<'_> = request.message()?;
+    let allowed = check_id(connection, Operation::Write, body.transactional_id);
+    names::look_up(&connection.state, body.topics.iter().map(|topic| topic.name)).await;
+    let mut found = Vec::new();
+    for topic in &body.topics {
+        found.extend(
+            topic.partitions.iter().map(|index| allowed.and_then(|()| writable(connection, topic.name, index))),
+        );
+    }
+    // All partitions are added, or none.
+    let action = found.iter().copied().collect::<Result<_, _>>().map_err(|_| KafkaError::OPERATION_NOT_ATTEMPTED);
+    let action = action.and_then(|partitions| {
+        Ok(Action::Add { producer: identity(body.producer_id, body.producer_epoch)?, partitions })
+    });
+    let result = ask(connection, &ticket, body.transactional_id, action, FENCED_FROM).await?;
+    let topics = topic_responses(&body.topics, found.into_iter().map(|found| code(found.and(result))));
+    ticket.respond(connection, &AddPartitionsToTxnResponse { topics, ..AddPartitionsToTxnResponse::default() })
+}
+
+pub(super) async fn add_offsets(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+    let body: AddOffsetsToTxnRequest<'_> = request.message()?;
+    let state = &connection.state;
+    let action = async {
+        check_id(connection, Operation::Write, body.transactional_id)?;
+        let allowed = connection.gate.authorizer().check(Operation::Read, Resource::group(body.group_id));
+        allowed.map_err(|denial| error_map::kafka(denial.code))?;
+        ensure_offsets_topic(state).await.map_err(error_map::without_coordinator)?;
+        let topic = offsets_topic(state).ok_or(KafkaError::COORDINATOR_NOT_AVAILABLE)?;
+        let partition = topic.partition(partition_of(&topic, body.group_id).partition);
+        let partitions = partition.iter().map(|partition| partition.partition_id).collect();
+        Ok(Action::Add { producer: identity(body.producer_id, body.producer_epoch)?, partitions })
+    };
+    let error_code = code(ask(connection, &ticket, body.transactional_id, action.await, FENCED_FROM).await?);
+    ticket.respond(connection, &AddOffsetsToTxnResponse { error_code, ..AddOffsetsToTxnResponse::default() })
+}
+
+pub(super) async fn end(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+    let body: EndTxnRequest<'_> = request.message()?;
+    let action = check_id(connection, Operation::Write, body.transactional_id).and_then(|()| {
+        let producer = identity(body.producer_id, body.producer_epoch)?;
+        let outcome = if body.committed { Outcome::Commit } else { Outcome::Abort };
+        Ok(Action::End { producer, outcome, raises: request.version >= RAISES_FROM })
+    });
+    let result = ask(connection, &ticket, body.transactional_id, action, FENCED_FROM).await?;
+    let (producer_id, producer_epoch) = result.map_or((-1, -1), ProducerIdentity::to_wire);
+    let response = EndTxnResponse { error_code: code(result), producer_id, producer_epoch, throttle_time_ms: 0 };
+    ticket.respond(connection, &response)
+}
+
+/// Takes an action to the coordinator of an id, unless it is refused already.
+async fn ask(
+    connection: &KafkaConnection,
+    ticket: &Ticket,
+    id: &str,
+    action: Result<Action, KafkaError>,
+    fenced_from: i16,
+) -> Result<ProducerResult, ConnectionError> {
+    let Ok(action) = action else { return Ok(Err(code(action))) };
+    match connection.transactions.request(ticket.hold(), id, action, connection.opened).await {
+        Ok(producer) => Ok(Ok(producer)),
+        Err(TransactionError::Refused(ErrorCode::ProducerFenced)) if ticket.version() < fenced_from => {
+            Ok(Err(KafkaError::INVALID_PRODUCER_EPOCH))
+        }
+        Err(TransactionError::Refused(error)) => Ok(Err(error_map::kafka(error))),
+        Err(TransactionError::OldConnection) => Err(ConnectionError::Superseded),
+    }
+}
+
+/// Checks an operation on a transactional id.
+pub(super) fn check_id(connection: &KafkaConnection, operation: Operation, id: &str) -> Result<(), KafkaError> {
+    let checked = connection.gate.authorizer().check(operation, Resource(ResourceType::TransactionalId, id));
+    checked.map_err(|denial| error_map::kafka(denial.code))
+}
+
+pub(super) fn identity(id: i64, epoch: i16) -> Result<ProducerIdentity, KafkaError> {
+    ProducerIdentity::from_wire(id, epoch).ok_or(KafkaError::INVALID_PRODUCER_ID_MAPPING)
+}
+
+/// Returns a partition that the client may write to.
+fn writable(connection: &KafkaConnection, name: &str, index: i32) -> Result<PartitionId, KafkaError> {
+    let at = names::partition_ref(names::topic_id(connection, Operation::Write, name), index);
+    let image = connection.state.topics.image();
+    let topic = image.topic(at.topic_id).ok_or(error_map::kafka(at.unknown_topic()))?;
+    if topic.is_internal() {
+        return Err(KafkaError::TOPIC_AUTHORIZATION_FAILED);
+    }
+    topic.partition(at.partition).map(|partition| partition.partition_id).ok_or(KafkaError::UNKNOWN_TOPIC_OR_PARTITION)
+}
+
+fn code<T>(result: Result<T, KafkaError>) -> KafkaError {
+    result.err().unwrap_or(KafkaError::NONE)
+}
+
+/// Returns one result for each partition of a request, with the next of `codes`.
+fn topic_responses<'a>(
+    topics: &Array<'a, TransactionTopic<'a>>,
+    mut codes: impl Iterator<Item = KafkaError>,
+) -> Array<'a, TransactionTopicResponse<'a>> {
+    let of_topic = |topic: TransactionTopic<'a>| {
+        let rows = topic.partitions.iter().zip(&mut codes);
+        let partitions =
+            rows.map(|(partition_index, error_code)| TransactionPartitionResponse { partition_index, error_code });
+        TransactionTopicResponse { name: topic.name, partitions: partitions.collect() }
+    };
+    topics.iter().map(of_topic).collect()
+}

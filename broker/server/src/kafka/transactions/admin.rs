@@ -1,0 +1,249 @@
+//! DescribeTransactions, ListTransactions and WriteTxnMarkers: the requests of operators about transactions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use ouzel_broker_core::Topic;
+use ouzel_broker_core::access::Resource;
+use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
+use ouzel_groups::SubscriptionPattern;
+use ouzel_protocol::access::{Operation, ResourceType};
+use ouzel_protocol::kafka::{
+    DescribeTransactionsRequest, DescribeTransactionsResponse, DescribedTransaction, KafkaError,
+    ListTransactionsRequest, ListTransactionsResponse, ListedTransaction, TransactionTopic, WritableMarker,
+    WritableMarkerResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+};
+use ouzel_protocol::peer::{OwnerRequest, OwnerResponse};
+use ouzel_protocol::{ErrorCode, ProducerId, ShardIndex, TransactionPhase};
+use ouzel_transactions::{TransactionCoordinator, TransactionState, TransactionalId};
+
+use super::{check_id, code, identity, topic_responses};
+use crate::coordinators::{CoordinatorError, CoordinatorRef};
+use crate::error_map;
+use crate::kafka::connection::KafkaConnection;
+use crate::kafka::refused_response::refuse;
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::limits::TEXT_COPY_COUNT;
+use crate::shard::owner_calls::call_coordinator;
+use crate::transactions::{Transactions, is_any_id_kept};
+
+/// Work memory of a listed id without its text, in bytes.
+const LISTED_BYTES: usize = 160;
+/// Work memory of a described participant, in bytes. It may be the only one of its topic.
+const PARTICIPANT_BYTES: usize = 1024;
+/// Bytes of ids that a list looks at before other tasks run. A pattern may be slow on each byte.
+const LIST_SLICE_BYTES: usize = 4096;
+/// Phases that Kafka has, and no id here.
+const FOREIGN_PHASES: [&str; 2] = ["Dead", "PrepareEpochFence"];
+
+pub(in crate::kafka) async fn describe(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    mut ticket: Ticket,
+) -> HandlerResult {
+    let body: DescribeTransactionsRequest<'_> = request.message()?;
+    let mut states = Vec::with_capacity(body.transactional_ids.len());
+    for id in &body.transactional_ids {
+        let state = state_of(connection, &ticket, id).await;
+        let shown = state.iter().filter_map(|state| state.transactions().next());
+        let bytes = shown.map(|transaction| transaction.participants.size() * PARTICIPANT_BYTES).sum();
+        if let Err(error) = ticket.claim(connection, bytes).await {
+            return refuse(connection, request, ticket, error).await;
+        }
+        states.push(state);
+    }
+    let image = connection.state.topics.image();
+    let rows = body.transactional_ids.iter().zip(&states).map(|(transactional_id, state)| {
+        let Ok(state) = state else {
+            return DescribedTransaction { error_code: code(state.clone()), transactional_id, ..Default::default() };
+        };
+        let shown = state.transactions().next();
+        let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+        for (topic, index, _) in shown.iter().flat_map(|one| &one.participants).filter_map(|id| image.locate(*id)) {
+            topics.entry(&topic.name).or_default().push(index.0.cast_signed());
+        }
+        topics.retain(|name, _| connection.gate.authorizer().sees_topic(name));
+        let topic =
+            |(name, indexes): (_, Vec<i32>)| TransactionTopic { name, partitions: indexes.into_iter().collect() };
+        let (producer_id, producer_epoch) = state.producer.to_wire();
+        DescribedTransaction {
+            error_code: KafkaError::NONE,
+            transactional_id,
+            state: state.phase().into(),
+            timeout_ms: state.timeout_ms.cast_signed(),
+            start_time_ms: shown.map_or(-1, |one| one.started_at.0),
+            producer_id,
+            producer_epoch,
+            topics: topics.into_iter().map(topic).collect(),
+        }
+    });
+    ticket.respond(connection, &DescribeTransactionsResponse { transactions: rows.collect(), throttle_time_ms: 0 })
+}
+
+async fn state_of(connection: &KafkaConnection, ticket: &Ticket, id: &str) -> Result<TransactionState, KafkaError> {
+    check_id(connection, Operation::Describe, id)?;
+    if id.is_empty() {
+        return Err(KafkaError::INVALID_REQUEST);
+    }
+    if !is_any_id_kept(&connection.state).await {
+        return Err(KafkaError::TRANSACTIONAL_ID_NOT_FOUND);
+    }
+    let hold = ticket.hold();
+    let owned_id = id.to_owned();
+    let read = async move |coordinator: CoordinatorRef<TransactionCoordinator>| {
+        coordinator.confirm(hold).await?;
+        coordinator.read(|ids| ids.state(&owned_id).cloned()).await
+    };
+    let found = connection.transactions.at_coordinator(hold, id, read).await.flatten();
+    found.map_err(|error| error_map::kafka(error.into()))?.ok_or(KafkaError::TRANSACTIONAL_ID_NOT_FOUND)
+}
+
+/// The conditions of a list. `None` is no condition.
+struct Filter {
+    phases: Option<Vec<TransactionPhase>>,
+    producers: Option<BTreeSet<i64>>,
+    /// In milliseconds since 1970.
+    started_before_ms: Option<i64>,
+    pattern: Option<SubscriptionPattern>,
+}
+
+type Listed = (TransactionalId, ProducerId, TransactionPhase);
+
+impl Filter {
+    fn admits(&self, id: &str, state: &TransactionState) -> bool {
+        self.phases.as_ref().is_none_or(|phases| phases.contains(&state.phase()))
+            && self.producers.as_ref().is_none_or(|producers| producers.contains(&state.producer.to_wire().0))
+            && self.started_before_ms.is_none_or(|ms| state.transactions().any(|one| one.started_at.0 < ms))
+            && self.pattern.as_ref().is_none_or(|pattern| pattern.fits(id))
+    }
+}
+
+pub(in crate::kafka) async fn list(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    mut ticket: Ticket,
+) -> HandlerResult {
+    let body: ListTransactionsRequest<'_> = request.message()?;
+    let state = &connection.state;
+    let refused = |error_code| ListTransactionsResponse { error_code, ..ListTransactionsResponse::default() };
+    let pattern = body.transactional_id_pattern.filter(|text| !text.is_empty()).map(SubscriptionPattern::parse);
+    let Ok(pattern) = pattern.transpose() else {
+        return ticket.respond(connection, &refused(KafkaError::INVALID_REGULAR_EXPRESSION));
+    };
+    let mut phases: Vec<TransactionPhase> = body.state_filters.iter().filter_map(|name| name.parse().ok()).collect();
+    phases.sort_unstable_by_key(|phase| *phase as u8);
+    phases.dedup();
+    let filter = Arc::new(Filter {
+        phases: (!body.state_filters.is_empty()).then_some(phases),
+        producers: (!body.producer_id_filters.is_empty()).then(|| body.producer_id_filters.iter().collect()),
+        started_before_ms: (body.duration_filter >= 0)
+            .then(|| state.shard.wall_ms().saturating_sub(body.duration_filter)),
+        pattern,
+    });
+    let mut listed = Vec::new();
+    for shard in (0..).take(state.links.len()).map(ShardIndex) {
+        let filter = Arc::clone(&filter);
+        let found = connection.transactions.at_shard(shard, async move |here| list_here(&here, &filter).await).await;
+        let mut found = match found.flatten() {
+            Ok(found) => found,
+            Err(CoordinatorError::Loading) => {
+                return ticket.respond(connection, &refused(KafkaError::COORDINATOR_LOAD_IN_PROGRESS));
+            }
+            Err(_) => return ticket.respond(connection, &refused(KafkaError::COORDINATOR_NOT_AVAILABLE)),
+        };
+        found.retain(|(id, ..)| {
+            connection.gate.authorizer().allows(Operation::Describe, Resource(ResourceType::TransactionalId, id))
+        });
+        let bytes = found.iter().map(|(id, ..)| LISTED_BYTES + id.len() * TEXT_COPY_COUNT).sum();
+        if let Err(error) = ticket.claim(connection, bytes).await {
+            return refuse(connection, request, ticket, error).await;
+        }
+        listed.append(&mut found);
+    }
+    let is_unknown = |name: &&str| name.parse::<TransactionPhase>().is_err() && !FOREIGN_PHASES.contains(name);
+    let rows = listed.iter().map(|(id, producer, phase)| ListedTransaction {
+        transactional_id: id,
+        producer_id: producer.0.cast_signed(),
+        state: phase.into(),
+    });
+    let response = ListTransactionsResponse {
+        unknown_state_filters: body.state_filters.iter().filter(is_unknown).collect(),
+        transactions: rows.collect(),
+        ..ListTransactionsResponse::default()
+    };
+    ticket.respond(connection, &response)
+}
+
+/// Lists the ids of this shard's coordinators.
+async fn list_here(transactions: &Rc<Transactions>, filter: &Filter) -> Result<Vec<Listed>, CoordinatorError> {
+    let topics = &transactions.state.topics;
+    let is_leaderless =
+        |topic: &Topic| topic.indexed().any(|(_, partition)| topics.resolve(partition).leader.is_none());
+    // No node would list the ids of such a partition, so the list of the cluster would seem complete without them.
+    if topics.image().topic_named(TRANSACTIONS_TOPIC).is_some_and(|topic| is_leaderless(topic)) {
+        return Err(CoordinatorError::Loading);
+    }
+    let mut listed = Vec::new();
+    for coordinator in transactions.serving().await? {
+        let mut after: Option<TransactionalId> = None;
+        loop {
+            let last = coordinator.look(|ids| {
+                let mut bytes = 0;
+                for (id, state) in ids.states(after.as_deref()) {
+                    listed.extend(filter.admits(id, state).then(|| (Arc::clone(id), state.producer.id, state.phase())));
+                    bytes += id.len();
+                    if bytes >= LIST_SLICE_BYTES {
+                        return Some(Arc::clone(id));
+                    }
+                }
+                None
+            })?;
+            transactions.state.shard.yield_now().await;
+            let Some(last) = last else { break };
+            after = Some(last);
+        }
+    }
+    Ok(listed)
+}
+
+/// Handles WriteTxnMarkers. One marker alone would tear its transaction, so the coordinator aborts all of it.
+pub(in crate::kafka) async fn abort(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    ticket: Ticket,
+) -> HandlerResult {
+    let body: WriteTxnMarkersRequest<'_> = request.message()?;
+    let mut markers = Vec::with_capacity(body.markers.len());
+    for marker in &body.markers {
+        let error = code(abort_one(connection, request, &marker).await);
+        let topics = topic_responses(&marker.topics, std::iter::repeat(error));
+        markers.push(WritableMarkerResponse { producer_id: marker.producer_id, topics });
+    }
+    ticket.respond(connection, &WriteTxnMarkersResponse { markers: markers.into_iter().collect() })
+}
+
+async fn abort_one(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    marker: &WritableMarker<'_>,
+) -> Result<(), KafkaError> {
+    if !connection.gate.authorizer().allows(Operation::ClusterAction, Resource::CLUSTER) {
+        let allowed = connection.gate.authorizer().check(Operation::Alter, Resource::CLUSTER);
+        allowed.map_err(|denial| error_map::kafka(denial.code))?;
+    }
+    if marker.committed {
+        return Err(KafkaError::INVALID_REQUEST);
+    }
+    let producer = identity(marker.producer_id, marker.producer_epoch)?;
+    let call = |request| call_coordinator(&connection.state, producer.id, request);
+    let change = match call(OwnerRequest::Name(producer.id)).await {
+        Ok(OwnerResponse::Named(id)) => format!("abort the transaction of {}", id.escape_debug()),
+        _ => format!("abort the transaction of producer {}", producer.id),
+    };
+    let aborted = call(OwnerRequest::Abort(producer)).await;
+    request.requester(connection).log_outcome(change, aborted.as_ref().err().copied());
+    // Kafka's tools try again only at a few codes.
+    let for_tool = |error: ErrorCode| if error.is_retriable() { ErrorCode::NotLeader } else { error };
+    aborted.map(drop).map_err(|error| error_map::kafka(for_tool(error)))
+}

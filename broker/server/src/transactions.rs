@@ -1,0 +1,150 @@
+//! Transactions on a shard: each partition of `__transaction_state` has a coordinator, on the shard that owns the
+//! partition. `ouzel_transactions` decides, and `coordinators` runs that. The leaders of the participants do their part
+//! in `partitions/participation.rs`. Lives on every shard.
+
+pub(crate) mod group_log;
+mod machine;
+mod markers;
+mod service;
+
+use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
+use ouzel_protocol::{ErrorCode, FeatureLevel, ProducerId, ProducerIdentity};
+use ouzel_runtime::Instant;
+use ouzel_transactions::{Action, ConnectionTime, Request, Response, TransactionCoordinator};
+
+use crate::coordinators::{CoordinatorRef, Coordinators};
+use crate::shard::hold::Hold;
+use crate::shard::metadata_changes::{catch_up, create_with_defaults, new_producer_id, refresh};
+use crate::shard::state::ShardState;
+
+pub(crate) use machine::SharedByTransactions;
+pub(crate) use service::{ShardCoordinators, watch_open_ranges};
+
+/// The coordinators of transactions on one shard.
+pub(crate) type Transactions = Coordinators<TransactionCoordinator>;
+
+/// The transactions of one shard: the present sizes, and the events since the start.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TransactionStats {
+    /// Transactional ids of the shard's coordinators.
+    pub id_count: u64,
+    /// Transactions that are not decided yet.
+    pub open_count: u64,
+    /// Decided transactions whose markers are being written.
+    pub ending_count: u64,
+    /// Transactions that were committed.
+    pub committed: u64,
+    /// Transactions that were aborted, for any reason.
+    pub aborted: u64,
+    /// Transactions that were aborted because their timeout had passed.
+    pub timed_out: u64,
+    /// Transactional ids that were removed for want of memory, before they expired.
+    pub evicted: u64,
+    /// Open ranges that the shard's partitions have aborted, because no transaction claimed them.
+    pub orphans: u64,
+}
+
+/// The reason why a producer's request has no result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TransactionError {
+    Refused(ErrorCode),
+    /// The connection must close (rule X8).
+    OldConnection,
+}
+
+impl Transactions {
+    /// Takes the request of a producer to its coordinator. It has come on a connection that was `opened` then. Returns
+    /// the id and epoch with which the producer continues.
+    pub(crate) async fn request(
+        self: &std::rc::Rc<Self>,
+        hold: Hold,
+        id: &str,
+        action: Action,
+        opened: Instant,
+    ) -> Result<ProducerIdentity, TransactionError> {
+        let owned_id = id.to_owned();
+        let work = async move |coordinator| handle(&coordinator, hold, &owned_id, action, opened).await;
+        match self.at_coordinator(hold, id, work).await.map_err(ErrorCode::from).flatten() {
+            Ok(Response::Done(producer)) => Ok(producer),
+            Ok(Response::OldConnection) => Err(TransactionError::OldConnection),
+            Ok(Response::Refused(error)) | Err(error) => Err(TransactionError::Refused(error)),
+            Ok(other) => unreachable!("a producer got the response {other:?}"),
+        }
+    }
+
+    pub(crate) fn stats(self: &std::rc::Rc<Self>) -> TransactionStats {
+        let sizes: Vec<_> =
+            self.existing().iter().filter_map(|one| one.look(TransactionCoordinator::sizes).ok()).collect();
+        let [id_count, open_count, ending_count] = [0, 1, 2].map(|at| sizes.iter().map(|one| one[at] as u64).sum());
+        let counts = &self.shared.counts;
+        TransactionStats {
+            id_count,
+            open_count,
+            ending_count,
+            committed: counts.committed.get(),
+            aborted: counts.aborted.get(),
+            timed_out: counts.timed_out.get(),
+            evicted: counts.evicted.get(),
+            orphans: self.state.participants.orphan_count.get(),
+        }
+    }
+}
+
+/// Does the work that a coordinator asks of its shard.
+pub(crate) fn act(coordinator: &CoordinatorRef<TransactionCoordinator>, response: Response) {
+    let state = coordinator.state();
+    match response {
+        Response::MarkersDue(id, ending) => _ = state.shard.spawn(markers::write(coordinator.clone(), id, ending)),
+        Response::TimedOut(id, timeout_ms) if state.lines.timed_out.admits(state.shard.now()) => {
+            tracing::warn!(transactional_id = %id.escape_debug(), timeout_ms, "aborted a transaction at its timeout");
+        }
+        _ => {}
+    }
+}
+
+async fn handle(
+    coordinator: &CoordinatorRef<TransactionCoordinator>,
+    hold: Hold,
+    id: &str,
+    action: Action,
+    opened: Instant,
+) -> Result<Response, ErrorCode> {
+    let state = coordinator.state();
+    let connection = ConnectionTime(opened.saturating_duration_since(state.serving_since).as_micros() as u64);
+    let mut request = Request { action, connection, fresh_id: None };
+    loop {
+        match coordinator.ask(|ids, now, waiter| ids.handle(now, waiter, id, request.clone())).await? {
+            Response::NeedsProducerId => {
+                let allocated = new_producer_id(state).await.map_err(|_| ErrorCode::CoordinatorLoadInProgress)?;
+                request.fresh_id = Some(ProducerId::transactional(allocated, coordinator.partition().partition));
+            }
+            // A producer gives up at such a refusal, and a successor may know better (rule G22).
+            Response::Refused(error) if !error.is_retriable() => {
+                coordinator.confirm(hold).await?;
+                return Ok(Response::Refused(error));
+            }
+            response => return Ok(response),
+        }
+    }
+}
+
+/// Returns whether `__transaction_state` exists. Asks for the newest metadata if this shard does not know the topic.
+pub(crate) async fn is_any_id_kept(state: &ShardState) -> bool {
+    let exists = || state.topics.image().topic_named(TRANSACTIONS_TOPIC).is_some();
+    if !exists() {
+        refresh(state).await;
+    }
+    exists()
+}
+
+/// Creates `__transaction_state` on first use, as Kafka does. Returns false if the feature level is too low for that.
+pub(crate) async fn ensure_topic(state: &ShardState) -> Result<bool, ErrorCode> {
+    if is_any_id_kept(state).await {
+        return Ok(true);
+    }
+    let has_level = || state.topics.image().level() >= FeatureLevel::TRANSACTIONS;
+    if !has_level() && catch_up(state).await && !has_level() {
+        return Ok(false);
+    }
+    create_with_defaults(state, TRANSACTIONS_TOPIC, None).await.map(|_| true)
+}

@@ -1,0 +1,107 @@
+//! Connects the coordinator of `ouzel_transactions` to the shard that runs it. Decides nothing.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use ouzel_broker_core::coordination::{MonotonicMs, Now, Waiter};
+use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
+use ouzel_broker_core::{MetadataImage, StateKind, Topic};
+use ouzel_protocol::kafka::EncodeError;
+use ouzel_transactions::{
+    Response, TransactionConfig, TransactionCoordinator, TransactionCounts, TransactionRecord, TransactionalId,
+};
+
+use crate::cluster_values;
+use crate::coordinators::{EffectsOf, StateMachine};
+use crate::state_memory::{Charge, StateMemory};
+
+/// The part that all coordinators of transactions on a shard have in common.
+pub(crate) struct SharedByTransactions {
+    /// The settings of this node. Those of the cluster replace some of them.
+    node_config: TransactionConfig,
+    pub(super) counts: Rc<TransactionCounts>,
+}
+
+impl SharedByTransactions {
+    pub(crate) fn new(node_config: TransactionConfig) -> Self {
+        Self { node_config, counts: Rc::default() }
+    }
+}
+
+impl StateMachine for TransactionCoordinator {
+    const TOPIC: &str = TRANSACTIONS_TOPIC;
+    const SUBJECT: &str = "transactional ids";
+
+    type Record = TransactionRecord;
+    type Response = Response;
+    type Shared = SharedByTransactions;
+    /// The last id that the snapshot has.
+    type SnapshotCursor = Option<TransactionalId>;
+
+    fn empty(shared: &SharedByTransactions, image: &MetadataImage) -> Self {
+        Self::new(cluster_values::of_transactions(image, shared.node_config), Rc::clone(&shared.counts))
+    }
+
+    fn encode(record: &TransactionRecord, key: &mut Vec<u8>, value: &mut Vec<u8>) -> Result<bool, EncodeError> {
+        Ok(record.encode(key, value))
+    }
+
+    fn subject_of(record: &TransactionRecord) -> Option<&str> {
+        Some(&record.id)
+    }
+
+    fn replay(&mut self, key: &[u8], value: Option<&[u8]>) -> bool {
+        TransactionRecord::decode(key, value).map(|record| self.apply(record)).is_some()
+    }
+
+    fn start(&mut self, now: Now) -> EffectsOf<Self> {
+        TransactionCoordinator::start(self, now)
+    }
+
+    fn next_slice(&self, cursor: &mut Option<TransactionalId>, count_max: usize) -> Option<Vec<TransactionRecord>> {
+        let states = self.states(cursor.as_deref()).take(count_max);
+        let slice: Vec<_> =
+            states.map(|(id, state)| TransactionRecord { id: id.clone(), state: Some(state.clone()) }).collect();
+        *cursor = Some(slice.last()?.id.clone());
+        Some(slice)
+    }
+
+    fn next_deadline(&self) -> MonotonicMs {
+        TransactionCoordinator::next_deadline(self)
+    }
+
+    fn tick(&mut self, now: Now) -> EffectsOf<Self> {
+        TransactionCoordinator::tick(self, now)
+    }
+
+    fn postpone(&mut self) {
+        TransactionCoordinator::postpone(self);
+    }
+
+    fn parked(&self) -> impl Iterator<Item = Waiter> {
+        TransactionCoordinator::parked(self)
+    }
+
+    fn follow(&mut self, shared: &SharedByTransactions, image: Arc<MetadataImage>) {
+        self.set_config(cluster_values::of_transactions(&image, shared.node_config));
+    }
+
+    /// A deleted participant only needs no marker.
+    fn refers_to_topics(&self) -> bool {
+        false
+    }
+
+    fn forget_topic(&mut self, _: &Topic) {}
+
+    fn forget_unknown_topics(&mut self) {}
+
+    fn limit_growth(&mut self, memory: &StateMemory) {
+        let usage = memory.usage(StateKind::Transactions);
+        self.set_room(usage.used_bytes, usage.bytes_max);
+    }
+
+    fn charge(&self, charge: &mut Charge) -> Option<StateKind> {
+        charge.set(StateKind::Transactions, self.bytes());
+        self.is_short().then_some(StateKind::Transactions)
+    }
+}

@@ -1,0 +1,96 @@
+"""The transactors: one program for each client library, with the modes of bench/examples/transactor.rs.
+
+  BOOTSTRAP drive                  Runs the commands of stdin: `init ID TIMEOUT_MS`, `begin`, `send TOPIC PARTITION
+                                   KEY VALUE`, `flush`, `commit` and `abort`. Prints one line for each: `ok`,
+                                   `aborted REASON`, `unknown REASON`, `fenced` or `error REASON`.
+  BOOTSTRAP copy ID GROUP FROM TO  Copies a topic exactly once, and prints `committed COUNT` for each commit. Ends at
+                                   an error. franz-go lacks this mode.
+  BOOTSTRAP read TOPIC...          Prints `TOPIC PARTITION OFFSET VALUE` for each record, with `read_committed`. For
+                                   the native client, `ouzel consume` does this.
+"""
+import os
+import queue
+import signal
+import subprocess
+import threading
+import time
+
+from suites import install, logins
+from suites.program import Child
+
+JAVA, LIBRDKAFKA, FRANZ, NATIVE = "java", "librdkafka", "franz-go", "native"
+JARS = (f"org.apache.kafka:kafka-clients:{install.KAFKA}", "org.slf4j:slf4j-simple:1.7.36")
+JVM = ["java", "-Xmx128M", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData",
+       "-Dorg.slf4j.simpleLogger.showDateTime=true", "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS"]
+
+
+def stock(installed):
+    """Installs the transactors of the stock clients. Returns name -> command."""
+    class_path = installed.compiled("java-transactor", os.path.join(install.HOSTS, "JavaTransactor.java"), "java-transactor-jars", JARS)
+    return {JAVA: [*JVM, "-cp", class_path, "JavaTransactor"],
+            LIBRDKAFKA: [installed.python(), "-m", "suites", "suites.hosts.confluent_transactor"],
+            FRANZ: [franz(installed)]}
+
+
+def franz(installed):
+    install.need("go")
+    source, program = os.path.join(install.HOSTS, "franz_transactor"), installed.path("franz-transactor", "transactor")
+    pins = [install.contents(os.path.join(source, name)) for name in ("go.mod", "go.sum", "main.go")]
+    with installed.fresh("franz-transactor", *pins) as missing:
+        if missing:
+            installed.run(["go", "build", "-mod=readonly", "-buildvcs=false", "-o", program, "."], cwd=source,
+                          env={**os.environ, "GOTOOLCHAIN": "local", "GOFLAGS": ""})
+    return program
+
+
+class Transactor(Child):
+    """A running transactor. Its log also gets the commands and the output. It ends with the thread that starts it."""
+
+    def __init__(self, command, log):
+        login = logins.current()
+        properties = "\n".join(f"{name}={value}" for name, value in (login.java() if login else {}).items())
+        self.log, self.lines = open(log, "a", buffering=1), queue.SimpleQueue()
+        self.process = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", *command], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+                                        stderr=self.log, bufsize=0, env={**os.environ, "CI_JAVA_PROPERTIES": properties})
+        threading.Thread(target=self.listen, daemon=True).start()
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.note("SIGKILL")
+        self.kill()
+        self.process.stdin.close()
+
+    def listen(self):
+        with open(self.process.stdout.fileno(), errors="replace", closefd=False) as output:
+            for line in output:
+                self.note(f"<-- {line.strip()}")
+                self.lines.put(line.strip())
+        self.lines.put(None)
+
+    def note(self, text):
+        self.log.write(f"{time.strftime('%H:%M:%S')} [{self.process.pid}] {text}\n")
+
+    def tell(self, *words):
+        line = " ".join(map(str, words))
+        self.note(f"--> {line}")
+        self.process.stdin.write(f"{line}\n".encode())
+
+    def line(self, within_s):
+        """Returns the next line, or an empty text after the time limit. Raises BrokenPipeError after the last line."""
+        try:
+            line = self.lines.get(timeout=within_s)
+        except queue.Empty:
+            return ""
+        if line is None:
+            raise BrokenPipeError(f"the program has ended with {self.process.wait()}")
+        return line
+
+    def pause(self):
+        self.note("SIGSTOP")
+        self.process.send_signal(signal.SIGSTOP)
+
+    def resume(self):
+        self.note("SIGCONT")
+        self.process.send_signal(signal.SIGCONT)

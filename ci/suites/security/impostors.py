@@ -1,0 +1,120 @@
+"""A user who may write to a topic and to a group sends the producer id of another user's transaction. Producer ids are
+no secret: they stand in every batch. Each such request must fail, and must leave the transaction as it was.
+"""
+import time
+
+from suites import wire
+from suites.security import connections
+from suites.security.connections import Native, acl, log_in
+from suites.security.permissions import REVOKED_WITHIN_S, TRANSACTION_DENIED
+from suites.security.stage import ADMIN
+from suites.transactions import client, errors, records
+from suites.transactions.producer import Producer
+from suites.transactions.scene import BOTH, nodes_of
+
+GROUP, OWNER, IMPOSTOR, OPERATOR = "shared", "owner", "impostor", "operator"
+# With this many partitions, a cluster has leaders on the coordinator's node and on others.
+PARTITIONS = range(3)
+
+
+class Client(client.Client):
+    """A client that logs in."""
+
+    def __init__(self, broker, user):
+        super().__init__(broker.bootstrap)
+        self.nodes, self.user = {node.bootstrap: node for node in nodes_of(broker)}, user
+
+    def at(self, address):
+        if address not in self.connections:
+            self.connections[address] = log_in(self.nodes[address], self.user)
+        return self.connections[address]
+
+    def produce_natively(self, topic, partition, batch):
+        """Returns the error of a batch in a native Produce."""
+        with log_in(self.nodes[self.leader(topic, partition)()], self.user, Native) as connection:
+            return connection.produce_natively(self.topic_ids[topic], partition, batch)
+
+
+def run(results, stage):
+    for title, start in [("one node", lambda: stage.node(shards=2)), ("three nodes", stage.cluster)]:
+        broker = start()
+        admin = Client(broker, ADMIN)
+        grant(admin.at(admin.any_node()))
+        for protocol in BOTH:
+            check(results, f"{title}, protocol {protocol}", broker, admin, protocol)
+        broker.kill()
+
+
+def grant(admin):
+    admin.add_users(OWNER, IMPOSTOR, OPERATOR)
+    for user in (OWNER, IMPOSTOR):
+        admin.grant(acl(user, "All", "Topic", "*"), acl(user, "All", "Group", GROUP),
+                    acl(user, "Write", "TransactionalId", user, connections.PREFIXED))
+    admin.grant(acl(OPERATOR, "ClusterAction", "Cluster"))
+    time.sleep(REVOKED_WITHIN_S)
+
+
+def check(results, title, broker, admin, protocol):
+    topic = admin.create(len(PARTITIONS))
+    owner, impostor = [
+        Producer(Client(broker, user), protocol, client.fresh(user)).init() for user in (OWNER, IMPOSTOR)
+    ]
+    owner.client.topic_ids = impostor.client.topic_ids = admin.topic_ids
+
+    def expect_refusals(moment):
+        forged = owner.but(client=impostor.client, name=impostor.name)
+        results.equal(f"{title}: {moment}, no forged request passes", accepted(forged, topic), [])
+        named = forged.but(name=owner.name)
+        # FindCoordinator would deny the impostor this address.
+        impostor.client.routes[client.OF_TRANSACTION, owner.name] = owner.client.coordinator(owner.name)()
+        found = [
+            named.try_send(topic, "forged"),
+            named.try_offset(GROUP, topic, 9),
+            named.try_end(True),
+            named.try_init()[0],
+        ]
+        results.equal(f"{title}: {moment}, the owner's transactional id is denied", found, [TRANSACTION_DENIED] * 4)
+    expect_refusals("before a transaction")
+    owner.add(*((topic, partition) for partition in PARTITIONS))
+    owner.try_add_group(GROUP)
+    expect_refusals("after the additions")
+    owner.send_to_all(topic, PARTITIONS, "first")
+    owner.send_offset(GROUP, topic, 1)
+    expect_refusals("after the first batches")
+    batch = records.build_native("native", (*owner.identity, 1))
+    results.equal(
+        f"{title}: the owner's native batch passes", owner.client.produce_natively(topic, 0, batch), errors.NONE
+    )
+    owner.commit()
+    found = [admin.values(topic, partition, isolation=client.UNCOMMITTED) for partition in PARTITIONS]
+    results.equal(
+        f"{title}: the topic has only the owner's records", found, [["first", "native"], ["first"], ["first"]]
+    )
+    results.equal(f"{title}: the group has the owner's offset", admin.stable_offset(GROUP, topic), 1)
+    owner.send(topic, "lost", partition=1)
+    error = owner.but(client=Client(broker, OPERATOR)).try_marker(topic, route=admin.any_node)
+    results.equal(f"{title}: ClusterAction allows an abort", (error, admin.settled(topic, 1)), (errors.NONE, ["first"]))
+
+
+def accepted(forged, topic):
+    """Returns the names of the forged requests that pass."""
+    found = {"an offset": forged.try_offset(GROUP, topic, 9), "an addition": max(forged.try_add((topic, 0))),
+             "a commit": forged.try_end(True), "an abort": forged.try_end(False), "a marker": forged.try_marker(topic)}
+    for partition in PARTITIONS:
+        stamp, send = (*forged.identity, forged.sequences[topic, partition]), forged.client.produce_natively
+        # A plain batch would take the owner's next sequence. With a higher epoch, it would fence the owner.
+        plain = [records.build(["forged"], one) for one in (stamp, (forged.id, forged.epoch + 1, 0))]
+        found |= {
+            f"{name} in partition {partition}": error
+            for name, error in [
+                ("a batch", forged.try_send(topic, "forged", partition=partition)),
+                ("a native batch", send(topic, partition, records.build_native("forged", stamp))),
+                (
+                    "a batch in a native request",
+                    send(topic, partition, records.build(["forged"], stamp, wire.TRANSACTIONAL)),
+                ),
+                ("a plain batch", forged.client.produce(topic, plain[0], partition)[0]),
+                ("a plain batch of the next epoch", forged.client.produce(topic, plain[1], partition)[0]),
+            ]
+        }
+    return [name for name, error in found.items() if error == errors.NONE]

@@ -1,0 +1,127 @@
+"""Measures transactions of one record, back to back, beside Apache Kafka. Judges no speed: that needs a release build
+on a quiet machine. The brokers take turns, and each figure is the median of the rounds.
+"""
+import collections
+import contextlib
+import os
+import statistics
+import subprocess
+import time
+
+from suites import brokers, command, install, wire
+from suites.program import Jvm
+from suites.results import table
+from suites.transactions import frames
+from suites.transactions.client import Client
+from suites.transactions.producer import Producer
+
+SOURCE = os.path.join(os.path.dirname(__file__), "BackToBack.java")
+# Rounds that warm the JVMs up, rounds that count, and the seconds of a round.
+Plan = collections.namedtuple("Plan", "warm_up rounds seconds")
+WHOLE, SHORT = Plan(5, 7, 2), Plan(0, 1, 0.5)
+JAVA, PLAIN = "Java client, transactions per second", "plain produce, ms"
+TRANSACTION = {protocol: f"transaction of protocol {protocol}, ms" for protocol in (1, 2)}
+
+
+def run(results, stage, counts, is_short):
+    command.refuse_memory(stage.directory)
+    plan, installed = SHORT if is_short else WHOLE, install.Installed()
+    class_path = installed.compiled("back-to-back", SOURCE)
+    for count in counts:
+        with contextlib.ExitStack() as stack:
+            ours = stack.enter_context(stage.started(f"ouzel-{count}", count)).bootstrap
+            theirs = start_kafka(stack, installed.jars(), os.path.join(stage.directory, f"kafka-{count}"), count)
+            sides = [Side(stack, bootstrap, class_path, stage.directory, plan.seconds) for bootstrap in (ours, theirs)]
+            for number in range(plan.warm_up + plan.rounds):
+                for side in sides[::1 if number % 2 else -1]:
+                    side.round()
+            report(count, *(side.medians(plan.warm_up) for side in sides))
+            for name, side in zip(("ouzel", "Apache Kafka"), sides):
+                results.equal(
+                    f"{name} on {count} node(s) has each record of the Java client", side.stored(), side.committed
+                )
+
+
+def report(count, ours, theirs):
+    def cell(figures, name):
+        return f"{figures[name]:,.2f}" + f", {figures[name] / figures[PLAIN]:.1f} x plain" * (
+            name in TRANSACTION.values()
+        )
+
+    rows = [[name, cell(ours, name), cell(theirs, name), f"{ours[name] / theirs[name]:.2f} x"] for name in ours]
+    print(table([[f"{count} node(s)", "ouzel, with fsync", "Apache Kafka, without", "ouzel / Kafka"], *rows]))
+
+
+class Side:
+    """The producers of one broker. Those of the suite repeat a request at once after CONCURRENT_TRANSACTIONS."""
+
+    def __init__(self, stack, bootstrap, class_path, directory, seconds):
+        self.client, self.seconds = Client(bootstrap), seconds
+        self.figures, self.committed = collections.defaultdict(list), 0
+        self.topic, other = self.client.create(), self.client.create()
+        arguments = [bootstrap, self.topic, str(int(1000 * seconds))]
+        self.java = Jvm("BackToBack", class_path, os.path.join(directory, f"{self.topic}.log"), arguments,
+                        flags=["-XX:TieredStopAtLevel=4"], responds=True)
+        self.java.start()
+        stack.callback(self.java.kill)
+        self.workers = {
+            name: frames.Worker(Producer(self.client, protocol).init(), other) for protocol, name in TRANSACTION.items()
+        }
+        plain = self.client.must(self.client.any_node, "InitProducerId", 4, TransactionalId=None)["ProducerId"]
+        self.workers[PLAIN] = frames.Worker(Producer(self.client, 2).but(name=None, id=plain, epoch=0), other)
+
+    def round(self):
+        lines = self.java.ask()
+        if not lines:
+            raise RuntimeError(f"the Java client has ended; its log: {self.java.log}")
+        count, nanoseconds = map(int, lines[0].split())
+        self.committed += count
+        self.figures[JAVA].append(count * 1e9 / nanoseconds)
+        for name, worker in self.workers.items():
+            self.figures[name].append(self.mean_ms(worker, name != PLAIN))
+
+    def mean_ms(self, worker, is_transaction):
+        began, count = time.monotonic(), 0
+        while (seconds := time.monotonic() - began) < self.seconds / 2:
+            frames.produce([worker], [(0, count)], wire.TRANSACTIONAL * is_transaction)
+            if is_transaction:
+                frames.end([worker], [True])
+            count += 1
+        return 1000 * seconds / count
+
+    def medians(self, skipped):
+        return {name: statistics.median(values[skipped:]) for name, values in self.figures.items()}
+
+    def stored(self):
+        return len(self.client.settled(self.topic))
+
+
+def start_kafka(stack, jars, directory, count):
+    """Starts nodes that are brokers and controllers, with a copy of each partition on each. Returns their addresses."""
+    ports = [(brokers.free_ports(), brokers.free_ports()) for _ in range(count)]
+    voters = ",".join(f"{node}@127.0.0.1:{controller}" for node, (_, controller) in enumerate(ports, 1))
+    cluster_id, started = brokers.kafka_uuid(), []
+    for node, (port, controller) in enumerate(ports, 1):
+        settings = {
+            "process.roles": "broker,controller", "node.id": node, "controller.quorum.voters": voters,
+            "listeners": f"PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}",
+            "controller.listener.names": "CONTROLLER", "log.dirs": os.path.join(directory, str(node), "data"),
+            **{f"{topic}.replication.factor": count for topic in ("default", "offsets.topic", "transaction.state.log")},
+            **dict.fromkeys(["min.insync.replicas", "transaction.state.log.min.isr"], count // 2 + 1),
+        }
+        os.makedirs(os.path.join(directory, str(node)))
+        with open(os.path.join(directory, str(node), "server.properties"), "w") as config:
+            config.writelines(f"{name}={value}\n" for name, value in settings.items())
+        broker = brokers.Kafka(jars, os.path.join(directory, str(node)), port=port)
+        subprocess.run(
+            [*broker.java("128M"), "kafka.tools.StorageTool", "format", "-t", cluster_id, "-c", broker.config],
+            check=True,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+        )
+        stack.callback(broker.kill)
+        started.append(broker)
+    for step in (brokers.Kafka.spawn, brokers.Kafka.wait_until_ready):
+        for broker in started:
+            step(broker)
+    return ",".join(broker.bootstrap for broker in started)

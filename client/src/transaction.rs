@@ -1,0 +1,248 @@
+//! The public interface to transactions. This module decides whether a transaction may commit. The session ends it at
+//! the coordinator, and a plain producer sends its records.
+
+mod calls;
+mod commit_error;
+mod prepared;
+mod session;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use futures_util::future::{try_join, try_join_all};
+use parking_lot::Mutex;
+use tokio::sync::OnceCell;
+
+use crate::cluster::Cluster;
+use crate::config::ProducerConfig;
+use crate::delivery::Delivery;
+use crate::error::ClientError;
+use crate::group_consumer::{ConsumedOffsets, GroupConsumer};
+use crate::producer::ProducerStatus;
+use crate::record::Record;
+pub(crate) use calls::{TransactionStamp, check_transaction, check_transactional_id, name_denial};
+pub use commit_error::{CommitError, PendingCommit};
+pub use prepared::PreparedTransaction;
+use session::Session;
+
+/// A producer that writes in transactions, one at a time. A consumer with
+/// [`ReadCommitted`](crate::IsolationLevel::ReadCommitted) gets all records of a committed transaction, and none of any
+/// other.
+///
+/// The producer continues after an abort, after a timeout of its transaction, and after restarts of brokers. It is
+/// *fenced* for good if a newer producer takes its transactional id, if an operator aborts its transaction, or if the
+/// id expires after 7 idle days.
+pub struct TransactionalProducer {
+    session: Arc<Session>,
+}
+
+/// A transaction. It opens at the coordinator with its first record or offset, and its timeout starts then.
+///
+/// A transaction that is dropped aborts in the background, and the next one waits for that abort. If one of its calls
+/// or records fails, a transaction can only abort.
+#[must_use = "a transaction that is dropped aborts"]
+pub struct Transaction<'a> {
+    session: &'a Arc<Session>,
+    /// Set once the transaction before this one has ended.
+    stamp: OnceCell<TransactionStamp>,
+    has_writes: AtomicBool,
+    /// The first error of a call.
+    failure: OnceLock<ClientError>,
+    /// The offsets to commit, one entry for each consumer.
+    consumed: Mutex<Vec<ConsumedOffsets>>,
+}
+
+impl std::fmt::Debug for TransactionalProducer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("TransactionalProducer").field("id", &self.id()).finish_non_exhaustive()
+    }
+}
+
+impl TransactionalProducer {
+    pub(crate) async fn start(cluster: Arc<Cluster>, id: &str, config: ProducerConfig) -> Result<Self, ClientError> {
+        Ok(TransactionalProducer { session: Arc::new(Session::start(cluster, id, config).await?) })
+    }
+
+    /// Begins a transaction. Sends no request.
+    pub fn begin(&mut self) -> Transaction<'_> {
+        // A transaction that was leaked is still open.
+        self.session.abandon();
+        Transaction {
+            session: &self.session,
+            stamp: OnceCell::new(),
+            has_writes: AtomicBool::new(false),
+            failure: OnceLock::new(),
+            consumed: Mutex::default(),
+        }
+    }
+
+    /// Returns the transactional id.
+    #[must_use]
+    pub fn id(&self) -> &str {
+        &self.session.id
+    }
+
+    /// Returns the number of acknowledged and failed records of all transactions, and the reason for current retries.
+    #[must_use]
+    pub fn status(&self) -> ProducerStatus {
+        self.session.producer.status()
+    }
+
+    /// Waits for the end of the last transaction, such as the abort of a dropped one. A prepared transaction stays
+    /// open.
+    ///
+    /// # Errors
+    /// If the producer is fenced, or the coordinator did not respond within the operation timeout.
+    pub async fn close(self) -> Result<(), ClientError> {
+        self.session.abandon();
+        self.session.finish().await
+    }
+}
+
+impl std::fmt::Debug for Transaction<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Transaction").field("id", &self.session.id).finish_non_exhaustive()
+    }
+}
+
+impl Drop for Transaction<'_> {
+    fn drop(&mut self) {
+        if self.stamp.initialized() {
+            self.session.abandon();
+            self.session.finish_in_background();
+        }
+    }
+}
+
+impl Transaction<'_> {
+    /// Adds a record to the transaction, as [`Producer::enqueue`](crate::Producer::enqueue) does. An acknowledged
+    /// record is in the log, but not yet committed.
+    ///
+    /// Cancel-safe: if this call's future is dropped before it is ready, the record was not taken.
+    ///
+    /// # Errors
+    /// As for [`Producer::enqueue`](crate::Producer::enqueue). Also if an earlier record has failed, the producer is
+    /// fenced, or the transaction before this one cannot be ended.
+    pub async fn enqueue(&self, record: Record<'_>) -> Result<Delivery, ClientError> {
+        self.note(self.open().await)?;
+        let delivery = self.note(self.session.producer.enqueue(record).await)?;
+        self.has_writes.store(true, Ordering::Relaxed);
+        Ok(delivery)
+    }
+
+    /// Sends all records of the transaction, and waits until they are acknowledged or have failed. Cancel-safe.
+    ///
+    /// # Errors
+    /// The first failure of the transaction.
+    pub async fn flush(&self) -> Result<(), ClientError> {
+        if self.stamp.initialized() {
+            self.note(self.session.producer.flush().await)?;
+        }
+        self.check()
+    }
+
+    /// Returns the same as [`TransactionalProducer::status`].
+    #[must_use]
+    pub fn status(&self) -> ProducerStatus {
+        self.session.producer.status()
+    }
+
+    /// Adds the present positions of a consumer to the transaction. They become the offsets of its group if the
+    /// transaction commits. Call it after the last record of the transaction was read. Sends no request.
+    ///
+    /// If the consumer gives up a partition between the first of those records and the commit, the transaction aborts.
+    /// After any abort, call [`GroupConsumer::rewind_to_committed`].
+    ///
+    /// # Errors
+    /// If the consumer commits automatically.
+    pub fn consumed(&self, consumer: &GroupConsumer) -> Result<(), ClientError> {
+        self.note(consumer.consumed_offsets())?.merge_into(&mut self.consumed.lock());
+        Ok(())
+    }
+
+    /// Sends the remaining records and the offsets, and commits. The commit is durable when this returns. Consumers see
+    /// it shortly afterwards. A transaction without records and offsets sends no request.
+    ///
+    /// Not cancel-safe: if the future is dropped, the transaction commits or aborts as a whole in the background, and
+    /// the caller does not learn the outcome.
+    ///
+    /// # Errors
+    /// See [`CommitError`].
+    pub async fn commit(self) -> Result<(), CommitError> {
+        if self.write_all().await? { self.session.commit().await } else { Ok(()) }
+    }
+
+    /// Aborts. Records that were not sent yet fail. If the future is dropped, the abort continues in the background.
+    ///
+    /// # Errors
+    /// If the producer is fenced, or the coordinator did not respond within the operation timeout. The transaction
+    /// never commits in either case.
+    pub async fn abort(self) -> Result<(), ClientError> {
+        self.abort_if_open().await
+    }
+
+    /// Sends the remaining records and the offsets, and leaves the transaction open. With the result, any process can
+    /// call [`Client::commit_prepared`](crate::Client::commit_prepared). If the future is dropped, the transaction
+    /// aborts.
+    ///
+    /// A prepared transaction still aborts at its timeout, and when a new producer takes the transactional id. Until it
+    /// has ended, further transactions of this producer fail.
+    ///
+    /// # Errors
+    /// [`CommitError::Aborted`] or [`CommitError::Fenced`].
+    pub async fn prepare(self) -> Result<PreparedTransaction, CommitError> {
+        let producer = self.write_all().await?.then(|| self.session.prepare());
+        Ok(PreparedTransaction { id: Arc::clone(&self.session.id), producer })
+    }
+
+    /// Makes all records and offsets durable, and aborts if that fails. Returns whether there are any.
+    async fn write_all(&self) -> Result<bool, CommitError> {
+        let written = match self.check() {
+            Ok(()) => try_join(self.flush(), self.send_offsets()).await,
+            Err(error) => Err(error),
+        };
+        let Err(error) = written else { return Ok(self.has_writes.load(Ordering::Relaxed)) };
+        // Nobody has asked for a commit, so the outcome is certain even if the coordinator cannot be reached.
+        match self.abort_if_open().await {
+            Err(refusal) if refusal.is_fenced() => Err(CommitError::Fenced),
+            _ => Err(CommitError::Aborted(error)),
+        }
+    }
+
+    async fn send_offsets(&self) -> Result<(), ClientError> {
+        let consumed = std::mem::take(&mut *self.consumed.lock());
+        consumed.iter().try_for_each(ConsumedOffsets::check)?;
+        if consumed.iter().all(ConsumedOffsets::is_empty) {
+            return Ok(());
+        }
+        let stamp = self.open().await?;
+        self.has_writes.store(true, Ordering::Relaxed);
+        try_join_all(consumed.iter().map(|offsets| offsets.send(stamp))).await.map(drop)
+    }
+
+    async fn abort_if_open(&self) -> Result<(), ClientError> {
+        if !self.stamp.initialized() {
+            return self.session.check();
+        }
+        self.session.abandon();
+        self.session.finish().await
+    }
+
+    async fn open(&self) -> Result<&TransactionStamp, ClientError> {
+        match self.stamp.get() {
+            Some(stamp) => Ok(stamp),
+            // Boxed, so that the future of each record does not carry the state of requests.
+            None => Box::pin(self.stamp.get_or_try_init(|| self.session.open())).await,
+        }
+    }
+
+    /// Returns the error that prevents a commit.
+    fn check(&self) -> Result<(), ClientError> {
+        self.failure.get().map_or_else(|| self.session.check(), |error| Err(error.clone()))
+    }
+
+    /// Remembers an error, which then prevents a commit.
+    fn note<T>(&self, result: Result<T, ClientError>) -> Result<T, ClientError> {
+        result.inspect_err(|error| _ = self.failure.get_or_init(|| error.clone()))
+    }
+}

@@ -1,0 +1,175 @@
+//! Requests of operators to list, describe and abort transactions.
+
+use std::time::Duration;
+
+use ouzel_protocol::access::Operation;
+use ouzel_protocol::kafka::{
+    DescribeTransactionsRequest, DescribeTransactionsResponse, KafkaError, ListTransactionsRequest,
+    ListTransactionsResponse, TransactionTopic, WritableMarker, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+};
+use ouzel_protocol::{NodeId, PartitionIndex, ProducerEpoch, ProducerId, ProducerIdentity, TransactionPhase};
+
+use crate::admin::Admin;
+use crate::cluster::Cluster;
+use crate::control::{ControlResponse, index_of, version};
+use crate::error::ClientError;
+use crate::group_calls::partition_at;
+use crate::transaction::{check_transaction, check_transactional_id, name_denial};
+
+/// A transactional id in a list.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TransactionListing {
+    /// The transactional id.
+    pub id: String,
+    /// The producer id that belongs to it now.
+    pub producer_id: ProducerId,
+    /// The phase of its last transaction.
+    pub phase: TransactionPhase,
+    /// The node of its coordinator.
+    pub node: NodeId,
+}
+
+/// The state of a transactional id.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TransactionDescription {
+    /// The transactional id.
+    pub id: String,
+    /// The producer id that belongs to it now.
+    pub producer_id: ProducerId,
+    /// The epoch of that producer id.
+    pub epoch: ProducerEpoch,
+    /// The phase of its last transaction.
+    pub phase: TransactionPhase,
+    /// Time after which the coordinator aborts an open transaction.
+    pub timeout: Duration,
+    /// Start of the transaction in milliseconds since 1970. `None` if no transaction is in progress.
+    pub started_ms: Option<i64>,
+    /// The topics and partitions of the transaction in progress, sorted.
+    pub partitions: Vec<(String, PartitionIndex)>,
+}
+
+impl Admin {
+    /// Returns the transactional ids of all nodes, sorted. Cancel-safe.
+    ///
+    /// # Errors
+    /// If a node did not respond within the operation timeout.
+    pub async fn transactions(&self) -> Result<Vec<TransactionListing>, ClientError> {
+        let mut listings = self.cluster().retried(|| self.ask_for_transactions()).await?;
+        listings.sort_by(|a, b| a.id.cmp(&b.id));
+        // An id whose coordinator has just moved may be in two lists.
+        listings.dedup_by(|a, b| a.id == b.id);
+        Ok(listings)
+    }
+
+    async fn ask_for_transactions(&self) -> Result<Vec<TransactionListing>, ClientError> {
+        let request = ListTransactionsRequest::default();
+        let mut listings = Vec::new();
+        for connection in self.cluster().connections_to_all_nodes().await? {
+            let response = self.cluster().ask_at(&connection, version::LIST_TRANSACTIONS, &request).await?;
+            let listed: ListTransactionsResponse<'_> = response.decode()?;
+            response.check(listed.error_code, None)?;
+            for transaction in &listed.transactions {
+                listings.push(TransactionListing {
+                    id: transaction.transactional_id.to_owned(),
+                    producer_id: ProducerId(transaction.producer_id.cast_unsigned()),
+                    phase: phase_of(&response, transaction.state)?,
+                    node: connection.hello().node,
+                });
+            }
+        }
+        Ok(listings)
+    }
+
+    /// Returns the state of a transactional id. Cancel-safe.
+    ///
+    /// # Errors
+    /// If the id does not exist ([`TransactionalIdNotFound`](crate::ErrorCode::TransactionalIdNotFound)), or its
+    /// coordinator did not respond within the operation timeout.
+    pub async fn describe_transaction(&self, id: &str) -> Result<TransactionDescription, ClientError> {
+        check_transactional_id(id)?;
+        self.cluster().describe_transaction(id).await.map_err(|error| name_denial(error, id, Operation::Describe))
+    }
+
+    /// Aborts the open transaction of an id in all of its partitions, and fences its producer. Returns `true` once
+    /// the abort is decided, even if a partition without a leader still lacks its marker. Returns `false` if no
+    /// transaction is open, or if it ends first. The request to abort is sent only once: see [`Admin`].
+    ///
+    /// # Errors
+    /// As for [`describe_transaction`](Self::describe_transaction). Also if the caller may not alter the cluster.
+    pub async fn abort_transaction(&self, id: &str) -> Result<bool, ClientError> {
+        let described = self.describe_transaction(id).await?;
+        if described.phase != TransactionPhase::Ongoing {
+            return Ok(false);
+        }
+        let error = match self.ask_to_abort(&described).await {
+            Err(error) if !error.is_denied() => error,
+            result => return result,
+        };
+        // The request also fails if the abort is decided, and a marker cannot be written yet.
+        match self.describe_transaction(id).await.map(|described| described.phase) {
+            Ok(TransactionPhase::PrepareAbort | TransactionPhase::CompleteAbort) => Ok(true),
+            Ok(TransactionPhase::PrepareCommit | TransactionPhase::CompleteCommit) => Ok(false),
+            _ => Err(error),
+        }
+    }
+
+    async fn ask_to_abort(&self, described: &TransactionDescription) -> Result<bool, ClientError> {
+        let topics = described.partitions.chunk_by(|a, b| a.0 == b.0).map(|of_topic| TransactionTopic {
+            name: &of_topic[0].0,
+            partitions: of_topic.iter().map(|(_, partition)| index_of(*partition)).collect(),
+        });
+        let producer = ProducerIdentity { id: described.producer_id, epoch: described.epoch };
+        let (producer_id, producer_epoch) = producer.to_wire();
+        let marker = WritableMarker { producer_id, producer_epoch, topics: topics.collect(), ..Default::default() };
+        let request = WriteTxnMarkersRequest { markers: [marker].into() };
+        let response = self.cluster().ask(version::WRITE_TXN_MARKERS, &request).await?;
+        let result = response.only(&response.decode::<WriteTxnMarkersResponse<'_>>()?.markers)?;
+        let error = result.topics.iter().find_map(|topic| {
+            topic.partitions.iter().map(|partition| partition.error_code).find(|error| !error.is_none())
+        });
+        match error {
+            None => Ok(true),
+            Some(KafkaError::INVALID_TXN_STATE | KafkaError::INVALID_PRODUCER_EPOCH | KafkaError::PRODUCER_FENCED) => {
+                Ok(false)
+            }
+            Some(error) => {
+                let is_denied = error == KafkaError::CLUSTER_AUTHORIZATION_FAILED;
+                let message = is_denied.then_some("no ACL allows alter on the cluster, which an abort needs");
+                check_transaction(&described.id, error, message).map(|()| false)
+            }
+        }
+    }
+}
+
+impl Cluster {
+    /// Returns the state of a transactional id. Retries until the operation timeout.
+    pub(crate) async fn describe_transaction(&self, id: &str) -> Result<TransactionDescription, ClientError> {
+        self.retried(|| self.ask_for_transaction(id)).await
+    }
+
+    async fn ask_for_transaction(&self, id: &str) -> Result<TransactionDescription, ClientError> {
+        let request = DescribeTransactionsRequest { transactional_ids: [id].into() };
+        let response = self.ask_coordinator(id, version::DESCRIBE_TRANSACTIONS, &request).await?;
+        let found = response.only(&response.decode::<DescribeTransactionsResponse<'_>>()?.transactions)?;
+        check_transaction(id, found.error_code, None)?;
+        let producer = response.identity(found.producer_id, found.producer_epoch)?;
+        let mut partitions = Vec::new();
+        for topic in &found.topics {
+            partitions.extend(topic.partitions.iter().map(|index| (topic.name.to_owned(), partition_at(index))));
+        }
+        partitions.sort_unstable();
+        Ok(TransactionDescription {
+            id: id.to_owned(),
+            producer_id: producer.id,
+            epoch: producer.epoch,
+            phase: phase_of(&response, found.state)?,
+            timeout: Duration::from_millis(found.timeout_ms.cast_unsigned().into()),
+            started_ms: Some(found.start_time_ms).filter(|started_ms| *started_ms >= 0),
+            partitions,
+        })
+    }
+}
+
+fn phase_of(response: &ControlResponse, state: &str) -> Result<TransactionPhase, ClientError> {
+    state.parse().map_err(|_| response.bad(format!("{state} is not a state of a transaction")))
+}

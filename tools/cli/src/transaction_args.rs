@@ -1,0 +1,49 @@
+//! The command line of `ouzel transaction`: its subcommands, flags and examples. This module only parses;
+//! `transaction.rs` runs the commands. Runs on the CLI's main thread before anything else.
+
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::{Args, Subcommand};
+use ouzel_client::TransactionPhase;
+use ouzel_protocol::units::parse_ms;
+use strum::VariantNames;
+
+/// `ouzel transaction ...`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum TransactionCommand {
+    /// List the transactional ids of all nodes, with their states and the ages of their open transactions
+    #[command(after_help = "Examples:\n  ouzel transaction list\n  ouzel transaction list --state ongoing --json\n  \
+                            ouzel transaction list --older-than 5m")]
+    List(TransactionListArgs),
+    /// Show the producer, the state, the timeout and the partitions of a transactional id
+    #[command(after_help = "Example:\n  ouzel transaction describe billing-0 --json")]
+    Describe(TransactionIdArgs),
+    /// Abort the open transaction of an id in all of its partitions, and fence its producer
+    #[command(after_help = "Example:\n  ouzel transaction abort billing-0")]
+    Abort(TransactionIdArgs),
+}
+
+/// `ouzel transaction list`.
+#[derive(Debug, Args)]
+pub(crate) struct TransactionListArgs {
+    /// Only ids in this state, may be repeated; in upper or lower case
+    #[arg(long = "state", value_name = "STATE", ignore_case = true, value_parser = phase())]
+    pub(crate) phases: Vec<TransactionPhase>,
+    /// Only transactions that have been open for this long, like 30s or 5m
+    #[arg(long = "older-than", value_name = "TIME", value_parser = parse_ms)]
+    pub(crate) age_ms_min: Option<u64>,
+}
+
+/// A transactional id.
+#[derive(Debug, Args)]
+pub(crate) struct TransactionIdArgs {
+    /// The transactional id
+    #[arg(value_name = "ID")]
+    pub(crate) id: String,
+}
+
+fn phase() -> impl TypedValueParser<Value = TransactionPhase> {
+    PossibleValuesParser::new(TransactionPhase::VARIANTS).try_map(|text| {
+        let name = TransactionPhase::VARIANTS.iter().find(|name| name.eq_ignore_ascii_case(&text));
+        name.copied().unwrap_or_default().parse::<TransactionPhase>()
+    })
+}

@@ -1,0 +1,126 @@
+//! One seed of `--transactions`: transactional producers, a loop that consumes, transforms and produces, and
+//! `read_committed` consumers, under random faults. With `--moves`, their partitions and coordinators move all the
+//! time. The promises are in `transactions/history.rs`.
+
+mod audit;
+mod history;
+mod load;
+mod producer;
+mod reader;
+mod requests;
+mod scene;
+mod stage;
+pub(super) mod stories;
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use ouzel_broker::TransactionConfig;
+use ouzel_broker_core::Command;
+use ouzel_broker_core::metadata::internal;
+use ouzel_protocol::{ErrorCode, PartitionIndex, ProducerEpoch, TopicId};
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
+use strum::VariantArray;
+
+use super::ledger::Kind;
+use super::nemesis::{self, Fault};
+use super::nodes::{Cluster, Processes, ShardSize};
+use super::{admin, mover, moves, round};
+use scene::Scene;
+
+/// Two nodes cannot create internal topics.
+const NODE_COUNTS: [usize; 8] = [1, 1, 3, 3, 3, 3, 4, 5];
+const MOVER_PAUSE_MS_MAX: u64 = 200;
+
+/// Plays a seed, and returns the hash of its trace.
+pub(super) fn play(seed: u64, has_moves: bool) -> u64 {
+    let rng = &mut SmallRng::seed_from_u64(seed);
+    let count = if has_moves { rng.random_range(3..=5) } else { *NODE_COUNTS.choose(rng).expect("there are counts") };
+    let shards = (0..count).map(|_| if rng.random_ratio(1, 3) { 2 } else { 1 }).collect();
+    let size = ShardSize { store: round::draw_store(seed, rng), ..ShardSize::smallest() };
+    let mut config = TransactionConfig::default();
+    // In these seeds, producers use up their epochs all the time, and get new producer ids.
+    if seed.is_multiple_of(3) {
+        config.epoch_max = ProducerEpoch(5);
+    }
+    let mut cluster = Cluster::found_for(rng.random(), shards, vec![size; count], Some(config));
+    cluster.settle();
+    // A lost partition would tear transactions. So a seed has either partitions with one copy or faults that lose data.
+    let has_singles = count < 3 || rng.random_ratio(1, 3);
+    let scene = create_topics(&mut cluster, rng, has_singles);
+    let ids = load::start(&scene, rng.random_range(20..200));
+    if has_moves {
+        let (nodes, scene) = (Rc::clone(&cluster.nodes), Rc::clone(&scene));
+        cluster.clients.spawn(async move |_| move_partitions(&scene, &nodes, &ids, has_singles).await);
+    }
+    cluster.world.run_for(Duration::from_millis(rng.random_range(100..600)));
+
+    let faults = if has_moves { &moves::FAULTS } else { Fault::VARIANTS };
+    let faults: Vec<_> = faults.iter().copied().filter(|fault| !has_singles || !fault.loses_data()).collect();
+    for _ in 0..if seed.is_multiple_of(20) { 12 } else { rng.random_range(1..=4) } {
+        let fault = *faults.choose(rng).expect("there are faults");
+        if has_moves && rng.random() {
+            moves::strike_at_seal(&mut cluster, rng, fault);
+        } else {
+            nemesis::strike(&mut cluster, rng, fault);
+        }
+        let ms_max = if rng.random_ratio(1, 3) { 50 } else { 1_500 };
+        cluster.world.run_for(Duration::from_millis(rng.random_range(0..ms_max)));
+        if rng.random_ratio(2, 3) {
+            nemesis::heal(&mut cluster, rng);
+        }
+        cluster.world.run_for(Duration::from_millis(rng.random_range(0..600)));
+    }
+    nemesis::heal(&mut cluster, rng);
+    audit::finish(cluster, scene)
+}
+
+/// Creates a plain topic with two partitions, and a second topic that loses records to compaction or retention.
+fn create_topics(cluster: &mut Cluster, rng: &mut SmallRng, has_singles: bool) -> Rc<Scene> {
+    let second = if rng.random_ratio(1, 4) { Kind::Retained } else { Kind::Compacted };
+    let topics = [(Kind::Plain, 2), (second, 1)].map(|(kind, partitions)| {
+        let is_single = cluster.node_count() < 3 || (has_singles && rng.random());
+        let mut configs = admin::configs(kind);
+        // Transactions must ignore this setting (rule X2).
+        configs.extend(rng.random_ratio(1, 3).then(|| ("ouzel.durability".to_owned(), "written".to_owned())));
+        let topic_id = TopicId(1 + kind as u128);
+        let replication_factor = if is_single { 1 } else { 3 };
+        let command =
+            Command::CreateTopic { name: format!("{kind:?}"), topic_id, partitions, replication_factor, configs };
+        (kind, topic_id, partitions, command)
+    });
+    let places = topics.iter().flat_map(|&(kind, topic_id, partitions, _)| {
+        (0..partitions).map(move |index| scene::Place { kind, topic_id, index: PartitionIndex(index) })
+    });
+    let scene = Scene::new(&cluster.clients, places.collect());
+    let offsets = Command::create_internal_topic(internal::OFFSETS_TOPIC, TopicId(100));
+    for command in topics.map(|(.., command)| command).into_iter().chain([offsets]) {
+        let nodes = Rc::clone(&cluster.nodes);
+        let done = ErrorCode::TopicAlreadyExists;
+        cluster.clients.spawn(async move |clients| admin::change(&clients, &nodes, command, done).await);
+    }
+    cluster.settle();
+    scene
+}
+
+/// Moves the partitions of the scene, and those that coordinate its group and these transactional ids.
+async fn move_partitions(scene: &Scene, nodes: &Processes, ids: &[String], has_singles: bool) {
+    let clients = &scene.clients;
+    while !clients.is_ending.get() {
+        clients.pause(MOVER_PAUSE_MS_MAX).await;
+        let Some(image) = nodes.shards().first().map(ouzel_broker::SimulatedShard::image) else { continue };
+        let place = scene.places[clients.draw(scene.places.len() as u64) as usize];
+        let partition = match clients.draw(4) {
+            0 => scene::coordinator(&image, &ids[clients.draw(ids.len() as u64) as usize]),
+            1 if clients.draw(2) == 0 => scene::group_coordinator(&image),
+            _ => image.partition(place.topic_id, place.index).copied(),
+        };
+        let factors: &[_] = if has_singles { &[1, 1, 3, 3, 5] } else { &[3, 3, 3, 5] };
+        if let Some(command) = partition.and_then(|one| mover::draw_change(clients, &image, one.partition_id, factors))
+        {
+            admin::change(clients, nodes, command, ErrorCode::None).await;
+        }
+    }
+}
