@@ -140,9 +140,9 @@ fn every_api_refuses_a_user_without_rights() {
     let node = Node::start(directory.path());
     let mut alice = node.alice();
     let denials = [29, 30, 31, 53].map(|code| format!("{:?}", KafkaError(code)));
-    // These two have no refusal. The list of groups is empty instead.
-    let is_refused =
-        |api| !BEFORE_LOGIN.contains(&api) && ![ApiKey::DescribeCluster, ApiKey::ListGroups].contains(&api);
+    // These have no refusal, as in Kafka. The lists are empty instead.
+    let open = [ApiKey::DescribeCluster, ApiKey::ListGroups, ApiKey::ListTransactions];
+    let is_refused = |api| !BEFORE_LOGIN.contains(&api) && !open.contains(&api);
     for (api, versions) in ApiKey::offered().filter(|(api, _)| is_refused(*api)) {
         // Some samples name their topics by ids that do not exist, or name none.
         let samples = versions.flat_map(|version| (0..4).map(move |seed| (version, seed)));

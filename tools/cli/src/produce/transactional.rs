@@ -1,4 +1,4 @@
-//! `ouzel produce --transactional-id`: sends the whole input in one transaction. Decides and reports its outcome.
+//! `ouzel produce --transactional-id ID`: sends the whole input in one transaction. Decides and reports its outcome.
 
 use std::time::Duration;
 

@@ -22,14 +22,18 @@ pub(super) fn one_node_lags() {
 
 /// The target gets its last batch while its disk hangs, and loses power at the switch.
 pub(super) fn power_cut_at_the_switch() {
-    let mut stage = Stage::new(4, &[1]);
-    let first = stage.first.clone();
-    stage.seal_with_laggard(&[(&first, &[3])], 3, |stage| (0..8).for_each(|_| stage.write(&first, 0, 1)));
-    stage.cluster.world.stall_disk(stage.cluster.machines[3], Duration::from_secs(1));
-    stage.cluster.world.heal_links();
-    stage.until_switched();
-    stage.cluster.world.cut_power(stage.cluster.machines[3]);
-    stage.finish();
+    // Chance decides whether a power cut keeps a write, so the story runs at several times.
+    for delay_ms in [0, 30, 60, 90] {
+        let mut stage = Stage::new(4, &[1]);
+        stage.run_ms(delay_ms);
+        let first = stage.first.clone();
+        stage.seal_with_laggard(&[(&first, &[3])], 3, |stage| (0..8).for_each(|_| stage.write(&first, 0, 1)));
+        stage.cluster.world.stall_disk(stage.cluster.machines[3], Duration::from_secs(1));
+        stage.cluster.world.heal_links();
+        stage.until_switched();
+        stage.cluster.world.cut_power(stage.cluster.machines[3]);
+        stage.finish();
+    }
 }
 
 /// The target arrives and gets an empty disk, while the seal waits for another partition.

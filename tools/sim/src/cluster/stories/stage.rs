@@ -162,7 +162,8 @@ impl Stage {
         for (actor, nodes) in moves {
             nodes.iter().for_each(|node| self.until_copied(actor, *node));
         }
-        self.run_ms(60);
+        // A copy is ready after one more round, which finds nothing.
+        self.run_ms(120);
     }
 
     /// Seals moves, while one of their new nodes cannot copy the changes that `meanwhile` makes.
