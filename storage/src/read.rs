@@ -109,6 +109,10 @@ fn plan_with_cache_from(
     }
     let at = partition.segments.iter().rposition(|segment| segment.base <= from).unwrap_or(0);
     let segment = &partition.segments[at];
+    if from < segment.base && partition.may_have_gaps() {
+        // Compaction has removed all earlier segments, and the batches of this one may be only in memory.
+        return plan_with_cache_from(cache_from, partition, segment.base, bytes_max, at_least_one);
+    }
     if let Some(next) = partition.segments.get(at + 1)
         && segment.end_offset <= from
     {

@@ -95,13 +95,16 @@ def copy(settings, transactional_id, group, source, target):
     driver.init(transactional_id, COPY_TIMEOUT_MS)
     consumer = consumer_of({**settings, "group.instance.id": transactional_id}, group)
     # After a rebalance, the consumer begins again at the group's offsets.
-    consumer.subscribe([source], on_revoke=lambda *_: messages.clear())
+    consumer.subscribe([source], on_revoke=lambda *_: messages.clear(),
+                       on_assign=lambda _, assigned: print("assigned", assigned, file=sys.stderr, flush=True))
     for count in itertools.count(1):
         messages.clear()
         while not messages:
             time.sleep(COPY_TURN_S)
             while (message := consumer.poll(0)) is not None:
-                if not message.error():
+                if message.error():
+                    print("the consumer reports", message.error(), file=sys.stderr, flush=True)
+                else:
                     messages.append(message)
         driver.begin()
         for message in messages:
