@@ -1,7 +1,7 @@
 //! The offsets of open transactions (KIP-447). They become committed offsets with the marker of their producer. Lives
 //! on the shard that owns the partition.
 //!
-//! The offset that was written last wins, whatever the order of the markers, because compaction keeps that one. So a
+//! The offset that was written last wins, in any order of the markers, because compaction keeps that one. So a
 //! plain commit replaces the pending offsets of its partition, and so does a later pending offset when it commits. As
 //! in Kafka, they stay pending all the same. A deletion drops them.
 
