@@ -38,6 +38,8 @@ def main():
     asked, results = parser.parse_args(), Results()
     if asked.broker == "kafka" and (asked.nodes or asked.growth or asked.costs):
         parser.error("--broker kafka runs only the cases, on one node")
+    command.prepare_python()
+    install.Installed().use()
     # The layouts of the requests come from the jar of Kafka's clients.
     command.prepared("install_programs", "java:default-jdk-headless", "mvn:maven")
     install.Installed().jars()

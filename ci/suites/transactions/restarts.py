@@ -3,7 +3,7 @@ from suites import keyed, wire
 from suites.results import until
 from suites.security import schemas
 from suites.transactions import errors, log_life, records
-from suites.transactions.client import by_topic, eventually, fresh
+from suites.transactions.client import OF_GROUP, WITHIN_S, by_topic, error_of, eventually, fresh, only
 from suites.transactions.errors import NONE
 from suites.transactions.scene import BOTH, CLUSTER, SINGLE, Cases, nodes_of, start
 
@@ -153,26 +153,46 @@ def transactions_survive_the_loss_of_each_node(scene):
 @CASES(own_broker=(CLUSTER,))
 def transactions_survive_moves(scene):
     cluster = scene.own_broker("moves", count=4, shards=1)
+    across(scene, {"a move of the partitions": lambda topics: move(cluster, topics),
+                   "a move of the coordinators": lambda _: move(cluster, INTERNAL)})
 
-    def move(topics):
-        """Makes the node without a copy the leader of each partition."""
-        ids, all_targets = {node.id for node in cluster.nodes}, {}
-        with keyed.Client(cluster.bootstrap) as client:
-            for topic in topics:
-                all_targets[topic] = [[*(ids - set(old)), *old[1:]] for old in cluster.replicas_of(topic)]
-                client.reassign(topic, all_targets[topic])
-        if (
-            until(
-                True,
-                lambda: (
-                    all(cluster.replicas_of(topic) == all_targets[topic] for topic in topics) and not cluster.moving()
-                ),
-                MOVED_WITHIN_S,
-            )
-            is not True
-        ):
-            raise RuntimeError(f"the moves do not end: {cluster.moving()}")
-    across(scene, {"a move of the partitions": move, "a move of the coordinators": lambda _: move(INTERNAL)})
+
+def move(cluster, topics):
+    """Makes the node without a copy the leader of each partition."""
+    ids, all_targets = {node.id for node in cluster.nodes}, {}
+    with keyed.Client(cluster.bootstrap) as client:
+        for topic in topics:
+            all_targets[topic] = [[*(ids - set(old)), *old[1:]] for old in cluster.replicas_of(topic)]
+            client.reassign(topic, all_targets[topic])
+
+    def have_moved():
+        return all(cluster.replicas_of(topic) == all_targets[topic] for topic in topics) and not cluster.moving()
+    if until(True, have_moved, MOVED_WITHIN_S) is not True:
+        raise RuntimeError(f"the moves do not end: {cluster.moving()}")
+
+
+@CASES(own_broker=(CLUSTER,))
+def a_consumer_gets_its_offsets_after_their_coordinator_has_moved(scene):
+    from confluent_kafka import Consumer, TopicPartition
+    cluster = scene.own_broker("moved-offsets", count=4, shards=1)
+    client = scene.client
+    topic, group, producer = client.create(), fresh("group"), scene.producer()
+    client.append(topic, "done", "next")
+    producer.send_offset(group, topic, 1)
+    producer.commit()
+    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": group, "enable.auto.commit": False})
+    scene.callback(consumer.close)
+    consumer.committed([TopicPartition(topic, 0)], WITHIN_S)
+    former = client.coordinator(group, OF_GROUP)()
+    move(cluster, ["__consumer_offsets"])
+    for version in range(1, 8):
+        response = client.at(former).request("OffsetFetch", version, GroupId=group,
+                                             Topics=[{"Name": topic, "PartitionIndexes": [0]}])
+        scene.expect(f"the partition in version {version}", error_of(only(response, "Partitions")), errors.NOT_COORDINATOR)
+    # librdkafka still has the former coordinator.
+    consumer.assign([TopicPartition(topic, 0)])
+    message = consumer.poll(WITHIN_S / 2)
+    scene.expect("the first record of librdkafka", message is not None and str(message.error() or message.offset()), "1")
 
 
 @CASES(own_broker=(SINGLE, CLUSTER))

@@ -138,3 +138,20 @@ fn markers_and_aborted_entries_stop_growing_under_compaction() {
     });
     assert!(matches!(outcome, SimOutcome::Done(())));
 }
+
+#[test]
+fn a_reader_goes_on_in_memory_if_compaction_has_removed_all_ended_segments() {
+    for batch_count in 1..60 {
+        let outcome = run_sim(1, SimDisk::new(1), async |shard| {
+            let mut replicas = Replicas::start(&shard, World::new(1, MANY_PRODUCERS)).await;
+            (0..batch_count).for_each(|_| replicas.stage_batch(ProducerId(0), true));
+            replicas.stage_marker(ProducerId(0), Outcome::Abort);
+            replicas.stage_batch(ProducerId(1), false);
+            replicas.apply(batch_count + 2).await;
+            replicas.compact_below(LEADER, Offset::MAX).await;
+            let read = replicas.store().fetch(LEADER, Offset::ZERO, 1 << 20, true).await.expect("readable");
+            assert!(!read.is_empty(), "a reader is stuck after {batch_count} aborted batches");
+        });
+        assert!(matches!(outcome, SimOutcome::Done(())));
+    }
+}

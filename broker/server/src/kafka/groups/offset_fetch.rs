@@ -24,8 +24,6 @@ use crate::wire_protocol::TopicNaming;
 
 /// First version of OffsetFetch that can ask for several groups.
 const SEVERAL_FROM: i16 = 8;
-/// First version of OffsetFetch with one error for the whole response.
-const WHOLE_ERROR_FROM: i16 = 2;
 /// Work memory of a fetched offset or topic that the request does not name, in bytes and without its text.
 const OFFSET_BYTES: usize = 320;
 
@@ -75,10 +73,8 @@ pub(in crate::kafka) async fn handle(
                 Ok(found) => found,
                 Err(error) => return refuse(connection, request, ticket, error).await,
             };
-        // Clients of these versions look for the error in each partition.
-        let partition_error = if request.version < WHOLE_ERROR_FROM { error } else { KafkaError::NONE };
         let response = OffsetFetchResponse {
-            topics: topic_responses(&topics, partition_error),
+            topics: topic_responses(&topics, partition_error(error, body.require_stable)),
             error_code: error,
             ..OffsetFetchResponse::default()
         };
@@ -99,7 +95,7 @@ pub(in crate::kafka) async fn handle(
     }
     let groups = body.groups.iter().zip(&found).map(|(group, (topics, error))| OffsetFetchGroupResponse {
         group_id: group.group_id,
-        topics: topic_responses(topics, KafkaError::NONE),
+        topics: topic_responses(topics, partition_error(*error, body.require_stable)),
         error_code: *error,
     });
     ticket.respond(connection, &OffsetFetchResponse { groups: groups.collect(), ..OffsetFetchResponse::default() })
@@ -265,6 +261,15 @@ fn outcome(
             (blank.collect(), error)
         }
     }
+}
+
+/// Returns the error of each partition if the whole group has `error`. Some clients read only the partitions, and would
+/// take one without an error for one without an offset.
+///
+/// librdkafka asks again only if a partition is unstable. Otherwise a consumer whose coordinator has just moved never
+/// begins to fetch (<https://github.com/confluentinc/librdkafka/issues/5586>).
+fn partition_error(error: KafkaError, requires_stable: bool) -> KafkaError {
+    if requires_stable && error.is_retriable() { KafkaError::UNSTABLE_OFFSET_COMMIT } else { error }
 }
 
 fn topic_responses(topics: &[FetchedTopic], error_code: KafkaError) -> Array<'_, OffsetFetchTopicResponse<'_>> {
