@@ -118,9 +118,12 @@ impl Admin {
             name: &of_topic[0].0,
             partitions: of_topic.iter().map(|(_, partition)| index_of(*partition)).collect(),
         });
+        // Only the rows of partitions carry the outcome, and the caller may see none of them.
+        let stand_in = TransactionTopic { name: "__transaction_state", partitions: [0].into() };
+        let topics = topics.chain(described.partitions.is_empty().then_some(stand_in)).collect();
         let producer = ProducerIdentity { id: described.producer_id, epoch: described.epoch };
         let (producer_id, producer_epoch) = producer.to_wire();
-        let marker = WritableMarker { producer_id, producer_epoch, topics: topics.collect(), ..Default::default() };
+        let marker = WritableMarker { producer_id, producer_epoch, topics, ..Default::default() };
         let request = WriteTxnMarkersRequest { markers: [marker].into() };
         let response = self.cluster().ask(version::WRITE_TXN_MARKERS, &request).await?;
         let result = response.only(&response.decode::<WriteTxnMarkersResponse<'_>>()?.markers)?;

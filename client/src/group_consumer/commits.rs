@@ -211,11 +211,11 @@ impl OffsetCommitter {
         ClientError::Group { group: self.group.to_string(), code: ErrorCode::UnknownMemberId, message }
     }
 
-    /// Commits offsets, or writes them as a part of `transaction`.
+    /// Commits offsets, or writes them as a part of `transaction`, which has a count of revocations that must not change.
     pub(super) async fn send(
         &self,
         offsets: &[(TopicPartition, Offset)],
-        transaction: Option<&TransactionStamp>,
+        transaction: Option<(&TransactionStamp, u64)>,
     ) -> Result<(), ClientError> {
         let cluster = &self.shared.cluster;
         let assigned = self.order.topics_of(offsets);
@@ -226,7 +226,10 @@ impl OffsetCommitter {
             let Some(member) = self.shared.membership().committer(self.membership_id) else {
                 return Err(self.refused("the member was fenced and has lost its partitions".to_owned()));
             };
-            let error = match cluster.commit_offsets(&self.group, Some(member), offsets, &assigned, transaction).await {
+            // With a newer member epoch, the broker would accept offsets of partitions that another member reads now.
+            let (stamp, revocations) = transaction.unzip();
+            revocations.map_or(Ok(()), |revocations| self.check_revocations(revocations))?;
+            let error = match cluster.commit_offsets(&self.group, Some(member), offsets, &assigned, stamp).await {
                 Ok(()) => return Ok(()),
                 Err(error) => error,
             };

@@ -79,6 +79,9 @@ impl ConsumedOffsets {
 
     /// Writes the offsets as a part of a transaction.
     pub(crate) async fn send(&self, transaction: &TransactionStamp) -> Result<(), ClientError> {
-        if self.is_empty() { Ok(()) } else { self.committer.send(&self.offsets, Some(transaction)).await }
+        if self.is_empty() {
+            return Ok(());
+        }
+        self.committer.send(&self.offsets, Some((transaction, self.revocations))).await
     }
 }

@@ -23,7 +23,8 @@ pub enum CommitError {
 }
 
 /// A commit whose outcome is unknown. The transaction can no longer be aborted on request. If this value is dropped,
-/// the producer repeats the commit before its next transaction.
+/// the producer repeats the commit before its next transaction. That may end in an abort of which nobody learns, so a
+/// program that consumes must call [`retry`](Self::retry), or rewind its consumer, before it goes on.
 pub struct PendingCommit(Box<(Subject, ClientError)>);
 
 enum Subject {

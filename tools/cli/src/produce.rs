@@ -23,7 +23,7 @@ use crate::connect::{block_on, connect};
 use crate::lines::split_key;
 use crate::output::{print_json, print_line, print_note};
 use crate::record_args::ProduceArgs;
-use crate::refusal::explained;
+use crate::refusal::{explained, is_broken_pipe};
 use crate::units::{exact_bytes, human_bytes};
 use input::{Input, name_of, unit_of};
 use sink::Sink;
@@ -115,7 +115,11 @@ async fn deliver(args: &ProduceArgs, producer: Sink<'_>, limit: usize, json: boo
     };
     bar.finish_and_clear();
     let error = match outcome {
-        Ok(Ok(sent)) => return printing.await?.map(|()| sent),
+        Ok(Ok(sent)) => match printing.await? {
+            Err(error) if !is_broken_pipe(&error) => return Err(error),
+            // A reader of the offsets that has gone away must not abort a transaction.
+            _ => return Ok(sent),
+        },
         // The last flush may fail before the refused line is known.
         Ok(Err(error)) => match timeout(SETTLE_MAX, refused.recv()).await {
             Ok(Some(refusal)) => stopped_at(args, refusal, limit, producer).await,

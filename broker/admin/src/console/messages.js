@@ -136,7 +136,9 @@ class Browser {
     const selected = partitions.filter(({ partition }) => only === undefined || partition === Number(only));
     reading.offline = selected.filter(({ state }) => state === "offline").map(({ partition }) => partition);
     reading.isEmpty = selected.every(({ log_start_offset, end_offset }) => log_start_offset === end_offset);
-    const endOf = ({ last_stable_offset, end_offset }) => (isolation ? end_offset : last_stable_offset ?? end_offset);
+    // Without a last stable offset, a reading that follows stays where it is, so that it passes no open transaction.
+    const endOf = ({ partition, last_stable_offset, end_offset }) =>
+      (isolation ? end_offset : last_stable_offset ?? ends.get(partition) ?? end_offset);
     reading.isHeldBack = selected.some((described) => endOf(described) < described.end_offset);
     const ranges = selected.map((described) => {
       const { partition, log_start_offset } = described;

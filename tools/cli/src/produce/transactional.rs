@@ -72,7 +72,12 @@ async fn commit(transaction: Transaction<'_>, id: &str, limit: Duration) -> Resu
         Err(CommitError::Aborted(reason)) if !is_aborted_by_broker(&reason) => {
             bail!("the transaction of {id} was aborted: {}", explained(&reason))
         }
-        Err(CommitError::Aborted(_) | CommitError::Fenced) => Err(aborted_by_broker(id, limit)),
+        Err(CommitError::Aborted(_)) => Err(aborted_by_broker(id, limit)),
+        Err(CommitError::Fenced) => bail!(
+            "{}; if a connection broke during the commit, it may have been committed first: read the topic before \
+             you send the records again",
+            aborted_by_broker(id, limit)
+        ),
         Err(CommitError::Unknown(pending)) => bail!(
             "it is not known whether the transaction of {id} was committed: {}; `ouzel transaction describe {id}` \
              shows its state",

@@ -1,8 +1,9 @@
 //! The commands against a broker that enforces security: logins, users, ACLs, exported settings, and the rotation of
 //! the token.
 
+use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::PermissionsExt;
-use std::process::Output;
+use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -43,10 +44,14 @@ impl Secured {
 
     /// Runs a command with the addresses of the broker, and with these variables.
     fn run_with(&self, line: &str, variables: &[(&str, &str)]) -> Output {
+        self.command(line).envs(variables.iter().copied()).output().expect("the binary runs")
+    }
+
+    fn command(&self, line: &str) -> Command {
         let mut command = ouzel(&line.split_whitespace().collect::<Vec<_>>());
         command.current_dir(self.home.path()).env("XDG_CONFIG_HOME", self.home.path());
         command.env("OUZEL_BOOTSTRAP", &self.broker.native).env("OUZEL_ADMIN", &self.broker.admin);
-        command.envs(variables.iter().copied()).output().expect("the binary runs")
+        command
     }
 
     fn run(&self, line: &str) -> Output {
@@ -97,6 +102,22 @@ fn a_refusal_names_the_flag_or_the_command_that_helps() {
     ] {
         assert_refused(&secured.run(line), words);
     }
+}
+
+#[test]
+fn a_refused_abort_fails_although_the_user_sees_no_topic_of_the_transaction() {
+    let secured = Secured::start();
+    secured.save("alice.pass", "user create alice");
+    for line in ["topic create orders", "acl add --user alice --operation describe --transactional-id shop"] {
+        stdout_of(&secured.run_with_token(line));
+    }
+    let mut command = secured.command("produce orders --transactional-id shop -v --token-file token");
+    let mut producer = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("runs");
+    producer.stdin.as_mut().expect("stdin").write_all(b"open\n").expect("it reads");
+    BufReader::new(producer.stdout.as_mut().expect("stdout")).read_line(&mut String::new()).expect("an offset");
+    let abort = secured.run("transaction abort shop --user alice --password-file alice.pass --ca-file ca.pem");
+    assert_refused(&abort, &["alter on the cluster"]);
+    stdout_of(&producer.wait_with_output().expect("it ends"));
 }
 
 #[test]

@@ -95,6 +95,17 @@ fn an_open_transaction_holds_back_later_records_until_its_input_ends() {
 }
 
 #[test]
+fn a_transaction_commits_although_nobody_reads_its_offsets() {
+    let (broker, _directory) = start(&[]);
+    let mut producer = begin(&broker);
+    drop(producer.stdout.take());
+    producer.stdin.as_mut().expect("stdin").write_all(b"unseen\n").expect("it reads");
+    stdout_of(&end(producer));
+    await_markers(&broker);
+    assert_eq!(broker.stdout(&["consume", "orders", "-e"]), "before\nopen\nunseen\n");
+}
+
+#[test]
 fn an_operator_finds_an_open_transaction_and_aborts_it() {
     let (broker, _directory) = start(&[]);
     let producer = begin(&broker);
