@@ -109,6 +109,9 @@ def cut(cluster, chance):
     victims, resets, has_clients = minority(cluster, chance), chance.random() < 0.3, chance.random() < 0.5
     with blocking(cluster):
         separate(victims, cluster.others(*victims), resets)
+        # A node that is being removed would give a victim a majority, and the clients could not reach that leader.
+        for node in victims if cluster.leaving else ():
+            node.interface.block(ips(cluster.leaving))
         for node in () if has_clients else victims:
             node.interface.block([network.CLIENTS_IP])
         yield Fault(f"from the other nodes{'' if has_clients else ' and the clients'}{', with resets' * resets}", ids(victims))
