@@ -216,12 +216,14 @@ fn propose(
     if copies_min > 1 && replica.state().keeping_up_count() < copies_min {
         return Err(replica.refuse());
     }
+    let expects_retry = |id, producer| {
+        let since_seal = state.topics.since_seal(id, state.shard.now());
+        state.store.producer_idle_ms(id, producer).is_some_and(|ms| replica.expects_retry(ms, since_seal))
+    };
     let (staged, mut proposed) = replica.propose(batch.len(), |body| {
         let staged = state.store.stage(set, to.handle, to.partition.leader_epoch, header);
         let staged = staged.map_err(|error| match error {
-            StorageError::OutOfOrderSequence { partition, producer, .. }
-                if state.store.producer_idle_ms(partition, producer).is_some_and(|ms| replica.expects_retry(ms)) =>
-            {
+            StorageError::OutOfOrderSequence { partition, producer, .. } if expects_retry(partition, producer) => {
                 // At the proper error, librdkafka would begin a new epoch, and repeat batches in it.
                 ErrorCode::NotEnoughReplicas
             }

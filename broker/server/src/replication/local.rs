@@ -4,6 +4,7 @@
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
+use std::time::Duration;
 
 use ouzel_broker_core::replica::{ENTRY_BYTES_TARGET, Replica, ReplicaConfig, Role, first_state};
 use ouzel_protocol::mutation::Mutation;
@@ -15,6 +16,7 @@ use ouzel_runtime::Shard;
 use ouzel_runtime::sync::Notify;
 use ouzel_storage::Store;
 
+use crate::limits;
 use crate::peers::link::Link;
 use crate::replication::machine::Machine;
 use crate::replication::pool::PoolShare;
@@ -25,8 +27,6 @@ use crate::replication::readers::Readers;
 const LAG_NEWS_MS: u64 = 1_000;
 /// Time after a refusal in which requests may arrive that the producer sent before it learned of the refusal.
 const PIPELINE_MS: u64 = 1_000;
-/// Time after a refusal or an election in which a producer usually sends its unacknowledged batches again.
-const RETRY_MS: u64 = 10_000;
 
 pub(crate) struct LocalReplica {
     pub(super) config: ReplicaConfig,
@@ -48,6 +48,8 @@ pub(crate) struct LocalReplica {
     doubt: Cell<(bool, bool)>,
     /// The last time at which this replica may have refused a batch for a reason that passes, in milliseconds.
     refused_ms: Cell<u64>,
+    /// The last time at which it has refused a batch because it expected an earlier one, in milliseconds.
+    gap_ms: Cell<Option<u64>>,
     /// The last announcement, and its time in milliseconds.
     announced: RefCell<Option<(SetStatus, u64)>>,
     /// Empty between two events.
@@ -91,6 +93,7 @@ impl LocalReplica {
             is_braking: Cell::new(false),
             doubt: Cell::default(),
             refused_ms: Cell::new(0),
+            gap_ms: Cell::new(None),
             announced: RefCell::default(),
             outbox: Cell::default(),
             has_writes: Notify::new(),
@@ -338,10 +341,17 @@ impl LocalReplica {
     }
 
     /// Returns whether a gap in the sequences of a producer may still close: a batch may have been refused since the
-    /// last one that was stored, `idle_ms` ago.
-    pub(crate) fn expects_retry(&self, idle_ms: u64) -> bool {
-        let since_ms = self.now_ms() - self.refused_ms.get();
-        since_ms <= idle_ms && since_ms < RETRY_MS
+    /// last one that was stored, `idle_ms` ago. A seal refuses batches too, and the partition had one `since_seal` ago.
+    /// The batch behind such a gap is refused as well, so later gaps also count until the time for retries is over.
+    pub(crate) fn expects_retry(&self, idle_ms: u64, since_seal: Duration) -> bool {
+        let now_ms = self.now_ms();
+        let since = Duration::from_millis(now_ms - self.refused_ms.get()).min(since_seal);
+        let had_gap = self.gap_ms.get().is_some_and(|at_ms| Duration::from_millis(now_ms - at_ms) <= since);
+        let is_expected = since < limits::PRODUCER_RETRY && (since <= Duration::from_millis(idle_ms) || had_gap);
+        if is_expected {
+            self.gap_ms.set(Some(now_ms));
+        }
+        is_expected
     }
 
     /// Returns whether the leader takes more operations now (rule G12).

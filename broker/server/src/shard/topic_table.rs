@@ -37,7 +37,7 @@ pub(crate) struct TopicTable {
     /// This start of the node.
     pub(crate) incarnation: Incarnation,
     leaders: RefCell<Arc<Leaders>>,
-    /// The time at which each partition here has lost its seal, for the last second.
+    /// The time at which each partition here has lost its seal, as long as producers may retry.
     unsealed: RefCell<BTreeMap<PartitionId, Instant>>,
     /// Signals a new image or new leaders.
     pub(crate) changed: Notify,
@@ -105,7 +105,12 @@ impl TopicTable {
 
     /// Returns whether a batch may be overtaking one that a seal has refused.
     pub(crate) fn was_just_sealed(&self, id: PartitionId, now: Instant) -> bool {
-        self.unsealed.borrow().get(&id).is_some_and(|at| now < *at + PIPELINE)
+        self.since_seal(id, now) < PIPELINE
+    }
+
+    /// Returns the time since a partition has lost its seal, or a very long time.
+    pub(crate) fn since_seal(&self, id: PartitionId, now: Instant) -> Duration {
+        self.unsealed.borrow().get(&id).map_or(Duration::MAX, |at| now.saturating_duration_since(*at))
     }
 
     /// Waits until a condition on the image or the leaders holds. Cancel-safe.
@@ -215,7 +220,7 @@ impl TopicTable {
         let now = shard.now();
         let unsealed =
             old.begun_moves().map(|(id, _)| id).filter(|id| old.seal(*id).is_some() && store.has_partition(*id));
-        self.unsealed.borrow_mut().retain(|_, at| now < *at + PIPELINE);
+        self.unsealed.borrow_mut().retain(|_, at| now < *at + limits::PRODUCER_RETRY);
         self.unsealed.borrow_mut().extend(unsealed.map(|id| (id, now)));
         if image.begun_moves().any(|(id, _)| image.seal(id) > old.seal(id) && store.has_partition(id)) {
             self.resigned.notify_all();

@@ -111,19 +111,24 @@ impl Clients {
         self.produce_one(&mut connection, ledger, producer, 100).await.expect("the node responds")
     }
 
-    /// Sends a batch ahead of the one before it, twice and `pause` apart. Then sends both until they are acknowledged.
-    /// Returns the errors for the early batch.
+    /// Sends some of the next three batches, each given by its index and the pause after it. Then sends all until they
+    /// are acknowledged. Returns the errors of the first attempts.
     #[cfg(test)]
-    pub(super) async fn overtake(&self, ledger: &SharedLedger, node: usize, pause: Duration) -> [ErrorCode; 2] {
+    pub(super) async fn overtake(
+        &self,
+        ledger: &SharedLedger,
+        node: usize,
+        order: &[(usize, Duration)],
+    ) -> Vec<ErrorCode> {
         let mut connection = Connection::to(&self.shard, self.node_count, node);
         let load = Load::Steady { bytes: 100, every: Duration::ZERO };
-        let batches = [(); 2].map(|()| self.next_batch(&mut ledger.borrow_mut(), 0, load));
-        let mut errors = [ErrorCode::None; 2];
-        for error in &mut errors {
-            let response = connection.call(Api::Produce, std::slice::from_ref(&batches[1].request)).await.pop();
+        let batches = [(); 3].map(|()| self.next_batch(&mut ledger.borrow_mut(), 0, load));
+        let mut errors = Vec::new();
+        for (index, pause) in order {
+            let response = connection.call(Api::Produce, std::slice::from_ref(&batches[*index].request)).await.pop();
             let response = response.expect("the node responds");
-            *error = ProduceResponse::decode(&response).expect("a produce response").partitions[0].error;
-            self.shard.sleep(pause).await;
+            errors.push(ProduceResponse::decode(&response).expect("a produce response").partitions[0].error);
+            self.shard.sleep(*pause).await;
         }
         deliver(&mut connection, ledger, 0, batches.into()).await;
         errors

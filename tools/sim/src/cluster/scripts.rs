@@ -161,8 +161,11 @@ fn a_new_leader_waits_for_the_missing_batch_of_a_producer_but_not_for_ever() {
         isolate(cluster, leader);
         let successor = await_leader(cluster, &ledger, Some(leader));
         cluster.clients.spawn(async move |clients| {
-            let errors = clients.overtake(&ledger, successor, Duration::from_secs(10)).await;
-            assert_eq!(errors, [ErrorCode::NotEnoughReplicas, ErrorCode::OutOfOrderSequence]);
+            use ErrorCode::{NotEnoughReplicas, OutOfOrderSequence};
+            // The refusal of batch 1 opens the gap before batch 2.
+            let order = [(1, 1), (0, 0), (2, 10), (2, 0)].map(|(index, pause_s)| (index, Duration::from_secs(pause_s)));
+            let errors = clients.overtake(&ledger, successor, &order).await;
+            assert_eq!(errors, [NotEnoughReplicas, ErrorCode::None, NotEnoughReplicas, OutOfOrderSequence]);
         });
         cluster.world.run_for(Duration::from_secs(20));
         await_clients(cluster);
