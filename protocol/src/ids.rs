@@ -75,8 +75,10 @@ impl FeatureLevel {
     pub const SECURITY: FeatureLevel = FeatureLevel(4);
     /// Partitions have transactions, and nodes call the owners of partitions.
     pub const TRANSACTIONS: FeatureLevel = FeatureLevel(5);
+    /// Segments have fillers.
+    pub const FILLERS: FeatureLevel = FeatureLevel(6);
     /// The highest level that this binary supports. It supports all lower ones.
-    pub const NEWEST: FeatureLevel = Self::TRANSACTIONS;
+    pub const NEWEST: FeatureLevel = Self::FILLERS;
 }
 
 impl SetId {

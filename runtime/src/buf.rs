@@ -14,8 +14,8 @@ use crate::tail::SharedSlice;
 /// Alignment, in bytes, of every direct transfer: memory, file offset and length.
 pub const ALIGN: usize = 4096;
 
-/// Owned memory that may be uninitialised. Its address and length are multiples of [`ALIGN`]. A shared reference gives
-/// nothing but the address.
+/// Owned memory that may be uninitialised. Its address and length are multiples of [`ALIGN`], unless it is shorter than
+/// that. A shared reference gives nothing but the address.
 pub(crate) struct Block {
     ptr: NonNull<u8>,
     bytes: usize,
@@ -28,9 +28,19 @@ impl Block {
     /// Allocates `bytes` bytes, rounded up to a multiple of [`ALIGN`], and at least [`ALIGN`]. They are uninitialised
     /// unless `is_zeroed` is set.
     pub(crate) fn new(bytes: usize, is_zeroed: bool) -> Self {
-        let bytes = bytes.max(1).next_multiple_of(ALIGN);
+        Self::allocate(bytes.max(1).next_multiple_of(ALIGN), is_zeroed)
+    }
+
+    /// Allocates exactly `bytes` uninitialised bytes, which must be fewer than [`ALIGN`].
+    pub(crate) fn small(bytes: usize) -> Self {
+        assert!(bytes < ALIGN);
+        Self::allocate(bytes, false)
+    }
+
+    fn allocate(bytes: usize, is_zeroed: bool) -> Self {
+        assert!(bytes > 0);
         let layout = Self::layout(bytes);
-        // SAFETY: the layout's size is at least `ALIGN`, so it is not zero.
+        // SAFETY: the layout's size is not zero.
         let ptr = unsafe { if is_zeroed { alloc_zeroed(layout) } else { alloc(layout) } };
         let Some(ptr) = NonNull::new(ptr) else { handle_alloc_error(layout) };
         Self { ptr, bytes }
@@ -65,7 +75,8 @@ impl Block {
     }
 
     fn layout(bytes: usize) -> Layout {
-        Layout::from_size_align(bytes, ALIGN).expect("a buffer is smaller than half the address space")
+        let align = if bytes < ALIGN { 1 } else { ALIGN };
+        Layout::from_size_align(bytes, align).expect("a buffer is smaller than half the address space")
     }
 }
 

@@ -16,7 +16,7 @@ use crate::{counting, prefetch};
 
 pub use ledger::{ChunkLedger, chunk_ledger};
 
-/// Aligned memory with one writer. Appended bytes never change and may be shared.
+/// Memory with one writer, aligned unless it is [small](Self::small). Appended bytes never change and may be shared.
 pub struct TailChunk {
     memory: Arc<ChunkMemory>,
     filled: usize,
@@ -34,12 +34,6 @@ struct ChunkMemory {
 // `TailChunk` writes, through `&mut self`, and only bytes at or after its `filled`. Slices read only bytes before it.
 // The ledger is `Sync` itself.
 unsafe impl Sync for ChunkMemory {}
-
-impl ChunkMemory {
-    fn new(bytes: usize, ledger: Arc<ChunkLedger>) -> Self {
-        Self { block: ManuallyDrop::new(reuse::take(bytes, &ledger)), ledger: Some(ledger) }
-    }
-}
 
 impl Drop for ChunkMemory {
     fn drop(&mut self) {
@@ -64,7 +58,22 @@ impl TailChunk {
     /// last slice is dropped.
     #[must_use]
     pub fn counted_in(bytes: usize, ledger: &Arc<ChunkLedger>) -> Self {
-        let chunk = Self { memory: Arc::new(ChunkMemory::new(bytes, Arc::clone(ledger))), filled: 0 };
+        Self::of(reuse::take(bytes, ledger), ledger)
+    }
+
+    /// Allocates exactly `bytes` bytes, which `ledger` counts. They are not aligned, so direct I/O cannot use them.
+    ///
+    /// # Panics
+    /// If `bytes` is 0, or not below [`ALIGN`](crate::ALIGN).
+    #[must_use]
+    pub fn small(bytes: usize, ledger: &Arc<ChunkLedger>) -> Self {
+        reuse::adopt(bytes, ledger);
+        Self::of(Block::small(bytes), ledger)
+    }
+
+    fn of(block: Block, ledger: &Arc<ChunkLedger>) -> Self {
+        let memory = ChunkMemory { block: ManuallyDrop::new(block), ledger: Some(Arc::clone(ledger)) };
+        let chunk = Self { memory: Arc::new(memory), filled: 0 };
         chunk.ledger().opened(chunk.capacity());
         chunk
     }
@@ -164,7 +173,7 @@ impl fmt::Debug for TailChunk {
     }
 }
 
-/// Immutable bytes in shared aligned memory. Clones and sub-slices copy nothing.
+/// Immutable bytes in shared memory. Clones and sub-slices copy nothing.
 #[derive(Clone)]
 pub struct SharedSlice {
     memory: Arc<ChunkMemory>,

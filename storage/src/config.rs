@@ -28,8 +28,8 @@ pub const SEGMENT_WRITE_BYTES_MAX: usize = 1024 * 1024;
 /// Largest tail chunk. The chunks of a busy partition grow from one block to this size.
 pub const CHUNK_BYTES_MAX: usize = 256 * 1024;
 
-/// Lowest limit for the size of chunks. It applies when very many partitions have records in memory.
-pub const CHUNK_BYTES_MIN: usize = 2 * BLOCK;
+/// Step in which a chunk below a block grows. Such chunks are used when very many partitions have records in memory.
+pub(crate) const SMALL_CHUNK_STEP_BYTES: usize = 512;
 
 /// Largest step in which the reserve is released: the largest segment write.
 const RESERVE_STEP_BYTES_MAX: u64 = SEGMENT_WRITE_BYTES_MAX as u64;
@@ -91,6 +91,10 @@ pub struct StoreConfig {
     pub dirty_bytes_max: usize,
     /// Limit of the tail cache, dirty bytes included. Beyond it, clean chunks are evicted.
     pub cache_bytes_max: usize,
+    /// The part of the cache that remainders may take, in percent. Beyond it, fillers complete their blocks.
+    pub remainder_percent_max: usize,
+    /// Whether [fillers](crate::format::filler) may be written before [`crate::Store::allow_fillers`] is called.
+    pub allows_fillers: bool,
     /// Memory for the keys of the partition that is being compacted.
     pub compaction_bytes_max: usize,
     /// The limit on outsized batches. The shards of a node must have clones of one value.
@@ -150,6 +154,8 @@ impl StoreConfig {
             direct_write_bytes_min: 256 * 1024,
             dirty_bytes_max: memory_bytes_max / 2,
             cache_bytes_max: memory_bytes_max / 8 * 5,
+            remainder_percent_max: 62,
+            allows_fillers: true,
             compaction_bytes_max: (memory_bytes_max / 4).min(COMPACTION_BYTES_MAX),
             outsized: Outsized::new(memory_bytes_max),
             background_bytes_per_second_max: None,

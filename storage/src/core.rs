@@ -6,6 +6,7 @@ pub(crate) mod full_disk;
 pub(crate) mod journal_files;
 pub(crate) mod permits;
 
+use std::cell::Cell;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
@@ -31,7 +32,7 @@ use crate::state::cache::Cache;
 use crate::state::damage::DamagedSegments;
 use crate::state::excess::Excess;
 use crate::state::partition::{Partition, align_up};
-use crate::state::partitions::{Partitions, Sizes};
+use crate::state::partitions::{Condition, Partitions, Sizes};
 use crate::state::producers::{ProducerState, Transactions};
 use crate::state::read_cache::ReadCache;
 use crate::state::scans::AbortScans;
@@ -51,6 +52,8 @@ pub(crate) struct Core {
     pub(crate) shard_index: u16,
     pub(crate) data_dir: PathBuf,
     pub(crate) config: StoreConfig,
+    /// See [`crate::Store::allow_fillers`].
+    pub(crate) allows_fillers: Cell<bool>,
     pub(crate) lifecycle: Lifecycle,
     pub(crate) partitions: Partitions,
     pub(crate) permits: Permits,
@@ -83,6 +86,7 @@ impl Core {
         Self {
             shard: shard.clone(),
             shard_index,
+            allows_fillers: Cell::new(config.allows_fillers),
             lifecycle: Lifecycle::default(),
             partitions: Partitions::default(),
             permits: Permits::new(),
@@ -111,6 +115,7 @@ impl Core {
         let before = Sizes::of(partition);
         let changed = change(partition);
         self.resize(before, Sizes::of(partition));
+        self.partitions.note(Condition::OnlyRemainder, partition);
         changed
     }
 
@@ -123,8 +128,8 @@ impl Core {
     ) -> T {
         let aborted_count = self.partitions.sizes().aborted;
         let changed = self.change(partition, |partition| change(&mut partition.producers));
+        self.partitions.note(Condition::Transacting, partition);
         let Some(listed) = partition.producers.transactions() else { return changed };
-        self.partitions.note_open_ranges(partition);
         if self.partitions.sizes().aborted > aborted_count.max(self.config.producers_max)
             && listed.aborted_count() > ABORTED_COUNT_MIN
         {
@@ -136,6 +141,7 @@ impl Core {
     /// Updates the budgets after the sizes of a partition have changed. Grants the permits that fit now.
     pub(crate) fn resize(&self, before: Sizes, after: Sizes) {
         self.partitions.resize(before, after);
+        self.cache.note_sizes(self.partitions.sizes());
         if after.dirty_bytes < before.dirty_bytes {
             self.admit();
         }
@@ -272,6 +278,9 @@ impl Core {
     /// Evicts clean chunks and extents while they take too much memory. Those that responses still hold count too, so
     /// the caches shrink for them.
     pub(crate) fn evict(&self) {
+        if self.has_remainder_excess() {
+            self.cache.work.notify_all();
+        }
         while self.wants_memory() {
             if self.reads.bytes() > self.cache.read_share() && self.reads.evict_one(self.shard.random() as u64) {
                 continue;
@@ -308,6 +317,24 @@ impl Core {
     pub(crate) fn end_segment(&self, partition: &mut Partition) {
         self.change(partition, Partition::end_segment);
         self.metrics.count(|stats| stats.segments_ended += 1);
+    }
+
+    /// Completes the last block of a partition, so that all of it can be written back: with a filler if that is
+    /// possible now, or else by the end of its segment.
+    pub(crate) fn complete_block(&self, partition: &mut Partition) {
+        if self.allows_fillers.get() && self.change(partition, Partition::fill_block) {
+            self.partitions.note(Condition::Writable, partition);
+            self.metrics.count(|stats| stats.fillers += 1);
+        } else {
+            self.end_segment(partition);
+        }
+    }
+
+    /// Returns whether remainders take too much memory, and fillers can free it.
+    pub(crate) fn has_remainder_excess(&self) -> bool {
+        self.cache.has_remainder_excess(self.config.remainder_percent_max)
+            && self.allows_fillers.get()
+            && !self.space.is_full()
     }
 
     /// Returns the counters since the start, and the present sizes.

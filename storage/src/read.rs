@@ -11,6 +11,7 @@ pub(crate) mod large;
 pub(crate) mod outcomes;
 pub(crate) mod proven;
 pub(crate) mod scrub;
+mod selection;
 pub(crate) mod timestamps;
 pub(crate) mod view;
 
@@ -27,7 +28,9 @@ use crate::config::INDEX_INTERVAL_BYTES;
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
+use crate::format::filler;
 use crate::format::index::IndexMap;
+use crate::read::selection::Selection;
 use crate::segment::{OpenSegment, ReadRequest};
 use crate::state::partition::{Partition, Phase, Slices, align_up};
 
@@ -240,14 +243,18 @@ async fn read_ranges(core: &Core, open: &OpenSegment, plan: &ReadRequest) -> Res
         let (buf, start, bytes) = open.read(position, to).await?;
         core.note_read(bytes);
         let window = Bytes::from(buf).slice(..bytes);
-        // Range in the window of the whole batches from the first that contains `from` or a later offset.
-        let mut take: Option<(usize, usize)> = None;
+        // The whole batches from the first that contains `from` or a later offset.
+        let mut taken = Selection::default();
         let mut missing = None;
         while position - start < bytes as u64 {
             let at = (position - start) as usize;
             let rest = &window[at..];
+            if let length @ 1.. = filler::length(rest) {
+                position += length as u64;
+                continue;
+            }
             let Ok(header) = parse_header(rest) else {
-                if rest.len() >= BATCH_HEADER_BYTES && start + (bytes as u64) < plan.valid && take.is_none() {
+                if rest.len() >= BATCH_HEADER_BYTES && start + (bytes as u64) < plan.valid && taken.bytes() == 0 {
                     return Err(open.corrupt(position, "no batch starts here"));
                 }
                 missing = Some(BATCH_HEADER_BYTES as u64);
@@ -258,21 +265,20 @@ async fn read_ranges(core: &Core, open: &OpenSegment, plan: &ReadRequest) -> Res
                 break;
             }
             if header.end_offset() > plan.from {
-                let taken = take.map_or(0, |(from, to)| to - from);
-                let fits = taken + total <= plan.bytes_max || (taken == 0 && plan.at_least_one);
+                let fits = taken.bytes() + total <= plan.bytes_max || (taken.bytes() == 0 && plan.at_least_one);
                 if !fits {
-                    return Ok(taken_bytes(&window, take));
+                    return Ok(taken.parts(&window).collect());
                 }
                 if at + total > bytes {
                     missing = Some(total as u64);
                     break;
                 }
-                take = Some((take.map_or(at, |(from, _)| from), at + total));
+                taken.add(at..at + total);
             }
             position += total as u64;
         }
-        if take.is_some() {
-            return Ok(taken_bytes(&window, take));
+        if taken.bytes() > 0 {
+            return Ok(taken.parts(&window).collect());
         }
         let Some(missing) = missing else {
             if position >= plan.valid || start + bytes as u64 >= plan.valid {
@@ -303,10 +309,6 @@ fn first_read_bytes(index: &IndexMap, position: u64, plan: &ReadRequest) -> u64 
     };
     let first_end = index.next_start_after(position).filter(|_| plan.at_least_one).unwrap_or(0);
     end.max(first_end).saturating_sub(position).max(INDEX_INTERVAL_BYTES)
-}
-
-fn taken_bytes(window: &Bytes, take: Option<(usize, usize)>) -> Vec<Bytes> {
-    take.map(|(from, to)| window.slice(from..to)).into_iter().collect()
 }
 
 /// Returns the batch that extends beyond the synced bytes. This is the only copy of the read path, at most one batch

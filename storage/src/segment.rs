@@ -30,6 +30,7 @@ use crate::both::both;
 use crate::config::{BLOCK, INDEX_INTERVAL_BYTES};
 use crate::error::{IoContext, StorageError, is_lost};
 use crate::format::check::{CHECK_RANGE_BYTES_MAX, CheckMap, CheckSlot, RangeCrc, SegmentId};
+use crate::format::filler;
 use crate::format::index::{IndexMap, IndexSlot};
 use crate::state::partition::{BatchRef, Slices};
 
@@ -40,7 +41,7 @@ pub(crate) use whole_end::WholeEnd;
 
 /// Largest step in which segment files grow. The first steps are smaller, so that small partitions stay small.
 const GROW_BYTES_MAX: u64 = 16 * 1024 * 1024;
-const GROW_BYTES_MIN: u64 = 256 * 1024;
+const GROW_BYTES_MIN: u64 = 32 * 1024;
 
 /// Most buffers that the kernel takes in one write (IOV_MAX).
 const WRITE_PARTS_MAX: usize = 1024;
@@ -368,7 +369,9 @@ impl OpenSegment {
             let window_end = stored.start + stored.bytes as u64;
             if stored.failing.is_empty() {
                 // Zeros are the padding of a rolled segment. A header that the window cuts is read again.
-                while let Ok(header) = parse_header(stored.slice(position, window_end)) {
+                loop {
+                    position += filler::length(stored.slice(position, window_end)) as u64;
+                    let Ok(header) = parse_header(stored.slice(position, window_end)) else { break };
                     self.note_batch(header.base_offset, position, header.max_timestamp);
                     (position, offset) = (position + header.total_bytes() as u64, header.end_offset());
                 }

@@ -475,6 +475,12 @@ impl Store {
         self.0.cache.set_budget(bytes);
     }
 
+    /// Lets the store write [fillers](crate::format::filler) from now on. Older versions cannot read them. Without
+    /// fillers, the remainders of very many partitions exceed the memory budget, or end their segments early.
+    pub fn allow_fillers(&self) {
+        self.0.allows_fillers.set(true);
+    }
+
     /// Makes this store take turns for large batches with the other stores that have these lines.
     pub fn share_excess(&self, lines: &ExcessLines) {
         self.0.excess.lines.replace(lines.clone());

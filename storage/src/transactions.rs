@@ -10,6 +10,7 @@ use crate::format::producers::Producer;
 use crate::read::aborted::aborted;
 use crate::read::wait_visible;
 use crate::state::partition::Partition;
+use crate::state::partitions::Condition;
 use crate::store::Store;
 
 /// The batches of a producer in one partition that have no marker yet.
@@ -34,7 +35,7 @@ impl Store {
 
     /// Returns the open ranges of all partitions, at the ends of their logs. Looks only at partitions that have one.
     pub fn open_ranges(&self) -> Vec<OpenRange> {
-        let handles = self.0.partitions.with_open_ranges();
+        let handles = self.0.partitions.that_are(Condition::Transacting);
         handles.iter().flat_map(|handle| open_ranges(&handle.borrow()).collect::<Vec<_>>()).collect()
     }
 

@@ -326,6 +326,8 @@ impl BrokerConfig {
         let background = self.background_bytes_per_second_max.and_then(|bytes| NonZeroU64::new(bytes / shards));
         StoreConfig {
             background_bytes_per_second_max: background,
+            // The feature level is not known yet.
+            allows_fillers: false,
             ..StoreConfig::for_shard(self.journal_bytes_max / shards, memory_bytes)
         }
     }

@@ -146,9 +146,16 @@ impl Core {
         let spare = if self.space.is_full() { 0 } else { self.carry_reserve_bytes() };
         (dirty == 0 || dirty + bytes <= self.config.dirty_bytes_max)
             && self.is_covered(sizes.dirty_bytes + (reserved + bytes) as u64)
-            && self.cache.has_capacity(reserved, bytes)
+            && self.has_memory(reserved, bytes)
             && self.has_journal_capacity(entries, spare)
             && (bytes <= self.config.cache_bytes_max || self.try_exceed())
+    }
+
+    /// Returns whether the cache has room for `bytes` more. Remainders that fillers are about to free are no reason to
+    /// exceed its budget.
+    fn has_memory(&self, reserved: usize, bytes: usize) -> bool {
+        let is_within = self.cache.live_bytes() + reserved + bytes <= self.cache.budget();
+        is_within || (!self.has_remainder_excess() && self.cache.has_capacity(reserved, bytes))
     }
 
     /// Returns whether this shard may now take a batch that exceeds its cache. If not, the shard waits for its turn.
@@ -179,7 +186,7 @@ impl Core {
 
     /// Returns whether the first waiting producer waits for memory.
     pub(crate) fn lacks_memory(&self) -> bool {
-        self.permits.batches.front_wants(|reserved, bytes| !self.cache.has_capacity(reserved, bytes))
+        self.permits.batches.front_wants(|reserved, bytes| !self.has_memory(reserved, bytes))
     }
 
     /// Returns the journal bytes that producers leave free, so that recycling can carry remainders instead of ending

@@ -11,6 +11,7 @@ pub mod checkpoint;
 pub mod clean;
 pub mod commit;
 pub mod direct_write;
+pub mod filler;
 pub mod index;
 pub mod metadata;
 pub mod node_state;

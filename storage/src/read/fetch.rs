@@ -8,12 +8,13 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use ouzel_protocol::batch::parse_header;
 use ouzel_protocol::{Offset, PartitionId};
 
 use crate::config::INDEX_INTERVAL_BYTES;
 use crate::core::Core;
 use crate::error::StorageError;
+use crate::format::filler;
+use crate::read::selection::Selection;
 use crate::read::{self, DiskPlan};
 use crate::segment::OpenSegment;
 use crate::state::read_cache::{CacheLookup, SegmentVersion};
@@ -109,11 +110,11 @@ impl<'a> Reader<'a> {
         let is_full = loop {
             match reads.find(self.content, position) {
                 CacheLookup::Ready(bytes) => {
-                    let range = self.select(&bytes, taken)?;
-                    (position, taken) = (position + bytes.len() as u64, taken + range.len());
-                    reads.note_served(self.content, position, range.len());
-                    parts.extend((!range.is_empty()).then(|| bytes.slice(range.clone())));
-                    if range.end < bytes.len() {
+                    let (selection, end) = self.select(&bytes, taken)?;
+                    (position, taken) = (position + bytes.len() as u64, taken + selection.bytes());
+                    reads.note_served(self.content, position, selection.bytes());
+                    parts.extend(selection.parts(&bytes));
+                    if end < bytes.len() {
                         break true;
                     }
                     reads.note_passed(self.content, position, self.core.cache.budget());
@@ -151,23 +152,25 @@ impl<'a> Reader<'a> {
         Some(parts)
     }
 
-    /// Returns the range of the wanted batches that fit beside `taken` bytes, or `None` if the bytes are no batches.
-    fn select(&self, bytes: &[u8], taken: usize) -> Option<Range<usize>> {
+    /// Returns the wanted batches that fit beside `taken` bytes, and the position at which the search has ended.
+    /// Returns
+    /// `None` if the bytes are no batches.
+    fn select(&self, bytes: &[u8], taken: usize) -> Option<(Selection, usize)> {
         let request = &self.plan.request;
-        let mut range = 0..0;
-        while range.end < bytes.len() {
-            let header = parse_header(&bytes[range.end..]).ok()?;
-            let before = taken + range.len();
-            let end = range.end + header.total_bytes();
-            let fits = before + header.total_bytes() <= request.bytes_max || (before == 0 && request.at_least_one);
+        let mut selection = Selection::default();
+        for found in filler::batches(bytes) {
+            let (at, header) = found.ok()?;
             if header.end_offset() <= request.from {
-                range.start = end;
-            } else if !fits || header.base_offset >= request.end_offset {
-                break;
+                continue;
             }
-            range.end = end;
+            let before = taken + selection.bytes();
+            let fits = before + header.total_bytes() <= request.bytes_max || (before == 0 && request.at_least_one);
+            if !fits || header.base_offset >= request.end_offset {
+                return Some((selection, at));
+            }
+            selection.add(at..at + header.total_bytes());
         }
-        (range.end <= bytes.len()).then_some(range)
+        Some((selection, bytes.len()))
     }
 
     /// Begins to read the absent parts of a range, in extents of about `bytes`.

@@ -8,6 +8,7 @@ use ouzel_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, parse_header};
 
 use crate::core::Core;
 use crate::error::StorageError;
+use crate::format::filler;
 use crate::segment::OpenSegment;
 use crate::state::partition::{Segment, SharedPartition, Slices, align_up};
 
@@ -102,6 +103,10 @@ impl SegmentView {
                     && position > window_at
                 {
                     break;
+                }
+                if let length @ 1.. = filler::length(rest) {
+                    position += length as u64;
+                    continue;
                 }
                 // The zeros are the padding of a rolled segment.
                 let Ok(header) = parse_header(rest) else { return Ok(()) };

@@ -3,16 +3,15 @@
 use std::collections::VecDeque;
 use std::path::Path;
 use std::rc::Rc;
-use std::sync::Arc;
 
-use ouzel_protocol::batch::batches;
 use ouzel_protocol::{Incarnation, ShardIndex};
-use ouzel_runtime::{ChunkLedger, Shard};
+use ouzel_runtime::Shard;
 
 use crate::config::{PartitionConfig, StoreConfig};
 use crate::core::Core;
 use crate::core::journal_files::create_file;
 use crate::error::{IoContext, StorageError, if_there};
+use crate::format::filler;
 use crate::format::segment_times::SegmentTimes;
 use crate::journal::overlap;
 use crate::journal::{Journal, JournalFile};
@@ -75,11 +74,12 @@ pub(crate) async fn create(
 /// Opens a partition with a recovered state.
 pub(crate) fn add_recovered(core: &Core, recovered: RecoveredPartition, config: PartitionConfig) {
     let is_damaged: Vec<bool> = recovered.segments.iter().map(|segment| segment.is_damaged).collect();
-    let mut partition = restore(core.cache.ledger(), recovered, config, core.shard.wall_ms());
+    let mut partition = restore(core, recovered, config);
     core.write_back.note_grown(&mut partition);
     let segments = partition.segments.iter().zip(is_damaged).filter(|(_, is_damaged)| *is_damaged);
     let damaged: Vec<_> = segments.map(|(segment, _)| segment.id(partition.id)).collect();
     core.partitions.add(partition);
+    core.cache.note_sizes(core.partitions.sizes());
     damaged.into_iter().for_each(|segment| core.suspect(segment, "a file was missing or damaged before it was opened"));
 }
 
@@ -92,11 +92,14 @@ async fn with_all_reserves<T>(core: &Core, work: impl AsyncFn() -> Result<T, Sto
 async fn carry_tails(core: &Rc<Core>) -> Result<(), StorageError> {
     let mut waits = Vec::new();
     for partition in core.partitions.all() {
-        let Some(entry) = QueuedEntry::carry(&partition) else { continue };
-        let permit = core.permit(entry.payload_bytes).await?;
-        // Recycling may have written some of these bytes into segments meanwhile.
-        let Some(entry) = QueuedEntry::carry(&partition) else { continue };
-        waits.push(core.journal.enqueue_signalled(entry, permit));
+        while let Some(entry) = QueuedEntry::carry(&partition) {
+            let permit = core.permit(entry.payload_bytes).await?;
+            // Meanwhile, some of these bytes may have been written into segments, or a filler may have been added.
+            if let Some(entry) = QueuedEntry::carry(&partition).filter(|now| now.payload_bytes <= permit.bytes()) {
+                waits.push(core.journal.enqueue_signalled(entry, permit));
+                break;
+            }
+        }
     }
     core.all_durable(waits).await
 }
@@ -137,14 +140,16 @@ async fn prepare_directories(shard: &Shard, data_dir: &Path, journal: &Path) -> 
 }
 
 /// Restores a recovered partition in memory, ready for appends.
-fn restore(ledger: Arc<ChunkLedger>, recovered: RecoveredPartition, config: PartitionConfig, now_ms: i64) -> Partition {
-    let mut partition = Partition::new(recovered.id, config, ledger);
+fn restore(core: &Core, recovered: RecoveredPartition, config: PartitionConfig) -> Partition {
+    let now_ms = core.shard.wall_ms();
+    let mut partition = Partition::new(recovered.id, config, core.cache.ledger());
+    partition.tail.chunk_bytes_max = core.cache.chunk_bytes_max(core.partitions.sizes().cached);
     partition.ownership_epoch = recovered.ownership_epoch;
     partition.leader_epoch = recovered.leader_epoch;
     partition.compacted_to = recovered.compacted_to;
     partition.compacted_to_durable = recovered.compacted_to;
     partition.delete_horizon_ms = recovered.delete_horizon_ms;
-    let mut segments = VecDeque::new();
+    let mut segments = VecDeque::with_capacity(recovered.segments.len());
     let mut position = POSITION_MIN;
     for segment in &recovered.segments {
         let start = position;
@@ -174,11 +179,6 @@ fn restore(ledger: Arc<ChunkLedger>, recovered: RecoveredPartition, config: Part
 
 /// Returns the batches that start in `bytes`, whose first byte has log position `at`.
 fn batch_refs(bytes: &[u8], first_batch: usize, at: u64) -> Vec<BatchRef> {
-    let mut position = at + first_batch as u64;
-    let mut refs = Vec::new();
-    for (header, stored) in batches(bytes.get(first_batch..).unwrap_or(&[])).flatten() {
-        refs.push(BatchRef::of(&header, position));
-        position += stored.len() as u64;
-    }
-    refs
+    let found = filler::batches(bytes.get(first_batch..).unwrap_or(&[])).flatten();
+    found.map(|(position, header)| BatchRef::of(&header, at + (first_batch + position) as u64)).collect()
 }

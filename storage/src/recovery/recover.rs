@@ -56,6 +56,7 @@
 //! | o | direct write | as data, but note the checksums of its blocks, which the segment has already; refuse if its file is too short, unless a repair can restore it |
 //! | p | applied batch of a replicated direct write | as a direct write, behind the bytes of its first block |
 //! | q | after a gap, an entry of rows d or i | skip; its offsets count as lost unless a later carry has them |
+//! | r | data or a direct write at the next block boundary, with the next offset | complete the block with a filler first |
 //!
 //! At the end, the parts of every partition must agree (`agreement.rs`), or the start is refused.
 //! Everything accepted is synced before recovery returns (J3): journals before they are read, segments at the end.

@@ -10,7 +10,7 @@ mod sets;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use ouzel_protocol::batch::{batches, parse_header};
+use ouzel_protocol::batch::parse_header;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{Offset, PartitionId, SetId};
 use ouzel_runtime::{Fs, Shard};
@@ -21,6 +21,7 @@ use crate::format::FormatError;
 use crate::format::checkpoint::{Checkpoint, PartitionCheckpoint};
 use crate::format::commit::{EntryHeader, EntryKind, parse_commit, split_carried};
 use crate::format::direct_write::DirectWriteRef;
+use crate::format::filler;
 use crate::format::replicated_direct_write::ReplicatedDirectWriteRef;
 use crate::format::sets::StoredSets;
 use crate::recovery::agreement;
@@ -299,6 +300,12 @@ async fn enter_segment(
     Ok(Some(()))
 }
 
+/// Applies row r: batches behind a filler.
+fn restore_filler(partition: &mut ReplayedPartition, header: &EntryHeader) {
+    let filler = partition.filler_before(header);
+    partition.state.tail.extend(filler.into_iter().flatten());
+}
+
 async fn apply_data(
     files: &SegmentFiles,
     partition: &mut ReplayedPartition,
@@ -315,6 +322,7 @@ async fn apply_data(
     if enter_segment(files, partition, header.segment_base).await?.is_none() {
         return Ok(None); // row e: already in an older segment
     }
+    restore_filler(partition, header);
     let valid = partition.valid_bytes();
     let tail_end = partition.tail_end();
     let end = header.position + payload.len() as u64;
@@ -352,6 +360,7 @@ async fn apply_direct_write(
     if enter_segment(files, partition, header.segment_base).await?.is_none() {
         return Ok(None);
     }
+    restore_filler(partition, header);
     let from = align_down(header.position + head.len() as u64);
     let to = from + (direct.checksums.len() * BLOCK) as u64;
     if partition.valid_bytes() < to + direct.remainder.len() as u64 {
@@ -400,18 +409,18 @@ fn replace_tail(
         .retain(|batch| batch.position + u64::from(batch.bytes) <= valid + keep || batch.position < position);
     let new = bytes.get(skip as usize..).unwrap_or_default();
     partition.state.tail.extend_from_slice(new);
-    let mut at = position + first_batch as u64;
-    for batch in batches(bytes.get(first_batch..).unwrap_or(&[])) {
-        let Ok((batch, stored)) = batch else { return Some("carried bytes are not batches") };
+    let Some(whole) = bytes.get(first_batch..) else { return Some("the first carried batch is beyond the bytes") };
+    for batch in filler::batches(whole) {
+        let Ok((at, batch)) = batch else { return Some("carried bytes are not whole batches") };
+        let at = position + (first_batch + at) as u64;
         if at >= valid && partition.batches.back().is_none_or(|last| last.position < at) {
             partition.batches.push_back(BatchRef::of(&batch, at));
         }
-        at += stored.len() as u64;
         if let Some(segment) = partition.state.segments.last_mut() {
             segment.max_timestamp = segment.max_timestamp.max(batch.max_timestamp);
         }
     }
-    (at != position + bytes.len() as u64).then_some("carried bytes end inside a batch")
+    None
 }
 
 async fn apply_carry(

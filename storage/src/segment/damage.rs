@@ -21,7 +21,7 @@ use super::OpenSegment;
 use super::survey::{Piece, settle_offsets, survey, survey_compacted, survey_to_end};
 use crate::error::StorageError;
 use crate::format::check::CheckSlot;
-use crate::format::is_blank;
+use crate::format::{filler, is_blank};
 use crate::state::partition::Slices;
 
 /// Size of damaged ranges in a row that are checked together.
@@ -161,8 +161,8 @@ impl OpenSegment {
         if self.check.borrow().is_proven(slot) {
             let difference = self.check.borrow().checksum(slot, range) ^ slot.crc;
             let flipped = flipped_bit(range.len(), difference).map(|(at, _)| from + at);
-            let records_end = stretch.pieces.last().map_or(0, |piece| piece.end_at);
-            if flipped.is_some_and(|at| at >= records_end) {
+            // Padding and fillers belong to no batch.
+            if flipped.is_some_and(|at| !stretch.pieces.iter().any(|piece| (piece.at..piece.end_at).contains(&at))) {
                 return;
             }
             let culprit =
@@ -181,7 +181,8 @@ impl OpenSegment {
             return stretch.doubt(from..to);
         }
         let records_end = stretch.pieces.last().map_or(0, |piece| piece.end_at);
-        if records_end >= to || stretch.bytes.get(records_end.max(from)..to).is_some_and(is_blank) {
+        let unused = stretch.bytes.get(records_end.max(from)..to).unwrap_or_default();
+        if is_blank(unused) || filler::length(unused) == unused.len() {
             self.check.borrow_mut().prove(slot, range);
             self.rewrite_check();
             let partition = self.id.partition.0;
@@ -220,7 +221,7 @@ impl OpenSegment {
         for piece in pieces {
             let taken = piece.end_at - first.at;
             let fits = taken <= request.bytes_max || (end_at == first.at && request.at_least_one);
-            if !fits || piece.header.is_none() || piece.from >= request.end_offset {
+            if !fits || piece.at > end_at || piece.header.is_none() || piece.from >= request.end_offset {
                 break;
             }
             end_at = piece.end_at;

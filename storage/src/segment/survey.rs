@@ -17,7 +17,7 @@ use ouzel_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, batch_crc, parse_he
 use ouzel_protocol::{LeaderEpoch, Offset};
 
 use crate::config::BLOCK;
-use crate::format::is_blank;
+use crate::format::{filler, is_blank};
 
 /// Position of the length field in a batch, and the first byte that it counts.
 const LENGTH_AT: usize = 8;
@@ -51,6 +51,10 @@ pub(super) fn survey(bytes: &[u8], from: Offset, end: Option<Offset>) -> Vec<Pie
     let mut at = 0;
     let mut from = from;
     while at < bytes.len() && end.is_none_or(|end| from < end) {
+        if past_filler(bytes, at) > at {
+            at = past_filler(bytes, at);
+            continue;
+        }
         if let Some(header) = whole_batch(bytes, at).filter(|header| header.base_offset == from) {
             let end_at = at + header.total_bytes();
             pieces.push(Piece { at, end_at, from, end: header.end_offset(), header: Some(header) });
@@ -168,6 +172,11 @@ fn starts_batch(bytes: &[u8], at: usize) -> bool {
     bytes.get(at..).is_some_and(is_blank) || whole_batch(bytes, at).is_some()
 }
 
+/// Returns the position behind the filler at `at`, or `at` if there is none. Compacted segments have no fillers.
+fn past_filler(bytes: &[u8], at: usize) -> usize {
+    (at + bytes.get(at..).map_or(0, filler::length)).min(bytes.len().max(at))
+}
+
 /// Returns the header of the batch at a position, if the batch is complete and matches its checksum.
 fn whole_batch(bytes: &[u8], at: usize) -> Option<BatchHeader> {
     let rest = bytes.get(at..)?;
@@ -177,9 +186,11 @@ fn whole_batch(bytes: &[u8], at: usize) -> Option<BatchHeader> {
 }
 
 /// Finds the next sound batch after a damaged one, by the length of the damaged one: as stored, and with each of its
-/// bits flipped.
+/// bits flipped. A damaged filler costs no offset.
 fn resume(bytes: &[u8], at: usize, from: Offset, end: Option<Offset>) -> Option<(usize, Offset)> {
+    let lowest = if bytes.get(at..).is_some_and(filler::resembles) { from } else { from.next() };
     let positions = positions_behind(bytes, at).filter_map(|next| {
+        let next = past_filler(bytes, next);
         let rest = bytes.get(next..)?;
         if let Some(end) = end
             && is_blank(rest)
@@ -187,7 +198,7 @@ fn resume(bytes: &[u8], at: usize, from: Offset, end: Option<Offset>) -> Option<
             return Some((next, end));
         }
         let header = whole_batch(bytes, next)?;
-        let is_behind = header.base_offset > from && end.is_none_or(|end| header.base_offset < end);
+        let is_behind = header.base_offset >= lowest && end.is_none_or(|end| header.base_offset < end);
         is_behind.then_some((next, header.base_offset))
     });
     // Another wrong length may lead to a later batch.

@@ -1,7 +1,7 @@
 //! The memory of the tail cache: its limits, and the order in which partitions are evicted. The task that frees memory
 //! is in `write/memory.rs`. Lives on the owner shard.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -9,13 +9,19 @@ use ouzel_protocol::PartitionId;
 use ouzel_runtime::sync::Notify;
 use ouzel_runtime::{AlignedBuf, ChunkLedger, SharedSlice};
 
-use crate::config::{CHUNK_BYTES_MAX, CHUNK_BYTES_MIN};
+use crate::config::CHUNK_BYTES_MAX;
+use crate::state::partitions::Sizes;
 
 /// Eviction begins at this many quarters of the budget. Producers fill the last quarter while a sync is in progress.
 const TIGHT_QUARTERS: usize = 3;
 
 pub(crate) struct Cache {
     bytes_max: usize,
+    /// The part of `bytes_max` that the shard's other users of memory leave.
+    granted_bytes: Cell<usize>,
+    /// The sums of [`Sizes::list_bytes`] and of [`Sizes::remainder_bytes`].
+    list_bytes: Cell<usize>,
+    remainder_bytes: Cell<usize>,
     /// Counts the memory of all chunks, including those that only responses in flight still hold.
     ledger: Arc<ChunkLedger>,
     /// Partitions with clean chunks, in the order of their syncs.
@@ -27,7 +33,15 @@ pub(crate) struct Cache {
 impl Cache {
     pub(crate) fn new(bytes_max: usize) -> Self {
         let ledger = Arc::new(ChunkLedger::new(bytes_max));
-        Self { bytes_max, ledger, clean: RefCell::default(), work: Notify::new() }
+        Self {
+            bytes_max,
+            granted_bytes: Cell::new(bytes_max),
+            list_bytes: Cell::new(0),
+            remainder_bytes: Cell::new(0),
+            ledger,
+            clean: RefCell::default(),
+            work: Notify::new(),
+        }
     }
 
     /// Returns the ledger that the chunks of a new partition are counted in.
@@ -62,15 +76,33 @@ impl Cache {
 
     /// Sets the memory budget in bytes, between a quarter of the largest cache and all of it.
     pub(crate) fn set_budget(&self, bytes: usize) {
-        self.ledger.set_budget(bytes.clamp(self.bytes_max / 4, self.bytes_max));
+        self.granted_bytes.set(bytes.min(self.bytes_max));
+        let for_chunks = self.granted_bytes.get().saturating_sub(self.list_bytes.get());
+        self.ledger.set_budget(for_chunks.max(self.bytes_max / 4));
+    }
+
+    /// Notes the sums of all partitions. The lists of their tails take memory from the budget.
+    pub(crate) fn note_sizes(&self, sizes: Sizes) {
+        self.remainder_bytes.set(sizes.remainder_bytes);
+        if self.list_bytes.replace(sizes.list_bytes) != sizes.list_bytes {
+            self.set_budget(self.granted_bytes.get());
+        }
+    }
+
+    /// Returns whether remainders take more than their part of the cache. A budget that shrinks for a moment has no
+    /// effect on that.
+    pub(crate) fn has_remainder_excess(&self, percent_max: usize) -> bool {
+        let bytes = self.bytes_max.saturating_sub(self.list_bytes.get()).max(self.bytes_max / 4);
+        self.remainder_bytes.get() > bytes / 100 * percent_max
     }
 
     /// Returns whether chunks and extents take more memory than they should in the long run. Extents beyond their share
-    /// may use most of the last quarter, because evicting them needs no sync.
+    /// may use most of the last quarter, because evicting them needs no sync. No write-back frees a remainder, so an
+    /// eighth of the budget is left beside the remainders.
     pub(crate) fn is_tight(&self, extent_bytes: usize) -> bool {
         let quarter = self.ledger.budget() / 4;
         let lent = extent_bytes.saturating_sub(self.read_share()).min(quarter / 4 * 3);
-        self.ledger.live_bytes() > quarter * TIGHT_QUARTERS + lent
+        self.ledger.live_bytes() > (quarter * TIGHT_QUARTERS + lent).max(self.remainder_bytes.get() + quarter / 2)
     }
 
     /// Returns whether a permit for `bytes` more fits beside the chunks and the `reserved` bytes of other permits.
@@ -88,8 +120,7 @@ impl Cache {
     /// fill the cache with unused space.
     pub(crate) fn chunk_bytes_max(&self, partitions: usize) -> usize {
         let share = self.bytes_max / 8 / partitions.max(1);
-        let power = if share.is_power_of_two() { share } else { share.next_power_of_two() / 2 };
-        power.clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX)
+        1 << share.clamp(1, CHUNK_BYTES_MAX).ilog2()
     }
 
     /// Notes that a partition was synced, so that its chunks can be evicted.

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use ouzel_protocol::peer::Payload;
 use ouzel_runtime::sync::oneshot;
-use ouzel_runtime::{SharedSlice, TailChunk};
+use ouzel_runtime::{SharedSlice, TailChunk, chunk_ledger};
 
 use crate::config::BLOCK;
 use crate::format::commit::{EntryHeader, EntryKind, carried_prefix};
@@ -93,9 +93,12 @@ impl QueuedEntry {
     }
 }
 
-/// Copies a few bytes into shared memory, for the prefixes of journal entries.
+/// Copies bytes into shared memory. Whole blocks are aligned for direct I/O.
 pub(crate) fn shared_bytes(bytes: &[u8]) -> SharedSlice {
-    let mut chunk = TailChunk::with_capacity(bytes.len().max(1).next_multiple_of(BLOCK));
+    let mut chunk = match bytes.len() {
+        length @ 1..BLOCK => TailChunk::small(length, &chunk_ledger()),
+        length => TailChunk::with_capacity(length),
+    };
     chunk.append(bytes);
     chunk.slice(0..bytes.len())
 }

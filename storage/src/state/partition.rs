@@ -36,6 +36,7 @@ use ouzel_runtime::{ChunkLedger, Instant, prefetch};
 use crate::config::{BLOCK, PartitionConfig, StoreConfig};
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
+use crate::format::filler;
 use crate::format::segment_times::SegmentTimes;
 use crate::log_offsets::LogOffsets;
 use crate::metrics::{PartitionSegments, PartitionTraffic};
@@ -67,7 +68,7 @@ pub(crate) struct Segment {
     pub(crate) base: Offset,
     /// Log position of the segment's first byte; a block boundary.
     pub(crate) start: u64,
-    /// Log position after the segment's last batch.
+    /// Log position after the segment's last batch, or after the filler behind it.
     pub(crate) end: u64,
     /// Offset after the segment's last batch.
     pub(crate) end_offset: Offset,
@@ -166,6 +167,8 @@ pub(crate) struct Partition {
     pub(crate) compacting: bool,
     /// Set while a write-back of this partition is in progress.
     pub(crate) is_writing_back: bool,
+    /// One bit for each list of `partitions.rs` that contains this partition.
+    pub(super) listed: u8,
     /// The write-back ranks that contain this partition (`ranks.rs`).
     pub(crate) ranked: PartitionRanks,
     /// The end of the log in memory: all bytes from `synced` on, and earlier ones as long as the cache keeps them.
@@ -218,6 +221,7 @@ impl Partition {
             rewrite_count: 0,
             compacting: false,
             is_writing_back: false,
+            listed: 0,
             ranked: PartitionRanks::default(),
             tail: Tail::new(ledger),
             coverage: VecDeque::new(),
@@ -391,9 +395,30 @@ impl Partition {
         }
     }
 
+    /// Returns whether the partition is open, and all of its batches are durable.
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.phase == Phase::Open && self.durable == self.appended
+    }
+
+    /// Completes the last block with a filler, so that all of the log can be written back. Returns false, and changes
+    /// nothing, if there is no room for one, or if a batch is not durable yet.
+    pub(crate) fn fill_block(&mut self) -> bool {
+        let is_appendable = self.segments.back().is_some_and(|active| active.generation == 0);
+        let Some(filler) = filler::after(self.appended).filter(|_| is_appendable && self.is_quiet()) else {
+            return false;
+        };
+        self.push_bytes(&filler);
+        // Replay makes the same filler, so the journal does not need it.
+        self.durable = self.appended;
+        self.segments.back_mut().expect("there is an active segment").end = self.appended;
+        true
+    }
+
     fn roll(&mut self) {
         let padding = (align_up(self.appended) - self.appended) as usize;
         self.push_bytes(&[0; BLOCK][..padding]);
+        // Very many partitions never have a second segment.
+        self.segments.reserve_exact(usize::from(self.segments.is_empty()));
         self.segments.push_back(Segment {
             base: self.end_offset,
             start: self.appended,

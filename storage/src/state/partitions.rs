@@ -1,5 +1,7 @@
 //! The open partitions of a shard, and the sums of their sizes. Every budget is a limit for one of these sums, so they
 //! change in one place: [`Partitions::resize`]. Lives on the owner shard.
+//!
+//! Frequent work must not visit every partition, so those in each [`Condition`] are listed.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,7 +9,7 @@ use std::rc::Rc;
 
 use ouzel_protocol::PartitionId;
 
-use crate::config::ProducerLimits;
+use crate::config::{BLOCK, ProducerLimits};
 use crate::error::StorageError;
 use crate::state::partition::{Partition, SharedPartition};
 
@@ -21,6 +23,10 @@ pub(crate) struct Sizes {
     pub(crate) dirty_bytes: u64,
     /// Memory of the chunks, in bytes.
     pub(crate) cached_bytes: usize,
+    /// The part of it in tails that have only a *remainder*: less than a block, which no write-back can take.
+    pub(crate) remainder_bytes: usize,
+    /// Memory of the lists of chunks and batches, in bytes.
+    pub(crate) list_bytes: usize,
     /// Number of partitions that hold a chunk.
     pub(crate) cached: usize,
     /// Number of idempotent producers that are remembered.
@@ -35,6 +41,8 @@ impl Sizes {
         Self {
             dirty_bytes: partition.dirty_bytes(),
             cached_bytes,
+            remainder_bytes: if Condition::OnlyRemainder.holds(partition) { cached_bytes } else { 0 },
+            list_bytes: partition.tail.list_bytes(),
             cached: usize::from(cached_bytes > 0),
             producers: partition.producers.len(),
             aborted: partition.producers.transactions().map_or(0, |listed| listed.aborted_count()),
@@ -42,11 +50,41 @@ impl Sizes {
     }
 }
 
+/// A state of a partition for which a task has work.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Condition {
+    /// Whole blocks are durable, and not written into a segment.
+    Writable,
+    /// Blocks are written into a segment, and not synced.
+    Unsynced,
+    /// The tail holds a remainder, and nothing else.
+    OnlyRemainder,
+    /// A transaction has an open range.
+    Transacting,
+}
+
+impl Condition {
+    const ALL: [Self; 4] = [Self::Writable, Self::Unsynced, Self::OnlyRemainder, Self::Transacting];
+
+    pub(crate) fn holds(self, partition: &Partition) -> bool {
+        match self {
+            Self::Writable => partition.writable_bytes() > 0,
+            Self::Unsynced => partition.written > partition.synced,
+            Self::OnlyRemainder => partition.tail.bytes() <= BLOCK && !partition.appended.is_multiple_of(BLOCK as u64),
+            Self::Transacting => partition.producers.transactions().is_some_and(|listed| listed.open().len() > 0),
+        }
+    }
+
+    fn bit(self) -> u8 {
+        1 << self as u8
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct Partitions {
     open: RefCell<BTreeMap<PartitionId, SharedPartition>>,
-    /// The partitions with open ranges, and some that have had one.
-    transacting: RefCell<BTreeSet<PartitionId>>,
+    /// For each condition, the partitions that are in it, and some that have been.
+    lists: [RefCell<BTreeSet<PartitionId>>; Condition::ALL.len()],
     sizes: Cell<Sizes>,
     /// Time of the next search for expired producers, in milliseconds since 1970.
     producers_expire_at_ms: Cell<i64>,
@@ -58,7 +96,7 @@ impl Partitions {
         self.open.borrow().get(&id).cloned().ok_or(StorageError::UnknownPartition { partition: id })
     }
 
-    /// Returns every partition, in order of id.
+    /// Returns every partition, in order of id. Only for rare work.
     pub(crate) fn all(&self) -> Vec<SharedPartition> {
         self.open.borrow().values().cloned().collect()
     }
@@ -68,26 +106,34 @@ impl Partitions {
     }
 
     /// Adds a partition. There must be none of the same id.
-    pub(crate) fn add(&self, partition: Partition) {
+    pub(crate) fn add(&self, mut partition: Partition) {
         self.resize(Sizes::default(), Sizes::of(&partition));
-        self.note_open_ranges(&partition);
+        Condition::ALL.into_iter().for_each(|condition| self.note(condition, &mut partition));
         let earlier = self.open.borrow_mut().insert(partition.id, Rc::new(RefCell::new(partition)));
         assert!(earlier.is_none(), "a partition is opened once");
     }
 
-    /// Notes that a partition may have got an open range.
-    pub(crate) fn note_open_ranges(&self, partition: &Partition) {
-        if has_open_range(partition) {
-            self.transacting.borrow_mut().insert(partition.id);
+    /// Notes that a partition may have got into a condition. Call it after each change that can have this effect.
+    #[inline]
+    pub(crate) fn note(&self, condition: Condition, partition: &mut Partition) {
+        if partition.listed & condition.bit() == 0 && condition.holds(partition) {
+            partition.listed |= condition.bit();
+            self.lists[condition as usize].borrow_mut().insert(partition.id);
         }
     }
 
-    /// Returns the partitions that have open ranges, in order of id.
-    pub(crate) fn with_open_ranges(&self) -> Vec<SharedPartition> {
+    /// Returns the partitions that are in a condition, in order of id.
+    pub(crate) fn that_are(&self, condition: Condition) -> Vec<SharedPartition> {
         let mut found = Vec::new();
-        self.transacting.borrow_mut().retain(|id| {
-            let handle = self.find(*id).ok().filter(|handle| has_open_range(&handle.borrow()));
-            handle.map(|handle| found.push(handle)).is_some()
+        self.lists[condition as usize].borrow_mut().retain(|id| {
+            let Ok(handle) = self.find(*id) else { return false };
+            let holds = condition.holds(&handle.borrow());
+            if holds {
+                found.push(handle);
+            } else {
+                handle.borrow_mut().listed &= !condition.bit();
+            }
+            holds
         });
         found
     }
@@ -95,6 +141,7 @@ impl Partitions {
     /// Removes a partition. Its sizes still count.
     pub(crate) fn remove(&self, id: PartitionId) {
         self.open.borrow_mut().remove(&id);
+        self.lists.iter().for_each(|list| _ = list.borrow_mut().remove(&id));
     }
 
     /// Returns the sums over all partitions.
@@ -108,6 +155,8 @@ impl Partitions {
         self.sizes.set(Sizes {
             dirty_bytes: sum.dirty_bytes + after.dirty_bytes - before.dirty_bytes,
             cached_bytes: sum.cached_bytes + after.cached_bytes - before.cached_bytes,
+            remainder_bytes: sum.remainder_bytes + after.remainder_bytes - before.remainder_bytes,
+            list_bytes: sum.list_bytes + after.list_bytes - before.list_bytes,
             cached: sum.cached + after.cached - before.cached,
             producers: sum.producers + after.producers - before.producers,
             aborted: sum.aborted + after.aborted - before.aborted,
@@ -131,8 +180,4 @@ impl Partitions {
             self.resize(before, Sizes::of(&partition));
         }
     }
-}
-
-fn has_open_range(partition: &Partition) -> bool {
-    partition.producers.transactions().is_some_and(|listed| listed.open().len() > 0)
 }

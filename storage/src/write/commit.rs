@@ -28,6 +28,7 @@ use crate::format::commit::EntryKind;
 use crate::journal::{Effect, JournalFile, LOOK_AHEAD};
 use crate::space::capacity::EntryTotals;
 use crate::state::partition::Phase;
+use crate::state::partitions::Condition;
 use crate::write::direct::{plan_direct_writes, write_directly};
 use sync_way::SyncWay;
 
@@ -275,6 +276,10 @@ async fn commit(
     }
     // Entries use less capacity than their permits covered.
     core.admit_waiting();
+    if core.permits.has_waiting() {
+        // A seal or a carry may have taken capacity that an entry still had when it began to wait for memory.
+        core.prepare_file_if_needed();
+    }
     if is_synced {
         note_synced(core, unsynced, issued);
     }
@@ -380,6 +385,7 @@ fn apply(core: &Rc<Core>, effect: Effect) {
             EntryKind::Drop => partition.phase = Phase::Gone,
             EntryKind::SetEntry | EntryKind::SetState | EntryKind::ReplicatedDirectWrite => {}
         }
+        core.partitions.note(Condition::Writable, &mut partition);
         if effect.batches > 0 {
             core.write_back.note_grown(&mut partition);
         }

@@ -1,19 +1,26 @@
 //! Keeps the memory of chunks within its budget. If the cache holds nothing clean any more, segments are written and
 //! synced early. Otherwise only full journal files cause a sync, and memory would grow with the size of the journal.
+//! If the remainders of very many partitions take too much, fillers complete their blocks.
 //! Owns the task; the limits are in `state/cache.rs`. Lives on the owner shard.
 
 use std::cmp::Reverse;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ouzel_protocol::PartitionId;
+
 use crate::config::BLOCK;
 use crate::core::Core;
 use crate::error::StorageError;
+use crate::state::partition::SharedPartition;
+use crate::state::partitions::Condition;
 use crate::write::sync::sync_segments;
 use crate::write::write_back::write_back_partitions;
 
 /// Write-backs in flight while memory is reclaimed.
 const WRITE_BACKS_IN_FLIGHT: usize = 4;
+/// Blocks that are completed together share a sync, and take this part of the cache until then.
+const COMPLETED_SHARE: usize = 32;
 /// Pause if nothing could be freed. Commits and responses in flight will free memory, but do not signal it here.
 const RETRY: Duration = Duration::from_millis(10);
 
@@ -24,11 +31,12 @@ pub(crate) async fn reclaimer(core: Rc<Core>) {
         core.evict();
         core.check_excess();
         core.admit();
-        if !core.wants_memory() {
+        let completed = complete_blocks(&core);
+        if completed.is_empty() && !core.wants_memory() {
             pause(&core).await;
             continue;
         }
-        match reclaim(&core).await {
+        match if completed.is_empty() { reclaim(&core).await } else { release(&core, completed).await } {
             Ok(()) => {}
             Err(StorageError::Closing) => break,
             Err(error) => core.background_failed(error).await,
@@ -49,18 +57,43 @@ async fn pause(core: &Core) {
     if core.excess.is_in_line() { core.shard.sleep(RETRY).await } else { core.cache.work.notified().await }
 }
 
+/// Completes the blocks of the largest remainders, which waste the least, if remainders take too much memory. Returns
+/// their partitions.
+fn complete_blocks(core: &Core) -> Vec<PartitionId> {
+    if !core.has_remainder_excess() {
+        return Vec::new();
+    }
+    let mut largest = core.partitions.that_are(Condition::OnlyRemainder);
+    largest.retain(|partition| partition.borrow().is_quiet());
+    largest.sort_by_cached_key(|partition| Reverse(partition.borrow().appended % BLOCK as u64));
+    let complete = |partition: &SharedPartition| {
+        core.complete_block(&mut partition.borrow_mut());
+        partition.borrow().id
+    };
+    largest.iter().take((core.config.cache_bytes_max / COMPLETED_SHARE).div_ceil(BLOCK)).map(complete).collect()
+}
+
+/// Writes the tails of partitions into their segments, and frees their memory.
+async fn release(core: &Rc<Core>, ids: Vec<PartitionId>) -> Result<(), StorageError> {
+    write_back_partitions(core, ids.clone(), WRITE_BACKS_IN_FLIGHT).await?;
+    sync_segments(core).await?;
+    for handle in ids.into_iter().filter_map(|id| core.partitions.find(id).ok()) {
+        core.change(&mut handle.borrow_mut(), |partition| partition.tail.evict_one(partition.synced));
+    }
+    Ok(())
+}
+
 /// Writes back the partitions with the most writable bytes until half of the memory is in segments. Then syncs and
 /// evicts.
 async fn reclaim(core: &Rc<Core>) -> Result<(), StorageError> {
     let mut biggest: Vec<_> = core
         .partitions
-        .all()
+        .that_are(Condition::Writable)
         .iter()
         .map(|partition| {
             let partition = partition.borrow();
             (partition.writable_bytes(), partition.id)
         })
-        .filter(|(bytes, _)| *bytes >= BLOCK as u64)
         .collect();
     biggest.sort_by_key(|(bytes, _)| Reverse(*bytes));
     let mut enough = (core.cache.live_bytes() / 2) as u64;

@@ -19,7 +19,7 @@ use crate::core::Core;
 use crate::error::StorageError;
 use crate::space::capacity::EntryTotals;
 use crate::state::entry::QueuedEntry;
-use crate::state::partition::Phase;
+use crate::state::partition::{Partition, Phase, SharedPartition};
 use crate::write::ack::Ack;
 use crate::write::checkpoint::write_checkpoint;
 use crate::write::sync::sync_where;
@@ -77,13 +77,24 @@ async fn checkpoint_direct_writes(core: &Rc<Core>) -> Result<(), StorageError> {
 /// is the last full one if that is urgent, or if the partitions of the older half have too many remainders to carry.
 fn recycling_target(core: &Core, is_urgent: bool) -> Option<u64> {
     let half = core.journal.recycling_target(false)?;
-    let remainders = core.partitions.all().iter().fold(EntryTotals::default(), |sum, partition| {
-        let partition = partition.borrow();
-        let pending = if partition.is_pinned_by(half) { partition.appended - partition.synced } else { 0 };
-        if pending > 0 { sum + EntryTotals::one(pending.min(BLOCK as u64) as usize) } else { sum }
-    });
+    let pending = pinned_by(core, half).into_iter().map(|partition| pending_bytes(&partition.borrow()));
+    let remainders = pending.filter(|bytes| *bytes > 0).map(|bytes| EntryTotals::one(bytes.min(BLOCK)));
+    let remainders = remainders.fold(EntryTotals::default(), |sum, remainder| sum + remainder);
     let is_heavy = remainders.bytes() > core.config.carry_budget(core.journal.bytes_up_to(half));
     if is_urgent || is_heavy { core.journal.recycling_target(true) } else { Some(half) }
+}
+
+/// Returns the partitions that need a file up to `number`. Visits all partitions, as the checkpoint of a recycling
+/// does.
+fn pinned_by(core: &Core, number: u64) -> Vec<SharedPartition> {
+    let mut pinned = core.partitions.all();
+    pinned.retain(|partition| partition.borrow().is_pinned_by(number));
+    pinned
+}
+
+/// Returns the bytes of a partition that only the journal has on disk.
+fn pending_bytes(partition: &Partition) -> usize {
+    (partition.appended - partition.synced) as usize
 }
 
 /// Releases every used file up to `number`. Needs no capacity in the journal (rule J8); see `space/capacity.rs`.
@@ -98,26 +109,27 @@ pub(crate) async fn recycle(core: &Rc<Core>, number: u64) -> Result<(), StorageE
     }
     Ack { core: core.clone(), index: core.sets.begin_release(number), durability: Durability::Disk }.await?;
     loop {
-        let pinned = RecyclePlan::by(core, number, carry_bytes_left.min(core.journal_bytes_left()), &refused);
-        if pinned.is_empty() {
+        let pinned = pinned_by(core, number);
+        let plan = RecyclePlan::of(&pinned, carry_bytes_left.min(core.journal_bytes_left()), &refused);
+        if plan.is_empty() {
             break;
         }
-        let write_back_count = pinned.write_back.len();
-        let carry_count = pinned.carry;
+        let write_back_count = plan.write_back.len();
+        let carry_count = plan.carry;
         let begun = core.shard.now();
         let since = || (core.shard.now() - begun).as_millis();
         let write_backs =
             if core.permits.has_waiting() { WRITE_BACKS_IN_FLIGHT_PRESSED } else { WRITE_BACKS_IN_FLIGHT };
-        write_back_partitions(core, pinned.write_back, write_backs).await?;
+        write_back_partitions(core, plan.write_back, write_backs).await?;
         let written_ms = since();
         // The other partitions gather more bytes until their turn.
         sync_where(core, |partition| partition.is_pinned_by(number)).await?;
         let synced_ms = since();
-        refused.extend(carry_forward(core, number, &mut carry_bytes_left).await?);
+        refused.extend(carry_forward(core, &pinned, number, &mut carry_bytes_left).await?);
         let shard = core.shard_index;
         let carried_ms = since();
         tracing::debug!(shard, number, write_back_count, carry_count, written_ms, synced_ms, carried_ms, "recycling");
-        if core.partitions.all().iter().any(|partition| partition.borrow().is_pinned_by(number)) {
+        if pinned.iter().any(|partition| partition.borrow().is_pinned_by(number)) {
             // The partition waits for a commit in flight, which ends by itself.
             core.shard.sleep(std::time::Duration::from_millis(1)).await;
         }
@@ -143,15 +155,12 @@ impl RecyclePlan {
     /// Chooses the smallest partitions to be carried, as many as fit beside the remainders of the others. A carried
     /// byte is cheap, while writing and syncing a file for a few bytes is not. Partitions in `refused` are always
     /// written back.
-    fn by(core: &Rc<Core>, number: u64, carry_bytes_left: u64, refused: &BTreeSet<PartitionId>) -> Self {
+    fn of(pinned: &[SharedPartition], carry_bytes_left: u64, refused: &BTreeSet<PartitionId>) -> Self {
         let mut write_back = Vec::new();
         let mut small = Vec::new();
-        for partition in core.partitions.all() {
+        for partition in pinned {
             let partition = partition.borrow();
-            if !partition.is_pinned_by(number) {
-                continue;
-            }
-            let pending = (partition.appended - partition.synced) as usize;
+            let pending = pending_bytes(&partition);
             let in_active = partition.segments.back().is_some_and(|active| partition.synced >= active.start);
             if pending < CARRY_BYTES_MAX && in_active && !refused.contains(&partition.id) {
                 small.push((pending, partition.id));
@@ -180,21 +189,24 @@ impl RecyclePlan {
 }
 
 /// Journals the remaining bytes of files up to `number` again, in the current file, and waits until they are durable.
-/// If there is no capacity for a remainder, its segment is ended, and the next turn writes all of it there. Returns the
-/// partitions with more than a remainder and no capacity, which the next turn writes back.
+/// Begins with the smallest. If there is no capacity for a remainder, its block is completed.
+/// Returns the partitions without capacity, which the next turn writes back.
 async fn carry_forward(
     core: &Rc<Core>,
+    pinned: &[SharedPartition],
     number: u64,
     carry_bytes_left: &mut u64,
 ) -> Result<Vec<PartitionId>, StorageError> {
     let mut waits = Vec::new();
     let mut refused = Vec::new();
     let mut group_bytes = 0;
-    for partition in core.partitions.all() {
+    let mut smallest: Vec<_> = pinned.iter().collect();
+    smallest.sort_by_cached_key(|partition| pending_bytes(&partition.borrow()));
+    for partition in smallest {
         if !partition.borrow().is_pinned_by(number) || partition.borrow().phase != Phase::Open {
             continue;
         }
-        let Some(entry) = QueuedEntry::carry(&partition) else { continue };
+        let Some(entry) = QueuedEntry::carry(partition) else { continue };
         let carried = entry.payload_bytes;
         let bytes = EntryTotals::one(carried).bytes();
         let is_reckless = Mutation::CarryWithoutCapacity.is_active();
@@ -203,10 +215,9 @@ async fn carry_forward(
         let permit = if is_within { core.permits.changes.take(carried, has_capacity) } else { None };
         let Some(permit) = permit else {
             if carried <= REMAINDER_BYTES_MAX {
-                core.end_segment(&mut partition.borrow_mut());
-            } else {
-                refused.push(partition.borrow().id);
+                core.complete_block(&mut partition.borrow_mut());
             }
+            refused.push(partition.borrow().id);
             continue;
         };
         *carry_bytes_left = carry_bytes_left.saturating_sub(bytes);

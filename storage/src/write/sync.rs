@@ -15,6 +15,7 @@ use crate::core::Core;
 use crate::error::{IoContext, StorageError};
 use crate::segment::OpenSegment;
 use crate::state::partition::Partition;
+use crate::state::partitions::Condition;
 
 /// Segments synced at once while nobody waits (rule T3). The journal's fdatasync never queues behind more than these.
 const SYNCS_IN_FLIGHT: usize = 2;
@@ -44,9 +45,9 @@ pub(crate) async fn sync_where(core: &Rc<Core>, wanted: impl Fn(&Partition) -> b
     // then.
     core.lifecycle.check_poison()?;
     let mut targets = BTreeMap::new();
-    for handle in core.partitions.all() {
+    for handle in core.partitions.that_are(Condition::Unsynced) {
         let partition = handle.borrow();
-        if partition.written > partition.synced && wanted(&partition) {
+        if wanted(&partition) {
             targets.insert(partition.id, (handle.clone(), partition.written));
         }
     }

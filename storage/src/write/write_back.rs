@@ -15,6 +15,7 @@ use crate::core::Core;
 use crate::error::StorageError;
 use crate::segment::Growth;
 use crate::state::partition::{Phase, SharedPartition};
+use crate::state::partitions::Condition;
 use crate::write::removal::trim;
 use crate::write::sync::{for_each_limited, free_slot_for_segment, sync_partition};
 
@@ -131,6 +132,7 @@ async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition) -> Result<u6
             let mut partition = partition.borrow_mut();
             assert_eq!(partition.written, written_before, "one write-back at a time");
             core.change(&mut partition, |partition| partition.write_to(piece.end));
+            core.partitions.note(Condition::Unsynced, &mut partition);
         }
     }
 }

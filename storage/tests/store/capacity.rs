@@ -42,6 +42,8 @@ impl Sizes {
             cache_bytes_max: 512 * KIB,
             commits_in_flight: Some(1),
             direct_write_bytes_min: usize::MAX,
+            remainder_percent_max: 62,
+            allows_fillers: true,
             compaction_bytes_max: 0,
             outsized: StoreConfig::default().outsized,
             background_bytes_per_second_max: None,
@@ -212,15 +214,19 @@ async fn move_all(shard: Shard, sizes: Sizes, seed: u64, batch_bytes: usize) -> 
 
 #[test]
 fn a_journal_works_with_more_partitions_than_it_can_carry() {
-    let ends_segments = |&seed: &u64| {
-        // 60 remainders of nearly 4 KiB are more than this journal may carry when it is recycled.
-        let outcome = run_sim(seed, SimDisk::new(seed), |shard| move_all(shard, Sizes::small(60), seed, 3_900));
-        let SimOutcome::Done(stats) = outcome else { panic!("seed {seed}: it did not end") };
-        assert!(stats.carries > 0, "seed {seed}: {stats:?}");
-        stats.segments_ended > 0
-    };
-    // In some schedules every carry finds capacity.
-    assert_eq!((1..=10).filter(ends_segments).take(2).count(), 2);
+    for allows_fillers in [false, true] {
+        let cannot_carry = |&seed: &u64| {
+            let mut sizes = Sizes::small(60);
+            sizes.store.allows_fillers = allows_fillers;
+            // 60 remainders of nearly 4 KiB are more than this journal may carry when it is recycled.
+            let outcome = run_sim(seed, SimDisk::new(seed), |shard| move_all(shard, sizes, seed, 3_900));
+            let SimOutcome::Done(stats) = outcome else { panic!("seed {seed}: it did not end") };
+            assert!(stats.carries > 0 && (allows_fillers || stats.fillers == 0), "seed {seed}: {stats:?}");
+            if allows_fillers { stats.fillers > 0 } else { stats.segments_ended > 0 }
+        };
+        // In some schedules every carry finds capacity.
+        assert_eq!((1..=10).filter(cannot_carry).take(2).count(), 2);
+    }
 }
 
 #[test]
@@ -269,7 +275,9 @@ fn batches_that_wait_for_room_share_commits() {
     const PRODUCERS: u64 = 400;
     const BATCHES: u64 = 30;
     let outcome = run_sim(1, SimDisk::new(1), |shard| async move {
-        let sizes = Sizes::small(24);
+        let mut sizes = Sizes::small(24);
+        // The cache also holds the lists of these small batches.
+        sizes.store.cache_bytes_max += sizes.store.cache_bytes_max / 2;
         let store = sizes.open(&shard, None, 1).await;
         watch(&shard, &store, 1);
         let producers = (0..PRODUCERS).map(|producer| {

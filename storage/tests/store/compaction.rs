@@ -38,7 +38,11 @@ struct StoredRecord {
 }
 
 fn config() -> StoreConfig {
-    StoreConfig { compaction_bytes_max: 0, ..StoreConfig::for_shard(1024 * 1024, 1024 * 1024) }
+    StoreConfig {
+        compaction_bytes_max: 0,
+        remainder_percent_max: 0,
+        ..StoreConfig::for_shard(1024 * 1024, 1024 * 1024)
+    }
 }
 
 fn partition_config() -> PartitionConfig {

@@ -3,6 +3,7 @@
 
 mod capacity;
 mod compaction;
+mod crowds;
 mod damage;
 mod handovers;
 mod model;

@@ -32,6 +32,8 @@ fn small_config() -> StoreConfig {
         cache_bytes_max: 512 * 1024,
         commits_in_flight: Some(3),
         direct_write_bytes_min: 8 * 1024,
+        remainder_percent_max: 0,
+        allows_fillers: true,
         compaction_bytes_max: 0,
         outsized: StoreConfig::default().outsized,
         background_bytes_per_second_max: None,

@@ -206,8 +206,9 @@ fn an_active_segment_with_foreign_batches_from_a_later_time_ends_no_start() {
     run(&disk, async |shard| {
         let segment = &segments(&disk)[0];
         let bytes = disk.read_file(segment).expect("the file exists");
-        for (at, byte) in (0..COUNT).flat_map(|offset| batch_with_time(offset, 1_000_000)).enumerate() {
-            disk.corrupt(segment, at as u64, byte ^ bytes[at]).expect("the file exists");
+        let foreign = (0..COUNT).flat_map(|offset| batch_with_time(offset, 1_000_000));
+        for (at, (new, old)) in foreign.zip(bytes).enumerate() {
+            disk.corrupt(segment, at as u64, new ^ old).expect("the file exists");
         }
         for side in ["check", "index"] {
             _ = shard.fs().remove_file(&segment.with_extension(side)).await;

@@ -37,6 +37,7 @@ pub(super) fn config() -> StoreConfig {
         dirty_bytes_max: 64 * KIB,
         cache_bytes_max: 128 * KIB,
         commits_in_flight: Some(1),
+        remainder_percent_max: 0,
         ..StoreConfig::default()
     }
 }

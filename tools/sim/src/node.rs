@@ -262,10 +262,8 @@ impl Node {
                 store.plan_read(id, from, 100_000, true).map_err(|error| format!("plan to read back: {error}"))?;
             let parts = store.read(plan).await.map_err(|error| format!("read back: {error}"))?;
             let batches = parse(&parts).map_err(|what| format!("partition {id}: read back at {from}: {what}"))?;
-            for part in &parts {
-                for (header, _) in batches_of(part) {
-                    producers.replay(&header, 0, self.world.plan.store.producers);
-                }
+            for (header, _) in batches_of(&parts.concat()) {
+                producers.replay(&header, 0, self.world.plan.store.producers);
             }
             let Some(last) = batches.last() else {
                 return Err(format!("partition {id}: read back at {from} of {end} found nothing"));
@@ -423,8 +421,8 @@ async fn next_incarnation(shard: &Shard, image: &MetadataImage) -> Result<Incarn
     Ok(Incarnation(image.next_incarnation(NODE).0.max(latest.unwrap_or(0) + 1)))
 }
 
-fn batches_of(part: &[u8]) -> impl Iterator<Item = (BatchHeader, &[u8])> {
-    batches(part).flatten()
+fn batches_of(bytes: &[u8]) -> impl Iterator<Item = (BatchHeader, &[u8])> {
+    batches(bytes).flatten()
 }
 
 /// Checks that the producer state of a partition agrees with its log, as far as the log goes back.

@@ -182,6 +182,8 @@ fn plan() -> RoundPlan {
         cache_bytes_max: 160 * KIB,
         commits_in_flight: Some(2),
         direct_write_bytes_min: 0,
+        remainder_percent_max: 0,
+        allows_fillers: true,
         compaction_bytes_max: 0,
         outsized: StoreConfig::default().outsized,
         background_bytes_per_second_max: None,

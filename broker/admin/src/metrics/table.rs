@@ -140,6 +140,7 @@ metrics! {
     JOURNAL_WRAPS = Counter "ouzel_journal_wraps_total" ["shard"] "Times the journal wrapped around.";
     CARRIES = Counter "ouzel_journal_carries_total" ["shard"] "Small remainders that were carried forward in the journal.";
     CARRY_BYTES = Counter "ouzel_journal_carried_bytes_total" ["shard"] "Bytes that were carried forward in the journal.";
+    FILLERS = Counter "ouzel_segment_fillers_total" ["shard"] "Blocks of segments that were written before they were full, because very many partitions have records.";
     CHECKPOINTS = Counter "ouzel_checkpoints_total" ["shard"] "Checkpoints written.";
     SEGMENT_BYTES = Counter "ouzel_segment_written_bytes_total" ["shard"] "Bytes written into segment files.";
     SEGMENT_SYNCS = Counter "ouzel_segment_syncs_total" ["shard"] "fdatasyncs of segments and their side files.";

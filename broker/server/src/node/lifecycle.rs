@@ -314,7 +314,7 @@ impl Lifecycle {
         state.owner_service.get_or_init(|| Rc::downgrade(&coordinators) as Weak<dyn OwnerService>);
         let ShardCoordinators { groups, transactions } = &*coordinators;
         let connections = Rc::new(Connections::new(&state, Arc::clone(&self.setup.connections)));
-        state.count_topics();
+        state.follow_image();
         state.store.begin();
         if let Some(needs) = self.setup.descriptors {
             self.spawn_vital(&state, "limit of open files", open_files::follow_limit(Rc::clone(&state), needs));
@@ -469,7 +469,7 @@ async fn serve_publish_queue(coordinators: Rc<ShardCoordinators>, mut inbox: Inb
         if changes_access {
             state.access_changed.notify_one();
         }
-        state.count_topics();
+        state.follow_image();
         coordinators.groups.metadata_changed(&gone);
         coordinators.transactions.metadata_changed(&gone);
         gone.iter().for_each(|topic| state.metrics.forget_topic(topic.topic_id));

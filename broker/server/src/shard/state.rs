@@ -12,7 +12,9 @@ use std::time::Duration;
 use futures_util::future::select;
 use ouzel_broker_core::{MetadataImage, Partition};
 use ouzel_protocol::peer::{MoveOutlook, MoveProgress};
-use ouzel_protocol::{ClusterId, ErrorCode, Incarnation, MetadataVersion, NodeId, PartitionId, SetId, ShardIndex};
+use ouzel_protocol::{
+    ClusterId, ErrorCode, FeatureLevel, Incarnation, MetadataVersion, NodeId, PartitionId, SetId, ShardIndex,
+};
 use ouzel_runtime::sync::{Event, Notify, Semaphore, oneshot};
 use ouzel_runtime::{Instant, Shard};
 use ouzel_storage::Store;
@@ -233,8 +235,11 @@ impl ShardState {
         self.store.set_memory_budget(left.saturating_sub(self.state_memory.used_bytes() / self.links.len()));
     }
 
-    /// Counts the memory of the topics that this shard knows. Shard 0 does that for the node.
-    pub(crate) fn count_topics(&self) {
+    /// Follows a new image: tells the store its feature level, and counts the memory of its topics for the node.
+    pub(crate) fn follow_image(&self) {
+        if self.topics.image().level() >= FeatureLevel::FILLERS {
+            self.store.allow_fillers();
+        }
         if self.index == ShardIndex(0) {
             self.state_memory.set_topic_bytes(self.topics.image().memory_bytes(self.node));
         }

@@ -12,7 +12,7 @@ use ouzel_runtime::sync::RemotePermit;
 
 use crate::core::Core;
 use crate::error::StorageError;
-use crate::format::is_blank;
+use crate::format::{filler, is_blank};
 use crate::segment::OpenSegment;
 
 /// Size of a read while nobody appends.
@@ -58,6 +58,10 @@ impl BatchReader {
             }
             let header = match parse_header(rest) {
                 Ok(header) => header,
+                Err(_) if filler::length(rest) > 0 => {
+                    self.position += filler::length(rest) as u64;
+                    continue;
+                }
                 // The padding at the end of a segment.
                 Err(_) if is_blank(&rest[..BATCH_HEADER_BYTES]) => return Ok(None),
                 Err(error) => return Err(self.open.corrupt(self.position, error)),

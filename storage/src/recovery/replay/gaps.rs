@@ -1,12 +1,11 @@
 //! One partition in a journal with a *gap*: commits that the operator gave up. The partition keeps the batches before
 //! the first one that it misses, as a Kafka broker does with a damaged log.
 
-use ouzel_protocol::batch::batches;
-
 use super::blocks::open_last;
 use super::partition::ReplayedPartition;
 use crate::error::StorageError;
 use crate::format::commit::{EntryHeader, EntryKind};
+use crate::format::filler;
 use crate::segment::{SegmentFiles, WholeEnd};
 use crate::state::recovered::LostRecords;
 
@@ -21,7 +20,9 @@ pub(super) async fn follows(
         return Ok(true);
     }
     match partition.state.segments.last() {
-        Some(last) if last.base == header.segment_base => Ok(header.position <= partition.tail_end()),
+        Some(last) if last.base == header.segment_base => {
+            Ok(header.position <= partition.tail_end() || partition.filler_before(header).is_some())
+        }
         Some(last) if last.base > header.segment_base => Ok(true),
         None if partition.first_base > header.segment_base => Ok(true),
         _ if header.position > 0 || header.segment_base != partition.state.end_offset => Ok(false),
@@ -46,7 +47,7 @@ pub(super) async fn cut(
     }
     let first_batch = partition.tail_first_batch();
     let state = &mut partition.state;
-    if let Some((last, _)) = batches(&state.tail[first_batch..]).map_while(Result::ok).last() {
+    if let Some((_, last)) = filler::batches(&state.tail[first_batch..]).map_while(Result::ok).last() {
         state.end_offset = last.end_offset();
         state.leader_epoch = last.leader_epoch;
     }

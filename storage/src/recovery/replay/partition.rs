@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::VecDeque;
 
-use ouzel_protocol::batch::{BatchHeader, batches, parse_header};
+use ouzel_protocol::batch::{BatchHeader, parse_header};
 use ouzel_protocol::{Offset, PartitionId};
 
 use crate::config::ProducerLimits;
@@ -12,6 +12,7 @@ use crate::format::FormatError;
 use crate::format::checkpoint::PartitionCheckpoint;
 use crate::format::commit::{EntryHeader, EntryKind, split_carried};
 use crate::format::direct_write::DirectWriteRef;
+use crate::format::filler;
 use crate::format::producers::ProducerSnapshot;
 use crate::format::replicated_direct_write::ReplicatedDirectWriteRef;
 use crate::format::segment_times::SegmentTimes;
@@ -120,8 +121,8 @@ impl ReplayedPartition {
             EntryKind::Data => parse_header(payload).into_iter().for_each(roll),
             EntryKind::Carry => split_carried(payload)
                 .into_iter()
-                .flat_map(|(first_batch, bytes)| batches(&bytes[first_batch..]).flatten())
-                .map(|(batch, _)| batch)
+                .flat_map(|(first_batch, bytes)| filler::batches(&bytes[first_batch..]).flatten())
+                .map(|(_, batch)| batch)
                 .for_each(roll),
             EntryKind::DirectWrite => DirectWriteRef::decode(payload, header.position)
                 .into_iter()
@@ -171,6 +172,13 @@ impl ReplayedPartition {
 
     pub(super) fn tail_end(&self) -> u64 {
         self.valid_bytes() + self.state.tail.len() as u64
+    }
+
+    /// Returns the filler between the tail and the batches of an entry, if there was one. The journal has no fillers.
+    pub(super) fn filler_before(&self, header: &EntryHeader) -> Option<Vec<u8>> {
+        let is_next = header.kind != EntryKind::Carry && header.base_offset == self.state.end_offset;
+        filler::after(self.tail_end())
+            .filter(|filler| is_next && header.position == self.tail_end() + filler.len() as u64)
     }
 
     /// See [`RecoveredPartition::tail_first_batch`].

@@ -1,5 +1,8 @@
 //! The end of a partition's log in memory: chunks of stored bytes, and the batches that start in them. Knows log
 //! positions, but not which of them are durable or synced. Lives on the owner shard.
+//!
+//! The last chunk may be *small*: shorter than a block. It is replaced by a larger copy before it is full, so every
+//! whole block is in aligned memory.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -10,7 +13,7 @@ use ouzel_protocol::batch::BatchHeader;
 use ouzel_runtime::{ChunkLedger, SharedSlice, TailChunk, prefetch};
 use smallvec::SmallVec;
 
-use crate::config::{BLOCK, CHUNK_BYTES_MAX};
+use crate::config::{BLOCK, CHUNK_BYTES_MAX, SMALL_CHUNK_STEP_BYTES};
 
 /// A range of the log as slices of its chunks. Most ranges need one slice or two.
 pub(crate) type Slices = SmallVec<[SharedSlice; 2]>;
@@ -47,6 +50,12 @@ impl Chunk {
     fn end(&self) -> u64 {
         self.start + self.bytes.len() as u64
     }
+
+    /// Returns whether the chunk takes appends, and a smaller one could hold its bytes from log position `synced` on.
+    fn is_oversized(&self, synced: u64) -> bool {
+        let is_open = self.bytes.remaining() > 0;
+        is_open && self.bytes.capacity() > BLOCK && self.start <= synced && self.end() < synced + BLOCK as u64
+    }
 }
 
 pub(crate) struct Tail {
@@ -55,7 +64,7 @@ pub(crate) struct Tail {
     ledger: Arc<ChunkLedger>,
     /// Capacity of all chunks together, in bytes.
     bytes: usize,
-    /// Limit for the size of new chunks, in bytes; a power of two.
+    /// Limit for the size of new chunks, in bytes; a power of two. Below a block, chunks leave almost no space unused.
     pub(crate) chunk_bytes_max: usize,
     pub(super) batches: VecDeque<BatchRef>,
 }
@@ -79,18 +88,47 @@ impl Tail {
 
     /// Copies as many of the bytes as fit into one chunk to the end of the log, at `position`. Returns their number.
     pub(super) fn push(&mut self, position: u64, bytes: &[u8]) -> usize {
-        if self.chunks.back().is_none_or(|last| last.bytes.remaining() == 0) {
-            assert!(position.is_multiple_of(BLOCK as u64), "chunks begin on block boundaries");
-            let last = self.chunks.back().map_or(0, |chunk| chunk.bytes.capacity());
-            // The allocator reuses memory whose size is a power of two.
-            let capacity = bytes.len().max(last * 2).clamp(BLOCK, self.chunk_bytes_max).next_power_of_two();
-            self.bytes += capacity;
-            self.chunks.push_back(Chunk { start: position, bytes: TailChunk::counted_in(capacity, &self.ledger) });
+        match self.chunks.back() {
+            Some(last) if last.bytes.capacity() < BLOCK && last.bytes.remaining() <= bytes.len() => {
+                self.replace_last(last.start, capacity_above(last.bytes.len() + bytes.len()));
+            }
+            Some(last) if last.bytes.remaining() > 0 => {}
+            _ => self.open(position, self.next_capacity(bytes.len())),
         }
         let chunk = &mut self.chunks.back_mut().expect("a chunk with room exists").bytes;
         let count = chunk.remaining().min(bytes.len());
         chunk.append(&bytes[..count]);
         count
+    }
+
+    /// Returns the size of a new chunk for which `bytes` wait. The allocator reuses memory whose size is a power of
+    /// two.
+    fn next_capacity(&self, bytes: usize) -> usize {
+        if self.chunk_bytes_max >= BLOCK {
+            let last = self.chunks.back().map_or(0, |chunk| chunk.bytes.capacity());
+            bytes.max(last * 2).clamp(BLOCK, self.chunk_bytes_max).next_power_of_two()
+        } else if bytes >= BLOCK {
+            1 << bytes.min(CHUNK_BYTES_MAX).ilog2()
+        } else {
+            capacity_above(bytes)
+        }
+    }
+
+    fn open(&mut self, start: u64, capacity: usize) {
+        assert!(start.is_multiple_of(BLOCK as u64), "chunks begin on block boundaries");
+        let allocate = if capacity < BLOCK { TailChunk::small } else { TailChunk::counted_in };
+        self.bytes += capacity;
+        self.chunks.push_back(Chunk { start, bytes: allocate(capacity, &self.ledger) });
+    }
+
+    /// Replaces the last chunk by a new one, which has its bytes from log position `from` on.
+    fn replace_last(&mut self, from: u64, capacity: usize) {
+        let old = self.chunks.pop_back().expect("there is a chunk to replace");
+        self.bytes -= old.bytes.capacity();
+        if from < old.end() {
+            self.open(from, capacity);
+            self.push(from, &old.bytes.slice((from - old.start) as usize..old.bytes.len()));
+        }
     }
 
     /// Returns the bytes of `from..to` (log positions), with one slice for each chunk.
@@ -178,10 +216,17 @@ impl Tail {
         }
     }
 
-    /// Drops the oldest chunk if it ends at or below log position `synced`. Returns whether it was dropped.
+    /// Frees the oldest chunk if it ends at or below log position `synced`. Shrinks it if it is the last one, and less
+    /// than a block of it is not synced. Returns whether memory was freed.
     pub(crate) fn evict_one(&mut self, synced: u64) -> bool {
-        let Some(end) = self.chunks.front().map(Chunk::end).filter(|end| *end <= synced) else { return false };
-        self.forget(end);
+        match self.chunks.front() {
+            Some(first) if first.end() <= synced => self.forget(first.end()),
+            Some(first) if first.is_oversized(synced) => {
+                self.replace_last(synced, capacity_above((first.end() - synced) as usize));
+                self.forget(synced);
+            }
+            _ => return false,
+        }
         true
     }
 
@@ -191,16 +236,35 @@ impl Tail {
             self.bytes -= chunk.bytes.capacity();
         }
         while self.batches.pop_front_if(|batch| batch.position < position).is_some() {}
+        shrink(&mut self.chunks);
+        shrink(&mut self.batches);
     }
 
-    /// Returns whether the oldest chunk ends at or below log position `synced`.
+    /// Returns whether [`Self::evict_one`] would free memory.
     pub(crate) fn has_clean(&self, synced: u64) -> bool {
-        self.chunks.front().is_some_and(|chunk| chunk.end() <= synced)
+        self.chunks.front().is_some_and(|chunk| chunk.end() <= synced || chunk.is_oversized(synced))
     }
 
     /// Returns the memory of the chunks, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Returns the memory of the lists of chunks and batches, in bytes. Tiny batches need as much as for their chunks.
+    pub(crate) fn list_bytes(&self) -> usize {
+        self.chunks.capacity() * size_of::<Chunk>() + self.batches.capacity() * size_of::<BatchRef>()
+    }
+}
+
+/// Returns the size of the smallest chunk that `bytes` do not fill, and at most a block.
+fn capacity_above(bytes: usize) -> usize {
+    (bytes + 1).next_multiple_of(SMALL_CHUNK_STEP_BYTES).min(BLOCK)
+}
+
+/// Frees the memory of a list that is mostly empty.
+fn shrink<T>(list: &mut VecDeque<T>) {
+    if list.len() < list.capacity() / 4 {
+        list.shrink_to(2 * list.len());
     }
 }
 
@@ -225,6 +289,40 @@ fn partition_point_from_back<T>(items: &VecDeque<T>, is_before: impl Fn(&T) -> b
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn append(tail: &mut Tail, log: &mut Vec<u8>, count: usize) {
+        let mut position = log.len();
+        log.extend((position..position + count).map(|at| (at % 251) as u8));
+        while position < log.len() {
+            position += tail.push(position as u64, &log[position..]);
+        }
+    }
+
+    #[test]
+    fn a_crowded_tail_leaves_little_unused_and_keeps_whole_blocks_aligned() {
+        let ledger = Arc::new(ChunkLedger::new(1 << 20));
+        let mut tail = Tail { chunk_bytes_max: BLOCK / 2, ..Tail::new(ledger.clone()) };
+        let mut log = Vec::new();
+        for count in [100, 412, 1, 3_000, 582, 1, 5_000, 70_000, 61] {
+            append(&mut tail, &mut log, count);
+            assert!(tail.bytes() <= log.len() + SMALL_CHUNK_STEP_BYTES && tail.bytes() == ledger.live_bytes());
+            assert!(tail.slices(0, log.len() as u64).iter().flat_map(|slice| slice.iter()).eq(&log));
+            let blocks = tail.slices(0, (log.len() / BLOCK * BLOCK) as u64);
+            assert!(blocks.iter().all(|slice| slice.as_ptr().addr().is_multiple_of(BLOCK)));
+            assert_eq!(ledger.open_bytes() > 0, !log.len().is_multiple_of(BLOCK), "a remainder counts as open");
+        }
+    }
+
+    #[test]
+    fn an_idle_tail_keeps_only_its_remainder() {
+        let mut tail = Tail::new(Arc::new(ChunkLedger::new(1 << 20)));
+        let mut log = Vec::new();
+        append(&mut tail, &mut log, 9 * BLOCK + 100);
+        let synced = 9 * BLOCK;
+        assert!(!tail.evict_one((synced - BLOCK) as u64) && tail.evict_one(synced as u64));
+        assert!(tail.bytes() == SMALL_CHUNK_STEP_BYTES && !tail.has_clean(synced as u64));
+        assert_eq!(tail.slices(synced as u64, log.len() as u64)[0][..], log[synced..]);
+    }
 
     #[test]
     fn a_search_from_the_back_finds_every_partition_point() {

@@ -32,6 +32,8 @@ pub(crate) fn config() -> StoreConfig {
         cache_bytes_max: 96 * 1024,
         commits_in_flight: Some(1),
         direct_write_bytes_min: usize::MAX,
+        remainder_percent_max: 62,
+        allows_fillers: true,
         compaction_bytes_max: 0,
         outsized: StoreConfig::default().outsized,
         background_bytes_per_second_max: None,

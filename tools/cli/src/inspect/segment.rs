@@ -7,6 +7,7 @@ use anyhow::{Context, Result, bail};
 use ouzel_protocol::{BATCH_HEADER_BYTES, BatchHeader, PartitionId, check_batch, crc, parse_header};
 use ouzel_storage::config::BLOCK;
 use ouzel_storage::format::check::{CHECK_SLOT_BYTES, CheckMap, SegmentId};
+use ouzel_storage::format::filler;
 use ouzel_storage::format::index::{IndexEnd, IndexMap};
 use serde_json::json;
 
@@ -149,6 +150,10 @@ fn walk(
             window.get(position, BATCH_HEADER_BYTES).with_context(|| format!("cannot read {}", path.display()))?;
         let header = match parse_header(head) {
             Ok(header) => header,
+            Err(_) if filler::length(head) > 0 => {
+                position += filler::length(head) as u64;
+                continue;
+            }
             // The last block of a finished segment is padded with zeros.
             Err(_) if end - position < BLOCK as u64 && head.iter().all(|byte| *byte == 0) => return Ok(()),
             Err(error) => {

@@ -99,6 +99,7 @@ pub(super) fn draw_store(seed: u64, rng: &mut SmallRng) -> StoreConfig {
         commit_bytes_max: rng.random_range(1..=2) * 8 * KIB,
         dirty_bytes_max,
         cache_bytes_max: dirty_bytes_max + rng.random_range(0..3) * 64 * KIB,
+        remainder_percent_max: if seed.is_multiple_of(3) { 0 } else { StoreConfig::default().remainder_percent_max },
         segment_bytes_max: rng.random_range(8..80) * KIB as u64,
         segments_open_max: rng.random_range(2..=16),
         syncs_apart_max: rng.random_range(0..4),
