@@ -178,6 +178,12 @@ def judge_many_partitions(rounds):
     return verdict(ready < 3.0 and idle < 0.01 and rss < 300 * 2**20, text)
 
 
+def judge_crowd(rounds):
+    ratio = median(rounds, lambda s: s["crowd-100000"]["cpu_s_per_record"] / s["crowd-10000"]["cpu_s_per_record"])
+    rss = max(s["crowd-100000"]["rss"] for s in rounds)
+    return verdict(ratio <= 1.5 and rss <= 512 * 2**20, f"{ratio:.2f} x the CPU for each record, {rss / 2**20:.0f} MiB at most")
+
+
 def judge_connections(rounds):
     added = median(rounds, lambda s: s["hold-idle"]["broker_rss_bytes_added"])
     opened = min(s["hold-idle"]["opened"] - s["hold-idle"]["ended"] for s in rounds)
@@ -341,6 +347,7 @@ BARS = [
     Bar("empty", "< 150 ms, < 64 MiB, < 0.5 %", ("empty-broker",), judge_empty),
     Bar("restart", "< 3 s, <= 1.2 x that of 0.5 GB", ("restart",), judge_restart),
     Bar("many-partitions", "< 3 s, < 1 %, < 300 MiB", ("many-partitions",), judge_many_partitions),
+    Bar("partitions-100000", "<= 1.5 x CPU of 10,000, <= 512 MiB", ("crowd-10000", "crowd-100000"), judge_crowd),
     Bar("connections", "10,000 idle < 200 MiB", ("hold-idle",), judge_connections),
     Bar("memory-produce", "<= 512 MiB", ("produce-memory",), judge_memory("produce-memory")),
     Bar("memory-headers", "<= 512 MiB", ("hold-headers",), judge_memory("hold-headers")),

@@ -23,7 +23,8 @@ HEAVY = ["--batch-bytes", "64KiB", "--rate", 50_000]
 # Records of 1 KiB that fill the journal three times (rule M2).
 WARM_UP_RECORDS = 3 * 64 * 1024
 STALL_MS, STALL_SHARE = 20, 0.02
-MANY = 10_000
+# 100,000 partitions, in topics of the largest size.
+MANY, MANY_TOPICS = 10_000, [TOPIC, *(f"more-{number}" for number in range(9))]
 FAIL_OVER_S_MAX = 30
 OUTAGE_S, CATCH_UP_S_MAX = 3, 20
 # A round of copies that takes longer than this puts the follower out of sync.
@@ -141,19 +142,25 @@ def stalls(count, machine, _):
 def many_partitions(machine, _):
     """Measures idle nodes with a record in each partition. Then kills a node, and measures the time until each of its
     partitions has acknowledged another record."""
-    with started(machine, 3, MANY) as cluster:
-        produce_to_each(cluster, range(MANY))
+    topics = MANY_TOPICS[:1] if machine.is_quick else MANY_TOPICS
+    with started(machine, 3, MANY, settings={}) as cluster:
+        for topic in topics[1:]:
+            cluster.run("topic", "create", topic, "--partitions", MANY)
+        for topic in topics:
+            produce_to_each(cluster, topic, range(MANY))
         time.sleep(1)
         _, cpu_s = cpu_during(cluster, lambda: time.sleep(machine.seconds))
         # The first node leads the metadata as well.
         victim = cluster.nodes[0]
-        led = [partition for partition, leader in victim.leaders(TOPIC).items() if leader == victim.id]
-        if not led:
+        led = {topic: [partition for partition, leader in victim.leaders(topic).items() if leader == victim.id] for topic in topics}
+        if not any(led.values()):
             raise Missing(f"node {victim.id} leads no partition")
         killed = time.monotonic()
         victim.kill()
-        produce_to_each(cluster, led)
-        return {"idle_cpu": max(cpu_s) / machine.seconds, "fail_over_s": time.monotonic() - killed, "partitions": len(led)}
+        for topic, partitions in led.items():
+            produce_to_each(cluster, topic, partitions)
+        return {"idle_cpu": max(cpu_s) / machine.seconds, "fail_over_s": time.monotonic() - killed,
+                "partitions": sum(map(len, led.values()))}
 
 
 def catch_up(machine, _):
@@ -197,26 +204,26 @@ def last_copy(cluster, follower, begun):
     return last
 
 
-def produce_to_each(cluster, partitions):
+def produce_to_each(cluster, topic, partitions):
     """Sends a record to the leader of each partition, until all are acknowledged."""
     left, deadline = set(partitions), time.monotonic() + FAIL_OVER_S_MAX
     while left:
         if time.monotonic() > deadline:
             raise Missing(f"{len(left)} partitions take no record within {FAIL_OVER_S_MAX} s")
-        leaders, led = cluster.nodes[-1].leaders(TOPIC), collections.defaultdict(list)
+        leaders, led = cluster.nodes[-1].leaders(topic), collections.defaultdict(list)
         for partition in left:
             led[leaders.get(partition)].append(partition)
         for node in cluster.nodes:
             if node.runs() and led[node.id]:
-                left.difference_update(acknowledged(node, led[node.id]))
+                left.difference_update(acknowledged(node, topic, led[node.id]))
 
 
-def acknowledged(node, partitions):
+def acknowledged(node, topic, partitions):
     """Sends one request with a record for each partition. Returns the partitions that have no error."""
     batch = wire.batch(b"one")
     rows = wire.array([struct.pack(">ii", partition, len(batch)) + batch for partition in partitions])
     with wire.Client(node.bootstrap) as client:
-        reader = client.call(wire.PRODUCE, 3, struct.pack(">hhi", -1, -1, wire.WITHIN_MS) + wire.array([wire.text(TOPIC) + rows]))
+        reader = client.call(wire.PRODUCE, 3, struct.pack(">hhi", -1, -1, wire.WITHIN_MS) + wire.array([wire.text(topic) + rows]))
     reader.take("i"), reader.text()
     return [partition for partition, error, *_ in (reader.take("ihqq") for _ in reader.elements()) if not error]
 

@@ -4,6 +4,7 @@ machine and the earlier samples of this round, and returns the report of its run
 import contextlib
 import json
 import time
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 from benchmarks.bars.stage import on, warm_broker
@@ -163,6 +164,23 @@ def many_partitions(machine, _):
             return {"ready_s": broker.ready_s, "rss": broker.memory_bytes(), "idle_cpu": broker.idle_cpu(2 * machine.seconds)}
 
 
+def crowd(partitions):
+    """Returns a sample that sends 5,000 single records a second to ten topics, whose partitions all have records."""
+    def sample(machine, _):
+        each = partitions // (100 if machine.is_quick else 10)
+        settings = {"memory.bytes.max": "512MiB"}
+        with machine.new_directory(8) as data_dir, Serve(machine, data_dir, settings) as broker, ThreadPoolExecutor(10) as pool:
+            def produce(*words):
+                words = ["--record-bytes", 100, "--batch-bytes", 100, "--no-idempotence", *words]
+                runs = pool.map(lambda number: broker.bench("produce", "--topic", f"crowd-{number}", *words), range(10))
+                return sum(report["records"] for report in runs)
+            produce("--partitions", each, "--batches-per-request", 100, "--records", each)
+            before = broker.cpu_s()
+            records = produce("--rate", 500, "--seconds", 3 * machine.seconds)
+            return {"cpu_s_per_record": (broker.cpu_s() - before) / records, "rss": broker.memory_bytes("VmHWM")}
+    return sample
+
+
 def hold(kind, connections, fill_records=0):
     """Returns a sample that runs `ouzel bench hold` against a new broker."""
     def sample(machine, _):
@@ -304,6 +322,8 @@ SAMPLES = {
     "empty-broker": empty_broker,
     "restart": restart,
     "many-partitions": many_partitions,
+    "crowd-10000": crowd(10_000),
+    "crowd-100000": crowd(100_000),
     "hold-idle": hold("idle", 10_000),
     "hold-headers": hold("header-only", 1_000),
     "hold-readers": hold("slow-reader", 200, fill_records=1_000_000),
