@@ -93,7 +93,7 @@ pub struct StoreConfig {
     pub cache_bytes_max: usize,
     /// The part of the cache that remainders may take, in percent. Beyond it, fillers complete their blocks.
     pub remainder_percent_max: usize,
-    /// Whether [fillers](crate::format::filler) may be written before [`crate::Store::allow_fillers`] is called.
+    /// Whether [fillers](crate::format::filler) may be written without a call of [`crate::Store::allow_fillers`].
     pub allows_fillers: bool,
     /// Memory for the keys of the partition that is being compacted.
     pub compaction_bytes_max: usize,

@@ -86,7 +86,7 @@ impl Core {
         Self {
             shard: shard.clone(),
             shard_index,
-            allows_fillers: Cell::new(config.allows_fillers),
+            allows_fillers: Cell::new(false),
             lifecycle: Lifecycle::default(),
             partitions: Partitions::default(),
             permits: Permits::new(),
@@ -293,11 +293,12 @@ impl Core {
             };
             let Ok(partition) = self.partitions.find(id) else { continue };
             let mut partition = partition.borrow_mut();
+            partition.is_queued_clean = false;
             while self.wants_memory()
                 && self.change(&mut partition, |partition| partition.tail.evict_one(partition.synced))
             {}
             if partition.tail.has_clean(partition.synced) {
-                self.cache.put_back(id);
+                self.cache.put_back(&mut partition);
             }
         }
     }
@@ -322,6 +323,9 @@ impl Core {
     /// Completes the last block of a partition, so that all of it can be written back: with a filler if that is
     /// possible now, or else by the end of its segment.
     pub(crate) fn complete_block(&self, partition: &mut Partition) {
+        if partition.appended == align_up(partition.appended) {
+            return;
+        }
         if self.allows_fillers.get() && self.change(partition, Partition::fill_block) {
             self.partitions.note(Condition::Writable, partition);
             self.metrics.count(|stats| stats.fillers += 1);

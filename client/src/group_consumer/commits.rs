@@ -211,7 +211,7 @@ impl OffsetCommitter {
         ClientError::Group { group: self.group.to_string(), code: ErrorCode::UnknownMemberId, message }
     }
 
-    /// Commits offsets, or writes them as a part of `transaction`, which has a count of revocations that must not change.
+    /// Commits offsets, or writes them as a part of `transaction` while its count of revocations is current.
     pub(super) async fn send(
         &self,
         offsets: &[(TopicPartition, Offset)],

@@ -53,6 +53,12 @@ pub fn resembles(bytes: &[u8]) -> bool {
     bytes.starts_with(&MAGIC) || bytes.get(NO_BATCH_AT) == Some(&NO_BATCH)
 }
 
+/// Restores the zeros of the filler with which `bytes` begin, if they do.
+pub fn mend(bytes: &mut [u8]) {
+    let end = length(bytes).min(bytes.len());
+    bytes.get_mut(HEADER_BYTES..end).unwrap_or_default().fill(0);
+}
+
 /// Returns the position and the header of each batch in `bytes`, and skips fillers. Ends with an error if anything else
 /// follows, or if the last batch or filler is not whole.
 pub fn batches(bytes: &[u8]) -> impl Iterator<Item = Result<(usize, BatchHeader), BatchError>> {

@@ -63,6 +63,8 @@ pub(crate) async fn create(
     carry_tails(&core).await?;
     with_all_reserves(&core, async || write_checkpoint(&core, core.journal.before_oldest()).await).await?;
     sync_dir(shard, &data_dir.join("journals")).await?;
+    // Not earlier: a tail whose segment has ended would get no carry.
+    core.allows_fillers.set(core.config.allows_fillers);
     match core.fill_reserve().await {
         // The disk counts as full: reads and deletes continue, appends are refused.
         Err(error) if error.is_disk_full() => {}
@@ -92,14 +94,11 @@ async fn with_all_reserves<T>(core: &Core, work: impl AsyncFn() -> Result<T, Sto
 async fn carry_tails(core: &Rc<Core>) -> Result<(), StorageError> {
     let mut waits = Vec::new();
     for partition in core.partitions.all() {
-        while let Some(entry) = QueuedEntry::carry(&partition) {
-            let permit = core.permit(entry.payload_bytes).await?;
-            // Meanwhile, some of these bytes may have been written into segments, or a filler may have been added.
-            if let Some(entry) = QueuedEntry::carry(&partition).filter(|now| now.payload_bytes <= permit.bytes()) {
-                waits.push(core.journal.enqueue_signalled(entry, permit));
-                break;
-            }
-        }
+        let Some(entry) = QueuedEntry::carry(&partition) else { continue };
+        let permit = core.permit(entry.payload_bytes).await?;
+        // Recycling may have written some of these bytes into segments meanwhile.
+        let Some(entry) = QueuedEntry::carry(&partition) else { continue };
+        waits.push(core.journal.enqueue_signalled(entry, permit));
     }
     core.all_durable(waits).await
 }

@@ -151,6 +151,7 @@ impl OpenSegment {
     fn judge(&self, stretch: &mut BatchRange, slot: &CheckSlot, leader_epoch: LeaderEpoch) {
         let from = (u64::from(slot.position) - stretch.start) as usize;
         let to = from + slot.length as usize;
+        stretch.pieces.iter().for_each(|piece| filler::mend(&mut stretch.bytes[piece.end_at..]));
         let Some(range) = stretch.bytes.get(from..to) else { return };
         if stretch.pieces.iter().any(|piece| piece.header.is_none() && piece.at < to && piece.end_at > from) {
             return;
@@ -161,8 +162,9 @@ impl OpenSegment {
         if self.check.borrow().is_proven(slot) {
             let difference = self.check.borrow().checksum(slot, range) ^ slot.crc;
             let flipped = flipped_bit(range.len(), difference).map(|(at, _)| from + at);
-            // Padding and fillers belong to no batch.
-            if flipped.is_some_and(|at| !stretch.pieces.iter().any(|piece| (piece.at..piece.end_at).contains(&at))) {
+            let records_end = stretch.pieces.last().map_or(0, |piece| piece.end_at);
+            // Without a difference, only fillers were damaged.
+            if difference == 0 || flipped.is_some_and(|at| at >= records_end) {
                 return;
             }
             let culprit =

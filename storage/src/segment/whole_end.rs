@@ -31,7 +31,9 @@ impl OpenSegment {
             let boundary = range.map_or(end, |range| u64::from(range.position));
             let (start, from) = self.mark_at_or_below(boundary.saturating_sub(1));
             let stored = self.read_as_is(start, end).await?;
-            let pieces = self.survey(stored.slice(start, end), from, None);
+            let mut pieces = self.survey(stored.slice(start, end), from, None);
+            // A damaged filler has no offset.
+            pieces.retain(|piece| piece.from < piece.end);
             let sound = || pieces.iter().map_while(|piece| Some((piece.header?, start + piece.at as u64)));
             match sound().last() {
                 Some((last, position)) if position + last.total_bytes() as u64 == end => {

@@ -10,6 +10,7 @@ use ouzel_runtime::sync::Notify;
 use ouzel_runtime::{AlignedBuf, ChunkLedger, SharedSlice};
 
 use crate::config::CHUNK_BYTES_MAX;
+use crate::state::partition::Partition;
 use crate::state::partitions::Sizes;
 
 /// Eviction begins at this many quarters of the budget. Producers fill the last quarter while a sync is in progress.
@@ -24,7 +25,7 @@ pub(crate) struct Cache {
     remainder_bytes: Cell<usize>,
     /// Counts the memory of all chunks, including those that only responses in flight still hold.
     ledger: Arc<ChunkLedger>,
-    /// Partitions with clean chunks, in the order of their syncs.
+    /// Partitions with clean chunks, each once, in the order of their syncs.
     clean: RefCell<VecDeque<PartitionId>>,
     /// Signals that chunks take too much memory and that nothing can be evicted.
     pub(crate) work: Notify,
@@ -124,8 +125,10 @@ impl Cache {
     }
 
     /// Notes that a partition was synced, so that its chunks can be evicted.
-    pub(crate) fn note_clean(&self, id: PartitionId) {
-        self.clean.borrow_mut().push_back(id);
+    pub(crate) fn note_clean(&self, partition: &mut Partition) {
+        if !std::mem::replace(&mut partition.is_queued_clean, true) {
+            self.clean.borrow_mut().push_back(partition.id);
+        }
     }
 
     /// Takes the partition whose chunks are evicted next.
@@ -134,8 +137,9 @@ impl Cache {
     }
 
     /// Puts a partition back that still has clean chunks. It stays the next one.
-    pub(crate) fn put_back(&self, id: PartitionId) {
-        self.clean.borrow_mut().push_front(id);
+    pub(crate) fn put_back(&self, partition: &mut Partition) {
+        partition.is_queued_clean = true;
+        self.clean.borrow_mut().push_front(partition.id);
     }
 }
 

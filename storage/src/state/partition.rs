@@ -169,6 +169,8 @@ pub(crate) struct Partition {
     pub(crate) is_writing_back: bool,
     /// One bit for each list of `partitions.rs` that contains this partition.
     pub(super) listed: u8,
+    /// Set while the cache has this partition in its queue for eviction.
+    pub(crate) is_queued_clean: bool,
     /// The write-back ranks that contain this partition (`ranks.rs`).
     pub(crate) ranked: PartitionRanks,
     /// The end of the log in memory: all bytes from `synced` on, and earlier ones as long as the cache keeps them.
@@ -222,6 +224,7 @@ impl Partition {
             compacting: false,
             is_writing_back: false,
             listed: 0,
+            is_queued_clean: false,
             ranked: PartitionRanks::default(),
             tail: Tail::new(ledger),
             coverage: VecDeque::new(),

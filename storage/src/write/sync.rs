@@ -57,7 +57,7 @@ pub(crate) async fn sync_where(core: &Rc<Core>, wanted: impl Fn(&Partition) -> b
     for (handle, written) in targets.into_values() {
         let mut partition = handle.borrow_mut();
         partition.sync_to(written);
-        core.cache.note_clean(partition.id);
+        core.cache.note_clean(&mut partition);
     }
     core.write_back.ended.notify_all();
     core.evict();

@@ -128,9 +128,11 @@ fn a_flipped_bit_costs_no_record_in_a_filler_and_one_in_a_batch() {
         let filler_at = batch_at + parse_header(&bytes[batch_at..]).expect("a batch").total_bytes();
         let in_batch = [0, 9, 16, 70].map(|at| (batch_at + at, vec![offset as u64]));
         let in_filler = (0..18).chain([500]).map(|at| (filler_at + at, Vec::new()));
-        for (at, expected) in in_filler.chain(in_batch) {
+        let garbled = (filler_at + 600, 0x5b, Vec::new());
+        let flips = in_filler.chain(in_batch).map(|(at, expected)| (at, 1 << (at % 7), expected));
+        for (at, mask, expected) in flips.chain([garbled]) {
             let disk = sound.snapshot();
-            disk.corrupt(Path::new(FIRST_SEGMENT), at as u64, 1 << (at % 7)).expect("flipped");
+            disk.corrupt(Path::new(FIRST_SEGMENT), at as u64, mask).expect("flipped");
             let damaged = live(&disk, 2, &config, 2, async |_, store| read_all(store, PartitionId(0), 20 * KIB).await);
             assert_eq!(damaged, expected, "byte {at}");
         }
