@@ -24,6 +24,8 @@ use crate::wire_protocol::TopicNaming;
 
 /// First version of OffsetFetch that can ask for several groups.
 const SEVERAL_FROM: i16 = 8;
+/// First version of OffsetFetch with one error for the whole response.
+const WHOLE_ERROR_FROM: i16 = 2;
 /// Work memory of a fetched offset or topic that the request does not name, in bytes and without its text.
 const OFFSET_BYTES: usize = 320;
 
@@ -74,7 +76,7 @@ pub(in crate::kafka) async fn handle(
                 Err(error) => return refuse(connection, request, ticket, error).await,
             };
         let response = OffsetFetchResponse {
-            topics: topic_responses(&topics, partition_error(error, body.require_stable)),
+            topics: topic_responses(&topics, partition_error(error, &body, request.version)),
             error_code: error,
             ..OffsetFetchResponse::default()
         };
@@ -95,7 +97,7 @@ pub(in crate::kafka) async fn handle(
     }
     let groups = body.groups.iter().zip(&found).map(|(group, (topics, error))| OffsetFetchGroupResponse {
         group_id: group.group_id,
-        topics: topic_responses(topics, partition_error(*error, body.require_stable)),
+        topics: topic_responses(topics, partition_error(*error, &body, request.version)),
         error_code: *error,
     });
     ticket.respond(connection, &OffsetFetchResponse { groups: groups.collect(), ..OffsetFetchResponse::default() })
@@ -263,17 +265,20 @@ fn outcome(
     }
 }
 
-/// Returns the error of each partition if the whole group has `error`. Some clients read only the partitions, and would
-/// take one without an error for one without an offset.
+/// Returns the error of each partition if the whole group has `error`; `None` if the response has no partitions, as
+/// Kafka's. Some clients read only the partitions, and would take one without an error for one without an offset.
 ///
 /// librdkafka asks again only if a partition is unstable. Otherwise a consumer whose coordinator has just moved never
 /// begins to fetch (<https://github.com/confluentinc/librdkafka/issues/5586>).
-fn partition_error(error: KafkaError, requires_stable: bool) -> KafkaError {
-    if requires_stable && error.is_retriable() { KafkaError::UNSTABLE_OFFSET_COMMIT } else { error }
+fn partition_error(error: KafkaError, request: &OffsetFetchRequest<'_>, version: i16) -> Option<KafkaError> {
+    if error.is_retriable() && request.require_stable {
+        return Some(KafkaError::UNSTABLE_OFFSET_COMMIT);
+    }
+    (error.is_none() || error.is_retriable() || version < WHOLE_ERROR_FROM).then_some(error)
 }
 
-fn topic_responses(topics: &[FetchedTopic], error_code: KafkaError) -> Array<'_, OffsetFetchTopicResponse<'_>> {
-    topics.iter().map(|topic| topic_response(topic, error_code)).collect()
+fn topic_responses(topics: &[FetchedTopic], error: Option<KafkaError>) -> Array<'_, OffsetFetchTopicResponse<'_>> {
+    topics.iter().filter_map(|topic| Some(topic_response(topic, error?))).collect()
 }
 
 fn topic_response(topic: &FetchedTopic, error_code: KafkaError) -> OffsetFetchTopicResponse<'_> {
