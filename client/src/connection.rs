@@ -21,7 +21,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout};
 
-pub use self::opening::OpenStream;
+pub use self::opening::{OpenKafkaStream, OpenStream};
 use crate::address::Address;
 use crate::config::ClientConfig;
 use crate::error::ClientError;

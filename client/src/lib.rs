@@ -171,7 +171,7 @@ pub use admin::{Admin, NewTopic, TopicChange};
 pub use client::Client;
 pub use cluster_settings::ClusterSetting;
 pub use config::{Acks, ClientConfig, ConsumerConfig, OutOfRange, Partitions, ProducerConfig, StartAt};
-pub use connection::{Connection, OpenStream};
+pub use connection::{Connection, OpenKafkaStream, OpenStream};
 pub use consumed::{ConsumedHeader, ConsumedRecord};
 pub use consumer::Consumer;
 pub use delivery::{Delivery, RecordMetadata};

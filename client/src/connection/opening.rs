@@ -1,11 +1,13 @@
-//! The beginning of a connection: TLS, the Hello and the login. One request is in flight at a time.
+//! The beginning of a connection: TLS, the Hello or Kafka's ApiVersions, and the login. One request is in flight at
+//! a time.
 
 use std::io;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use ouzel_protocol::kafka::{
-    KafkaError, Message, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+    ApiKey, ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FRAME_LENGTH_BYTES, KafkaError, Message,
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use ouzel_protocol::native::{
     Api, FEATURE_FOLLOWER_READS, FEATURE_LOGIN_REQUIRED, HelloRequest, HelloResponse, PROTOCOL_VERSION,
@@ -29,6 +31,8 @@ use crate::stream::Stream;
 
 /// Share of a session's lifetime after which a connection takes no new requests. Those in flight have the rest.
 const LIFETIME_SHARE_USED: f64 = 0.85;
+/// Largest response to ApiVersions or to a step of a login. A TLS alert, read as a length, is larger.
+const KAFKA_RESPONSE_BYTES_MAX: usize = 1024 * 1024;
 
 /// A stream after the Hello and the login. This type is for tools that write their own frames.
 #[derive(Debug)]
@@ -49,42 +53,71 @@ impl OpenStream {
     /// # Errors
     /// As for [`Connection::connect`](crate::Connection::connect).
     pub async fn connect(address: &Address, config: &ClientConfig) -> Result<OpenStream, ClientError> {
-        config.security.check()?;
-        let Some(login) = &config.security.login else { return attempt(address, config, None).await };
-        let secrets = login.secrets().map_err(|reason| ClientError::Login { address: address.clone(), reason })?;
-        let mut refused = None;
-        // A broker closes the connection after a failed login, so each secret needs a new one.
-        for secret in &secrets {
-            match attempt(address, config, Some((login, secret))).await {
-                Err(error @ ClientError::Login { .. }) => refused = Some(error),
-                other => return other.inspect(|_| login.prefer(secret)),
-            }
-        }
-        Err(refused.expect("a login has at least one secret"))
+        with_each_secret(address, config, |login| async move {
+            let mut opening = Opening::new(address, config, connect(address, config).await?);
+            let hello = opening.hello().await?;
+            let replace_at = match login {
+                Some((login, secret)) => opening.log_in(login, &secret).await?,
+                None if hello.features & FEATURE_LOGIN_REQUIRED == 0 => None,
+                None => return Err(opening.failed("the broker requires a login, and this client has none")),
+            };
+            Ok(OpenStream { stream: opening.stream, hello, replace_at, unread: opening.unread })
+        })
+        .await
     }
 }
 
-async fn attempt(
+/// A stream of Kafka's protocol after ApiVersions and the login. This type is for tools that write their own frames.
+/// The broker may be any that has this protocol.
+#[derive(Debug)]
+pub struct OpenKafkaStream {
+    /// The stream.
+    pub stream: Stream,
+    /// The APIs and versions that the broker offers.
+    pub versions: Vec<ApiVersion>,
+}
+
+impl OpenKafkaStream {
+    /// Connects, sends ApiVersions and logs in. Cancel-safe: dropping the future closes the socket.
+    ///
+    /// # Errors
+    /// As for [`Connection::connect`](crate::Connection::connect). Kafka's protocol does not announce that a login is
+    /// required: without one, the broker closes the connection at the next request.
+    pub async fn connect(address: &Address, config: &ClientConfig) -> Result<OpenKafkaStream, ClientError> {
+        with_each_secret(address, config, |login| async move {
+            let mut opening = Opening::new(address, config, connect(address, config).await?);
+            let versions = opening.api_versions().await?;
+            if let Some((login, secret)) = login {
+                opening.log_in(login, &secret).await?;
+            }
+            Ok(OpenKafkaStream { stream: opening.stream, versions })
+        })
+        .await
+    }
+}
+
+/// Calls `open` with one secret of the login after another, until the broker accepts one. Each call has a time limit.
+async fn with_each_secret<'a, T, F: Future<Output = Result<T, ClientError>>>(
     address: &Address,
-    config: &ClientConfig,
-    login: Option<(&Login, &Secret)>,
-) -> Result<OpenStream, ClientError> {
-    let opened = async {
-        let stream = connect(address, config).await?;
-        let mut opening = Opening { address, config, stream, unread: BytesMut::new() };
-        let hello = opening.hello().await?;
-        let replace_at = match login {
-            Some((login, secret)) => opening.log_in(login, secret).await?,
-            None if hello.features & FEATURE_LOGIN_REQUIRED == 0 => None,
-            None => return Err(opening.failed("the broker requires a login, and this client has none")),
-        };
-        Ok(OpenStream { stream: opening.stream, hello, replace_at, unread: opening.unread })
-    };
+    config: &'a ClientConfig,
+    open: impl Fn(Option<(&'a Login, Secret)>) -> F,
+) -> Result<T, ClientError> {
+    config.security.check()?;
     let after = config.connect_timeout;
+    let late = |_| ClientError::Timeout { what: "connecting and hello", address: address.clone(), after };
     // Boxed, so that the futures of requests do not carry the state of TLS.
-    let opened = timeout(after, Box::pin(opened)).await;
-    opened
-        .unwrap_or_else(|_| Err(ClientError::Timeout { what: "connecting and hello", address: address.clone(), after }))
+    let attempt = |login| timeout(after, Box::pin(open(login)));
+    let Some(login) = &config.security.login else { return attempt(None).await.map_err(late)? };
+    let secrets = login.secrets().map_err(|reason| ClientError::Login { address: address.clone(), reason })?;
+    let mut refused = None;
+    // A broker closes the connection after a failed login, so each secret needs a new one.
+    for secret in &secrets {
+        match attempt(Some((login, secret.clone()))).await.map_err(late)? {
+            Err(error @ ClientError::Login { .. }) => refused = Some(error),
+            other => return other.inspect(|_| login.prefer(secret)),
+        }
+    }
+    Err(refused.expect("a login has at least one secret"))
 }
 
 async fn connect(address: &Address, config: &ClientConfig) -> Result<Stream, ClientError> {
@@ -108,9 +141,39 @@ struct Opening<'a> {
     config: &'a ClientConfig,
     stream: Stream,
     unread: BytesMut,
+    framing: Framing,
 }
 
-impl Opening<'_> {
+/// The frames in which the requests of a login travel.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Framing {
+    Native,
+    /// Kafka's frames, with the newest version of SaslAuthenticate that both sides have.
+    Kafka {
+        authenticate_version: i16,
+    },
+}
+
+impl<'a> Opening<'a> {
+    fn new(address: &'a Address, config: &'a ClientConfig, stream: Stream) -> Self {
+        Opening { address, config, stream, unread: BytesMut::new(), framing: Framing::Native }
+    }
+
+    /// Switches to Kafka's frames, and returns the versions that the broker offers.
+    async fn api_versions(&mut self) -> Result<Vec<ApiVersion>, ClientError> {
+        self.framing = Framing::Kafka { authenticate_version: 0 };
+        // Every broker has version 0.
+        let body = self.control(0, &ApiVersionsRequest::default()).await?;
+        let response: ApiVersionsResponse<'_> = self.decode(&body, 0)?;
+        if !response.error_code.is_none() {
+            return Err(self.bad(format!("ApiVersions is refused: {}", response.error_code)));
+        }
+        let authenticate = response.api_keys.iter().find(|api| api.api_key == ApiKey::SaslAuthenticate.to_wire());
+        let authenticate_version = authenticate.map_or(0, |api| api.max_version.clamp(0, version::SASL_AUTHENTICATE));
+        self.framing = Framing::Kafka { authenticate_version };
+        Ok(response.api_keys.iter().collect())
+    }
+
     async fn hello(&mut self) -> Result<HelloResponse, ClientError> {
         let request = HelloRequest {
             version_min: PROTOCOL_VERSION,
@@ -137,11 +200,15 @@ impl Opening<'_> {
         self.choose(login.mechanism).await?;
         let user = login.passwords().map(|(user, _)| user);
         let (mut exchange, mut message) = ClientExchange::begin(login.mechanism, user.unwrap_or_default(), secret);
+        let version = match self.framing {
+            Framing::Native => version::SASL_AUTHENTICATE,
+            Framing::Kafka { authenticate_version } => authenticate_version,
+        };
         loop {
             let sent_at = Instant::now();
             let request = SaslAuthenticateRequest { auth_bytes: &message };
-            let body = self.control(version::SASL_AUTHENTICATE, &request).await?;
-            let response: SaslAuthenticateResponse<'_> = self.decode(&body, version::SASL_AUTHENTICATE)?;
+            let body = self.control(version, &request).await?;
+            let response: SaslAuthenticateResponse<'_> = self.decode(&body, version)?;
             match (response.error_code, user) {
                 (KafkaError::NONE, _) => {}
                 (KafkaError::SASL_AUTHENTICATION_FAILED, Some(user)) => {
@@ -168,6 +235,9 @@ impl Opening<'_> {
         let offered = response.mechanisms.iter().collect::<Vec<_>>().join(", ");
         match response.error_code {
             KafkaError::NONE => Ok(()),
+            _ if offered.is_empty() && self.framing != Framing::Native => {
+                Err(self.failed("this port has no SASL; connect without a login, or to another port"))
+            }
             _ if offered.is_empty() => {
                 Err(self.failed("the broker has no token, and so no users; connect without a login"))
             }
@@ -179,7 +249,30 @@ impl Opening<'_> {
         let mut body = Vec::new();
         let encoded = encode_control(&mut body, version, &self.config.name, request);
         encoded.map_err(|error| invalid("login", error.to_string()))?;
-        self.call(Api::Control, "login", |out| out.extend(body)).await
+        match self.framing {
+            Framing::Native => self.call(Api::Control, "login", |out| out.extend(body)).await,
+            Framing::Kafka { .. } => self.call_kafka(&body).await,
+        }
+    }
+
+    /// Sends a request in a frame of Kafka's protocol. Returns the response without its length.
+    async fn call_kafka(&mut self, request: &[u8]) -> Result<Bytes, ClientError> {
+        let length = i32::try_from(request.len()).map_err(|_| invalid("login", "the secret is too long"))?;
+        self.send(&[&length.to_be_bytes(), request].concat()).await;
+        loop {
+            if let Some(length) = self.unread.first_chunk() {
+                let bytes = u32::from_be_bytes(*length) as usize;
+                if bytes > KAFKA_RESPONSE_BYTES_MAX {
+                    return Err(self.bad("no frame of Kafka's protocol; check the port, and its need for TLS".into()));
+                }
+                if self.unread.len() >= FRAME_LENGTH_BYTES + bytes {
+                    return Ok(self.unread.split_to(FRAME_LENGTH_BYTES + bytes).split_off(FRAME_LENGTH_BYTES).freeze());
+                }
+            }
+            if !self.receive().await? {
+                return Err(lost(self.address, "closed at once: the port is not for Kafka's clients, or needs TLS"));
+            }
+        }
     }
 
     async fn call(
@@ -189,33 +282,38 @@ impl Opening<'_> {
         encode: impl FnOnce(&mut Vec<u8>),
     ) -> Result<Bytes, ClientError> {
         let address = self.address;
-        let frame = request_frame(api, CorrelationId(0), encode);
-        // With TLS 1.3, a broker refuses a client's certificate after the handshake. The write may fail then, but only
-        // the read returns the reason. The read also fails after any other failure of the write.
-        if self.stream.write_all(&frame).await.is_ok() {
-            let _ = self.stream.flush().await;
-        }
+        self.send(&request_frame(api, CorrelationId(0), encode)).await;
         let (header, body) = loop {
             let cut = next_frame(&mut self.unread);
             if let Some(frame) = cut.map_err(|source| ClientError::Frame { address: address.clone(), source })? {
                 break frame;
             }
-            match self.stream.read_buf(&mut self.unread).await {
-                Ok(0) => {
-                    let reason = format!("closed during the {what}: the broker is stopping, is full, or is not ouzel");
-                    return Err(lost(address, reason));
-                }
-                Ok(_) => {}
-                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                    return Err(tls_or_lost(address, &explained(error)));
-                }
-                Err(error) => return Err(lost(address, error)),
+            if !self.receive().await? {
+                let reason = format!("closed during the {what}: the broker is stopping, is full, or is not ouzel");
+                return Err(lost(address, reason));
             }
         };
         if !header.is_response() || header.api != api {
             return Err(self.bad(format!("{what} request got a {:?} response", header.api)));
         }
         if header.error.is_none() { Ok(body) } else { Err(refusal(what, address, &header, &body)) }
+    }
+
+    async fn send(&mut self, frame: &[u8]) {
+        // With TLS 1.3, a broker refuses a client's certificate after the handshake. The write may fail then, but only
+        // the read returns the reason. The read also fails after any other failure of the write.
+        if self.stream.write_all(frame).await.is_ok() {
+            let _ = self.stream.flush().await;
+        }
+    }
+
+    /// Reads more bytes. Returns `false` if the broker has closed the connection.
+    async fn receive(&mut self) -> Result<bool, ClientError> {
+        let read = self.stream.read_buf(&mut self.unread).await;
+        read.map(|bytes| bytes > 0).map_err(|error| match error.kind() {
+            io::ErrorKind::InvalidData => tls_or_lost(self.address, &explained(error)),
+            _ => lost(self.address, error),
+        })
     }
 
     fn decode<'m, M: Message<'m>>(&self, body: &'m Bytes, version: i16) -> Result<M, ClientError> {
