@@ -14,7 +14,8 @@ use crate::load::{ProduceSettings, Run, pace};
 use crate::progress::Progress;
 use crate::report::Report;
 use crate::session::{ReportHead, Session, block_on, connect_workers, report, run_workers};
-use crate::stamped::{self, STAMP_BYTES, Shared};
+use crate::stamped::{self, Shared};
+use crate::stamps::STAMP_BYTES;
 
 /// Largest response to a fetch, in bytes.
 const FETCH_BYTES: u32 = 4 * 1024 * 1024;

@@ -26,6 +26,7 @@ pub mod report;
 mod session;
 mod skew;
 mod stamped;
+mod stamps;
 mod templates;
 mod timer;
 mod topic;

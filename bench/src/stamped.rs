@@ -1,27 +1,21 @@
-//! The load of `bench e2e`: numbered records, and the check that each arrives once and in order. Runs on the
+//! The load of `bench e2e`: the loops that send and check the records of [`stamps`](crate::stamps). Runs on the
 //! generator's thread.
-//!
-//! A record's value starts with two little-endian u64: its number in its partition, from 0, and the nanoseconds from
-//! the start of the run to its intended send. The rest is payload.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use bytes::Bytes;
-use ouzel_protocol::{BatchBuilder, DecodeLimits, DecodedBatch, ErrorCode, Offset, PartitionIndex, batches};
+use ouzel_protocol::{ErrorCode, Offset, PartitionIndex};
 
 use crate::fetch::{FetchSettings, FetchSink, fetch_worker};
 use crate::load::{BatchSource, ProduceSettings, Run, Worker, WorkerTask, produce_worker};
-use crate::payload::{Payloads, Shape, now_ms};
+use crate::payload::Shape;
+use crate::stamps::{Finding, Position, Stamper};
 use crate::wire::Wire;
 
-/// Bytes of the number and the time.
-pub(crate) const STAMP_BYTES: usize = 16;
-/// Number of payloads that are used in turn, so that building a batch only copies bytes.
-const PAYLOADS: usize = 64;
 /// Acknowledged records count as lost if nothing has arrived in their partition for this long.
 const MISSING_AFTER: Duration = Duration::from_secs(10);
 
@@ -72,65 +66,44 @@ pub(crate) fn produce(
 
 /// A source of batches with numbered, stamped records.
 struct StampedSource {
-    shape: Shape,
+    stamper: Stamper,
+    records_per_batch: u64,
     start: Instant,
     numbers: BTreeMap<PartitionIndex, u64>,
-    payloads: Vec<Vec<u8>>,
-    value: Vec<u8>,
-    builder: BatchBuilder,
 }
 
 impl StampedSource {
     fn new(shape: Shape, start: Instant) -> StampedSource {
-        let mut payloads = Payloads::new(0);
-        StampedSource {
-            shape,
-            start,
-            numbers: BTreeMap::new(),
-            payloads: (0..PAYLOADS).map(|_| payloads.make(shape.record_bytes - STAMP_BYTES)).collect(),
-            value: Vec::with_capacity(shape.record_bytes),
-            builder: BatchBuilder::new(shape.dialect, shape.compression, None),
-        }
+        let stamper = Stamper::new(shape);
+        StampedSource { stamper, records_per_batch: shape.records, start, numbers: BTreeMap::new() }
     }
 }
 
 impl BatchSource for StampedSource {
     fn records_per_batch(&self) -> u64 {
-        self.shape.records
+        self.records_per_batch
     }
 
     fn batch(&mut self, partition: PartitionIndex, records: u64, intended: Instant) -> Result<Bytes> {
-        let number = self.numbers.entry(partition).or_default();
-        let stamp = u64::try_from(intended.saturating_duration_since(self.start).as_nanos()).unwrap_or(u64::MAX);
-        let timestamp = now_ms();
-        for _ in 0..records {
-            self.value.clear();
-            self.value.extend_from_slice(&number.to_le_bytes());
-            self.value.extend_from_slice(&stamp.to_le_bytes());
-            self.value.extend_from_slice(&self.payloads[*number as usize % PAYLOADS]);
-            self.builder.push(timestamp, None, Some(&self.value), &[]);
-            *number += 1;
-        }
-        let mut out = Vec::new();
-        self.builder.build_into(&mut out).context("cannot build a batch of this size")?;
-        Ok(Bytes::from(out))
+        let next = self.numbers.entry(partition).or_default();
+        let numbers = *next..*next + records;
+        *next = numbers.end;
+        let intended = intended.saturating_duration_since(self.start);
+        self.stamper.batch(numbers, None, |_| intended)
     }
 }
 
 /// The progress of the check of a partition.
 #[derive(Clone, Copy, Debug)]
 struct Check {
-    /// The offset that the next record must have.
-    offset: Offset,
-    /// The number that the next record must have.
-    number: u64,
+    position: Position,
     last_arrival: Instant,
     is_given_up: bool,
 }
 
 impl Check {
     fn new(start: Offset) -> Check {
-        Check { offset: start, number: 0, last_arrival: Instant::now(), is_given_up: false }
+        Check { position: Position { offset: start, number: 0 }, last_arrival: Instant::now(), is_given_up: false }
     }
 }
 
@@ -149,11 +122,11 @@ impl FetchSink for Checker {
         }
         if self.shared.producers.get() == 0 {
             let sent = self.shared.acknowledged.borrow().get(&partition).copied().unwrap_or(0);
-            if check.number >= sent {
+            if check.position.number >= sent {
                 return None;
             }
             if check.last_arrival.elapsed() > MISSING_AFTER {
-                let got = check.number;
+                let got = check.position.number;
                 check.is_given_up = true;
                 self.run.fail(sent - got, || {
                     format!("partition {partition}: {sent} records were acknowledged, {got} arrived")
@@ -161,45 +134,20 @@ impl FetchSink for Checker {
                 return None;
             }
         }
-        Some(check.offset)
+        Some(check.position.offset)
     }
 
     fn receive(&mut self, partition: PartitionIndex, records: &[u8], _sent: Instant, now: Instant) -> Result<()> {
         let Some(check) = self.checks.get_mut(&partition) else { bail!("partition {partition} was not asked for") };
         check.last_arrival = now;
-        for batch in batches(records) {
-            let (_, bytes) = batch?;
-            let decoded = DecodedBatch::decode(bytes, &DecodeLimits::default())?;
-            let mut stamped = StampGroup::default();
-            for record in decoded.records() {
-                let record = record?;
-                if record.offset < check.offset {
-                    // A fetch may start inside a batch. The records before the position were checked when they first
-                    // arrived.
-                    continue;
-                }
-                let value = record.value.unwrap_or_default();
-                let Some((number, stamp)) = parse_stamp(value) else {
-                    bail!("partition {partition} offset {}: a record that this run did not send", record.offset);
-                };
-                if record.offset != check.offset || number != check.number {
-                    let offset = check.offset;
-                    let expected = check.number;
-                    self.run.fail(number.abs_diff(expected).max(1), || {
-                        format!(
-                            "partition {partition}: record {expected} should be at offset {offset}, but record \
-                             {number} came at offset {}",
-                            record.offset
-                        )
-                    });
-                }
-                check.offset = record.offset.next();
-                check.number = number.max(check.number) + u64::from(number >= check.number);
-                stamped.add(&self.run, now, stamp, value.len() as u64);
+        let run = &self.run;
+        check.position.read(partition, records, |finding| match finding {
+            Finding::Arrived { intended, records, bytes } => {
+                run.done(now, now.saturating_duration_since(run.start + intended), records, bytes);
             }
-            stamped.flush(&self.run, now);
-        }
-        Ok(())
+            Finding::Missing { records, message } => run.fail(records, || message),
+            Finding::Misplaced { message } => run.fail(1, || message),
+        })
     }
 
     fn refused(&mut self, partition: PartitionIndex, error: ErrorCode) {
@@ -208,39 +156,6 @@ impl FetchSink for Checker {
             check.is_given_up = true;
         }
     }
-}
-
-/// Consecutive records with the same stamp, which are counted together.
-#[derive(Debug, Default)]
-struct StampGroup {
-    stamp: u64,
-    records: u64,
-    bytes: u64,
-}
-
-impl StampGroup {
-    fn add(&mut self, run: &Run, now: Instant, stamp: u64, bytes: u64) {
-        if stamp != self.stamp {
-            self.flush(run, now);
-            self.stamp = stamp;
-        }
-        self.records += 1;
-        self.bytes += bytes;
-    }
-
-    fn flush(&mut self, run: &Run, now: Instant) {
-        if self.records > 0 {
-            let intended = run.start + Duration::from_nanos(self.stamp);
-            run.done(now, now.saturating_duration_since(intended), self.records, self.bytes);
-        }
-        (self.records, self.bytes) = (0, 0);
-    }
-}
-
-fn parse_stamp(value: &[u8]) -> Option<(u64, u64)> {
-    let (number, rest) = value.split_first_chunk()?;
-    let (stamp, _) = rest.split_first_chunk()?;
-    Some((u64::from_le_bytes(*number), u64::from_le_bytes(*stamp)))
 }
 
 #[cfg(test)]
