@@ -9,12 +9,14 @@ use anyhow::Result;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use ouzel_client::ClientSecurity;
-use ouzel_protocol::units::parse_bytes;
 use ouzel_protocol::{Codec, Dialect, Durability, TopicId};
 use serde::Serialize;
 
 use crate::embedded::{EmbeddedOptions, own_binary};
+use crate::kafka::RunArgs;
 use crate::load::{Limits, ProduceSettings};
+pub use crate::parse::parse_pair;
+use crate::parse::{parse_seconds, parse_size};
 use crate::payload::Shape;
 use crate::skew::Skew;
 
@@ -26,6 +28,8 @@ const IN_FLIGHT_PER_CONNECTION: usize = 64;
 /// `ouzel bench ...`.
 #[derive(Debug, Subcommand)]
 pub enum BenchCommand {
+    /// Compare ouzel, Apache Kafka, Redpanda and others with named workloads, in Kafka's protocol
+    Run(RunArgs),
     /// Send batches at the requested rate and measure the time until they are acknowledged
     #[command(after_help = "Examples:\n  ouzel bench produce --embedded --seconds 5\n  \
                             ouzel bench produce --embedded --durability disk --partitions 1024 --seconds 5 --json\n  \
@@ -369,30 +373,6 @@ fn durability() -> impl TypedValueParser<Value = Durability> {
         ("written", "Acknowledged when written: survives kill -9"),
     ];
     names(levels).try_map(|name| name.parse::<Durability>())
-}
-
-/// Parses `key=value`, and trims both. The error is a sentence for the person who wrote the text.
-pub fn parse_pair(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or_else(|| format!("`{text}` is not KEY=VALUE"))?;
-    if key.trim().is_empty() {
-        return Err(format!("`{text}` has no key before `=`"));
-    }
-    Ok((key.trim().to_string(), value.trim().to_string()))
-}
-
-/// Parses a size that must fit in memory and be at least one byte.
-fn parse_size(text: &str) -> Result<usize, String> {
-    let bytes = parse_bytes(text)?;
-    usize::try_from(bytes).ok().filter(|bytes| *bytes > 0).ok_or_else(|| format!("`{text}` must be at least 1 byte"))
-}
-
-fn parse_seconds(text: &str) -> Result<f64, String> {
-    let seconds: f64 = text.parse().map_err(|_| format!("`{text}` is not a number of seconds"))?;
-    if seconds.is_finite() && (0.0..=86_400.0).contains(&seconds) {
-        Ok(seconds)
-    } else {
-        Err(format!("`{text}` is out of range: expected seconds between 0 and one day"))
-    }
 }
 
 fn parse_rate(text: &str) -> Result<f64, String> {

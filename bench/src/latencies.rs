@@ -19,13 +19,22 @@ impl Latencies {
         Latencies { histogram }
     }
 
+    /// Returns a small histogram with two significant digits, for one point of a plot. It grows with its latencies.
+    pub(crate) fn coarse() -> Latencies {
+        Latencies { histogram: Histogram::new(2).expect("a constant precision is valid") }
+    }
+
+    /// Adds the latencies of another histogram of the same kind.
+    pub(crate) fn add(&mut self, other: &Latencies) {
+        self.histogram.add(&other.histogram).expect("histograms of one kind have the same bounds, or grow");
+    }
+
     /// Counts `count` records (or requests) that took `latency`.
     pub(crate) fn record(&mut self, latency: Duration, count: u64) {
         let nanos = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX).clamp(1, LATENCY_NS_MAX);
-        self.histogram.saturating_record_n(nanos, count);
+        self.histogram.record_n(nanos, count).expect("the latency is within the bounds");
     }
 
-    #[cfg(test)]
     pub(crate) fn count(&self) -> u64 {
         self.histogram.len()
     }

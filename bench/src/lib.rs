@@ -4,7 +4,8 @@
 //!
 //! Start in [`produce`], [`consume`] or [`e2e`]. Each opens a `session` on a `topic`, runs one *worker* for each
 //! connection, and ends with a [`report`]. The loops of a worker are in `load` and `fetch`. [`verify`] kills brokers
-//! and checks their records against a ledger.
+//! and checks their records against a ledger. These loads use the native protocol. [`kafka`] compares any brokers
+//! through Kafka's protocol.
 #![forbid(unsafe_code)]
 
 pub mod admin_port;
@@ -15,9 +16,11 @@ pub mod e2e;
 pub mod embedded;
 mod fetch;
 pub mod hold;
+pub mod kafka;
 mod latencies;
 mod load;
 mod measurement;
+mod parse;
 mod payload;
 pub mod process;
 pub mod produce;

@@ -4,8 +4,10 @@
 use std::fs;
 use std::io;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
+use rustix::time::{ClockId, clock_gettime};
 
 /// Ticks each second in `/proc/<pid>/stat`: the kernel's USER_HZ, which is 100 on every supported architecture.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -44,6 +46,15 @@ impl Usage {
     pub(crate) fn of_self() -> io::Result<Usage> {
         Usage::of(std::process::id())
     }
+}
+
+/// Returns the time for which the calling thread has run, or has waited for a core.
+pub(crate) fn thread_busy_time() -> Duration {
+    let running = Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
+    // The second field is the time in a run queue. A kernel without CONFIG_SCHED_INFO does not have the file.
+    let statistics = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
+    let waiting_ns = statistics.split_ascii_whitespace().nth(1).and_then(|field| field.parse().ok());
+    running + Duration::from_nanos(waiting_ns.unwrap_or(0))
 }
 
 /// Pins the calling thread to one core, and with it all threads and processes that it starts later.

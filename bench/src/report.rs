@@ -187,7 +187,7 @@ impl Report {
 }
 
 /// Formats microseconds in a unit that is easy to read.
-fn human_us(micros: f64) -> String {
+pub(crate) fn human_us(micros: f64) -> String {
     if micros >= 1e6 {
         format!("{:.2} s", micros / 1e6)
     } else if micros >= 1e3 {

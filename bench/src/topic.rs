@@ -141,7 +141,8 @@ async fn locate(admin: &Admin, name: &str) -> Result<TopicLocation> {
     Ok((topic.topic_id, partitions, u16::try_from(shards).unwrap_or(u16::MAX).max(1)))
 }
 
-fn temporary_name() -> String {
+/// Returns a new name for a topic that the run deletes afterwards.
+pub(crate) fn temporary_name() -> String {
     format!("bench-{}-{:08x}", std::process::id(), rand::random::<u32>())
 }
 

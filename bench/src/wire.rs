@@ -1,5 +1,6 @@
-//! A bare connection with the native protocol. This module owns the socket and the combined writes. It never retries,
-//! batches, reconnects or renews a login, so that only the broker is measured. Runs on the generator's thread.
+//! A bare connection with the native protocol, and the halves of a connection with either protocol. This module owns
+//! the socket and the combined writes. It never retries, batches, reconnects or renews a login, so that only the broker
+//! is measured. Runs on a thread of the generator.
 
 use std::fmt::Debug;
 use std::io::IoSlice;
@@ -8,7 +9,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use bytes::{Buf, Bytes, BytesMut};
 use ouzel_client::{Address, ClientConfig, ClientSecurity, OpenStream, Stream};
-use ouzel_protocol::kafka::{InitProducerIdRequest, InitProducerIdResponse};
+use ouzel_protocol::kafka::limits::FRAME_BYTES_MAX;
+use ouzel_protocol::kafka::{FRAME_LENGTH_BYTES, InitProducerIdRequest, InitProducerIdResponse};
 use ouzel_protocol::native::{
     Api, ErrorResponse, FRAME_HEADER_BYTES, FrameHeader, decode_control_response, encode_control, request_frame,
 };
@@ -22,6 +24,8 @@ const READ_BYTES: usize = 256 * 1024;
 /// Parts of one vectored write at most. This is the limit of Linux (IOV_MAX).
 const WRITE_PARTS_MAX: usize = 1024;
 
+/// The name of the generator in the logs and quotas of a broker.
+pub(crate) const CLIENT_ID: &str = "ouzel-bench";
 /// Version in which Kafka's InitProducerId is sent.
 const INIT_PRODUCER_ID_VERSION: i16 = 4;
 
@@ -63,22 +67,27 @@ pub(crate) async fn open_stream(address: &str, security: &ClientSecurity) -> Res
 
 /// Returns the settings of all connections of the generator. They have one name, so that one quota applies to all.
 pub(crate) fn client_config(security: &ClientSecurity) -> ClientConfig {
-    ClientConfig { name: "ouzel-bench".to_owned(), security: security.clone(), ..ClientConfig::default() }
+    ClientConfig { name: CLIENT_ID.to_owned(), security: security.clone(), ..ClientConfig::default() }
+}
+
+/// Splits a stream into the half for responses and the half for requests.
+pub(crate) fn split(stream: Stream) -> (FrameReader, FrameWriter) {
+    fn boxed((read, write): (impl ReadHalf + 'static, impl WriteHalf + 'static)) -> (FrameReader, FrameWriter) {
+        let reader = FrameReader { half: Box::new(read), buf: BytesMut::with_capacity(READ_BYTES) };
+        (reader, FrameWriter { half: Box::new(write) })
+    }
+    match stream {
+        // The halves of a plain socket share no lock.
+        Stream::Plain(socket) => boxed(socket.into_split()),
+        tls @ Stream::Tls(_) => boxed(tokio::io::split(tls)),
+    }
 }
 
 impl Wire {
     /// Connects to `address` (`host:port`), sends the Hello and logs in.
     pub(crate) async fn connect(address: &str, security: &ClientSecurity) -> Result<Wire> {
-        Ok(match open_stream(address, security).await? {
-            // The halves of a plain socket share no lock.
-            Stream::Plain(socket) => Wire::of_halves(socket.into_split()),
-            tls @ Stream::Tls(_) => Wire::of_halves(tokio::io::split(tls)),
-        })
-    }
-
-    fn of_halves((read_half, write_half): (impl ReadHalf + 'static, impl WriteHalf + 'static)) -> Wire {
-        let reader = FrameReader { half: Box::new(read_half), buf: BytesMut::with_capacity(READ_BYTES) };
-        Wire { reader, writer: FrameWriter { half: Box::new(write_half) }, next_correlation: 1 }
+        let (reader, writer) = split(open_stream(address, security).await?);
+        Ok(Wire { reader, writer, next_correlation: 1 })
     }
 
     /// Sends one request and waits for the body of its response. No other request may be in flight.
@@ -100,7 +109,7 @@ impl Wire {
     pub(crate) async fn producer_id(&mut self) -> Result<ProducerId> {
         let request = InitProducerIdRequest { transactional_id: None, ..InitProducerIdRequest::default() };
         let mut body = Vec::new();
-        encode_control(&mut body, INIT_PRODUCER_ID_VERSION, "ouzel-bench", &request)?;
+        encode_control(&mut body, INIT_PRODUCER_ID_VERSION, CLIENT_ID, &request)?;
         let body = self.call(Api::Control, |out| out.append(&mut body)).await?;
         let response: InitProducerIdResponse = decode_control_response(&body, INIT_PRODUCER_ID_VERSION)?;
         if !response.error_code.is_none() {
@@ -136,15 +145,40 @@ impl FrameReader {
                 }
                 wanted = header.frame_bytes() - self.buf.len();
             }
-            self.buf.reserve(wanted);
-            let bytes = self.half.read_buf(&mut self.buf).await.context("the connection broke")?;
-            if bytes == 0 {
-                if self.buf.is_empty() {
-                    return Ok(None);
-                }
-                bail!("the broker closed the connection in the middle of a frame");
+            if !self.read(wanted).await? {
+                return Ok(None);
             }
         }
+    }
+
+    /// Returns the next frame of Kafka's protocol without its length, as [`next`](Self::next) does.
+    pub(crate) async fn next_kafka(&mut self) -> Result<Option<Bytes>> {
+        loop {
+            let mut wanted = READ_BYTES;
+            if let Some(length) = self.buf.first_chunk() {
+                let bytes = FRAME_LENGTH_BYTES + u32::from_be_bytes(*length) as usize;
+                if bytes > FRAME_BYTES_MAX {
+                    bail!("the broker sent a frame of {bytes} bytes, and the limit is {FRAME_BYTES_MAX}");
+                }
+                if self.buf.len() >= bytes {
+                    return Ok(Some(self.buf.split_to(bytes).freeze().slice(FRAME_LENGTH_BYTES..)));
+                }
+                wanted = bytes - self.buf.len();
+            }
+            if !self.read(wanted).await? {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Reads into a buffer with room for `wanted` bytes. Returns `false` if the connection ended between two frames.
+    async fn read(&mut self, wanted: usize) -> Result<bool> {
+        self.buf.reserve(wanted);
+        let bytes = self.half.read_buf(&mut self.buf).await.context("the connection broke")?;
+        if bytes == 0 && !self.buf.is_empty() {
+            bail!("the broker closed the connection in the middle of a frame");
+        }
+        Ok(bytes > 0)
     }
 }
 

@@ -164,7 +164,8 @@ pub(crate) enum Command {
     #[command(subcommand, after_help = "Examples:\n  ouzel profile set prod -b a.lan:9092\n  ouzel profile use prod")]
     Profile(ProfileCommand),
     /// Measure and verify a broker
-    #[command(after_help = "Examples:\n  ouzel bench produce --embedded --seconds 5\n  ouzel bench verify --rounds 5")]
+    #[command(after_help = "Examples:\n  ouzel bench run --target ouzel=a.lan:9092 --target kafka=b.lan:9092\n  \
+                            ouzel bench produce --embedded --seconds 5\n  ouzel bench verify --rounds 5")]
     Bench(BenchArgs),
     /// Read a data directory or one of its files offline, and check it
     Inspect(InspectArgs),
@@ -399,6 +400,7 @@ mod tests {
             &["group", "list"],
             &["produce", "orders"],
             &["consume", "orders"],
+            &["bench", "run"],
             &["bench", "produce"],
             &["bench", "consume"],
             &["bench", "e2e"],

@@ -1,30 +1,25 @@
 //! `ouzel bench`: starts the load generator, shows its progress, and prints its report. Measures nothing itself. The
 //! load generator runs on the main thread; the progress line and Ctrl-C have a thread each.
 
+mod comparison;
+mod progress_line;
+
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
-use indicatif::{ProgressBar, ProgressStyle};
 use ouzel_bench::args::{BenchCommand, HoldArgs, VerifyArgs};
 use ouzel_bench::hold::HoldReport;
-use ouzel_bench::progress::{Phase, Progress};
+use ouzel_bench::progress::Progress;
 use ouzel_bench::report::{Report, grouped};
 use ouzel_bench::verify::VerifyReport;
 use ouzel_bench::{consume, e2e, produce};
 use serde_json::json;
 
+use self::progress_line::watched;
 use crate::login::LoginArgs;
 use crate::output::{print_json, print_line, table};
 use crate::profile::Port;
-
-/// Interval between two updates of the progress line.
-const DRAW_EVERY: Duration = Duration::from_millis(200);
-/// Exit code after a second Ctrl-C: 128 + SIGINT, as in shells.
-const EXIT_INTERRUPTED: i32 = 130;
 
 /// `ouzel bench`.
 #[derive(Debug, Args)]
@@ -40,11 +35,12 @@ pub(crate) fn run(BenchArgs { mut command, login }: BenchArgs, json: bool) -> Re
     choose_brokers(&mut command, &login)?;
     let progress = Arc::new(Progress::default());
     let report = match &command {
+        BenchCommand::Run(args) => return comparison::run(args, &login, json),
         BenchCommand::Verify(args) => return verify(args, json),
         BenchCommand::Hold(args) => return hold(args, json),
-        BenchCommand::Produce(args) => watched(&progress, args.load.records, || produce::run(args, &progress)),
-        BenchCommand::Consume(args) => watched(&progress, args.load.records, || consume::run(args, &progress)),
-        BenchCommand::EndToEnd(args) => watched(&progress, args.load.records, || e2e::run(args, &progress)),
+        BenchCommand::Produce(args) => watched(&progress, args.load.records, |_| produce::run(args, &progress)),
+        BenchCommand::Consume(args) => watched(&progress, args.load.records, |_| consume::run(args, &progress)),
+        BenchCommand::EndToEnd(args) => watched(&progress, args.load.records, |_| e2e::run(args, &progress)),
     }?;
     print_report(&report, json)?;
     if report.errors > 0 {
@@ -56,6 +52,7 @@ pub(crate) fn run(BenchArgs { mut command, login }: BenchArgs, json: bool) -> Re
 
 fn choose_brokers(command: &mut BenchCommand, login: &LoginArgs) -> Result<()> {
     let load = match command {
+        BenchCommand::Run(_) => return Ok(()),
         BenchCommand::Verify(args) => {
             let login = embedded_login(login)?;
             (args.security, args.token_file) = (login.security()?, login.token_file);
@@ -89,86 +86,6 @@ fn print_report(report: &Report, json: bool) -> Result<()> {
     }
     let rows = report.rows().into_iter().map(|(name, value)| vec![name, value]);
     print_line(&table(&[&format!("bench {}", report.bench), ""], &[], rows))
-}
-
-/// Runs `main`, with a progress line on stderr if stderr is a terminal. The first Ctrl-C asks the run to end early.
-fn watched(progress: &Arc<Progress>, records: Option<u64>, main: impl FnOnce() -> Result<Report>) -> Result<Report> {
-    cancel_on_interrupt(progress.clone())?;
-    let line = ProgressLine::start(progress.clone(), records)?;
-    let result = main();
-    line.end();
-    result
-}
-
-fn cancel_on_interrupt(progress: Arc<Progress>) -> Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    std::thread::Builder::new().name("interrupt".to_string()).spawn(move || {
-        runtime.block_on(async {
-            if tokio::signal::ctrl_c().await.is_ok() {
-                progress.cancel();
-            }
-            if tokio::signal::ctrl_c().await.is_ok() {
-                std::process::exit(EXIT_INTERRUPTED);
-            }
-        });
-    })?;
-    Ok(())
-}
-
-struct ProgressLine {
-    is_over: Arc<AtomicBool>,
-    thread: JoinHandle<()>,
-}
-
-impl ProgressLine {
-    fn start(progress: Arc<Progress>, records: Option<u64>) -> Result<ProgressLine> {
-        let is_over = Arc::new(AtomicBool::new(false));
-        let thread = std::thread::Builder::new().name("progress".to_string()).spawn({
-            let is_over = is_over.clone();
-            move || draw(&progress, records, &is_over)
-        })?;
-        Ok(ProgressLine { is_over, thread })
-    }
-
-    fn end(self) {
-        self.is_over.store(true, Ordering::Relaxed);
-        self.thread.thread().unpark();
-        // Ignores a panic of the progress thread: the report is complete without it.
-        let _ = self.thread.join();
-    }
-}
-
-fn draw(progress: &Progress, records: Option<u64>, is_over: &AtomicBool) {
-    // indicatif draws nothing if stderr is not a terminal.
-    let bar = ProgressBar::new_spinner();
-    bar.set_style(ProgressStyle::with_template("{spinner} {msg}").expect("a constant template"));
-    let mut last = progress.snapshot();
-    let mut last_at = Instant::now();
-    while !is_over.load(Ordering::Relaxed) {
-        std::thread::park_timeout(DRAW_EVERY);
-        let now = progress.snapshot();
-        let now_at = Instant::now();
-        let seconds = now_at.duration_since(last_at).as_secs_f64();
-        if now.phase == Phase::Starting || now.phase != last.phase {
-            bar.set_message(now.phase.word());
-        } else if seconds > 0.0 {
-            let records_per_s = now.records.saturating_sub(last.records) as f64 / seconds;
-            let mb_per_s = now.bytes.saturating_sub(last.bytes) as f64 / seconds / 1e6;
-            let done = match records {
-                Some(records) => format!("{} of {} records", grouped(now.records), grouped(records)),
-                None => format!("{} records", grouped(now.records)),
-            };
-            let errors = if now.errors > 0 { format!(", {} errors", grouped(now.errors)) } else { String::new() };
-            bar.set_message(format!(
-                "{}: {done}, {} records/s, {mb_per_s:.1} MB/s{errors}",
-                now.phase.word(),
-                grouped(records_per_s as u64)
-            ));
-        }
-        bar.tick();
-        (last, last_at) = (now, now_at);
-    }
-    bar.finish_and_clear();
 }
 
 fn hold(args: &HoldArgs, json: bool) -> Result<()> {

@@ -1,0 +1,170 @@
+//! The flags of `ouzel bench run`. The defaults of each workload are in `load`.
+
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum, value_parser};
+use ouzel_client::Address;
+use ouzel_protocol::units::parse_ms;
+use serde::Serialize;
+
+use crate::parse::{parse_pair, parse_seconds, parse_size};
+
+/// The heading of the flags that replace a default of the workload.
+const LOAD: &str = "Load (the defaults depend on the workload)";
+
+/// `ouzel bench run`.
+#[derive(Clone, Debug, Args)]
+#[command(
+    after_help = "Each turn creates a topic and deletes it. The first Ctrl-C drops the running turn, and reports \
+                        the others.\n\nExamples:\n  \
+                        ouzel bench run latency --rounds 1 --seconds 5\n  \
+                        ouzel bench run --target ouzel=a.lan:9092 --target kafka=b.lan:9092 --report out.html\n  \
+                        ouzel bench run max-rate --p99 20ms --target staging --target prod    two profiles\n  \
+                        ouzel bench run throughput -b a.lan:9093 --user alice --password-file alice.pass --tls\n  \
+                        ouzel bench run steady --rate 50000 --report steady.html"
+)]
+pub struct RunArgs {
+    /// Workloads to run
+    #[arg(value_name = "WORKLOAD", default_values = ["throughput", "latency"], value_delimiter = ',')]
+    pub(crate) workloads: Vec<Workload>,
+    /// Cluster to compare, may be repeated: NAME=HOST:PORT with the login of the flags, or a profile with its own
+    #[arg(long = "target", value_name = "TARGET", value_parser = parse_target)]
+    #[arg(conflicts_with_all = ["bootstrap", "profile"])]
+    pub targets: Vec<TargetName>,
+    /// Kafka ports of the only target [env: OUZEL_BOOTSTRAP] [default: 127.0.0.1:9092]
+    #[arg(short, long, value_name = "HOST:PORT")]
+    pub bootstrap: Option<String>,
+    /// Take the only target from this profile [env: OUZEL_PROFILE]
+    #[arg(long, value_name = "PROFILE")]
+    pub profile: Option<String>,
+    /// Write an HTML page with tables and plots to this file
+    #[arg(long, value_name = "FILE")]
+    pub report: Option<PathBuf>,
+    /// Turns of each target in each workload [default: 3; 1 for steady]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=100))]
+    pub(crate) rounds: Option<u32>,
+    /// Highest p99 from intended send to receipt that max-rate accepts
+    #[arg(long = "p99", value_name = "TIME", default_value = "10ms", value_parser = parse_ms)]
+    pub(crate) p99_ms_max: u64,
+    /// Highest rate that max-rate tries, in records a second
+    #[arg(long, value_name = "RECORDS", default_value_t = RATE_MAX)]
+    #[arg(value_parser = value_parser!(u64).range(1..=RATE_MAX))]
+    pub(crate) rate_max: u64,
+    /// Copies of each partition [default: 3, or the number of nodes if that is less]
+    #[arg(long, value_name = "N", value_parser = value_parser!(i16).range(1..))]
+    pub(crate) replication_factor: Option<i16>,
+    /// Setting of the topics on all targets, may be repeated; flush.messages=1 makes Apache Kafka sync
+    #[arg(long = "config", value_name = "KEY=VALUE", value_parser = parse_pair)]
+    pub(crate) configs: Vec<(String, String)>,
+    /// Seconds to measure in each turn
+    #[arg(long, help_heading = LOAD, value_name = "S", value_parser = parse_seconds)]
+    pub(crate) seconds: Option<f64>,
+    /// Seconds of load in each turn before measuring starts
+    #[arg(long, help_heading = LOAD, value_name = "S", value_parser = parse_seconds)]
+    pub(crate) warmup: Option<f64>,
+    /// Records a second to offer; the first rate of max-rate; throughput ignores it
+    #[arg(long, help_heading = LOAD, value_name = "RECORDS", value_parser = value_parser!(u64).range(1..=RATE_MAX))]
+    pub(crate) rate: Option<u64>,
+    /// Partitions of the topic
+    #[arg(long, help_heading = LOAD, value_name = "N", value_parser = value_parser!(u32).range(1..=100_000))]
+    pub(crate) partitions: Option<u32>,
+    /// Bytes of each record's value
+    #[arg(long, help_heading = LOAD, value_name = "BYTES", value_parser = parse_size)]
+    pub(crate) record_bytes: Option<usize>,
+    /// Bytes of values in one batch at most
+    #[arg(long, help_heading = LOAD, value_name = "BYTES", value_parser = parse_size)]
+    pub(crate) batch_bytes: Option<usize>,
+    /// Time that a record waits for others of its batch
+    #[arg(long = "linger", help_heading = LOAD, value_name = "TIME", value_parser = parse_ms)]
+    pub(crate) linger_ms: Option<u64>,
+    /// Producers, each with a thread and a share of the partitions
+    #[arg(long, help_heading = LOAD, value_name = "N", value_parser = value_parser!(u32).range(1..=64))]
+    pub(crate) producers: Option<u32>,
+    /// Consumers of each subscription, each with a thread and a share of the partitions
+    #[arg(long, help_heading = LOAD, value_name = "N", value_parser = value_parser!(u32).range(1..=64))]
+    pub(crate) consumers: Option<u32>,
+    /// Times that each record is read; 0 runs only producers
+    #[arg(long, help_heading = LOAD, value_name = "N", value_parser = value_parser!(u32).range(..=16))]
+    pub(crate) subscriptions: Option<u32>,
+}
+
+/// Highest rate in records a second.
+const RATE_MAX: u64 = 100_000_000;
+
+/// A named load.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum Workload {
+    /// As many records as the target acknowledges
+    Throughput,
+    /// A fixed rate, and no wait for a batch to fill
+    Latency,
+    /// A fixed rate over 1,000 partitions
+    Partitions,
+    /// A fixed rate; the consumers pause for half of the time, and then catch up
+    Backlog,
+    /// A search for the highest rate within --p99
+    MaxRate,
+    /// Ten minutes at a fixed rate, with two subscriptions and a retention of one minute
+    Steady,
+}
+
+impl Workload {
+    /// Returns the name on the command line.
+    pub(crate) fn name(self) -> String {
+        self.to_possible_value().expect("no workload is hidden").get_name().to_owned()
+    }
+
+    /// Returns the description in the help.
+    pub(crate) fn description(self) -> String {
+        self.to_possible_value().and_then(|value| value.get_help().map(ToString::to_string)).unwrap_or_default()
+    }
+}
+
+/// The value of a `--target`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TargetName {
+    /// The name in the report.
+    pub name: String,
+    /// The Kafka ports, separated by commas. `None` if the name is that of a profile.
+    pub bootstrap: Option<String>,
+}
+
+fn parse_target(text: &str) -> Result<TargetName, &'static str> {
+    let (name, bootstrap) = match text.split_once('=') {
+        Some((name, bootstrap)) => (name, Some(bootstrap)),
+        None => (text, text.contains(':').then_some(text)),
+    };
+    if name.is_empty() || bootstrap.is_some_and(|list| list.split(',').any(|one| Address::parse(one).is_err())) {
+        return Err("expected a name with hosts and ports, like kafka=a.lan:9092,b.lan:9092, or a profile");
+    }
+    Ok(TargetName { name: name.to_owned(), bootstrap: bootstrap.map(str::to_owned) })
+}
+
+#[cfg(test)]
+impl RunArgs {
+    /// Parses the words after the name of the command.
+    pub(crate) fn of(line: &str) -> RunArgs {
+        let command = RunArgs::augment_args(clap::Command::new("run").no_binary_name(true));
+        let matches = command.try_get_matches_from(line.split_whitespace()).expect("valid flags");
+        clap::FromArgMatches::from_arg_matches(&matches).expect("matches of this command")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_target_is_a_list_of_addresses_or_a_profile() {
+        for (text, name, bootstrap) in
+            [("kafka=a:1,b:2", "kafka", Some("a:1,b:2")), ("a:1", "a:1", Some("a:1")), ("prod", "prod", None)]
+        {
+            let expected = TargetName { name: name.to_owned(), bootstrap: bootstrap.map(str::to_owned) };
+            assert_eq!(parse_target(text), Ok(expected));
+        }
+        for text in ["", "=a:1", "kafka=", "kafka=a", "a:1,b"] {
+            assert!(parse_target(text).is_err(), "{text}");
+        }
+    }
+}

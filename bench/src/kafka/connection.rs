@@ -1,0 +1,163 @@
+//! A connection in Kafka's protocol, with the versions that both sides have. Responses have the order of the requests.
+//! This module never retries or reconnects. Runs on a thread of the generator.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ouzel_client::{Address, ClientConfig, ClientSecurity, OpenKafkaStream};
+use ouzel_protocol::kafka::{ApiKey, ApiVersion, Message, append_request, decode_response_header};
+
+use super::error::RunError;
+use crate::wire::{CLIENT_ID, FrameReader, FrameWriter, client_config, split};
+
+/// Time limit of the broker for a request, as in Kafka's clients.
+pub(crate) const REQUEST_TIMEOUT_MS: i32 = 30_000;
+/// Time limit for a response. It is longer, so that the broker can report its own timeout.
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(35);
+/// Time limit for TLS, ApiVersions and the login.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The usable versions of each API: those with batches of magic 2 and with the names of topics instead of their ids.
+const VERSIONS: [(ApiKey, RangeInclusive<i16>); 6] = [
+    (ApiKey::Produce, 3..=11),
+    (ApiKey::Fetch, 4..=12),
+    (ApiKey::Metadata, 4..=12),
+    (ApiKey::CreateTopics, 2..=7),
+    (ApiKey::DeleteTopics, 1..=5),
+    (ApiKey::InitProducerId, 0..=4),
+];
+
+/// A connection after the login. Its halves can be used at the same time.
+#[derive(Debug)]
+pub(crate) struct Connection {
+    pub(crate) requests: Requests,
+    pub(crate) responses: Responses,
+}
+
+/// The sending half of a connection.
+#[derive(Debug)]
+pub(crate) struct Requests {
+    address: Address,
+    writer: FrameWriter,
+    offered: Vec<ApiVersion>,
+    correlation_id: i32,
+}
+
+/// The receiving half of a connection.
+#[derive(Debug)]
+pub(crate) struct Responses {
+    address: Address,
+    reader: FrameReader,
+}
+
+/// The facts about a request that are needed to read its response.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Ticket {
+    version: i16,
+    correlation_id: i32,
+}
+
+/// A response that is not decoded yet.
+#[derive(Debug)]
+pub(crate) struct Response {
+    address: Address,
+    ticket: Ticket,
+    frame: Bytes,
+}
+
+impl Connection {
+    /// Connects, asks for the broker's versions, and logs in.
+    pub(crate) async fn open(address: &Address, security: &ClientSecurity) -> Result<Connection, RunError> {
+        let config = ClientConfig { connect_timeout: CONNECT_TIMEOUT, ..client_config(security) };
+        let OpenKafkaStream { stream, versions } = OpenKafkaStream::connect(address, &config).await?;
+        let (reader, writer) = split(stream);
+        Ok(Connection {
+            requests: Requests { address: address.clone(), writer, offered: versions, correlation_id: 0 },
+            responses: Responses { address: address.clone(), reader },
+        })
+    }
+
+    /// Sends a request and waits for its response. No other request may be in flight.
+    pub(crate) async fn call<'a>(&mut self, request: &impl Message<'a>) -> Result<Response, RunError> {
+        let (ticket, frame) = self.requests.encode(request, 0)?;
+        self.requests.send(frame).await?;
+        self.responses.receive(ticket).await
+    }
+}
+
+impl Requests {
+    /// Returns the frame of a request, which must be sent next. `bytes` estimates its size.
+    pub(crate) fn encode<'a, M: Message<'a>>(
+        &mut self,
+        request: &M,
+        bytes: usize,
+    ) -> Result<(Ticket, Bytes), RunError> {
+        let version = newest_common_version(M::API, &self.offered)
+            .ok_or_else(|| RunError::Version { address: self.address.clone(), api: M::API })?;
+        self.correlation_id = self.correlation_id.wrapping_add(1);
+        let mut frame = Vec::with_capacity(bytes);
+        append_request(&mut frame, version, self.correlation_id, Some(CLIENT_ID), request)
+            .map_err(|error| RunError::Flags { problem: format!("{error}; check --config") })?;
+        Ok((Ticket { version, correlation_id: self.correlation_id }, frame.into()))
+    }
+
+    /// Sends a frame. Not cancel-safe.
+    pub(crate) async fn send(&mut self, frame: Bytes) -> Result<(), RunError> {
+        self.writer.send(vec![frame]).await.map_err(|error| lost(&self.address, &error))
+    }
+}
+
+impl Responses {
+    /// Waits for the response to the oldest request in flight.
+    pub(crate) async fn receive(&mut self, ticket: Ticket) -> Result<Response, RunError> {
+        let address = self.address.clone();
+        match tokio::time::timeout(RESPONSE_TIMEOUT, self.reader.next_kafka()).await {
+            Ok(Ok(Some(frame))) => Ok(Response { address, ticket, frame }),
+            Ok(Ok(None)) => Err(RunError::Lost { address, reason: "the broker closed it".to_owned() }),
+            Ok(Err(error)) => Err(lost(&address, &error)),
+            Err(_) => Err(RunError::Silent { address, seconds: RESPONSE_TIMEOUT.as_secs() }),
+        }
+    }
+}
+
+impl Response {
+    /// Checks the header, and decodes the body.
+    pub(crate) fn decode<'a, M: Message<'a>>(&'a self) -> Result<M, RunError> {
+        let Ticket { version, correlation_id } = self.ticket;
+        let (got, body) = decode_response_header(M::API, version, &self.frame).map_err(|error| self.bad(error))?;
+        if got != correlation_id {
+            return Err(self.bad(format!("expected the correlation id {correlation_id}, got {got}")));
+        }
+        M::decode_from(body, version).map_err(|error| self.bad(error))
+    }
+
+    /// Returns the error for a response that does not fit its request.
+    pub(crate) fn bad(&self, problem: impl ToString) -> RunError {
+        RunError::Response { address: self.address.clone(), problem: problem.to_string() }
+    }
+}
+
+fn lost(address: &Address, error: &anyhow::Error) -> RunError {
+    RunError::Lost { address: address.clone(), reason: error.root_cause().to_string() }
+}
+
+fn newest_common_version(api: ApiKey, offered: &[ApiVersion]) -> Option<i16> {
+    let (_, ours) = VERSIONS.iter().find(|(key, _)| *key == api).expect("each API that is sent has versions");
+    let theirs = offered.iter().find(|theirs| theirs.api_key == api.to_wire())?;
+    Some(theirs.max_version.min(*ours.end())).filter(|newest| *newest >= theirs.min_version.max(*ours.start()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newest_version_that_both_sides_have_is_chosen() {
+        for (min_version, max_version, chosen) in [(0, 13, Some(11)), (0, 7, Some(7)), (0, 2, None), (12, 13, None)] {
+            let offered = [ApiVersion { api_key: ApiKey::Produce.to_wire(), min_version, max_version }];
+            assert_eq!(newest_common_version(ApiKey::Produce, &offered), chosen);
+            assert_eq!(newest_common_version(ApiKey::Fetch, &offered), None);
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! The HTML report: one file with tables and plots, without scripts or links to other files. Pure.
+
+use chrono::DateTime;
+
+use super::plot::{COLORS, Line, Plot, Scale, escaped};
+use super::results::{Comparison, Summary, Table, WorkloadResult};
+use super::turn_result::{Sample, TurnResult};
+use crate::latencies::Latencies;
+
+const STYLE: &str = include_str!("page.css");
+/// The highest percentile in a plot, by its nines.
+const NINES_MAX: f64 = 5.0;
+/// Points of a line of percentiles between two nines.
+const POINTS_PER_NINE: u32 = 20;
+const METHOD: &str = "The targets took turns in each round, and each turn had a new topic. Producers are idempotent \
+    and use acks=all. At a fixed rate, a latency starts at the intended send of its record. Rates are medians of the \
+    rounds, with their range in brackets. Percentiles cover the records of all rounds. A plot over time has one line \
+    for each round. MB are 1,000,000 bytes of record values.";
+
+/// Returns the report as a page.
+pub fn page(comparison: &Comparison) -> String {
+    let names: Vec<String> = comparison.targets.iter().map(|target| target.name.clone()).collect();
+    let title = format!("ouzel bench: {}", escaped(&names.join(", ")));
+    let legend = colored(&names, "span");
+    let started = DateTime::from_timestamp_millis(comparison.started_ms).unwrap_or_default().format("%Y-%m-%d %H:%M");
+    let mut html = format!(
+        "<!doctype html>\n<html lang=\"en\"><meta charset=\"utf-8\">\
+         <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\
+         <title>{title}</title>\n<style>\n{STYLE}</style>\n<h1>{title}</h1>\n\
+         <p>Started {started} UTC, with ouzel bench {} on {} cores. {METHOD}</p>\n",
+        comparison.version, comparison.generator_cores
+    );
+    let cancelled = comparison.cancelled.then(|| "The run was interrupted, so turns are missing.".to_owned());
+    html += &notes(comparison.failure.iter().map(|failure| format!("The run ended early: {failure}")).chain(cancelled));
+    html += &table(&comparison.targets_table());
+    for result in &comparison.workloads {
+        let (name, description) = (result.workload.name(), result.workload.description());
+        let configs: String = result.load.configs.iter().map(|(key, value)| format!(", {key}={value}")).collect();
+        html += &format!(
+            "<h2>{name}</h2>\n<p>{description}: {}{}.</p>\n",
+            result.load.line(result.workload),
+            escaped(&configs)
+        );
+        html += &notes(result.notes().into_iter());
+        html += &table(&result.table());
+        html += &format!(
+            "<div class=\"plots\">\n{}</div>\n",
+            plots(result).iter().map(|plot| plot.html(&legend)).collect::<String>()
+        );
+    }
+    html + "</html>\n"
+}
+
+fn notes(notes: impl Iterator<Item = String>) -> String {
+    notes.map(|note| format!("<p class=\"note\">{}</p>\n", escaped(&note))).collect()
+}
+
+/// Returns the name of each target with its color, in an element with this tag.
+fn colored(names: &[String], tag: &str) -> String {
+    let element = |(target, name): (usize, &String)| {
+        format!("<{tag}><b class=\"c{}\"></b>{}</{tag}>", target % COLORS, escaped(name))
+    };
+    names.iter().enumerate().map(element).collect()
+}
+
+fn table(table: &Table) -> String {
+    let header = colored(&table.header[1..], "th");
+    let cells = |row: &Vec<String>| row.iter().map(|cell| format!("<td>{}</td>", escaped(cell))).collect::<String>();
+    let rows: String = table.rows.iter().map(|row| format!("<tr>{}</tr>\n", cells(row))).collect();
+    format!("<div class=\"table\"><table><tr><th></th>{header}</tr>\n{rows}</table></div>\n")
+}
+
+fn plots(result: &WorkloadResult) -> Vec<Plot> {
+    let mut plots = vec![
+        percentiles(result, "Latency to the acknowledgement", |summary| &summary.ack_latencies),
+        percentiles(result, "Latency end to end", |summary| &summary.end_to_end_latencies),
+    ];
+    if let Some(p99_ms_max) = result.p99_ms_max {
+        plots.insert(0, search(result, p99_ms_max));
+        return plots;
+    }
+    plots.push(over_time(result, "Acknowledged MB/s", Scale::Linear, |sample| Some(sample.mb_per_s)));
+    if result.load.subscriptions > 0 {
+        plots.push(over_time(result, "Received MB/s", Scale::Linear, |sample| Some(sample.received_mb_per_s)));
+    }
+    plots.push(over_time(result, "p99 to the acknowledgement", Scale::Latency, |sample| sample.ack_p99_us));
+    plots.push(over_time(result, "p99 end to end", Scale::Latency, |sample| sample.end_to_end_p99_us));
+    plots
+}
+
+fn percentiles(result: &WorkloadResult, title: &str, of: fn(&Summary) -> &Latencies) -> Plot {
+    let line = |(target, summary): (usize, &Summary)| {
+        let latencies = of(summary);
+        // A line ends where a percentile would rest on less than one record.
+        let nines_max = (latencies.count() as f64).log10().min(NINES_MAX);
+        let nines =
+            (1..).map(|step| f64::from(step) / f64::from(POINTS_PER_NINE)).take_while(|nines| *nines <= nines_max);
+        let points = nines.map(|nines| (nines, Some(latencies.quantile_us(1.0 - 10_f64.powf(-nines))))).collect();
+        Line { target, name: summary.target.clone(), points }
+    };
+    let lines = result.summaries.iter().enumerate().map(line).collect();
+    Plot { title: title.to_owned(), x_label: "percentile", x: Scale::Nines, y: Scale::Latency, lines, limit: None }
+}
+
+fn over_time(result: &WorkloadResult, title: &str, y: Scale, of: fn(&Sample) -> Option<f64>) -> Plot {
+    let lines = lines(result, |turn| turn.samples.iter().map(|sample| (sample.at_s, of(sample))).collect());
+    Plot { title: title.to_owned(), x_label: "seconds after the warm-up", x: Scale::Linear, y, lines, limit: None }
+}
+
+fn search(result: &WorkloadResult, p99_ms_max: u64) -> Plot {
+    Plot {
+        title: "p99 at each rate that was tried".to_owned(),
+        x_label: "records offered each second",
+        x: Scale::Linear,
+        y: Scale::Latency,
+        lines: lines(result, |turn| vec![(turn.rate.unwrap_or_default() as f64, turn.p99_us())]),
+        limit: Some(p99_ms_max as f64 * 1e3),
+    }
+}
+
+/// Returns one line for each round of each target, through the points of its turns.
+fn lines(result: &WorkloadResult, points_of: impl Fn(&TurnResult) -> Vec<(f64, Option<f64>)>) -> Vec<Line> {
+    let mut lines = Vec::new();
+    for (target, summary) in result.summaries.iter().enumerate() {
+        for round in 1..=result.load.rounds {
+            let turns = result.turns.iter().filter(|turn| turn.target == summary.target && turn.round == round);
+            let mut points: Vec<_> = turns.flat_map(&points_of).collect();
+            points.sort_by(|one, other| one.0.total_cmp(&other.0));
+            lines.push(Line { target, name: format!("{}, round {round}", summary.target), points });
+        }
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_has_its_plots_and_no_markup_of_a_target() {
+        let name = "<script>\"";
+        for (p99_ms_max, plots) in [(None, 6), (Some(10), 3)] {
+            let turn = TurnResult::sample(name, 1, 1_000, 5, |tally| tally.counts.retry("<script>"));
+            let html = page(&Comparison::sample(&[name, "without turns"], p99_ms_max, vec![turn]));
+            assert_eq!(html.matches("<svg").count(), plots);
+            for unwanted in ["<script", "NaN", "inf", "http", "src="] {
+                assert!(!html.contains(unwanted), "{unwanted} in {html}");
+            }
+        }
+    }
+}

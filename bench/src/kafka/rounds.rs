@@ -1,0 +1,119 @@
+//! The order of the turns. In each round every target has a turn, and the target that goes first changes from round to
+//! round. The steps of a search alternate between the targets too. Runs on the main thread, and blocks it.
+
+use super::args::{RunArgs, Workload};
+use super::cluster::{Cluster, Target};
+use super::error::RunError;
+use super::load::Load;
+use super::results::{Comparison, TargetFacts, WorkloadResult};
+use super::search::Search;
+use super::turn::{self, Contestant};
+use super::turn_result::TurnResult;
+use crate::progress::Progress;
+
+/// Copies of each partition, if the target has that many nodes.
+const REPLICATION_FACTOR_DEFAULT: i16 = 3;
+
+/// Runs the workloads against the targets, and passes one line for each turn to `note`. A failure after the first turn
+/// ends the run and is part of the result, so that the finished turns are not lost.
+pub fn run(
+    args: &RunArgs,
+    targets: &[Target],
+    progress: &Progress,
+    note: &mut dyn FnMut(&str),
+) -> Result<Comparison, RunError> {
+    let loads = args.workloads.iter().map(|workload| Load::new(*workload, args)).collect::<Result<Vec<_>, _>>()?;
+    let (contestants, facts) = connect(args, targets)?;
+    let mut comparison = Comparison::new(facts);
+    let mut runner = Runner { args, contestants: &contestants, progress, note };
+    for (workload, load) in args.workloads.iter().zip(loads) {
+        (runner.note)(&format!("{}: {}", workload.name(), load.line(*workload)));
+        let mut turns = Vec::new();
+        let ended = (0..load.rounds).try_for_each(|round| runner.round(*workload, &load, round, &mut turns));
+        if !turns.is_empty() {
+            let p99_ms_max = (*workload == Workload::MaxRate).then_some(args.p99_ms_max);
+            comparison.add(WorkloadResult::new(*workload, load, p99_ms_max, targets, turns));
+        }
+        match ended {
+            Err(error) if comparison.workloads.is_empty() => return Err(error),
+            Err(error) => comparison.failure = Some(error.to_string()),
+            Ok(()) => {}
+        }
+        comparison.cancelled = progress.is_cancelled();
+        if comparison.cancelled || comparison.failure.is_some() {
+            break;
+        }
+    }
+    Ok(comparison)
+}
+
+/// Connects to every target, so that a wrong address or login ends the run before its first turn.
+fn connect<'a>(args: &RunArgs, targets: &'a [Target]) -> Result<(Vec<Contestant<'a>>, Vec<TargetFacts>), RunError> {
+    let runtime = turn::runtime()?;
+    let (mut contestants, mut facts) = (Vec::new(), Vec::new());
+    for target in targets {
+        if targets.iter().filter(|other| other.name == target.name).count() > 1 {
+            let problem = format!("two targets have the name {}; give each its own, as NAME=HOST:PORT", target.name);
+            return Err(RunError::Flags { problem });
+        }
+        let (cluster, layout) = runtime.block_on(Cluster::connect(target)).map_err(|error| of_target(target, error))?;
+        let nodes = i16::try_from(layout.nodes.len()).unwrap_or(i16::MAX);
+        let replication_factor = args.replication_factor.unwrap_or(nodes.clamp(1, REPLICATION_FACTOR_DEFAULT));
+        facts.push(TargetFacts::new(target, &layout, replication_factor));
+        contestants.push(Contestant { target, cluster: cluster.sibling(), replication_factor });
+    }
+    Ok((contestants, facts))
+}
+
+fn of_target(target: &Target, error: RunError) -> RunError {
+    RunError::Target { target: target.name.clone(), source: Box::new(error) }
+}
+
+struct Runner<'a> {
+    args: &'a RunArgs,
+    contestants: &'a [Contestant<'a>],
+    progress: &'a Progress,
+    note: &'a mut dyn FnMut(&str),
+}
+
+impl Runner<'_> {
+    /// Runs one round, and appends its turns.
+    fn round(
+        &mut self,
+        workload: Workload,
+        load: &Load,
+        round: u32,
+        turns: &mut Vec<TurnResult>,
+    ) -> Result<(), RunError> {
+        let mut order: Vec<&Contestant<'_>> = self.contestants.iter().collect();
+        order.rotate_left(round as usize % self.contestants.len().max(1));
+        let Some(first_rate) = load.rate.filter(|_| workload == Workload::MaxRate) else {
+            return order
+                .iter()
+                .try_for_each(|contestant| self.turn(contestant, load, round).map(|one| turns.extend(one)));
+        };
+        let mut searches = vec![Search::new(first_rate, self.args.rate_max); order.len()];
+        while searches.iter().any(|search| search.next_rate().is_some()) {
+            for (contestant, search) in order.iter().zip(&mut searches) {
+                let Some(rate) = search.next_rate() else { continue };
+                let step = Load { rate: Some(rate), ..load.clone() };
+                let Some(turn) = self.turn(contestant, &step, round)? else { return Ok(()) };
+                search.record(turn.passes(self.args.p99_ms_max));
+                turns.push(turn);
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs one turn. Returns `None` after Ctrl-C.
+    fn turn(&mut self, contestant: &Contestant<'_>, load: &Load, round: u32) -> Result<Option<TurnResult>, RunError> {
+        if self.progress.is_cancelled() {
+            return Ok(None);
+        }
+        let target = contestant.target;
+        let outcome = turn::run(contestant, load, self.progress).map_err(|error| of_target(target, error))?;
+        let turn =
+            outcome.map(|outcome| TurnResult::new(&target.name, round + 1, load, outcome.tally, outcome.durability));
+        Ok(turn.inspect(|turn| (self.note)(&format!("  round {} of {}, {}", turn.round, load.rounds, turn.line()))))
+    }
+}
