@@ -1,8 +1,11 @@
 //! Small runs of every benchmark, with a broker for each.
 
-use serde_json::Value;
+use std::time::{Duration, Instant};
 
-use crate::common::{Broker, directory, run, stdout_of};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+
+use crate::common::{Broker, RunningCommand, assert_refused, directory, run, stdout_of};
 
 /// Keys of the report that scripts rely on.
 const KEYS: &[&str] = &[
@@ -82,4 +85,104 @@ fn a_running_broker_is_measured_and_left_as_it_was() {
         assert!(table.contains(word), "{table}");
     }
     broker.stop();
+}
+
+/// Returns the words of a light `bench run`.
+fn light_run(flags: &str) -> Vec<&str> {
+    "bench run --json --warmup 0 --rate 500 --record-bytes 100 --partitions 6"
+        .split(' ')
+        .chain(flags.split(' '))
+        .collect()
+}
+
+fn parsed(stdout: &str) -> Value {
+    serde_json::from_str(stdout).expect("one JSON object")
+}
+
+fn topics(bootstrap: &str) -> Vec<Value> {
+    parsed(&stdout_of(&run(&["topic", "list", "--json", "-b", bootstrap])))["topics"]
+        .as_array()
+        .expect("topics")
+        .clone()
+}
+
+/// Waits until the topic of a running benchmark has a record.
+fn await_load(bootstrap: &str) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !topics(bootstrap).iter().any(|topic| topic["topic"].as_str().is_some_and(|name| name.starts_with("bench-")))
+    {
+        assert!(Instant::now() < deadline, "the run has created no topic");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    stdout_of(&run(&["consume", "bench-.*", "--from", "earliest", "--count", "1", "--format", "%o", "-b", bootstrap]));
+}
+
+fn signal(pid: u64, signal: Signal) {
+    kill_process(Pid::from_raw(i32::try_from(pid).expect("a process id")).expect("not 0"), signal).expect("signalled");
+}
+
+#[test]
+fn targets_take_turns_in_every_workload_and_share_one_page() {
+    let directory = directory();
+    let broker = Broker::start(&directory.path().join("data"), &["--shards", "2"]);
+    let page = directory.path().join("out.html");
+    let targets = format!("--seconds 0.2 --target a={0} --target b={0} --report {1}", broker.kafka, page.display());
+    let report = parsed(&stdout_of(&run(&light_run(&format!("latency --rounds 2 {targets}")))));
+    let turns = report["workloads"][0]["turns"].as_array().expect("turns");
+    assert_eq!(turns.iter().map(|turn| &turn["target"]).collect::<Vec<_>>(), ["a", "b", "b", "a"]);
+    assert_eq!(turns[0]["durability"], "with fsync (ouzel.durability=disk)");
+    let flags = format!("steady partitions backlog throughput max-rate --rounds 1 --rate-max 1000 --p99 1m {targets}");
+    let report = parsed(&stdout_of(&run(&light_run(&format!("{flags} --batch-bytes 1KiB")))));
+    for (workload, subscriptions) in report["workloads"].as_array().expect("workloads").iter().zip([2, 1, 1, 1, 1]) {
+        for turn in workload["turns"].as_array().expect("turns") {
+            let count = |name: &str| turn[name].as_u64().expect("a count");
+            assert_eq!(count("received"), count("acknowledged") * subscriptions, "{turn}");
+            assert!(
+                turn["rate"].as_u64().is_none_or(|rate| rate / 5 == count("acknowledged") + count("unsent")),
+                "{turn}"
+            );
+        }
+    }
+    assert!(report["workloads"][2]["summaries"][1]["catch_up_mb_per_s"]["median"].is_number(), "{report}");
+    assert_eq!(report["workloads"][4]["summaries"][1]["records_per_s"]["median"], 1000.0);
+    assert_eq!(std::fs::read_to_string(page).expect("a page").matches("<h2>").count(), 5);
+    assert!(topics(&broker.native).is_empty());
+    broker.stop();
+}
+
+#[test]
+fn a_failed_or_interrupted_run_says_so_and_leaves_no_topic() {
+    let directory = directory();
+    let broker = Broker::start(directory.path(), &["--shards", "1"]);
+    for (flags, words) in [
+        ("--replication-factor 3", &["CreateTopics", "lower --replication-factor"][..]),
+        ("--config max.message.bytes=100", &["errors, the first", "lower --batch-bytes"]),
+        ("--target a=127.0.0.1:1", &["target a", "cannot connect"]),
+        ("--report /nowhere/out.html", &["--report"]),
+    ] {
+        let flags = format!("latency --rounds 1 --seconds 0.2 --target {} {flags}", broker.kafka);
+        assert_refused(&run(&light_run(&flags)), words);
+    }
+    let running = RunningCommand::start(&light_run(&format!("steady -b {}", broker.kafka)));
+    await_load(&broker.native);
+    signal(running.pid().into(), Signal::INT);
+    assert_eq!(parsed(&running.rest().0)["cancelled"], true);
+    assert!(topics(&broker.native).is_empty());
+    broker.stop();
+}
+
+#[test]
+fn a_run_follows_the_leaders_of_a_killed_node_and_loses_no_record() {
+    let directory = directory();
+    let path = directory.path().to_str().expect("text");
+    let mut trial = RunningCommand::start(&["cluster", "try", "--json", "--data-dir", path]);
+    let ready = parsed(&trial.line());
+    let kafka = ready["kafka"].as_str().expect("addresses");
+    let running = RunningCommand::start(&light_run(&format!("latency --rounds 1 --seconds 5 -b {kafka}")));
+    await_load(kafka);
+    signal(ready["nodes"][0]["pid"].as_u64().expect("a process id"), Signal::KILL);
+    let report = parsed(&running.rest().0);
+    let turn = &report["workloads"][0]["turns"][0];
+    assert_eq!([&report["errors"], &report["targets"][0]["replication_factor"]], [&json!(0), &json!(3)], "{report}");
+    assert!(turn["retries"].as_u64() > Some(0) && turn["received"] == turn["acknowledged"], "{turn}");
 }

@@ -99,6 +99,7 @@ pub(crate) struct Broker {
     data_dir: PathBuf,
     pub(crate) ready: String,
     pub(crate) native: String,
+    pub(crate) kafka: String,
     pub(crate) admin: String,
 }
 
@@ -126,9 +127,18 @@ impl Broker {
         let address =
             |prefix| ready.split(' ').find_map(|word| word.strip_prefix(prefix)).expect("an address").to_string();
         let native = address("native=");
+        let kafka = address("kafka=");
         let admin = address("admin=");
         let stdin = child.stdin.take();
-        Broker { child, stdin, data_dir: data_dir.to_path_buf(), ready: ready.trim_end().to_string(), native, admin }
+        Broker {
+            child,
+            stdin,
+            data_dir: data_dir.to_path_buf(),
+            ready: ready.trim_end().to_string(),
+            native,
+            kafka,
+            admin,
+        }
     }
 
     /// Returns the process id.

@@ -16,6 +16,7 @@ fn object(line: &str) -> Value {
 /// The node that the commands ask.
 struct Target<'a> {
     bootstrap: &'a str,
+    kafka: &'a str,
     admin: &'a str,
     data_dir: &'a str,
 }
@@ -23,7 +24,7 @@ struct Target<'a> {
 /// Returns one run of every command that ends by itself: the words that name the command, and its arguments. In this
 /// order, each command finds the topics, records and groups that it needs. `admin.rs` tests `cluster try --json`,
 /// and `round_trip.rs` the commands that change profiles. Those that take nodes away have a test of their own.
-fn runs(Target { bootstrap, admin, data_dir }: &Target<'_>, scratch: &str) -> Vec<(&'static str, Vec<String>)> {
+fn runs(Target { bootstrap, kafka, admin, data_dir }: &Target<'_>, scratch: &str) -> Vec<(&'static str, Vec<String>)> {
     let ask = ["--bootstrap", bootstrap];
     let apart = [&["--data-dir", scratch, "--shards", "1"], SMALL].concat();
     let of = |name: &'static str, words: &[&str], more: &[&str]| {
@@ -52,6 +53,7 @@ fn runs(Target { bootstrap, admin, data_dir }: &Target<'_>, scratch: &str) -> Ve
         of("cluster rescue", &["--admin", admin], &[]),
         of("cluster upgrade", &["--admin", admin], &[]),
         of("top", &["--admin", admin, "--interval-ms", "100"], &[]),
+        of("bench run", &["latency", "--rate=100", "--rounds=1", "--warmup=0", "--seconds=0.1"], &["-b", kafka]),
         of("bench produce", &["--records", "100"], &ask),
         of("bench consume", &["--records", "100"], &ask),
         of("bench e2e", &["--records", "100"], &ask),
@@ -113,7 +115,12 @@ fn every_command_takes_json_and_prints_objects() {
     let directory = directory();
     let data_dir = directory.path().to_str().expect("text");
     let broker = Broker::start(directory.path(), &["--shards", "1"]);
-    assert_every_command_prints_objects(&Target { bootstrap: &broker.native, admin: &broker.admin, data_dir });
+    assert_every_command_prints_objects(&Target {
+        bootstrap: &broker.native,
+        kafka: &broker.kafka,
+        admin: &broker.admin,
+        data_dir,
+    });
     broker.stop();
 }
 
@@ -126,6 +133,7 @@ fn every_command_works_against_three_nodes() {
     let data_dirs = [0, 2].map(|node| format!("{path}/node-{node}"));
     let target = |node: usize, data_dir| Target {
         bootstrap: ready["native"].as_str().and_then(|all| all.split(',').nth(node)).expect("an address"),
+        kafka: ready["kafka"].as_str().expect("addresses"),
         admin: ready["nodes"][node]["admin"].as_str().expect("an address"),
         data_dir,
     };

@@ -105,6 +105,21 @@ fn a_refusal_names_the_flag_or_the_command_that_helps() {
 }
 
 #[test]
+fn a_benchmark_logs_in_at_the_kafka_port() {
+    let secured = Secured::start();
+    secured.save("alice.pass", "user create alice");
+    let flags = "latency --rounds 1 --warmup 0 --seconds 0.2 --rate 100 --partitions 2";
+    let bench = |login: &str| secured.run(&format!("bench run {flags} -b {} {login}", secured.broker.kafka));
+    let alice = "--user alice --password-file alice.pass --ca-file ca.pem";
+    assert_refused(&bench(""), &["--ca-file"]);
+    assert_refused(&bench("--ca-file ca.pem"), &["--user"]);
+    assert_refused(&bench("--user alice --password-file token --ca-file ca.pem"), &["alice", "--password-file"]);
+    assert_refused(&bench(alice), &["prefix bench-"]);
+    stdout_of(&secured.run_with_token("acl add --user alice --operation all --topic-prefix bench-"));
+    assert!(stdout_of(&bench(alice)).contains("SASL_SSL"));
+}
+
+#[test]
 fn a_refused_abort_fails_although_the_user_sees_no_topic_of_the_transaction() {
     let secured = Secured::start();
     secured.save("alice.pass", "user create alice");
