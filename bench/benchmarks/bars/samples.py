@@ -174,7 +174,7 @@ def crowd(partitions):
                 words = ["--record-bytes", 100, "--batch-bytes", 100, "--no-idempotence", *words]
                 runs = pool.map(lambda number: broker.bench("produce", "--topic", f"crowd-{number}", *words), range(10))
                 return sum(report["records"] for report in runs)
-            produce("--partitions", each, "--batches-per-request", 100, "--records", each)
+            produce("--partitions", each, "--batches-per-request", 100, "--connections", 1, "--in-flight", 1, "--records", each)
             before = broker.cpu_s()
             records = produce("--rate", 500, "--seconds", 3 * machine.seconds)
             return {"cpu_s_per_record": (broker.cpu_s() - before) / records, "rss": broker.memory_bytes("VmHWM")}

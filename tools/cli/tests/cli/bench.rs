@@ -178,7 +178,7 @@ fn a_run_follows_the_leaders_of_a_killed_node_and_loses_no_record() {
     let mut trial = RunningCommand::start(&["cluster", "try", "--json", "--data-dir", path]);
     let ready = parsed(&trial.line());
     let kafka = ready["kafka"].as_str().expect("addresses");
-    let running = RunningCommand::start(&light_run(&format!("latency --rounds 1 --seconds 5 -b {kafka}")));
+    let running = RunningCommand::start(&light_run(&format!("latency --rounds 1 --seconds 10 -b {kafka}")));
     await_load(kafka);
     signal(ready["nodes"][0]["pid"].as_u64().expect("a process id"), Signal::KILL);
     let report = parsed(&running.rest().0);
