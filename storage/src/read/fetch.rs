@@ -153,8 +153,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns the wanted batches that fit beside `taken` bytes, and the position at which the search has ended.
-    /// Returns
-    /// `None` if the bytes are no batches.
+    /// Returns `None` if the bytes are no batches.
     fn select(&self, bytes: &[u8], taken: usize) -> Option<(Selection, usize)> {
         let request = &self.plan.request;
         let mut selection = Selection::default();

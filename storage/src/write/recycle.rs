@@ -189,8 +189,8 @@ impl RecyclePlan {
 }
 
 /// Journals the remaining bytes of files up to `number` again, in the current file, and waits until they are durable.
-/// Begins with the smallest. If there is no capacity for a remainder, its block is completed.
-/// Returns the partitions without capacity, which the next turn writes back.
+/// Begins with the smallest. If there is no capacity for a remainder, its block is completed. Returns the partitions
+/// without capacity, which the next turn writes back.
 async fn carry_forward(
     core: &Rc<Core>,
     pinned: &[SharedPartition],
