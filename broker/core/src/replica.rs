@@ -219,6 +219,13 @@ impl Replica {
         self.leadership.as_ref().is_some_and(Leadership::is_braking)
     }
 
+    /// Notes that a node which catches up has got `bytes` of records. Only a leader uses that (rule G24).
+    pub fn note_copy_sent(&mut self, to: NodeId, bytes: u64) {
+        if let Some(leadership) = &mut self.leadership {
+            leadership.sent_copy(to, bytes);
+        }
+    }
+
     /// Notes whether the disk of this replica is full.
     pub fn set_disk_full(&mut self, is_full: bool) {
         self.full_disks.is_own_full = is_full;

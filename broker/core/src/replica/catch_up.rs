@@ -52,6 +52,17 @@ struct Round {
     begun: Moment,
     /// Bytes that it copies; `None` for the first round.
     bytes: Option<u64>,
+    /// Bytes of records that the leader has sent for it so far.
+    sent_bytes: u64,
+}
+
+impl Round {
+    /// Returns the bytes that a round has copied which ends at `now_ms`. The time of a short first round is mostly the
+    /// start of the follower, so its size says nothing about the rate.
+    fn copied_bytes(&self, now_ms: u64) -> Option<u64> {
+        let is_long = now_ms > self.begun.ms + PINNED_ROUND_MS_MAX;
+        self.bytes.or(Some(self.sent_bytes).filter(|bytes| is_long && *bytes > 0))
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -94,6 +105,13 @@ impl CatchUp {
         self.matched = matched;
     }
 
+    /// Notes that the follower has got records for its present round.
+    pub(super) fn sent(&mut self, bytes: u64) {
+        if let Some(round) = &mut self.round {
+            round.sent_bytes += bytes;
+        }
+    }
+
     /// Notes that a round begins, with a snapshot at `index`.
     pub(super) fn offered(&mut self, index: u64, now: Moment) {
         // A round that has failed, or after which the follower has kept up for a while, says nothing about this one.
@@ -102,10 +120,10 @@ impl CatchUp {
         };
         let last = self.round.filter(is_related);
         let bytes = last.map(|last| now.appended_bytes - last.begun.appended_bytes);
-        self.round = Some(Round { index, begun: now, bytes });
-        self.brake = match (last, bytes) {
+        self.round = Some(Round { index, begun: now, bytes, sent_bytes: 0 });
+        self.brake = match (last, last.and_then(|last| last.copied_bytes(now.ms)), bytes) {
             _ if now.ms < self.paused_until_ms || Mutation::CatchUpWithoutBrake.is_active() => None,
-            (Some(Round { begun, bytes: Some(copied), .. }), Some(bytes)) if bytes > copied / 8 * 7 => {
+            (Some(Round { begun, .. }), Some(copied), Some(bytes)) if bytes > copied / 8 * 7 => {
                 self.next_brake(copied.max(1), bytes, (now.ms - begun.ms).max(1), now)
             }
             _ => last.and(self.brake),

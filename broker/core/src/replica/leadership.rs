@@ -216,6 +216,12 @@ impl Leadership {
         follower.catch_up.offered(index, Moment { ms: now_ms, appended_bytes: log.appended_bytes });
     }
 
+    /// Notes that a node has got records for a snapshot.
+    pub(super) fn sent_copy(&mut self, to: NodeId, bytes: u64) {
+        let followers = self.followers.iter_mut().filter(|(id, _)| id.node() == to);
+        followers.for_each(|(_, follower)| follower.catch_up.sent(bytes));
+    }
+
     pub(super) fn is_braking(&self) -> bool {
         self.followers.values().any(|follower| follower.catch_up.is_braking())
     }

@@ -23,6 +23,8 @@ struct Scene {
     speed: Speed,
     /// Ticks of the present round so far.
     round_ticks: u64,
+    /// Rounds that have ended.
+    rounds: u64,
     /// Entries that the leader has taken in each tick.
     taken: Vec<u64>,
 }
@@ -30,7 +32,7 @@ struct Scene {
 impl Scene {
     /// Lets `C` miss some ticks of the load.
     fn new(outage_ticks: u64, speed: Speed) -> Self {
-        let mut scene = Self { set: Set::of_three(), speed, round_ticks: 0, taken: Vec::new() };
+        let mut scene = Self { set: Set::of_three(), speed, round_ticks: 0, rounds: 0, taken: Vec::new() };
         scene.set.slow_copies(C);
         scene.set.isolate(C);
         (0..outage_ticks).for_each(|_| scene.tick());
@@ -51,9 +53,12 @@ impl Scene {
         set.sent.clear();
         let Some(index) = set[C].offer().and_then(|offer| Some(offer.snapshot.as_ref()?.index)) else { return };
         self.round_ticks += 1;
-        let copy_ticks = index.saturating_sub(set[C].applied()) / self.speed.entries_per_tick;
+        let entries = index.saturating_sub(set[C].applied());
+        let copy_ticks = entries / self.speed.entries_per_tick;
         if self.round_ticks > copy_ticks.saturating_add(self.speed.latency_ticks) {
             self.round_ticks = 0;
+            self.rounds += 1;
+            set.send_copy(A, C, entries * BODY.len() as u64);
             set.end_copy(C);
         }
     }
@@ -92,6 +97,13 @@ fn a_follower_catches_up_although_its_rounds_do_not_shrink_by_themselves() {
             assert_eq!(scene.share(SECOND), 1.0);
         });
     }
+}
+
+#[test]
+fn a_long_first_round_that_has_not_gained_is_not_repeated_without_a_brake() {
+    let mut scene = Scene::new(2 * SECOND, Speed { entries_per_tick: LOAD, latency_ticks: 0 });
+    scene.run_until("there is no brake", |set| set[A].is_braking());
+    assert_eq!(scene.rounds, 1);
 }
 
 #[test]

@@ -164,6 +164,10 @@ impl Set {
         self.node(node).copies_at_once = false;
     }
 
+    pub(crate) fn send_copy(&mut self, from: NodeId, to: NodeId, bytes: u64) {
+        self.node(from).replica.note_copy_sent(to, bytes);
+    }
+
     pub(crate) fn end_copy(&mut self, node: NodeId) {
         self.node(node).replica.end_offer(true);
         self.settle();

@@ -2,6 +2,7 @@
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -16,6 +17,7 @@ use ouzel_storage::{LogOffsets, StorageError, Store};
 use crate::cluster::member::Member;
 use crate::error_map;
 use crate::peers::link::PeerResponse;
+use crate::replication::local::LocalReplica;
 use crate::shard::large_reads::ReadLoan;
 use crate::shard::state::ShardState;
 
@@ -44,6 +46,9 @@ pub(crate) async fn handle(member: &Member, node: NodeId, request: &[u8]) -> Res
     Ok(match read_all(&member.state, &partitions, bytes_max).await {
         Ok(mut response) => {
             CopyResponse::finish(live_producers(&member.state.store, &response), &mut response);
+            if let Some(replica) = partitions.first().and_then(|extent| replica_of(&member.state, extent.partition)) {
+                replica.event(|replica| replica.note_copy_sent(node, response.len() as u64));
+            }
             Ok(response.into())
         }
         Err(error) => Err((error_map::of_storage(&error), error.to_string())),
@@ -56,6 +61,10 @@ pub(crate) async fn await_metadata(state: &ShardState, version: MetadataVersion)
     reached.map_err(|_| {
         (ErrorCode::RequestTimedOut, format!("node {} lacks version {version} of the metadata", state.node))
     })
+}
+
+fn replica_of(state: &ShardState, partition: PartitionId) -> Option<Rc<LocalReplica>> {
+    state.replica(state.topics.image().locate(partition)?.2.set?)
 }
 
 /// Returns the size of a response that gains on the producers. The shards of a larger node share that size.
