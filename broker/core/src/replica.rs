@@ -222,7 +222,7 @@ impl Replica {
     /// Notes that a node which catches up has got `bytes` of records. Only a leader uses that (rule G24).
     pub fn note_copy_sent(&mut self, to: NodeId, bytes: u64) {
         if let Some(leadership) = &mut self.leadership {
-            leadership.sent_copy(to, bytes);
+            leadership.sent_copy(to, bytes, self.node.store(), self.now_ms);
         }
     }
 

@@ -19,7 +19,7 @@ const PINNED_ROUND_MS_MAX: u64 = 750;
 const HOLD_MS_MAX: u64 = 1_500;
 /// Time for which producers can save up their pace.
 const BURST_MS: u64 = 50;
-/// Time without a full window after which a pin ends.
+/// Time after which a state counts as lasting: a window that is not full, an idle set, or the rate of a first round.
 const STEADY_MS: u64 = 2_000;
 /// Time without a brake after a follower was too slow for its pin.
 const PAUSE_MS: u64 = 10_000;
@@ -54,6 +54,8 @@ struct Round {
     bytes: Option<u64>,
     /// Bytes of records that the leader has sent for it so far.
     sent_bytes: u64,
+    /// Time at which the follower has reported its end.
+    installed_ms: Option<u64>,
 }
 
 impl Round {
@@ -101,28 +103,43 @@ impl CatchUp {
         self.brake.filter(|_| !self.is_silent).map(|brake| brake.kind)
     }
 
-    pub(super) fn heard(&mut self, matched: u64) {
+    pub(super) fn heard(&mut self, matched: u64, now_ms: u64) {
         self.matched = matched;
+        if let Some(round) = self.round.as_mut().filter(|round| matched >= round.index) {
+            round.installed_ms.get_or_insert(now_ms);
+        }
     }
 
-    /// Notes that the follower has got records for its present round.
-    pub(super) fn sent(&mut self, bytes: u64) {
-        if let Some(round) = &mut self.round {
-            round.sent_bytes += bytes;
+    /// Notes that the follower has got records for its present round. A first round may last for hours, so the leader
+    /// brakes as soon as the follower loses ground in it.
+    pub(super) fn sent(&mut self, bytes: u64, now: Moment) {
+        let Some(round) = self.round.as_mut().filter(|round| round.installed_ms.is_none()) else { return };
+        round.sent_bytes += bytes;
+        let Round { begun, bytes, sent_bytes, .. } = *round;
+        let appended = now.appended_bytes - begun.appended_bytes;
+        let took_ms = now.ms - begun.ms;
+        let loses_ground = bytes.is_none() && took_ms >= STEADY_MS && appended > sent_bytes;
+        if loses_ground && self.brake.is_none() && self.may_brake(now) {
+            self.brake = self.next_brake(sent_bytes.max(1), appended, took_ms, now);
         }
+    }
+
+    fn may_brake(&self, now: Moment) -> bool {
+        now.ms >= self.paused_until_ms && !Mutation::CatchUpWithoutBrake.is_active()
     }
 
     /// Notes that a round begins, with a snapshot at `index`.
     pub(super) fn offered(&mut self, index: u64, now: Moment) {
-        // A round that has failed, or after which the follower has kept up for a while, says nothing about this one.
+        // A round says nothing about this one if it has failed, or if the follower has since kept up or been idle.
         let is_related = |last: &Round| {
-            self.matched == last.index || (self.matched > last.index && now.ms <= last.begun.ms + PINNED_ROUND_MS_MAX)
+            (self.matched == last.index && last.installed_ms.is_some_and(|ms| now.ms <= ms + STEADY_MS))
+                || (self.matched > last.index && now.ms <= last.begun.ms + PINNED_ROUND_MS_MAX)
         };
         let last = self.round.filter(is_related);
         let bytes = last.map(|last| now.appended_bytes - last.begun.appended_bytes);
-        self.round = Some(Round { index, begun: now, bytes, sent_bytes: 0 });
+        self.round = Some(Round { index, begun: now, bytes, sent_bytes: 0, installed_ms: None });
         self.brake = match (last, last.and_then(|last| last.copied_bytes(now.ms)), bytes) {
-            _ if now.ms < self.paused_until_ms || Mutation::CatchUpWithoutBrake.is_active() => None,
+            _ if !self.may_brake(now) => None,
             (Some(Round { begun, .. }), Some(copied), Some(bytes)) if bytes > copied / 8 * 7 => {
                 self.next_brake(copied.max(1), bytes, (now.ms - begun.ms).max(1), now)
             }

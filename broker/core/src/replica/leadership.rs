@@ -217,9 +217,10 @@ impl Leadership {
     }
 
     /// Notes that a node has got records for a snapshot.
-    pub(super) fn sent_copy(&mut self, to: NodeId, bytes: u64) {
+    pub(super) fn sent_copy(&mut self, to: NodeId, bytes: u64, log: &Log, now_ms: u64) {
+        let now = Moment { ms: now_ms, appended_bytes: log.appended_bytes };
         let followers = self.followers.iter_mut().filter(|(id, _)| id.node() == to);
-        followers.for_each(|(_, follower)| follower.catch_up.sent(bytes));
+        followers.for_each(|(_, follower)| follower.catch_up.sent(bytes, now));
     }
 
     pub(super) fn is_braking(&self) -> bool {
@@ -264,7 +265,7 @@ impl Leadership {
             follower.probe = Probe::Left;
         }
         follower.is_busy = is_copying;
-        follower.catch_up.heard(progress.matched);
+        follower.catch_up.heard(progress.matched, now_ms);
         follower.stamp_ms = follower.stamp_ms.max(stamp_ms.min(now_ms));
         if !follower.of_last.is_below(LAG_MS_MAX, now_ms) {
             follower.in_sync_since_ms = now_ms;

@@ -21,6 +21,8 @@ struct Speed {
 struct Scene {
     set: Set,
     speed: Speed,
+    /// Entries that the producers offer in each tick now.
+    load: u64,
     /// Ticks of the present round so far.
     round_ticks: u64,
     /// Rounds that have ended.
@@ -32,7 +34,7 @@ struct Scene {
 impl Scene {
     /// Lets `C` miss some ticks of the load.
     fn new(outage_ticks: u64, speed: Speed) -> Self {
-        let mut scene = Self { set: Set::of_three(), speed, round_ticks: 0, rounds: 0, taken: Vec::new() };
+        let mut scene = Self { set: Set::of_three(), speed, load: LOAD, round_ticks: 0, rounds: 0, taken: Vec::new() };
         scene.set.slow_copies(C);
         scene.set.isolate(C);
         (0..outage_ticks).for_each(|_| scene.tick());
@@ -43,7 +45,7 @@ impl Scene {
     fn tick(&mut self) {
         let set = &mut self.set;
         let mut taken = 0;
-        while taken < LOAD && set[A].has_capacity(0) {
+        while taken < self.load && set[A].has_capacity(0) {
             set.propose_body(A, Payload::new(&BODY[..])).unwrap();
             taken += 1;
         }
@@ -104,6 +106,33 @@ fn a_long_first_round_that_has_not_gained_is_not_repeated_without_a_brake() {
     let mut scene = Scene::new(2 * SECOND, Speed { entries_per_tick: LOAD, latency_ticks: 0 });
     scene.run_until("there is no brake", |set| set[A].is_braking());
     assert_eq!(scene.rounds, 1);
+}
+
+#[test]
+fn a_follower_that_loses_ground_in_its_first_round_slows_the_producers_before_its_end() {
+    for (entries_per_tick, is_braked) in [(LOAD / 2, true), (2 * LOAD, false), (LOAD / 4, false)] {
+        let mut scene = Scene::new(SECOND, Speed { entries_per_tick, latency_ticks: u64::MAX });
+        scene.run_until("there is no round", |set| set[C].offer().is_some());
+        for _ in 0..3 * SECOND {
+            scene.tick();
+            scene.set.send_copy(A, C, entries_per_tick * BODY.len() as u64);
+        }
+        assert_eq!(scene.set[A].is_braking(), is_braked, "{entries_per_tick} entries in a tick");
+    }
+}
+
+#[test]
+fn the_idle_time_after_a_round_does_not_count_as_a_slow_copy() {
+    let mut scene = Scene::new(2 * SECOND, Speed { entries_per_tick: 100 * LOAD, latency_ticks: 0 });
+    scene.load = 0;
+    (0..60 * SECOND).for_each(|_| scene.tick());
+    scene.load = LOAD;
+    scene.set.isolate(C);
+    (0..3 * SECOND).for_each(|_| scene.tick());
+    scene.set.heal();
+    scene.speed.latency_ticks = SECOND;
+    scene.run_until("there is no second round", |set| set[C].offer().is_some());
+    assert!(scene.rounds == 1 && !scene.set[A].is_braking());
 }
 
 #[test]
