@@ -68,6 +68,9 @@ pub(crate) struct FileCompletion {
 pub enum OpenMode {
     /// Opens an existing file for reading.
     Read,
+    /// Opens an existing file for reading through the page cache. A direct write removes its range from that cache.
+    /// Unlike the other modes, this one fails if descriptors are short.
+    ReadCached,
     /// Opens an existing file for reading and writing.
     ReadWrite,
     /// Creates a file for reading and writing. Fails with `AlreadyExists` if it exists.

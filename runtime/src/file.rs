@@ -25,7 +25,8 @@ use crate::tail::SharedSlice;
 /// Consecutive writes that may progress by less than one block. After these, the write fails.
 const STALLED_WRITES_MAX: u32 = 3;
 
-/// A file opened with O_DIRECT. Clones share it. It is closed when the last clone is dropped and nothing is in flight.
+/// A file opened with O_DIRECT, or for reading through the page cache. Clones share it. It is closed when the last
+/// clone is dropped and nothing is in flight.
 #[derive(Clone)]
 pub struct File {
     inner: Rc<FileInner>,

@@ -1,8 +1,9 @@
 //! Operations on paths. They block, so they run on the helper thread, or in the simulator. This module does not know
 //! the layout of the data directory. The handle stays on its core.
 //!
-//! An operation that lacks descriptors or kernel memory waits and tries again, so callers never see these errors. A
-//! failed sync is never repeated. An exceeded quota has the kind `StorageFull`. New files and directories are private.
+//! An operation that lacks descriptors or kernel memory waits and tries again, so callers never see these errors,
+//! except with [`OpenMode::ReadCached`]. A failed sync is never repeated. An exceeded quota has the kind `StorageFull`.
+//! New files and directories are private.
 
 use std::fmt;
 use std::io;
@@ -34,7 +35,8 @@ impl Fs {
         Self { core: Rc::clone(core) }
     }
 
-    /// Opens a file for direct I/O. The directory entry of a new file is durable after [`sync_dir`](Self::sync_dir).
+    /// Opens a file, for direct I/O unless `mode` says otherwise. The directory entry of a new file is durable after
+    /// [`sync_dir`](Self::sync_dir).
     ///
     /// # Errors
     /// Those of the file system. `InvalidInput` if it has no direct I/O.
@@ -161,6 +163,9 @@ impl Fs {
     /// Runs an operation on the helper thread, or in the simulator.
     async fn call(&self, op: FsOp) -> io::Result<FsResponse> {
         match &self.core.driver {
+            Driver::Ring(ring) if matches!(op, FsOp::Open { mode: OpenMode::ReadCached, .. }) => {
+                helper::call(ring, move || op.perform()).await
+            }
             Driver::Ring(ring) => self.on_helper(ring, move || op.perform()).await,
             Driver::Sim(sim) => {
                 let (sender, receiver) = oneshot::channel();
@@ -190,6 +195,7 @@ impl FsOp {
     fn perform(self) -> io::Result<FsResponse> {
         let unit = |()| FsResponse::Unit;
         match self {
+            Self::Open { path, mode: OpenMode::ReadCached } => std::fs::File::open(path).map(FsResponse::Opened),
             Self::Open { path, mode } => open_direct(&path, mode).map(FsResponse::Opened),
             Self::CreateDirAll(path) => private::create_dir_all(&path).map(unit),
             Self::RemoveFile(path) => std::fs::remove_file(path).map(unit),

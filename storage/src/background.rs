@@ -56,6 +56,8 @@ const BACKOFF_STEP: f64 = 3.0;
 const BACKOFF_MAX: f64 = 6.0;
 /// Time in which that multiple falls by one.
 const BACKOFF_DECAY: Duration = Duration::from_secs(20);
+/// The shortest time that counts as a fast read. A read from the page cache takes less, and would undo the pause.
+const FAST_MIN: Duration = Duration::from_micros(200);
 
 /// The pace of consumers' reads beside the tail. A disk or a host with a quota stops all operations once the quota is
 /// used up, commits too. So reads back off after a stall, and only then.
@@ -71,7 +73,8 @@ impl Backoff {
     fn after_read(self, took: Duration, now: Instant) -> Self {
         let decayed = (self.factor - (now - self.read_at).div_duration_f64(BACKOFF_DECAY)).max(0.0);
         let rise = if took >= STALL_MIN.max(self.fast * STALL_FACTOR) { BACKOFF_STEP } else { 0.0 };
-        Self { fast: took.min(self.fast + self.fast / 64), factor: (decayed + rise).min(BACKOFF_MAX), read_at: now }
+        let fast = took.min(self.fast + self.fast / 64).max(FAST_MIN);
+        Self { fast, factor: (decayed + rise).min(BACKOFF_MAX), read_at: now }
     }
 
     fn next_read_at(self) -> Instant {

@@ -51,8 +51,8 @@ const COMPACTION_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// causes many more small syncs.
 pub const SEGMENTS_OPEN_DEFAULT: usize = 4096;
 
-/// Descriptors that an open segment takes: data, side file, index.
-const SEGMENT_DESCRIPTORS: usize = 3;
+/// Descriptors that an open segment takes: data, side file, index, and the data for the page cache.
+const SEGMENT_DESCRIPTORS: usize = 4;
 
 /// Stored bytes for each slot of an index.
 pub const INDEX_INTERVAL_BYTES: u64 = 32 * 1024;
@@ -103,7 +103,7 @@ pub struct StoreConfig {
     pub background_bytes_per_second_max: Option<NonZeroU64>,
     /// Largest segment of any partition; at most [`SEGMENT_BYTES_LIMIT`].
     pub segment_bytes_max: u64,
-    /// Segments kept open at once, with up to three descriptors each; at least 2.
+    /// Segments kept open at once, with up to four descriptors each; at least 2.
     pub segments_open_max: usize,
     /// Largest number of segments that are synced one by one. More are synced by one call for their file system.
     pub syncs_apart_max: usize,

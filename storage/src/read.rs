@@ -1,7 +1,7 @@
 //! The read path: a plan is made synchronously under the borrow, and then executed without one. Owner shard.
 //!
-//! The tail is served from memory without a copy. Older records are read with O_DIRECT, without the page cache, and
-//! checked against the side file. If the last batch extends beyond the synced bytes, memory completes it.
+//! The tail is served from memory without a copy. Older records are read with O_DIRECT, and checked against the side
+//! file. If the last batch extends beyond the synced bytes, memory completes it. Only `fetch.rs` uses the page cache.
 
 pub(crate) mod aborted;
 pub(crate) mod digests;

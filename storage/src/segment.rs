@@ -14,7 +14,7 @@ mod spares;
 mod survey;
 mod whole_end;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -22,7 +22,7 @@ use ouzel_protocol::batch::parse_header;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{Offset, PartitionId};
 use ouzel_runtime::sync::Semaphore;
-use ouzel_runtime::{AlignedBuf, File, Fs, SharedSlice};
+use ouzel_runtime::{AlignedBuf, File, Fs, OpenMode, SharedSlice};
 
 use side::SideFile;
 
@@ -97,6 +97,8 @@ pub(crate) struct OpenSegment {
     pub(crate) id: SegmentId,
     pub(crate) path: PathBuf,
     pub(crate) data: File,
+    /// The data file, opened for the page cache once a consumer reads an extent.
+    cached: OnceCell<File>,
     pub(crate) check: RefCell<CheckMap>,
     pub(crate) index: RefCell<IndexMap>,
     check_side: RefCell<Option<SideFile>>,
@@ -309,7 +311,29 @@ impl OpenSegment {
     /// Reads the stored bytes that cover `from..to` and checks them. Returns them with the position of their first byte
     /// and their number. The error names the position of the first range that does not match its checksum.
     pub(crate) async fn read(&self, from: u64, to: u64) -> Result<(AlignedBuf, u64, usize), StorageError> {
-        let StoredBytes { buf, start, bytes, failing } = self.read_as_is(from, to).await?;
+        self.read_through(&self.data, from, to).await
+    }
+
+    /// Returns the data file for reads through the host's page cache, which say nothing about the disk. Returns the
+    /// handle for direct reads if no other can be opened now.
+    pub(crate) async fn cached(&self, fs: &Fs) -> &File {
+        match self.cached.get() {
+            Some(file) => file,
+            None => match fs.open(&self.path, OpenMode::ReadCached).await {
+                Ok(file) => self.cached.get_or_init(|| file),
+                Err(_) => &self.data,
+            },
+        }
+    }
+
+    /// Does the same as [`read`](Self::read), with one of the two handles of the data file.
+    pub(crate) async fn read_through(
+        &self,
+        file: &File,
+        from: u64,
+        to: u64,
+    ) -> Result<(AlignedBuf, u64, usize), StorageError> {
+        let StoredBytes { buf, start, bytes, failing } = self.read_as_is_through(file, from, to).await?;
         let Some(slot) = failing.first() else { return Ok((buf, start, bytes)) };
         let range = buf.get((u64::from(slot.position) - start) as usize..).unwrap_or(&[]);
         let range = range.get(..slot.length as usize).unwrap_or(range);
@@ -320,6 +344,10 @@ impl OpenSegment {
     /// Reads the stored bytes that cover `from..to`, and finds the ranges that do not match their checksums. If the
     /// file ends early, the missing bytes are read as zeros. So are unreadable bytes of a replicated partition.
     async fn read_as_is(&self, from: u64, to: u64) -> Result<StoredBytes, StorageError> {
+        self.read_as_is_through(&self.data, from, to).await
+    }
+
+    async fn read_as_is_through(&self, file: &File, from: u64, to: u64) -> Result<StoredBytes, StorageError> {
         let slots: Vec<CheckSlot> = self.check.borrow().ranges_covering(from, to).to_vec();
         let (Some(first), Some(last)) = (slots.first(), slots.last()) else {
             return Err(self.corrupt(from, "no checksum covers these bytes"));
@@ -328,7 +356,7 @@ impl OpenSegment {
         let end = last.end();
         let bytes = (end - start) as usize;
         let padded = bytes.next_multiple_of(BLOCK);
-        let (read, mut buf) = match self.data.read_new(padded, start).await {
+        let (read, mut buf) = match file.read_new(padded, start).await {
             Err(error) if self.is_replicated && is_lost(&error) => (padded, AlignedBuf::zeroed(padded)),
             read => read.during("read segment", &self.path)?,
         };

@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     fn needs(shards: usize, has_peers: bool) -> DescriptorNeeds {
-        DescriptorNeeds { shards, of_shard: 18, segments_max: 14_048, has_peers }
+        DescriptorNeeds { shards, of_shard: 18, segments_max: 18_728, has_peers }
     }
 
     #[test]

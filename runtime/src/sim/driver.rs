@@ -254,7 +254,7 @@ impl SimDriver for SimMachine {
 
     fn fs(&self, op: FsOp, done: oneshot::Sender<io::Result<FsResponse>>) {
         let mut machine = self.machine.borrow_mut();
-        let is_writable = !matches!(op, FsOp::Open { mode: OpenMode::Read, .. });
+        let is_writable = !matches!(op, FsOp::Open { mode: OpenMode::Read | OpenMode::ReadCached, .. });
         let us = machine.pace.path_us;
         let at = self.surroundings.path_free_at.get().max(self.now()) + machine.delay(us);
         self.surroundings.path_free_at.set(at);

@@ -27,6 +27,24 @@ fn patterned(bytes: usize, seed: u8) -> AlignedBuf {
 }
 
 #[test]
+fn a_read_through_the_page_cache_sees_a_direct_write_of_cached_blocks() {
+    on_shard(|shard, dir| async move {
+        let path = dir.join("a");
+        let file = shard.fs().open(&path, OpenMode::Create).await.expect("created");
+        file.allocate(0, 64 * ALIGN as u64).await.expect("allocated");
+        let cached = shard.fs().open(&path, OpenMode::ReadCached).await.expect("opened");
+        for block in 0..64 {
+            let offset = u64::from(block) * ALIGN as u64;
+            let (result, written) = file.write_synced_at(patterned(ALIGN, block), offset).await;
+            result.expect("written");
+            // This also brings the block of the next write into the cache.
+            let (_, read) = cached.read_new(2 * ALIGN, offset).await.expect("read");
+            assert_eq!(read[..ALIGN], written[..]);
+        }
+    });
+}
+
+#[test]
 fn written_and_synced_bytes_are_read_back() {
     on_shard(|shard, dir| async move {
         let path = dir.join("a");

@@ -1,8 +1,8 @@
 //! Reads for consumers that are behind: through the shared cache (`state/read_cache.rs`), and ahead of a sequential
-//! reader. Lives on the owner shard.
+//! reader. The host's page cache is a second level below it. Lives on the owner shard.
 //!
 //! The index tells where batches begin, so an extent is read once and has only whole batches. All special cases take
-//! the plain read of `read.rs`: the end of a segment, damage, a lack of memory.
+//! the plain, direct read of `read.rs`: the end of a segment, damage, a lack of memory.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -19,7 +19,7 @@ use crate::read::{self, DiskPlan};
 use crate::segment::OpenSegment;
 use crate::state::read_cache::{CacheLookup, SegmentVersion};
 
-/// Largest read from the disk, unless one batch is larger.
+/// Largest read from a segment, unless one batch is larger.
 const EXTENT_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Bytes that are read ahead of a sequential reader.
 const AHEAD_BYTES: u64 = 2 * EXTENT_BYTES_MAX as u64;
@@ -207,17 +207,20 @@ impl<'a> Reader<'a> {
         let content = self.content;
         core.reads.begin(content, &range);
         self.core.shard.spawn(async move {
-            // The plain read reports errors.
-            let read = core.background.read(segment.read(range.start, range.end)).await.ok().and_then(
-                |(buf, start, bytes)| {
-                    core.note_read(bytes);
-                    let memory = buf.len();
-                    let within = range.start.checked_sub(start)? as usize..(range.end - start) as usize;
-                    (within.end <= bytes).then(|| (Bytes::from(core.cache.adopt(buf).slice(within)), memory))
-                },
-            );
+            let read = read_extent(&core, &segment, &range).await;
             core.evict();
             core.reads.end(content, &range, read);
         });
     }
+}
+
+/// Returns the checked bytes of an extent and the size of their buffer, or `None` after an error. The plain read
+/// reports errors.
+async fn read_extent(core: &Core, segment: &OpenSegment, range: &Range<u64>) -> Option<(Bytes, usize)> {
+    let file = segment.cached(&core.shard.fs()).await;
+    let (buf, start, bytes) = core.background.read(segment.read_through(file, range.start, range.end)).await.ok()?;
+    core.note_read(bytes);
+    let memory = buf.len();
+    let within = range.start.checked_sub(start)? as usize..(range.end - start) as usize;
+    (within.end <= bytes).then(|| (Bytes::from(core.cache.adopt(buf).slice(within)), memory))
 }

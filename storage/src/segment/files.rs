@@ -4,7 +4,7 @@
 
 mod existing;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -338,6 +338,7 @@ impl SegmentFiles {
             id,
             path,
             data,
+            cached: OnceCell::new(),
             check: RefCell::new(CheckMap::new(id)),
             index: RefCell::new(IndexMap::new(id)),
             check_side: RefCell::new(Some(check)),

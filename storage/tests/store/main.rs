@@ -7,6 +7,7 @@ mod crowds;
 mod damage;
 mod handovers;
 mod model;
+mod page_cache;
 mod repair;
 mod returns;
 mod transactions;

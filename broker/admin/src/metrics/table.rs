@@ -156,7 +156,7 @@ metrics! {
     SEGMENTS_REPAIRED = Counter "ouzel_repaired_segments_total" ["shard"] "Damaged segments that were rewritten, with the records of other replicas where needed.";
     CACHE_BYTES = Gauge "ouzel_cache_bytes" ["shard"] "Memory of the tail cache and the read cache.";
     CACHE_HITS = Counter "ouzel_cache_hits_total" ["shard"] "Partition reads served from memory.";
-    CACHE_MISSES = Counter "ouzel_cache_misses_total" ["shard"] "Partition reads served from disk.";
+    CACHE_MISSES = Counter "ouzel_cache_misses_total" ["shard"] "Partition reads served from disk or page cache.";
     PRODUCERS = Gauge "ouzel_idempotent_producers" ["shard"] "Idempotent producers with state, counted once for each partition.";
     PRODUCERS_FORGOTTEN = Counter "ouzel_idempotent_producers_forgotten_early_total" ["shard"] "Idempotent producers \
          whose state was evicted for lack of memory before they were idle for a day. If such a producer resends a \

@@ -1,6 +1,6 @@
 //! Opens a segment that has valid bytes: its data, its checksums and its index, any of which may be damaged.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
@@ -36,6 +36,7 @@ impl SegmentFiles {
             id,
             path,
             data,
+            cached: OnceCell::new(),
             check: RefCell::new(check),
             index: RefCell::new(index),
             check_side: RefCell::new(Some(check_side)),
