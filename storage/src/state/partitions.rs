@@ -15,6 +15,9 @@ use crate::state::partition::{Partition, SharedPartition};
 
 /// See [`Partitions::forget_expired_producers`].
 const PRODUCERS_EXPIRE_INTERVAL_MS: i64 = 60_000;
+/// Memory that a partition with records needs beyond an empty one, apart from its tail: its segment, its places in the
+/// lists here and in the journal, and its part of a checkpoint that is being written.
+const BOOKKEEPING_BYTES: usize = 512;
 
 /// Sizes of one partition, or of all partitions of a shard together.
 #[derive(Clone, Copy, Debug, Default)]
@@ -25,7 +28,7 @@ pub(crate) struct Sizes {
     pub(crate) cached_bytes: usize,
     /// The part of it in tails that have only a *remainder*: less than a block, which no write-back can take.
     pub(crate) remainder_bytes: usize,
-    /// Memory of the lists of chunks and batches, in bytes.
+    /// Memory of the lists of chunks and batches, and of the other bookkeeping for them, in bytes.
     pub(crate) list_bytes: usize,
     /// Number of partitions that hold a chunk.
     pub(crate) cached: usize,
@@ -42,7 +45,7 @@ impl Sizes {
             dirty_bytes: partition.dirty_bytes(),
             cached_bytes,
             remainder_bytes: if Condition::OnlyRemainder.holds(partition) { cached_bytes } else { 0 },
-            list_bytes: partition.tail.list_bytes(),
+            list_bytes: partition.tail.list_bytes() + if cached_bytes > 0 { BOOKKEEPING_BYTES } else { 0 },
             cached: usize::from(cached_bytes > 0),
             producers: partition.producers.len(),
             aborted: partition.producers.transactions().map_or(0, |listed| listed.aborted_count()),
