@@ -5,7 +5,7 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 
 /// Largest latency in a histogram. Longer ones count as this.
-const LATENCY_NS_MAX: u64 = 600 * 1_000_000_000;
+const LATENCY_NS_MAX: u64 = 24 * 60 * 60 * 1_000_000_000;
 
 /// Latencies of one kind, in nanoseconds, to three significant digits.
 #[derive(Clone, Debug)]

@@ -15,6 +15,8 @@ use crate::wire::{CLIENT_ID, FrameReader, FrameWriter, client_config, split};
 pub(crate) const REQUEST_TIMEOUT_MS: i32 = 30_000;
 /// Time limit for a response. It is longer, so that the broker can report its own timeout.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(35);
+/// Time without progress after which a client gives up. It leaves time for the successor of a silent leader.
+pub(crate) const PATIENCE: Duration = RESPONSE_TIMEOUT.saturating_mul(2);
 /// Time limit for TLS, ApiVersions and the login.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 

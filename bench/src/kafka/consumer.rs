@@ -13,7 +13,7 @@ use tokio::time::{sleep, sleep_until};
 
 use super::client::{Client, Role, TICK};
 use super::cluster::{BACKOFF, Layout};
-use super::connection::{Connection, RESPONSE_TIMEOUT};
+use super::connection::{Connection, PATIENCE};
 use super::error::RunError;
 use crate::stamps::{Finding, Position};
 
@@ -106,7 +106,7 @@ impl Role for Consumer {
         }
         let cursors = self.cursors.borrow();
         cursors.iter().all(|(partition, cursor)| cursor.is_closed || cursor.lag(client, *partition) == 0)
-            || client.now() > self.last_hope_at.get() + RESPONSE_TIMEOUT
+            || client.now() > self.last_hope_at.get() + PATIENCE
     }
 
     fn is_measured(&self, client: &Client<'_>, since: Duration) -> bool {
@@ -123,6 +123,9 @@ impl Role for Consumer {
             if lag > 0 {
                 counts.missing += lag;
                 counts.explain(format!("partition {partition}: the last {lag} acknowledged records did not arrive"));
+            } else if cursor.is_closed {
+                // The broker may have lost records that had arrived already.
+                counts.missing += 1;
             }
         }
     }

@@ -28,6 +28,8 @@ pub enum RunError {
     Version { address: Address, api: ApiKey },
     #[error("{api:?} is refused: {code} (error {}){}{}", code.0, quoted(message), refusal_remedy(*code))]
     Refused { api: ApiKey, code: KafkaError, message: String },
+    #[error("no record was sent: {reason}")]
+    NothingSent { reason: String },
     #[error("topic {topic} may be left, so delete it: {source}")]
     TopicLeft { topic: String, source: Box<RunError> },
     #[error("the generator cannot run: {0}; lower --producers and --consumers, or raise `ulimit -n`")]

@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use super::accumulator::{Accumulator, Batch, IN_FLIGHT_MAX, Verdict};
 use super::client::{Client, Role, TICK};
 use super::cluster::Layout;
-use super::connection::{Connection, REQUEST_TIMEOUT_MS, RESPONSE_TIMEOUT, Requests, Response, Responses, Ticket};
+use super::connection::{Connection, PATIENCE, REQUEST_TIMEOUT_MS, Requests, Response, Responses, Ticket};
 use super::error::RunError;
 use super::load::Load;
 use super::schedule::Schedule;
@@ -74,7 +74,7 @@ impl Role for Producer {
 
     fn is_done(&self, client: &Client<'_>) -> bool {
         let now = client.now();
-        let patient_until = self.last_acknowledged_at.get().max(client.stage.load.end()) + RESPONSE_TIMEOUT;
+        let patient_until = self.last_acknowledged_at.get().max(client.stage.load.end()) + PATIENCE;
         self.accumulator.borrow().is_done(now) || now > patient_until
     }
 
@@ -144,7 +144,9 @@ impl Producer {
                 }
                 let delay = client.now().checked_sub(wake_at);
                 if let Some(delay) = delay.filter(|_| client.stage.window.measured.contains(&wake_at)) {
-                    client.tally.borrow_mut().wake_delays.record(delay, 1);
+                    // One long stall delays as many records as many short ones, so each wait counts by its length.
+                    let waited_us = (wake_at + delay - now).as_micros() as u64;
+                    client.tally.borrow_mut().wake_delays.record(delay, waited_us.max(1));
                 }
                 continue;
             }

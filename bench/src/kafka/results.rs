@@ -211,7 +211,11 @@ type PercentilesOf = fn(&Summary) -> Option<Percentiles>;
 
 impl Summary {
     fn new(target: &str, load: &Load, p99_ms_max: Option<u64>, turns: &[&TurnResult]) -> Summary {
-        let rounds: Vec<&[&TurnResult]> = turns.chunk_by(|one, next| one.round == next.round).collect();
+        let mut rounds: Vec<&[&TurnResult]> = turns.chunk_by(|one, next| one.round == next.round).collect();
+        // An interrupted search has not found its rate.
+        if rounds.len() > 1 && turns.last().is_some_and(|turn| turn.is_search_open) {
+            rounds.pop();
+        }
         // The rates that pass rise during a search, and those that fail fall. So the last of each kind decides.
         let last = |round: &[&'_ TurnResult], is_pass: bool| {
             round.iter().rposition(|turn| p99_ms_max.is_none_or(|ms| turn.passes(ms)) == is_pass)
@@ -356,6 +360,14 @@ mod tests {
         assert!(row("ack p99").starts_with("800.") && row("ack p50").starts_with("2.00 ms"), "{table:?}");
         assert_eq!((row("records/s"), row("errors")), ("100 | -".to_owned(), "7 | -".to_owned()));
         assert!(matches!(&comparison.workloads[0].notes()[..], [note] if note.contains("7 are missing")));
+    }
+
+    #[test]
+    fn an_interrupted_search_does_not_lower_the_rate_of_the_finished_ones() {
+        let mut turns = [(1, 400), (2, 100)].map(|(round, rate)| TurnResult::sample("a", round, rate, 1, |_| {}));
+        turns[1].is_search_open = true;
+        let comparison = Comparison::sample(&["a"], Some(10), turns.into());
+        assert_eq!(comparison.workloads[0].summaries[0].records_per_s.map(|rate| rate.median), Some(400.0));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use super::error::RunError;
 use super::load::Load;
 use super::results::{Comparison, TargetFacts, WorkloadResult};
 use super::search::Search;
-use super::turn::{self, Contestant};
+use super::turn::{self, Contestant, Outcome};
 use super::turn_result::TurnResult;
 use crate::progress::Progress;
 
@@ -88,32 +88,38 @@ impl Runner<'_> {
         let mut order: Vec<&Contestant<'_>> = self.contestants.iter().collect();
         order.rotate_left(round as usize % self.contestants.len().max(1));
         let Some(first_rate) = load.rate.filter(|_| workload == Workload::MaxRate) else {
-            return order
-                .iter()
-                .try_for_each(|contestant| self.turn(contestant, load, round).map(|one| turns.extend(one)));
+            return order.iter().try_for_each(|contestant| self.turn(contestant, load, round, turns).map(drop));
         };
         let mut searches = vec![Search::new(first_rate, self.args.rate_max); order.len()];
         while searches.iter().any(|search| search.next_rate().is_some()) {
             for (contestant, search) in order.iter().zip(&mut searches) {
                 let Some(rate) = search.next_rate() else { continue };
                 let step = Load { rate: Some(rate), ..load.clone() };
-                let Some(turn) = self.turn(contestant, &step, round)? else { return Ok(()) };
+                let Some(turn) = self.turn(contestant, &step, round, turns)? else { return Ok(()) };
                 search.record(turn.passes(self.args.p99_ms_max));
-                turns.push(turn);
+                turn.is_search_open = search.next_rate().is_some();
             }
         }
         Ok(())
     }
 
-    /// Runs one turn. Returns `None` after Ctrl-C.
-    fn turn(&mut self, contestant: &Contestant<'_>, load: &Load, round: u32) -> Result<Option<TurnResult>, RunError> {
+    /// Runs one turn, appends it to `turns`, and returns it. Returns `None` after Ctrl-C.
+    fn turn<'t>(
+        &mut self,
+        contestant: &Contestant<'_>,
+        load: &Load,
+        round: u32,
+        turns: &'t mut Vec<TurnResult>,
+    ) -> Result<Option<&'t mut TurnResult>, RunError> {
         if self.progress.is_cancelled() {
             return Ok(None);
         }
         let target = contestant.target;
         let outcome = turn::run(contestant, load, self.progress).map_err(|error| of_target(target, error))?;
-        let turn =
-            outcome.map(|outcome| TurnResult::new(&target.name, round + 1, load, outcome.tally, outcome.durability));
-        Ok(turn.inspect(|turn| (self.note)(&format!("  round {} of {}, {}", turn.round, load.rounds, turn.line()))))
+        let Some(Outcome { tally, durability, left }) = outcome else { return Ok(None) };
+        let turn = TurnResult::new(&target.name, round + 1, load, tally, durability);
+        (self.note)(&format!("  round {} of {}, {}", turn.round, load.rounds, turn.line()));
+        turns.push(turn);
+        left.map_or(Ok(turns.last_mut()), |error| Err(of_target(target, error)))
     }
 }

@@ -41,6 +41,8 @@ pub(crate) struct Outcome {
     pub(crate) tally: Tally,
     /// The settings of the topic that decide the meaning of an acknowledgement, as the broker has listed them.
     pub(crate) durability: String,
+    /// The failure to delete the topic.
+    pub(crate) left: Option<RunError>,
 }
 
 /// Returns a runtime for the calling thread.
@@ -70,15 +72,20 @@ pub(crate) fn run(contestant: &Contestant<'_>, load: &Load, progress: &Progress)
         created => created.and_then(|durability| {
             let Some(layout) = runtime.block_on(await_leaders(&mut cluster, &stage))? else { return Ok(None) };
             let tally = run_clients(&stage, &cluster, &layout)?;
-            Ok((!progress.is_cancelled()).then_some(Outcome { tally, durability }))
+            if tally.counts.acknowledged + tally.counts.failed == 0
+                && let Some(reason) = &tally.counts.first_retry
+            {
+                return Err(RunError::NothingSent { reason: reason.clone() });
+            }
+            Ok((!progress.is_cancelled()).then_some(Outcome { tally, durability, left: None }))
         }),
     };
     progress.enter(Phase::Starting);
-    match runtime.block_on(retried(async || cluster.delete_topic(&topic).await)) {
-        Ok(()) => outcome,
-        Err(error) => {
-            Err(RunError::TopicLeft { topic: topic.clone(), source: Box::new(outcome.err().unwrap_or(error)) })
-        }
+    let Err(error) = runtime.block_on(retried(async || cluster.delete_topic(&topic).await)) else { return outcome };
+    let left = |source| RunError::TopicLeft { topic: topic.clone(), source: Box::new(source) };
+    match outcome {
+        Ok(Some(outcome)) => Ok(Some(Outcome { left: Some(left(error)), ..outcome })),
+        other => Err(left(other.err().unwrap_or(error))),
     }
 }
 
@@ -198,7 +205,7 @@ fn run_client(
     let are_all_ready = line.wait(stage, prepared.is_ok());
     let (runtime, client, producer) = prepared?;
     Ok(are_all_ready.then(|| match producer {
-        Some(producer) => runtime.block_on(client.run(&producer, cluster)),
+        Some(producer) => runtime.block_on(client.run(&producer, cluster.sibling())),
         None => runtime.block_on(client.run(&Consumer::new(&client.partitions), cluster)),
     }))
 }

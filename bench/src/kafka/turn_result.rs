@@ -40,6 +40,9 @@ pub(crate) struct TurnResult {
     /// Whether the generator may have limited the result.
     pub(crate) client_bound: bool,
     pub(crate) samples: Vec<Sample>,
+    /// Set if a search wanted another turn after this one.
+    #[serde(skip)]
+    pub(crate) is_search_open: bool,
     #[serde(skip)]
     pub(crate) ack_latencies: Latencies,
     #[serde(skip)]
@@ -91,6 +94,7 @@ impl TurnResult {
             generator_wake_delay_p99_us: wake_delay_us,
             client_bound: is_client_bound(tally.busy_share) || is_late,
             samples: samples(load, &window, &tally),
+            is_search_open: false,
             counts: tally.counts,
             ack_latencies: tally.produced.latencies,
             end_to_end_latencies: tally.consumed.latencies,
