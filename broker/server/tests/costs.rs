@@ -162,21 +162,15 @@ fn the_steady_paths_neither_allocate_for_records_nor_copy_more_than_they_must() 
     };
     let produced_by_kafka = cheapest(|costs| costs.0);
     let fetched_by_kafka = cheapest(|costs| costs.1);
+    let dearest = |cost: fn(&(Cost, Cost, Cost)) -> Cost| {
+        let costs = of_partitions.iter().map(cost);
+        costs.max_by(|one, other| one.allocations.total_cmp(&other.allocations)).expect("there are two")
+    };
+    let produced_across = dearest(|costs| costs.0);
+    let fetched_across = dearest(|costs| costs.1);
     let by_kafka = of_partitions.iter().map(|costs| costs.1.copies.max(costs.2.copies)).fold(0.0, f64::max);
     println!("by kafka {of_partitions:?}; native {small:?} {many:?} {fetched:?}");
     let per_record = (tiny.allocations - few.allocations).max(0.0) / 2_000.0;
-    println!(
-        "costs {{\"allocations_per_record\":{per_record:.3},\"allocations_produce_small\":{:.2},\
-         \"allocations_produce\":{:.2},\"allocations_fetch\":{:.2},\"copies_produce_small\":{:.2},\"copies_produce\":{:.2},\
-         \"copies_fetch\":{:.2},\"copies_fetch_across\":{:.2},\"copies_fetch_by_kafka\":{by_kafka:.2}}}",
-        small.allocations,
-        many.allocations,
-        fetched.allocations,
-        small.copies,
-        many.copies,
-        fetched.copies,
-        across.copies
-    );
     broker.stop().expect("a clean stop");
     // These limits hold on a busy machine as well, because background work is small beside the requests.
     assert!(
@@ -189,6 +183,9 @@ fn the_steady_paths_neither_allocate_for_records_nor_copy_more_than_they_must() 
     assert!(by_kafka <= 1.0, "{by_kafka} copies of each byte that Kafka's clients are sent");
     assert!(produced_by_kafka.allocations <= 2.0 && produced_by_kafka.copies <= 2.02, "{produced_by_kafka:?}");
     assert!(fetched_by_kafka.allocations <= 2.0, "{fetched_by_kafka:?}");
+    // The body of a request across shards leaves the receive buffer, which is a third copy.
+    assert!(produced_across.allocations <= 22.0 && produced_across.copies <= 3.02, "{produced_across:?}");
+    assert!(fetched_across.allocations <= 22.0, "{fetched_across:?}");
     let without_session = cheapest(|costs| costs.2);
     assert!(without_session.allocations <= 2.0 && without_session.system_calls <= 4.0, "{without_session:?}");
     // One to receive and one to send. A produce request also waits for its commit.
