@@ -218,6 +218,8 @@ fn a_journal_works_with_more_partitions_than_it_can_carry() {
         let cannot_carry = |&seed: &u64| {
             let mut sizes = Sizes::small(60);
             sizes.store.allows_fillers = allows_fillers;
+            // The bookkeeping of the partitions must not make memory short before the journal is.
+            sizes.store.cache_bytes_max += 30 * KIB;
             // 60 remainders of nearly 4 KiB are more than this journal may carry when it is recycled.
             let outcome = run_sim(seed, SimDisk::new(seed), |shard| move_all(shard, sizes, seed, 3_900));
             let SimOutcome::Done(stats) = outcome else { panic!("seed {seed}: it did not end") };
