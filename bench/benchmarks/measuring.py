@@ -1,5 +1,5 @@
-"""Tools of bench/bars and bench/compare: runs of `ouzel bench` and fio, our own broker, and figures from /proc and
-/sys. Ends every process that it starts, and judges nothing."""
+"""Tools of bench/bars, bench/compare and bench/steady: runs of `ouzel bench` and fio, our own broker, and figures from
+/proc and /sys. Ends every process that it starts, and judges nothing."""
 
 import argparse
 import collections
@@ -33,14 +33,19 @@ class Missing(Exception):
 
 
 def parser(name, text):
-    """Returns a parser with the options of both commands."""
+    """Returns a parser with the options of bench/bars and bench/compare."""
     made = command.parser(name, text, keep=False, profile=False, skips=False)
     made.add_argument("--rounds", type=int, choices=range(1, 100), metavar="N", default=3, help="rounds of which medians are taken (default: 3)")
     made.add_argument("--quick", action="store_true", help="short windows, a small journal, less data: to see that it runs, not to judge by")
     made.add_argument("--json", action="store_true", help="one object of JSON with every sample instead of the table")
+    add_places(made)
+    return made
+
+
+def add_places(made):
+    """Adds the options for the directory and the binary."""
     made.add_argument("--dir", type=os.path.abspath, default="/var/tmp", help="where data are kept while it runs; on a real disk (default: /var/tmp)")
     made.add_argument("--ouzel", type=os.path.abspath, metavar="BIN", help="measure this binary instead of the release build")
-    return made
 
 
 def names_of(known):
@@ -64,7 +69,7 @@ def prepared(asked):
         signal.signal(ending, signal.default_int_handler)
     try:
         with tempfile.TemporaryDirectory(prefix="ouzel-bench-", dir=asked.dir) as directory:
-            yield Machine(asked.ouzel or command.built("ouzel", "ouzel", "release"), directory, asked.quick, {})
+            yield Machine(asked.ouzel or command.built("ouzel", "ouzel", "release"), directory, asked.quick)
     except KeyboardInterrupt:
         raise SystemExit("interrupted") from None
 
@@ -84,17 +89,6 @@ def behind_others(core):
         os.sched_setaffinity(0, {core})
         os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
     return prepare
-
-
-@contextlib.contextmanager
-def staying_on(core):
-    """Keeps this process on one core during the block, so that a client in Python uses no time of the broker's core."""
-    before = os.sched_getaffinity(0)
-    os.sched_setaffinity(0, {core})
-    try:
-        yield
-    finally:
-        os.sched_setaffinity(0, before)
 
 
 def run(program, core=None, **kwargs):
@@ -121,15 +115,21 @@ def kernel_workers():
     return lambda: sum(seconds - before.get(worker, 0) for worker, seconds in read().items())
 
 
+def drop_pages(directory):
+    """Drops the files below a directory from the page cache, unless they are dirty."""
+    for path in glob.glob(f"{directory}/**", recursive=True):
+        with contextlib.suppress(IsADirectoryError, FileNotFoundError), open(path, "rb") as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 class Machine:
     """The binaries, the directory, and the length of the measurements."""
 
-    def __init__(self, ouzel, directory, is_quick, examples):
+    def __init__(self, ouzel, directory, is_quick):
         self.binary, self.directory, self.is_quick = ouzel, directory, is_quick
         self.journal_mib = 64 if is_quick else 512
         self.journal = {"journal.bytes.max": f"{self.journal_mib}MiB"}
         self.seconds = 1 if is_quick else 5
-        self.examples = examples
 
     def new_directory(self, gigabytes=1):
         """Returns a directory that is deleted at the end of its `with`, if the disk has this much room."""
@@ -169,44 +169,15 @@ class Machine:
         """Runs `ouzel bench` and returns its JSON report."""
         return json.loads(run([self.binary, "bench", kind, *words, "--json"]))
 
-    def embedded(self, kind, *words):
-        """Runs `ouzel bench` with its own broker: one shard on core 0, the generator on core 1."""
-        return self.bench(kind, *words, "--embedded", "--shards", 1, "--dir", self.directory, "--broker-cpu", BROKER_CORE,
-                          "--cpu", GENERATOR_CORE, "--set", f"journal.bytes.max={self.journal_mib}MiB")
-
-    def produce(self, *words):
-        """Measures durable produce over rounds of the journal (rule M2)."""
-        wraps = ["--warmup-wraps", 1, "--wraps", 1] if self.is_quick else ["--warmup-wraps", 3, "--wraps", 2]
-        return self.embedded("produce", "--durability", "disk", *wraps, *words)
-
-    def fio(self, *words, seconds=None, is_fresh=False, **environment):
-        """Runs a fio job on the broker's core. Jobs share a file whose blocks are written, unless `is_fresh`."""
-        path = os.path.join(self.directory, "fio-fresh" if is_fresh else "fio")
+    def fio(self, *words, seconds, **environment):
+        """Runs a fio job on the broker's core. Jobs share a file whose blocks are written."""
+        path = os.path.join(self.directory, "fio")
         job = ["fio", "--name=f", f"--filename={path}", "--direct=1", "--ioengine=io_uring", f"--size={256 if self.is_quick else 1024}M"]
-        if not is_fresh and not os.path.exists(path):
+        if not os.path.exists(path):
             run([*job, "--bs=1M", "--rw=write", "--end_fsync=1"])
-        text = run([*job, "--time_based", f"--runtime={int(1000 * (seconds or self.seconds))}ms", "--output-format=json",
-                    f"--unlink={int(is_fresh)}", *words], core=BROKER_CORE, env={**os.environ, **environment})
+        text = run([*job, "--time_based", f"--runtime={int(1000 * seconds)}ms", "--output-format=json", *words],
+                   core=BROKER_CORE, env={**os.environ, **environment})
         return json.loads(text[text.index("{"):])["jobs"][0]
-
-    def confluent(self):
-        """Returns an interpreter that has confluent-kafka."""
-        try:
-            return install.Installed().python()
-        except install.Unavailable as why:
-            raise Missing(str(why)) from why
-
-    def example(self, package, name, *features):
-        """Returns the path of an example's release build. Builds it once."""
-        key = (package, name, features)
-        if key not in self.examples:
-            flags = ["--features", ",".join(features)] if features else []
-            run(["cargo", "build", "--release", "--locked", "-p", package, "--example", name, *flags])
-            # A build with other features replaces the file, so each build is copied.
-            built = os.path.join(self.directory, "-".join([name, *features]))
-            shutil.copy(os.path.join(command.TARGET, "release", "examples", name), built)
-            self.examples[key] = built
-        return self.examples[key]
 
 
 class Serve(brokers.Ouzel):
@@ -245,31 +216,6 @@ class Serve(brokers.Ouzel):
         command = [self.binary, "bench", kind, *words, "--bootstrap", self.native, "--json"]
         return subprocess.Popen([str(word) for word in command], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
                                 preexec_fn=behind_others(GENERATOR_CORE))
-
-    def bench_during(self, work, kind, *words):
-        """Runs `ouzel bench` until `work` returns. Returns the result of `work` and the report of the run."""
-        command = [self.binary, "bench", kind, *words, "--seconds", 3600, "--bootstrap", self.native, "--json"]
-        child = subprocess.Popen([str(word) for word in command], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True,
-                                 preexec_fn=pinned(GENERATOR_CORE))
-        try:
-            done = work()
-            child.send_signal(signal.SIGINT)
-            report, _ = child.communicate(timeout=60)
-        finally:
-            child.kill()
-            child.wait()
-        if not report:
-            raise Missing(f"ouzel bench {kind} ended without a report")
-        return done, json.loads(report)
-
-    def partition(self, topic):
-        """Returns bytes, segments and offsets of partition 0 of a topic."""
-        return json.loads(self.get(f"/api/v1/topics/{topic}")[1])["partitions"][0]
-
-    def reset_memory_max(self):
-        """Resets VmHWM to the resident memory of now."""
-        with open(f"/proc/{self.process.pid}/clear_refs", "w") as file:
-            file.write("5")
 
     def idle_cpu(self, seconds):
         """Returns the share of a core that the broker uses while it gets no requests."""

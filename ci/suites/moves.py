@@ -17,7 +17,7 @@ import subprocess
 import threading
 import time
 
-from suites import command, keyed, nodes, wire
+from suites import admin_wire, command, nodes, wire
 from suites.results import Results, until
 
 TOPIC, MIB = "load", 1 << 20
@@ -53,7 +53,7 @@ def pause(cluster, sizes):
     for number in range(sizes["moves"]):
         await_more(acked, 1)
         first = len(acked) - 1
-        with keyed.Client(cluster.bootstrap) as client:
+        with admin_wire.Client(cluster.bootstrap) as client:
             client.reassign(TOPIC, [[cluster.nodes[(number + at) % 4].id for at in range(3)]])
         wait_for_moves(cluster, 0.05)
         await_more(acked, 10)
@@ -98,7 +98,7 @@ def fill(cluster, mib):
 def others(cluster, sizes):
     fill(cluster, sizes["mib"])
     cluster.run("topic", "create", "other", "--partitions", 3)
-    with keyed.Client(cluster.bootstrap) as client:
+    with admin_wire.Client(cluster.bootstrap) as client:
         client.reassign("other", [[1, 2, 3], [2, 3, 1], [3, 1, 2]])
     pairs, load = [], ["--rate", 2000, "--batch-bytes", "1KiB", "--seconds", 4]
     for _ in range(ROUNDS):

@@ -1,6 +1,6 @@
 //! Measures a bare loopback send on this runtime: one shard sends large responses to small requests, as a fetch from
 //! the tail does but without a broker. The client is a process of its own on plain blocking sockets, so that the CPU
-//! time is the server's alone. Prints one JSON object; bench/bars compares a fetch with it.
+//! time is the server's alone. Prints one JSON object.
 //!
 //! `cargo run --release -p ouzel-runtime --example loopback -- --seconds 3 --cpu 0 --client-cpu 1`
 

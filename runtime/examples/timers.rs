@@ -1,6 +1,6 @@
 //! Measures how late a `sleep` of 1 ms is on a shard under a produce load: large writes, each followed by fdatasync; a
 //! second file that is written in the background; and tasks that work on bytes whenever they may. Prints one JSON
-//! object with the lateness at its percentiles; bench/bars judges it.
+//! object with the lateness at its percentiles.
 //!
 //! `cargo run --release -p ouzel-runtime --features glommio --example timers -- --seconds 3 --cpu 0 --executor glommio`
 

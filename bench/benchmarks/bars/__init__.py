@@ -2,7 +2,7 @@
 if any falls short or cannot be measured. A round takes each sample of a bar once, so that a change on the machine affects
 both sides of a ratio. Bars that share a sample share their rounds.
 
-Uses cores 0 (broker, fio) and 1 (generator). Needs about 18 GB of disk. Installs fio and librdkafka (apt-get) and Apache
+Uses cores 0 (broker, fio) and 1 (generator). Needs about 15 GB of disk. Installs fio and librdkafka (apt-get) and Apache
 Kafka (Maven) where they are missing.
 """
 import contextlib
@@ -31,21 +31,19 @@ def main():
     # The rule for noisy hosts is tried on planted latencies first.
     if doctest.testmod(slices).failed:
         return 1
-    left_out = bars.ON_REQUEST + (() if args.before else bars.NEED_BEFORE)
-    wanted = [bar for bar in bars.BARS if (bar.name in args.only if args.only else bar.name not in left_out) and bar.name not in args.skip]
+    wanted = [bar for bar in bars.BARS if (bar.name in args.only or not args.only) and bar.name not in args.skip]
     rounds, rows = [{"before": {}} if args.before else {} for _ in range(args.rounds)], []
     output = sys.stderr if args.json else sys.stdout
     with measuring.prepared(args) as machine, contextlib.ExitStack() as stack:
         sides = [(stack.enter_context(Stages(machine)), rounds)]
         if args.before:
-            before = Machine(args.before, machine.directory, args.quick, machine.examples)
+            before = Machine(args.before, machine.directory, args.quick)
             sides.append((stack.enter_context(Stages(before)), [samples["before"] for samples in rounds]))
         print(LINE.format(*HEADER), file=output)
         for group in groups(wanted):
-            count = 1 if group[0].name in bars.ONE_ROUND and not args.only else args.rounds
-            take(sides, dict.fromkeys(name for bar in group for name in bar.samples), count)
+            take(sides, dict.fromkeys(name for bar in group for name in bar.samples), args.rounds)
             for bar in group:
-                verdict, *older = (judge(bar, taken[:count]) for _, taken in sides)
+                verdict, *older = (judge(bar, taken) for _, taken in sides)
                 for row in [(bar.name, bar.required, verdict.word, verdict.measured), *((bar.name, "before", "", old.measured) for old in older)]:
                     rows.append(dict(zip(HEADER, row)))
                     print(LINE.format(*row), file=output)
@@ -84,14 +82,14 @@ def take(sides, names, rounds):
             for stages, taken in sides[::-1 if number % 2 else 1]:
                 # After a failure, further rounds cannot save the bar.
                 has_failed = number and isinstance(taken[number - 1][name], Missing)
-                taken[number][name] = taken[number - 1][name] if has_failed else sample(name, stages, taken[number])
+                taken[number][name] = taken[number - 1][name] if has_failed else sample(name, stages)
             print(f"  round {number + 1} of {rounds}: {name}, {time.monotonic() - started:.0f} s", file=sys.stderr)
 
 
-def sample(name, stages, earlier):
+def sample(name, stages):
     """Returns a sample, or the reason why it cannot be taken. A failed build raises SystemExit."""
     try:
-        return stages.take(bars.SAMPLES[name], earlier)
+        return stages.take(bars.SAMPLES[name])
     except (Exception, SystemExit) as error:
         if not isinstance(error, Missing):
             traceback.print_exc()

@@ -3,26 +3,18 @@ rates of comparisons are far below saturation. ci/cluster --bars measures the ga
 
 import collections
 import contextlib
-import os
 import struct
 import subprocess
 import time
-from concurrent.futures import ThreadPoolExecutor, wait
-from functools import partial
 
 from benchmarks.bars.slices import Probe
 from benchmarks.bars.stage import on
-from benchmarks.measuring import Missing, kernel_workers
-from suites import command, nodes, vdisk, wire
+from benchmarks.measuring import Missing
+from suites import nodes, vdisk, wire
 
 TOPIC = "load"
-# 1,000 requests a second with acks=all.
-LIGHT = ["--batch-bytes", 1024, "--rate", 1000, "--warmup", 1]
-# 50 MB a second.
-HEAVY = ["--batch-bytes", "64KiB", "--rate", 50_000]
 # Records of 1 KiB that fill the journal three times (rule M2).
 WARM_UP_RECORDS = 3 * 64 * 1024
-STALL_MS, STALL_SHARE = 20, 0.02
 # 100,000 partitions, in topics of the largest size.
 MANY, MANY_TOPICS = 10_000, [TOPIC, *(f"more-{number}" for number in range(9))]
 FAIL_OVER_S_MAX = 30
@@ -32,16 +24,10 @@ STEADY_S = 3
 
 
 @contextlib.contextmanager
-def started(machine, count, partitions, on_vdisks=False, settings=vdisk.SETTINGS):
+def started(machine, count, partitions, settings=vdisk.SETTINGS):
     """Starts `count` nodes, with a topic that has a replica on each. Topics with one replica bypass replication."""
-    if on_vdisks and (why := vdisk.missing()):
-        raise Missing(why)
-    program = on_vdisks and command.built("ouzel-vdisk", "ouzel-vdisk", "release")
     try:
-        with machine.new_directory() as directory, contextlib.ExitStack() as stack:
-            disks = [stack.enter_context(vdisk.Disk(program, os.path.join(directory, f"disk-{number}"), "--memory"))
-                     for number in range(count) if on_vdisks]
-            cluster = stack.enter_context(nodes.Cluster(machine.binary, directory, count, disks, settings=settings))
+        with machine.new_directory() as directory, nodes.Cluster(machine.binary, directory, count, settings=settings) as cluster:
             cluster.run("topic", "create", TOPIC, "--partitions", partitions)
             cluster.wait_until_whole()
             yield cluster
@@ -79,7 +65,7 @@ def one_and_three(machine):
 
 
 @on(one_and_three)
-def latency(machine, _, clusters):
+def latency(machine, clusters):
     """Sends 1,000 requests a second to both in turns. A turn ends when its nodes have stopped writing."""
     def probe_of(cluster):
         leaders = cluster.nodes[0].leaders(TOPIC)
@@ -104,42 +90,7 @@ def wait_for_writes(cluster):
     raise Missing("the nodes keep writing without a load")
 
 
-def heavy_load(index, machine, _, clusters):
-    cluster, workers_s = clusters[index], kernel_workers()
-    heavy, cpu_s = cpu_during(cluster, lambda: produce(machine, cluster, *HEAVY, "--seconds", machine.seconds))
-    cpu_s.append(workers_s())
-    wait_for_writes(cluster)
-    return {"cpu_s_per_gb": sum(cpu_s) / (heavy["bytes"] / 1e9), "mb_per_s": heavy["mb_per_s"]}
-
-
-def large_batches(machine, _):
-    """Sends batches of nearly 1 MiB to three replicas of one partition at full speed. Counts the writes of all nodes."""
-    with started(machine, 3, 1) as cluster:
-        warm_up(machine, cluster)
-        wait_for_writes(cluster)
-        before = sum(node.device_bytes()[1] for node in cluster.nodes)
-        report = produce(machine, cluster, "--batch-bytes", "960KiB", "--in-flight", 8, "--warmup", 0, "--seconds", machine.seconds)
-        wait_for_writes(cluster)
-        written = sum(node.device_bytes()[1] for node in cluster.nodes) - before
-    return {"written_per_byte": written / 3 / report["bytes"], "mb_per_s": report["mb_per_s"]}
-
-
-def stalls(count, machine, _):
-    """Measures the light load without and with stalls of the leader's disk. The topic has one partition: with more
-    leaders, less than 1 % of the requests would meet a stall."""
-    with started(machine, count, 1, on_vdisks=True) as cluster, ThreadPoolExecutor(1) as pool:
-        load = partial(produce, machine, cluster, *LIGHT, "--seconds", machine.seconds)
-        without = load()
-        disk, during = cluster.node(cluster.nodes[0].leaders(TOPIC)[0]).disk, pool.submit(load)
-        while not wait([during], STALL_MS / 1000 * (1 / STALL_SHARE - 1)).done:
-            # The delay is withdrawn before the first slow flush ends, so that only this flush is slow.
-            disk.send(f"latency flushes {STALL_MS}")
-            time.sleep(0.75 * STALL_MS / 1000)
-            disk.send("latency flushes 0")
-        return {"without_us": without["p99_us"], "with_us": during.result()["p99_us"]}
-
-
-def many_partitions(machine, _):
+def many_partitions(machine):
     """Measures idle nodes with a record in each partition. Then kills a node, and measures the time until each of its
     partitions has acknowledged another record."""
     topics = MANY_TOPICS[:1] if machine.is_quick else MANY_TOPICS
@@ -163,7 +114,7 @@ def many_partitions(machine, _):
                 "partitions": sum(map(len, led.values()))}
 
 
-def catch_up(machine, _):
+def catch_up(machine):
     """Kills a follower under a producer that sends as fast as it can. Measures the time from the follower's next start
     until it is in sync, and copies no more."""
     with started(machine, 3, 1, settings={}) as cluster:
@@ -230,11 +181,6 @@ def acknowledged(node, topic, partitions):
 
 SAMPLES = {
     "cluster-latency": latency,
-    "one-node": on(one_and_three)(partial(heavy_load, 0)),
-    "three-nodes": on(one_and_three)(partial(heavy_load, 1)),
-    "three-nodes-large": large_batches,
-    "one-node-stalls": partial(stalls, 1),
-    "three-nodes-stalls": partial(stalls, 3),
     "three-nodes-partitions": many_partitions,
     "three-nodes-catch-up": catch_up,
 }

@@ -5,8 +5,8 @@ import os
 import socket
 from dataclasses import dataclass
 
-from benchmarks.measuring import BROKER_CORE, Missing, Serve, run
-from suites import brokers, command, install, keyed, wire
+from benchmarks.measuring import BROKER_CORE, Missing, Serve, drop_pages, run
+from suites import admin_wire, brokers, command, install, wire
 from suites.results import until
 
 # Debian 12 has 2.9, which cannot sync before it acknowledges.
@@ -83,12 +83,7 @@ class Server:
 
     def drop_pages(self):
         run(["sync", "--file-system", self.data])
-        for path in glob.glob(f"{self.data}/**", recursive=True):
-            try:
-                with open(path, "rb") as file:
-                    os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-            except (IsADirectoryError, FileNotFoundError):
-                continue
+        drop_pages(self.data)
 
     def unwritten_bytes(self):
         """Returns the bytes that the idle server will write later."""
@@ -99,13 +94,13 @@ class KafkaWire(Server):
     protocol, synced = "kafka", ()
 
     def create(self, topic, partitions, is_durable):
-        with keyed.Client(self.bootstrap) as client:
+        with admin_wire.Client(self.bootstrap) as client:
             client.create_topics([topic], partitions, self.synced if is_durable else ())
             if until(False, lambda: any(client.fetch(topic, partition, 0)[0] for partition in range(partitions)), every_s=0.02):
                 raise wire.Refused(f"topic {topic} has no leader")
 
     def delete(self, topic):
-        with keyed.Client(self.bootstrap) as client:
+        with admin_wire.Client(self.bootstrap) as client:
             client.delete_topics([topic])
 
 

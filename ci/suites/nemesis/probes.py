@@ -10,7 +10,7 @@ import math
 import threading
 import time
 
-from suites import keyed, wire
+from suites import admin_wire, wire
 from suites.nemesis.history import STALL_S_MAX, Call, Service
 
 TOPIC = "probe"
@@ -127,7 +127,7 @@ class Probes:
 
         def create():
             while not ending.is_set():
-                with contextlib.suppress(OSError, wire.Refused), keyed.Client(node.bootstrap, RESPONSE_S_MAX) as client:
+                with contextlib.suppress(OSError, wire.Refused), admin_wire.Client(node.bootstrap, RESPONSE_S_MAX) as client:
                     client.create_topics([topic], len(self.cluster.nodes), replicas=3)
                 with contextlib.suppress(OSError), wire.Client(node.bootstrap, RESPONSE_S_MAX) as client:
                     if partitions := [index for name, index in client.leaders() if name == topic]:

@@ -6,7 +6,7 @@ import itertools
 import random
 import time
 
-from suites import kafka, keyed
+from suites import admin_wire, kafka
 from suites.nemesis import faults, load, moves, probes, records
 from suites.nemesis.history import CHECKS, NOTICED_WITHIN_S, STALL_S_MAX, Call, Fault, History
 from suites.nemesis.outcome import Outcome
@@ -90,7 +90,7 @@ class Run:
         return contextlib.nullcontext()
 
     def create_topics(self):
-        with keyed.Client(self.cluster.bootstrap) as client:
+        with admin_wire.Client(self.cluster.bootstrap) as client:
             client.create_topics([probes.TOPIC], 3 * len(self.cluster.nodes), load.COMMON.items(),
                                  self.factor_of(probes.TOPIC))
             for topic, settings in load.TOPICS.items():

@@ -9,7 +9,7 @@ import itertools
 import statistics
 import time
 
-from suites import keyed
+from suites import admin_wire
 from suites.nemesis import faults, load, machines, network, probes
 from suites.nemesis.history import Fault, History
 from suites.nemesis.outcome import Outcome
@@ -37,7 +37,7 @@ def play(cluster, installed, directory):
     history, pauses = History(), {}
     streams = [load.stream(installed, client, f"{client}-{title}", cluster.bootstrap, directory, TURN_MS) for client, title, *_ in ROWS]
     with contextlib.ExitStack() as stack:
-        with keyed.Client(cluster.bootstrap) as client:
+        with admin_wire.Client(cluster.bootstrap) as client:
             client.create_topics([probes.TOPIC, *(stream.name for stream in streams)], load.PARTITIONS, replicas=3)
             until(0, lambda: client.find_coordinator(probes.GROUPS[0]))
         cluster.wait_until_whole()

@@ -5,7 +5,7 @@ import time
 
 import confluent_kafka
 
-from suites import keyed, ledger, logins
+from suites import admin_wire, ledger, logins
 from suites.nemesis.history import Fault, History
 from suites.nemesis.outcome import Outcome
 from suites.results import until
@@ -31,7 +31,7 @@ CHECKS = {
 
 
 def play(cluster):
-    with keyed.Client(cluster.bootstrap) as client:
+    with admin_wire.Client(cluster.bootstrap) as client:
         client.create_topics([TOPIC], PARTITIONS, [("max.message.bytes", "16000000")], replicas=3)
     cluster.wait_until_whole()
     cluster.wait_for_preferred_leaders()

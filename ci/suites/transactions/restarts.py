@@ -1,5 +1,5 @@
 """Transactions in all their phases across kills, restarts, other numbers of shards, and moves. Wide transactions."""
-from suites import keyed, wire
+from suites import admin_wire, wire
 from suites.results import until
 from suites.security import schemas
 from suites.transactions import errors, log_life, records
@@ -160,7 +160,7 @@ def transactions_survive_moves(scene):
 def move(cluster, topics):
     """Makes the node without a copy the leader of each partition."""
     ids, all_targets = {node.id for node in cluster.nodes}, {}
-    with keyed.Client(cluster.bootstrap) as client:
+    with admin_wire.Client(cluster.bootstrap) as client:
         for topic in topics:
             all_targets[topic] = [[*(ids - set(old)), *old[1:]] for old in cluster.replicas_of(topic)]
             client.reassign(topic, all_targets[topic])

@@ -4,7 +4,7 @@ import os
 import random
 import time
 
-from suites import keyed, logins
+from suites import admin_wire, logins
 from suites.hosts import transactors
 from suites.nemesis import history, load, probes, run
 from suites.nemesis.transactions import checker, clients, stable
@@ -46,7 +46,7 @@ class Run(run.Run):
     def create_topics(self):
         if login := logins.current():
             self.cluster.run("acl", "add", "--user", login.user, "--operation", "all", "--transactional-id", "*")
-        with keyed.Client(self.cluster.bootstrap) as client:
+        with admin_wire.Client(self.cluster.bootstrap) as client:
             for topic, settings in self.own_topics.items():
                 client.create_topics([topic], load.PARTITIONS, settings.items(), 3)
             # The first such request creates the state topic, which a move may need before any producer has started.
