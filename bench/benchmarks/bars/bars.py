@@ -97,7 +97,10 @@ def judge_start(rounds):
 
 def judge_memory(rounds):
     used = {name: max(samples[name]["broker_rss_bytes_max"] for samples in rounds) / 2**20 for name in MEMORY_LOADS}
-    return verdict(max(used.values()) <= servers.MEMORY_MIB, ", ".join(f"{name} {mib:.0f}" for name, mib in used.items()))
+    # A broker must not hold the bar by closing idle connections.
+    lost = max(idle["connections"] - idle["opened"] + idle["ended"] for idle in (s["idle connections"] for s in rounds))
+    text = ", ".join(f"{name} {mib:.0f}" for name, mib in used.items())
+    return verdict(max(used.values()) <= servers.MEMORY_MIB and not lost, f"{text}; {lost} idle connections lost")
 
 
 def judge_crowd(rounds):
