@@ -74,7 +74,8 @@ SAMPLES = {
     "restart": restart,
     "crowd-10000": crowd(10_000),
     "crowd-100000": crowd(100_000),
-    "idle connections": hold("idle", 10_000),
+    # A limit of 20,000 open files admits fewer than 10,000 connections.
+    "idle connections": hold("idle", 9_000),
     "unfinished requests": hold("header-only", 1_000),
     "slow readers": hold("slow-reader", 200, fill_records=1_000_000),
     "producers": produce_memory,
