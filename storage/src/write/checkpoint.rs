@@ -40,6 +40,9 @@ fn slot_path(core: &Core, generation: u64) -> PathBuf {
 async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageError> {
     let generation = core.journal.next_checkpoint_generation();
     let (bytes, compacted) = {
+        // With a known length, the long list below is allocated once.
+        let mut handles = core.partitions.all();
+        handles.retain(|handle| handle.borrow().phase != Phase::Gone);
         let (replay_sequence, replay_previous_checksum) = core.journal.replay_start_after(number);
         let checkpoint = Checkpoint {
             generation,
@@ -52,11 +55,8 @@ async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageErr
             durable_sequence: core.journal.durable_sequence(),
             // Other files may have been released while this checkpoint waited for its turn.
             sets: core.sets.for_checkpoint(number.max(core.journal.before_oldest())),
-            partitions: core
-                .partitions
-                .all()
+            partitions: handles
                 .iter()
-                .filter(|handle| handle.borrow().phase != Phase::Gone)
                 .inspect(|handle| assert_unpinned(&handle.borrow(), number))
                 .map(|handle| partition_checkpoint(core, &handle.borrow()))
                 .collect(),
@@ -84,6 +84,7 @@ async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageErr
     let mut image = AlignedBuf::zeroed(2 * bytes.len());
     let image_bytes = image.len() as u64;
     image.chunks_exact_mut(bytes.len()).for_each(|copy| copy.copy_from_slice(&bytes));
+    drop(bytes);
     let (written, _) = file.write_at(image, 0).await;
     written.during("write checkpoint", &path)?;
     if !Mutation::NoFdatasync.is_active() {

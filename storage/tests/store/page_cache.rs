@@ -57,7 +57,7 @@ fn a_second_reader_of_more_than_the_cache_holds_does_not_go_to_the_disk() {
             append(&store, 500).await;
             let first = read_all(&store).await;
             let second = read_all(&store).await;
-            assert!(second <= first / 2, "round {round}: {first} bytes from the disk, and then {second}");
+            assert!(second < first / 2, "round {round}: {first} bytes from the disk, and then {second}");
         }
         store.close().await.expect("closed");
     });
