@@ -167,13 +167,13 @@ fn configuration(settings: &Settings) -> GroupConsumerConfig {
         Some(pattern) => Subscription::pattern(pattern),
         None => Subscription::topics(&settings.topics),
     };
-    GroupConsumerConfig {
-        instance_id: settings.instance.clone(),
-        auto_commit_interval: None,
-        offset_reset: OutOfRange::Earliest,
-        fetch: ConsumerConfig { fetch_wait: FETCH_WAIT, ..ConsumerConfig::default() },
-        ..GroupConsumerConfig::new(&settings.group, subscription)
-    }
+    let mut config = GroupConsumerConfig::new(&settings.group, subscription)
+        .auto_commit_interval(None)
+        .wait_for_topics(true)
+        .offset_reset(OutOfRange::Earliest)
+        .fetch(ConsumerConfig::default().fetch_wait(FETCH_WAIT));
+    config.instance_id.clone_from(&settings.instance);
+    config
 }
 
 async fn read(
@@ -217,7 +217,7 @@ async fn connect(bootstrap: &str, config: &ClientConfig) -> Result<Client> {
 async fn play(bootstrap: String, settings: Settings, closing: oneshot::Receiver<()>) {
     let shared = Shared(Arc::new(Mutex::new(Ledger::new(&settings.name))));
     let played = async {
-        let config = ClientConfig { name: settings.name.clone(), ..ClientConfig::default() };
+        let config = ClientConfig::default().name(settings.name.clone());
         let client = connect(&bootstrap, &config).await?;
         let mut consumer = client.group_consumer(configuration(&settings))?;
         consumer.set_listener(shared.clone());

@@ -115,7 +115,7 @@ async fn produce(
 
 async fn consume(mut consumer: Consumer, ledger: Ledger) {
     loop {
-        match consumer.next().await {
+        match consumer.recv().await {
             Ok(read) => ledger.note("read", read.partition, read.value.as_deref().unwrap_or_default(), read.offset),
             Err(error) => return ledger.write(&format!("failed {error}\n")),
         }

@@ -44,8 +44,8 @@ fn spelled(result: Result<()>) -> String {
         Some(CommitError::Aborted(reason)) => format!("aborted {reason}"),
         Some(CommitError::Unknown(pending)) => format!("unknown {}", pending.error()),
         Some(CommitError::Fenced) => "fenced".to_owned(),
-        None if error.downcast_ref().is_some_and(ClientError::is_fenced) => "fenced".to_owned(),
-        None => format!("error {error}"),
+        _ if error.downcast_ref().is_some_and(ClientError::is_fenced) => "fenced".to_owned(),
+        _ => format!("error {error}"),
     };
     line.replace('\n', " ")
 }
@@ -104,7 +104,7 @@ async fn transact(transaction: Transaction<'_>, lines: &mut mpsc::Receiver<Strin
 
 async fn init(bootstrap: &str, id: &str, transaction_timeout: Duration) -> Result<(Client, TransactionalProducer)> {
     let client = Client::connect(bootstrap, ClientConfig::default()).await?;
-    let config = ProducerConfig { transaction_timeout, ..ProducerConfig::default() };
+    let config = ProducerConfig::default().transaction_timeout(transaction_timeout);
     let producer = client.transactional_producer(id, config).await?;
     Ok((client, producer))
 }
@@ -113,16 +113,16 @@ async fn init(bootstrap: &str, id: &str, transaction_timeout: Duration) -> Resul
 async fn copy(bootstrap: &str, id: &str, group: &str, from: &str, to: &str) -> Result<()> {
     let (client, mut producer) = init(bootstrap, id, COPY_TIMEOUT).await?;
     let partitions = client.admin().partition_count(to).await?;
-    let mut consumer = client.group_consumer(GroupConsumerConfig {
-        auto_commit_interval: None,
-        offset_reset: OutOfRange::Earliest,
-        ..GroupConsumerConfig::new(group, Subscription::topics([from]))
-    })?;
+    let mut consumer = client.group_consumer(
+        GroupConsumerConfig::new(group, Subscription::topics([from]))
+            .auto_commit_interval(None)
+            .offset_reset(OutOfRange::Earliest),
+    )?;
     loop {
         let records = consumer.poll(COPY_RECORDS_MAX).await?;
         let transaction = producer.begin();
         for record in &records {
-            let copy = Record { key: record.key.as_deref(), value: record.value.as_deref(), ..Record::to(to) };
+            let copy = Record::to(to).key(record.key.as_ref()).value(record.value.as_ref());
             if transaction.enqueue(copy.partition(PartitionIndex(record.partition.0 % partitions))).await.is_err() {
                 // The commit returns the error.
                 break;
@@ -142,7 +142,7 @@ async fn copy(bootstrap: &str, id: &str, group: &str, from: &str, to: &str) -> R
                     outcome = pending.retry().await;
                 }
                 Err(CommitError::Unknown(pending)) => bail!("the commit is refused: {}", pending.error()),
-                Err(CommitError::Fenced) => return Err(CommitError::Fenced.into()),
+                Err(error) => return Err(error.into()),
             }
         }
     }

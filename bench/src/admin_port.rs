@@ -12,7 +12,8 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{self, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode, body::Incoming};
 use hyper_util::rt::TokioIo;
-use ouzel_client::{ClientSecurity, Login, Secret, Stream};
+use ouzel_client::wire::Stream;
+use ouzel_client::{ClientSecurity, Login, Secret};
 use serde::Deserialize;
 use tokio::net::TcpStream;
 
@@ -326,7 +327,7 @@ mod tests {
     async fn a_plain_request_has_the_address_as_its_host_and_no_password() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
-        let security = ClientSecurity { tls: None, login: Some(Login::password("alice", "secret".into())) };
+        let security = ClientSecurity::default().tls(None).login(Some(Login::password("alice", "secret".into())));
         let mut http = Http::new(&format!("localhost:{}", address.port())).with_security(&security);
         let server = async {
             let (mut stream, _) = listener.accept().await.expect("a connection");

@@ -252,6 +252,10 @@ impl Embedded {
         if let Some(token_file) = &self.options.token_file {
             command.arg("--token-file").arg(token_file);
         }
+        // The variables of Kafka's images are meant for another broker, or for clients.
+        for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"KAFKA_")) {
+            command.env_remove(name);
+        }
         command.args(&self.options.arguments).envs(self.options.environment.iter().map(|(name, value)| (name, value)));
         // The broker gets its own process group: Ctrl-C ends only the run, and the run then ends the broker.
         command.process_group(0);

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
-use ouzel_client::{ClientSecurity, Stream};
+use ouzel_client::ClientSecurity;
+use ouzel_client::wire::Stream;
 use ouzel_protocol::native::{
     Api, FRAME_HEADER_BYTES, FetchPartition, FetchRequest, ProducePartition, ProduceRequest, ProduceResponse,
     request_frame,

@@ -16,8 +16,8 @@
 mod accumulator;
 mod args;
 mod client;
-mod cluster;
-mod connection;
+pub(crate) mod cluster;
+pub(crate) mod connection;
 mod consumer;
 mod error;
 mod load;

@@ -5,7 +5,7 @@
 //! Start in [`produce`], [`consume`] or [`e2e`]. Each opens a `session` on a `topic`, runs one *worker* for each
 //! connection, and ends with a [`report`]. The loops of a worker are in `load` and `fetch`. [`verify`] kills brokers
 //! and checks their records against a ledger. These loads use the native protocol. [`kafka`] compares any brokers
-//! through Kafka's protocol.
+//! through Kafka's protocol, and [`migration`] compares a Kafka cluster with its copy.
 #![forbid(unsafe_code)]
 
 pub mod admin_port;
@@ -20,6 +20,7 @@ pub mod kafka;
 mod latencies;
 mod load;
 mod measurement;
+pub mod migration;
 mod parse;
 mod payload;
 pub mod process;

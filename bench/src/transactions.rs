@@ -33,13 +33,11 @@ pub(crate) async fn run(args: &ProduceArgs, records: u64, progress: &Arc<Progres
     ensure!(!load.no_idempotence, "transactions need idempotence: leave out --no-idempotence");
     let mut session = Session::open(load).await?;
     let defaults = ProducerConfig::default();
-    let config = ProducerConfig {
-        compression: load.compression,
-        dialect: load.dialect,
+    let config = ProducerConfig::default()
+        .compression(load.compression)
+        .dialect(load.dialect)
         // The client also counts the overhead of each record. A commit sends its batches at once.
-        batch_bytes: defaults.batch_bytes.max(2 * load.batch_bytes).min(defaults.buffer_bytes),
-        ..defaults
-    };
+        .batch_bytes(defaults.batch_bytes.max(2 * load.batch_bytes).min(defaults.buffer_bytes));
     let mut producers = Vec::new();
     for index in 0..args.transactional_producers {
         let id = format!("{}-{index}", session.topic.name);

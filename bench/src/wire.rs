@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use bytes::{Buf, Bytes, BytesMut};
-use ouzel_client::{Address, ClientConfig, ClientSecurity, OpenStream, Stream};
+use ouzel_client::wire::{OpenStream, Stream};
+use ouzel_client::{Address, ClientConfig, ClientSecurity};
 use ouzel_protocol::kafka::limits::FRAME_BYTES_MAX;
 use ouzel_protocol::kafka::{FRAME_LENGTH_BYTES, InitProducerIdRequest, InitProducerIdResponse};
 use ouzel_protocol::native::{
@@ -60,14 +61,14 @@ impl<T: AsyncWrite + Debug + Send + Sync + Unpin> WriteHalf for T {}
 
 /// Connects to `address` (`host:port`), sends the Hello and logs in. Returns the stream, for callers without frames.
 pub(crate) async fn open_stream(address: &str, security: &ClientSecurity) -> Result<Stream> {
-    let config = ClientConfig { connect_timeout: CONNECT_TIMEOUT, ..client_config(security) };
+    let config = client_config(security).connect_timeout(CONNECT_TIMEOUT);
     // A broker sends nothing without a request, so no bytes are unread.
     Ok(OpenStream::connect(&Address::parse(address)?, &config).await?.stream)
 }
 
 /// Returns the settings of all connections of the generator. They have one name, so that one quota applies to all.
 pub(crate) fn client_config(security: &ClientSecurity) -> ClientConfig {
-    ClientConfig { name: CLIENT_ID.to_owned(), security: security.clone(), ..ClientConfig::default() }
+    ClientConfig::default().name(CLIENT_ID.to_owned()).security(security.clone())
 }
 
 /// Splits a stream into the half for responses and the half for requests.

@@ -7,13 +7,13 @@ import re
 
 # The largest circle that each crate may have, in files. Numbers may only go down.
 LARGEST = {"bench": 2, "broker/admin": 1, "broker/core": 2, "broker/groups": 3, "broker/server": 5,
-           "broker/transactions": 1, "client": 4, "protocol": 5, "runtime": 2, "security": 1, "storage": 2}
+           "broker/transactions": 1, "client": 3, "protocol": 5, "runtime": 2, "security": 1, "storage": 2}
 # The folders of a crate, from the lowest to the highest. A folder imports only from the folders before it. `*` stands
 # for the files outside of folders. Without it, such files lie between the folders, and only circles limit them.
 LAYERS = {
     "broker/server": ["security", "*", "peers", "replication", "shard", "health", "cluster", "connection", "partitions", "coordinators",
                       "groups", "transactions", "kafka", "native", "handle", "node"],
-    "protocol": ["codec", "records", "kafka", "native", "peer"],
+    "protocol": ["codec", "records", "kafka", "native", "peer", "security"],
     "runtime": ["sync", "tail", "ring", "executor", "socket", "host", "sim"],
     "storage": ["format", "*", "metadata_log", "state", "space", "segment", "journal", "core", "read", "write", "cleanup",
                 "recovery", "store", "transactions", "replicated", "repair", "handover"],

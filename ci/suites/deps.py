@@ -25,7 +25,7 @@ ALLOWED = {
                     "ouzel-transactions",
     "ouzel-admin": "ouzel-protocol ouzel-security ouzel-runtime ouzel-broker-core ouzel-groups ouzel-broker "
                    "ouzel-client",
-    "ouzel-client": "ouzel-protocol ouzel-security",
+    "ouzel-client": "ouzel-protocol",
     "ouzel-bench": "ouzel-client ouzel-protocol",
     "ouzel": "ouzel-protocol ouzel-security ouzel-runtime ouzel-storage ouzel-broker-core ouzel-groups ouzel-broker "
              "ouzel-admin ouzel-client ouzel-bench",
@@ -37,7 +37,7 @@ ALLOWED = {
 # Further edges for tests and examples. The broker is tested through the real client and admin server.
 ALLOWED_IN_TESTS = {("ouzel-broker", "ouzel-client", "dev"), ("ouzel-broker", "ouzel-admin", "dev")}
 # The crates that users depend on.
-PUBLIC_CRATES = ("ouzel-client", "ouzel-protocol", "ouzel-security")
+PUBLIC_CRATES = ("ouzel-client", "ouzel-protocol")
 # The features that those crates may turn on. Cargo unifies features over a user's whole program, so a feature belongs
 # here only if it changes neither a format nor a result for the other users of its crate (rule F2).
 HARMLESS_FEATURES = {
@@ -47,7 +47,7 @@ HARMLESS_FEATURES = {
     "crc-fast": "std",
     "crc32c": "default",
     "flate2": "runtime_detection zlib-rs",
-    "futures-util": "alloc",
+    "futures-util": "alloc sink",
     "lz4_flex": "default",
     "parking_lot": "default",
     "rand": "std thread_rng",
@@ -55,8 +55,11 @@ HARMLESS_FEATURES = {
     # Known cost: if a program also turns on `ring`, rustls has no default provider until the program installs one.
     "rustls": "aws_lc_rs std tls12",
     "rustls-native-certs": "default",
+    "serde": "default derive",
+    "serde_json": "default",
     "snap": "default",
     "strum": "default derive",
+    "tempfile": "default",
     "thiserror": "default",
     "tokio": "default io-util macros net process rt rt-multi-thread signal sync time",
     "tracing": "std",
@@ -114,8 +117,7 @@ def crate_faults(root):
 def feature_faults(package):
     """Yields the features that a public crate turns on in other crates, unless they are known to be harmless."""
     for used in package["dependencies"]:
-        # Only the broker turns on optional dependencies.
-        if used["kind"] == "dev" or used["optional"]:
+        if used["kind"] == "dev":
             continue
         features = {*used["features"], *["default"] * (used["uses_default_features"] and not used.get("path"))}
         for feature in sorted(features.difference(HARMLESS_FEATURES.get(used["name"], "").split())):
@@ -161,8 +163,8 @@ CASES = [
      "sed -i '/forbid(unsafe_code)/d' storage/src/lib.rs"),
     ("a feature that changes the archives of users", "ouzel-protocol turns on rkyv/unaligned",
      """sed -i '/^rkyv/s/"std"/"std", "unaligned"/' Cargo.toml"""),
-    ("the broker's part of security in the client", "ouzel-client turns on ouzel-security/server",
-     """sed -i '/^ouzel-security/s/true/true, features = ["server"]/' client/Cargo.toml"""),
+    ("the broker's part of security in the client", "ouzel-client must not depend on ouzel-security (normal",
+     edge("client", "dependencies", "ouzel-security")),
     ("a path that is gone", "names storage/src/no_such_file.rs",
      "echo 'See `storage/src/no_such_file.rs`.' >> docs/architecture.md"),
     ("a lower folder that uses a higher one", "shard/state must not import from partitions/owner",

@@ -1,7 +1,7 @@
 """Runs the checks that ci/test leaves out: ci/lint, the packages, the console, all mutations, and the suites against the
 release binary, also on glommio. Run it after ci/test, whose build it reuses, and before a large change is merged.
 
-Takes about 40 minutes on 2 cores once both builds exist. Installs its tools as ci/test does. The last line is
+Takes about two hours on 2 cores once both builds exist. Installs its tools as ci/test does. The last line is
 `N passed, N failed, N skipped`. The exit code is 0 only if every step ran and passed. See docs/testing.md.
 """
 from suites import test, tier
@@ -29,6 +29,7 @@ STEPS = [
     tier.BUILD_DEV,
     tier.BUILD_RELEASE,
     on_release("package", 200, "ci/package"),
+    on_release("kafka-images", 40, "ci/kafka-images"),
     on_glommio("crash", 25, "ci/crash --rounds 6"),
     on_glommio("power-cut", 20, "ci/power-cut --real-only --rounds 2"),
     on_glommio("cluster", 25, "ci/cluster --rounds 3 --only confluent-kafka --only native"),
@@ -42,8 +43,9 @@ STEPS = [
     simulator("sim-transactions-moves", 150, "cluster --transactions --moves --seeds 100"),
     simulator("sim-busy", 120, "cluster --busy 10000 --seeds 1"),
     *MUTATIONS,
-    Step("dependent", 120, "ci/dependent"),
+    on_release("dependent", 480, "ci/dependent"),
     on_release("console", 65, "ci/console"),
+    on_release("helm", 400, "ci/helm"),
     on_release("disk-faults", 40, "ci/power-cut --real-only --rounds 2 --faults"),
     on_release("shortage", 150, "ci/shortage"),
     on_release("security", 400, "ci/security"),
@@ -70,7 +72,7 @@ STEPS = [
     on_release("clients-transactions", 100, f"ci/clients --nodes 3 {TRANSACTIONS}"),
     on_release("groups", 135, "ci/groups"),
     on_release("log-life", 25, "ci/log-life"),
-    on_release("ecosystem", 620, "ci/ecosystem"),
+    on_release("ecosystem", 700, "ci/ecosystem"),
     # Every other build has glommio.
     cargo_test("without-glommio", 30, "--package ouzel-runtime --lib"),
 ]

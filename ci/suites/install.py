@@ -22,6 +22,8 @@ MAVEN = (f"org.apache.kafka:kafka_2.13:{KAFKA}", f"org.apache.kafka:kafka-tools:
 # kafkajs has gzip only. The other codecs are public packages. These are pure JavaScript or WebAssembly, or bring their
 # binary in the package.
 NPM = ("kafkajs@2.2.4", "kafkajs-snappy@1.1.0", "lz4-napi@2.10.0", "zstd-codec@0.1.5")
+MICROMAMBA = "https://conda.anaconda.org/conda-forge/linux-64/micromamba-2.3.3-0.tar.bz2"
+MICROMAMBA_SHA256 = "e7274528ceb9c20d048a428d6c22d7e02e268f8ffb762c4c365422347c8b8ba2"
 
 HOSTS = os.path.join(command.ROOT, "ci", "suites", "hosts")
 INSTALL_S_MAX = 240
@@ -75,6 +77,31 @@ class Installed:
         interpreter = self.python(*kind)
         if sys.prefix != os.path.dirname(os.path.dirname(interpreter)):
             os.execv(interpreter, [interpreter, *sys.orig_argv[1:]])
+
+    @once
+    def conda(self, kind, packages):
+        """Returns the directory with the programs of these packages from conda-forge."""
+        with self.fresh(kind, *packages) as missing:
+            if missing:
+                self.run([shutil.which("micromamba") or self.micromamba(), "create", "--yes", "--quiet", "--prefix", self.path(kind, "env"),
+                          "--override-channels", "--channel", "conda-forge", *packages])
+        return self.path(kind, "env", "bin")
+
+    @once
+    def micromamba(self):
+        """Returns the path of the program that installs packages of conda-forge."""
+        if os.uname().machine != "x86_64":
+            raise Unavailable("micromamba is not installed; see https://mamba.readthedocs.io")
+        command.prepared("install_programs", "curl:curl", "bzip2:bzip2")
+        with self.fresh("micromamba", MICROMAMBA) as missing:
+            if missing:
+                archive = self.path("micromamba", "package.tar.bz2")
+                self.run(["curl", "--fail", "--silent", "--show-error", "--location", "--output", archive, MICROMAMBA])
+                with open(archive, "rb") as file:
+                    if hashlib.sha256(file.read()).hexdigest() != MICROMAMBA_SHA256:
+                        raise Unavailable(f"{MICROMAMBA} does not match its checksum")
+                self.run(["tar", "--extract", "--file", archive, "--directory", self.path("micromamba"), "bin/micromamba"])
+        return self.path("micromamba", "bin", "micromamba")
 
     @once
     def jars(self, kind="java", artifacts=MAVEN):

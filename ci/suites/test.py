@@ -29,6 +29,7 @@ STEPS = [
     on_dev("transactions", 45, "ci/transactions"),
     on_dev("groups", 70, f"ci/groups {FAST_MEMBERS}"),
     on_dev("cluster", 30, "ci/cluster --rounds 3 --only confluent-kafka --only native"),
+    on_dev("first-program", 30, "ci/first-program"),
     on_dev("log-life", 30, "ci/log-life"),
     on_dev("security", 30, "ci/security --only migration"),
     on_dev("stall", 5, "ci/stall --short"),

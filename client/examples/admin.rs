@@ -9,9 +9,7 @@ async fn main() -> Result<(), ClientError> {
     let bootstrap = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:9192".into());
     let admin = Client::connect(bootstrap, ClientConfig::default()).await?.admin();
 
-    for node in admin.metadata(Some(Vec::new())).await?.nodes {
-        println!("node {} at {}:{}, shard ports {:?}", node.node, node.host, node.port, node.shard_ports);
-    }
+    println!("cluster {}", admin.cluster_id().await?);
     for (name, topic_id, _) in admin.list_topics().await? {
         println!("{name} ({topic_id})");
         for partition in admin.describe_topic(&name).await?.partitions {

@@ -16,14 +16,12 @@ async fn main() -> Result<(), ClientError> {
     let mut consumer = client.consumer(ConsumerConfig::default())?;
     consumer.assign(&topic, Partitions::All, StartAt::Earliest).await?;
 
-    let text =
-        |bytes: Option<&[u8]>| bytes.map_or_else(|| "-".into(), |bytes| String::from_utf8_lossy(bytes).into_owned());
     let mut count = 0;
-    while let Ok(record) = tokio::time::timeout(Duration::from_secs(2), consumer.next()).await {
+    while let Ok(record) = tokio::time::timeout(Duration::from_secs(2), consumer.recv()).await {
         let record = record?;
         count += 1;
-        let key = text(record.key.as_deref());
-        let value = text(record.value.as_deref());
+        let key = record.key_str().unwrap_or("-");
+        let value = record.value_str().unwrap_or("-");
         println!("{} {} {key} {value}", record.partition, record.offset);
     }
     eprintln!("{count} records");

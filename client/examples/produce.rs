@@ -22,10 +22,9 @@ async fn main() -> Result<(), ClientError> {
     for number in 0..999 {
         let key = format!("key-{}", number % 10);
         let value = format!("value {number}");
-        producer.enqueue(Record::to(&topic).key(key.as_bytes()).value(value.as_bytes())).await?;
+        producer.enqueue(Record::to(&topic).key(key).value(value)).await?;
     }
-    let headers = [("sent-by", Some(&b"the produce example"[..]))];
-    let last = producer.send(Record::to(&topic).value(b"the last one").headers(&headers)).await?;
+    let last = producer.send(Record::to(&topic).value("the last one").header("sent-by", "the produce example")).await?;
     producer.close().await?;
 
     let durability = last.durability.map_or_else(|| "unknown".to_owned(), |level| level.to_string());

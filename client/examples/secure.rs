@@ -19,19 +19,18 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let bootstrap = rest.first().map_or("127.0.0.1:9192", String::as_str);
     let topic = rest.get(1).map_or("example", String::as_str);
 
-    let security = ClientSecurity {
-        tls: Some(Tls::from_files(Some(Path::new(authority_file)), None)?),
-        login: Some(Login::password(user, Secret::read(Path::new(password_file))?)),
-    };
-    let client = Client::connect(bootstrap, ClientConfig { security, ..ClientConfig::default() }).await?;
+    let security = ClientSecurity::default()
+        .tls(Some(Tls::from_files(Some(Path::new(authority_file)), None)?))
+        .login(Some(Login::password(user, Secret::read(Path::new(password_file))?)));
+    let client = Client::connect(bootstrap, ClientConfig::default().security(security)).await?;
 
     let producer = client.producer(ProducerConfig::default())?;
-    let sent = producer.send(Record::to(topic).value(b"for your eyes only")).await?;
+    let sent = producer.send(Record::to(topic).value("for your eyes only")).await?;
     producer.close().await?;
 
     let mut consumer = client.consumer(ConsumerConfig::default())?;
     consumer.assign(topic, Partitions::Only(vec![sent.partition]), StartAt::Offset(sent.offset)).await?;
-    let record = consumer.next().await?;
+    let record = consumer.recv().await?;
     println!("partition {} offset {}: {:?}", record.partition, record.offset, record.value);
     Ok(())
 }

@@ -22,11 +22,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Each instance needs an id of its own. The producer comes first, because it aborts the transaction that a killed
     // instance has left open.
     let mut producer = client.transactional_producer("transform-0", ProducerConfig::default()).await?;
-    let mut consumer = client.group_consumer(GroupConsumerConfig {
-        auto_commit_interval: None,
-        offset_reset: OutOfRange::Earliest,
-        ..GroupConsumerConfig::new("transform", Subscription::topics([from]))
-    })?;
+    let mut consumer = client.group_consumer(
+        GroupConsumerConfig::new("transform", Subscription::topics([from]))
+            .auto_commit_interval(None)
+            .offset_reset(OutOfRange::Earliest),
+    )?;
 
     let mut count = 0;
     // After a kill, the first records come only when the session of the old member has expired.
@@ -37,7 +37,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         let transaction = producer.begin();
         for record in &records {
             let value = record.value.as_deref().map(<[u8]>::to_ascii_uppercase);
-            let result = Record { key: record.key.as_deref(), value: value.as_deref(), ..Record::to(&to) };
+            let result = Record::to(&to).key(record.key.as_ref()).value(value);
             if transaction.enqueue(result).await.is_err() {
                 // The commit aborts, and returns the error.
                 break;

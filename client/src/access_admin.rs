@@ -8,12 +8,12 @@ use ouzel_protocol::access::{AclBinding, AclBindingFilter, QuotaEntity, QuotaKey
 use ouzel_protocol::kafka::{
     AclCreation, AclFilter, AlterClientQuotasRequest, AlterClientQuotasResponse, AlterUserScramCredentialsRequest,
     AlterUserScramCredentialsResponse, CreateAclsRequest, CreateAclsResponse, CredentialDeletion, CredentialInfo,
-    CredentialUpsertion, DeleteAclsRequest, DeleteAclsResponse, DescribeAclsRequest, DescribeAclsResponse,
-    DescribeClientQuotasRequest, DescribeClientQuotasResponse, DescribeUserScramCredentialsRequest,
-    DescribeUserScramCredentialsResponse, EntityPart, Float64, QuotaAlteration, QuotaChange, UserName,
+    DeleteAclsRequest, DeleteAclsResponse, DescribeAclsRequest, DescribeAclsResponse, DescribeClientQuotasRequest,
+    DescribeClientQuotasResponse, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
+    EntityPart, Float64, QuotaAlteration, QuotaChange, UserName,
 };
-use ouzel_security::Secret;
-use ouzel_security::scram::SaltedPassword;
+#[cfg(feature = "tls")]
+use ouzel_protocol::security::Secret;
 
 use crate::admin::Admin;
 use crate::control::{ControlResponse, version};
@@ -42,7 +42,11 @@ impl Admin {
     ///
     /// # Errors
     /// As for [`users`](Self::users).
+    #[cfg(feature = "tls")]
     pub async fn set_password(&self, user: &str, password: &Secret) -> Result<(), ClientError> {
+        use ouzel_protocol::kafka::CredentialUpsertion;
+        use ouzel_protocol::security::scram::SaltedPassword;
+
         let salted = [ScramMechanism::Sha256, ScramMechanism::Sha512].map(|one| SaltedPassword::new(one, password));
         let alter = || async {
             let upsertions = salted.iter().map(|salted| CredentialUpsertion {

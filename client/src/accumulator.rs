@@ -23,8 +23,8 @@ use crate::delivery::{Completion, Delivery};
 use crate::error::ClientError;
 use crate::metadata::{MetadataImage, Topic, TopicState};
 use crate::partitioner::PartitionerState;
-use crate::producer::ProducerStatus;
 use crate::record::Record;
+use crate::statistics::ProducerStatistics;
 
 /// Bytes of batches in one request, before compression. A single batch may exceed it.
 const REQUEST_BYTES: usize = 8 * 1024 * 1024;
@@ -112,7 +112,7 @@ pub(crate) struct Accumulator {
     first_error: Option<ClientError>,
     /// The reason why the present transaction cannot commit. No further batch of that transaction is sent.
     transaction_error: Option<ClientError>,
-    status: ProducerStatus,
+    statistics: ProducerStatistics,
     closed: bool,
     identities: Identities,
     seed: u64,
@@ -145,7 +145,7 @@ impl Accumulator {
             freed_bytes: 0,
             first_error: None,
             transaction_error: None,
-            status: ProducerStatus::default(),
+            statistics: ProducerStatistics::default(),
             closed: false,
             seed,
         }
@@ -196,12 +196,13 @@ impl Accumulator {
         if let Some(error) = &self.transaction_error {
             return Err(error.clone());
         }
-        let Some(&topic) = self.by_name.get(record.topic) else {
+        let Some(&topic) = self.by_name.get(&*record.topic) else {
             return Ok(PushOutcome::UnknownTopic);
         };
         let record_bytes = record.bytes();
         let key = QueueKey { topic, partition: self.choose(topic, record, record_bytes)? };
         let batch_bytes = self.config.batch_bytes;
+        self.statistics.buffered_bytes += reserved_bytes;
         let mut wake = false;
         if self
             .queue(key)
@@ -217,7 +218,7 @@ impl Accumulator {
         let open = self.queue(key).open.as_mut().expect("opened above");
         let index = open.builder.len();
         let timestamp = record.timestamp.unwrap_or(wall_ms);
-        open.builder.push(timestamp, record.key, record.value, record.headers);
+        open.builder.push_with(timestamp, record.key.as_bytes(), record.value.as_bytes(), record.wire_headers());
         open.reserved_bytes += reserved_bytes;
         let delivery = open.completion.delivery(u32::try_from(index).unwrap_or(u32::MAX));
         if open.builder.bytes_estimate() >= batch_bytes {
@@ -238,8 +239,8 @@ impl Accumulator {
             Some(partition) => partition,
             None => queues.chooser.choose(
                 &self.config.partitioner,
-                record.key,
-                record.value,
+                record.key.as_bytes(),
+                record.value.as_bytes(),
                 count,
                 bytes,
                 self.config.batch_bytes,
@@ -468,13 +469,13 @@ impl Accumulator {
     }
 
     /// Returns the number of acknowledged and failed records, and the reason for current retries.
-    pub(crate) fn status(&self) -> ProducerStatus {
-        self.status.clone()
+    pub(crate) fn statistics(&self) -> ProducerStatistics {
+        self.statistics.clone()
     }
 
     /// Records the reason why nothing can be sent now.
     pub(crate) fn obstructed(&mut self, error: ClientError) {
-        self.status.obstacle = Some(error);
+        self.statistics.obstacle = Some(error);
     }
 
     /// Returns the bytes of the buffer that were freed since the last call.

@@ -25,9 +25,12 @@ use crate::config::StartAt;
 use crate::connection::Connection;
 use crate::control::{ControlResponse, code_of, version};
 use crate::error::ClientError;
+use crate::setters::setters;
+use crate::topic_description::TopicDescription;
 
 /// The settings of a topic to be created.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct NewTopic {
     /// Name of the topic.
     pub name: String,
@@ -67,12 +70,15 @@ impl NewTopic {
 
 /// Changes to a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub struct TopicChange {
     /// New number of partitions, which may only grow. `None` keeps the number.
     pub partitions: Option<u32>,
     /// Configs to change. A value of `None` restores the default.
     pub configs: Vec<(String, Option<String>)>,
 }
+
+setters!(TopicChange { partitions: impl Into<Option<u32>>, configs: Vec<(String, Option<String>)>, });
 
 /// An interface to administer the cluster. Clones share the client's connections. Read-only requests are retried while
 /// their errors may pass. Changes are sent only once, because after a lost connection nobody knows whether they were
@@ -201,9 +207,9 @@ impl Admin {
     ///
     /// # Errors
     /// If the topic does not exist, or the broker cannot be reached within the operation timeout.
-    pub async fn describe_topic(&self, name: &str) -> Result<DescribeTopicResponse, ClientError> {
+    pub async fn describe_topic(&self, name: &str) -> Result<TopicDescription, ClientError> {
         check_topic_name(name)?;
-        self.cluster.retried(|| self.ask_to_describe(name)).await
+        self.cluster.retried(|| self.ask_to_describe(name)).await.map(TopicDescription::of)
     }
 
     async fn ask_to_describe(&self, name: &str) -> Result<DescribeTopicResponse, ClientError> {
@@ -309,6 +315,7 @@ impl Admin {
     ///
     /// # Errors
     /// If no broker responded within the operation timeout.
+    #[doc(hidden)]
     pub async fn metadata(&self, topics: Option<Vec<String>>) -> Result<MetadataResponse, ClientError> {
         for name in topics.iter().flatten() {
             check_topic_name(name)?;
@@ -322,6 +329,7 @@ impl Admin {
     ///
     /// # Errors
     /// If no broker responded within the operation timeout.
+    #[doc(hidden)]
     pub async fn health(&self) -> Result<Health, ClientError> {
         self.cluster.retried(|| self.ask_for_health(HealthRequest { is_thorough: true })).await
     }
@@ -331,6 +339,7 @@ impl Admin {
     ///
     /// # Errors
     /// If no broker responded within the operation timeout.
+    #[doc(hidden)]
     pub async fn topic_health(&self) -> Result<Vec<TopicHealth>, ClientError> {
         Ok(self.cluster.retried(|| self.ask_for_health(HealthRequest { is_thorough: false })).await?.topics)
     }

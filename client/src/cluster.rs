@@ -323,9 +323,9 @@ fn more_telling(earlier: Option<ClientError>, later: ClientError) -> ClientError
 type Indices = Vec<usize>;
 
 /// Groups the indices of `wanted` by the owner of their partition.
-fn by_owner(
+pub(crate) fn by_owner<T>(
     topic: &Topic,
-    wanted: &[(PartitionIndex, OffsetSpec)],
+    wanted: &[(PartitionIndex, T)],
 ) -> Result<HashMap<Option<Address>, Indices>, ClientError> {
     let mut owners: HashMap<Option<Address>, Indices> = HashMap::new();
     for (index, (partition, _)) in wanted.iter().enumerate() {

@@ -1,17 +1,20 @@
 //! All settings of the client, with their defaults and bounds. Never reads a file or the environment.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ouzel_protocol::limits::BATCH_BYTES_MAX;
-use ouzel_protocol::{Codec, Dialect, IsolationLevel, Offset, PartitionIndex};
+use ouzel_protocol::{Codec, CodecError, Dialect, IsolationLevel, Offset, PartitionIndex};
 
 use crate::backoff::Backoff;
 use crate::error::ClientError;
 use crate::partitioner::Partitioner;
+#[cfg(feature = "tls")]
 use crate::security::ClientSecurity;
+use crate::setters::setters;
 
 /// Settings of all connections of one [`Client`](crate::Client).
 #[derive(Debug, Clone)]
+#[non_exhaustive]
 pub struct ClientConfig {
     /// The name of the client in the broker's logs.
     pub name: String,
@@ -19,6 +22,7 @@ pub struct ClientConfig {
     /// sync, and otherwise at the leader. None.
     pub rack: Option<String>,
     /// TLS and the login. Neither.
+    #[cfg(feature = "tls")]
     pub security: ClientSecurity,
     /// Time limit for connecting, TLS, the Hello and the login together. 5 s.
     pub connect_timeout: Duration,
@@ -40,6 +44,7 @@ impl Default for ClientConfig {
         ClientConfig {
             name: concat!("ouzel-client/", env!("CARGO_PKG_VERSION")).to_owned(),
             rack: None,
+            #[cfg(feature = "tls")]
             security: ClientSecurity::default(),
             connect_timeout: Duration::from_secs(5),
             request_timeout: Duration::from_secs(30),
@@ -51,7 +56,25 @@ impl Default for ClientConfig {
     }
 }
 
+setters!(ClientConfig {
+    name: impl Into<String>,
+    #[cfg(feature = "tls")]
+    security: ClientSecurity,
+    connect_timeout: Duration,
+    request_timeout: Duration,
+    operation_timeout: Duration,
+    metadata_refresh_interval: Duration,
+    backoff_min: Duration,
+    backoff_max: Duration,
+});
+
 impl ClientConfig {
+    /// Sets [`rack`](#structfield.rack).
+    #[must_use]
+    pub fn rack(self, rack: impl Into<String>) -> Self {
+        Self { rack: Some(rack.into()), ..self }
+    }
+
     pub(crate) fn backoff(&self) -> Backoff {
         Backoff { min: self.backoff_min, max: self.backoff_max }
     }
@@ -60,12 +83,15 @@ impl ClientConfig {
         if self.name.len() > 256 {
             return Err(invalid("name", "longer than 256 bytes"));
         }
-        self.security.check()
+        #[cfg(feature = "tls")]
+        self.security.check()?;
+        Ok(())
     }
 }
 
 /// The moment at which a produced record counts as acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub enum Acks {
     /// The record was written to the socket. The broker sends no response.
     Zero,
@@ -101,6 +127,7 @@ impl std::str::FromStr for Acks {
 
 /// Settings of one [`Producer`](crate::Producer).
 #[derive(Debug, Clone)]
+#[non_exhaustive]
 pub struct ProducerConfig {
     /// The moment at which a record counts as acknowledged. All.
     pub acks: Acks,
@@ -152,6 +179,22 @@ impl Default for ProducerConfig {
     }
 }
 
+setters!(ProducerConfig {
+    acks: Acks,
+    linger: Duration,
+    batch_bytes: usize,
+    buffer_bytes: usize,
+    compression: Codec,
+    compression_level: impl Into<Option<i32>>,
+    dialect: Dialect,
+    requests_in_flight: usize,
+    retries: u32,
+    delivery_timeout: Duration,
+    idempotence: bool,
+    partitioner: Partitioner,
+    transaction_timeout: Duration,
+});
+
 impl ProducerConfig {
     pub(crate) fn check(&self) -> Result<(), ClientError> {
         if self.batch_bytes == 0 || self.batch_bytes > BATCH_BYTES_MAX {
@@ -159,6 +202,9 @@ impl ProducerConfig {
         }
         if self.buffer_bytes < self.batch_bytes || self.buffer_bytes > u32::MAX as usize {
             return Err(invalid("buffer_bytes", "expected batch_bytes to 4 GiB"));
+        }
+        if !self.compression.is_built_in() {
+            return Err(invalid("compression", CodecError::Absent { codec: self.compression }.to_string()));
         }
         if self.requests_in_flight == 0 {
             return Err(invalid("requests_in_flight", "expected at least 1"));
@@ -182,6 +228,7 @@ impl ProducerConfig {
 
 /// The position at which a consumer starts to read a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub enum StartAt {
     /// The first record that the partition still has.
     Earliest,
@@ -194,8 +241,22 @@ pub enum StartAt {
     Timestamp(i64),
 }
 
+impl StartAt {
+    /// Returns the position of the first record whose timestamp is not before `time`.
+    #[must_use]
+    pub fn time(time: SystemTime) -> StartAt {
+        StartAt::Timestamp(unix_ms(time))
+    }
+}
+
+/// Returns the milliseconds since 1970, or 0 for an earlier time.
+pub(crate) fn unix_ms(time: SystemTime) -> i64 {
+    i64::try_from(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis()).unwrap_or(i64::MAX)
+}
+
 /// The partitions of a topic that a consumer reads.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Partitions {
     /// All partitions that the topic has now.
     All,
@@ -205,6 +266,7 @@ pub enum Partitions {
 
 /// The policy for a position that is outside the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub enum OutOfRange {
     /// Returns [`ClientError::OffsetOutOfRange`] once. Does not read the partition until the next seek.
     #[default]
@@ -217,6 +279,7 @@ pub enum OutOfRange {
 
 /// Settings of one [`Consumer`](crate::Consumer).
 #[derive(Debug, Clone)]
+#[non_exhaustive]
 pub struct ConsumerConfig {
     /// Time for which a broker may hold a fetch until there are records. 500 ms.
     pub fetch_wait: Duration,
@@ -248,6 +311,16 @@ impl Default for ConsumerConfig {
         }
     }
 }
+
+setters!(ConsumerConfig {
+    fetch_wait: Duration,
+    fetch_bytes_min: u32,
+    fetch_bytes_max: u32,
+    partition_bytes_max: u32,
+    prefetch_bytes: usize,
+    out_of_range: OutOfRange,
+    isolation: IsolationLevel,
+});
 
 impl ConsumerConfig {
     pub(crate) fn check(&self) -> Result<(), ClientError> {

@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout};
 pub use self::opening::{OpenKafkaStream, OpenStream};
 use crate::address::Address;
 use crate::config::ClientConfig;
-use crate::error::ClientError;
+use crate::error::{Cause, ClientError};
 use crate::inbound::next_frame;
 use crate::stream::Stream;
 
@@ -180,6 +180,7 @@ impl Connection {
         let reader = match stream {
             // The halves of a plain socket share no lock.
             Stream::Plain(socket) => spawn_tasks(socket.into_split(), unread, queue, &in_flight),
+            #[cfg(feature = "tls")]
             tls @ Stream::Tls(_) => spawn_tasks(tokio::io::split(tls), unread, queue, &in_flight),
         };
         Ok(Connection { inner: Arc::new(Inner { address, hello, replace_at, outgoing, in_flight, reader }) })
@@ -332,7 +333,7 @@ impl Connection {
 
     pub(crate) fn decoded<T>(&self, decoded: Result<T, DecodeError>) -> Result<T, ClientError> {
         let address = || self.inner.address.clone();
-        decoded.map_err(|source| ClientError::Decode { address: address(), source })
+        decoded.map_err(|source| ClientError::Decode { address: address(), source: Cause::new(source) })
     }
 }
 
@@ -360,7 +361,7 @@ async fn read_frames(mut socket: impl AsyncRead + Unpin, mut buf: BytesMut, in_f
                 Err(error) => break error,
             },
             Ok(None) => {}
-            Err(source) => break ClientError::Frame { address, source },
+            Err(source) => break ClientError::Frame { address, source: Cause::new(source) },
         }
         tokio::select! {
             read = socket.read_buf(&mut buf) => match read {

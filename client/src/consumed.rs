@@ -2,14 +2,20 @@
 //! batch was compressed, of one buffer for each batch. Pure.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use ouzel_protocol::{BatchError, DecodeLimits, DecodedBatch, LeaderEpoch, Offset, PartitionIndex, Record};
+use rkyv::util::AlignedVec;
+
+use crate::error::{Cause, ClientError};
+use crate::topic_partition::TopicPartition;
+use crate::unmarked::Unmarked;
 
 /// A record with its position in the log. Its bytes are slices, which keep the whole fetched frame in memory. To keep a
 /// few records for long, copy them.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ConsumedRecord {
     /// Name of the topic.
     pub topic: Arc<str>,
@@ -27,10 +33,84 @@ pub struct ConsumedRecord {
     pub value: Option<Bytes>,
     /// Names and values, in order.
     pub headers: Vec<ConsumedHeader>,
+    /// The set that contains this record until it is marked as done.
+    pub(crate) unmarked: Aside<Option<Unmarked>>,
+    /// A copy of the value, if an archive cannot be read at its address.
+    pub(crate) aligned: Aside<OnceLock<Box<AlignedVec>>>,
+}
+
+/// A field that is no part of a record's content. Comparisons and `Debug` ignore it.
+#[derive(Clone, Default)]
+pub(crate) struct Aside<T>(pub(crate) T);
+
+impl<T> PartialEq for Aside<T> {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl<T> Eq for Aside<T> {}
+
+impl<T> std::fmt::Debug for Aside<T> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("..")
+    }
+}
+
+impl ConsumedRecord {
+    /// Returns the topic and the partition, as `pause` and `seek` take them.
+    #[must_use]
+    pub fn topic_partition(&self) -> TopicPartition {
+        TopicPartition::new(Arc::clone(&self.topic), self.partition)
+    }
+
+    /// Returns the key as text, if there is one and it is UTF-8.
+    #[must_use]
+    pub fn key_str(&self) -> Option<&str> {
+        str::from_utf8(self.key.as_ref()?).ok()
+    }
+
+    /// Returns the value as text, if there is one and it is UTF-8.
+    #[must_use]
+    pub fn value_str(&self) -> Option<&str> {
+        str::from_utf8(self.value.as_ref()?).ok()
+    }
+
+    /// Returns the value of the last header with this name, unless it is null.
+    #[must_use]
+    pub fn header(&self, name: &str) -> Option<&[u8]> {
+        self.headers.iter().rfind(|header| header.key == name)?.value.as_deref()
+    }
+
+    /// Marks the record as done, so that the next commit of its group may cover it. Only a consumer with
+    /// [`Done::WhenMarked`](crate::Done::WhenMarked) looks at marks. A mark has no effect if the partition was revoked
+    /// since the record was returned, or a seek has moved it back to this record or an earlier one. A record before the
+    /// target of a seek still needs its mark.
+    pub fn mark_done(&self) {
+        if let Some(unmarked) = &self.unmarked.0 {
+            unmarked.remove(self.offset);
+        }
+    }
+
+    /// Returns the value, to be read as a `T`.
+    pub(crate) fn value_for<T>(&self) -> Result<&[u8], ClientError> {
+        self.value.as_deref().ok_or_else(|| self.unreadable::<T>("the record is a tombstone"))
+    }
+
+    pub(crate) fn unreadable<T>(&self, error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> ClientError {
+        ClientError::Deserialize {
+            topic: self.topic.to_string(),
+            partition: self.partition,
+            offset: self.offset,
+            wanted: std::any::type_name::<T>(),
+            source: Cause::new(error),
+        }
+    }
 }
 
 /// A header of a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ConsumedHeader {
     /// The name. It should be UTF-8, but not every producer ensures that.
     pub key: Bytes,
@@ -113,6 +193,8 @@ pub(crate) fn read_batch(
                 .headers
                 .map(|header| ConsumedHeader { key: own(header.key), value: header.value.map(&mut own) })
                 .collect(),
+            unmarked: Aside::default(),
+            aligned: Aside::default(),
         });
     }
     Ok(())
@@ -169,7 +251,7 @@ mod tests {
         assert_eq!(expected[3].headers[0].key_str(), Some("h"));
         assert_eq!(expected[3].headers[1].value, None);
         for dialect in [Dialect::Kafka2, Dialect::Native] {
-            for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
+            for codec in Codec::ALL {
                 assert_eq!(read(&batch(dialect, codec), 0), expected, "{dialect:?} {codec:?}");
             }
         }

@@ -2,26 +2,38 @@
 //! state owns the prefetched batches, and the fetcher sends the requests.
 
 use std::collections::{HashMap, VecDeque};
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
-use ouzel_protocol::{Offset, OffsetSpec, PartitionIndex, TopicId};
+use futures_util::Stream;
+use ouzel_protocol::{BatchError, CodecError, Offset, OffsetSpec, PartitionIndex, TopicId};
 
 use crate::cluster::Cluster;
 use crate::config::{ConsumerConfig, Partitions, StartAt};
 use crate::consumed::{ConsumedRecord, read_batch};
-use crate::error::ClientError;
+use crate::error::{Cause, ClientError};
 use crate::fetch_state::{FetchState, Slot};
 use crate::fetcher::{self, Shared};
 use crate::metadata::Topic;
+use crate::statistics::ConsumerStatistics;
+use crate::topic_partition::TopicPartition;
+use crate::unmarked::Marks;
 
 /// A consumer of assigned partitions. Partitions take turns, batch by batch.
 ///
 /// Restarts of a broker, moves of a partition and lost connections only cause a wait. Every record from the start
-/// position on is returned once, in the order of its partition. While no broker can be reached, [`next`](Self::next)
+/// position on is returned once, in the order of its partition. While no broker can be reached, [`recv`](Self::recv)
 /// waits. Use a timeout to limit the wait.
 ///
 /// The markers of transactions have offsets, but are never returned. See [`ConsumerConfig::isolation`] for the records
 /// of open and of aborted transactions.
+///
+/// # As a `Stream`
+/// The items are the results of [`recv`](Self::recv), and `next` is as cancel-safe. The stream continues after the
+/// error of one partition. It ends when all partitions have reached their [stops](Self::stop_at), or after
+/// [`ClientError::NothingAssigned`].
 pub struct Consumer {
     pub(crate) shared: Arc<Shared>,
     /// Decoded records of one batch that were not returned yet.
@@ -32,6 +44,12 @@ pub struct Consumer {
     positions: Vec<Offset>,
     /// The offsets of [`stop_at`](Self::stop_at) that are not reached yet.
     stops: HashMap<Slot, Offset>,
+    /// The returned records that are not marked as done, by slot. `None` if marks do not count.
+    pub(crate) unmarked: Option<HashMap<Slot, Marks>>,
+    /// Number of returned records.
+    records: u64,
+    /// Set once the stream has reported that nothing is assigned.
+    has_ended: bool,
 }
 
 impl std::fmt::Debug for Consumer {
@@ -52,7 +70,16 @@ impl Consumer {
         let state = FetchState::new(config, cluster.config.backoff());
         let shared = Arc::new(Shared::new(cluster, state));
         tokio::spawn(fetcher::run(Arc::clone(&shared)));
-        Consumer { shared, decoded: VecDeque::new(), decoded_slot: None, positions: Vec::new(), stops: HashMap::new() }
+        Consumer {
+            shared,
+            decoded: VecDeque::new(),
+            decoded_slot: None,
+            positions: Vec::new(),
+            stops: HashMap::new(),
+            unmarked: None,
+            records: 0,
+            has_ended: false,
+        }
     }
 
     /// Adds partitions of a topic and reads them from `start` on. The start offset is looked up before this returns. So
@@ -91,13 +118,13 @@ impl Consumer {
     ///
     /// # Errors
     /// If the partition is not assigned.
-    pub fn stop_at(&mut self, topic: &str, partition: PartitionIndex, stop: Offset) -> Result<(), ClientError> {
-        let slot = self.shared.state.lock().slot(topic, partition).ok_or(ClientError::NothingAssigned)?;
+    pub fn stop_at(&mut self, at: &TopicPartition, stop: Offset) -> Result<(), ClientError> {
+        let slot = self.slot(at)?;
         self.stops.insert(slot, stop);
         if self.positions[slot] >= stop {
-            self.release(topic, partition);
+            self.release(at);
         } else if self.decoded_slot.is_some_and(|(decoded, _)| decoded == slot) {
-            self.cut_decoded(topic, partition);
+            self.cut_decoded(&at.topic, at.partition);
         }
         Ok(())
     }
@@ -112,11 +139,9 @@ impl Consumer {
     ///
     /// # Errors
     /// If the partition is not assigned, or no owner responded within the operation timeout.
-    pub async fn seek(&mut self, topic: &str, partition: PartitionIndex, to: StartAt) -> Result<(), ClientError> {
-        if self.shared.state.lock().slot(topic, partition).is_none() {
-            return Err(ClientError::NothingAssigned);
-        }
-        self.start_at(&topic.into(), None, &[partition], to).await
+    pub async fn seek(&mut self, at: &TopicPartition, to: StartAt) -> Result<(), ClientError> {
+        self.slot(at)?;
+        self.start_at(&at.topic, None, &[at.partition], to).await
     }
 
     /// Seeks in all assigned partitions of a topic, like [`seek`](Self::seek).
@@ -133,15 +158,73 @@ impl Consumer {
 
     /// Returns the position of an assigned partition. The next record has this offset or a higher one.
     #[must_use]
-    pub fn position(&self, topic: &str, partition: PartitionIndex) -> Option<Offset> {
-        let slot = self.shared.state.lock().slot(topic, partition)?;
-        self.positions.get(slot).copied()
+    pub fn position(&self, at: &TopicPartition) -> Option<Offset> {
+        self.positions.get(self.slot(at).ok()?).copied()
+    }
+
+    /// Returns the partitions that are read now, paused ones included.
+    #[must_use]
+    pub fn assignment(&self) -> Vec<TopicPartition> {
+        self.statistics().partitions.into_iter().map(|partition| partition.at).collect()
+    }
+
+    /// Returns no further record of a partition until [`resume`](Self::resume). A seek does not end the pause. Drops
+    /// the prefetched records, so that a paused partition needs no memory.
+    ///
+    /// # Errors
+    /// If the partition is not assigned.
+    pub fn pause(&mut self, at: &TopicPartition) -> Result<(), ClientError> {
+        let slot = self.slot(at)?;
+        let mut state = self.shared.state.lock();
+        let mut unread = None;
+        if let Some((_, end)) = self.decoded_slot.take_if(|(decoded, _)| *decoded == slot) {
+            unread = self.decoded.front().map(|record| record.offset);
+            self.decoded.clear();
+            // The dropped batch had reached the stop of the partition, which now lies ahead again.
+            if unread.is_some() && state.is_released(slot) {
+                self.stops.insert(slot, end);
+            }
+        }
+        state.pause(slot, unread);
+        self.shared.wake.notify_one();
+        Ok(())
+    }
+
+    /// Continues to read a paused partition at its position.
+    ///
+    /// # Errors
+    /// If the partition is not assigned.
+    pub fn resume(&mut self, at: &TopicPartition) -> Result<(), ClientError> {
+        let slot = self.slot(at)?;
+        self.shared.state.lock().resume(slot);
+        self.shared.wake.notify_one();
+        Ok(())
+    }
+
+    /// Returns the counts of records and bytes, the lag of each partition, and the reason for current retries.
+    #[must_use]
+    pub fn statistics(&self) -> ConsumerStatistics {
+        self.shared.state.lock().statistics(self.records, &self.positions)
+    }
+
+    /// Returns the offset before which all records of a partition are done.
+    pub(crate) fn done_position(&self, at: &TopicPartition) -> Option<Offset> {
+        let slot = self.slot(at).ok()?;
+        let unmarked = self.unmarked.as_ref().and_then(|unmarked| unmarked.get(&slot)?.first());
+        unmarked.or(self.positions.get(slot).copied())
+    }
+
+    fn slot(&self, at: &TopicPartition) -> Result<Slot, ClientError> {
+        self.shared.state.lock().slot(&at.topic, at.partition).ok_or_else(|| at.not_assigned())
     }
 
     /// Stops reading one partition. Drops its prefetched records.
-    pub(crate) fn release(&mut self, topic: &str, partition: PartitionIndex) {
-        let gone = self.shared.state.lock().release(topic, partition);
+    pub(crate) fn release(&mut self, at: &TopicPartition) {
+        let gone = self.shared.state.lock().release(&at.topic, at.partition);
         self.forget(gone.as_slice());
+        if let (Some(unmarked), Some(slot)) = (&mut self.unmarked, gone) {
+            unmarked.remove(&slot);
+        }
         self.shared.wake.notify_one();
     }
 
@@ -166,7 +249,8 @@ impl Consumer {
         Ok(())
     }
 
-    fn move_to(
+    /// Reads partitions from these offsets on.
+    pub(crate) fn move_to(
         &mut self,
         topic: &Arc<str>,
         topic_id: Option<TopicId>,
@@ -181,9 +265,13 @@ impl Consumer {
                     self.positions.resize(slot + 1, Offset::ZERO);
                 }
                 self.positions[slot] = offset;
+                if let Some(marks) = self.unmarked.as_mut().and_then(|unmarked| unmarked.get_mut(&slot)) {
+                    marks.seek(offset);
+                }
                 slots.push(slot);
             }
         }
+        self.has_ended = false;
         self.forget(&slots);
         self.shared.wake.notify_one();
     }
@@ -204,40 +292,36 @@ impl Consumer {
     /// # Errors
     /// For a permanent error of one partition: its topic was deleted, its position is out of range, or a batch is
     /// damaged. The next call continues with the other partitions. The failed one continues after a seek.
-    pub async fn next(&mut self) -> Result<ConsumedRecord, ClientError> {
-        loop {
-            if let Some(record) = self.pop() {
-                return Ok(record);
-            }
-            self.wait_for_batch().await?;
-        }
+    pub async fn recv(&mut self) -> Result<ConsumedRecord, ClientError> {
+        poll_fn(|context| self.poll_recv(context)).await
     }
 
-    /// Like [`next`](Self::next), but returns `None` once no partition has a [stop](Self::stop_at) ahead. That needs no
+    /// Like [`recv`](Self::recv), but returns `None` once no partition has a [stop](Self::stop_at) ahead. That needs no
     /// record just before the stop, which compaction may have removed.
     ///
     /// # Errors
-    /// As for [`next`](Self::next).
-    pub async fn next_before_stop(&mut self) -> Result<Option<ConsumedRecord>, ClientError> {
+    /// As for [`recv`](Self::recv).
+    pub async fn recv_before_stop(&mut self) -> Result<Option<ConsumedRecord>, ClientError> {
         while self.decoded.is_empty() && !self.stops.is_empty() {
-            if !self.read_chunk(true)? {
-                self.shared.arrived.notified().await;
-            }
+            poll_fn(|context| self.poll_chunk(context)).await?;
         }
         Ok(self.pop())
     }
 
     /// Returns up to `records_max` records that have arrived, and at least one. Waits for the first. Cancel-safe like
-    /// [`next`](Self::next).
+    /// [`recv`](Self::recv).
     ///
     /// # Errors
-    /// As for [`next`](Self::next).
+    /// As for [`recv`](Self::recv).
     pub async fn poll(&mut self, records_max: usize) -> Result<Vec<ConsumedRecord>, ClientError> {
-        while self.decoded.is_empty() {
-            self.wait_for_batch().await?;
-        }
-        let mut records = Vec::new();
-        while records.len() < records_max.max(1) {
+        let first = self.recv().await?;
+        Ok(self.with_arrived(first, records_max))
+    }
+
+    /// Returns `first` and the records that need no wait, up to `records_max` in all.
+    pub(crate) fn with_arrived(&mut self, first: ConsumedRecord, records_max: usize) -> Vec<ConsumedRecord> {
+        let mut records = vec![first];
+        while records.len() < records_max {
             match self.pop() {
                 Some(record) => records.push(record),
                 // The next call returns the error, after the records that were read before it.
@@ -247,7 +331,7 @@ impl Consumer {
                 },
             }
         }
-        Ok(records)
+        records
     }
 
     /// Returns whether a record can be returned without a wait.
@@ -257,25 +341,37 @@ impl Consumer {
 
     #[inline]
     pub(crate) fn pop(&mut self) -> Option<ConsumedRecord> {
-        let record = self.decoded.pop_front()?;
+        let mut record = self.decoded.pop_front()?;
+        self.records += 1;
         if let Some((slot, end)) = self.decoded_slot {
             self.positions[slot] = if self.decoded.is_empty() { end } else { record.offset.next() };
+            if let Some(unmarked) = &mut self.unmarked {
+                let unmarked = &unmarked.entry(slot).or_default().current;
+                unmarked.push(record.offset);
+                record.unmarked.0 = Some(unmarked.clone());
+            }
         }
         Some(record)
     }
 
-    async fn wait_for_batch(&mut self) -> Result<(), ClientError> {
-        while self.decoded.is_empty() {
-            if !self.read_chunk(true)? {
-                self.shared.arrived.notified().await;
+    fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Result<ConsumedRecord, ClientError>> {
+        loop {
+            if let Some(record) = self.pop() {
+                return Poll::Ready(Ok(record));
             }
+            ready!(self.poll_chunk(context))?;
         }
-        Ok(())
+    }
+
+    /// Waits until a batch was read. The batch may contain no records.
+    pub(crate) fn poll_chunk(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ClientError>> {
+        self.shared.arrived.register(context.waker());
+        if self.read_chunk(true)? { Poll::Ready(Ok(())) } else { Poll::Pending }
     }
 
     /// Decodes the next prefetched batch. Returns `false` if there is none. With `errors`, returns pending errors
     /// first.
-    pub(crate) fn read_chunk(&mut self, errors: bool) -> Result<bool, ClientError> {
+    fn read_chunk(&mut self, errors: bool) -> Result<bool, ClientError> {
         let (chunk, has_capacity) = {
             let mut state = self.shared.state.lock();
             if state.is_empty() {
@@ -301,7 +397,13 @@ impl Consumer {
         };
         if let Err(source) = read {
             let topic = topic.to_string();
-            let error = ClientError::Corrupt { topic, partition, offset: chunk.from, source };
+            let offset = chunk.from;
+            let error = match source {
+                BatchError::Codec(CodecError::Absent { codec }) => {
+                    ClientError::CodecAbsent { topic, partition, offset, codec }
+                }
+                source => ClientError::Corrupt { topic, partition, offset, source: Cause::new(source) },
+            };
             self.shared.state.lock().damaged(&chunk, error.clone());
             return if errors { self.read_chunk(true) } else { Err(error) };
         }
@@ -324,6 +426,20 @@ impl Consumer {
         self.shared.state.lock().release(topic, partition);
         // The dropped batches may have filled the buffer.
         self.shared.wake.notify_one();
+    }
+}
+
+impl Stream for Consumer {
+    type Item = Result<ConsumedRecord, ClientError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        match self.poll_recv(context) {
+            Poll::Ready(Err(ClientError::NothingAssigned)) if std::mem::replace(&mut self.has_ended, true) => {
+                Poll::Ready(None)
+            }
+            Poll::Pending if self.shared.state.lock().assigned_slots().next().is_none() => Poll::Ready(None),
+            polled => polled.map(Some),
+        }
     }
 }
 

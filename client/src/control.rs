@@ -38,6 +38,7 @@ pub(crate) mod version {
     /// Returns the id of the new topic.
     pub(crate) const CREATE_TOPICS: i16 = 7;
     pub(crate) const DELETE_TOPICS: i16 = 6;
+    pub(crate) const DELETE_RECORDS: i16 = 2;
     pub(crate) const INIT_PRODUCER_ID: i16 = 4;
     /// Raises the epoch, and returns the new one.
     pub(crate) const END_TXN: i16 = 5;
@@ -55,6 +56,7 @@ pub(crate) mod version {
     pub(crate) const CONSUMER_GROUP_HEARTBEAT: i16 = 1;
     pub(crate) const CONSUMER_GROUP_DESCRIBE: i16 = 1;
     /// The messages of the login follow in SaslAuthenticate requests.
+    #[cfg(feature = "tls")]
     pub(crate) const SASL_HANDSHAKE: i16 = 1;
     pub(crate) const SASL_AUTHENTICATE: i16 = 2;
     /// Describes, creates and deletes ACLs.
@@ -183,6 +185,7 @@ mod tests {
             (ApiKey::ListGroups, version::LIST_GROUPS),
             (ApiKey::CreateTopics, version::CREATE_TOPICS),
             (ApiKey::DeleteTopics, version::DELETE_TOPICS),
+            (ApiKey::DeleteRecords, version::DELETE_RECORDS),
             (ApiKey::InitProducerId, version::INIT_PRODUCER_ID),
             (ApiKey::EndTxn, version::END_TXN),
             (ApiKey::TxnOffsetCommit, version::TXN_OFFSET_COMMIT),

@@ -12,6 +12,7 @@ use crate::error::ClientError;
 
 /// The position of a delivered record in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct RecordMetadata {
     /// The partition of the record.
     pub partition: PartitionIndex,

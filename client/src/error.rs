@@ -1,10 +1,11 @@
 //! The error type of the client: its messages, and whether a retry can help. The callers decide on retries.
 
+use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
-use ouzel_protocol::native::{DecodeError, FrameError};
 use ouzel_protocol::units::counted;
-use ouzel_protocol::{BatchError, ErrorCode, Offset, PartitionIndex, TopicNameError};
+use ouzel_protocol::{Codec, ErrorCode, Offset, PartitionIndex, TopicNameError};
 
 use crate::address::Address;
 
@@ -12,6 +13,7 @@ use crate::address::Address;
 /// broker's reason for programs, and `message` the one for people, which may be empty.
 #[derive(Debug, Clone, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages name the fields")]
+#[non_exhaustive]
 pub enum ClientError {
     /// No connection could be made. The broker does not run there, or the network prevents it.
     #[error("cannot connect to {address}: {reason}; check that the broker runs and that the address is right")]
@@ -33,10 +35,10 @@ pub enum ClientError {
     Abandoned,
     /// The peer sent bytes that are not a frame of the native protocol.
     #[error("{address} is neither the native nor the Kafka port of an ouzel broker; check the port")]
-    Frame { address: Address, source: FrameError },
+    Frame { address: Address, source: Cause },
     /// The body of a response does not have its specified format. This is a bug of the broker.
     #[error("bad response from {address}: {source}")]
-    Decode { address: Address, source: DecodeError },
+    Decode { address: Address, source: Cause },
     /// A response does not fit its request. This is a bug of the broker.
     #[error("bad response from {address}: {problem}")]
     Protocol { address: Address, problem: String },
@@ -75,10 +77,19 @@ pub enum ClientError {
     BatchTooLarge { topic: String, partition: PartitionIndex, bytes: usize },
     /// The records cannot be encoded as a batch.
     #[error("cannot build a batch for topic {topic} partition {partition}: {source}")]
-    Batch { topic: String, partition: PartitionIndex, source: BatchError },
+    Batch { topic: String, partition: PartitionIndex, source: Cause },
     /// A batch that was read is damaged. Reading stopped at `offset`. To continue, seek past it.
     #[error("topic {topic} partition {partition} offset {offset}: damaged batch: {source}")]
-    Corrupt { topic: String, partition: PartitionIndex, offset: Offset, source: BatchError },
+    Corrupt { topic: String, partition: PartitionIndex, offset: Offset, source: Cause },
+    /// A batch is compressed with a codec whose cargo feature is off. Reading stopped at `offset`.
+    #[error("topic {topic} partition {partition} offset {offset}: turn on the cargo feature `{codec}` of ouzel-client")]
+    CodecAbsent { topic: String, partition: PartitionIndex, offset: Offset, codec: Codec },
+    /// A value cannot be serialized.
+    #[error("cannot write a value for topic {topic} as {format}: {source}")]
+    Serialize { topic: String, format: &'static str, source: Cause },
+    /// The value of a record is missing, or is not of the wanted type. Later records can still be read.
+    #[error("topic {topic} partition {partition} offset {offset}: cannot read the value as {wanted}: {source}")]
+    Deserialize { topic: String, partition: PartitionIndex, offset: Offset, wanted: &'static str, source: Cause },
     /// The records from this offset on are damaged on the broker's disk. To continue, seek past them. The broker's log
     /// names their end.
     #[error(
@@ -103,11 +114,36 @@ pub enum ClientError {
     #[error("invalid {field}: {problem}")]
     InvalidConfig { field: &'static str, problem: String },
     /// A consumer without assigned partitions was asked for records.
-    #[error("nothing is assigned to this consumer; call assign first")]
+    #[error("nothing is assigned to this consumer; call `assign` first, or `until_assigned` in a group")]
     NothingAssigned,
+    /// The consumer does not read this partition.
+    #[error("topic {topic} partition {partition} is not assigned to this consumer")]
+    NotAssigned { topic: String, partition: PartitionIndex },
     /// The producer was closed.
     #[error("the producer is closed")]
     Closed,
+}
+
+/// The underlying error of a [`ClientError`]. Its type is no part of the interface.
+#[derive(Debug, Clone)]
+pub struct Cause(Arc<dyn std::error::Error + Send + Sync>);
+
+impl Cause {
+    pub(crate) fn new(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Cause {
+        Cause(error.into().into())
+    }
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl std::error::Error for Cause {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        self.0.source()
+    }
 }
 
 fn refusal(code: ErrorCode, message: &str) -> String {

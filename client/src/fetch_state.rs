@@ -3,6 +3,7 @@
 //! (`now` is an argument), no socket.
 
 mod chunks;
+mod progress;
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -43,6 +44,18 @@ struct AssignedPartition {
     in_flight: bool,
     failures: u32,
     retry_at: Option<Instant>,
+    /// The error of the last fetch, while that fetch is retried.
+    obstacle: Option<ClientError>,
+    /// The end of the partition at the last fetch.
+    end: Option<Offset>,
+    is_paused: bool,
+}
+
+impl AssignedPartition {
+    /// Returns whether the partition needs a fetch and has none in flight.
+    fn is_idle(&self) -> bool {
+        self.phase == Phase::Fetching && !self.in_flight && !self.is_paused
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,6 +116,7 @@ pub(crate) struct FetchState {
     /// Slots with prefetched batches, in the order of their turns.
     readable: VecDeque<Slot>,
     buffered_bytes: usize,
+    fetched_bytes: u64,
     in_flight: HashMap<Option<Address>, usize>,
     errors: VecDeque<ClientError>,
     /// The slot at which the next plan starts, so that all partitions get a share of the budget.
@@ -128,6 +142,7 @@ impl FetchState {
             by_name: HashMap::new(),
             readable: VecDeque::new(),
             buffered_bytes: 0,
+            fetched_bytes: 0,
             in_flight: HashMap::new(),
             errors: VecDeque::new(),
             turn: 0,
@@ -163,6 +178,9 @@ impl FetchState {
                 in_flight: false,
                 failures: 0,
                 retry_at: None,
+                obstacle: None,
+                end: None,
+                is_paused: false,
             });
             self.slots.len() - 1
         });
@@ -188,7 +206,10 @@ impl FetchState {
     pub(crate) fn release(&mut self, topic: &str, partition: PartitionIndex) -> Option<Slot> {
         let slot = self.slot(topic, partition)?;
         self.restart(slot, Phase::Removed);
-        self.slots[slot].topic_id = None;
+        let released = &mut self.slots[slot];
+        released.topic_id = None;
+        released.end = None;
+        released.is_paused = false;
         Some(slot)
     }
 
@@ -217,6 +238,7 @@ impl FetchState {
         assigned.in_flight = false;
         assigned.failures = 0;
         assigned.retry_at = None;
+        assigned.obstacle = None;
         assigned.phase = phase;
         self.readable.retain(|readable| *readable != slot);
     }
@@ -230,7 +252,7 @@ impl FetchState {
         for index in 0..self.slots.len() {
             let slot = (index + self.turn) % self.slots.len();
             let assigned = &mut self.slots[slot];
-            if assigned.phase != Phase::Fetching || assigned.in_flight || assigned.retry_at.is_some_and(|at| at > now) {
+            if !assigned.is_idle() || assigned.retry_at.is_some_and(|at| at > now) {
                 continue;
             }
             let known = image.topic(&assigned.topic);
@@ -293,7 +315,7 @@ impl FetchState {
 
     /// Returns the time at which the next partition may be fetched again after an error.
     pub(crate) fn next_retry(&self) -> Option<Instant> {
-        let waiting = self.slots.iter().filter(|slot| slot.phase == Phase::Fetching && !slot.in_flight);
+        let waiting = self.slots.iter().filter(|slot| slot.is_idle());
         waiting.filter_map(|slot| slot.retry_at).min()
     }
 
@@ -320,6 +342,7 @@ impl FetchState {
             return ApplyOutcome::default();
         }
         assigned.in_flight = false;
+        assigned.obstacle = None;
         let error = match result {
             Ok(fetched) if fetched.error.is_none() => match self.store(requested.slot, fetched) {
                 Ok(wake_reader) => {
@@ -350,7 +373,9 @@ impl FetchState {
             assigned.failures = assigned.failures.saturating_add(1);
             assigned.retry_at = Some(now + self.backoff.delay(assigned.failures, jitter));
             tracing::debug!(topic = %assigned.topic, partition = %assigned.partition, offset = %assigned.fetch_at, %error, "fetch failed, trying again");
-            return ApplyOutcome { wants_metadata: error.wants_metadata(), ..ApplyOutcome::default() };
+            let wants_metadata = error.wants_metadata();
+            assigned.obstacle = Some(error);
+            return ApplyOutcome { wants_metadata, ..ApplyOutcome::default() };
         }
         self.stop(requested.slot, error)
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::task::AtomicWaker;
 use ouzel_protocol::native::{FEATURE_TRANSACTIONS, FetchResponse};
 use ouzel_protocol::{IsolationLevel, Offset, OffsetSpec, PartitionIndex};
 use parking_lot::Mutex;
@@ -29,12 +30,12 @@ pub(crate) struct Shared {
     /// Wakes the fetcher when there may be something new to fetch.
     pub(crate) wake: Notify,
     /// Wakes the reader when there are records or an error.
-    pub(crate) arrived: Notify,
+    pub(crate) arrived: AtomicWaker,
 }
 
 impl Shared {
     pub(crate) fn new(cluster: Arc<Cluster>, state: FetchState) -> Shared {
-        Shared { cluster, state: Mutex::new(state), wake: Notify::new(), arrived: Notify::new() }
+        Shared { cluster, state: Mutex::new(state), wake: Notify::new(), arrived: AtomicWaker::new() }
     }
 
     /// Looks up offsets with the consumer's isolation level.
@@ -90,7 +91,7 @@ async fn send_fetches(shared: &Arc<Shared>) {
             }
             let plans = state.plan(&image, Instant::now());
             if state.has_error() {
-                shared.arrived.notify_one();
+                shared.arrived.wake();
             }
             (plans, state.next_retry(), std::mem::take(&mut state.wants_metadata))
         };
@@ -148,7 +149,7 @@ async fn fetch(shared: Arc<Shared>, mut plan: FetchPlan) {
         state.fetch_done(&plan.owner);
     }
     if wake_reader {
-        shared.arrived.notify_one();
+        shared.arrived.wake();
     }
     shared.wake.notify_one();
     if wants_metadata {
@@ -188,7 +189,7 @@ async fn look_up(shared: Arc<Shared>, reset: Reset) {
         None => Err(ClientError::NothingAssigned),
     });
     if shared.state.lock().reset_done(&reset, found) {
-        shared.arrived.notify_one();
+        shared.arrived.wake();
     }
     shared.wake.notify_one();
 }

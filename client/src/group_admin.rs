@@ -19,7 +19,8 @@ use crate::admin::Admin;
 use crate::connection::Connection;
 use crate::control::{code_of, index_of, version};
 use crate::error::ClientError;
-use crate::group_calls::{TopicPartition, check_group, check_group_id};
+use crate::group_calls::{check_group, check_group_id};
+use crate::topic_partition::TopicPartition;
 
 /// A group in a list.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +37,7 @@ pub struct ListedGroup {
 
 /// The target of an offset reset. It is always limited to the offsets that a partition has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum ResetTo {
     /// The first record that the partition still has.
     Earliest,

@@ -18,32 +18,11 @@ use crate::config::invalid;
 use crate::control::{ControlResponse, code_of, index_of, version};
 use crate::error::ClientError;
 use crate::group_consumer::{Assignment, GroupMember, Heartbeat, HeartbeatResponse, by_topic};
+use crate::topic_partition::TopicPartition;
 use crate::transaction::TransactionStamp;
 
 /// An offset to commit, with the id of its topic.
 type Commit<'a> = (TopicId, &'a TopicPartition, Offset);
-
-/// A partition with the name of its topic.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct TopicPartition {
-    /// The topic.
-    pub topic: Arc<str>,
-    /// The partition index.
-    pub partition: PartitionIndex,
-}
-
-impl TopicPartition {
-    /// Creates the name of a partition.
-    pub fn new(topic: impl Into<Arc<str>>, partition: PartitionIndex) -> TopicPartition {
-        TopicPartition { topic: topic.into(), partition }
-    }
-}
-
-impl std::fmt::Display for TopicPartition {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}-{}", self.topic, self.partition)
-    }
-}
 
 /// Checks the length of a group id.
 pub(crate) fn check_group_id(group: &str) -> Result<(), ClientError> {

@@ -8,11 +8,13 @@ use ouzel_protocol::kafka::limits::STRING_BYTES_MAX;
 use crate::config::{ConsumerConfig, OutOfRange, invalid};
 use crate::error::ClientError;
 use crate::group_calls::check_group_id;
+use crate::setters::setters;
 
 /// The topics that a member reads: named ones, and those whose names match a pattern, including topics created later.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub struct Subscription {
-    /// Names of topics. A topic that does not exist yet is read as soon as it does.
+    /// Names of topics. See [`GroupConsumerConfig::wait_for_topics`] for a topic that does not exist.
     pub topics: Vec<String>,
     /// A regular expression in RE2 syntax. It must match the whole name.
     pub pattern: Option<String>,
@@ -45,8 +47,21 @@ impl Subscription {
     }
 }
 
+/// The moment at which a record counts as done, so that a commit may cover it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub enum Done {
+    /// The next call for records, or for a commit. This suits a loop that finishes a record before it takes the next.
+    #[default]
+    AtNextCall,
+    /// The call of [`ConsumedRecord::mark_done`](crate::ConsumedRecord::mark_done). Records may be marked in any order
+    /// and in any task. A commit ends before the first record of each partition that is not marked.
+    WhenMarked,
+}
+
 /// Settings of one [`GroupConsumer`](crate::GroupConsumer).
 #[derive(Debug, Clone)]
+#[non_exhaustive]
 pub struct GroupConsumerConfig {
     /// The id of the group. The first member creates the group.
     pub group: String,
@@ -61,14 +76,29 @@ pub struct GroupConsumerConfig {
     pub rebalance_timeout: Duration,
     /// Longest time between two calls for records. After it, the member leaves the group until the next call. 5 min.
     pub poll_interval_max: Duration,
-    /// Interval at which the offsets of processed records are committed. A record counts as processed after the next
-    /// call for records. `None` leaves commits to the program. 5 s.
+    /// Interval at which the offsets of done records are committed. `None` leaves commits to the program. 5 s.
     pub auto_commit_interval: Option<Duration>,
+    /// The moment at which a record counts as done. At the next call for records.
+    pub done: Done,
+    /// Whether a named topic may be missing. If not, the first call for records returns [`ClientError::UnknownTopic`],
+    /// once for each missing topic. In both cases the topic is read as soon as it exists. No.
+    pub wait_for_topics: bool,
     /// The start position if the group has no offset, or one that the log no longer has. After the last record.
     pub offset_reset: OutOfRange,
     /// Settings of the fetches. `out_of_range` has no effect.
     pub fetch: ConsumerConfig,
 }
+
+setters!(GroupConsumerConfig {
+    subscription: Subscription,
+    rebalance_timeout: Duration,
+    poll_interval_max: Duration,
+    auto_commit_interval: impl Into<Option<Duration>>,
+    done: Done,
+    wait_for_topics: bool,
+    offset_reset: OutOfRange,
+    fetch: ConsumerConfig,
+});
 
 impl GroupConsumerConfig {
     /// Creates settings with the defaults.
@@ -81,9 +111,23 @@ impl GroupConsumerConfig {
             rebalance_timeout: Duration::from_secs(300),
             poll_interval_max: Duration::from_secs(300),
             auto_commit_interval: Some(Duration::from_secs(5)),
+            done: Done::AtNextCall,
+            wait_for_topics: false,
             offset_reset: OutOfRange::Latest,
             fetch: ConsumerConfig::default(),
         }
+    }
+
+    /// Sets [`instance_id`](#structfield.instance_id).
+    #[must_use]
+    pub fn instance_id(self, instance_id: impl Into<String>) -> Self {
+        Self { instance_id: Some(instance_id.into()), ..self }
+    }
+
+    /// Sets [`assignor`](#structfield.assignor).
+    #[must_use]
+    pub fn assignor(self, assignor: impl Into<String>) -> Self {
+        Self { assignor: Some(assignor.into()), ..self }
     }
 
     pub(crate) fn check(&self) -> Result<(), ClientError> {

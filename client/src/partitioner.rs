@@ -14,6 +14,7 @@ pub type CustomPartitioner = dyn Fn(Option<&[u8]>, Option<&[u8]>, u32) -> Partit
 
 /// The method by which partitions are chosen.
 #[derive(Clone, Default)]
+#[non_exhaustive]
 pub enum Partitioner {
     /// Uses murmur2 of the key, like Kafka's Java client, so that a key has the same partition in both. Records without
     /// a key go to one partition until a batch of it is full, then to another. This makes full batches instead of many

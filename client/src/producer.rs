@@ -1,18 +1,23 @@
 //! The public interface to produce records: hand-over, back-pressure, flush and close. The accumulator owns the
 //! batches, and the sender sends them.
 
+mod handle;
+mod sink;
+
 use std::sync::Arc;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use ouzel_protocol::ProducerIdentity;
 
-use crate::accumulator::{Accumulator, PushOutcome};
+use crate::accumulator::Accumulator;
 use crate::cluster::Cluster;
 use crate::config::ProducerConfig;
 use crate::delivery::{Delivery, RecordMetadata};
 use crate::error::ClientError;
 use crate::record::Record;
 use crate::sender::{self, Shared};
+use crate::statistics::ProducerStatistics;
+use handle::Handle;
+use sink::SinkState;
 
 /// A producer of records. Clones share the buffer and the order.
 ///
@@ -23,32 +28,15 @@ use crate::sender::{self, Shared};
 ///
 /// After the last clone is dropped, the remaining records are still sent in the background. [`close`](Self::close)
 /// waits for them.
+///
+/// # As a `Sink`
+/// `feed`, `send_all` and `forward` act like [`enqueue`](Self::enqueue). The failure of any record is the error of the
+/// next use of the sink. Closing the sink only flushes, so clones stay usable. The sink is cancel-safe: a record that
+/// it has taken is delivered in its order, even if the future or the producer is dropped.
 #[derive(Clone)]
 pub struct Producer {
     handle: Arc<Handle>,
-}
-
-/// Counts of a producer's records, and the reason for current retries.
-#[derive(Debug, Clone, Default)]
-pub struct ProducerStatus {
-    /// Records that were acknowledged.
-    pub acknowledged: u64,
-    /// Records that have failed for good.
-    pub failed: u64,
-    /// The reason why records are sent again, such as a full disk or an unreachable broker. `None` after the next
-    /// acknowledgement.
-    pub obstacle: Option<ClientError>,
-}
-
-struct Handle {
-    shared: Arc<Shared>,
-    buffer_bytes: usize,
-}
-
-impl Drop for Handle {
-    fn drop(&mut self) {
-        self.shared.close();
-    }
+    sink: SinkState,
 }
 
 impl std::fmt::Debug for Producer {
@@ -64,7 +52,7 @@ impl Producer {
         let accumulator = Accumulator::new(config, cluster.config.backoff(), rand::random());
         let shared = Arc::new(Shared::new(cluster, acks, accumulator, buffer_bytes));
         tokio::spawn(sender::run(Arc::clone(&shared)));
-        Producer { handle: Arc::new(Handle { shared, buffer_bytes }) }
+        Producer { handle: Arc::new(Handle { shared, buffer_bytes }), sink: SinkState::default() }
     }
 
     /// Produces a record and waits for its acknowledgement. To have many records in flight, call this from many tasks,
@@ -88,65 +76,25 @@ impl Producer {
     /// If the topic or partition does not exist, the record is too large, no broker could be asked about the topic, or
     /// the producer is closed.
     pub async fn enqueue(&self, record: Record<'_>) -> Result<Delivery, ClientError> {
-        let shared = &*self.handle.shared;
-        let bytes = record.bytes();
-        let bytes_max = self.handle.buffer_bytes;
-        let permits = match u32::try_from(bytes) {
-            Ok(permits) if bytes <= bytes_max => permits,
-            _ => return Err(ClientError::RecordTooLarge { bytes, bytes_max }),
-        };
-        let reservation = match shared.capacity.try_acquire_many(permits) {
-            Ok(reservation) => reservation,
-            // A full buffer does not close open batches early: under load it is often full, and the linger is short.
-            Err(_) => shared.capacity.acquire_many(permits).await.map_err(|_| ClientError::Closed)?,
-        };
-        loop {
-            let pushed = {
-                let wall_ms = if record.timestamp.is_some() { 0 } else { wall_ms() };
-                shared.accumulator.lock().push(&record, bytes, wall_ms, Instant::now())?
-            };
-            match pushed {
-                PushOutcome::Accepted { delivery, wake } => {
-                    // The permits are returned when the batch is settled.
-                    reservation.forget();
-                    if wake {
-                        shared.wake.notify_one();
-                    }
-                    return Ok(delivery);
-                }
-                PushOutcome::UnknownTopic => {
-                    let topic = shared.cluster.topic(record.topic).await?;
-                    shared.accumulator.lock().add_topic(&topic);
-                }
-            }
-        }
+        self.sink.before_enqueue().await;
+        self.handle.enqueue(record).await
     }
 
     /// Sends all records that were taken before this call, without waiting for their linger. Returns when all of them
     /// are acknowledged or have failed.
     ///
     /// # Errors
-    /// The first failure of any record since the last flush.
+    /// The first failure of any record since the last flush. Clones share it: only the first that flushes or uses its
+    /// sink is told.
     pub async fn flush(&self) -> Result<(), ClientError> {
-        let shared = &*self.handle.shared;
-        let outstanding = {
-            let mut accumulator = shared.accumulator.lock();
-            accumulator.close_all();
-            accumulator.outstanding()
-        };
-        shared.wake.notify_one();
-        for completion in outstanding {
-            // The accumulator has kept the first error, if there was one.
-            let _ = completion.delivery(0).await;
-        }
-        let failed = shared.accumulator.lock().take_error();
-        failed.map_or(Ok(()), Err)
+        self.sink.until_taken().await;
+        self.handle.flush().await
     }
 
-    /// Returns the number of acknowledged and failed records, and the reason for current retries.
+    /// Returns the counts of records, bytes and retries of all clones, and the reason for current retries.
     #[must_use]
-    pub fn status(&self) -> ProducerStatus {
-        self.handle.shared.accumulator.lock().status()
+    pub fn statistics(&self) -> ProducerStatistics {
+        self.handle.shared.accumulator.lock().statistics()
     }
 
     /// Refuses further records from all clones, and flushes.
@@ -154,6 +102,7 @@ impl Producer {
     /// # Errors
     /// As for [`flush`](Self::flush).
     pub async fn close(self) -> Result<(), ClientError> {
+        self.sink.until_taken().await;
         self.handle.shared.close();
         self.flush().await
     }
@@ -168,11 +117,6 @@ impl Producer {
         self.handle.shared.accumulator.lock().discard(error);
         self.handle.shared.wake.notify_one();
     }
-}
-
-fn wall_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

@@ -1,20 +1,30 @@
-//! A record to be produced. It borrows its bytes, which are copied once, directly into the batch.
+//! A record to be produced. It borrows or owns its bytes, which are copied once, directly into the batch.
 
-use ouzel_protocol::PartitionIndex;
+use std::borrow::Cow;
 
-/// A record for [`Producer`](crate::Producer).
-#[derive(Debug, Clone, Copy, Default)]
+use ouzel_protocol::{Header, PartitionIndex};
+
+use crate::payload::Payload;
+
+/// A record for [`Producer`](crate::Producer). See [`Payload`] for the types of keys, values and headers.
+///
+/// ```
+/// # use ouzel_client::Record;
+/// let record = Record::to("orders").key("42").value(format!("{} teas", 2)).header("trace", vec![1, 2]);
+/// ```
+#[derive(Debug, Clone)]
+#[non_exhaustive]
 pub struct Record<'a> {
     /// Name of the topic.
-    pub topic: &'a str,
+    pub topic: Cow<'a, str>,
     /// The partition. `None` lets the partitioner choose.
     pub partition: Option<PartitionIndex>,
-    /// The key, if any.
-    pub key: Option<&'a [u8]>,
-    /// The value. `None` makes the record a tombstone.
-    pub value: Option<&'a [u8]>,
-    /// Names and values, in order.
-    pub headers: &'a [(&'a str, Option<&'a [u8]>)],
+    /// The key. Null by default.
+    pub key: Payload<'a>,
+    /// The value. Null, the default, makes the record a tombstone.
+    pub value: Payload<'a>,
+    /// Names and values, in order. A null name is sent as an empty one.
+    pub headers: Vec<(Payload<'a>, Payload<'a>)>,
     /// Milliseconds since 1970. `None` means the time of `enqueue`.
     pub timestamp: Option<i64>,
 }
@@ -22,32 +32,48 @@ pub struct Record<'a> {
 impl<'a> Record<'a> {
     /// Creates an empty record for a topic.
     #[must_use]
-    pub fn to(topic: &'a str) -> Record<'a> {
-        Record { topic, ..Record::default() }
+    pub fn to(topic: impl Into<Cow<'a, str>>) -> Record<'a> {
+        let topic = topic.into();
+        Record {
+            topic,
+            partition: None,
+            key: Payload::NULL,
+            value: Payload::NULL,
+            headers: Vec::new(),
+            timestamp: None,
+        }
     }
 
-    /// Sets the partition.
+    /// Sets the partition, as a [`PartitionIndex`] or a `u32`.
     #[must_use]
-    pub fn partition(self, partition: PartitionIndex) -> Record<'a> {
-        Record { partition: Some(partition), ..self }
+    pub fn partition(self, partition: impl Into<PartitionIndex>) -> Record<'a> {
+        Record { partition: Some(partition.into()), ..self }
     }
 
     /// Sets the key.
     #[must_use]
-    pub fn key(self, key: &'a [u8]) -> Record<'a> {
-        Record { key: Some(key), ..self }
+    pub fn key(self, key: impl Into<Payload<'a>>) -> Record<'a> {
+        Record { key: key.into(), ..self }
     }
 
     /// Sets the value.
     #[must_use]
-    pub fn value(self, value: &'a [u8]) -> Record<'a> {
-        Record { value: Some(value), ..self }
+    pub fn value(self, value: impl Into<Payload<'a>>) -> Record<'a> {
+        Record { value: value.into(), ..self }
     }
 
-    /// Sets the headers.
+    /// Adds a header. A name may occur more than once.
     #[must_use]
-    pub fn headers(self, headers: &'a [(&'a str, Option<&'a [u8]>)]) -> Record<'a> {
-        Record { headers, ..self }
+    pub fn header(mut self, name: impl Into<Payload<'a>>, value: impl Into<Payload<'a>>) -> Record<'a> {
+        self.headers.push((name.into(), value.into()));
+        self
+    }
+
+    /// Adds several headers.
+    #[must_use]
+    pub fn headers(mut self, headers: &[(&'a str, Option<&'a [u8]>)]) -> Record<'a> {
+        self.headers.extend(headers.iter().map(|&(name, value)| (name.into(), value.into())));
+        self
     }
 
     /// Sets the timestamp, in milliseconds since 1970.
@@ -56,14 +82,58 @@ impl<'a> Record<'a> {
         Record { timestamp: Some(timestamp_ms), ..self }
     }
 
+    /// Copies the borrowed parts, so that the record can move to another task.
+    #[must_use]
+    pub fn into_owned(self) -> Record<'static> {
+        Record {
+            topic: self.topic.into_owned().into(),
+            partition: self.partition,
+            key: self.key.into_owned(),
+            value: self.value.into_owned(),
+            headers: self.headers.into_iter().map(|(name, value)| (name.into_owned(), value.into_owned())).collect(),
+            timestamp: self.timestamp,
+        }
+    }
+
+    pub(crate) fn wire_headers(&self) -> impl ExactSizeIterator<Item = Header<'_>> + Clone {
+        let headers = self.headers.iter();
+        headers.map(|(name, value)| Header { key: name.as_bytes().unwrap_or_default(), value: value.as_bytes() })
+    }
+
     /// Returns the largest size that the record can have in a batch of either dialect.
     pub(crate) fn bytes(&self) -> usize {
         // The larger costs of both dialects: Kafka's has varints, the native one has columns.
         const RECORD_BYTES_FIXED: usize = 40;
         const HEADER_BYTES_FIXED: usize = 16;
-        let field = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len);
-        let headers = self.headers.iter();
-        let headers: usize = headers.map(|(key, value)| HEADER_BYTES_FIXED + key.len() + field(*value)).sum();
-        RECORD_BYTES_FIXED + field(self.key) + field(self.value) + headers
+        let headers: usize =
+            self.headers.iter().map(|(name, value)| HEADER_BYTES_FIXED + name.len() + value.len()).sum();
+        RECORD_BYTES_FIXED + self.key.len() + self.value.len() + headers
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    #[test]
+    fn a_value_is_made_of_every_usual_type() {
+        let record = || Record::to("t");
+        let text = "ab".to_owned();
+        for record in [
+            record().value("ab"),
+            record().value(b"ab"),
+            record().value(*b"ab"),
+            record().value(&text),
+            record().value(text.clone()),
+            record().value(b"ab".to_vec()),
+            record().value(Bytes::from("ab")),
+            record().value(Some("ab")),
+        ] {
+            assert_eq!(record.into_owned().value.as_bytes(), Some(&b"ab"[..]));
+        }
+        assert_eq!(record().value(None::<Bytes>).value.as_bytes(), None);
+        assert_eq!(record().partition(3).partition, Some(PartitionIndex(3)));
     }
 }

@@ -1,29 +1,33 @@
 //! The security settings of a client: TLS, and the login. This module holds them and starts TLS on a socket. The steps
-//! of a login are in `connection::opening`.
+//! of a login are in `connection::opening::login`.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{fmt, io};
 
-use ouzel_security::rustls::pki_types::ServerName;
-use ouzel_security::sasl::Mechanism;
-use ouzel_security::{Secret, SecurityError, pem, rustls, tls};
+use ouzel_protocol::security::rustls::pki_types::ServerName;
+use ouzel_protocol::security::sasl::Mechanism;
+use ouzel_protocol::security::{Secret, SecurityError, pem, rustls, tls};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use crate::config::invalid;
 use crate::error::ClientError;
+use crate::setters::setters;
 
 /// The way in which a client protects its connections and proves its identity. The default is plain and anonymous.
 #[derive(Clone, Debug, Default)]
+#[non_exhaustive]
 pub struct ClientSecurity {
     /// TLS for all connections.
     pub tls: Option<Tls>,
     /// The login of all connections. A client certificate in `tls` needs none.
     pub login: Option<Login>,
 }
+
+setters!(ClientSecurity { tls: impl Into<Option<Tls>>, login: impl Into<Option<Login>>, });
 
 impl ClientSecurity {
     pub(crate) fn check(&self) -> Result<(), ClientError> {
@@ -77,6 +81,7 @@ impl Tls {
     /// # Errors
     /// If TLS itself fails, the error has the kind [`InvalidData`](io::ErrorKind::InvalidData) and says what to do.
     /// Other kinds mean that the connection was lost.
+    #[doc(hidden)]
     pub async fn connect(&self, host: &str, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let name = self.server_name.as_deref().unwrap_or(host);
         // A certificate has an IPv6 address without brackets and without a zone.
@@ -155,6 +160,7 @@ impl Login {
 
     /// Returns the user and all passwords, or `None` for a bearer login.
     #[must_use]
+    #[doc(hidden)]
     pub fn passwords(&self) -> Option<(&str, &[Secret])> {
         match &self.credential {
             Credential::Passwords { user, passwords } => Some((user, passwords)),
@@ -166,6 +172,7 @@ impl Login {
     ///
     /// # Errors
     /// If the function of a bearer login fails.
+    #[doc(hidden)]
     pub fn secrets(&self) -> Result<Vec<Secret>, String> {
         match &self.credential {
             Credential::Passwords { passwords, .. } => {
@@ -177,6 +184,7 @@ impl Login {
     }
 
     /// Records that a broker has accepted this secret. [`secrets`](Self::secrets) then returns it first.
+    #[doc(hidden)]
     pub fn prefer(&self, secret: &Secret) {
         let index = self.passwords().and_then(|(_, passwords)| passwords.iter().position(|known| known == secret));
         self.accepted.store(index.unwrap_or(0), Ordering::Relaxed);

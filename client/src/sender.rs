@@ -15,7 +15,7 @@ use crate::cluster::Cluster;
 use crate::config::Acks;
 use crate::control::version;
 use crate::delivery::BatchAck;
-use crate::error::ClientError;
+use crate::error::{Cause, ClientError};
 use crate::metadata::MetadataImage;
 
 /// The state that a producer's handles, its sender and its requests share.
@@ -205,7 +205,7 @@ fn build(shared: &Shared, batches: &mut [InFlightBatch]) -> (ProduceRequest, Vec
         }
         Err(source) => {
             let topic = sending.topic.to_string();
-            Some(ClientError::Batch { topic, partition: sending.partition, source })
+            Some(ClientError::Batch { topic, partition: sending.partition, source: Cause::new(source) })
         }
     });
     let failed = failed.collect();

@@ -18,8 +18,8 @@ use crate::config::ProducerConfig;
 use crate::delivery::Delivery;
 use crate::error::ClientError;
 use crate::group_consumer::{ConsumedOffsets, GroupConsumer};
-use crate::producer::ProducerStatus;
 use crate::record::Record;
+use crate::statistics::ProducerStatistics;
 pub(crate) use calls::{TransactionStamp, check_transaction, check_transactional_id, name_denial};
 pub use commit_error::{CommitError, PendingCommit};
 pub use prepared::PreparedTransaction;
@@ -84,8 +84,8 @@ impl TransactionalProducer {
 
     /// Returns the number of acknowledged and failed records of all transactions, and the reason for current retries.
     #[must_use]
-    pub fn status(&self) -> ProducerStatus {
-        self.session.producer.status()
+    pub fn statistics(&self) -> ProducerStatistics {
+        self.session.producer.statistics()
     }
 
     /// Waits for the end of the last transaction, such as the abort of a dropped one. A prepared transaction stays
@@ -141,10 +141,10 @@ impl Transaction<'_> {
         self.check()
     }
 
-    /// Returns the same as [`TransactionalProducer::status`].
+    /// Returns the same as [`TransactionalProducer::statistics`].
     #[must_use]
-    pub fn status(&self) -> ProducerStatus {
-        self.session.producer.status()
+    pub fn statistics(&self) -> ProducerStatistics {
+        self.session.producer.statistics()
     }
 
     /// Adds the present positions of a consumer to the transaction. They become the offsets of its group if the

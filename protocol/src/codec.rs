@@ -2,11 +2,18 @@
 //!
 //! Owns compression and decompression within caps. Never trusts a length that the compressed bytes claim: a
 //! decompression bomb is an error before memory is allocated for it. Each thread keeps its zstd contexts. Any core.
+//! Each codec is a cargo feature.
+// Some shared parts serve only one codec.
+#![cfg_attr(not(all(feature = "gzip", feature = "lz4", feature = "snappy", feature = "zstd")), allow(unused))]
 
+#[cfg(feature = "gzip")]
 mod gzip;
+#[cfg(feature = "lz4")]
 mod lz4;
 mod pieces;
+#[cfg(feature = "snappy")]
 mod snappy;
+#[cfg(feature = "zstd")]
 mod zstandard;
 
 use std::fmt;
@@ -41,6 +48,9 @@ pub enum CodecError {
     /// The attributes of a batch name no codec. The sender is at fault.
     #[error("there is no codec number {number}")]
     Unknown { number: u8 },
+    /// The program was built without this codec.
+    #[error("this program is built without {codec}; turn on the cargo feature `{codec}` of ouzel-client")]
+    Absent { codec: Codec },
     /// The bytes decompress, or claim to decompress, to more than is allowed. The sender is at fault.
     #[error("{codec} bytes decompress to more than the {bytes_max} bytes allowed")]
     TooLarge { codec: Codec, bytes_max: usize },
@@ -65,6 +75,18 @@ impl Codec {
         self as u8
     }
 
+    /// Returns whether the cargo feature of the codec is on.
+    #[must_use]
+    pub const fn is_built_in(self) -> bool {
+        match self {
+            Codec::None => true,
+            Codec::Gzip => cfg!(feature = "gzip"),
+            Codec::Snappy => cfg!(feature = "snappy"),
+            Codec::Lz4 => cfg!(feature = "lz4"),
+            Codec::Zstd => cfg!(feature = "zstd"),
+        }
+    }
+
     /// Compresses `bytes` and appends the result to `out`.
     ///
     /// `level` uses the codec's own scale: gzip 0 to 9 (default 6), zstd up to 22 (default 3). Snappy and LZ4 have no
@@ -76,10 +98,16 @@ impl Codec {
     pub fn compress_into(self, bytes: &[u8], level: Option<i32>, out: &mut Vec<u8>) -> Result<(), CodecError> {
         match self {
             Codec::None => out.extend_from_slice(bytes),
+            #[cfg(feature = "gzip")]
             Codec::Gzip => gzip::compress(bytes, level, out)?,
+            #[cfg(feature = "snappy")]
             Codec::Snappy => snappy::compress(bytes, out)?,
+            #[cfg(feature = "lz4")]
             Codec::Lz4 => lz4::compress(bytes, out)?,
+            #[cfg(feature = "zstd")]
             Codec::Zstd => zstandard::compress(bytes, level, out)?,
+            #[cfg(not(all(feature = "gzip", feature = "lz4", feature = "snappy", feature = "zstd")))]
+            codec => return Err(CodecError::Absent { codec }),
         }
         Ok(())
     }
@@ -93,8 +121,12 @@ impl Codec {
             Codec::None if bytes.len() <= bytes_max => bytes.to_vec(),
             Codec::None => return Err(self.too_large(bytes_max)),
             Codec::Gzip | Codec::Lz4 => Decompressor::collect(self, bytes, bytes_max)?,
+            #[cfg(feature = "snappy")]
             Codec::Snappy => snappy::decompress(bytes, bytes_max)?,
+            #[cfg(feature = "zstd")]
             Codec::Zstd => zstandard::decompress(bytes, bytes_max)?,
+            #[cfg(not(all(feature = "snappy", feature = "zstd")))]
+            codec => return Err(CodecError::Absent { codec }),
         };
         Ok(out)
     }

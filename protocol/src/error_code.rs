@@ -10,6 +10,7 @@ macro_rules! codes {
         /// The result of a request, or of one partition in a request.
         #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
         #[repr(u16)]
+        #[non_exhaustive]
         pub enum ErrorCode {
             $(
                 #[doc = concat!("Number ", stringify!($number), ": ", $sentence, ".")]

@@ -1,6 +1,8 @@
 //! The nouns and bytes of ouzel: ids, batches, records, codecs, and the messages of both protocols.
 //!
-//! Plain functions and values, for any core. Never does I/O, never reads a clock, never knows a connection or a shard.
+//! Plain functions and values, for any core. Never reads a clock, never knows a connection or a shard. Only `security`
+//! does I/O. This crate is a part of `ouzel-client` and of the broker, and has no stable interface of its own.
+//!
 //! Bytes that come from outside are never indexed, asserted or unwrapped. Every length is checked before memory is
 //! allocated for it.
 //!
@@ -16,6 +18,7 @@
 //! | `native` | Encodes and decodes the frames and messages of the native protocol. |
 //! | `peer` | Encodes and decodes the messages between the nodes of a cluster. |
 //! | `access` | Defines ACLs, stored passwords and quotas. |
+//! | `security` | Runs the client's side of TLS and SASL. Needs the feature `security`. |
 //! | `error_code` | Lists the error codes of the native protocol. |
 //! | `partitioning` | Selects the partition of a key. |
 //! | `cluster_id`, `durability`, `offset_spec`, `topic_name` | Define small values and check them. |
@@ -45,6 +48,8 @@ pub mod partitioning;
 pub mod peer;
 pub mod producer;
 pub mod records;
+#[cfg(feature = "security")]
+pub mod security;
 pub mod topic_name;
 pub mod transaction;
 pub mod units;

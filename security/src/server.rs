@@ -6,6 +6,7 @@ pub mod certificate;
 pub mod link;
 pub mod listener;
 pub mod login;
+mod login_error;
 pub mod mapping;
 #[cfg(test)]
 mod tests;

@@ -10,9 +10,8 @@ use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ouzel_protocol::access::{ADMIN_USER, TOKEN_USER};
-
-use crate::error::{SecurityError, read};
-use crate::secret::{Secret, hex, random_bytes};
+use ouzel_protocol::security::error::{SecurityError, read};
+use ouzel_protocol::security::secret::{Secret, hex, random_bytes};
 
 const PREFIX: &str = "ouzel-token-1-";
 

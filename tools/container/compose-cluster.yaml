@@ -16,7 +16,7 @@ x-node: &node
   read_only: true
   # Needs no majority, so that services that depend on a node can start while another node is down.
   healthcheck:
-    test: [CMD, ouzel, topic, list]
+    test: [CMD, ouzel, health, --local]
     interval: 5s
     start_period: 60s
   restart: unless-stopped

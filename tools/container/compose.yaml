@@ -14,7 +14,7 @@ services:
     cap_drop: [ALL]
     read_only: true
     healthcheck:
-      test: [CMD, ouzel, topic, list]
+      test: [CMD, ouzel, health]
       interval: 5s
       start_period: 60s
     restart: unless-stopped

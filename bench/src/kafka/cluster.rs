@@ -162,7 +162,7 @@ impl Cluster {
     }
 
     /// Sends a request to the current node. After a failure, the next node is the current one. Cancel-safe.
-    async fn call<'a>(&mut self, request: &impl Message<'a>) -> Result<Response, RunError> {
+    pub(crate) async fn call<'a>(&mut self, request: &impl Message<'a>) -> Result<Response, RunError> {
         let called = async {
             let mut connection = match self.connection.take() {
                 Some(connection) => connection,
@@ -193,6 +193,7 @@ fn address_of(broker: &MetadataBroker<'_>) -> Option<(NodeId, Address)> {
     Some((node_id(broker.node_id)?, Address::new(broker.host, u16::try_from(broker.port).ok()?)))
 }
 
-fn node_id(on_wire: i32) -> Option<NodeId> {
+/// Returns a node id of a response; `None` for the negative number that stands for no node.
+pub(crate) fn node_id(on_wire: i32) -> Option<NodeId> {
     u32::try_from(on_wire).ok().map(NodeId)
 }

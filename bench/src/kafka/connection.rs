@@ -5,7 +5,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ouzel_client::{Address, ClientConfig, ClientSecurity, OpenKafkaStream};
+use ouzel_client::wire::OpenKafkaStream;
+use ouzel_client::{Address, ClientSecurity};
 use ouzel_protocol::kafka::{ApiKey, ApiVersion, Message, append_request, decode_response_header};
 
 use super::error::RunError;
@@ -20,14 +21,24 @@ pub(crate) const PATIENCE: Duration = RESPONSE_TIMEOUT.saturating_mul(2);
 /// Time limit for TLS, ApiVersions and the login.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The usable versions of each API: those with batches of magic 2 and with the names of topics instead of their ids.
-const VERSIONS: [(ApiKey, RangeInclusive<i16>); 6] = [
+/// The usable versions of each API: those with batches of magic 2, with the names of topics instead of their ids, and
+/// with one group in a request.
+const VERSIONS: [(ApiKey, RangeInclusive<i16>); 15] = [
     (ApiKey::Produce, 3..=11),
     (ApiKey::Fetch, 4..=12),
     (ApiKey::Metadata, 4..=12),
     (ApiKey::CreateTopics, 2..=7),
     (ApiKey::DeleteTopics, 1..=5),
     (ApiKey::InitProducerId, 0..=4),
+    (ApiKey::ListOffsets, 2..=7),
+    (ApiKey::DescribeConfigs, 1..=4),
+    (ApiKey::ListGroups, 0..=5),
+    (ApiKey::DescribeGroups, 0..=5),
+    (ApiKey::FindCoordinator, 1..=3),
+    (ApiKey::OffsetFetch, 2..=7),
+    (ApiKey::DescribeAcls, 1..=3),
+    (ApiKey::DescribeUserScramCredentials, 0..=0),
+    (ApiKey::DescribeClientQuotas, 0..=1),
 ];
 
 /// A connection after the login. Its halves can be used at the same time.
@@ -71,7 +82,7 @@ pub(crate) struct Response {
 impl Connection {
     /// Connects, asks for the broker's versions, and logs in.
     pub(crate) async fn open(address: &Address, security: &ClientSecurity) -> Result<Connection, RunError> {
-        let config = ClientConfig { connect_timeout: CONNECT_TIMEOUT, ..client_config(security) };
+        let config = client_config(security).connect_timeout(CONNECT_TIMEOUT);
         let OpenKafkaStream { stream, versions } = OpenKafkaStream::connect(address, &config).await?;
         let (reader, writer) = split(stream);
         Ok(Connection {

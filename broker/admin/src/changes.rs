@@ -65,6 +65,8 @@ struct NewRecord {
 struct Reset {
     /// The topic; `None` for all topics in which the group has offsets.
     topic: Option<String>,
+    /// One partition of `topic`; `None` for all of them.
+    partition: Option<u32>,
     /// The target, which is limited to the offsets that each partition has.
     to: ResetTarget,
     /// Whether the offsets stay as they are.
@@ -161,12 +163,23 @@ pub(super) async fn reset_group(
     body: Bytes,
 ) -> HandlerResult {
     let reset: Reset = parse(&body, "reset offsets")?;
+    if reset.partition.is_some() && reset.topic.is_none() {
+        return Err(Refusal::of(StatusCode::BAD_REQUEST, "a partition needs its topic", "name a topic too"));
+    }
     let may_read = |topic: &str| client.authorizer.check(Operation::Read, Resource::topic(topic));
     reset.topic.as_deref().map_or(Ok(()), may_read)?;
     let remote = RemoteClient::new(&admin, limits::ADMIN_TASK_MS_MAX).on_behalf_of(&client);
     let not_reset = |failure| failed(&format!("group {group}"), "reset", failure);
     let mut plan = remote.ask(|remote| plan_reset(remote, &group, &reset)).await.map_err(not_reset)?;
     plan.retain(|change| client.authorizer.sees_topic(&change.at.topic));
+    if let (Some(topic), Some(partition)) = (&reset.topic, reset.partition) {
+        let count = plan.len();
+        plan.retain(|change| change.at.partition.0 == partition);
+        if plan.is_empty() {
+            let what = format!("there is no partition {partition} of {topic}");
+            return Err(Refusal::not_found(what, format!("the topic has {count}")));
+        }
+    }
     let topics = BTreeSet::from_iter(plan.iter().map(|change| &*change.at.topic));
     topics.iter().copied().try_for_each(may_read)?;
     if !reset.dry_run && !plan.is_empty() {
@@ -207,14 +220,10 @@ async fn send_record(
     record: &NewRecord,
 ) -> Result<(PartitionIndex, Offset), ClientError> {
     let headers: Vec<_> = record.headers.iter().map(|(name, value)| (&**name, Some(value.as_bytes()))).collect();
-    let record = Record {
-        partition: record.partition.map(PartitionIndex),
-        key: record.key.as_deref().map(str::as_bytes),
-        value: record.value.as_deref().map(str::as_bytes),
-        ..Record::to(topic).headers(&headers)
-    };
-    let producer = client.producer(ProducerConfig { delivery_timeout: CLIENT_TIMEOUT, ..ProducerConfig::default() })?;
-    producer.send(record).await.map(|sent| (sent.partition, sent.offset))
+    let mut new = Record::to(topic).key(record.key.as_ref()).value(record.value.as_ref()).headers(&headers);
+    new.partition = record.partition.map(PartitionIndex);
+    let producer = client.producer(ProducerConfig::default().delivery_timeout(CLIENT_TIMEOUT))?;
+    producer.send(new).await.map(|sent| (sent.partition, sent.offset))
 }
 
 /// Plans a reset of a group without members.

@@ -41,6 +41,7 @@ assets! {
     "/console/main.js" = "main.js" as SCRIPT;
     "/console/api.js" = "api.js" as SCRIPT;
     "/console/dom.js" = "dom.js" as SCRIPT;
+    "/console/table.js" = "table.js" as SCRIPT;
     "/console/format.js" = "format.js" as SCRIPT;
     "/console/metrics.js" = "metrics.js" as SCRIPT;
     "/console/plot.js" = "plot.js" as SCRIPT;
@@ -51,6 +52,7 @@ assets! {
     "/console/messages.js" = "messages.js" as SCRIPT;
     "/console/scan.js" = "scan.js" as SCRIPT;
     "/console/record.js" = "record.js" as SCRIPT;
+    "/console/export.js" = "export.js" as SCRIPT;
     "/console/produce.js" = "produce.js" as SCRIPT;
     "/console/forms.js" = "forms.js" as SCRIPT;
     "/console/settings.js" = "settings.js" as SCRIPT;

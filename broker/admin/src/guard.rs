@@ -4,9 +4,9 @@
 //!
 //! - `/metrics`, `/health`, `/ready` and `/api/v1`: `Origin`, if present, names this server, and the browser does not
 //!   say that the request is from a page of another site.
-//! - `/api/v1`: `Host` is an IP address, `localhost`, or a name in the setting `admin`, `advertise` or `tls.names`. If
-//!   another site points its own name at this server (DNS rebinding), its pages send that name. The other routes accept
-//!   any name.
+//! - `/api/v1`: `Host` is an IP address, `localhost`, or a name in the setting `admin`, `admin.hosts`, `advertise` or
+//!   `tls.names`. If another site points its own name at this server (DNS rebinding), its pages send that name. The
+//!   other routes accept any name.
 //! - Changes: the request has a header that no form can send, and a content type that no form has. Before a browser
 //!   sends such a request from a page of another site, it asks the server for permission. This server never gives it.
 
@@ -61,8 +61,8 @@ pub(super) async fn own_pages(
     let listeners = admin.broker.addresses().listeners.iter().map(|listener| &listener.endpoint);
     let advertised = listeners.filter(|endpoint| endpoint.protocol == ListenerProtocol::Admin);
     let advertised = advertised.filter_map(|endpoint| endpoint.host.as_deref());
-    let certified = admin.tls_names.iter().map(String::as_str);
-    let names: Vec<&str> = configured.into_iter().chain(advertised).chain(certified).collect();
+    let listed = admin.host_names.iter().map(String::as_str);
+    let names: Vec<&str> = configured.into_iter().chain(advertised).chain(listed).collect();
     check(request.method(), request.headers(), &names)?;
     Ok(next.run(request).await)
 }
@@ -85,8 +85,8 @@ fn check(method: &Method, headers: &HeaderMap, names: &[&str]) -> Result<(), Ref
     let host = text(headers, &header::HOST).unwrap_or_default();
     let is_configured = names.iter().any(|known| known.eq_ignore_ascii_case(name(host)));
     if !(is_address(name(host)) || name(host).eq_ignore_ascii_case("localhost") || is_configured) {
-        let why = "use an IP address, localhost, or a name in the setting `admin`, `advertise` or `tls.names`: another \
-             site's name may have been pointed at this broker";
+        let why = "if this name is yours, add it to the setting `admin.hosts`, or else use an IP address or localhost: \
+             another site's name may have been pointed at this broker";
         return Err(forbidden(format!("only metrics and the console's files are shown under the name {host}"), why));
     }
     check_site(headers)?;

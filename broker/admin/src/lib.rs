@@ -21,6 +21,7 @@ mod guard;
 mod health;
 mod history;
 mod limits;
+mod log_level;
 mod logins;
 mod metrics;
 mod moves;
@@ -53,9 +54,10 @@ use ouzel_protocol::NodeId;
 use tokio::sync::oneshot;
 
 pub use fetch::fetch_url;
+pub use log_level::{LogLevel, offer_log_level};
 pub use presets::preset;
 pub use remote::token_security;
-pub use schemas::{SCHEMA_DECODER_COMMAND, run_schema_decoder};
+pub use schemas::{DecodedPayload, Registry as SchemaRegistry, SCHEMA_DECODER_COMMAND, run_schema_decoder};
 use shards::ShardCalls;
 pub use transactions::{is_unfinished, transaction_json};
 
@@ -65,8 +67,8 @@ struct Admin {
     broker: BrokerHandle,
     node: NodeId,
     logins: Arc<logins::Logins>,
-    /// The names of this host in the setting `tls.names`.
-    tls_names: Vec<String>,
+    /// The names of this host in the settings `admin.hosts` and `tls.names`.
+    host_names: Vec<String>,
     started: SystemTime,
     /// Set once the node was seen to have caught up with its cluster.
     has_caught_up: AtomicBool,
@@ -109,7 +111,7 @@ impl AdminServer {
         };
         let admin = Arc::new(Admin {
             logins: Arc::new(logins::Logins::new(Arc::clone(broker.security()))),
-            tls_names: config.security.names.clone(),
+            host_names: config.admin_hosts.iter().chain(&config.security.names).cloned().collect(),
             broker,
             node: config.node,
             started: SystemTime::now(),

@@ -65,7 +65,8 @@ pub(super) async fn list(
     let view = admin.calls().view().await?;
     let topic = view.image.topic_named(&name).ok_or_else(|| Refusal::no_topic(&name))?;
     let mut from = query.from;
-    let mut gathered = RecordPage::new(query, admin.registry.as_ref());
+    let registry = admin.registry.as_ref().filter(|_| query.decodes);
+    let mut gathered = RecordPage::new(query, registry);
     let mut first = None;
     loop {
         let part = read(&admin, &view, topic, PartitionIndex(partition), from, &mut gathered).await?;
@@ -255,6 +256,8 @@ impl<'a> RecordPage<'a> {
             Some(DecodedPayload { json: Ok((_, text)), .. }) => self.filter.finds(text.as_bytes()),
             _ => self.filter.finds(bytes.unwrap_or_default()),
         });
+        let is_found =
+            is_found || record.headers.clone().any(|header| self.filter.finds_header(header.key, header.value));
         !is_found || self.push(row::of(record, &decoded, self.record_bytes))
     }
 

@@ -59,14 +59,12 @@ impl<'a> RemoteClient<'a> {
     /// Returns the settings for a new connection. Until this node enforces security, other nodes may have no token.
     pub(super) fn config(&self) -> ClientConfig {
         let keys = self.admin.broker.security().keys().filter(|_| self.admin.logins.is_enforcing());
-        ClientConfig {
-            name: self.name.clone(),
-            connect_timeout: CONNECT_TIMEOUT,
-            request_timeout: CLIENT_TIMEOUT,
-            operation_timeout: CLIENT_TIMEOUT,
-            security: keys.map(|keys| token_security(&keys.keyring)).unwrap_or_default(),
-            ..ClientConfig::default()
-        }
+        ClientConfig::default()
+            .name(self.name.clone())
+            .connect_timeout(CONNECT_TIMEOUT)
+            .request_timeout(CLIENT_TIMEOUT)
+            .operation_timeout(CLIENT_TIMEOUT)
+            .security(keys.map(|keys| token_security(&keys.keyring)).unwrap_or_default())
     }
 
     /// Sends a request. A failure becomes a refusal that says that `subject` cannot be shown.
@@ -105,7 +103,7 @@ pub fn token_security(keyring: &Keyring) -> ClientSecurity {
         login = login.or_password(keyring.newest().node_password());
     }
     let tls = Tls::new(token_client_config(keyring)).with_server_name(tls::NODE_NAME);
-    ClientSecurity { tls: Some(tls), login: Some(login) }
+    ClientSecurity::default().tls(Some(tls)).login(Some(login))
 }
 
 impl From<ClientError> for Failure {

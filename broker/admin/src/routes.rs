@@ -15,7 +15,7 @@ use super::gate::Routes;
 use super::responses::Refusal;
 use super::{
     Admin, access, changes, cluster, configuration, connections, console, group_summaries, groups, guard, health,
-    history, metrics, moves, records, security, session, topics, transactions, verifications,
+    history, log_level, metrics, moves, records, security, session, topics, transactions, verifications,
 };
 
 const GET: MethodFilter = MethodFilter::GET;
@@ -74,6 +74,8 @@ fn api(admin: &Arc<Admin>) -> Routes {
         .add(GET, "/verifications/{id}", Cluster(Alter), verifications::report)
         .add(GET, "/connections", Cluster(Describe), connections::list)
         .add(GET, "/configuration", Cluster(DescribeConfigs), configuration::list)
+        .add(GET, "/log", Cluster(Describe), log_level::describe)
+        .add(POST, "/log", Grant, log_level::change)
         .add(GET, "/security", Status, security::status)
         .add(POST, "/security/enforce", Grant, security::enforce)
         .add(GET, "/users", Cluster(Describe), access::users)
@@ -98,7 +100,7 @@ async fn unknown(uri: Uri) -> Refusal {
     Refusal::not_found(
         format!("nothing is served at {}", uri.path()),
         "valid paths are the console at /, /metrics, /health, /ready and, under /api/v1, cluster, shards, topics, \
-         groups, transactions, history, connections, configuration, security, users and acls",
+         groups, transactions, history, connections, configuration, log, security, users and acls",
     )
 }
 

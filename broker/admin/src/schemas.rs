@@ -1,6 +1,6 @@
 //! Decodes keys and values in Confluent's wire format: a zero byte, a schema id of four bytes, and the payload. Owns
 //! the lookups of schemas. Any producer chooses payloads and ids, so their size and the number of lookups are limited.
-//! Runs on the admin thread, and leaves all parsing of schemas and payloads to a child process.
+//! Runs on the admin thread or in `ouzel consume`, and leaves all parsing of schemas and payloads to a child process.
 
 mod avro;
 mod decoder;
@@ -31,15 +31,17 @@ const FAILURE_COUNT_MAX: usize = 32;
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// A key or a value that names a schema.
-pub(super) struct DecodedPayload {
-    pub(super) id: u32,
+#[derive(Debug)]
+pub struct DecodedPayload {
+    /// The id of the schema.
+    pub id: u32,
     /// The name of the format and the payload as JSON, or the reason why it was not decoded.
-    pub(super) json: Result<(&'static str, String), String>,
+    pub json: Result<(&'static str, String), String>,
 }
 
-/// A schema registry.
+/// A schema registry. Its decoder is a child process, which runs this program with [`SCHEMA_DECODER_COMMAND`].
 #[derive(Debug)]
-pub(super) struct Registry {
+pub struct Registry {
     url: String,
     /// Held during a lookup, so that the registry and the decoder get one request at a time.
     cache: Mutex<Cache>,
@@ -56,12 +58,14 @@ struct Cache {
 }
 
 impl Registry {
-    pub(super) fn new(url: &str) -> Self {
+    /// Returns a client of the registry at an `http` or `https` URL. It connects with its first lookup.
+    #[must_use]
+    pub fn new(url: &str) -> Self {
         Self { url: url.trim_end_matches('/').to_owned(), cache: Mutex::default() }
     }
 
     /// Returns `None` if the bytes are not in the wire format. No schema has the id 0. Cancel-safe.
-    pub(super) async fn decode(&self, bytes: Option<&[u8]>) -> Option<DecodedPayload> {
+    pub async fn decode(&self, bytes: Option<&[u8]>) -> Option<DecodedPayload> {
         let (id, payload) = bytes?.strip_prefix(&[0])?.split_first_chunk()?;
         let id = Some(u32::from_be_bytes(*id)).filter(|id| *id != 0)?;
         Some(DecodedPayload { id, json: self.json(id, payload).await })

@@ -47,17 +47,6 @@ pub(crate) struct ListenerPlan {
     pub(crate) port: Option<u16>,
 }
 
-impl ListenerPlan {
-    /// Returns how many ports above its own the listener takes for the shards.
-    pub(crate) fn ports_above(&self, shards: u16) -> u32 {
-        match self.protocol {
-            ListenerProtocol::Native => shards.into(),
-            ListenerProtocol::Peer => shards.saturating_sub(1).into(),
-            ListenerProtocol::Kafka | ListenerProtocol::Admin => 0,
-        }
-    }
-}
-
 impl BrokerConfig {
     /// Returns every listener. The first listener of each protocol precedes those with names of their own.
     pub(crate) fn planned_listeners(&self) -> Vec<ListenerPlan> {
@@ -70,6 +59,30 @@ impl BrokerConfig {
         let first = first.into_iter().filter_map(|(protocol, bind)| Some((protocol.name(), protocol, bind?)));
         let more = self.listeners.iter().map(|more| (more.name.as_str(), more.protocol, more.bind));
         first.chain(more).map(|(name, protocol, bind)| self.planned(name, protocol, bind)).collect()
+    }
+
+    /// Returns the distance of each shard's port for peers from the first one. Shards leave out the ports of other
+    /// listeners, because the port of a Kafka controller usually lies between those of clients.
+    pub(crate) fn peer_port_offsets(&self) -> Vec<u32> {
+        let Some(peer) = self.cluster.peer else { return Vec::new() };
+        let mut others = self.planned_listeners();
+        others.retain(|other| other.protocol != ListenerProtocol::Peer && is_on_one_host(other.bind, peer));
+        others.retain(|other| other.bind.port() != 0 && peer.port() != 0);
+        let is_taken = |port: u32| {
+            let distance = |other: &ListenerPlan| port.checked_sub(other.bind.port().into());
+            others.iter().any(|other| distance(other).is_some_and(|above| above <= self.ports_above(other)))
+        };
+        let is_free = |offset: &u32| *offset == 0 || !is_taken(u32::from(peer.port()) + offset);
+        (0..).filter(is_free).take(self.shards.into()).collect()
+    }
+
+    /// Returns the distance from a listener's own port to the highest port of its shards.
+    pub(crate) fn ports_above(&self, listener: &ListenerPlan) -> u32 {
+        match listener.protocol {
+            ListenerProtocol::Native => self.shards.into(),
+            ListenerProtocol::Peer => self.peer_port_offsets().pop().unwrap_or(0),
+            ListenerProtocol::Kafka | ListenerProtocol::Admin => 0,
+        }
     }
 
     /// Returns whether the advertised host of a listener can be reached from other hosts, so is not on the loopback
@@ -133,7 +146,7 @@ impl BrokerConfig {
         }
         for listener in &planned {
             let first = listener.port.unwrap_or(0);
-            if u32::from(first) + listener.ports_above(self.shards) > u32::from(u16::MAX) {
+            if u32::from(first) + self.ports_above(listener) > u32::from(u16::MAX) {
                 let reason = format!("port {first} leaves no room for {} shard ports above it", self.shards);
                 return impossible("advertise", reason);
             }
@@ -179,6 +192,11 @@ impl BrokerConfig {
     }
 }
 
+/// Returns whether two listeners share an IP address. Ports do not matter.
+pub(crate) fn is_on_one_host(one: SocketAddr, other: SocketAddr) -> bool {
+    one.ip() == other.ip() || one.ip().is_unspecified() || other.ip().is_unspecified()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -208,6 +226,16 @@ mod tests {
         let plan = config(vec![external("external", ListenerProtocol::Kafka)], own).planned_listeners();
         let seen: Vec<_> = plan.iter().map(|listener| (listener.host.as_deref(), listener.port)).collect();
         assert_eq!(seen, [(Some("broker.lan"), None), (Some("broker.lan"), None), (Some("broker.example"), Some(1))]);
+    }
+
+    #[test]
+    fn the_peer_ports_of_shards_leave_out_the_ports_of_other_listeners() {
+        let mut config = config(vec![external("external", ListenerProtocol::Kafka)], vec![advertised(None, "h", None)]);
+        config.shards = 3;
+        for (port, expected) in [(9093, Some([0, 2, 3])), (9191, Some([0, 5, 6])), (0, Some([0, 1, 2])), (9094, None)] {
+            config.cluster.peer = Some(SocketAddr::from(([0, 0, 0, 0], port)));
+            assert_eq!(config.check().ok().map(|()| config.peer_port_offsets()), expected.map(Vec::from), "{port}");
+        }
     }
 
     #[test]

@@ -16,9 +16,10 @@ use ouzel_runtime::sync::RemoteLock;
 use ouzel_storage::{ExcessLines, StoreConfig};
 use ouzel_transactions::TransactionConfig;
 
-use crate::advertise::{AdvertisedAddress, ListenerConfig, ListenerPlan};
+use crate::advertise::{AdvertisedAddress, ListenerConfig, ListenerPlan, is_on_one_host};
 use crate::budget::ConnectionBudget;
 use crate::cluster_values;
+use crate::declared_topics::DeclaredTopic;
 use crate::descriptors::DescriptorNeeds;
 use crate::host_size::HostSize;
 use crate::limits::{RECV_BUFFER_BYTES_MIN, SHARD_JOURNAL_BYTES_MIN, SHARD_MEMORY_BYTES_MIN};
@@ -88,6 +89,8 @@ pub struct BrokerConfig {
     pub topic_defaults: TopicDefaults,
     /// Topic settings that apply if neither the topic nor the cluster has set them.
     pub topic_config: TopicConfig,
+    /// Topics that the start creates if they are missing.
+    pub topics: Vec<DeclaredTopic>,
     /// Settings of consumer groups.
     pub groups: GroupConfig,
     /// Settings of transactions.
@@ -96,6 +99,8 @@ pub struct BrokerConfig {
     /// cluster, only partitions with one replica need that. Also lets an empty data directory replace a node that has
     /// the only replica of a partition.
     pub accept_loss: bool,
+    /// Further host names under which the admin server shows its API, such as that of an ingress.
+    pub admin_hosts: Vec<String>,
     /// URL of the schema registry with which the console decodes records.
     pub schema_registry: Option<String>,
     /// All settings as the operator gave them. They are only displayed.
@@ -159,9 +164,11 @@ impl BrokerConfig {
             security: SecurityConfig::default(),
             topic_defaults: TopicDefaults::default(),
             topic_config: TopicConfig::default(),
+            topics: Vec::new(),
             groups: GroupConfig::default(),
             transactions: TransactionConfig::default(),
             accept_loss: false,
+            admin_hosts: Vec::new(),
             schema_registry: None,
             settings: Vec::new(),
         }
@@ -174,6 +181,8 @@ impl BrokerConfig {
         self.cluster_settings()?;
         self.check_listeners()?;
         self.check_cluster()?;
+        self.check_topics()?;
+        self.check_admin_hosts()?;
         self.check_schema_registry()?;
         self.check_ports()
     }
@@ -182,6 +191,21 @@ impl BrokerConfig {
     pub fn cluster_settings(&self) -> Result<ClusterSettings, ImpossibleSetting> {
         let settings = cluster_values::of_node(&self.topic_config, self.topic_defaults, self.groups, self.transactions);
         settings.map_err(|(key, reason)| ImpossibleSetting { key, reason })
+    }
+
+    fn check_admin_hosts(&self) -> Result<(), ImpossibleSetting> {
+        let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+        let is_name = |name: &str| !name.is_empty() && name.bytes().all(is_legal);
+        let Some(name) = self.admin_hosts.iter().find(|name| !is_name(name)) else { return Ok(()) };
+        let reason = format!("`{name}` is not a host name; list names like ouzel.example, without scheme, port or `*`");
+        impossible("admin.hosts", reason)
+    }
+
+    fn check_topics(&self) -> Result<(), ImpossibleSetting> {
+        let replicated = self.topics.iter().find(|topic| topic.replication_factor > 1);
+        let Some(topic) = replicated.filter(|_| self.cluster.peer.is_none()) else { return Ok(()) };
+        let (name, factor) = (&topic.name, topic.replication_factor);
+        impossible("topics", format!("{name} asks for {factor} replicas, but this node is alone; leave the number out"))
     }
 
     fn check_schema_registry(&self) -> Result<(), ImpossibleSetting> {
@@ -281,14 +305,17 @@ impl BrokerConfig {
         Ok(())
     }
 
-    /// Refuses two listeners on the same port. A native listener also has a port for each shard, above its own.
+    /// Refuses two listeners on the same port. A native listener also has a port for each shard, above its own. The
+    /// further ports for peers avoid all others.
     fn check_ports(&self) -> Result<(), ImpossibleSetting> {
         let mut taken: Vec<(ListenerPlan, u32)> = Vec::new();
         for listener in self.planned_listeners() {
             let first = u32::from(listener.bind.port());
-            let last = first + listener.ports_above(self.shards);
+            let is_peer = listener.protocol == ListenerProtocol::Peer;
+            let highest = first + self.ports_above(&listener);
+            let last = if is_peer { first } else { highest };
             let key = listener.protocol.name();
-            if last > u32::from(u16::MAX) {
+            if highest > u32::from(u16::MAX) {
                 let reason = format!("port {first} leaves no room for {} shard ports above it", self.shards);
                 return impossible(key, reason);
             }
@@ -304,7 +331,7 @@ impl BrokerConfig {
                 let name = &other.name;
                 let other_first = other.bind.port();
                 let reason = match other.protocol {
-                    ListenerProtocol::Native | ListenerProtocol::Peer => {
+                    ListenerProtocol::Native => {
                         format!(
                             "port {first} is used by the listener `{name}` and its shards, {other_first} to \
                              {other_last}"
@@ -403,6 +430,7 @@ impl BrokerConfig {
             limits: self.clients,
             security: Arc::default(),
             settings: self.cluster_settings().expect("the settings have passed the check"),
+            declared_topics: self.topics.as_slice().into(),
             connections: Arc::default(),
             work_excess: RemoteLock::default(),
             throttled_until_ns: Arc::default(),
@@ -414,11 +442,6 @@ impl BrokerConfig {
         };
         (0..self.shards).map(|index| ShardSetup { index: ShardIndex(index), ..first.clone() }).collect()
     }
-}
-
-/// Returns whether two listeners share an IP address. Ports do not matter.
-fn is_on_one_host(one: SocketAddr, other: SocketAddr) -> bool {
-    one.ip() == other.ip() || one.ip().is_unspecified() || other.ip().is_unspecified()
 }
 
 pub(crate) fn impossible(key: &'static str, reason: String) -> Result<(), ImpossibleSetting> {
@@ -438,6 +461,15 @@ mod tests {
         {
             let config = BrokerConfig { shards: 1, memory_bytes_max: mib << 20, ..BrokerConfig::new("d") };
             assert_eq!((config.recv_buffer_count(), config.recv_buffer_bytes() / 1024), expected, "{mib} MiB");
+        }
+    }
+
+    #[test]
+    fn admin_hosts_are_plain_names() {
+        let check = |name: &str| BrokerConfig { admin_hosts: vec![name.into()], ..BrokerConfig::new("d") }.check();
+        assert!(check("ouzel-1.example").is_ok());
+        for name in ["", "*", "*.example", "ouzel.example:443", "https://ouzel.example"] {
+            assert_eq!(check(name).expect_err(name).key, "admin.hosts");
         }
     }
 

@@ -223,6 +223,8 @@ pub(crate) const UNACKNOWLEDGED_MS_MAX: u64 = 60_000;
 pub(crate) const DRAIN_WAIT_MS_MAX: u64 = 10_000;
 /// Time after which the broker gives up a stop. All acknowledged records are durable all the same.
 pub(crate) const STOP_WAIT_MS_MAX: u64 = 60_000;
+/// Longest wait of a single node's start for its declared topics.
+pub(crate) const DECLARED_TOPICS_WAIT: Duration = Duration::from_secs(10);
 /// Longest wait of a start for the newest metadata of its cluster.
 pub(crate) const CLUSTER_WAIT: Duration = Duration::from_secs(2);
 /// Time that a start waits for a port that is in use, in milliseconds.

@@ -59,7 +59,7 @@ pub(crate) fn bind_with(
             ListenerProtocol::Native => binding.native(listen, planned)?,
             ListenerProtocol::Kafka => binding.kafka(listen, planned, wants_both)?,
             ListenerProtocol::Admin => binding.admin(planned)?,
-            ListenerProtocol::Peer => binding.peer(listen, planned)?,
+            ListenerProtocol::Peer => binding.peer(listen, planned, &config.peer_port_offsets())?,
         }
     }
     let Binding { listeners, own, shards, admin } = binding;
@@ -128,20 +128,24 @@ impl Binding {
         Ok(())
     }
 
-    /// Binds one port for each shard.
-    fn peer(&mut self, listen: BindFn<'_>, mut planned: ListenerPlan) -> Result<(), StartError> {
+    /// Binds one port for each shard, at these distances from the first.
+    fn peer(&mut self, listen: BindFn<'_>, mut planned: ListenerPlan, offsets: &[u32]) -> Result<(), StartError> {
         let wanted = planned.bind;
         let mut sockets = Vec::new();
         let mut bound = Vec::new();
-        for shard in (0u16..).take(self.shards.len()) {
-            let address = SocketAddr::new(wanted.ip(), if wanted.port() == 0 { 0 } else { wanted.port() + shard });
+        let offsets = offsets.iter().map(|offset| u16::try_from(*offset).expect("the settings have passed the check"));
+        for above in offsets.clone() {
+            let address = SocketAddr::new(wanted.ip(), if wanted.port() == 0 { 0 } else { wanted.port() + above });
             let socket = listen(&planned.name, address, false)?;
             bound.push(local(&planned.name, &socket, address)?);
             sockets.push(socket);
         }
         self.hand_out(sockets, None);
-        let shard_ports =
-            bound.iter().zip(0..).map(|(own, above)| planned.port.map_or(own.port(), |port| port + above)).collect();
+        let shard_ports = bound
+            .iter()
+            .zip(offsets)
+            .map(|(own, above)| planned.port.map_or(own.port(), |port| port + above))
+            .collect();
         planned.host.get_or_insert_with(|| wanted.ip().to_string());
         self.add(planned, bound[0], shard_ports);
         Ok(())

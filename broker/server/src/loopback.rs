@@ -9,7 +9,7 @@ use ouzel_protocol::NodeId;
 use crate::addresses::{Addresses, BoundListener};
 
 /// Returns whether a name or an address means the host that uses it.
-pub(crate) fn is_loopback(host: &str) -> bool {
+pub fn is_loopback(host: &str) -> bool {
     host.eq_ignore_ascii_case("localhost")
         || host.parse::<IpAddr>().is_ok_and(|address| address.to_canonical().is_loopback())
 }

@@ -9,6 +9,7 @@
 mod accept;
 pub(crate) mod clean_mark;
 mod damage;
+mod declared;
 mod identity;
 pub(crate) mod lifecycle;
 mod metadata_repair;

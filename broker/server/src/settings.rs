@@ -53,6 +53,8 @@ pub enum Kind {
     Listeners,
     /// Addresses of other nodes, separated by commas, or `none`.
     Peers,
+    /// Declared topics, separated by commas, or `none`.
+    Topics,
     /// Any name, or `none`.
     Name,
     /// The URL of an HTTP server, or `none`.
@@ -205,6 +207,9 @@ const OF_BROKERS: &[Setting] = &[
     Setting::of_node("data_dir", Kind::Path, "./ouzel-data")
         .explain("Directory of journals, segments and metadata; one broker at a time")
         .why("in the working directory, so that a first try needs no privileges; the package sets /var/lib/ouzel"),
+    Setting::of_node("topics", Kind::Topics, "none")
+        .explain("Topics that each start creates if they are missing, like orders:6 or prices:3:1:compact")
+        .why("only the operator knows the topics; one that exists is never changed"),
     Setting::of_node("kafka", Kind::Listeners, "127.0.0.1:9092")
         .explain("Address of the Kafka listener; more listeners follow with names, like external=0.0.0.0:9094")
         .why(
@@ -223,6 +228,9 @@ const OF_BROKERS: &[Setting] = &[
             "below the native port, out of the way of the shards' ports; this host only, unless the node has a token \
              and `advertise` names another host",
         ),
+    Setting::of_node("admin.hosts", text("names, separated by commas", "host names, or none"), "none")
+        .explain("Further names under which the console and the JSON API respond, such as that of an ingress")
+        .why("another site can point its own name at this node, so unknown names are refused"),
     Setting::of_node("schema.registry.url", Kind::Url, "none")
         .explain("Schema registry with Confluent's API, with which the console decodes Avro, Protobuf and JSON records")
         .why("the broker contacts no other server unless the operator names one"),
@@ -236,7 +244,7 @@ const OF_BROKERS: &[Setting] = &[
         .explain("Number of this node, unique in its cluster; a data directory keeps the number of its first start")
         .why("suits a single node. `join` needs an explicit id: 0 could replace a node that is down"),
     Setting::of_node("peer", Kind::Address, "auto")
-        .explain("Address for the other nodes; each further shard takes the next port")
+        .explain("Address for the other nodes; each further shard takes the next port that no listener has")
         .why("auto is none, so a single node opens no such port; with `join` it is port 9492 on the native address"),
     Setting::of_node("join", Kind::Peers, "none")
         .explain(

@@ -12,6 +12,7 @@ use ouzel_runtime::sync::RemoteLock;
 use ouzel_storage::{ExcessLines, StoreConfig};
 
 use crate::budget::ConnectionBudget;
+use crate::declared_topics::DeclaredTopic;
 use crate::descriptors::DescriptorNeeds;
 use crate::limits;
 use crate::node_pools::NodePools;
@@ -40,6 +41,7 @@ pub(crate) struct ShardSetup {
     pub(crate) security: Arc<Security>,
     /// This node's values of the settings that a cluster shares.
     pub(crate) settings: ClusterSettings,
+    pub(crate) declared_topics: Arc<[DeclaredTopic]>,
     /// Connections of the whole node, over all shards.
     pub(crate) connections: Arc<AtomicUsize>,
     pub(crate) pools: NodePools,
@@ -68,7 +70,7 @@ pub(crate) enum Exit {
 /// The settings that make a node part of a cluster. The default is a single node.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterConfig {
-    /// Address for other nodes. Shard `i` listens on port + `i`. Without `join`, the first start founds a cluster.
+    /// Address for other nodes. Further shards take the next ports. Without `join`, the first start founds a cluster.
     pub peer: Option<SocketAddr>,
     /// Hosts and peer ports of all nodes. An empty data directory joins through them, and the first one founds.
     pub join: Vec<(String, u16)>,

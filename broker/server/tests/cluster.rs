@@ -52,7 +52,7 @@ fn all_topics() -> MetadataRequest<'static> {
 }
 
 async fn connect(nodes: &Nodes, node: usize) -> Client {
-    let config = ClientConfig { operation_timeout: PATIENCE, ..ClientConfig::default() };
+    let config = ClientConfig::default().operation_timeout(PATIENCE);
     Client::connect(nodes.broker(node).addresses().native.to_string(), config).await.expect("a client")
 }
 
@@ -277,8 +277,7 @@ async fn the_native_client_follows_leaders_and_coordinators_when_its_bootstrap_n
         in_time(admin.reset_offsets(group, &reset)).await;
     }
     let config = GroupConsumerConfig::new("g", Subscription::topics(["t"]));
-    let mut member =
-        client.group_consumer(GroupConsumerConfig { offset_reset: OutOfRange::Earliest, ..config }).expect("a member");
+    let mut member = client.group_consumer(config.offset_reset(OutOfRange::Earliest)).expect("a member");
     for round in 0..2 {
         for partition in (0..3).map(PartitionIndex) {
             let sent = in_time(producer.send(Record::to("t").value(b"v").partition(partition))).await;
@@ -340,7 +339,7 @@ async fn a_node_that_has_missed_deletion_and_compaction_catches_up_and_leads() {
     in_time(consumer.assign("t", Partitions::All, StartAt::Earliest)).await;
     let mut offsets = Vec::new();
     while offsets.last() != Some(&39) {
-        let record = in_time(consumer.next()).await;
+        let record = in_time(consumer.recv()).await;
         assert!(record.value == Some(vec![record.offset.0 as u8; 300_000].into()));
         offsets.push(record.offset.0);
     }

@@ -59,8 +59,22 @@ def play(broker, driver, pictures, results, only_picture):
                 results.check(True, "docs/console.png is written")
                 return
             run(each, checks.ALL, results)
+            play_daily(each, results)
         finally:
             browser.driver.quit()
+    finally:
+        broker.stop()
+
+
+def play_daily(earlier, results):
+    """Runs the checks of daily work, with the browser of the `earlier` checks and a new broker."""
+    from suites.console import daily
+    settings = {**earlier.broker.settings, "admin.hosts": f"other.example,{daily.INGRESS}"}
+    broker = daily.Exposed(earlier.broker.binary, os.path.join(earlier.broker.directory, "daily"), settings=settings)
+    broker.start()
+    try:
+        earlier.browser.size(*daily.LAPTOP_SCREEN)
+        run(daily.Checks(earlier.browser, broker, earlier.pictures, earlier.registry), daily.ALL, results)
     finally:
         broker.stop()
 

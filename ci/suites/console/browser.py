@@ -26,7 +26,7 @@ class Browser:
         options = webdriver.ChromeOptions()
         # Chromium has no sandbox as root, and the /dev/shm of a container may be too small.
         for argument in ("--headless=new", "--disable-dev-shm-usage", "--disable-gpu", "--hide-scrollbars", "--force-device-scale-factor=1",
-                         *(["--no-sandbox"] if os.geteuid() == 0 else [])):
+                         "--no-proxy-server", "--host-resolver-rules=MAP *.example 127.0.0.1", *(["--no-sandbox"] if os.geteuid() == 0 else [])):
             options.add_argument(argument)
         options.set_capability("goog:loggingPrefs", {"browser": "ALL", "performance": "ALL"})
         self.driver = webdriver.Chrome(options, webdriver.ChromeService(driver, log_output=log))
@@ -41,8 +41,12 @@ class Browser:
 
     def until(self, what, script, *arguments):
         """Waits until the body of a function returns a true value in the page, and returns it."""
+        return self.wait(what, lambda: self.run(script, *arguments))
+
+    def wait(self, what, condition):
+        """Waits until a function returns a true value, and returns it."""
         try:
-            return WebDriverWait(self.driver, PATIENCE_S, 0.03).until(lambda _: self.run(script, *arguments))
+            return WebDriverWait(self.driver, PATIENCE_S, 0.03).until(lambda _: condition())
         except TimeoutException:
             raise Failed(f"{what}: not so within {PATIENCE_S} s") from None
 

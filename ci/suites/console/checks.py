@@ -88,7 +88,7 @@ class Checks:
         browser.type("#create-partitions", "2")
         browser.press(Keys.ENTER)
         browser.until("the new topic's page is shown", "return location.hash === '#/topics/orders'")
-        browser.see("End offset")
+        browser.see("There is nothing to show yet")
         expect(TOPIC in self.broker.run("topic", "list"), "the broker has the topic")
 
     def messages(self):
@@ -106,7 +106,7 @@ class Checks:
         expect(inside == 0, "no markup was made of a record")
         expect(browser.run("return document.title") != "owned", "no script of a record ran")
         browser.screenshot(f"{self.pictures}/messages-kinds.png")
-        browser.click(".records button.small")
+        browser.click(".records [data-key=toggle]")
         browser.see(LARGE)
         browser.click(".records > li:last-child button")
         browser.see('{\n  "id": 9007199254740993,')
@@ -235,7 +235,7 @@ class Checks:
         browser.click(button)
         browser.click("#setting-default")
         browser.see("604800000 7 d\tdefault", f"tr:has({button})")
-        browser.click(".tabs a")
+        browser.click(".tabs a[href$=partitions]")
         browser.see("End offset")
         browser.click("#grow summary")
         browser.type("#grow-total", "5" + Keys.ENTER)
@@ -289,7 +289,7 @@ class Checks:
                                           ("offset", "1", ["1"] * partitions)):
             browser.choose("#reset-to", target)
             if argument:
-                browser.choose("#reset input", argument)
+                browser.choose("#reset input:required", argument)
             browser.click("#reset .main")
             browser.see("Dry run: nothing has changed")
             expect(self.texts("#reset [data-name=After]") == planned, f"the plan for {target} has {planned}")
@@ -328,7 +328,7 @@ class Checks:
                 producer.stdin.write(b"pending\n")
                 expect(producer.stdout.readline(), "the transaction has a record")
                 self.broker.run(*produce, lines="later\n")
-                self.page(f"topics/{topic}", "Last stable offset")
+                self.page(f"topics/{topic}/partitions", "Last stable offset")
                 browser.screenshot(f"{self.pictures}/topic-held-back-{partitions}.png")
                 self.page(messages, "hides its records")
                 self.listed(["paid"])
@@ -374,7 +374,7 @@ class Checks:
             cluster.nodes[2].kill()
             there.page("cluster", "Node 3 is down", "Replica sets")
             browser.screenshot(f"{self.pictures}/cluster-down.png")
-            there.page("topics/spread/messages", "Offline partitions", "Shown: 2.")
+            there.page("topics/spread/messages", " is offline.", "Shown: 2.")
             self.page("overview")
 
     def end_offsets(self):
@@ -406,7 +406,7 @@ class Checks:
 
     def screens(self):
         """Every page fits a small and a large screen, in both schemes; every control has a label."""
-        pages = {"overview": "overview", "topics": "topics", "topic": f"topics/{TOPIC}",
+        pages = {"overview": "overview", "topics": "topics", "topic": f"topics/{TOPIC}/partitions",
                  "messages": f"topics/{TOPIC}/messages?partition=1", "groups": "groups", "group": f"groups/{GROUP}",
                  "decoded": "topics/typed/messages?first=0", "readers": f"topics/{TOPIC}/groups", "settings": f"topics/{TOPIC}/settings",
                  "cluster": "cluster", "shards": "shards", "configuration": "configuration"}
@@ -431,7 +431,7 @@ class Checks:
 
     def delete(self):
         """A topic is deleted only by who types its name."""
-        self.page(f"topics/{TOPIC}", "End offset")
+        self.page(f"topics/{TOPIC}/partitions", "End offset")
         self.browser.click("#delete summary")
         self.browser.type("#delete-name", "order")
         expect(self.browser.run("return document.querySelector('button.danger').disabled"), "half a name deletes nothing")
@@ -456,6 +456,8 @@ class Checks:
         self.browser.listen()
         self.broker.stop()
         self.browser.see("The broker does not respond")
+        self.browser.see("The page below is out of date")
+        expect(self.texts("#state .badge") == ["no response"], "the top does not say that all is well")
         self.browser.screenshot(f"{self.pictures}/gone.png")
 
 

@@ -5,6 +5,7 @@ import time
 
 from confluent_kafka import Producer
 
+from suites.console.checks import expect
 from suites.console.registry import avro_record
 
 
@@ -20,6 +21,8 @@ def take(checks, path):
                  "items": draw.randrange(1, 7), "total": decimal.Decimal(draw.randrange(900, 30_000)) / 100}
         producer.produce("orders", serialize(order), f"order-{48_000 + number}", timestamp=at)
     producer.flush()
-    browser.size(1280, 583)
-    checks.page("topics/orders/messages", "Shown: 50")
+    browser.size(1400, 585)
+    checks.page("topics/orders", "Shown: 50")
+    expect(not checks.texts(".value .hint"), "all values are decoded; a busy machine may be too slow for that")
+    browser.see("well", "#state")
     browser.driver.save_screenshot(path)

@@ -16,6 +16,7 @@ from suites.results import Results
 # first one is the short form.
 TOOLS = {"streams": "Kafka Streams", "connect": "Kafka Connect", "debezium": "Debezium", "flink": "Apache Flink",
          "mirror": "MirrorMaker 2", "migration": "Migration from Apache Kafka", "faust": "Faust", "quix": "Quix Streams",
+         "registry": "Apicurio Registry",
          "streams-once": "Kafka Streams, exactly once", "flink-once": "Apache Flink, exactly once",
          "connect-once": "Kafka Connect, exactly once"}
 
@@ -81,7 +82,7 @@ def main():
         return checks.end()
     asked.ouzel = command.ouzel(asked.profile) if asked.broker == "ouzel" else None
     with checks.directory("ecosystem", asked.keep) as directory:
-        usual = [name for name in TOOLS if asked.broker == "ouzel" or not name.endswith("-once")]
+        usual = [name for name in TOOLS if asked.broker == "ouzel" or not name.endswith(("-once", "migration"))]
         for name in asked.only or usual[:1 if asked.short else None]:
             try_tool(name, asked, found, checks, os.path.join(directory, name))
     return checks.end()

@@ -13,10 +13,15 @@ FLINK = ("ecosystem/flink", (*(f"org.apache.flink:{name}:{FLINK_VERSION}" for na
                              "org.apache.flink:flink-connector-kafka:5.0.0-2.2", LOGGER))
 # Maven Central has no connect-mirror 4.4.0.
 MIRROR = ("ecosystem/mirror", ("org.apache.kafka:connect-mirror:4.3.2", LOGGER))
+# The registry's distribution. It needs a newer Java than Debian 12 has, which comes from conda-forge.
+APICURIO = "io.apicurio:apicurio-registry-app:3.3.3:tar.gz:all"
+JAVA_21 = ("ecosystem/java-21", ("openjdk=21",))
 
 # From PyPI: the framework, its Kafka client and its state store.
 FAUST = ("ecosystem/faust", ("faust-streaming==0.15.3", "aiokafka==0.14.0", "rocksdict==0.3.29"))
 QUIX = ("ecosystem/quix", ("quixstreams==3.28.1", "confluent-kafka==2.12.2", "rocksdict==0.3.29"))
+# From PyPI: the serializers, and the compiler of Protobuf.
+SERIALIZERS = ("ecosystem/serializers", ("confluent-kafka[avro,protobuf]==2.16.1", "fastavro==1.14.0", "protobuf==7.37.1", "grpcio-tools==1.86.1"))
 
 
 def path(*parts):

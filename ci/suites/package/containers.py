@@ -1,4 +1,4 @@
-"""Runs the image, the compose files and the pods of the Kubernetes manifest with Podman.
+"""Runs the image and the compose files with Podman.
 
 Podman runs in namespaces of its own, so it touches neither the ports, the firewall nor the containers of the host.
 """
@@ -16,7 +16,6 @@ from suites.results import until
 PROGRAMS = ("podman:podman", "crun:crun", "catatonit:catatonit", "iptables:iptables", "ip:iproute2", "kcat:kcat", "curl:curl",
             "/usr/lib/podman/netavark:netavark", "/usr/lib/podman/aardvark-dns:aardvark-dns")
 TOOLS = ("containers", ("podman-compose==1.6.0", "check-jsonschema==0.39.0", "kubernetes-validate==1.37.0", "cyclonedx-python-lib==11.12.0"))
-MANIFEST = "tools/kubernetes/ouzel.yaml"
 UNSHARE = ["unshare", "--net", "--mount", "--pid", "--cgroup", "--fork", "--kill-child", "--mount-proc"]
 # $0 is the directory for Podman's files. crun refuses a mix of both versions of cgroups, even if it uses none.
 BOOT = """ip link set lo up
@@ -144,7 +143,6 @@ def check(unit, archive):
     files = {"tools/container/compose.yaml": 1, "tools/container/compose-cluster.yaml": 3}
     unit.holds("the compose files follow the Compose specification",
                lambda: unit.says(tool("check-jsonschema"), "--builtin-schema", "vendor.compose-spec", *files))
-    unit.holds("the manifest follows the schemas of Kubernetes", lambda: unit.says(tool("kubernetes-validate"), "--strict", MANIFEST))
     if subprocess.run([*UNSHARE, "true"], stderr=subprocess.DEVNULL).returncode:
         unit.excuse("the image in containers: this needs root and namespaces")
         return
@@ -158,9 +156,9 @@ def check(unit, archive):
         for title, *run in [("under the usual seccomp profile, the image runs on epoll and says so", alone, host, False),
                             ("under the shipped profile, it runs on io_uring", alone, host, True),
                             ("with --secure, it refuses a plain client, and its own commands log in", secure, host),
+                            ("in place of Kafka's images, it uses their variables, directories and volumes", swapped, host),
                             *((f"{file} serves clients on the host, and keeps records over down and up", compose, host, file, nodes)
-                              for file, nodes in files.items()),
-                            ("the pods of the manifest form a cluster, which survives new addresses and a lost volume", pods, host)]:
+                              for file, nodes in files.items())]:
             unit.holds(title, *run)
             host.clear()
     finally:
@@ -187,8 +185,23 @@ def secure(host):
                 host.image, "serve", "--advertise=127.0.0.1", "--shards=2", "--secure")
     host.get("127.0.0.1:9191", "/ready")
     assert "TLS" in host.says(host.unit.client, "topic", "list", "--bootstrap", "127.0.0.1:9192", status=1)
-    # The health check of the compose files.
+    host.podman("healthcheck", "run", "ouzel")
     host.podman("exec", "ouzel", "ouzel", "topic", "list")
+
+
+def swapped(host):
+    """Runs the image with each place for data of Kafka's images. Records in a volume outlive their container."""
+    for place in ("--env=KAFKA_LOG_DIRS=/tmp/kraft-combined-logs", "--volume=a:/var/lib/kafka/data", "--volume=b:/bitnami", "--volume=c:/bitnami/kafka"):
+        client = Client(host.unit, host.words("podman", "exec", "--interactive", "kafka", "ouzel"))
+        for _ in range(2 if place.startswith("--volume") else 1):
+            host.podman("run", "--detach", "--name=kafka", "--publish=127.0.0.1:9092:19092", place, "--env=OUZEL_SHARDS=1",
+                        "--env=OUZEL_JOURNAL_BYTES_MAX=32MiB", "--env=KAFKA_CREATE_TOPICS=orders:6:1", "--env=KAFKA_LISTENERS=PLAINTEXT://:19092",
+                        "--env=KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:9092", host.image)
+            client.says("health", "--wait", 60)
+            host.podman("healthcheck", "run", "kafka")
+            client.go_on()
+            read_with_kcat(host, client)
+            host.podman("rm", "--force", "--volumes", "--time=0", "kafka")
 
 
 def read_with_kcat(host, client, is_secure=False):
@@ -213,68 +226,3 @@ def compose(host, file, nodes):
         use()
         read_with_kcat(host, client, is_secure)
         run("down")
-
-
-class Pods:
-    """Starts the containers of the StatefulSet as a kubelet would: each time with the same name and a new address."""
-
-    def __init__(self, host):
-        as_json = "import json, sys, yaml; print(json.dumps(list(yaml.safe_load_all(open(sys.argv[1])))))"
-        objects = json.loads(host.unit.says(tool("python"), "-c", as_json, MANIFEST))
-        [self.set] = [one["spec"] for one in objects if one["kind"] == "StatefulSet"]
-        [self.container] = self.set["template"]["spec"]["containers"]
-        self.host, self.admins, self.addresses = host, {}, (f"10.99.0.{last}" for last in range(100, 255))
-        host.podman("network", "create", "--subnet=10.99.0.0/24", "pods")
-        self.secret = f"--volume={host.new_token().parent}:{self.container['volumeMounts'][1]['mountPath']}:ro"
-        [token] = [one["value"] for one in self.container["env"] if one["name"] == "OUZEL_TOKEN_FILE"]
-        ouzel = host.words("podman", "run", "--rm", "--interactive", "--network=pods", self.secret, f"--env=OUZEL_TOKEN_FILE={token}", host.image)
-        self.client = Client(host.unit, ouzel, f"{self.name(0)}:9192")
-
-    def name(self, index):
-        return f"ouzel-{index}.{self.set['serviceName']}.shop.svc.cluster.local"
-
-    def start(self, *indexes):
-        for index in indexes:
-            fields, variables = {"metadata.namespace": "shop", "metadata.labels['apps.kubernetes.io/pod-index']": str(index)}, {}
-            expand = lambda text: re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], text)
-            for one in self.container["env"]:
-                variables[one["name"]] = expand(one["value"]) if "value" in one else fields[one["valueFrom"]["fieldRef"]["fieldPath"]]
-            address = next(self.addresses)
-            self.admins[index] = f"{address}:9191"
-            self.host.podman("run", "--detach", f"--name=pod-{index}", "--network=pods", f"--ip={address}", f"--network-alias={self.name(index)}",
-                             "--read-only", "--read-only-tmpfs=false", "--cap-drop=ALL", "--security-opt=no-new-privileges",
-                             f"--volume=data-{index}:{self.container['volumeMounts'][0]['mountPath']}", self.secret,
-                             *(f"--env={name}={value}" for name, value in variables.items()),
-                             self.container["image"], *map(expand, self.container["args"]))
-
-    def kill(self, *indexes):
-        for index in indexes:
-            self.host.podman("rm", "--force", "--time=0", f"pod-{index}")
-            del self.admins[index]
-
-    def settle(self):
-        self.host.settle(self.admins.values(), self.client)
-
-
-def pods(host):
-    nodes = Pods(host)
-    client = nodes.client
-    nodes.start(*range(nodes.set["replicas"]))
-    nodes.settle()
-    for probe in ("startupProbe", "readinessProbe", "livenessProbe"):
-        host.get(nodes.admins[0], nodes.container[probe]["httpGet"]["path"])
-    client.begin()
-    nodes.kill(1)
-    nodes.settle()
-    client.go_on()
-    nodes.start(1)
-    nodes.settle()
-
-    # The first node has lost its volume and reaches no other node. It must not found a second cluster.
-    nodes.kill(0, 1, 2)
-    host.podman("volume", "rm", "data-0")
-    nodes.start(0)
-    assert until(True, lambda: "waiting to join" in host.podman("logs", "pod-0"), every_s=1), host.podman("logs", "pod-0")
-    nodes.start(1, 2)
-    nodes.settle()
-    client.go_on()

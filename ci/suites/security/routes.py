@@ -21,13 +21,13 @@ NEW_ACLS = {"preset": {"role": "producer", "principal": "User:absent", "topics":
 
 ROUTES = [
     *(Route("GET", path, "Describe Cluster") for path in ("/metrics", "/cluster", "/cluster/moves", "/history", "/shards", "/connections", "/security",
-                                                          "/users", "/acls")),
+                                                          "/users", "/acls", "/log")),
     *(Route(method, path, "Alter Cluster", body) for method, path, body in [
         ("POST", "/cluster/balance", {"dry_run": True}), ("POST", "/cluster/rescue", {"accept_loss": False}), ("POST", "/cluster/upgrade", {}),
         ("POST", "/cluster/nodes/{node}/departure", {"departure": None}), ("POST", "/verifications", {"topic": PUBLIC}),
         ("GET", "/verifications/{id}", None), ("POST", "/security/enforce", {"force": False}), ("PATCH", "/users/{user}", {"password": "new"}),
         ("DELETE", "/users/{user}", None), ("POST", "/users", {"user": "by-http", "password": "new"}), ("POST", "/acls", NEW_ACLS),
-        ("DELETE", "/acls", NEW_ACLS)]),
+        ("DELETE", "/acls", NEW_ACLS), ("POST", "/log", {"level": None})]),
     *(Route(method, path, "") for method, path in [("GET", "/topics"), ("GET", "/groups"), ("GET", "/cluster/groups"), ("GET", "/session"),
                                                    ("POST", "/session"), ("GET", "/transactions")]),
     Route("POST", "/transactions/{id}/abort", "Alter Cluster", {}),

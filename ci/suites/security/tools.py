@@ -9,8 +9,6 @@ from suites.results import until
 
 USER, PASSWORD, TOPIC = "alice", "the-password-of-alice", "payments"
 KAFKA_LOGIN = f'{logins.JAVA_PACKAGE}.plain.PlainLoginModule required username="mirror" password="mirror-secret"'
-# The command of docs/migration.md that makes exported settings those of MirrorMaker's target.
-PREFIX = ["sed", "s/^[a-z]/ouzel.&/"]
 
 
 def run(results, stage):
@@ -120,7 +118,7 @@ def check_mirror(results, stage, node, exported):
     source.kafka.read_as(mirror.GROUP, mirror.TOPIC)
     text = install.contents(os.path.join(migration.SHIPPED, "mirror.properties")).replace("kafka.example:9092", apache.bootstrap)
     text += f"kafka.security.protocol = SASL_PLAINTEXT\nkafka.sasl.mechanism = PLAIN\nkafka.sasl.jaas.config = {KAFKA_LOGIN};\n"
-    text += subprocess.run(PREFIX, input=exported, stdout=subprocess.PIPE, text=True, check=True).stdout
+    text += subprocess.run(migration.PREFIX, input=exported, stdout=subprocess.PIPE, text=True, check=True).stdout
     maker = mirror.MirrorMaker(text, stage.installed.jars(*packages.MIRROR), stage.directory)
     stage.own(maker.program).start()
     is_copied = until(True, lambda: mirror.TOPIC in target.topics() and target.read_partitions(mirror.TOPIC) == source.records, every_s=1)

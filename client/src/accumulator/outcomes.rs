@@ -25,7 +25,8 @@ impl Accumulator {
             Err(error) if is_worth_a_retry(&error, &batch) && batch.attempts < self.config.retries => {
                 tracing::debug!(topic = %sending.topic, partition = %key.partition, %error, attempts = batch.attempts, "produce failed, trying again");
                 batch.attempts += 1;
-                self.status.obstacle = Some(error.clone());
+                self.statistics.retries += 1;
+                self.statistics.obstacle = Some(error.clone());
                 batch.last_error = Some(error);
                 let at = now + self.backoff.delay(batch.attempts, jitter);
                 if batch.deadline <= at {
@@ -98,11 +99,13 @@ impl Accumulator {
         let records = u64::from(batch.records);
         match &result {
             Ok(_) => {
-                self.status.acknowledged += records;
-                self.status.obstacle = None;
+                self.statistics.acknowledged += records;
+                self.statistics.batches += 1;
+                self.statistics.bytes += batch.estimate_bytes as u64;
+                self.statistics.obstacle = None;
             }
             Err(error) => {
-                self.status.failed += records;
+                self.statistics.failed += records;
                 self.first_error.get_or_insert_with(|| error.clone());
                 if self.identities.is_transactional {
                     self.transaction_error.get_or_insert_with(|| error.clone());
@@ -110,6 +113,7 @@ impl Accumulator {
             }
         }
         self.batches -= 1;
+        self.statistics.buffered_bytes -= batch.reserved_bytes;
         self.freed_bytes += batch.reserved_bytes;
         batch.completion.complete(result);
         if self.spare.len() < SPARE_BUILDERS {
@@ -117,6 +121,12 @@ impl Accumulator {
             builder.clear();
             self.spare.push(builder);
         }
+    }
+
+    /// Counts a record that has failed before it was in a batch, and whose caller does not wait for it.
+    pub(crate) fn refused(&mut self, error: ClientError) {
+        self.statistics.failed += 1;
+        self.first_error.get_or_insert(error);
     }
 
     /// Fails ready batches whose delivery timeout has passed.

@@ -387,14 +387,14 @@ fn the_status_names_the_reason_for_retries_until_a_record_is_acknowledged() {
     accumulator.close_all();
     let sending = accumulator.take_ready(start).remove(0).batches.remove(0);
     accumulator.returned(sending, overloaded(), start, 0.0);
-    let status = accumulator.status();
-    assert_eq!(status.obstacle.and_then(|obstacle| obstacle.code()), Some(ErrorCode::Overloaded));
-    assert_eq!((status.acknowledged, status.failed), (0, 0));
+    let statistics = accumulator.statistics();
+    assert_eq!(statistics.obstacle.and_then(|obstacle| obstacle.code()), Some(ErrorCode::Overloaded));
+    assert_eq!((statistics.acknowledged, statistics.failed), (0, 0));
     accumulator.request_done(&Some(Address::new("b", 9193)));
     accumulator.advance(start + 2 * SECOND);
     let sending = accumulator.take_ready(start + 2 * SECOND).remove(0).batches.remove(0);
     accumulator.returned(sending, ack(0), start + 2 * SECOND, 0.0);
-    let status = accumulator.status();
-    assert!(status.obstacle.is_none());
-    assert_eq!((status.acknowledged, status.failed), (2, 0));
+    let statistics = accumulator.statistics();
+    assert!(statistics.obstacle.is_none());
+    assert_eq!((statistics.acknowledged, statistics.failed), (2, 0));
 }

@@ -1,21 +1,18 @@
 //! The beginning of a connection: TLS, the Hello or Kafka's ApiVersions, and the login. One request is in flight at
 //! a time.
 
+#[cfg(feature = "tls")]
+mod login;
+
 use std::io;
-use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use ouzel_protocol::kafka::{
-    ApiKey, ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FRAME_LENGTH_BYTES, KafkaError, Message,
-    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
-};
+use ouzel_protocol::kafka::{ApiKey, ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FRAME_LENGTH_BYTES, Message};
 use ouzel_protocol::native::{
     Api, FEATURE_FOLLOWER_READS, FEATURE_LOGIN_REQUIRED, HelloRequest, HelloResponse, PROTOCOL_VERSION,
     decode_control_response, encode_control, request_frame,
 };
 use ouzel_protocol::{CorrelationId, ErrorCode};
-use ouzel_security::Secret;
-use ouzel_security::sasl::{ClientExchange, Mechanism};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
@@ -24,13 +21,12 @@ use super::{lost, refusal};
 use crate::address::Address;
 use crate::config::{ClientConfig, invalid};
 use crate::control::version;
-use crate::error::ClientError;
+use crate::error::{Cause, ClientError};
 use crate::inbound::next_frame;
-use crate::security::{Login, explained};
+#[cfg(feature = "tls")]
+use crate::security::explained;
 use crate::stream::Stream;
 
-/// Share of a session's lifetime after which a connection takes no new requests. Those in flight have the rest.
-const LIFETIME_SHARE_USED: f64 = 0.85;
 /// Largest response to ApiVersions or to a step of a login. A TLS alert, read as a length, is larger.
 const KAFKA_RESPONSE_BYTES_MAX: usize = 1024 * 1024;
 
@@ -51,19 +47,21 @@ impl OpenStream {
     /// Connects, sends the Hello and logs in. Cancel-safe: dropping the future closes the socket.
     ///
     /// # Errors
-    /// As for [`Connection::connect`](crate::Connection::connect).
+    /// As for [`Connection::connect`](crate::wire::Connection::connect).
     pub async fn connect(address: &Address, config: &ClientConfig) -> Result<OpenStream, ClientError> {
-        with_each_secret(address, config, |login| async move {
+        let greet = || async move {
             let mut opening = Opening::new(address, config, connect(address, config).await?);
-            let hello = opening.hello().await?;
-            let replace_at = match login {
-                Some((login, secret)) => opening.log_in(login, &secret).await?,
-                None if hello.features & FEATURE_LOGIN_REQUIRED == 0 => None,
-                None => return Err(opening.failed("the broker requires a login, and this client has none")),
-            };
-            Ok(OpenStream { stream: opening.stream, hello, replace_at, unread: opening.unread })
-        })
-        .await
+            Ok((opening.hello().await?, opening))
+        };
+        #[cfg(feature = "tls")]
+        if let Some((hello, opening, replace_at)) = login::logged_in(address, config, greet).await? {
+            return Ok(OpenStream { stream: opening.stream, hello, replace_at, unread: opening.unread });
+        }
+        let (hello, opening) = in_time(address, config, greet()).await?;
+        if hello.features & FEATURE_LOGIN_REQUIRED != 0 {
+            return Err(opening.failed("the broker requires a login, and this client has none"));
+        }
+        Ok(OpenStream { stream: opening.stream, hello, replace_at: None, unread: opening.unread })
     }
 }
 
@@ -81,54 +79,48 @@ impl OpenKafkaStream {
     /// Connects, sends ApiVersions and logs in. Cancel-safe: dropping the future closes the socket.
     ///
     /// # Errors
-    /// As for [`Connection::connect`](crate::Connection::connect). Kafka's protocol does not announce that a login is
-    /// required: without one, the broker closes the connection at the next request.
+    /// As for [`Connection::connect`](crate::wire::Connection::connect). Kafka's protocol does not announce that a
+    /// login is required: without one, the broker closes the connection at the next request.
     pub async fn connect(address: &Address, config: &ClientConfig) -> Result<OpenKafkaStream, ClientError> {
-        with_each_secret(address, config, |login| async move {
+        let greet = || async move {
             let mut opening = Opening::new(address, config, connect(address, config).await?);
-            let versions = opening.api_versions().await?;
-            if let Some((login, secret)) = login {
-                opening.log_in(login, &secret).await?;
-            }
-            Ok(OpenKafkaStream { stream: opening.stream, versions })
-        })
-        .await
+            Ok((opening.api_versions().await?, opening))
+        };
+        #[cfg(feature = "tls")]
+        if let Some((versions, opening, _)) = login::logged_in(address, config, greet).await? {
+            return Ok(OpenKafkaStream { stream: opening.stream, versions });
+        }
+        let (versions, opening) = in_time(address, config, greet()).await?;
+        Ok(OpenKafkaStream { stream: opening.stream, versions })
     }
 }
 
-/// Calls `open` with one secret of the login after another, until the broker accepts one. Each call has a time limit.
-async fn with_each_secret<'a, T, F: Future<Output = Result<T, ClientError>>>(
+/// Runs one attempt to open a connection, within the time limit.
+async fn in_time<T>(
     address: &Address,
-    config: &'a ClientConfig,
-    open: impl Fn(Option<(&'a Login, Secret)>) -> F,
+    config: &ClientConfig,
+    attempt: impl Future<Output = Result<T, ClientError>>,
 ) -> Result<T, ClientError> {
-    config.security.check()?;
     let after = config.connect_timeout;
     let late = |_| ClientError::Timeout { what: "connecting and hello", address: address.clone(), after };
     // Boxed, so that the futures of requests do not carry the state of TLS.
-    let attempt = |login| timeout(after, Box::pin(open(login)));
-    let Some(login) = &config.security.login else { return attempt(None).await.map_err(late)? };
-    let secrets = login.secrets().map_err(|reason| ClientError::Login { address: address.clone(), reason })?;
-    let mut refused = None;
-    // A broker closes the connection after a failed login, so each secret needs a new one.
-    for secret in &secrets {
-        match attempt(Some((login, secret.clone()))).await.map_err(late)? {
-            Err(error @ ClientError::Login { .. }) => refused = Some(error),
-            other => return other.inspect(|_| login.prefer(secret)),
-        }
-    }
-    Err(refused.expect("a login has at least one secret"))
+    timeout(after, Box::pin(attempt)).await.map_err(late)?
 }
 
+#[cfg_attr(not(feature = "tls"), expect(unused_variables, reason = "only TLS has settings"))]
 async fn connect(address: &Address, config: &ClientConfig) -> Result<Stream, ClientError> {
     let failed = |error: io::Error| ClientError::Connect { address: address.clone(), reason: error.to_string() };
     let socket = TcpStream::connect((&*address.host, address.port)).await.map_err(failed)?;
     socket.set_nodelay(true).map_err(failed)?;
-    let Some(tls) = &config.security.tls else { return Ok(Stream::Plain(socket)) };
-    let stream = tls.connect(&address.host, socket).await.map_err(|error| tls_or_lost(address, &error))?;
-    Ok(Stream::Tls(Box::new(stream)))
+    #[cfg(feature = "tls")]
+    if let Some(tls) = &config.security.tls {
+        let stream = tls.connect(&address.host, socket).await.map_err(|error| tls_or_lost(address, &error))?;
+        return Ok(Stream::Tls(Box::new(stream)));
+    }
+    Ok(Stream::Plain(socket))
 }
 
+#[cfg(feature = "tls")]
 fn tls_or_lost(address: &Address, error: &io::Error) -> ClientError {
     match error.kind() {
         io::ErrorKind::InvalidData => ClientError::Tls { address: address.clone(), reason: error.to_string() },
@@ -188,61 +180,12 @@ impl<'a> Opening<'a> {
             other => other?,
         };
         let decoded = HelloResponse::decode(&body);
-        let response = decoded.map_err(|source| ClientError::Decode { address: self.address.clone(), source })?;
+        let response = decoded
+            .map_err(|source| ClientError::Decode { address: self.address.clone(), source: Cause::new(source) })?;
         if response.version != PROTOCOL_VERSION {
             return Err(self.bad(format!("version {PROTOCOL_VERSION} offered, {} chosen", response.version)));
         }
         Ok(response)
-    }
-
-    /// Logs in. If the session has a lifetime, returns the time at which to replace the connection.
-    async fn log_in(&mut self, login: &Login, secret: &Secret) -> Result<Option<Instant>, ClientError> {
-        self.choose(login.mechanism).await?;
-        let user = login.passwords().map(|(user, _)| user);
-        let (mut exchange, mut message) = ClientExchange::begin(login.mechanism, user.unwrap_or_default(), secret);
-        let version = match self.framing {
-            Framing::Native => version::SASL_AUTHENTICATE,
-            Framing::Kafka { authenticate_version } => authenticate_version,
-        };
-        loop {
-            let sent_at = Instant::now();
-            let request = SaslAuthenticateRequest { auth_bytes: &message };
-            let body = self.control(version, &request).await?;
-            let response: SaslAuthenticateResponse<'_> = self.decode(&body, version)?;
-            match (response.error_code, user) {
-                (KafkaError::NONE, _) => {}
-                (KafkaError::SASL_AUTHENTICATION_FAILED, Some(user)) => {
-                    return Err(self.failed(format!("user {user} does not exist or has another password")));
-                }
-                (KafkaError::SASL_AUTHENTICATION_FAILED, None) => {
-                    return Err(self.failed("the broker refuses the bearer token; its log has the reason"));
-                }
-                (other, _) => return Err(self.failed(other.sentence())),
-            }
-            let Some(next) = exchange.step(response.auth_bytes).map_err(|error| self.failed(error))? else {
-                let lifetime_ms = u64::try_from(response.session_lifetime_ms).ok().filter(|ms| *ms > 0);
-                let usable = lifetime_ms.map(|ms| Duration::from_millis(ms).mul_f64(LIFETIME_SHARE_USED));
-                return Ok(usable.and_then(|usable| sent_at.checked_add(usable)));
-            };
-            message = next;
-        }
-    }
-
-    async fn choose(&mut self, mechanism: Mechanism) -> Result<(), ClientError> {
-        let request = SaslHandshakeRequest { mechanism: mechanism.name() };
-        let body = self.control(version::SASL_HANDSHAKE, &request).await?;
-        let response: SaslHandshakeResponse<'_> = self.decode(&body, version::SASL_HANDSHAKE)?;
-        let offered = response.mechanisms.iter().collect::<Vec<_>>().join(", ");
-        match response.error_code {
-            KafkaError::NONE => Ok(()),
-            _ if offered.is_empty() && self.framing != Framing::Native => {
-                Err(self.failed("this port has no SASL; connect without a login, or to another port"))
-            }
-            _ if offered.is_empty() => {
-                Err(self.failed("the broker has no token, and so no users; connect without a login"))
-            }
-            _ => Err(self.failed(format!("the broker does not offer {mechanism}, but {offered}"))),
-        }
     }
 
     async fn control<'m>(&mut self, version: i16, request: &impl Message<'m>) -> Result<Bytes, ClientError> {
@@ -285,7 +228,9 @@ impl<'a> Opening<'a> {
         self.send(&request_frame(api, CorrelationId(0), encode)).await;
         let (header, body) = loop {
             let cut = next_frame(&mut self.unread);
-            if let Some(frame) = cut.map_err(|source| ClientError::Frame { address: address.clone(), source })? {
+            if let Some(frame) =
+                cut.map_err(|source| ClientError::Frame { address: address.clone(), source: Cause::new(source) })?
+            {
                 break frame;
             }
             if !self.receive().await? {
@@ -311,6 +256,7 @@ impl<'a> Opening<'a> {
     async fn receive(&mut self) -> Result<bool, ClientError> {
         let read = self.stream.read_buf(&mut self.unread).await;
         read.map(|bytes| bytes > 0).map_err(|error| match error.kind() {
+            #[cfg(feature = "tls")]
             io::ErrorKind::InvalidData => tls_or_lost(self.address, &explained(error)),
             _ => lost(self.address, error),
         })
@@ -329,5 +275,5 @@ impl<'a> Opening<'a> {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, feature = "tls"))]
 mod tests;

@@ -32,7 +32,7 @@ async fn consumer(client: &Client, start: StartAt) -> Consumer {
 async fn offsets(consumer: &mut Consumer, count: usize) -> Vec<u64> {
     let mut offsets = Vec::new();
     for _ in 0..count {
-        let record = consumer.next().await.unwrap();
+        let record = consumer.recv().await.unwrap();
         assert_eq!(record.value.unwrap(), record.offset.to_string().as_bytes());
         offsets.push(record.offset.0);
     }
@@ -55,7 +55,7 @@ async fn a_consumer_starts_at_the_requested_position() {
     assert_eq!(offsets(&mut earliest, 32).await, range(0..32));
     assert_eq!(offsets(&mut middle, 15).await, range(17..32));
     assert_eq!(offsets(&mut latest, 2).await, range(30..32));
-    assert_eq!(earliest.position("t", PartitionIndex(0)), Some(Offset(32)));
+    assert_eq!(earliest.position(&TopicPartition::new("t", 0)), Some(Offset(32)));
 }
 
 #[tokio::test]
@@ -93,8 +93,8 @@ async fn a_seek_drops_prefetched_records() {
     produce(&client, 0, 0..20, 5).await;
     let mut consumer = consumer(&client, StartAt::Earliest).await;
     assert_eq!(offsets(&mut consumer, 3).await, range(0..3));
-    consumer.seek("t", PartitionIndex(0), StartAt::Offset(Offset(12))).await.unwrap();
-    assert_eq!(consumer.position("t", PartitionIndex(0)), Some(Offset(12)));
+    consumer.seek(&TopicPartition::new("t", 0), StartAt::Offset(Offset(12))).await.unwrap();
+    assert_eq!(consumer.position(&TopicPartition::new("t", 0)), Some(Offset(12)));
     assert_eq!(offsets(&mut consumer, 8).await, range(12..20));
     consumer.seek_all("t", StartAt::Earliest).await.unwrap();
     let polled = consumer.poll(4).await.unwrap();
@@ -109,7 +109,7 @@ async fn a_position_out_of_range_is_reported_once_and_reading_continues_after_a_
     produce(&client, 0, 0..20, 5).await;
     broker.delete_below("t", 0, 10);
     let mut stuck = consumer(&client, StartAt::Offset(Offset(0))).await;
-    let error = stuck.next().await.unwrap_err();
+    let error = stuck.recv().await.unwrap_err();
     assert!(matches!(error, ClientError::OffsetOutOfRange { offset: Offset(0), .. }), "{error}");
     stuck.seek_all("t", StartAt::Earliest).await.unwrap();
     assert_eq!(offsets(&mut stuck, 10).await, range(10..20));
@@ -129,9 +129,9 @@ async fn the_error_names_a_damaged_batch_and_a_seek_skips_it() {
     produce(&client, 0, 10..15, 5).await;
     let mut consumer = consumer(&client, StartAt::Earliest).await;
     assert_eq!(offsets(&mut consumer, 5).await, range(0..5));
-    let error = consumer.next().await.unwrap_err();
+    let error = consumer.recv().await.unwrap_err();
     assert!(matches!(error, ClientError::Corrupt { offset: Offset(5), .. }), "{error}");
-    consumer.seek("t", PartitionIndex(0), StartAt::Offset(Offset(10))).await.unwrap();
+    consumer.seek(&TopicPartition::new("t", 0), StartAt::Offset(Offset(10))).await.unwrap();
     assert_eq!(offsets(&mut consumer, 5).await, range(10..15));
 }
 
@@ -141,7 +141,7 @@ async fn a_topic_deleted_under_a_consumer_is_an_error() {
     let client = client(&broker).await;
     let mut consumer = consumer(&client, StartAt::Earliest).await;
     broker.delete_topic("t");
-    let error = consumer.next().await.unwrap_err();
+    let error = consumer.recv().await.unwrap_err();
     assert!(matches!(error, ClientError::UnknownTopic { .. }), "{error}");
     assert_eq!(error.code(), Some(ErrorCode::UnknownTopicOrPartition));
 }
@@ -151,14 +151,14 @@ async fn missing_topics_and_partitions_cannot_be_assigned_read_or_sought() {
     let broker = MiniBroker::start(&[("t", 1)]);
     let client = client(&broker).await;
     let mut consumer = client.consumer(ConsumerConfig::default()).unwrap();
-    assert!(matches!(consumer.next().await, Err(ClientError::NothingAssigned)));
+    assert!(matches!(consumer.recv().await, Err(ClientError::NothingAssigned)));
     let error = consumer.assign("nowhere", Partitions::All, StartAt::Latest).await.unwrap_err();
     assert!(matches!(error, ClientError::UnknownTopic { .. }), "{error}");
     let only = Partitions::Only(vec![PartitionIndex(3)]);
     let error = consumer.assign("t", only, StartAt::Latest).await.unwrap_err();
     assert!(matches!(error, ClientError::UnknownPartition { count: 1, .. }), "{error}");
-    let sought = consumer.seek("t", PartitionIndex(0), StartAt::Latest).await;
-    assert!(matches!(sought, Err(ClientError::NothingAssigned)));
+    let sought = consumer.seek(&TopicPartition::new("t", 0), StartAt::Latest).await;
+    assert!(matches!(sought, Err(ClientError::NotAssigned { .. })));
 }
 
 #[tokio::test]
@@ -173,12 +173,12 @@ async fn all_partitions_are_read_in_their_order() {
     }
     let mut next = [0; 5];
     for _ in 0..200 {
-        let record = consumer.next().await.unwrap();
+        let record = consumer.recv().await.unwrap();
         let next = &mut next[record.partition.0 as usize];
         assert_eq!(record.offset.0, *next);
         *next += 1;
     }
     assert_eq!(next, [40; 5]);
     consumer.unassign("t");
-    assert!(matches!(consumer.next().await, Err(ClientError::NothingAssigned)));
+    assert!(matches!(consumer.recv().await, Err(ClientError::NothingAssigned)));
 }

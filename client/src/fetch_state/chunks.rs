@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ouzel_protocol::native::FetchResult;
-use ouzel_protocol::{BatchFilter, Offset, PartitionIndex, batches, check_batch};
+use ouzel_protocol::{BatchFilter, IsolationLevel, Offset, PartitionIndex, batches, check_batch};
 
 use super::{FetchState, Phase, Slot};
 use crate::config::ConsumerConfig;
-use crate::error::ClientError;
+use crate::error::{Cause, ClientError};
 
 /// One prefetched batch.
 #[derive(Debug, Clone)]
@@ -29,6 +29,11 @@ impl FetchState {
     /// Buffers the batches of a result. Returns whether the partition has batches to read.
     pub(super) fn store(&mut self, slot: Slot, fetched: &FetchResult) -> Result<bool, ClientError> {
         let assigned = &mut self.slots[slot];
+        assigned.end = Some(match self.config.isolation {
+            IsolationLevel::ReadCommitted => fetched.last_stable,
+            IsolationLevel::ReadUncommitted => fetched.high_watermark,
+        });
+        self.fetched_bytes += fetched.records.iter().map(|piece| piece.len() as u64).sum::<u64>();
         let was_empty = assigned.chunks.is_empty();
         let mut filter = BatchFilter::new(fetched.aborted.clone());
         for piece in &fetched.records {
@@ -37,7 +42,7 @@ impl FetchState {
                     topic: assigned.topic.to_string(),
                     partition: assigned.partition,
                     offset: assigned.fetch_at,
-                    source,
+                    source: Cause::new(source),
                 };
                 let (header, bytes) = batch.map_err(corrupt)?;
                 let is_shown = filter.admits(&header);

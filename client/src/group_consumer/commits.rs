@@ -15,7 +15,7 @@ use super::GroupConsumer;
 use super::heartbeats::Shared;
 use super::membership::MembershipId;
 use crate::error::ClientError;
-use crate::group_calls::TopicPartition;
+use crate::topic_partition::TopicPartition;
 use crate::transaction::TransactionStamp;
 
 /// Longest wait for a new member epoch before a commit is retried.
@@ -84,10 +84,10 @@ impl CommitOrder {
 }
 
 impl GroupConsumer {
-    /// Returns the positions that differ from the last commit.
+    /// Returns the ends of the done records that differ from the last commit.
     fn uncommitted(&self) -> impl Iterator<Item = (TopicPartition, Offset)> + '_ {
         self.owned.keys().filter_map(|at| {
-            let position = self.consumer.position(&at.topic, at.partition)?;
+            let position = self.consumer.done_position(at)?;
             (self.committed.get(at) != Some(&position)).then(|| (at.clone(), position))
         })
     }
@@ -110,8 +110,8 @@ impl GroupConsumer {
         )
     }
 
-    /// Commits the positions of all partitions, so all returned records count as processed. The offsets are durable
-    /// when this returns. If the future is dropped, they may or may not be committed.
+    /// Commits all records that are [done](crate::Done), by default all returned ones. The offsets are durable when
+    /// this returns. If the future is dropped, they may or may not be committed.
     ///
     /// # Errors
     /// As for [`OffsetCommitter::commit`].

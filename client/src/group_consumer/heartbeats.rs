@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::task::AtomicWaker;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until};
 
@@ -28,10 +29,12 @@ pub(crate) struct Shared {
     pub(crate) commit_due: AtomicBool,
     /// Set when a commit in the background has failed.
     pub(crate) commit_failed: AtomicBool,
-    /// Number of calls for records.
+    /// Number of polls by calls for records.
     pub(crate) calls: AtomicU64,
-    /// Set while a call for records is waiting.
-    pub(crate) is_waiting: AtomicBool,
+    /// Wakes the last call for records.
+    pub(crate) reader: AtomicWaker,
+    /// The error of the last heartbeat, while that heartbeat is retried.
+    pub(crate) obstacle: parking_lot::Mutex<Option<ClientError>>,
     pub(crate) is_closed: AtomicBool,
 }
 
@@ -45,7 +48,8 @@ impl Shared {
             commit_due: AtomicBool::new(false),
             commit_failed: AtomicBool::new(false),
             calls: AtomicU64::new(0),
-            is_waiting: AtomicBool::new(false),
+            reader: AtomicWaker::new(),
+            obstacle: parking_lot::Mutex::new(None),
             is_closed: AtomicBool::new(false),
         }
     }
@@ -61,6 +65,7 @@ impl Shared {
 
     pub(crate) fn tell(&self) {
         self.news.send_modify(|version| *version += 1);
+        self.reader.wake();
     }
 
     pub(crate) fn close(&self) {
@@ -134,6 +139,7 @@ enum HeartbeatOutcome {
 async fn heartbeat(shared: &Shared) -> HeartbeatOutcome {
     let request = shared.membership().heartbeat();
     let outcome = shared.cluster.group_heartbeat(&request).await;
+    *shared.obstacle.lock() = outcome.as_ref().err().filter(|error| error.is_retriable()).cloned();
     let (spoken, is_news) = {
         let mut membership = shared.membership();
         let before = (membership.epoch(), membership.wanted());
@@ -180,10 +186,12 @@ struct PollTimer {
 }
 
 impl PollTimer {
-    /// Returns the time without a call for records. A call in progress counts as a new one.
+    /// Returns the time without a call for records. A stream cannot see whether the program still waits for its next
+    /// item. So each look wakes the last call, and a call in progress then counts as a new one.
     fn look(&mut self, shared: &Shared, now: Instant) -> Duration {
         let calls = shared.calls.load(Ordering::Relaxed);
-        if calls != self.calls || shared.is_waiting.load(Ordering::Relaxed) {
+        shared.reader.wake();
+        if calls != self.calls {
             *self = PollTimer { calls, since: now };
             return Duration::ZERO;
         }

@@ -3,13 +3,13 @@
 use std::pin::Pin;
 
 use super::commits::OffsetCommitter;
-use crate::group_calls::TopicPartition;
+use crate::topic_partition::TopicPartition;
 
 /// The future of a listener's call.
 pub type ListenerFuture<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
-/// A listener for assigned, revoked and lost partitions. It is called only within calls for records, so never while the
-/// program processes a record. If the future of such a call is dropped, the next call repeats the notification.
+/// A listener for assigned, revoked and lost partitions. Its methods begin only within calls for records, and no
+/// record is returned while one runs. If the program drops such a call, the method continues in the background.
 pub trait RebalanceListener: Send + 'static {
     /// Handles newly assigned partitions. They are read from the group's committed offsets.
     fn assigned<'a>(&'a mut self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {

@@ -9,8 +9,8 @@ use ouzel_protocol::{ErrorCode, MemberEpoch, TopicId};
 
 use crate::control::index_of;
 use crate::error::ClientError;
-use crate::group_calls::TopicPartition;
 use crate::group_config::{GroupConsumerConfig, Subscription};
+use crate::topic_partition::TopicPartition;
 
 /// Partitions with their topic ids. If a topic is deleted and created again, it has another id.
 pub(crate) type Assignment = BTreeMap<TopicPartition, TopicId>;

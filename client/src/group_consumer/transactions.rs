@@ -10,7 +10,8 @@ use ouzel_protocol::Offset;
 use super::{GroupConsumer, OffsetCommitter};
 use crate::config::{StartAt, invalid};
 use crate::error::ClientError;
-use crate::group_calls::TopicPartition;
+use crate::group_config::Done;
+use crate::topic_partition::TopicPartition;
 use crate::transaction::TransactionStamp;
 
 /// The positions of one member, for a transaction.
@@ -43,6 +44,9 @@ impl GroupConsumer {
     pub(crate) fn consumed_offsets(&self) -> Result<ConsumedOffsets, ClientError> {
         if self.config.auto_commit_interval.is_some() {
             return Err(invalid("auto_commit_interval", "expected None for a consumer in a transaction"));
+        }
+        if self.config.done == Done::WhenMarked {
+            return Err(invalid("done", "expected AtNextCall for a consumer in a transaction"));
         }
         let offsets = self.owned.keys().filter_map(|at| Some((at.clone(), self.position(at)?))).collect();
         let revocations = self.revocations_at_read.swap(u64::MAX, Ordering::Relaxed).min(self.order.revocations());

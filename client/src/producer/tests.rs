@@ -23,7 +23,7 @@ async fn values(client: &Client, topic: &str, count: usize) -> Vec<Vec<Vec<u8>>>
     consumer.assign(topic, Partitions::All, StartAt::Earliest).await.unwrap();
     let mut values = vec![Vec::new(); 16];
     for _ in 0..count {
-        let record = consumer.next().await.unwrap();
+        let record = consumer.recv().await.unwrap();
         let partition = &mut values[record.partition.0 as usize];
         assert_eq!(record.offset.0, partition.len() as u64);
         partition.push(record.value.unwrap().to_vec());
@@ -128,9 +128,9 @@ async fn the_producer_follows_a_partition_that_moves() {
     let broker = MiniBroker::start(&[("t", 2)]);
     let (_, producer) = producer(&broker, quick()).await;
     let record = Record::to("t").partition(PartitionIndex(1)).value(b"a");
-    assert_eq!(producer.send(record).await.unwrap().offset, Offset(0));
+    assert_eq!(producer.send(record.clone()).await.unwrap().offset, Offset(0));
     broker.move_all_to(0);
-    assert_eq!(producer.send(record).await.unwrap().offset, Offset(1));
+    assert_eq!(producer.send(record.clone()).await.unwrap().offset, Offset(1));
     assert_eq!(producer.send(record.partition(PartitionIndex(0))).await.unwrap().offset, Offset(0));
 }
 
@@ -198,7 +198,7 @@ async fn a_buffer_smaller_than_the_load_slows_the_caller_and_loses_nothing() {
             let producer = producer.clone();
             tokio::spawn(async move {
                 for _ in 0..250 {
-                    producer.enqueue(Record::to("t").value(&[7; 100])).await.unwrap();
+                    producer.enqueue(Record::to("t").value([7; 100])).await.unwrap();
                 }
             })
         })

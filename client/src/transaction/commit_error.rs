@@ -9,6 +9,7 @@ use crate::error::ClientError;
 
 /// The reason why a commit is not confirmed.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum CommitError {
     /// The transaction is not committed, and never will be. The producer can begin the next one.
     #[error("the transaction was aborted: {0}")]

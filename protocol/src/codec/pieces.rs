@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use super::{Codec, CodecError, gzip, lz4, snappy, zstandard};
+use super::{Codec, CodecError};
 
 /// Size of a piece in bytes, if the format leaves the choice. It is small enough for a core's cache.
 pub(super) const PIECE_BYTES: usize = 64 * 1024;
@@ -37,10 +37,14 @@ pub(crate) struct Decompressor {
     /// Decompressed bytes up to the end of the last piece.
     given: usize,
     piece: Vec<u8>,
-    gzip: gzip::Stream,
-    snappy: snappy::Stream,
-    lz4: lz4::Stream,
-    zstd: zstandard::Stream,
+    #[cfg(feature = "gzip")]
+    gzip: super::gzip::Stream,
+    #[cfg(feature = "snappy")]
+    snappy: super::snappy::Stream,
+    #[cfg(feature = "lz4")]
+    lz4: super::lz4::Stream,
+    #[cfg(feature = "zstd")]
+    zstd: super::zstandard::Stream,
 }
 
 impl Decompressor {
@@ -51,11 +55,15 @@ impl Decompressor {
             self.piece.resize(PIECE_BYTES, 0);
         }
         match codec {
-            Codec::None => {}
+            #[cfg(feature = "gzip")]
             Codec::Gzip => self.gzip.begin(),
+            #[cfg(feature = "snappy")]
             Codec::Snappy => self.snappy.begin(),
+            #[cfg(feature = "lz4")]
             Codec::Lz4 => self.lz4.begin(),
+            #[cfg(feature = "zstd")]
             Codec::Zstd => self.zstd.begin(),
+            _ => {}
         }
     }
 
@@ -82,10 +90,16 @@ impl Decompressor {
                     false => Ok(Some(piece)),
                 };
             }
+            #[cfg(feature = "gzip")]
             Codec::Gzip => self.gzip.next(rest, &mut self.piece)?,
+            #[cfg(feature = "snappy")]
             Codec::Snappy => self.snappy.next(rest, &mut self.piece, self.given, self.bytes_max)?,
+            #[cfg(feature = "lz4")]
             Codec::Lz4 => self.lz4.next(rest, &mut self.piece)?,
+            #[cfg(feature = "zstd")]
             Codec::Zstd => self.zstd.next(rest, &mut self.piece)?,
+            #[cfg(not(all(feature = "gzip", feature = "lz4", feature = "snappy", feature = "zstd")))]
+            codec => return Err(CodecError::Absent { codec }),
         };
         let Step::Piece { taken, given } = step else { return Ok(None) };
         self.taken += taken;
@@ -101,6 +115,7 @@ impl Decompressor {
         if self.piece.len() > KEPT_BYTES_MAX {
             self.piece = Vec::new();
         }
+        #[cfg(feature = "zstd")]
         self.zstd.shrink(KEPT_BYTES_MAX);
     }
 
@@ -112,9 +127,10 @@ impl Decompressor {
     /// Returns the decompressed bytes that the codec holds. A window or a block takes memory only as it is filled.
     pub(crate) fn held_bytes(&self) -> usize {
         match self.codec {
-            Codec::None | Codec::Gzip => 0,
             Codec::Snappy | Codec::Lz4 => self.given.min(self.piece.len()),
+            #[cfg(feature = "zstd")]
             Codec::Zstd => self.given.min(self.zstd.allocated_bytes()),
+            _ => 0,
         }
     }
 

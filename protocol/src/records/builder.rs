@@ -104,7 +104,8 @@ impl BatchBuilder {
         self.push_with(record.timestamp, record.key, record.value, record.headers.clone());
     }
 
-    fn push_with<'h>(
+    /// Appends a record like [`push`](Self::push), with headers whose names are any bytes.
+    pub fn push_with<'h>(
         &mut self,
         timestamp: i64,
         key: Option<&[u8]>,

@@ -8,6 +8,9 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
+use ouzel_protocol::security::error::SecurityError;
+use ouzel_protocol::security::secret::random_bytes;
+use ouzel_protocol::security::tls::{NODE_NAME, client_config, provider};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SerialNumber, date_time_ymd,
@@ -15,9 +18,6 @@ use rcgen::{
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::sign::CertifiedKey;
 
-use crate::error::SecurityError;
-use crate::secret::random_bytes;
-use crate::tls::{NODE_NAME, client_config, provider};
 use crate::token::{Keyring, Token};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);

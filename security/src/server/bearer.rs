@@ -3,9 +3,10 @@
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
 use jsonwebtoken::{AlgorithmFamily, DecodingKey, Validation, decode, decode_header};
+use ouzel_protocol::security::error::SecurityError;
 use serde_json::Value;
 
-use crate::error::{LoginError, SecurityError};
+use super::login_error::LoginError;
 
 /// Time by which the provider's clock may be ahead, in seconds.
 const CLOCK_SKEW_S: u64 = 30;

@@ -1,13 +1,12 @@
 //! The facts in a certificate. Only rustls verifies one.
 
+use ouzel_protocol::security::secret::hex;
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
 use x509_parser::asn1_rs::{BmpString, ToDer};
 use x509_parser::parse_x509_certificate;
 use x509_parser::x509::AttributeTypeAndValue;
-
-use crate::secret::hex;
 
 /// The attributes that RFC 2253 names. Java writes all others as numbers, and Kafka's principals have that form.
 const KEYWORDS: [(&str, &str); 9] = [

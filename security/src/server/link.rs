@@ -10,6 +10,8 @@
 use std::sync::Arc;
 
 use aws_lc_rs::hmac;
+use ouzel_protocol::security::secret::is_equal;
+use ouzel_protocol::security::tls::{NODE_NAME, provider};
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature};
@@ -22,8 +24,6 @@ use rustls::{
     SignatureScheme,
 };
 
-use crate::secret::is_equal;
-use crate::tls::{NODE_NAME, provider};
 use crate::token::{Keyring, Token};
 
 /// Length of the listener's proof in bytes.

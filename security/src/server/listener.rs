@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
+use ouzel_protocol::security::tls::{NODE_NAME, provider};
 use rustls::pki_types::CertificateDer;
 use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{RootCertStore, ServerConfig};
-
-use crate::tls::{NODE_NAME, provider};
 
 /// The certificates of a node.
 #[derive(Clone, Debug)]

@@ -6,11 +6,11 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ouzel_protocol::access::{ADMIN_USER, ANONYMOUS_USER, ScramCredential, ScramMechanism, TOKEN_USER, WILDCARD};
+use ouzel_protocol::security::sasl::Mechanism;
+use ouzel_protocol::security::scram::{ITERATIONS, SaltedPassword, hash, is_password_of, server_final, sign, xor};
+use ouzel_protocol::security::secret::{Secret, hex, is_equal, random_bytes};
 
-pub use crate::error::LoginError;
-use crate::sasl::Mechanism;
-use crate::scram::{ITERATIONS, SaltedPassword, hash, is_password_of, server_final, sign, xor};
-use crate::secret::{Secret, hex, is_equal, random_bytes};
+pub use super::login_error::LoginError;
 use crate::server::bearer::{ExpectedClaims, KeySet};
 use crate::token::Keyring;
 

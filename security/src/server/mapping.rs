@@ -5,9 +5,8 @@
 
 use std::str::FromStr;
 
+use ouzel_protocol::security::error::SecurityError;
 use regex_automata::meta::Regex;
-
-use crate::error::SecurityError;
 
 /// A list of rules. The default has only `DEFAULT`.
 #[derive(Clone, Debug)]

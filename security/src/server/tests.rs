@@ -5,6 +5,8 @@ use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ouzel_protocol::access::{ScramCredential, ScramMechanism};
+use ouzel_protocol::security::sasl::{ClientExchange, Mechanism};
+use ouzel_protocol::security::scram::SaltedPassword;
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use rustls::{ClientConnection, Connection, ServerConnection};
 use serde_json::{Value, json};
@@ -15,8 +17,6 @@ use super::listener::{self, Certificates};
 use super::login::{BuiltInUsers, Directory, Exchange, Identity, LoginError, Progress};
 use super::mapping::MappingRules;
 use super::{authority, certificate};
-use crate::sasl::{ClientExchange, Mechanism};
-use crate::scram::SaltedPassword;
 use crate::{Keyring, Token, pem, tls};
 
 const SCRAM: Mechanism = Mechanism::Scram(ScramMechanism::Sha256);

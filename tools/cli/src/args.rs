@@ -9,8 +9,12 @@ use ouzel_bench::args::parse_pair;
 
 use crate::bench::BenchArgs;
 use crate::cluster_args::{AdminArgs, ClusterCommand};
+use crate::debug_args::DebugCommand;
 use crate::group_args::GroupCommand;
+use crate::health::HealthArgs;
+use crate::logging::LogFormat;
 use crate::login::LoginArgs;
+use crate::migration::MigrationCommand;
 use crate::profile::{Port, ProfileCommand, Target};
 use crate::record_args::{ConsumeArgs, ProduceArgs};
 use crate::security_args::{AclCommand, QuotaCommand, SecurityCommand, TokenCommand, UserCommand, long_login_user};
@@ -68,8 +72,8 @@ fn with_negative_values(command: clap::Command) -> clap::Command {
 /// The brokers that a command asks.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct BrokerArgs {
-    /// Brokers with their Kafka or native ports, separated by commas [env: OUZEL_BOOTSTRAP] [default: the profile in
-    /// use, or 127.0.0.1:9192]
+    /// Brokers with their Kafka or native ports, separated by commas; a host alone has the port 9092 [env:
+    /// OUZEL_BOOTSTRAP] [default: the profile in use, or 127.0.0.1:9192]
     #[arg(short, long, global = true, value_name = "HOST:PORT")]
     pub(crate) bootstrap: Option<String>,
     /// Take the brokers and the login from this profile [env: OUZEL_PROFILE]
@@ -94,6 +98,9 @@ pub(crate) struct GlobalArgs {
     /// Log level for stderr: error, warn, info, debug, trace, or per module like `info,ouzel_storage=debug`
     #[arg(long, global = true, env = "OUZEL_LOG", value_name = "LEVEL")]
     pub(crate) log_level: Option<String>,
+    /// Form of the log; with json, each line is an object, also an error and the ready line of a broker
+    #[arg(long, global = true, env = "OUZEL_LOG_FORMAT", value_name = "FORMAT", default_value = "text")]
+    pub(crate) log_format: LogFormat,
 }
 
 /// Moves `--bootstrap` and `--profile` from before the command to after it. Scripts write these flags in either place,
@@ -107,9 +114,9 @@ pub(crate) fn bootstrap_behind_command(words: impl IntoIterator<Item = OsString>
         let is_moved = matches!(text.split('=').next(), Some("--bootstrap" | "-b" | "--profile"));
         let target = if is_moved { &mut moved } else { &mut line };
         target.push(word);
-        if (is_moved && !text.contains('=')) || text == "--log-level" {
+        if (is_moved && !text.contains('=')) || matches!(&*text, "--log-level" | "--log-format") {
             target.extend(words.next());
-        } else if !text.starts_with('-') && !matches!(&*text, "bench" | "cluster" | "security" | "profile") {
+        } else if !text.starts_with('-') && !matches!(&*text, "bench" | "cluster" | "security" | "profile" | "debug") {
             break;
         }
     }
@@ -154,6 +161,11 @@ pub(crate) enum Command {
     /// Show whether a cluster is secure, or make a running one secure
     #[command(subcommand, after_help = "Examples:\n  ouzel security status\n  ouzel security enforce")]
     Security(SecurityCommand),
+    /// Exit with 0 if a node is ready: a health check that needs no shell
+    Health(HealthArgs),
+    /// Prove that a switch from a Kafka cluster loses nothing
+    #[command(after_help = "Example:\n  ouzel migration check --source kafka.lan:9092 --bootstrap ouzel.lan:9092")]
+    Migration(BrokerCommand<MigrationCommand>),
     /// Watch shards, topics, groups and connections, live
     Top(TopArgs),
     /// Send lines from stdin, one record each
@@ -173,6 +185,12 @@ pub(crate) enum Command {
     Config(ConfigArgs),
     /// Check this host: the durability and speed that a broker can reach, and how to fix problems
     Doctor(DoctorArgs),
+    /// Collect the state of a cluster for a bug report
+    #[command(subcommand, after_help = "Example:\n  ouzel debug bundle")]
+    Debug(DebugCommand),
+    /// Print the version of this binary, and its feature level
+    #[command(after_help = "Examples:\n  ouzel version\n  ouzel version --json")]
+    Version,
     /// Print the completions of a shell
     Completions(CompletionsArgs),
     /// Write the man pages
@@ -191,7 +209,8 @@ pub(crate) struct BrokerCommand<C: Subcommand> {
 /// `ouzel serve`.
 #[derive(Clone, Debug, Default, Args)]
 #[command(after_help = "\
-Precedence: flags, then OUZEL_* variables (OUZEL_DATA_DIR, OUZEL_MEMORY_BYTES_MAX, ...), then the file, then defaults.
+Precedence: flags, then OUZEL_* variables (OUZEL_DATA_DIR, OUZEL_MEMORY_BYTES_MAX, ...), then the KAFKA_* variables of
+Kafka's images, then the file, then defaults.
 `ouzel config --explain` lists every key. Port 0 picks a free port.
 
 Examples:
@@ -201,7 +220,9 @@ Examples:
   ouzel serve --advertise broker.example --insecure       without them: only on a trusted network
   ouzel serve --advertise b --node-id 1 --join a,b,c --token-file token
                                                           a cluster node; one list and token for all
+  ouzel serve --topics orders:6,prices:3:1:compact        create these topics if they are missing
   ouzel serve --config /etc/ouzel/ouzel.toml
+  ouzel serve --config server.properties --insecure       the settings of a Kafka broker
   ouzel doctor --data-dir /var/lib/ouzel                  before the first start")]
 pub(crate) struct ServeArgs {
     #[command(flatten)]
@@ -256,6 +277,9 @@ pub(crate) struct SettingArgs {
     /// Rack or zone of this node; replicas are placed in different ones if possible
     #[arg(long, value_name = "NAME")]
     pub(crate) rack: Option<String>,
+    /// Topics to create if they are missing, separated by commas, like orders:6 or prices:3:1:retention.ms=1d
+    #[arg(long, value_name = "TOPICS")]
+    pub(crate) topics: Option<String>,
     /// Number of shards, one thread and one core each [default: the number of cores]
     #[arg(long, value_name = "N")]
     pub(crate) shards: Option<String>,
@@ -271,7 +295,7 @@ pub(crate) struct SettingArgs {
     /// Listen to other hosts without a token: everybody who reaches the node may do everything [env: OUZEL_INSECURE=1]
     #[arg(long)]
     pub(crate) insecure: bool,
-    /// TOML file with settings
+    /// TOML file with settings, or Kafka's file if the name ends in .properties
     #[arg(long, env = "OUZEL_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Any other setting by its key

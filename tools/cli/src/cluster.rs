@@ -2,7 +2,9 @@
 //! their counters since its start. This module only formats; the broker judges and counts. Runs on the main thread.
 
 mod child;
+pub(crate) mod log_level;
 pub(crate) mod moves;
+pub(crate) mod nodes;
 pub(crate) mod recover;
 pub(crate) mod replication;
 pub(crate) mod rescue;

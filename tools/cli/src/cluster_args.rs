@@ -9,8 +9,9 @@ use ouzel_client::ClientSecurity;
 
 use crate::args::BrokerArgs;
 use crate::connect::admin_port;
+use crate::logging::parse_level;
 use crate::login::LoginArgs;
-use crate::profile::Port;
+use crate::profile::{Port, Target};
 
 /// `ouzel cluster ...`.
 #[derive(Debug, Subcommand)]
@@ -19,11 +20,15 @@ pub(crate) enum ClusterCommand {
     #[command(after_help = "Examples:\n  ouzel cluster status\n  ouzel cluster status --wait 60\n  \
                             ouzel cluster status --admin 10.0.0.7:9191 --json")]
     Status(StatusArgs),
-    /// Show or change the settings that all nodes share
+    /// Show or change the settings that all nodes share, such as the defaults of topics
     #[command(
         after_help = "Examples:\n  ouzel cluster config\n  ouzel cluster config num.partitions=6 log.retention.ms=3d"
     )]
     Config(ClusterConfigArgs),
+    /// Show or change the log level of running nodes; a change lasts until the node restarts
+    #[command(after_help = "Examples:\n  ouzel cluster log-level\n  ouzel cluster log-level debug --node 2\n  \
+                            ouzel cluster log-level info,ouzel_storage=debug\n  ouzel cluster log-level --reset")]
+    LogLevel(LogLevelArgs),
     /// Run a small cluster on this host until Ctrl-C, to try replication and fail-over
     #[command(after_help = "Examples:\n  ouzel cluster try\n  ouzel cluster try --secure\n  \
                             ouzel cluster try --nodes 5 --data-dir ./five-nodes")]
@@ -38,6 +43,9 @@ pub(crate) enum ClusterCommand {
     /// Drain a node, running or dead, and take it out of the cluster; its process then ends
     #[command(after_help = "Examples:\n  ouzel cluster remove 2\n  ouzel cluster remove 2 --no-wait")]
     Remove(DepartureArgs),
+    /// Remove all nodes from an id upwards, and wait until they have left; succeeds if there are none
+    #[command(after_help = "Example:\n  ouzel cluster shrink --from-id 3")]
+    Shrink(ShrinkArgs),
     /// Even out copies, leaders, cores and disks now, and wait until the partitions have moved
     #[command(after_help = "Examples:\n  ouzel cluster balance --dry-run\n  ouzel cluster balance")]
     Balance(BalanceArgs),
@@ -93,8 +101,12 @@ pub(crate) struct AdminArgs {
 impl AdminArgs {
     /// Returns the address of the port, and the settings for TLS and the login.
     pub(crate) fn choose(&self) -> anyhow::Result<(String, ClientSecurity)> {
-        let target = Port::ADMIN.choose(self.admin.as_deref(), self.profile.as_deref(), &self.login)?;
+        let target = self.target()?;
         Ok((target.address, target.login.security()?))
+    }
+
+    pub(crate) fn target(&self) -> anyhow::Result<Target> {
+        Port::ADMIN.choose(self.admin.as_deref(), self.profile.as_deref(), &self.login)
     }
 
     /// Returns a client of the port.
@@ -116,11 +128,32 @@ pub(crate) struct StatusArgs {
 /// `ouzel cluster config`.
 #[derive(Debug, Args)]
 pub(crate) struct ClusterConfigArgs {
-    /// Settings to change; an empty value undoes an earlier change, and [] is an empty list
-    #[arg(value_name = "KEY=VALUE", value_parser = parse_pair)]
+    /// Settings to change; the key of a topic, like retention.ms, sets its default; an empty value undoes an earlier
+    /// change, and [] is an empty list
+    #[arg(value_name = "KEY=VALUE", value_parser = parse_change)]
     pub(crate) changes: Vec<(String, String)>,
     #[command(flatten)]
     pub(crate) broker: BrokerArgs,
+}
+
+fn parse_change(text: &str) -> Result<(String, String), String> {
+    parse_pair(text).map_err(|error| format!("{error}; write it like `ouzel cluster config retention.ms=3d`"))
+}
+
+/// `ouzel cluster log-level`.
+#[derive(Debug, Args)]
+pub(crate) struct LogLevelArgs {
+    /// New level: error, warn, info, debug, trace, or per module like `info,ouzel_storage=debug`
+    #[arg(value_name = "LEVEL", value_parser = parse_level)]
+    pub(crate) level: Option<String>,
+    /// Return to the level with which the node has started
+    #[arg(long, conflicts_with = "level")]
+    pub(crate) reset: bool,
+    /// Only these nodes, separated by commas [default: all nodes]
+    #[arg(long = "node", value_name = "NODE", value_delimiter = ',')]
+    pub(crate) nodes: Vec<u32>,
+    #[command(flatten)]
+    pub(crate) port: AdminArgs,
 }
 
 /// `ouzel cluster verify`.
@@ -148,6 +181,16 @@ pub(crate) struct DepartureArgs {
     /// Return at once; the cluster goes on by itself
     #[arg(long)]
     pub(crate) no_wait: bool,
+    #[command(flatten)]
+    pub(crate) port: AdminArgs,
+}
+
+/// `ouzel cluster shrink`.
+#[derive(Debug, Args)]
+pub(crate) struct ShrinkArgs {
+    /// Lowest id of the nodes that leave
+    #[arg(long, value_name = "NODE")]
+    pub(crate) from_id: u32,
     #[command(flatten)]
     pub(crate) port: AdminArgs,
 }

@@ -1,18 +1,19 @@
 //! The settings of a broker: the known keys, and the source of each value. Flags override the environment, which
-//! overrides the file, which overrides the defaults. An unknown key is an error. This module never applies a setting.
-//! Runs on the CLI's main thread before a broker starts.
+//! overrides Kafka's settings, then the file, then the defaults. An unknown key is an error. This module never applies
+//! a setting. Runs on the CLI's main thread before a broker starts.
 
 mod addresses;
 mod broker;
 mod file;
 mod host;
+mod kafka;
 mod nearest;
 mod security;
 pub(crate) mod setting;
 mod warnings;
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
 use anyhow::{Result, anyhow, bail};
@@ -20,6 +21,8 @@ use ouzel_security::SecurityError;
 
 pub(crate) use ouzel_broker::{SETTINGS, Scope, Setting};
 
+use self::kafka::{Remarks, Translation, is_properties};
+pub(crate) use self::kafka::{check_remains_of_kafka, data_dir_of_kafka, is_in_container, is_variable_of_kafka};
 pub(crate) use self::security::Exposure;
 pub(crate) use self::warnings::unknown_variables;
 use crate::args::SettingArgs;
@@ -31,6 +34,7 @@ const ENVIRONMENT_OTHERS: &[&str] = &[
     "OUZEL_BOOTSTRAP",
     "OUZEL_PROFILE",
     "OUZEL_LOG",
+    "OUZEL_LOG_FORMAT",
     "OUZEL_CONFIG",
     "OUZEL_BIN",
     "OUZEL_MUTATION",
@@ -65,6 +69,8 @@ pub(crate) struct Value {
 enum Layer {
     Default,
     File,
+    /// The variables of Kafka's images, and a properties file.
+    Kafka,
     Environment,
     Flag,
 }
@@ -73,6 +79,8 @@ enum Layer {
 #[derive(Clone, Debug)]
 pub(crate) struct EffectiveSettings {
     values: BTreeMap<&'static str, Value>,
+    /// The remarks on Kafka's settings.
+    pub(crate) remarks: Remarks,
 }
 
 impl EffectiveSettings {
@@ -81,18 +89,23 @@ impl EffectiveSettings {
         arguments: &SettingArgs,
         environment: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<EffectiveSettings> {
-        let mut effective = EffectiveSettings { values: BTreeMap::new() };
+        let mut effective = EffectiveSettings { values: BTreeMap::new(), remarks: Remarks::default() };
         for setting in SETTINGS.iter() {
             let value = Value { text: setting.default.to_string(), source: DEFAULT.to_owned(), layer: Layer::Default };
             effective.values.insert(setting.key, value);
         }
-        if let Some(path) = &arguments.config {
+        let environment: BTreeMap<OsString, OsString> = environment.into_iter().collect();
+        let properties = arguments.config.as_deref().filter(|path| is_properties(path));
+        // A properties file does not replace the TOML file of the variable, such as that of the image.
+        let of_variable =
+            environment.get(OsStr::new("OUZEL_CONFIG")).map(Path::new).filter(|path| !is_properties(path));
+        if let Some(path) = if properties.is_some() { of_variable } else { arguments.config.as_deref() } {
             effective.apply_file(path)?;
         }
-        let environment: BTreeMap<OsString, OsString> = environment.into_iter().collect();
         effective.apply_environment(&environment)?;
         effective.apply_flags(arguments)?;
-        effective.apply_security(arguments, &environment)?;
+        let secure = |effective: &mut Self| effective.apply_security(arguments, &environment);
+        effective.remarks = Translation::apply(&mut effective, properties, &environment, secure)?;
         Ok(effective)
     }
 
@@ -138,6 +151,8 @@ impl EffectiveSettings {
                 );
             };
             match SETTINGS.iter().find(|setting| setting::variable(setting) == name) {
+                // Kubernetes sets the variable of a label that a pod lacks to an empty text.
+                Some(setting) if setting.key == "rack" && text.is_empty() => {}
                 Some(setting) => {
                     self.set(setting.key, text.to_owned(), Layer::Environment, format!("environment {name}"))?
                 }
@@ -172,6 +187,7 @@ impl EffectiveSettings {
             ("peer", "--peer", &arguments.peer),
             ("join", "--join", &arguments.join),
             ("rack", "--rack", &arguments.rack),
+            ("topics", "--topics", &arguments.topics),
             ("shards", "--shards", &arguments.shards),
             ("executor", "--executor", &arguments.executor),
             ("token.file", "--token-file", &arguments.token_file),
@@ -185,19 +201,25 @@ impl EffectiveSettings {
     }
 
     fn set(&mut self, key: &str, text: String, layer: Layer, source: String) -> Result<()> {
-        let Some(setting) = Setting::find(key) else {
+        if Setting::find(key).is_none() {
             // Some keys of security look like those of Kafka's that are not needed, so a typo in them comes first.
             let of_security = SETTINGS.iter().filter(|setting| setting.is_of_security()).map(|setting| setting.key);
             let typo = Some(nearest::suggestion(key, of_security)).filter(|near| !near.is_empty());
             let near = typo.or_else(|| nearest::of_kafka(key)).unwrap_or_else(|| nearest::suggestion(key, keys()));
             bail!("unknown configuration key `{key}` from {source}{near}; see `ouzel config --explain`");
-        };
+        }
+        let place = format!("`{key}` from {source}");
+        self.try_set(key, text, layer, source).map_err(|why| anyhow!("{place}: {why}; see `ouzel config --explain`"))
+    }
+
+    /// Sets a known key, or returns the fault of the value.
+    fn try_set(&mut self, key: &str, text: String, layer: Layer, source: String) -> Result<(), String> {
+        let setting = Setting::find(key).expect("a known key");
         if security::is_token(&text) {
-            bail!("`{key}` from {source}: {}", SecurityError::TokenAsPath);
+            return Err(SecurityError::TokenAsPath.to_string());
         }
         let text = setting::without_time_unit(setting, &text).unwrap_or(text);
-        setting::check(setting, &text)
-            .map_err(|why| anyhow!("`{key}` from {source}: {why}; see `ouzel config --explain`"))?;
+        setting::check(setting, &text)?;
         self.values.insert(setting.key, Value { text, source, layer });
         Ok(())
     }

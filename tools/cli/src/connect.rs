@@ -37,7 +37,8 @@ pub(crate) async fn connect_from(broker: &BrokerArgs, rack: Option<String>) -> R
 /// Connects to a target that is chosen already.
 pub(crate) async fn connect_to(target: &Target, rack: Option<String>) -> Result<Client> {
     let Target { address, source, login } = target;
-    let config = ClientConfig { rack, ..client_config(login.security()?) };
+    let mut config = client_config(login.security()?);
+    config.rack = rack;
     Client::connect(address.clone(), config).await.map_err(|error| match error {
         ClientError::Connect { address, reason } => anyhow!(
             "cannot connect to {address} (from {source}): {reason}; start a broker with `ouzel serve`, or name \
@@ -54,12 +55,10 @@ pub(crate) async fn connect_to(target: &Target, rack: Option<String>) -> Result<
 
 /// Returns the settings of a command's client.
 pub(crate) fn client_config(security: ClientSecurity) -> ClientConfig {
-    ClientConfig {
-        security,
-        name: concat!("ouzel-cli/", env!("CARGO_PKG_VERSION")).to_string(),
-        operation_timeout: OPERATION_TIMEOUT,
-        ..ClientConfig::default()
-    }
+    ClientConfig::default()
+        .security(security)
+        .name(concat!("ouzel-cli/", env!("CARGO_PKG_VERSION")).to_string())
+        .operation_timeout(OPERATION_TIMEOUT)
 }
 
 /// Returns a client of an admin port. It connects with its first request.

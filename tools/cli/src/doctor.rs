@@ -56,6 +56,7 @@ struct Examination {
 /// Runs all checks, prints the report, and fails if a broker could not start.
 pub(crate) fn run(args: &DoctorArgs, json: bool) -> Result<()> {
     let effective = EffectiveSettings::load(&args.settings, std::env::vars_os())?;
+    effective.remarks.log();
     let config = effective.broker_config()?;
     // The short measurement ends before anybody has read a line.
     let progress = if args.long && !json { Progress::shown() } else { Progress::hidden() };

@@ -1,11 +1,11 @@
 //! `ouzel group`: lists, describes, resets and deletes consumer groups. This module formats the output, and shows the
 //! effect of a reset before it is executed. The client library computes the new offsets. Runs on the CLI's main thread.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::Result;
+use anyhow::{Context, Result, ensure};
 use ouzel_client::{
-    Admin, AssignedTopic, ErrorCode, GroupDescription, MemberDescription, Offset, OffsetReset, OffsetSpec,
+    Admin, AssignedTopic, ClientError, ErrorCode, GroupDescription, MemberDescription, Offset, OffsetReset, OffsetSpec,
     PartitionIndex, ResetTo, TopicPartition,
 };
 use ouzel_protocol::MemberEpoch;
@@ -13,19 +13,23 @@ use ouzel_protocol::units::counted;
 use serde_json::{Value, json};
 
 use crate::args::BrokerArgs;
+use crate::bounds::check_partitions;
+use crate::confirm::confirm_matches;
 use crate::connect::{block_on, connect};
-use crate::group_args::{GroupCommand, GroupListArgs, GroupResetArgs};
+use crate::group_args::{GroupCommand, GroupDeleteArgs, GroupListArgs, GroupNameArgs, GroupResetArgs};
 use crate::output::{print_json, print_line, table};
 use crate::printable::printable;
+use crate::refusal::{explained, is_broken_pipe};
+use crate::selection::parse_pattern;
 
 pub(crate) fn run(command: GroupCommand, broker: &BrokerArgs, json: bool) -> Result<()> {
     block_on(async {
         let admin = connect(broker).await?.admin();
         match command {
             GroupCommand::List(args) => list(&admin, &args, json).await,
-            GroupCommand::Describe(args) => describe(&admin, &args.group, json).await,
+            GroupCommand::Describe(args) => describe_all(&admin, &args, json).await,
             GroupCommand::ResetOffsets(args) => reset(&admin, &args, json).await,
-            GroupCommand::Delete(args) => delete(&admin, &args.group, json).await,
+            GroupCommand::Delete(args) => delete_all(&admin, &args, json).await,
         }
     })
 }
@@ -70,6 +74,32 @@ impl Progress {
     fn lag(&self) -> Option<u64> {
         Some(self.end?.0.saturating_sub(self.committed?.0))
     }
+}
+
+/// Returns the named groups, or those that match. Fails if a pattern has no group.
+async fn selected(admin: &Admin, args: &GroupNameArgs) -> Result<BTreeSet<String>> {
+    if !args.regex {
+        return Ok(args.groups.iter().cloned().collect());
+    }
+    let all = admin.list_groups(&[], &[]).await?;
+    let mut groups = BTreeSet::new();
+    for word in &args.groups {
+        let pattern = parse_pattern(word)?;
+        let mut matching = all.iter().map(|group| &group.group_id).filter(|id| pattern.fits(id)).peekable();
+        ensure!(matching.peek().is_some(), "no group matches `{word}` with its whole name; see `ouzel group list`");
+        groups.extend(matching.cloned());
+    }
+    Ok(groups)
+}
+
+async fn describe_all(admin: &Admin, args: &GroupNameArgs, json: bool) -> Result<()> {
+    for (index, group) in selected(admin, args).await?.iter().enumerate() {
+        if index > 0 && !json {
+            print_line("")?;
+        }
+        describe(admin, group, json).await?;
+    }
+    Ok(())
 }
 
 async fn describe(admin: &Admin, group: &str, json: bool) -> Result<()> {
@@ -217,8 +247,7 @@ async fn reset(admin: &Admin, args: &GroupResetArgs, json: bool) -> Result<()> {
         GroupResetArgs { to_latest: true, .. } => ResetTo::Latest,
         _ => ResetTo::Earliest,
     };
-    let topics: Vec<&str> = args.topics.iter().map(String::as_str).collect();
-    let resets = admin.plan_offset_reset(&args.group, &topics, to).await?;
+    let resets = plan(admin, args, to).await?;
     if args.execute {
         admin.reset_offsets(&args.group, &resets).await?;
     }
@@ -247,6 +276,52 @@ async fn reset(admin: &Admin, args: &GroupResetArgs, json: bool) -> Result<()> {
         (false, false) => "nothing was changed; add --execute to apply the reset".to_string(),
     };
     print_line(&format!("{rows}\n\n{done}"))
+}
+
+/// Plans a reset of the selected partitions.
+async fn plan(admin: &Admin, args: &GroupResetArgs, to: ResetTo) -> Result<Vec<OffsetReset>> {
+    let mut wanted = Vec::new();
+    for word in &args.topics {
+        let (topic, list) = word.split_once(':').map_or((word.as_str(), None), |(topic, list)| (topic, Some(list)));
+        ensure!(
+            list.is_none() || args.partitions.is_empty(),
+            "--topic `{word}` names partitions; leave out --partition"
+        );
+        let listed = list.map(|list| list.split(',').map(str::parse).collect::<Result<Vec<u32>, _>>().ok());
+        let partitions = listed.unwrap_or_else(|| Some(args.partitions.clone()));
+        wanted.push((topic, partitions.with_context(|| format!("--topic `{word}` is not like orders:0,1"))?));
+    }
+    let topics = Vec::from_iter(wanted.iter().map(|(topic, _)| *topic).collect::<BTreeSet<_>>());
+    let mut resets = admin.plan_offset_reset(&args.group, &topics, to).await?;
+    for (topic, partitions) in &wanted {
+        let count = resets.iter().filter(|reset| &*reset.at.topic == *topic).count();
+        check_partitions(topic, u32::try_from(count)?, partitions)?;
+    }
+    let is_wanted = |at: &TopicPartition| {
+        wanted.iter().any(|(topic, only)| *topic == &*at.topic && (only.is_empty() || only.contains(&at.partition.0)))
+    };
+    resets.retain(|reset| wanted.is_empty() || is_wanted(&reset.at));
+    Ok(resets)
+}
+
+/// Deletes each group. A group that the broker refuses does not keep the others from being deleted.
+async fn delete_all(admin: &Admin, args: &GroupDeleteArgs, json: bool) -> Result<()> {
+    let groups = Vec::from_iter(selected(admin, &args.names).await?);
+    if args.names.regex {
+        let deletion = format!("{} with all offsets: {}", counted(groups.len(), "group"), groups.join(", "));
+        confirm_matches(&deletion, args.yes)?;
+    }
+    let mut refusals = Vec::new();
+    for group in &groups {
+        let Err(error) = delete(admin, group, json).await else { continue };
+        match error.downcast_ref() {
+            Some(refusal @ ClientError::Group { .. }) => refusals.push(explained(refusal)),
+            _ if is_broken_pipe(&error) => {}
+            _ => return Err(error),
+        }
+    }
+    ensure!(refusals.is_empty(), "{}", refusals.join("; "));
+    Ok(())
 }
 
 async fn delete(admin: &Admin, group: &str, json: bool) -> Result<()> {

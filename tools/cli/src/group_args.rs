@@ -11,18 +11,21 @@ pub(crate) enum GroupCommand {
     /// List groups with their kinds and states
     #[command(after_help = "Examples:\n  ouzel group list\n  ouzel group list --state empty --json")]
     List(GroupListArgs),
-    /// Show members, assignment, committed offsets and lag of a group
-    #[command(after_help = "Example:\n  ouzel group describe billing --json")]
+    /// Show members, assignment, committed offsets and lag of groups
+    #[command(
+        after_help = "Examples:\n  ouzel group describe billing --json\n  ouzel group describe --regex 'shop-.*'"
+    )]
     Describe(GroupNameArgs),
     /// Move the committed offsets of a group without members; a dry run without --execute
     #[command(after_help = "Examples:\n  \
                             ouzel group reset-offsets billing --to-earliest --topic orders\n  \
+                            ouzel group reset-offsets billing -t orders --partition 2 --to-offset 4711\n  \
                             ouzel group reset-offsets billing --to-time 2026-01-01T00:00:00Z --execute\n  \
                             ouzel group reset-offsets billing --shift-by=-100 --execute")]
     ResetOffsets(GroupResetArgs),
-    /// Delete a group without members, and its offsets
-    #[command(after_help = "Example:\n  ouzel group delete billing")]
-    Delete(GroupNameArgs),
+    /// Delete groups without members, and their offsets
+    #[command(after_help = "Examples:\n  ouzel group delete billing\n  ouzel group delete --regex 'test-.*' --yes")]
+    Delete(GroupDeleteArgs),
 }
 
 /// `ouzel group list`.
@@ -37,12 +40,25 @@ pub(crate) struct GroupListArgs {
     pub(crate) kinds: Vec<String>,
 }
 
-/// The name of a group.
+/// Groups, by name or by pattern. A pattern needs a flag, because the name of a group may have any character.
 #[derive(Debug, Args)]
 pub(crate) struct GroupNameArgs {
-    /// Name of the group
-    #[arg(value_name = "GROUP")]
-    pub(crate) group: String,
+    /// Names of the groups
+    #[arg(value_name = "GROUP", required = true)]
+    pub(crate) groups: Vec<String>,
+    /// Take the names as regular expressions that match whole names
+    #[arg(short, long)]
+    pub(crate) regex: bool,
+}
+
+/// `ouzel group delete`.
+#[derive(Debug, Args)]
+pub(crate) struct GroupDeleteArgs {
+    #[command(flatten)]
+    pub(crate) names: GroupNameArgs,
+    /// Do not ask before the matches of --regex are deleted
+    #[arg(short, long)]
+    pub(crate) yes: bool,
 }
 
 /// `ouzel group reset-offsets`.
@@ -52,9 +68,12 @@ pub(crate) struct GroupResetArgs {
     /// Name of the group
     #[arg(value_name = "GROUP")]
     pub(crate) group: String,
-    /// Only this topic, may be repeated [default: all topics with committed offsets]
+    /// Only this topic, may be repeated; orders:0,1 names partitions too [default: all topics with committed offsets]
     #[arg(short, long = "topic", value_name = "TOPIC")]
     pub(crate) topics: Vec<String>,
+    /// Only these partitions of each --topic, separated by commas
+    #[arg(short, long = "partition", value_name = "P", value_delimiter = ',', requires = "topics")]
+    pub(crate) partitions: Vec<u32>,
     /// To the first record that is kept
     #[arg(long)]
     pub(crate) to_earliest: bool,

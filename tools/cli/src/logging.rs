@@ -1,10 +1,15 @@
-//! The log: lines on stderr, filtered by level, and between them the JSON lines of the audit log, which no level turns
-//! off. Never writes to stdout. Installed once, on the main thread; every thread may log.
+//! The log: lines of text or JSON on stderr, filtered by level, and between them the JSON lines of the audit log, which
+//! no level turns off. Never writes to stdout. Installed once, on the main thread; every thread may log.
+
+mod json;
 
 use std::fmt;
 use std::io::IsTerminal;
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result};
+use clap::ValueEnum;
+use ouzel_admin::{LogLevel, offer_log_level};
 use ouzel_broker::AUDIT_TARGET;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::{LevelFilter, Targets};
@@ -13,23 +18,69 @@ use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{Layer, Registry, reload};
+
+use json::JsonLines;
+
+/// The form of the lines of the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum LogFormat {
+    Text,
+    Json,
+}
 
 /// Installs the log for the whole process. The default level is `info` for a broker, and `warn` for all other commands.
-pub(crate) fn install(level: Option<&str>, is_server: bool) -> Result<()> {
+pub(crate) fn install(level: Option<&str>, format: LogFormat, is_server: bool) -> Result<()> {
     let text = level.unwrap_or(if is_server { "info" } else { "warn" });
-    let filter = filter(text).with_context(|| {
-        format!("`{text}` is not a log level; use error, warn, info, debug or trace with --log-level or OUZEL_LOG")
-    })?;
-    let lines = tracing_subscriber::fmt::layer()
-        .with_writer(std::io::stderr)
-        .with_ansi(std::io::stderr().is_terminal())
-        .with_target(false)
-        .map_event_format(BareAudit);
+    let filter = filter(text).with_context(|| format!("{} with --log-level or OUZEL_LOG", no_level(text)))?;
+    let (filter, handle) = reload::Layer::new(filter);
+    offer_log_level(Level { handle, initial: text.to_owned(), current: Mutex::new(text.to_owned()) });
+    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    let lines = match format {
+        LogFormat::Text => {
+            lines.with_ansi(std::io::stderr().is_terminal()).with_target(false).map_event_format(BareAudit).boxed()
+        }
+        LogFormat::Json => lines.event_format(BareAudit(JsonLines)).boxed(),
+    };
     tracing_subscriber::registry()
-        .with(filter.with_target(AUDIT_TARGET, LevelFilter::INFO))
+        .with(filter)
         .with(lines)
         .try_init()
         .map_err(|error| anyhow::anyhow!("cannot set up logging: {error}"))
+}
+
+/// Returns a level, or the reason why the text is none.
+pub(crate) fn parse_level(text: &str) -> Result<String, String> {
+    filter(text).filter(|_| !text.is_empty()).map(|_| text.to_owned()).ok_or_else(|| no_level(text))
+}
+
+fn no_level(text: &str) -> String {
+    format!("`{text}` is not a log level; use error, warn, info, debug or trace")
+}
+
+/// The level of the installed log.
+struct Level {
+    handle: reload::Handle<Targets, Registry>,
+    initial: String,
+    current: Mutex<String>,
+}
+
+impl LogLevel for Level {
+    fn current(&self) -> String {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn initial(&self) -> String {
+        self.initial.clone()
+    }
+
+    fn set(&self, level: &str) -> Result<(), String> {
+        let filter = filter(level).ok_or_else(|| no_level(level))?;
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        self.handle.reload(filter).map_err(|error| error.to_string())?;
+        level.clone_into(&mut current);
+        Ok(())
+    }
 }
 
 /// A format that writes the message of an audit event alone, so that the line is JSON. Other events pass through.
@@ -59,13 +110,15 @@ where
     }
 }
 
-/// Parses a list of levels and `module=level` pairs. Skips empty items.
+/// Parses a list of levels and `module=level` pairs. Skips empty items. The audit log is always on.
 fn filter(text: &str) -> Option<Targets> {
     let items: Vec<_> = text.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
     // `Targets` takes any other text for the name of a module, and then logs nothing.
     let is_plain = |item: &&str| item.chars().all(|letter| letter.is_ascii_alphanumeric() || "_-:=".contains(letter));
     let has_level = |item: &&str| item.contains('=') || item.parse::<LevelFilter>().is_ok();
-    items.iter().all(|item| is_plain(item) && has_level(item)).then(|| items.join(",").parse().ok())?
+    let is_valid = items.iter().all(|item| is_plain(item) && has_level(item));
+    let targets: Targets = is_valid.then(|| items.join(",").parse().ok())??;
+    Some(targets.with_target(AUDIT_TARGET, LevelFilter::INFO))
 }
 
 #[cfg(test)]

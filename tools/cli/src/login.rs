@@ -160,7 +160,7 @@ impl LoginArgs {
                 return Ok(ouzel_admin::token_security(&keyring));
             }
         }
-        Ok(ClientSecurity { tls: self.tls()?, login: self.login()? })
+        Ok(ClientSecurity::default().tls(self.tls()?).login(self.login()?))
     }
 
     pub(crate) fn keyring(&self) -> Result<Option<Keyring>> {
@@ -226,7 +226,7 @@ impl LoginArgs {
 
 /// Returns the token file of a node that enforces security on this host.
 pub(crate) fn local_token() -> Option<PathBuf> {
-    let data_dir = variable("OUZEL_DATA_DIR").map(PathBuf::from);
+    let data_dir = variable("OUZEL_DATA_DIR").map(PathBuf::from).or_else(crate::config::data_dir_of_kafka);
     let data_dir = data_dir.or_else(|| DATA_DIRS.iter().map(PathBuf::from).find(|dir| dir.exists()))?;
     Some(ouzel_broker::token_link(&data_dir)).filter(|link| link.exists())
 }

@@ -9,9 +9,12 @@
 //! | `config`, `settings` | Combine flags, environment and file into settings, and print them. |
 //! | `topic`, `group`, `transaction`, `cluster`, `produce`, `consume` | Run commands against a broker. |
 //! | `token`, `user`, `acl`, `quota`, `security` | Secure a cluster, and manage its users and their rights. |
+//! | `health` | Tells a supervisor whether a node is ready. |
 //! | `top` | Shows a live view of a broker, from its admin port. |
 //! | `doctor` | Examines the host and suggests changes. |
 //! | `inspect` | Reads a data directory without a broker. |
+//! | `debug`, `version` | Write a bundle for a bug report, and describe the binary. |
+//! | `migration` | Starts the comparison of a Kafka cluster with its copy. |
 //! | `bench` | Starts the load generator. |
 //! | `completions`, `man` | Print shell completions and man pages. |
 //! | `output`, `refusal`, `logging` | Print tables, JSON, errors and the log. |
@@ -20,22 +23,28 @@
 mod acl;
 mod args;
 mod bench;
+mod bounds;
 mod cluster;
 mod cluster_args;
 mod completions;
 mod config;
+mod confirm;
 mod connect;
 mod consume;
+mod debug;
+mod debug_args;
 mod doctor;
 mod escapes;
 mod group;
 mod group_args;
+mod health;
 mod inspect;
 mod interrupt;
 mod lines;
 mod logging;
 mod login;
 mod man;
+mod migration;
 mod notify;
 mod output;
 mod position;
@@ -46,9 +55,11 @@ mod produce;
 mod profile;
 mod quota;
 mod record_args;
+mod record_json;
 mod refusal;
 mod security;
 mod security_args;
+mod selection;
 mod serve;
 mod settings;
 mod token;
@@ -59,6 +70,7 @@ mod transaction;
 mod transaction_args;
 mod units;
 mod user;
+mod version;
 mod watchdog;
 
 use std::process::ExitCode;
@@ -67,6 +79,8 @@ use ouzel_runtime::MappingAllocator;
 
 use crate::args::{Cli, Command};
 use crate::cluster_args::ClusterCommand;
+use crate::debug_args::DebugCommand;
+use crate::logging::LogFormat;
 
 /// Threads often free batches that another thread has allocated. mimalloc has a heap for each thread, so they do not
 /// share a lock. It would keep very large blocks resident after they are freed, so it does not get them.
@@ -86,7 +100,7 @@ fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(error) => return refusal::report_usage(&error, &words),
     };
-    let json = cli.global.json;
+    let json = cli.global.json || cli.global.log_format == LogFormat::Json;
     match run(cli) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => refusal::report(&error, json),
@@ -95,15 +109,16 @@ fn main() -> ExitCode {
 
 fn run(cli: Cli) -> anyhow::Result<()> {
     let is_server = matches!(cli.command, Command::Serve(_));
-    logging::install(cli.global.log_level.as_deref(), is_server)?;
+    logging::install(cli.global.log_level.as_deref(), cli.global.log_format, is_server)?;
     // The commands that read the settings of a broker refuse such a variable.
     if !matches!(cli.command, Command::Serve(_) | Command::Config(_) | Command::Doctor(_)) {
         config::unknown_variables(std::env::vars_os()).iter().for_each(|warning| tracing::warn!("{warning}"));
     }
     match cli.command {
-        Command::Serve(args) => serve::run(&args, cli.global.json),
+        Command::Serve(args) => serve::run(&args, cli.global.json || cli.global.log_format == LogFormat::Json),
         Command::Cluster(ClusterCommand::Try(args)) => cluster::trial::run(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Config(args)) => cluster::settings::run(args, cli.global.json),
+        Command::Cluster(ClusterCommand::LogLevel(args)) => cluster::log_level::run(&args, cli.global.json),
         Command::Topic(asking) => topic::run(asking.command, &asking.broker, cli.global.json),
         Command::Produce(args) => produce::run(&args, cli.global.json),
         Command::Consume(args) => consume::run(&args, cli.global.json),
@@ -113,6 +128,7 @@ fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Cluster(ClusterCommand::Status(args)) => cluster::status(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Drain(args)) => cluster::moves::drain(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Remove(args)) => cluster::moves::remove(&args, cli.global.json),
+        Command::Cluster(ClusterCommand::Shrink(args)) => cluster::moves::shrink(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Balance(args)) => cluster::moves::balance(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Moves(args)) => cluster::moves::list(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Rescue(args)) => cluster::rescue::run(&args, cli.global.json),
@@ -124,11 +140,15 @@ fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Acl(asking) => acl::run(&asking.command, &asking.broker, cli.global.json),
         Command::Quota(asking) => quota::run(&asking.command, &asking.broker, cli.global.json),
         Command::Security(command) => security::run(&command, cli.global.json),
+        Command::Health(args) => health::run(&args, cli.global.json),
+        Command::Migration(asking) => migration::run(&asking.command, &asking.broker, cli.global.json),
         Command::Top(args) => top::run(&args, cli.global.json),
         Command::Bench(args) => bench::run(args, cli.global.json),
         Command::Inspect(args) => inspect::run(&args, cli.global.json),
         Command::Config(args) => settings::run(&args, cli.global.json),
         Command::Doctor(args) => doctor::run(&args, cli.global.json),
+        Command::Debug(DebugCommand::Bundle(args)) => debug::run(&args, cli.global.json),
+        Command::Version => version::run(cli.global.json),
         Command::Completions(args) => completions::run(&args, cli.global.json),
         Command::Man(args) => man::run(&args, cli.global.json),
     }

@@ -46,9 +46,7 @@ impl FromStr for Position {
 
     fn from_str(text: &str) -> Result<Position, String> {
         Position::parse(text, now_ms()).ok_or_else(|| {
-            format!(
-                "--from and --until each take earliest, end, an offset, -5 for the last five, or a time like {TIMES}"
-            )
+            format!("a position is earliest, end, an offset, -5 for the last five, or a time like {TIMES}")
         })
     }
 }

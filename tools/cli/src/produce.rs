@@ -19,10 +19,12 @@ use tokio::sync::mpsc;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::bounds::check_partitions;
 use crate::connect::{block_on, connect};
 use crate::lines::split_key;
 use crate::output::{print_json, print_line, print_note};
 use crate::record_args::ProduceArgs;
+use crate::record_json::JsonRecord;
 use crate::refusal::{explained, is_broken_pipe};
 use crate::units::{exact_bytes, human_bytes};
 use input::{Input, name_of, unit_of};
@@ -75,34 +77,30 @@ async fn send(args: &ProduceArgs, json: bool) -> Result<SentTotals> {
     let client = connect(&args.broker).await?;
     // Refuses an unknown topic before the first line is read, so that an interactive user learns of it before typing.
     let topic = client.admin().describe_topic(args.topic()).await?;
-    let partition = args.partition.map(PartitionIndex);
-    if let Some(partition) = partition
-        && partition.0 as usize >= topic.partitions.len()
-    {
-        let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
-        return Err(ClientError::UnknownPartition { topic: topic.name, partition, count }.into());
-    }
+    let count = u32::try_from(topic.partitions.len())?;
+    check_partitions(&topic.name, count, args.partition.as_slice())?;
     let limit = topic.configs.iter().find(|(key, ..)| key == "max.message.bytes");
     let limit = limit.and_then(|(_, value, _)| value.parse().ok()).unwrap_or(BATCH_BYTES_MAX);
-    let config = ProducerConfig {
-        acks: args.acks,
-        compression: args.compression,
-        idempotence: !args.no_idempotence,
-        delivery_timeout: DELIVERY_TIMEOUT,
-        transaction_timeout: Duration::from_millis(args.transaction_timeout_ms),
+    let config = ProducerConfig::default()
+        .acks(args.acks)
+        .compression(args.compression)
+        .idempotence(!args.no_idempotence)
+        .delivery_timeout(DELIVERY_TIMEOUT)
+        .transaction_timeout(Duration::from_millis(args.transaction_timeout_ms))
         // Small records must not add up to a batch that the topic refuses.
-        batch_bytes: (limit / 2).clamp(1, ProducerConfig::default().batch_bytes),
-        buffer_bytes: ProducerConfig::default().buffer_bytes.max(limit),
-        ..ProducerConfig::default()
-    };
+        .batch_bytes((limit / 2).clamp(1, ProducerConfig::default().batch_bytes))
+        .buffer_bytes(ProducerConfig::default().buffer_bytes.max(limit));
     match &args.transactional_id {
-        Some(id) => in_transaction(&client, id, config, async |sink| deliver(args, sink, limit, json).await).await,
-        None => deliver(args, Sink::Plain(client.producer(config)?), limit, json).await,
+        Some(id) => {
+            in_transaction(&client, id, config, async |sink| deliver(args, sink, count, limit, json).await).await
+        }
+        None => deliver(args, Sink::Plain(client.producer(config)?), count, limit, json).await,
     }
 }
 
-/// Sends all records, and reports progress, offsets and the first refusal. `limit` is the topic's largest batch.
-async fn deliver(args: &ProduceArgs, producer: Sink<'_>, limit: usize, json: bool) -> Result<SentTotals> {
+/// Sends all records, and reports progress, offsets and the first refusal. The topic has `count` partitions, and
+/// `limit` is its largest batch.
+async fn deliver(args: &ProduceArgs, producer: Sink<'_>, count: u32, limit: usize, json: bool) -> Result<SentTotals> {
     let bar = progress_bar(args);
     let (refusals, mut refused) = mpsc::channel(1);
     let (deliveries, unprinted) = mpsc::channel(UNPRINTED_MAX);
@@ -110,7 +108,7 @@ async fn deliver(args: &ProduceArgs, producer: Sink<'_>, limit: usize, json: boo
     let outcome = tokio::select! {
         biased;
         Some(refusal) = refused.recv() => Err(refusal),
-        sent = send_records(args, &producer, &bar, refusals, deliveries) => Ok(sent),
+        sent = send_records(args, &producer, count, &bar, refusals, deliveries) => Ok(sent),
         () = tell_of_obstacles(&producer, &bar, json) => unreachable!("it looks for ever"),
     };
     bar.finish_and_clear();
@@ -136,6 +134,7 @@ async fn deliver(args: &ProduceArgs, producer: Sink<'_>, limit: usize, json: boo
 async fn send_records(
     args: &ProduceArgs,
     producer: &Sink<'_>,
+    count: u32,
     bar: &ProgressBar,
     refusals: mpsc::Sender<Refusal>,
     deliveries: mpsc::Sender<Delivery>,
@@ -143,29 +142,23 @@ async fn send_records(
     let headers: Vec<_> = args.headers.iter().map(|text| parse_header(text)).collect();
     let partition = args.partition.map(PartitionIndex);
     let key = args.key.as_deref().map(str::as_bytes);
-    let blank = Record { partition, key, headers: &headers, ..Record::to(args.topic()) };
+    let mut blank = Record::to(args.topic()).key(key).headers(&headers);
+    blank.partition = partition;
     let mut input = Input::new(args);
     let mut line = Vec::new();
     let mut sent = SentTotals::default();
     while input.next(&mut line).await? {
         let number = sent.records + 1;
-        let mut record = match &args.key_separator {
-            None => blank.value(&line),
-            Some(separator) => {
-                let Some((key, value)) = split_key(&line, separator) else {
-                    // The producer delivers the lines before this one, then the command fails.
-                    producer.flush().await?;
-                    let name = name_of(args, number);
-                    let separator = separator.escape_ascii();
-                    let before = unless_aborted(args, format!("; the {} before it were sent", sent.records));
-                    bail!("{name} has no key separator `{separator}`{before}");
-                };
-                blank.key(key).value(value)
+        let record = match record_of(args, blank.clone(), &line, count) {
+            Ok(record) => record,
+            Err(fault) => {
+                // The producer delivers the lines before this one, then the command fails.
+                producer.flush().await?;
+                let before = unless_aborted(args, format!("; the {} before it were sent", sent.records));
+                bail!("{} {fault}{before}", name_of(args, number));
             }
         };
-        if args.tombstone || args.empty_as_tombstone {
-            record.value.take_if(|value| value.is_empty());
-        }
+        let bytes = [&record.key, &record.value].map(|field| field.as_bytes().map_or(0, <[u8]>::len));
         let delivery =
             producer.enqueue(record).await.with_context(|| format!("cannot send {}", name_of(args, number)))?;
         if delivery.opens_batch() {
@@ -176,7 +169,7 @@ async fn send_records(
             let _ = deliveries.send(delivery).await;
         }
         sent.records = number;
-        sent.bytes += (record.key.unwrap_or_default().len() + record.value.unwrap_or_default().len()) as u64;
+        sent.bytes += (bytes[0] + bytes[1]) as u64;
         if number.is_multiple_of(DRAW_EVERY) {
             bar.set_position(number);
             // Lets the other futures run, which report refusals and obstacles. Lines may arrive without a pause.
@@ -186,6 +179,35 @@ async fn send_records(
     bar.set_position(sent.records);
     producer.flush().await?;
     Ok(sent)
+}
+
+/// Returns the record of a line, for a topic with `count` partitions. An error continues the name of the line.
+fn record_of<'a>(args: &ProduceArgs, blank: Record<'a>, line: &'a [u8], count: u32) -> Result<Record<'a>> {
+    if args.format.is_some() {
+        let JsonRecord { partition, timestamp, key, value, headers } = JsonRecord::parse(line)
+            .map_err(|fault| anyhow!("is not a record as `ouzel consume --format json` prints it: {fault}"))?;
+        let mut record = headers.into_iter().fold(blank, |record, (name, value)| record.header(name, value));
+        record.timestamp = timestamp;
+        if let Some(partition) = partition.filter(|_| args.partition.is_none() && !args.repartition) {
+            let partitions = counted(count, "partition");
+            ensure!(
+                partition < count,
+                "is for partition {partition}, but the topic has {partitions}: add --repartition"
+            );
+            record.partition = Some(PartitionIndex(partition));
+        }
+        return Ok(record.key(key).value(value));
+    }
+    let (record, value) = match &args.key_separator {
+        None => (blank, line),
+        Some(separator) => {
+            let missing = || anyhow!("has no key separator `{}`", separator.escape_ascii());
+            let (key, value) = split_key(line, separator).ok_or_else(missing)?;
+            (blank.key(key), value)
+        }
+    };
+    let is_tombstone = value.is_empty() && (args.tombstone || args.empty_as_tombstone);
+    Ok(record.value((!is_tombstone).then_some(value)))
 }
 
 /// Splits a header at its first `=`, as kcat does, or `:`, as rpk does.
@@ -223,7 +245,7 @@ async fn stopped_at(args: &ProduceArgs, (number, reason): Refusal, limit: usize,
     }
     // An error of this flush only repeats the refusal.
     let _ = timeout(SETTLE_MAX, producer.flush()).await;
-    let status = producer.status();
+    let status = producer.statistics();
     let reason = match &reason {
         ClientError::BatchTooLarge { bytes, .. } if *bytes <= limit => format!(
             "{reason}; use --compression, or raise memory.bytes.max and journal.bytes.max: `ouzel config` on the node \
@@ -251,7 +273,7 @@ async fn tell_of_obstacles(producer: &Sink<'_>, bar: &ProgressBar, json: bool) {
     let mut since = None;
     let mut is_reported = false;
     loop {
-        match producer.status().obstacle {
+        match producer.statistics().obstacle {
             None => (since, is_reported) = (None, false),
             Some(obstacle) if !is_reported && since.get_or_insert_with(Instant::now).elapsed() >= SILENCE => {
                 let line = format!("waiting until this error clears: {obstacle}");

@@ -6,6 +6,7 @@ mod formats;
 
 use std::collections::BTreeMap;
 use std::io::Write;
+use std::net::Ipv6Addr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
@@ -44,7 +45,7 @@ pub(crate) enum ProfileCommand {
         #[arg(short, long, value_name = "HOST:PORT", value_parser = parse_addresses)]
         bootstrap: Option<String>,
         /// Admin port of one node
-        #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
+        #[arg(long, value_name = "HOST:PORT", value_parser = parse_admin)]
         admin: Option<String>,
         /// Replace the profile by the output of `ouzel profile export --for cli`; - is stdin
         #[arg(long, value_name = "FILE")]
@@ -133,6 +134,11 @@ impl Target {
     pub(crate) fn is_default(&self) -> bool {
         self.source == DEFAULT
     }
+
+    /// Returns the address for a command that needs Kafka's protocol. Its default is the Kafka port on this host.
+    pub(crate) fn kafka_address(&self) -> &str {
+        if self.is_default() { "127.0.0.1:9092" } else { &self.address }
+    }
 }
 
 /// A kind of address that a command needs.
@@ -140,6 +146,8 @@ pub(crate) struct Port {
     flag: &'static str,
     variable: &'static str,
     default: &'static str,
+    /// The port of a host that is named without one.
+    number: u16,
     of_profile: fn(Profile) -> Option<String>,
 }
 
@@ -148,10 +156,17 @@ impl Port {
         flag: "--bootstrap",
         variable: "OUZEL_BOOTSTRAP",
         default: "127.0.0.1:9192",
+        // A container or a load balancer may publish only the Kafka port.
+        number: 9092,
         of_profile: |p| p.bootstrap,
     };
-    pub(crate) const ADMIN: Port =
-        Port { flag: "--admin", variable: "OUZEL_ADMIN", default: "127.0.0.1:9191", of_profile: |p| p.admin };
+    pub(crate) const ADMIN: Port = Port {
+        flag: "--admin",
+        variable: "OUZEL_ADMIN",
+        default: "127.0.0.1:9191",
+        number: 9191,
+        of_profile: |p| p.admin,
+    };
 
     /// Returns the address and the login. The order is: the flags, `--profile`, the variables, `OUZEL_PROFILE`, the
     /// profile in use, the default. Without `--profile`, the login of a profile goes only to that profile's address.
@@ -161,7 +176,11 @@ impl Port {
             Some(address) => Some((address.to_owned(), self.flag)),
             None => variable(self.variable).filter(|_| profile.is_none()).map(|address| (address, self.variable)),
         };
-        let target = |address, source: &str, login| Target { address, source: source.to_owned(), login };
+        let target = |address: String, source: &str, login| Target {
+            address: self.completed(&address),
+            source: source.to_owned(),
+            login,
+        };
         if let (Some((address, source)), None) = (&named, profile) {
             return Ok(target(address.clone(), source, flags.clone().or(environment)));
         }
@@ -189,6 +208,24 @@ impl Port {
         })?;
         Ok(target(address, &format!("profile {name}"), login))
     }
+
+    /// Adds the usual port to each host of a list that has none.
+    pub(crate) fn completed(&self, addresses: &str) -> String {
+        let complete = |text: &str| match text.trim() {
+            host if host.parse::<Ipv6Addr>().is_ok() => format!("[{host}]:{}", self.number),
+            host if host.ends_with(']') || !(host.is_empty() || host.contains(':')) => {
+                format!("{host}:{}", self.number)
+            }
+            address => address.to_owned(),
+        };
+        addresses.split(',').map(complete).collect::<Vec<_>>().join(",")
+    }
+}
+
+/// Returns the brokers and the login of a profile, without additions from the environment.
+pub(crate) fn stored(name: &str) -> Result<(Option<String>, LoginArgs)> {
+    let Profile { bootstrap, login, .. } = Profiles::read()?.get(name)?.clone();
+    Ok((bootstrap, login))
 }
 
 /// Returns the names of all profiles.
@@ -260,7 +297,11 @@ pub(crate) fn variable(name: &str) -> Option<String> {
 }
 
 fn parse_addresses(text: &str) -> Result<String, &'static str> {
-    Ok(text.split(',').map(parse_address).collect::<Result<Vec<_>, _>>()?.join(","))
+    Ok(Port::BOOTSTRAP.completed(text).split(',').map(parse_address).collect::<Result<Vec<_>, _>>()?.join(","))
+}
+
+fn parse_admin(text: &str) -> Result<String, &'static str> {
+    parse_address(&Port::ADMIN.completed(text))
 }
 
 fn parse_address(text: &str) -> Result<String, &'static str> {

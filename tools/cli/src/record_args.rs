@@ -25,6 +25,7 @@ Examples:
   ouzel produce orders --key alice --tombstone
   ouzel produce pictures --file logo.png
   ouzel produce orders --transactional-id import < orders.txt
+  ouzel consume orders -e --format json | ouzel produce orders-copy --format json
   ouzel produce logs --compression zstd < app.log")]
 pub(crate) struct ProduceArgs {
     /// Name of the topic
@@ -33,6 +34,14 @@ pub(crate) struct ProduceArgs {
     /// The topic, as a flag
     #[arg(short, long, value_name = "TOPIC", conflicts_with = "name")]
     topic: Option<String>,
+    /// With json, each line is a record as `ouzel consume --format json` prints it: key, value, headers, timestamp and
+    /// partition
+    #[arg(short, long, value_name = "FORMAT")]
+    #[arg(conflicts_with_all = ["key", "key_separator", "files", "tombstone", "empty_as_tombstone"])]
+    pub(crate) format: Option<InputFormat>,
+    /// Ignore the partitions in the JSON, for a topic with another number of partitions; the keys decide
+    #[arg(long, requires = "format", conflicts_with = "partition")]
+    pub(crate) repartition: bool,
     /// Key of every record
     #[arg(short, long, conflicts_with = "key_separator")]
     pub(crate) key: Option<String>,
@@ -91,6 +100,12 @@ impl ProduceArgs {
     }
 }
 
+/// The form of a line, if it is not the value itself.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum InputFormat {
+    Json,
+}
+
 /// `ouzel consume`.
 #[derive(Debug, Args)]
 #[command(after_help = r"By default, starts at the end and follows until Ctrl-C.
@@ -113,6 +128,8 @@ Examples:
   ouzel consume orders --print timestamp,headers,key
   ouzel consume -t orders -p 2 -o 4711 -n 1 -f json
   ouzel consume orders -e --isolation read_uncommitted
+  ouzel consume orders --schema-registry http://localhost:8081 -e
+  ouzel consume orders --group billing -e
   ouzel consume orders --group billing --from earliest")]
 pub(crate) struct ConsumeArgs {
     /// Names of topics, or regular expressions that match whole names, like 'orders.*'
@@ -165,10 +182,13 @@ pub(crate) struct ConsumeArgs {
     /// Text for a null key or value [default: nothing; with --print or on a terminal, a null value is (tombstone)]
     #[arg(long, value_name = "TEXT")]
     pub(crate) null: Option<String>,
+    /// Print keys and values in Avro, Protobuf or JSON Schema as JSON, with the schemas of this registry
+    #[arg(long, value_name = "URL")]
+    pub(crate) schema_registry: Option<String>,
     /// Read at the replicas in this rack, if they are in sync
     #[arg(long, value_name = "RACK")]
     pub(crate) rack: Option<String>,
-    /// Print no line on a terminal while waiting for records
+    /// Do not say why the command waits for records
     #[arg(short, long)]
     pub(crate) quiet: bool,
     #[command(flatten)]

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use self::data_dir_marker::DataDirMarker;
 use crate::args::ServeArgs;
-use crate::config::EffectiveSettings;
+use crate::config::{EffectiveSettings, check_remains_of_kafka, is_in_container};
 use crate::doctor::{check_mounted, mount_in_memory};
 use crate::notify::notify;
 use crate::output::{print_json, print_line};
@@ -26,9 +26,6 @@ use crate::watchdog;
 /// reads more.
 const EXTEND_TIMEOUT_US: u64 = 300_000_000;
 
-/// Files that Docker and Podman create in their containers.
-const IN_CONTAINER: [&str; 2] = ["/.dockerenv", "/run/.containerenv"];
-
 /// Runs a broker until SIGINT or SIGTERM.
 pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
     if let Some(parent) = args.die_with {
@@ -36,6 +33,7 @@ pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
         ensure!(std::os::unix::process::parent_id() == parent, "the parent process {parent} has ended");
     }
     let effective = EffectiveSettings::load(&args.settings, std::env::vars_os())?;
+    effective.remarks.log();
     let mut config = BrokerConfig { accept_loss: args.accept_loss, ..effective.broker_config()? };
     if let Some(exposure) = effective.exposure(&config) {
         return Err(exposure.into());
@@ -43,6 +41,7 @@ pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
     config.cluster.is_moved = args.moved;
     let data_dir = config.data_dir.clone();
     check_mounted(&data_dir)?;
+    check_remains_of_kafka(&data_dir)?;
     let marker = args.data_dir_marker.as_ref().map(|file| DataDirMarker::check(file, &data_dir)).transpose()?;
     warn_of_data_in_memory(&data_dir);
     warn_of_unreachable_addresses(&config);
@@ -84,7 +83,6 @@ fn warn_of_data_in_memory(data_dir: &Path) {
 
 /// Warns if clients on other hosts would get an address that they cannot reach.
 fn warn_of_unreachable_addresses(config: &BrokerConfig) {
-    let is_in_container = IN_CONTAINER.iter().any(|file| Path::new(file).exists());
     for (listener, bound) in [("kafka", config.kafka), ("native", Some(config.native))] {
         let Some(bound) = bound else { continue };
         if bound.ip().is_loopback() && config.advertises_to_others(listener) {
@@ -94,7 +92,7 @@ fn warn_of_unreachable_addresses(config: &BrokerConfig) {
                  proxy on this host"
             );
         }
-        if bound.ip().is_unspecified() && config.advertised.is_empty() && is_in_container {
+        if bound.ip().is_unspecified() && config.advertised.is_empty() && is_in_container() {
             tracing::warn!(
                 listener, %bound,
                 "the broker advertises the address of this container: clients outside it need `--advertise HOST`, \

@@ -14,6 +14,9 @@ use crate::output::{print_json, print_line, print_note, table};
 /// Prints every setting with its value and its source.
 pub(crate) fn run(args: &ConfigArgs, json: bool) -> Result<()> {
     let effective = EffectiveSettings::load(&args.settings, std::env::vars_os())?;
+    if !json {
+        effective.remarks.lines().for_each(|line| print_note(&line));
+    }
     let mut config = effective.broker_config()?;
     if let Some(exposure) = effective.exposure(&config) {
         return Err(exposure.into());
@@ -111,5 +114,8 @@ fn as_json(effective: &EffectiveSettings, config: &BrokerConfig, explain: bool) 
     let limits = config.size_limits();
     entries["memory.bytes.max"]["request_bytes_max"] = limits.request_bytes_max.into();
     entries["journal.bytes.max"]["batch_bytes_max"] = limits.batch_bytes_max.into();
+    if !effective.remarks.is_empty() {
+        entries.insert("remarks".to_owned(), json!(effective.remarks));
+    }
     entries
 }

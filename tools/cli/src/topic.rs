@@ -1,23 +1,31 @@
 //! `ouzel topic`: creates, lists, describes, alters and deletes topics. This module formats the output; the broker
 //! decides which requests are legal. Runs on the CLI's main thread.
 
+mod delete_records;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use ouzel_broker_core::metadata::internal::{OFFSETS_TOPIC, is_internal};
-use ouzel_client::{Admin, ClientError, ErrorCode, NewTopic, Offset, OffsetSpec, Replicas, TopicChange};
-use ouzel_protocol::native::{DescribeTopicResponse, DescribedPartition, TopicHealth};
+use ouzel_client::{
+    Admin, ClientError, ErrorCode, NewTopic, Offset, OffsetSpec, PartitionDescription, Replicas, TopicChange,
+    TopicDescription,
+};
+use ouzel_protocol::native::TopicHealth;
+use ouzel_protocol::units::counted;
 use ouzel_protocol::{PartitionIndex, check_topic_name};
 use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 
 use crate::args::BrokerArgs;
+use crate::confirm::{confirm, confirm_matches};
 use crate::connect::{block_on, connect};
 use crate::output::{listed, print_json, print_line, print_note, table};
 use crate::position::now_ms;
 use crate::refusal::{explained, is_broken_pipe};
-use crate::topic_args::{TopicAlterArgs, TopicCommand, TopicCreateArgs};
+use crate::selection::{Selection, is_pattern};
+use crate::topic_args::{TopicAlterArgs, TopicCommand, TopicCreateArgs, TopicDeleteArgs};
 use crate::units::{human_age, human_bytes};
 
 /// Time for the leaders to report their last stable offsets. A topic is described without them too.
@@ -32,17 +40,22 @@ pub(crate) fn run(command: TopicCommand, broker: &BrokerArgs, json: bool) -> Res
         TopicCommand::List => {}
         TopicCommand::Create(args) => args.topics.iter().try_for_each(|topic| check_name(topic))?,
         TopicCommand::Alter(args) => check_topic_name(&args.topic)?,
-        TopicCommand::Describe(args) => check_topic_name(&args.topic)?,
-        TopicCommand::Delete(args) => args.topics.iter().try_for_each(|topic| check_delete(topic, args.force))?,
+        TopicCommand::Describe(args) => drop(Selection::parse(args.topics.iter())?),
+        TopicCommand::DeleteRecords(args) => check_topic_name(&args.topic)?,
+        TopicCommand::Delete(args) => {
+            let mut names = args.topics.iter().filter(|word| !is_pattern(word));
+            names.try_for_each(|topic| check_delete(topic, args.force))?;
+        }
     }
     block_on(async {
         let admin = connect(broker).await?.admin();
         match command {
             TopicCommand::List => list(&admin, json).await,
             TopicCommand::Create(args) => for_each(&args.topics, |name| create(&admin, name, &args, json)).await,
-            TopicCommand::Describe(args) => describe(&admin, &args.topic, json).await,
+            TopicCommand::Describe(args) => describe_all(&admin, &args.topics, json).await,
             TopicCommand::Alter(args) => alter(&admin, args, json).await,
-            TopicCommand::Delete(args) => for_each(&args.topics, |name| delete(&admin, name, json)).await,
+            TopicCommand::Delete(args) => delete_all(&admin, &args, json).await,
+            TopicCommand::DeleteRecords(args) => delete_records::run(&admin, &args, json).await,
         }
     })
 }
@@ -199,6 +212,16 @@ fn print_warnings(name: &str, warnings: &Warnings) {
 const MAIN_CONFIGS: [&str; 6] =
     ["cleanup.policy", "max.message.bytes", "ouzel.durability", "retention.bytes", "retention.ms", "segment.bytes"];
 
+async fn describe_all(admin: &Admin, words: &[String], json: bool) -> Result<()> {
+    for (index, name) in Selection::parse(words.iter())?.existing(admin).await?.keys().enumerate() {
+        if index > 0 && !json {
+            print_line("")?;
+        }
+        describe(admin, name, json).await?;
+    }
+    Ok(())
+}
+
 async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
     let topic = admin.describe_topic(name).await?;
     let replicas = admin.replicas(topic.topic_id).await?;
@@ -208,7 +231,7 @@ async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
         return print_json(&as_json(&topic, &replicas, &stable, &warnings));
     }
     let is_behind =
-        |partition: &DescribedPartition| stable.get(&partition.index).is_some_and(|at| *at < partition.end_offset);
+        |partition: &PartitionDescription| stable.get(&partition.index).is_some_and(|at| *at < partition.end_offset);
     let is_held_back = topic.partitions.iter().any(is_behind);
     let policy = topic.configs.iter().find(|(key, ..)| key == "cleanup.policy").map_or("", |(_, value, _)| value);
     let is_compacted = policy.split(',').any(|part| part == "compact");
@@ -217,7 +240,7 @@ async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
         let age_ms = ms.and_then(|ms| u64::try_from(now_ms - ms).ok());
         age_ms.map_or_else(|| "-".to_string(), |ms| human_age(ms).split(' ').next().unwrap_or_default().to_string())
     };
-    let share = |partition: &DescribedPartition| {
+    let share = |partition: &PartitionDescription| {
         format!("{:.0}%", 100.0 * partition.uncompacted_bytes as f64 / partition.bytes.max(1) as f64)
     };
     let is_replicated = replicas.values().any(|replicas| replicas.nodes.len() > 1);
@@ -270,7 +293,7 @@ async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
 }
 
 /// Returns the last stable offset of each partition that is online; none if a leader does not respond in time.
-async fn stable_offsets(admin: &Admin, topic: &DescribeTopicResponse) -> BTreeMap<PartitionIndex, Offset> {
+async fn stable_offsets(admin: &Admin, topic: &TopicDescription) -> BTreeMap<PartitionIndex, Offset> {
     let online = topic.partitions.iter().filter(|partition| partition.leader.is_some() && partition.state != "offline");
     let wanted: Vec<_> = online.clone().map(|partition| (partition.index, OffsetSpec::Latest)).collect();
     let Ok(Ok(offsets)) = timeout(STABLE_WAIT_MAX, admin.stable_offsets(&topic.name, &wanted)).await else {
@@ -281,7 +304,7 @@ async fn stable_offsets(admin: &Admin, topic: &DescribeTopicResponse) -> BTreeMa
 }
 
 fn as_json(
-    topic: &DescribeTopicResponse,
+    topic: &TopicDescription,
     replicas: &BTreeMap<PartitionIndex, Replicas>,
     stable: &BTreeMap<PartitionIndex, Offset>,
     warnings: &Warnings,
@@ -322,7 +345,7 @@ fn as_json(
 }
 
 /// Returns the ids of a partition's nodes, and of those that are in sync.
-fn nodes_of(replicas: &BTreeMap<PartitionIndex, Replicas>, partition: &DescribedPartition) -> [Vec<u32>; 2] {
+fn nodes_of(replicas: &BTreeMap<PartitionIndex, Replicas>, partition: &PartitionDescription) -> [Vec<u32>; 2] {
     let Replicas { nodes, in_sync } = replicas.get(&partition.index).cloned().unwrap_or_default();
     [nodes, in_sync].map(|nodes| nodes.iter().map(|node| node.0).collect())
 }
@@ -338,7 +361,7 @@ async fn alter(admin: &Admin, args: TopicAlterArgs, json: bool) -> Result<()> {
         admin.set_replication_factor(&args.topic, factor).await?;
     }
     if args.replication_factor.is_none() || args.partitions.is_some() || !configs.is_empty() {
-        admin.alter_topic(&args.topic, TopicChange { partitions: args.partitions, configs }).await?;
+        admin.alter_topic(&args.topic, TopicChange::default().partitions(args.partitions).configs(configs)).await?;
     }
     let mut warnings = warnings_after_change(admin, &args.topic).await;
     warnings.extend(rounded_factor(args.replication_factor));
@@ -347,6 +370,20 @@ async fn alter(admin: &Admin, args: TopicAlterArgs, json: bool) -> Result<()> {
     }
     print_warnings(&args.topic, &warnings);
     print_line(&format!("altered topic {}", args.topic))
+}
+
+async fn delete_all(admin: &Admin, args: &TopicDeleteArgs, json: bool) -> Result<()> {
+    let selection = Selection::parse(args.topics.iter())?;
+    let words =
+        |topics: &[String]| format!("{} with all records: {}", counted(topics.len(), "topic"), topics.join(", "));
+    let mut topics = args.topics.clone();
+    if selection.has_patterns() {
+        topics = selection.existing(admin).await?.into_keys().collect();
+        confirm_matches(&words(&topics), args.yes)?;
+    } else {
+        confirm(&format!("Delete {}?", words(&topics)), args.yes)?;
+    }
+    for_each(&topics, |name| delete(admin, name, json)).await
 }
 
 async fn delete(admin: &Admin, name: &str, json: bool) -> Result<()> {

@@ -5,6 +5,8 @@ use clap::{Args, Subcommand};
 use ouzel_bench::args::parse_pair;
 use ouzel_broker_core::limits::TOPIC_PARTITION_COUNT_MAX;
 
+use crate::position::Position;
+
 /// `ouzel topic ...`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicCommand {
@@ -15,34 +17,69 @@ pub(crate) enum TopicCommand {
     #[command(after_help = "Examples:\n  ouzel topic create orders --partitions 6\n  \
                             ouzel topic create clicks views --config ouzel.durability=written")]
     Create(TopicCreateArgs),
-    /// Show partitions, leaders, replicas, offsets, bytes and configuration of a topic
-    #[command(after_help = "Example:\n  ouzel topic describe orders --json")]
-    Describe(TopicNameArgs),
+    /// Show partitions, leaders, replicas, offsets, bytes and configuration of topics
+    #[command(after_help = "Examples:\n  ouzel topic describe orders --json\n  ouzel topic describe 'shop[.].*'")]
+    Describe(TopicDescribeArgs),
     /// Add partitions or change the configuration of a topic
     #[command(after_help = "Examples:\n  ouzel topic alter orders --partitions 12\n  \
                             ouzel topic alter orders --replication-factor 3\n  \
                             ouzel topic alter orders --config ouzel.durability=written\n  \
                             ouzel topic alter orders --config ouzel.durability=      back to the default")]
     Alter(TopicAlterArgs),
-    /// Delete topics and all their records
-    #[command(after_help = "Example:\n  ouzel topic delete orders")]
+    /// Delete topics and all their records; asks first on a terminal
+    #[command(after_help = "Examples:\n  ouzel topic delete orders\n  ouzel topic delete 'test-.*' --yes")]
     Delete(TopicDeleteArgs),
+    /// Delete the oldest records of a topic, or all of them; asks first on a terminal
+    #[command(
+        after_help = "The topic keeps its settings, and new records continue at the same offsets.\n\nExamples:\n  \
+                            ouzel topic delete-records orders --all\n  \
+                            ouzel topic delete-records orders --before -7d --dry-run\n  \
+                            ouzel topic delete-records orders --partition 2 --before 4711"
+    )]
+    DeleteRecords(DeleteRecordsArgs),
 }
 
-/// The name of a topic.
+/// `ouzel topic describe`.
 #[derive(Debug, Args)]
-pub(crate) struct TopicNameArgs {
+pub(crate) struct TopicDescribeArgs {
+    /// Names of topics, or regular expressions that match whole names
+    #[arg(value_name = "TOPIC", required = true)]
+    pub(crate) topics: Vec<String>,
+}
+
+/// `ouzel topic delete-records`.
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("records").required(true).args(["before", "all"]))]
+pub(crate) struct DeleteRecordsArgs {
     /// Name of the topic
     #[arg(value_name = "TOPIC")]
     pub(crate) topic: String,
+    /// Delete the records before this position: an offset, a time like -7d or 2026-01-01, or -5 to keep the last five
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
+    pub(crate) before: Option<Position>,
+    /// Delete all records
+    #[arg(long)]
+    pub(crate) all: bool,
+    /// Only these partitions, separated by commas
+    #[arg(short, long = "partition", value_name = "P", value_delimiter = ',')]
+    pub(crate) partitions: Vec<u32>,
+    /// Only show the new first offsets
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Do not ask
+    #[arg(short, long)]
+    pub(crate) yes: bool,
 }
 
 /// `ouzel topic delete`.
 #[derive(Debug, Args)]
 pub(crate) struct TopicDeleteArgs {
-    /// Names of the topics
+    /// Names of topics, or regular expressions that match whole names; these never match an internal topic
     #[arg(value_name = "TOPIC", required = true)]
     pub(crate) topics: Vec<String>,
+    /// Do not ask; without a terminal, a regular expression needs this flag
+    #[arg(short, long)]
+    pub(crate) yes: bool,
     /// Delete even an internal topic, with all groups and offsets in it
     #[arg(long)]
     pub(crate) force: bool,

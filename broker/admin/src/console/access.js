@@ -1,9 +1,10 @@
 // Users and ACLs, and forms to change them.
 
 import { change, get } from "./api.js";
-import { badge, el, empty, failure, field, fill, notice, pending, select, table } from "./dom.js";
+import { badge, el, empty, failure, field, fill, notice, pending, select } from "./dom.js";
 import { count } from "./format.js";
 import { form, panel } from "./forms.js";
+import { table } from "./table.js";
 
 const EVERY_MS = 5000;
 const PRESETS = [
@@ -46,7 +47,7 @@ function usersOf({ users, left_out }, deleter) {
   return [table("Users", [
     { name: "User", kind: "name", of: ({ user }) => user },
     { name: "Mechanisms", of: ({ mechanisms }) => mechanisms.join(", ") },
-    { name: "Action", of: ({ user }) => deleter(`user ${user}`, effect(user), ["users", user]) },
+    { name: "Action", kind: "action", of: ({ user }) => deleter(`user ${user}`, effect(user), ["users", user]) },
   ], users), leftOut(left_out, "user")];
 }
 
@@ -61,7 +62,7 @@ function aclsOf({ acls, left_out }, deleter) {
     { name: "Operation", of: ({ operation }) => operation },
     { name: "Resource", kind: "name", of: resource },
     { name: "Host", of: ({ host }) => host },
-    { name: "Action", of: (acl) => deleter(subject(acl), "This takes effect at once.", ["acls"], { acls: [acl] }) },
+    { name: "Action", kind: "action", of: (acl) => deleter(subject(acl), "This takes effect at once.", ["acls"], { acls: [acl] }) },
   ], acls.toSorted((one, other) => one.principal.localeCompare(other.principal))), leftOut(left_out, "acl")];
 }
 

@@ -1,11 +1,14 @@
 // The verdict on the cluster, its nodes, its moves, and its replica sets as this node sees them.
 
 import { get, sentence } from "./api.js";
-import { badge, command, el, empty, fill, notice, pending, table } from "./dom.js";
+import { badge, command, el, empty, fill, notice, pending } from "./dom.js";
 import { bytes, count, counted, duration } from "./format.js";
 import { EVERY_MS } from "./metrics.js";
+import { table } from "./table.js";
 
 const MOVE_COUNT_MAX = 50;
+/** The share above which the verdict warns of a disk. */
+const DISK_SHARE_HIGH = 0.9;
 
 export function cluster() {
   const node = pending("the cluster");
@@ -22,6 +25,28 @@ export function verdict({ health: { is_well, verdict: line, problems, warnings }
 /** Returns the state of a node or of a topic as a badge. */
 export function healthBadge(state) {
   return badge(state, { up: "good", "in sync": "good", behind: "busy", "one copy": "" }[state] ?? "bad");
+}
+
+/** Returns the used part of the file system of a node's data directory, as a bar with its numbers. */
+export function diskUse(node) {
+  const value = diskShare(node);
+  if (value === null) return "–";
+  return [el("meter", { value, high: DISK_SHARE_HIGH, optimum: 0, "aria-label": "Share of the disk in use" }),
+    ` ${Math.floor(100 * value)} % of ${bytes(node.disk_total_bytes)}`];
+}
+
+function diskShare({ disk_free_bytes: free, disk_total_bytes: total }) {
+  return total ? 1 - free / total : null;
+}
+
+/**
+ * Returns the address at which clients reach a node. A single node that listens on all its addresses and advertises
+ * none has no such address, so only its port is named.
+ */
+export function address(node, protocol) {
+  const { host, port } = node.listeners?.find((listener) => listener.protocol === protocol) ?? {};
+  if (host) return `${host.includes(":") ? `[${host}]` : host}:${port}`;
+  return node[protocol]?.replace(/^(?:0\.0\.0\.0|\[::\]):(\d+)$/, "port $1 of this host") ?? "off";
 }
 
 /** Columns for the replicas of a set or of a partition. */
@@ -46,7 +71,7 @@ function moving({ count: moveCount, moves, seconds_left: secondsLeft }) {
       { name: "From", of: ({ from }) => from.join(", ") },
       { name: "To", of: ({ to }) => to.join(", ") },
       { name: "Cause", of: ({ cause }) => cause },
-      { name: "Copied", of: progress },
+      { name: "Copied", by: ({ copied_bytes }) => copied_bytes, of: progress },
       { name: "State", of: ({ phase, obstacle }) => (obstacle ? [badge("waits", "bad"), ` ${obstacle}`] : badge(phase, "busy")) },
     ], moves.slice(0, MOVE_COUNT_MAX)),
   ];
@@ -62,13 +87,13 @@ function described(shown, moves) {
     table("Nodes", [
       { name: "Node", kind: "number", of: ({ id }) => String(id) },
       { name: "State", of: ({ state }) => (state ? healthBadge(state) : "–") },
-      { name: "Free disk", kind: "number", of: ({ disk_free_bytes: free, disk_total_bytes: total }) =>
-        (free === null ? "–" : `${bytes(free)} of ${bytes(total)}`) },
-      { name: "Copies", kind: "number", of: ({ id }) =>
+      { name: "Disk in use", kind: "name", by: diskShare, of: diskUse },
+      { name: "Free disk", kind: "number", by: ({ disk_free_bytes: free }) => free, of: ({ disk_free_bytes: free }) => (free === null ? "–" : bytes(free)) },
+      { name: "Copies", kind: "number", by: ({ id }) => share(id)?.copies, of: ({ id }) =>
         [share(id)?.departure ? [badge("leaves", "busy"), " "] : [], share(id) ? count(share(id).copies) : "–"] },
       { name: "Rack", of: ({ rack }) => rack ?? "–" },
-      { name: "Kafka", of: ({ kafka }) => kafka ?? "off" },
-      { name: "Native", of: ({ native }) => native },
+      { name: "Kafka", of: (node) => address(node, "kafka") },
+      { name: "Native", of: (node) => address(node, "native") },
       { name: "Console", of: consoleOf },
     ], [...nodes].sort((a, b) => a.id - b.id)),
     moving(moves),

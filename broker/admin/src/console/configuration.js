@@ -1,7 +1,8 @@
 // The settings of the broker: their values, sources and effects.
 
 import { get } from "./api.js";
-import { badge, el, empty, fill, pending, table, warningNotices } from "./dom.js";
+import { badge, el, empty, fill, pending, warningNotices } from "./dom.js";
+import { table } from "./table.js";
 
 export function configuration() {
   const list = pending("the settings");
@@ -21,14 +22,19 @@ export function configuration() {
 }
 
 function described({ explain, range, default: unset, why }) {
-  return [`${explain}. `, el("span", { class: "quiet" }, `Possible: ${range}. Default ${unset}: ${why}.`)];
+  return [withCode(`${explain}. `), el("span", { class: "quiet" }, withCode(`Possible: ${range}. Default ${unset}: ${why}.`))];
+}
+
+/** Returns a text whose parts between backticks are code. */
+function withCode(text) {
+  return text.split("`").map((part, index) => (index % 2 ? el("code", {}, part) : part));
 }
 
 function listOf(settings) {
   if (settings.length === 0) return empty("Nothing to show.", "Every setting has its default.");
   return [warningNotices(settings.map(({ warning }) => warning)), table("Settings", [
     { name: "Key", kind: "name", of: ({ key }) => el("code", {}, key) },
-    { name: "Value", of: ({ value, effective }) => el("code", {}, value === effective ? value : `${value} (${effective})`) },
+    { name: "Value", kind: "setting", of: ({ value, effective }) => el("code", {}, value === effective ? value : `${value} (${effective})`) },
     { name: "From", kind: "name", of: ({ source }) => (source === "default" ? "default" : badge(source.replace(/^flag --set .*/, "flag --set"), "busy")) },
     { name: "Description", kind: "prose", of: described },
   ], settings)];

@@ -70,20 +70,6 @@ export function command(text) {
   return el("code", { class: "command" }, text);
 }
 
-/**
- * Returns a table. Columns are `{ name, of, kind }`: `of` returns the cell of a row, and `kind` is "number", "name",
- * "prose" or absent. On a small screen, each cell shows the name of its column.
- */
-export function table(caption, columns, rows) {
-  const cells = (row) =>
-    columns.map(({ name, of, kind }) => el("td", { class: kind ?? "", "data-name": name }, el("span", {}, of(row))));
-  return el("div", { class: "scroll", tabIndex: 0, role: "region", "aria-label": caption, "data-key": `table ${caption}` },
-    el("table", {},
-      el("caption", { class: "hidden" }, caption),
-      el("thead", {}, el("tr", {}, columns.map(({ name, kind }) => el("th", { scope: "col", class: kind ?? "" }, name)))),
-      el("tbody", {}, rows.map((row) => el("tr", {}, cells(row))))));
-}
-
 /** Returns a list of names and values. */
 export function facts(pairs) {
   return el("dl", { class: "facts" },

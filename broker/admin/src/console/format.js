@@ -1,6 +1,7 @@
 // Formats numbers, sizes and times for people.
 
 const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+const NUMBERED_COUNT_MAX = 20;
 
 export function bytes(value) {
   let unit = 0;
@@ -19,6 +20,13 @@ export function count(value) {
 /** Returns a number with its noun, whose plural ends in s. */
 export function counted(value, noun) {
   return `${count(value)} ${noun}${Number(value) === 1 ? "" : "s"}`;
+}
+
+/** Returns a noun with the numbers of its items: "Partition 0", or "Partitions 0, 3 and 4". */
+export function numbered(noun, numbers) {
+  const named = numbers.slice(0, NUMBERED_COUNT_MAX).map(String);
+  if (numbers.length > named.length) named.push(`${count(numbers.length - named.length)} more`);
+  return `${noun}${numbers.length === 1 ? "" : "s"} ${new Intl.ListFormat("en-GB").format(named)}`;
 }
 
 /** Formats a number per second. Numbers below 10 have a decimal. */

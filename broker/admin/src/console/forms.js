@@ -6,16 +6,16 @@ import { el, failure, field, fill } from "./dom.js";
 /** Returns a form that calls `send` with the pressed button, and shows the returned nodes or the refusal. */
 export function form(send, ...children) {
   const said = el("div", { class: "said", "aria-live": "polite" });
-  let isBusy = false;
   const onsubmit = async (event) => {
     event.preventDefault();
-    if (isBusy) return;
-    isBusy = true;
+    if (node.classList.contains("sending")) return;
+    node.classList.add("sending");
     fill(said, el("p", { class: "quiet" }, "Waiting for the broker …"));
     fill(said, await send(event.submitter).catch(failure));
-    isBusy = false;
+    node.classList.remove("sending");
   };
-  return el("form", { class: "form", onsubmit }, children, said);
+  const node = el("form", { class: "form", onsubmit }, children, said);
+  return node;
 }
 
 /** Returns a box that is closed at first. */

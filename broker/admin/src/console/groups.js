@@ -1,11 +1,12 @@
 // Consumer groups of all nodes and their lag: all groups, the groups of one topic, and one group.
 
 import { get } from "./api.js";
-import { badge, command, el, empty, facts, fill, link, notice, pending, table } from "./dom.js";
+import { badge, command, el, empty, facts, fill, link, notice, pending } from "./dom.js";
 import { count } from "./format.js";
 import { deletion } from "./forms.js";
 import { EVERY_MS } from "./metrics.js";
 import { resetPanel } from "./reset.js";
+import { table } from "./table.js";
 import { topicHash, topicPage } from "./topics.js";
 
 function groupHash(name) {
@@ -65,11 +66,14 @@ export function group(name) {
 function described(shown) {
   const { state, kind, assignor, epoch, members, offsets } = shown;
   const known = offsets.filter(({ lag }) => lag !== null);
+  const total = known.reduce((sum, { lag }) => sum + lag, 0);
+  const isPartial = offsets.some(({ end_offset }) => end_offset === null);
   const numbers = (assigned) => assigned.map(({ topic, partitions }) => `${topic} ${partitions.join(", ")}`).join("; ") || "none";
   return [
+    isPartial && notice("bad", "The lag is not known for all partitions.", "A partition without an end offset is offline or deleted."),
     facts([
       ["State", stateBadge(state)],
-      ["Lag", el("span", { class: "total-lag" }, known.length > 0 ? count(known.reduce((sum, { lag }) => sum + lag, 0)) : "–")],
+      ["Lag", el("span", { class: "total-lag" }, known.length > 0 ? `${isPartial ? "at least " : ""}${count(total)}` : "–")],
       ["Members", count(members.length)],
       ["Kind", kind],
       ["Assignor", assignor || "–"],

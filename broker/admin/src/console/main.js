@@ -2,7 +2,8 @@
 // not respond, the session, and the state of the broker at the top.
 
 import { get } from "./api.js";
-import { badge, el, failure, fill, notice } from "./dom.js";
+import { badge, el, failure, fill, link, notice } from "./dom.js";
+import { counted } from "./format.js";
 import { overview } from "./overview.js";
 import { topics } from "./topics.js";
 import { topic } from "./topic.js";
@@ -19,8 +20,8 @@ import { account, login } from "./session.js";
 const ROUTES = [
   [/^overview$/, overview],
   [/^topics$/, topics],
-  [/^topics\/([^/]+)$/, topic],
-  [/^topics\/([^/]+)\/messages$/, messages],
+  [/^topics\/([^/]+)(?:\/messages)?$/, messages],
+  [/^topics\/([^/]+)\/partitions$/, topic],
   [/^topics\/([^/]+)\/groups$/, readers],
   [/^topics\/([^/]+)\/settings$/, settings],
   [/^groups$/, groups],
@@ -62,10 +63,10 @@ function show() {
   } catch {
     // The hash has an illegal encoding, so it names no page.
   }
-  for (const link of document.querySelectorAll("#nav a")) {
-    const isHere = location.hash === link.hash || location.hash.startsWith(`${link.hash}/`);
-    if (isHere) link.setAttribute("aria-current", "page");
-    else link.removeAttribute("aria-current");
+  for (const anchor of document.querySelectorAll("#nav a")) {
+    const isHere = location.hash === anchor.hash || location.hash.startsWith(`${anchor.hash}/`);
+    if (isHere) anchor.setAttribute("aria-current", "page");
+    else anchor.removeAttribute("aria-current");
   }
   if (!page) {
     fill(main, el("h1", {}, "No such page"), notice("", "There is nothing here.", "Choose a page above."));
@@ -83,13 +84,19 @@ function refreshing(page, trouble) {
   let isOver = false;
   const turn = async () => {
     try {
-      if (!document.hidden) await page.refresh?.();
-      fill(trouble);
-      page.node.hidden = false;
+      // While a form is sent, a refresh could report a topic as missing that the form has just deleted.
+      if (!document.hidden && !page.node.querySelector("form.sending")) {
+        await page.refresh?.();
+        fill(trouble);
+        page.node.hidden = false;
+        page.node.classList.remove("stale");
+      }
     } catch (refusal) {
-      fill(trouble, failure(refusal));
       // A page about something that is missing or forbidden, or that was never loaded, shows only the reason.
       page.node.hidden = [403, 404].includes(refusal.status) || page.node.matches("[aria-busy], :has([aria-busy])");
+      page.node.classList.add("stale");
+      if (refusal.status === 0) fill(state, badge("no response", "bad"));
+      fill(trouble, failure(refusal), !page.node.hidden && el("p", { class: "quiet" }, "The page below is out of date."));
     }
     if (!isOver && page.every_ms) timer = setTimeout(turn, page.every_ms);
   };
@@ -104,9 +111,9 @@ function refreshing(page, trouble) {
 /** Shows the user, and the links to the pages that it may see. */
 function saySession() {
   fill(document.getElementById("account"), session && account(session));
-  for (const link of document.querySelectorAll("#nav a")) {
-    const { needs } = link.dataset;
-    link.hidden = !session || (needs && !session.cluster.includes(needs)) || (link.hash === "#/access" && session.mode === "open");
+  for (const anchor of document.querySelectorAll("#nav a")) {
+    const { needs } = anchor.dataset;
+    anchor.hidden = !session || (needs && !session.cluster.includes(needs)) || (anchor.hash === "#/access" && session.mode === "open");
   }
 }
 
@@ -120,12 +127,12 @@ async function askSession() {
 async function sayState() {
   if (!session?.cluster.includes("describe")) return fill(state);
   try {
-    const { nodes } = await get("cluster");
-    const [node] = nodes;
-    const kind = node.phase === "serving" ? "good" : "bad";
-    fill(state, badge(node.phase, kind), ` node ${node.node}, ${node.version}`);
-  } catch {
-    fill(state, session && badge("no response", "bad"));
+    const { nodes: [node], health } = await get("cluster");
+    const word = node.phase !== "serving" ? node.phase : health.is_well ? "well" : "not well";
+    const warning = health.warnings.length > 0 && [" ", badge(counted(health.warnings.length, "warning"), "busy")];
+    fill(state, link("#/cluster", [badge(word, word === "well" ? "good" : "bad"), warning]), ` node ${node.node}, ${node.version}`);
+  } catch ({ status }) {
+    fill(state, session && badge(status === 0 ? "no response" : "state unknown", "bad"));
   }
 }
 

@@ -2,11 +2,12 @@
 
 import { get } from "./api.js";
 import { command, el, empty, failure, field, fill, link, notice, pending, select } from "./dom.js";
+import { exportRecords } from "./export.js";
 import { count, counted } from "./format.js";
 import { producePanel } from "./produce.js";
 import { record } from "./record.js";
 import { Scan } from "./scan.js";
-import { isInternal, messagesHash, topicPage } from "./topics.js";
+import { isInternal, partitionsAre, topicHash, topicPage } from "./topics.js";
 
 const PAGE_COUNT = 50;
 /** Records in the list. A longer list loses those at the other end from the new ones. */
@@ -43,7 +44,7 @@ function filterForm(partitions, query, ...more) {
     range.querySelector("input").focus();
   } }, "Time and offset …");
   const form = el("form", { id: "filter" }, el("div", { class: "bar" },
-    field("Search", el("input", { name: "search", type: "search", maxLength: 1000, autocomplete: "off", placeholder: "text in a key or a value" })),
+    field("Search", el("input", { name: "search", type: "search", maxLength: 1000, autocomplete: "off", placeholder: "text in a key, a value or a header" })),
     field("Partition", select([["", "all"], ...partitions.map(({ partition }) => [partition])], { name: "partition" })),
     field("Order", select([["", "newest first"], ["oldest", "oldest first"]], { name: "order" })),
     field("Transactions", select([["", "only committed"], ["read_uncommitted", "also open and aborted"]], { name: "isolation" })),
@@ -60,6 +61,8 @@ class Browser {
   #status = el("span", { role: "status" });
   #progress = el("progress", { max: 1, hidden: true, "aria-label": "Share of the offsets that were scanned" });
   #stop = el("button", { class: "small", id: "stop", hidden: true, onclick: () => this.#reading?.scan?.pause() }, "Stop");
+  #export = el("button", { class: "small", id: "export", hidden: true, onclick: () => this.#exportMatches() }, "Export as JSON lines");
+  #exported = el("div", { "aria-live": "polite" });
   #notes = el("div");
   #list = el("ol", { class: "records" });
   #more = el("button", { id: "more", hidden: true, onclick: () => this.#readMore(this.#reading) });
@@ -77,9 +80,9 @@ class Browser {
       this.read();
     });
     this.#form.addEventListener("change", ({ target }) => target.matches("select[name]") && this.#form.requestSubmit());
-    const columns = ["Time", "Partition", "Offset", "Key", "Value"].map((name) => el("span", { class: name.toLowerCase() }, name));
+    const columns = ["Time", "Partition", "Offset", "Key", "Value", "Copy"].map((name) => el("span", { class: name.toLowerCase() }, name));
     this.node = el("div", {}, !isInternal(topic) && producePanel(topic, (place) => { this.#awaited = place; }), this.#form,
-      el("p", { class: "scanning quiet" }, this.#stop, this.#progress, this.#status), this.#notes,
+      el("p", { class: "scanning quiet" }, this.#stop, this.#progress, this.#status, this.#export), this.#exported, this.#notes,
       el("div", { class: "columns", "aria-hidden": "true" }, columns), this.#list, this.#more);
   }
 
@@ -93,12 +96,12 @@ class Browser {
   async read() {
     this.end();
     const asked = Object.fromEntries([...new FormData(this.#form)].filter(([, value]) => value !== ""));
-    history.replaceState(null, "", `${messagesHash(this.#topic)}?${new URLSearchParams(asked)}`.replace(/\?$/, ""));
+    history.replaceState(null, "", `${topicHash(this.#topic)}?${new URLSearchParams(asked)}`.replace(/\?$/, ""));
     const reading = (this.#reading = { asked, ends: new Map(), isBusy: true });
     this.#follow.disabled = Boolean(asked.order);
-    this.#more.hidden = true;
+    this.#more.hidden = this.#export.hidden = true;
     this.#rows = [];
-    [this.#list, this.#status, this.#notes].forEach((node) => fill(node));
+    [this.#list, this.#status, this.#exported, this.#notes].forEach((node) => fill(node));
     try {
       const { partitions } = await get("topics", this.#topic);
       if (reading !== this.#reading) return;
@@ -128,6 +131,20 @@ class Browser {
     reading.hasGaps ||= !reading.newer.isDone || this.#rows.length > LIST_COUNT_MAX;
     this.#rows.splice(LIST_COUNT_MAX).forEach(() => this.#list.lastChild.remove());
     this.#say(reading);
+  }
+
+  /** Saves the matches of the filter, also those that the list does not show yet. */
+  async #exportMatches() {
+    const reading = { asked: this.#reading.asked, ends: new Map() };
+    const progress = (found) => fill(this.#exported, notice("", "Exporting …", `Found ${counted(found, "record")}.`));
+    this.#export.disabled = true;
+    try {
+      const scan = this.#scanOfNew(reading, (await get("topics", this.#topic)).partitions);
+      fill(this.#exported, await exportRecords(this.#topic, scan, reading.offline, progress));
+    } catch (refusal) {
+      fill(this.#exported, failure(refusal));
+    }
+    this.#export.disabled = false;
   }
 
   /** Returns a scan of the selected offsets that no earlier scan of this reading has covered. */
@@ -173,6 +190,7 @@ class Browser {
 
   #say({ scan, asked, offline, isBusy, isPaused, isEmpty, isHeldBack, hasGaps }) {
     this.#stop.hidden = this.#progress.hidden = !isBusy;
+    this.#export.hidden = this.#rows.length === 0;
     this.#progress.value = scan.progress;
     this.#more.hidden = isBusy || scan.isDone;
     this.#more.textContent = isPaused ? "Continue the scan" : "Show more";
@@ -181,7 +199,7 @@ class Browser {
       !isBusy && isPaused && " The scan is paused.", hasGaps && " Records arrive faster than the list shows them, so it has gaps.");
     const hasNone = !isBusy && scan.isDone && this.#rows.length + scan.failures.length + offline.length === 0;
     const hint = `echo hello | ouzel produce ${this.#topic}${asked.partition ? ` --partition ${asked.partition}` : ""}`;
-    fill(this.#notes, offline.length > 0 && notice("bad", `Offline partitions: ${offline.join(", ")}.`, "Their records may be missing here."),
+    fill(this.#notes, offline.length > 0 && notice("bad", partitionsAre(offline, "offline"), "The list may lack records."),
       isHeldBack && el("p", { class: "notice" }, "An ", link("#/transactions", "open transaction"), " hides its records and all later ones of its partitions."),
       scan.failures.slice(0, 3).map(failure),
       hasNone && (isEmpty ? empty("There is nothing to show yet.", !isInternal(this.#topic) && ["Produce a message above, or: ", command(hint)])

@@ -1,7 +1,7 @@
 // The node at a glance: throughput, requests, produce latency and connections.
 
 import { get, metrics } from "./api.js";
-import { verdict } from "./cluster.js";
+import { address, diskUse, verdict } from "./cluster.js";
 import { el, facts, field, fill, link, notice, pending, select } from "./dom.js";
 import { byteRate, bytes, count, duration, latency, rate } from "./format.js";
 import { EVERY_MS, parse, sum } from "./metrics.js";
@@ -30,11 +30,11 @@ export function overview() {
   const span = select([["", "all, up to one hour"], ...SPANS_MS.map((ms) => [ms, `last ${ms / 60_000} minutes`])], { onchange: draw });
   const node = el("div", {}, summary, el("div", { class: "bar" }, field("Period", span)),
     el("div", { class: "plots" }, plots.map(([plot]) => plot.node)),
-    el("p", { class: "quiet" }, "The plots show this node. It keeps the last hour in memory. Latency is from the first ",
-      "byte of a produce request until its acknowledgement was sent; without requests there is none."));
+    el("p", { class: "quiet" }, "The plots show this node, which keeps the last hour in memory. Latency is from the first ",
+      "byte of a produce request until its acknowledgement."));
   const refresh = async () => {
     const [cluster, history, text] = await Promise.all([get("cluster"), get("history"), metrics()]);
-    fill(summary, !cluster.health.is_well && verdict(cluster), summaryOf(cluster, parse(text)));
+    fill(summary, (!cluster.health.is_well || cluster.health.warnings.length > 0) && verdict(cluster), summaryOf(cluster, parse(text)));
     ({ samples } = history);
     draw();
   };
@@ -51,12 +51,13 @@ function summaryOf({ cluster_id, topics, partitions, nodes }, families) {
       ["Nodes", link("#/cluster", `${nodes.filter(({ live }) => live).length} of ${nodes.length} up`)],
       ["Topics", link("#/topics", count(topics))],
       ["Partitions", count(partitions)],
-      ["Stored", stored],
+      ["Stored on this node", stored],
+      ["Disk in use", diskUse(node)],
       ["Shards", link("#/shards", count(node.shards.length))],
       ["Memory", bytes(node.counters.rss_bytes ?? 0)],
       ["Up for", duration(node.uptime_ms)],
-      ["Kafka", node.addresses.kafka ?? "off"],
-      ["Native", node.addresses.native],
+      ["Kafka", address(node, "kafka")],
+      ["Native", address(node, "native")],
       ["Cluster", cluster_id ?? "–"],
     ]),
   ];

@@ -1,13 +1,13 @@
 // One record in a list. Its content is always shown as text.
 
-import { records } from "./api.js";
 import { badge, command, el, failure, fill, notice } from "./dom.js";
+import { RECORD_BYTES_MAX, copyRecord, copyValue, reread } from "./export.js";
 import { bytes, count, hexDump, hexOf, indentedJson, time, utcTime } from "./format.js";
 
 /** Longer values are shown in part at first. */
 const SHOWN_CHARACTERS = 400;
 const COLOURED_CHARACTERS_MAX = 20_000;
-const RECORD_BYTES_MAX = 458_752;
+const COPIED_MS = 1500;
 
 /** Returns the item of a record. `view` is "text", "indented" or "hex". */
 export function record(topic, row, view) {
@@ -16,9 +16,28 @@ export function record(topic, row, view) {
     return el("li", {}, notice("bad", `${which} of partition ${row.partition} cannot be shown.`, row.unreadable));
   }
   const cell = (name, ...content) => el("span", { class: name }, el("span", { class: "label" }, `${name} `), content);
+  const said = el("div", { "aria-live": "polite" });
+  const copier = (name, copy) => copyButton(name, `Copy the ${name} at offset ${row.offset}`, () => copy(topic, row), said);
   return el("li", {}, el("time", { title: utcTime(row.timestamp) }, time(row.timestamp)),
     cell("partition", String(row.partition)), cell("offset", String(row.offset)), cell("key", short(row.key)),
-    el("div", { class: "body" }, valueOf(topic, row, view), headers(row)));
+    el("div", { class: "body" }, valueOf(topic, row, view), headers(row), said),
+    cell("copy", row.value?.bytes > 0 && copier("value", copyValue), copier("record", copyRecord)));
+}
+
+/** Returns a button that confirms a copy for a moment, or shows the failure in `said`. */
+function copyButton(name, label, copy, said) {
+  const onclick = async () => {
+    try {
+      await copy();
+      fill(said);
+      button.textContent = "copied";
+      setTimeout(() => { button.textContent = name; }, COPIED_MS);
+    } catch (refusal) {
+      fill(said, failure(refusal));
+    }
+  };
+  const button = el("button", { type: "button", class: "small plain", "aria-label": label, onclick }, name);
+  return button;
 }
 
 /** Returns the value in part, with a button for all of it. */
@@ -28,7 +47,7 @@ function valueOf(topic, row, view) {
   const node = el("div", { class: "value" });
   const toggle = async (isOpen) => {
     try {
-      draw(isOpen && row.value.cut ? await wholeValue(topic, row) : row.value, isOpen);
+      draw(isOpen && row.value.cut ? (await reread(topic, row)).value : row.value, isOpen);
     } catch (refusal) {
       fill(node, failure(refusal));
     }
@@ -50,12 +69,6 @@ function valueOf(topic, row, view) {
   };
   draw(row.value, false);
   return node;
-}
-
-async function wholeValue(topic, { partition, offset }) {
-  const { records: [row] } = await records(topic, partition, { offset, limit: 1, record_bytes: RECORD_BYTES_MAX });
-  if (row?.offset !== offset) throw new Error(`Offset ${offset} no longer exists.`);
-  return row.value;
 }
 
 /** Returns JSON text in which names and strings have colours. */

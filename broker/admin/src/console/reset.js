@@ -1,13 +1,15 @@
 // The form that moves the offsets of a group. A reset is offered only below the dry run that shows its effect.
 
 import { change, get } from "./api.js";
-import { el, failure, field, fill, notice, select, table } from "./dom.js";
+import { el, failure, field, fill, notice, select } from "./dom.js";
 import { count } from "./format.js";
 import { form, panel } from "./forms.js";
+import { table } from "./table.js";
 
 /** Returns the panel. Calls `done` after a reset. */
 export function resetPanel(group, done) {
   const topic = select([["", "all topics with offsets"]], { id: "reset-topic" });
+  const partition = el("input", { type: "number", min: 0, placeholder: "all", disabled: true, id: "reset-partition" });
   const target = select([["earliest", "the oldest record"], ["latest", "the end"], ["timestamp", "a time"], ["offset", "an offset"],
     ["shift", "the committed offset plus a number"]], { id: "reset-to" });
   const inputs = {
@@ -26,7 +28,8 @@ export function resetPanel(group, done) {
   const send = async (button) => {
     const [kind, dry_run] = [target.value, button !== apply];
     const number = kind === "timestamp" ? Date.parse(inputs[kind].value) : Number(inputs[kind]?.value);
-    if (dry_run) planned = { topic: topic.value || null, to: kind in inputs ? { [kind]: number } : kind };
+    const only = partition.disabled || partition.value === "" ? null : Number(partition.value);
+    if (dry_run) planned = { topic: topic.value || null, partition: only, to: kind in inputs ? { [kind]: number } : kind };
     fill(outcome);
     const { offsets, left_out } = await change("POST", ["groups", group, "reset"], { ...planned, dry_run });
     if (dry_run && planned === null) return notice("", "The form has changed meanwhile. Start the dry run again.");
@@ -35,7 +38,12 @@ export function resetPanel(group, done) {
     if (!dry_run) await done();
   };
   const node = panel("reset", "Reset offsets", form(send, el("p", {}, "Stop the members of the group first."),
-    field("Topic", topic), field("Move to", target), argument, el("button", { class: "main" }, "Dry run"), outcome));
+    field("Topic", topic), field("Partition", partition, "choose a topic first; empty for all its partitions"),
+    field("Move to", target), argument, el("button", { class: "main" }, "Dry run"), outcome));
+  topic.addEventListener("change", () => {
+    partition.disabled = topic.value === "";
+    partition.value = "";
+  });
   target.addEventListener("change", () => fill(argument, fields[target.value]));
   node.addEventListener("input", () => {
     planned = null;

@@ -34,6 +34,10 @@ export class Scan {
     return this.#cursors.every(({ low, high, rows }) => low >= high && rows.length === 0);
   }
 
+  get isNewestFirst() {
+    return this.#sign < 0;
+  }
+
   /** The share of the offsets that were examined. */
   get progress() {
     const sum = (of) => this.#cursors.reduce((total, cursor) => total + Math.max(0, of(cursor)), 0);
@@ -47,7 +51,7 @@ export class Scan {
   /** Finds up to `limit` further records. Calls `found` with the new ones after each round of requests. */
   async next(limit, found) {
     const [ends, scannedMax] = [Date.now() + SCAN_MS_MAX, this.scanned + SCANNED_COUNT_MAX];
-    const share = Math.min(limit, Math.ceil((2 * limit) / this.#cursors.length));
+    const share = Math.min(limit, ROW_COUNT_MAX, Math.ceil((2 * limit) / this.#cursors.length));
     this.#isPaused = false;
     for (let left = limit; ;) {
       this.#isPaused ||= Date.now() > ends || this.scanned >= scannedMax;

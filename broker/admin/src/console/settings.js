@@ -1,9 +1,10 @@
 // The settings of one topic, each with its source and its default, and a dialog to change one.
 
 import { change, get } from "./api.js";
-import { badge, el, field, fill, notice, pending, table, warningNotices } from "./dom.js";
+import { badge, el, field, fill, notice, pending, warningNotices } from "./dom.js";
 import { bytes, duration } from "./format.js";
 import { form } from "./forms.js";
+import { table } from "./table.js";
 import { topicPage } from "./topics.js";
 
 export function settings(topic) {
@@ -42,7 +43,7 @@ function listOf(all, edit) {
     { name: "From", kind: "name", of: ({ source }) => (source === "default" ? source : badge(source, "busy")) },
     { name: "Default", kind: "name", of: (setting) => shown(setting.key, setting.default) },
     { name: "Description", kind: "prose", of: ({ explain }) => el("span", { class: "quiet" }, explain) },
-    { name: "Action", of: (setting) =>
+    { name: "Action", kind: "action", of: (setting) =>
       el("button", { class: "small", "data-key": setting.key, "aria-label": `Change ${setting.key}`, onclick: () => edit(setting) }, "Change") },
   ], all.toSorted((a, b) => (a.source === "default") - (b.source === "default")))];
 }

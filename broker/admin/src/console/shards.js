@@ -1,9 +1,10 @@
 // The shards of the node: their state, partitions, queues, journal and memory.
 
 import { get } from "./api.js";
-import { badge, el, fill, notice, pending, table } from "./dom.js";
+import { badge, el, fill, notice, pending } from "./dom.js";
 import { bytes, count } from "./format.js";
 import { EVERY_MS } from "./metrics.js";
+import { table } from "./table.js";
 
 export function shards() {
   const node = pending("the shards");
@@ -31,13 +32,13 @@ function listOf(all) {
       { name: "Connections", kind: "number", of: counter("connections", count) },
       { name: "In flight", kind: "number", of: ({ requests_in_flight }) => some(requests_in_flight, count) },
       { name: "Waiting", of: ({ queues }) => waiting(queues) },
-      { name: "Journal", of: ({ journal }) => journal ? [
+      { name: "Journal", by: ({ journal }) => journal?.used_bytes, of: ({ journal }) => journal ? [
         el("progress", { max: 1, value: journal.occupancy, "aria-label": "Share of the journal in use" }),
         ` ${bytes(journal.used_bytes)} of ${bytes(journal.bytes_max)}`] : "–" },
-      { name: "Dirty", kind: "number", of: ({ memory }) => some(memory?.dirty_bytes, bytes) },
-      { name: "Cache", kind: "number", of: ({ memory }) => some(memory?.cache_bytes, bytes) },
+      { name: "Dirty", kind: "number", by: ({ memory }) => memory?.dirty_bytes, of: ({ memory }) => some(memory?.dirty_bytes, bytes) },
+      { name: "Cache", kind: "number", by: ({ memory }) => memory?.cache_bytes, of: ({ memory }) => some(memory?.cache_bytes, bytes) },
       { name: "Read from memory", kind: "number", of: hitRate },
-      { name: "Made durable", kind: "number", of: counter("payload_bytes", bytes) },
+      { name: "Made durable", kind: "number", by: ({ counters }) => counters.payload_bytes, of: counter("payload_bytes", bytes) },
       { name: "Flushes", kind: "number", of: counter("journal_syncs", count) },
     ], all),
     el("p", { class: "quiet" }, "A shard is one thread with its own partitions, journal and memory. Dirty bytes are durable in the ",

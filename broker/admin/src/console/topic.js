@@ -2,14 +2,16 @@
 
 import { change, get } from "./api.js";
 import { REPLICA_COLUMNS } from "./cluster.js";
-import { badge, el, facts, field, fill, link, notice, pending, table, warningNotices } from "./dom.js";
+import { badge, el, facts, field, fill, link, notice, pending, warningNotices } from "./dom.js";
 import { bytes, count, duration } from "./format.js";
 import { deletion, form, panel } from "./forms.js";
-import { isInternal, messagesHash, topicPage } from "./topics.js";
+import { table } from "./table.js";
+import { isInternal, partitionsAre, topicHash, topicPage } from "./topics.js";
 
 /** The columns of a topic with an open transaction. Its age is known only where this node has a copy. */
 const STABLE_COLUMNS = [
-  { name: "Open transaction", kind: "number", of: ({ open_for_ms: ms }) => (ms === undefined ? "–" : link("#/transactions", duration(ms))) },
+  { name: "Open transaction", kind: "number", by: ({ open_for_ms: ms }) => ms,
+    of: ({ open_for_ms: ms }) => (ms === undefined ? "–" : link("#/transactions", duration(ms))) },
   { name: "Last stable offset", kind: "number", of: ({ last_stable_offset: offset }) => (offset === null ? "–" : count(offset)) },
 ];
 
@@ -36,12 +38,16 @@ export function topic(name) {
 
 function described({ topic: name, topic_id, partitions, warnings }) {
   const total = (value) => partitions.reduce((sum, partition) => sum + value(partition), 0);
-  const at = (partition) => `${messagesHash(name)}?partition=${partition}`;
-  const known = (name, say) => (partition) => (partition.state === "offline" ? "–" : say(partition[name]));
+  const at = (partition) => `${topicHash(name)}?partition=${partition}`;
+  const known = (name, say, unknown = "–") => (partition) => (partition.state === "offline" ? unknown : say(partition[name]));
   const isHeldBack = partitions.some(({ last_stable_offset, end_offset }) => (last_stable_offset ?? end_offset) < end_offset);
+  const troubled = (state, effect) => {
+    const numbers = partitions.filter((partition) => stateOf(partition) === state).map(({ partition }) => partition);
+    return numbers.length > 0 && notice("bad", partitionsAre(numbers, state), effect);
+  };
   return [
-    partitions.some(({ state }) => state === "offline")
-      && notice("bad", "Some partitions are offline.", "The sums leave them out."),
+    troubled("offline", "The sums lack these records."),
+    troubled("under-replicated", "A replica is down or behind."),
     warningNotices(Object.values(warnings)),
     facts([
       ["Records", count(total(({ end_offset, log_start_offset }) => end_offset - log_start_offset))],
@@ -54,12 +60,18 @@ function described({ topic: name, topic_id, partitions, warnings }) {
       { name: "First offset", kind: "number", of: known("log_start_offset", count) },
       ...(isHeldBack ? STABLE_COLUMNS : []),
       { name: "End offset", kind: "number", of: known("end_offset", count) },
-      { name: "Size", kind: "number", of: known("bytes", bytes) },
+      { name: "Size", kind: "number", by: known("bytes", Number, null), of: known("bytes", bytes) },
       { name: "Shard", kind: "number", of: ({ shard }) => String(shard) },
       { name: "Leader", kind: "number", of: ({ leader }) => (leader === null ? "none" : String(leader)) },
       { name: "Epoch", kind: "number", of: ({ leader_epoch }) => String(leader_epoch) },
-      ...(partitions[0].replicas.length > 1 ? REPLICA_COLUMNS : []),
-      { name: "State", of: ({ state }) => badge(state, { online: "good", remote: "" }[state] ?? "bad") },
+      ...(partitions.some(({ replicas, leader }) => replicas.length > 1 || leader === null) ? REPLICA_COLUMNS : []),
+      { name: "State", of: (partition) => badge(stateOf(partition), stateOf(partition) === "online" ? "good" : "bad") },
     ], partitions),
   ];
+}
+
+/** Returns the state for readers. A partition whose copies are on other nodes is online too. */
+function stateOf({ state, replicas, in_sync }) {
+  if (!["online", "remote"].includes(state)) return state;
+  return in_sync.length < replicas.length ? "under-replicated" : "online";
 }

@@ -2,25 +2,27 @@
 
 import { change, get } from "./api.js";
 import { healthBadge } from "./cluster.js";
-import { badge, command, el, empty, field, fill, link, pending, select, table } from "./dom.js";
-import { byteRate, bytes, count } from "./format.js";
+import { badge, command, el, empty, field, fill, link, pending, select } from "./dom.js";
+import { byteRate, bytes, count, numbered } from "./format.js";
 import { form, pairs, panel } from "./forms.js";
 import { EVERY_MS, topicSampler } from "./metrics.js";
+import { table } from "./table.js";
 
 export function topicHash(name) {
   return `#/topics/${encodeURIComponent(name)}`;
 }
 
-export function messagesHash(name) {
-  return `${topicHash(name)}/messages`;
-}
-
 /** Returns one page of a topic, with tabs that lead to the others. */
 export function topicPage(name, here, refresh, ...children) {
-  const tabs = Object.entries({ Partitions: "", Messages: "/messages", Groups: "/groups", Settings: "/settings" })
+  const tabs = Object.entries({ Messages: "", Partitions: "/partitions", Groups: "/groups", Settings: "/settings" })
     .map(([tab, path]) => el("a", { href: topicHash(name) + path, "aria-current": tab === here ? "page" : null }, tab));
   const node = el("div", {}, el("nav", { class: "tabs", "aria-label": "Pages of the topic" }, tabs), children);
   return { title: `${here} of ${name}`, path: [link("#/topics", "Topics"), ` / ${name}`], node, refresh, every_ms: EVERY_MS };
+}
+
+/** Returns a sentence that names partitions with their state. */
+export function partitionsAre(numbers, state) {
+  return `${numbered("Partition", numbers)} ${numbers.length === 1 ? "is" : "are"} ${state}.`;
 }
 
 /** Returns whether the broker created the topic for its own use. */
@@ -49,9 +51,9 @@ function listOf({ topics: all, left_out }, rates, wanted) {
   }
   const rows = all.filter(({ topic }) => topic.toLowerCase().includes(wanted));
   if (rows.length === 0) return empty("No topic matches the filter.", `There are ${count(all.length)}.`);
-  const of = (map, topic, say) => {
-    const value = map.get(topic);
-    return value === undefined || value === null ? "–" : say(value);
+  const measured = (name, values, say) => {
+    const by = ({ topic }) => values.get(topic) ?? null;
+    return { name, kind: "number", by, of: (row) => (by(row) === null ? "–" : say(by(row))) };
   };
   return [
     table("Topics", [
@@ -59,11 +61,11 @@ function listOf({ topics: all, left_out }, rates, wanted) {
       { name: "Partitions", kind: "number", of: ({ partitions }) => count(partitions) },
       { name: "Replicas", kind: "number", of: ({ replicas }) => count(replicas) },
       { name: "Health", of: ({ health }) => healthBadge(health) },
-      { name: "Stored", kind: "number", of: ({ topic }) => of(rates.stored, topic, bytes) },
-      { name: "In", kind: "number", of: ({ topic }) => of(rates.written, topic, byteRate) },
-      { name: "Out", kind: "number", of: ({ topic }) => of(rates.read, topic, byteRate) },
-      { name: "Records", of: ({ topic }) => el("a", { href: messagesHash(topic), "data-key": messagesHash(topic), "aria-label": `Messages of ${topic}` }, "messages") },
+      measured("Stored", rates.stored, bytes),
+      measured("In", rates.written, byteRate),
+      measured("Out", rates.read, byteRate),
     ], rows),
+    el("p", { class: "quiet" }, "Sizes and rates are those of this node."),
     left_out > 0 && el("p", { class: "quiet" }, `${count(left_out)} more are not shown; ouzel topic list shows all.`),
   ];
 }

@@ -1,9 +1,10 @@
 // The open transactions of all nodes, the oldest first, and a button that aborts one.
 
 import { change, get } from "./api.js";
-import { badge, el, empty, failure, fill, link, notice, pending, table } from "./dom.js";
+import { badge, el, empty, failure, fill, link, notice, pending } from "./dom.js";
 import { counted, duration } from "./format.js";
 import { EVERY_MS } from "./metrics.js";
+import { table } from "./table.js";
 import { topicHash } from "./topics.js";
 
 export function transactions(session) {
@@ -39,12 +40,13 @@ function listOf({ transactions: all, left_out }, aborter) {
     table("Open transactions", [
       { name: "Transactional id", kind: "name", of: ({ transactional_id }) => transactional_id },
       { name: "State", of: ({ state }) => badge(state, "busy") },
-      { name: "Open for", kind: "number", of: ({ open_for_ms }) => (open_for_ms === null ? "–" : duration(open_for_ms)) },
-      { name: "Timeout", kind: "number", of: ({ timeout_ms }) => duration(timeout_ms) },
+      { name: "Open for", kind: "number", by: ({ open_for_ms }) => open_for_ms,
+        of: ({ open_for_ms }) => (open_for_ms === null ? "–" : duration(open_for_ms)) },
+      { name: "Timeout", kind: "number", by: ({ timeout_ms }) => timeout_ms, of: ({ timeout_ms }) => duration(timeout_ms) },
       { name: "Partitions", of: ({ partitions }) => partitionsOf(partitions) },
       { name: "Producer id", kind: "number", of: ({ producer_id }) => String(producer_id) },
       { name: "Epoch", kind: "number", of: ({ epoch }) => String(epoch) },
-      { name: "Action", of: ({ transactional_id, state }) => state === "Ongoing" && aborter(transactional_id) },
+      { name: "Action", kind: "action", of: ({ transactional_id, state }) => state === "Ongoing" && aborter(transactional_id) },
     ], all),
     note,
   ];

@@ -1,7 +1,8 @@
 //! Reads a partition of which this node has no copy, with a fetch to its leader.
 
 use ouzel_broker::handle::{PartitionRef, ReadPart, ReadStart};
-use ouzel_client::{Address, Client, Connection};
+use ouzel_client::wire::Connection;
+use ouzel_client::{Address, Client};
 use ouzel_protocol::native::{FEATURE_TRANSACTIONS, FetchPartition, FetchRequest};
 use ouzel_protocol::{ErrorCode, IsolationLevel, Offset, OffsetSpec};
 

@@ -19,6 +19,8 @@ pub(super) struct Query {
     /// The limit for the shown bytes of one record: key, headers and value together.
     pub(super) record_bytes: usize,
     pub(super) isolation: IsolationLevel,
+    /// Whether keys and values are decoded with their schemas.
+    pub(super) decodes: bool,
     pub(super) filter: Filter,
 }
 
@@ -30,7 +32,7 @@ pub(super) struct Filter {
     /// The first and the last timestamp, in milliseconds since 1970.
     since: Option<i64>,
     until: Option<i64>,
-    /// Text in lower case that the key or the value must contain.
+    /// Text in lower case that the key, the value or a header must contain.
     search: String,
 }
 
@@ -43,6 +45,11 @@ impl Filter {
     /// Returns whether a key or a value contains the text, in upper or lower case.
     pub(super) fn finds(&self, bytes: &[u8]) -> bool {
         self.search.is_empty() || String::from_utf8_lossy(bytes).to_lowercase().contains(&self.search)
+    }
+
+    /// Returns whether a header contains the text, in the form `name=value`.
+    pub(super) fn finds_header(&self, name: &[u8], value: Option<&[u8]>) -> bool {
+        self.finds(&[name, b"=", value.unwrap_or_default()].concat())
     }
 
     /// Sets a condition. Returns false if `key` names none.
@@ -61,13 +68,14 @@ impl Filter {
 
 impl Query {
     /// Parses `from=earliest`, `from=latest`, `offset=N` or `timestamp=MS`, `limit=N`, `record_bytes=N`,
-    /// `isolation=LEVEL` and a filter.
+    /// `isolation=LEVEL`, `decode=false` and a filter.
     pub(super) fn parse(text: &str) -> Result<Self, Refusal> {
         let mut from = None;
         let mut limit = ADMIN_RECORD_COUNT_DEFAULT;
         let mut record_bytes = ADMIN_RECORD_BYTES_DEFAULT;
         let mut latest = false;
         let mut isolation = IsolationLevel::ReadCommitted;
+        let mut decodes = true;
         let mut filter = Filter::default();
         for pair in text.split('&').filter(|pair| !pair.is_empty()) {
             let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -98,11 +106,16 @@ impl Query {
                     isolation = value.parse().map_err(|_| illegal(format!("{key}={value} is invalid"), why))?;
                     continue;
                 }
+                ("decode", value) => {
+                    let why = "expected true or false";
+                    decodes = value.parse().map_err(|_| illegal(format!("{key}={value} is invalid"), why))?;
+                    continue;
+                }
                 _ => {
                     return Err(illegal(
                         format!("{key}={value} is invalid"),
                         "valid parameters are from=earliest, from=latest, offset, timestamp, end, since, until, \
-                         search, isolation, limit and record_bytes",
+                         search, isolation, decode, limit and record_bytes",
                     ));
                 }
             };
@@ -112,7 +125,7 @@ impl Query {
         }
         let from =
             if latest { ReadStart::Last(limit as u64) } else { from.unwrap_or(ReadStart::At(OffsetSpec::Earliest)) };
-        Ok(Self { from, limit, record_bytes, isolation, filter })
+        Ok(Self { from, limit, record_bytes, isolation, decodes, filter })
     }
 }
 
@@ -145,6 +158,7 @@ mod tests {
             "limit",
             "a&b",
             "isolation=all",
+            "decode=no",
         ] {
             assert!(Query::parse(text).is_err(), "{text}");
         }

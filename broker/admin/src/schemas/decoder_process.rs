@@ -88,6 +88,8 @@ impl Running {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
+            // Ctrl-C must not reach the decoder, because its parent still prints the records that it has fetched.
+            .process_group(0)
             .kill_on_drop(true)
             .spawn()?;
         let stdin = child.stdin.take().expect("stdin is a pipe");

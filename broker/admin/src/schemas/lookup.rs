@@ -1,6 +1,7 @@
 //! Gets a schema and the schemas that it refers to from a registry with Confluent's HTTP API. Limits their number and
 //! their size. Follows no redirect.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
@@ -55,6 +56,8 @@ pub(super) async fn sources(url: &str, id: u32) -> Result<(Source, Vec<Source>),
     let mut bytes_left = BYTES_MAX;
     let mut current = get(&format!("{url}/schemas/ids/{id}"), &mut bytes_left).await?;
     let format = match current.format()? {
+        // Apicurio returns a schema as it was registered, and fails to serialize one that is serialized already.
+        Format::Protobuf if BASE64_STANDARD.decode(&current.schema).is_ok() => "",
         // The serialized format is a descriptor, so no parser of `.proto` files is needed.
         Format::Protobuf => {
             current = get(&format!("{url}/schemas/ids/{id}?format=serialized"), &mut bytes_left).await?;

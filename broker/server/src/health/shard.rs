@@ -49,6 +49,9 @@ pub(crate) fn backlog(state: &ShardState) -> Option<String> {
     if let Some(due) = forming::nodes_due(state) {
         return Some(format!("only {} of {due} nodes have joined", image.members().len()));
     }
+    if state.owes_declared_topics() {
+        return Some("the declared topics are not created yet".to_owned());
+    }
     let is_in_sync = |id| leaders.leader(id).is_some() && leaders.statuses[&id].in_sync.contains(&state.node);
     let behind = sets_here(state, &image)
         .filter(|(id, _)| votes(state, &image, *id) && (!is_in_sync(*id) || replica_fault(state, *id).is_some()))

@@ -29,6 +29,7 @@ use crate::handle::shard_handle::ShardHandle;
 use crate::handle::snapshots::ShardParts;
 use crate::limits;
 use crate::node::accept;
+use crate::node::declared;
 use crate::node::identity::{self, Identity};
 use crate::node::metadata_repair::MetadataRepair;
 use crate::node::open_files;
@@ -389,6 +390,14 @@ impl Lifecycle {
         let topics = &state.topics;
         let deadline = state.serving_since + limits::CLUSTER_WAIT;
         let _ = timeout_at(&self.shard, deadline, topics.until(|| topics.leaders().is_started)).await;
+        if state.owes_declared_topics() {
+            self.tasks.push(self.shard.spawn(declared::create_all(Rc::clone(state))));
+            // A node of a cluster may wait for others much longer. It is not ready meanwhile.
+            if self.member.is_none() {
+                let deadline = self.shard.now() + limits::DECLARED_TOPICS_WAIT;
+                let _ = timeout_at(&self.shard, deadline, state.declared_topics_done.wait()).await;
+            }
+        }
         self.accepting = Some(accept::start(state, coordinators, connections, std::mem::take(&mut self.listeners)));
     }
 

@@ -87,8 +87,8 @@ fn code_and_message(refusal: &ProposeError) -> (ErrorCode, String) {
     (code, refusal.to_string())
 }
 
-/// Creates a topic with the defaults. If the topic exists already, returns it. The broker's own topics have no
-/// `requester`.
+/// Creates a topic with the defaults, or as it is declared. If the topic exists already, returns it. The broker's own
+/// topics have no `requester`.
 pub(crate) async fn create_with_defaults(
     state: &ShardState,
     name: &str,
@@ -97,6 +97,8 @@ pub(crate) async fn create_with_defaults(
     let topic_id = TopicId(state.shard.random().max(1));
     let command = if is_internal(name) {
         Command::create_internal_topic(name, topic_id)
+    } else if let Some(declared) = state.declared_topics.iter().find(|declared| declared.name == name) {
+        declared.command(topic_id)
     } else {
         Command::CreateTopic {
             name: name.to_owned(),

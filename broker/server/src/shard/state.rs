@@ -21,6 +21,7 @@ use ouzel_storage::Store;
 
 use crate::addresses::Addresses;
 use crate::budget::ConnectionBudget;
+use crate::declared_topics::DeclaredTopic;
 use crate::descriptors::DescriptorBudget;
 use crate::join_list::JoinList;
 use crate::limits;
@@ -91,6 +92,9 @@ pub(crate) struct ShardState {
     pub(crate) descriptors: Cell<DescriptorBudget>,
     /// The number of nodes that `--join` promises, this one included.
     pub(crate) nodes_due: usize,
+    pub(crate) declared_topics: Arc<[DeclaredTopic]>,
+    /// Set on shard 0 when the declared topics exist, or the node stops.
+    pub(crate) declared_topics_done: Event,
     /// The memory of all connections.
     pub(crate) memory: ConnectionMemory,
     /// The memory that requests take while they are handled.
@@ -148,6 +152,8 @@ impl ShardState {
             nodes_due: JoinList::new(&setup.cluster.join, &addresses).node_count(),
             addresses,
             security: Arc::clone(&setup.security),
+            declared_topics: Arc::clone(&setup.declared_topics),
+            declared_topics_done: Event::new(),
             access_changed: Notify::new(),
             budget,
             size_limits: setup.size_limits,
@@ -176,6 +182,11 @@ impl ShardState {
             idle: Notify::new(),
             lines: ConnectionLines::default(),
         })
+    }
+
+    /// Returns whether this shard still has to create the declared topics.
+    pub(crate) fn owes_declared_topics(&self) -> bool {
+        self.index == ShardIndex(0) && !self.declared_topics.is_empty() && !self.declared_topics_done.is_set()
     }
 
     /// Returns the link to a shard, which may be this one.

@@ -48,7 +48,7 @@ async fn add(transaction: &Transaction<'_>, number: u32) {
 }
 
 async fn reader(client: &Client, isolation: IsolationLevel, start: StartAt) -> Consumer {
-    let mut consumer = client.consumer(ConsumerConfig { isolation, ..ConsumerConfig::default() }).expect("a consumer");
+    let mut consumer = client.consumer(ConsumerConfig::default().isolation(isolation)).expect("a consumer");
     consumer.assign("invoices", Partitions::All, start).await.expect("assigned");
     consumer
 }
@@ -59,10 +59,10 @@ async fn read(client: &Client, isolation: IsolationLevel) -> Vec<u32> {
     let wanted = [0, 1].map(|index| (PartitionIndex(index), OffsetSpec::Latest));
     let ends = client.admin().list_offsets("invoices", &wanted).await.expect("the ends");
     for ((partition, _), end) in wanted.into_iter().zip(ends) {
-        consumer.stop_at("invoices", partition, end).expect("assigned");
+        consumer.stop_at(&TopicPartition::new("invoices", partition), end).expect("assigned");
     }
     let mut numbers = Vec::new();
-    while let Some(record) = timeout(PATIENCE, consumer.next_before_stop()).await.expect("in time").expect("read") {
+    while let Some(record) = timeout(PATIENCE, consumer.recv_before_stop()).await.expect("in time").expect("read") {
         numbers.push(std::str::from_utf8(&record.value.expect("a value")).expect("text").parse().expect("a number"));
     }
     numbers.sort_unstable();
@@ -75,13 +75,13 @@ async fn committed(client: &Client) -> Vec<u32> {
 
 fn member(client: &Client, offset_reset: OutOfRange) -> GroupConsumer {
     let config = GroupConsumerConfig::new("billing", Subscription::topics(["orders"]));
-    client.group_consumer(GroupConsumerConfig { auto_commit_interval: None, offset_reset, ..config }).expect("a member")
+    client.group_consumer(config.auto_commit_interval(None).offset_reset(offset_reset)).expect("a member")
 }
 
 /// Polls a member that gets no record, until it has this many partitions.
 async fn until_assigned(member: &mut GroupConsumer, count: usize) {
     let assigned = async {
-        while member.assignment().count() != count {
+        while member.assignment().len() != count {
             assert!(timeout(Duration::from_millis(20), member.recv()).await.is_err(), "no record is left");
         }
     };
@@ -116,12 +116,12 @@ async fn a_partition_ends_before_an_open_transaction_for_a_consumer_of_committed
     let latest = [(FIRST, OffsetSpec::Latest)];
     assert_eq!(client.admin().stable_offsets("invoices", &latest).await.expect("found"), [Offset(2)]);
     let uncommitted = reader(&client, IsolationLevel::ReadUncommitted, StartAt::Latest).await;
-    assert_eq!(uncommitted.position("invoices", FIRST), Some(Offset(4)));
+    assert_eq!(uncommitted.position(&TopicPartition::new("invoices", FIRST)), Some(Offset(4)));
     let mut consumer = reader(&client, IsolationLevel::ReadCommitted, StartAt::Latest).await;
-    assert_eq!(consumer.position("invoices", FIRST), Some(Offset(2)));
+    assert_eq!(consumer.position(&TopicPartition::new("invoices", FIRST)), Some(Offset(2)));
     transaction.abort().await.expect("aborted");
-    assert_eq!(timeout(PATIENCE, consumer.next()).await.expect("in time").expect("read").offset, Offset(3));
-    assert_eq!(consumer.position("invoices", FIRST), Some(Offset(5)), "past the marker");
+    assert_eq!(timeout(PATIENCE, consumer.recv()).await.expect("in time").expect("read").offset, Offset(3));
+    assert_eq!(consumer.position(&TopicPartition::new("invoices", FIRST)), Some(Offset(5)), "past the marker");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -163,7 +163,7 @@ async fn a_new_producer_fences_the_old_one_for_good() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_producer_continues_after_the_timeout_of_its_transaction() {
     let (_broker, client, _dir) = scene().await;
-    let config = |transaction_timeout| ProducerConfig { transaction_timeout, ..ProducerConfig::default() };
+    let config = |transaction_timeout| ProducerConfig::default().transaction_timeout(transaction_timeout);
     let refused = client.transactional_producer(ID, config(Duration::from_secs(3600))).await.expect_err("too long");
     assert_eq!(refused.code(), Some(ErrorCode::InvalidTransactionTimeout));
     let mut producer = client.transactional_producer(ID, config(Duration::from_secs(3))).await.expect("a producer");
@@ -271,10 +271,10 @@ async fn a_transaction_aborts_if_its_consumer_gives_up_a_partition_or_commits_au
 async fn a_transaction_survives_restarts_and_a_commit_without_a_broker_is_unknown() {
     let (broker, client, dir) = scene().await;
     let native = broker.addresses().native;
-    let hasty = ClientConfig { operation_timeout: Duration::from_secs(3), ..ClientConfig::default() };
+    let hasty = ClientConfig::default().operation_timeout(Duration::from_secs(3));
     let hasty = Client::connect(native.to_string(), hasty).await.expect("connected");
     // A restart waits for a minute if another connection has taken the port meanwhile.
-    let patient = ProducerConfig { transaction_timeout: 5 * PATIENCE, ..ProducerConfig::default() };
+    let patient = ProducerConfig::default().transaction_timeout(5 * PATIENCE);
     let mut producer = hasty.transactional_producer(ID, patient).await.expect("a producer");
     let transaction = written(&mut producer, &[0, 1]).await;
     drop(broker);

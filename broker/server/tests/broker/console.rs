@@ -308,6 +308,32 @@ fn a_search_ignores_case_and_scans_a_bounded_part_for_each_response() {
     assert!(part["scanned"] == part["next_offset"] && part["scanned"].as_u64() < Some(12), "{part}");
 }
 
+#[test]
+fn a_search_finds_the_names_and_values_of_headers() {
+    let directory = directory();
+    let (broker, admin) = start(directory.path());
+    let mut client = Client::connect(broker.addresses().native);
+    let topic_id = client.created("orders", 1, &[]);
+    let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
+    for header in [("trace", Some(&b"4BF9"[..])), ("trace", None), ("tenant", Some(&b"4bf9"[..]))] {
+        builder.push(1000, None, None, &[("first", None), header]);
+    }
+    let batch = builder.build().expect("a legal batch");
+    assert_eq!(client.produce(-1, &[(topic_id, 0, &batch)]).remove(0).error, ErrorCode::None);
+    for (search, expected) in [("trace", &[0, 1][..]), ("4bf9", &[0, 2]), ("trace%3D4bf", &[0]), ("other", &[])] {
+        assert_eq!(offsets(&shown(admin, "orders 0", &format!("search={search}"))), expected, "{search}");
+    }
+}
+
+#[test]
+fn a_reset_of_a_partition_needs_its_topic() {
+    let directory = directory();
+    let (_broker, admin) = start(directory.path());
+    let body = r#"{"partition": 0, "to": "earliest", "dry_run": true}"#;
+    let response = http::own_page(admin, "POST", "/api/v1/groups/readers/reset", body);
+    assert_eq!((response.status, &response.json()["what"]), (400, &json!("a partition needs its topic")));
+}
+
 fn produce(client: &mut Client, topic_id: TopicId, codec: Codec, values: &[&[u8]]) {
     let mut builder = BatchBuilder::new(Dialect::Kafka2, codec, None);
     values.iter().for_each(|value| builder.push(1000, None, Some(value), &[]));

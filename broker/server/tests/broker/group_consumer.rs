@@ -8,12 +8,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ouzel_broker::{RunningBroker, StartError};
-use ouzel_client::protocol::kafka::ConsumerGroupHeartbeatRequest;
 use ouzel_client::{
     Client, ClientConfig, ErrorCode, GroupConsumer, GroupConsumerConfig, ListenerFuture, NewTopic, Offset,
     OffsetCommitter, OutOfRange, PartitionIndex, ProducerConfig, RebalanceListener, Record, Subscription,
     TopicPartition,
 };
+use ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
 
@@ -62,10 +62,7 @@ pub(crate) async fn produce(client: &Client, topic: &str, partitions: u32, value
 }
 
 fn config(group: &str) -> GroupConsumerConfig {
-    GroupConsumerConfig {
-        offset_reset: OutOfRange::Earliest,
-        ..GroupConsumerConfig::new(group, Subscription::topics(["orders"]))
-    }
+    GroupConsumerConfig::new(group, Subscription::topics(["orders"])).offset_reset(OutOfRange::Earliest)
 }
 
 async fn value(consumer: &mut GroupConsumer) -> u32 {
@@ -97,7 +94,7 @@ async fn until(consumers: &mut [&mut GroupConsumer], mut is_so: impl FnMut(&[&mu
 }
 
 fn numbers(consumer: &GroupConsumer) -> Vec<u32> {
-    consumer.assignment().map(|at| at.partition.0).collect()
+    consumer.assignment().iter().map(|at| at.partition.0).collect()
 }
 
 /// A call of the listener: its name and its partitions.
@@ -180,7 +177,7 @@ async fn the_next_member_starts_at_a_manually_committed_offset() {
     let client = connect(&broker).await;
     create(&client, "orders", 1).await;
     produce(&client, "orders", 1, 0..30).await;
-    let by_hand = || GroupConsumerConfig { auto_commit_interval: None, ..config("g") };
+    let by_hand = || config("g").auto_commit_interval(None);
     let at = TopicPartition::new("orders", PartitionIndex(0));
     let committed = async || {
         let offsets = client.admin().committed_offsets("g").await.expect("offsets");
@@ -236,8 +233,7 @@ async fn a_partition_is_not_reassigned_before_the_application_releases_it() {
     produce(&client, "orders", 2, 0..20).await;
     let (revocation_sender, mut revocations) = mpsc::unbounded_channel();
     let response = Arc::new(Notify::new());
-    let mut one =
-        client.group_consumer(GroupConsumerConfig { auto_commit_interval: None, ..config("g") }).expect("a member");
+    let mut one = client.group_consumer(config("g").auto_commit_interval(None)).expect("a member");
     one.set_listener(SlowListener { revocation_sender, response: Arc::clone(&response) });
     values(&mut one, 20).await;
     let mut two = client.group_consumer(config("g")).expect("a member");
@@ -304,10 +300,8 @@ async fn offsets_of_a_deleted_topic_are_not_committed_to_a_new_topic_of_the_same
     create(&client, "orders", 2).await;
     create(&client, "others", 1).await;
     produce(&client, "orders", 2, 0..10).await;
-    let both = GroupConsumerConfig {
-        offset_reset: OutOfRange::Earliest,
-        ..GroupConsumerConfig::new("g", Subscription::topics(["orders", "others"]))
-    };
+    let both =
+        GroupConsumerConfig::new("g", Subscription::topics(["orders", "others"])).offset_reset(OutOfRange::Earliest);
     let mut one = client.group_consumer(both).expect("a member");
     assert_eq!(values(&mut one, 10).await, (0..10).collect());
     let before = one.committer();
@@ -333,7 +327,7 @@ async fn a_member_that_stops_polling_leaves_and_rejoins_on_its_next_poll() {
     create(&client, "orders", 2).await;
     produce(&client, "orders", 2, 0..10).await;
     let listener = RecordingListener::default();
-    let impatient = GroupConsumerConfig { poll_interval_max: Duration::from_millis(300), ..config("g") };
+    let impatient = config("g").poll_interval_max(Duration::from_millis(300));
     let mut one = client.group_consumer(impatient).expect("a member");
     one.set_listener(listener.clone());
     values(&mut one, 10).await;
@@ -354,7 +348,7 @@ async fn a_static_member_that_returns_in_time_keeps_its_partitions() {
     let broker = start(dir.path());
     let client = connect(&broker).await;
     create(&client, "orders", 4).await;
-    let named = |name: &str| GroupConsumerConfig { instance_id: Some(name.to_owned()), ..config("g") };
+    let named = |name: &str| config("g").instance_id(name.to_owned());
     let mut one = client.group_consumer(named("one")).expect("a member");
     let mut two = client.group_consumer(named("two")).expect("a member");
     until(&mut [&mut one, &mut two], |members| members.iter().all(|member| numbers(member).len() == 2)).await;
@@ -403,7 +397,7 @@ async fn a_pattern_matches_new_topics_and_an_invalid_pattern_is_an_error() {
     let client = connect(&broker).await;
     create(&client, "orders-1", 1).await;
     produce(&client, "orders-1", 1, 0..3).await;
-    let of = |pattern: &str| GroupConsumerConfig { subscription: Subscription::pattern(pattern), ..config("g") };
+    let of = |pattern: &str| config("g").subscription(Subscription::pattern(pattern));
     let mut one = client.group_consumer(of("orders-.*")).expect("a member");
     assert_eq!(values(&mut one, 3).await, (0..3).collect());
     create(&client, "orders-2", 1).await;
@@ -413,7 +407,7 @@ async fn a_pattern_matches_new_topics_and_an_invalid_pattern_is_an_error() {
     assert_eq!(values(&mut one, 3).await, (3..6).collect());
     one.subscribe(Subscription::topics(["payments"])).expect("a subscription");
     assert_eq!(values(&mut one, 3).await, (6..9).collect());
-    assert!(one.assignment().all(|at| &*at.topic == "payments"));
+    assert!(one.assignment().iter().all(|at| &*at.topic == "payments"));
     one.close().await.expect("it leaves");
     let mut wrong = client.group_consumer(of("(")).expect("the broker judges patterns");
     let error = timeout(PATIENCE, wrong.recv()).await.expect("in time").expect_err("no pattern");

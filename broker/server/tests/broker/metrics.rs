@@ -147,11 +147,9 @@ async fn the_lag_of_a_group_counts_its_uncommitted_records() {
         producer.enqueue(Record::to("orders").value(text.as_bytes()).partition(PartitionIndex(0))).await.expect("room");
     }
     producer.flush().await.expect("acknowledged");
-    let config = GroupConsumerConfig {
-        offset_reset: OutOfRange::Earliest,
-        auto_commit_interval: None,
-        ..GroupConsumerConfig::new("billing", Subscription::topics(["orders"]))
-    };
+    let config = GroupConsumerConfig::new("billing", Subscription::topics(["orders"]))
+        .offset_reset(OutOfRange::Earliest)
+        .auto_commit_interval(None);
     let mut consumer = client.group_consumer(config).expect("a member");
     for _ in 0..4 {
         timeout(PATIENCE, consumer.recv()).await.expect("a record in time").expect("a record");

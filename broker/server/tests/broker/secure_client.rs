@@ -53,7 +53,7 @@ impl Node {
 }
 
 async fn connect(broker: &RunningBroker, tls: Option<Tls>, login: Option<Login>) -> Result<Client, ClientError> {
-    let config = ClientConfig { security: ClientSecurity { tls, login }, ..ClientConfig::default() };
+    let config = ClientConfig::default().security(ClientSecurity::default().tls(tls).login(login));
     Client::connect(broker.addresses().native.to_string(), config).await
 }
 
@@ -63,7 +63,7 @@ fn password(text: &str) -> Login {
 
 fn member(client: &Client) -> GroupConsumer {
     let config = GroupConsumerConfig::new("orders", Subscription::topics(["orders"]));
-    client.group_consumer(GroupConsumerConfig { offset_reset: OutOfRange::Earliest, ..config }).expect("valid settings")
+    client.group_consumer(config.offset_reset(OutOfRange::Earliest)).expect("valid settings")
 }
 
 /// Returns the denial that ends a call long before any timeout of the client.
@@ -114,7 +114,7 @@ async fn the_least_rights_suffice_and_a_missing_one_is_reported_at_once() {
     send().await.unwrap();
     let mut consumer = alice.consumer(ConsumerConfig::default()).unwrap();
     consumer.assign("orders", Partitions::All, StartAt::Earliest).await.unwrap();
-    denial(consumer.next()).await;
+    denial(consumer.recv()).await;
 
     node.allow_only(&[(Operation::Read, ResourceType::Group)]).await;
     denial(member(&alice).recv()).await;
@@ -136,7 +136,7 @@ async fn no_request_fails_while_sessions_expire() {
     let dir = directory();
     let node = Node::start(dir.path(), 3_000).await;
     node.allow_only(&[(Operation::Write, ResourceType::Topic)]).await;
-    let producer = node.alice().await.producer(ProducerConfig { retries: 0, ..Default::default() }).unwrap();
+    let producer = node.alice().await.producer(ProducerConfig::default().retries(0)).unwrap();
     let started = std::time::Instant::now();
     while started.elapsed() < Duration::from_secs(4) {
         producer.send(Record::to("orders").value(b"tea")).await.unwrap();

@@ -120,7 +120,7 @@ impl Case {
 }
 
 fn change(key: &str, value: &str) -> TopicChange {
-    TopicChange { partitions: None, configs: vec![(key.to_owned(), Some(value.to_owned()))] }
+    TopicChange::default().partitions(None).configs(vec![(key.to_owned(), Some(value.to_owned()))])
 }
 
 async fn check_refusals(admin: &Admin) {
@@ -142,7 +142,7 @@ async fn one_node_takes_every_value_that_kafka_takes_and_keeps_it_over_a_restart
         config.kafka = Some(([127, 0, 0, 1], 0).into());
         config.topic_defaults.retention_check_ms = 10;
         let broker = support::try_start(config).expect("the broker starts");
-        let config = ClientConfig { operation_timeout: PATIENCE, ..ClientConfig::default() };
+        let config = ClientConfig::default().operation_timeout(PATIENCE);
         (in_time(Client::connect(broker.addresses().native.to_string(), config)).await.admin(), broker)
     };
     let (admin, broker) = start().await;

@@ -128,6 +128,6 @@ async fn new_partitions_with_one_copy_avoid_a_node_that_is_down() {
     nodes.settle();
     let admin = connect(&nodes, 0).await.admin();
     let topic = in_time(admin.create_topic(NewTopic::named("t").partitions(3).replication_factor(1))).await;
-    in_time(admin.alter_topic("t", TopicChange { partitions: Some(6), configs: Vec::new() })).await;
+    in_time(admin.alter_topic("t", TopicChange::default().partitions(Some(6)).configs(Vec::new()))).await;
     assert_eq!((0..6).map(|partition| nodes.leader(topic, partition)).sum::<usize>(), 3);
 }

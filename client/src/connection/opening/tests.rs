@@ -1,11 +1,14 @@
 //! Tests of TLS and logins against a scripted peer. The tests of the broker cover the logins that succeed.
 
+use std::time::Duration;
+
+use ouzel_protocol::kafka::{KafkaError, SaslAuthenticateResponse, SaslHandshakeResponse};
 use ouzel_protocol::native::error_frame;
-use ouzel_security::tls::client_config;
+use ouzel_protocol::security::tls::client_config;
 
 use super::*;
 use crate::client::Client;
-use crate::security::{ClientSecurity, Tls};
+use crate::security::{ClientSecurity, Login, Tls};
 use crate::testing::{Peer, PeerStream, config, control_frame, hello_response, listen};
 
 fn config_with(tls: Option<Tls>, login: Option<Login>) -> ClientConfig {

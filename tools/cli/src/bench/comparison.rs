@@ -15,9 +15,6 @@ use crate::output::{print_json, print_line, print_note, table};
 use crate::printable::printable;
 use crate::profile::Port;
 
-/// The target if nothing names one: the Kafka port of a broker on this host.
-const BOOTSTRAP_DEFAULT: &str = "127.0.0.1:9092";
-
 /// Runs the workloads, and prints their results. Fails after that if a record was lost or refused.
 pub(super) fn run(args: &RunArgs, login: &LoginArgs, json: bool) -> Result<()> {
     let targets = targets(args, login)?;
@@ -37,7 +34,7 @@ pub(super) fn run(args: &RunArgs, login: &LoginArgs, json: bool) -> Result<()> {
 fn targets(args: &RunArgs, login: &LoginArgs) -> Result<Vec<Target>> {
     let target = |name: Option<&str>, bootstrap: Option<&str>, profile: Option<&str>, login: &LoginArgs| {
         let chosen = Port::BOOTSTRAP.choose(bootstrap, profile, login)?;
-        let bootstrap = if chosen.is_default() { BOOTSTRAP_DEFAULT.to_owned() } else { chosen.address };
+        let bootstrap = chosen.kafka_address().to_owned();
         Ok(Target { name: name.unwrap_or(&bootstrap).to_owned(), bootstrap, security: chosen.login.security()? })
     };
     if args.targets.is_empty() {

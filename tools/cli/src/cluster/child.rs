@@ -119,6 +119,10 @@ impl ChildNode {
         for (flag, port) in listeners {
             command.arg(flag).arg(self.address(port));
         }
+        // These variables are meant for another broker, or for clients.
+        for (name, _) in std::env::vars_os().filter(|(name, _)| crate::config::is_variable_of_kafka(name)) {
+            command.env_remove(name);
+        }
         command.args(["--join", join, "--die-with", &std::process::id().to_string()]);
         if let Some(path) = &self.token_file {
             command.arg("--token-file").arg(path);

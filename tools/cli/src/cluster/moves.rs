@@ -1,9 +1,10 @@
-//! `ouzel cluster drain`, `remove`, `balance`, `moves` and `upgrade`. This module only asks and formats; the cluster
-//! moves the partitions, and goes on if the command is interrupted. Runs on the CLI's main thread.
+//! `ouzel cluster drain`, `remove`, `shrink`, `balance`, `moves` and `upgrade`. This module only asks and formats; the
+//! cluster moves the partitions, and goes on if the command is interrupted. Runs on the CLI's main thread.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
 use ouzel_bench::admin_port::Http;
 use ouzel_protocol::units::counted;
 use serde::Deserialize;
@@ -11,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::DIFFERENT;
-use crate::cluster_args::{AdminArgs, BalanceArgs, DepartureArgs};
+use crate::cluster_args::{AdminArgs, BalanceArgs, DepartureArgs, ShrinkArgs};
 use crate::connect::block_on;
 use crate::output::{listed, print_json, print_line, print_note, table};
 use crate::printable::printable;
@@ -76,6 +77,33 @@ pub(crate) fn remove(args: &DepartureArgs, json: bool) -> Result<()> {
     block_on(depart(args, "removal", json))
 }
 
+/// Runs `ouzel cluster shrink`.
+pub(crate) fn shrink(args: &ShrinkArgs, json: bool) -> Result<()> {
+    block_on(async {
+        let mut http = args.port.http()?;
+        let own = http.node().await?.node;
+        ensure!(own < args.from_id, "the asked node {own} would leave too; name a node that stays with --admin");
+        let before: Moves = parse(&http.get(MOVES).await?)?;
+        let leaving: Vec<&Node> = before.nodes.iter().filter(|node| node.id >= args.from_id).collect();
+        begin_removals(&mut http, &leaving).await?;
+        let ids: Vec<u32> = leaving.iter().map(|node| node.id).collect();
+        let left = |now: &Moves| {
+            let mut copies = None;
+            for node in now.nodes.iter().filter(|node| ids.contains(&node.id)) {
+                ensure!(node.departure.is_some(), "somebody has cancelled the departure of node {}", node.id);
+                *copies.get_or_insert(0) += node.copies;
+            }
+            Ok(copies)
+        };
+        follow(&mut http, json, left).await?;
+        match ids.len() {
+            _ if json => print_json(&json!({ "removed": ids })),
+            0 => print_line(&format!("no node has the id {} or a higher one", args.from_id)),
+            count => print_line(&format!("removed {}: {}", counted(count, "node"), listed(&ids))),
+        }
+    })
+}
+
 /// Runs `ouzel cluster balance`.
 pub(crate) fn balance(args: &BalanceArgs, json: bool) -> Result<()> {
     block_on(async {
@@ -136,8 +164,7 @@ async fn depart(args: &DepartureArgs, way: &str, json: bool) -> Result<()> {
     let id = args.node;
     let mut http = args.port.http()?;
     let before: Moves = parse(&http.get(MOVES).await?)?;
-    let path = format!("/api/v1/cluster/nodes/{id}/departure");
-    let body = http.post(&path, json!({ "departure": (!args.cancel).then_some(way) }).to_string()).await?;
+    let body = set_departure(&mut http, id, (!args.cancel).then_some(way)).await?;
     if !args.cancel && !args.no_wait {
         // A node that is removed ends, so another one must tell.
         let own = parse::<Value>(&http.get("/api/v1/cluster").await?)?["nodes"][0]["id"] == id;
@@ -159,6 +186,25 @@ async fn depart(args: &DepartureArgs, way: &str, json: bool) -> Result<()> {
         _ => "is removed",
     };
     if json { print_json(&parse::<Value>(&body)?) } else { print_line(&format!("node {id} {outcome}")) }
+}
+
+/// Begins all removals at once, so that no partition moves to a node that leaves next. If one is refused, the others
+/// are undone.
+async fn begin_removals(http: &mut Http, nodes: &[&Node]) -> Result<()> {
+    for (begun_count, node) in nodes.iter().enumerate() {
+        let Err(refusal) = set_departure(http, node.id, Some("removal")).await else { continue };
+        for begun in &nodes[..begun_count] {
+            let undone = set_departure(http, begun.id, begun.departure.as_deref()).await;
+            undone.with_context(|| format!("{refusal}; the removal of node {} cannot be undone", begun.id))?;
+        }
+        return Err(refusal);
+    }
+    Ok(())
+}
+
+async fn set_departure(http: &mut Http, node: u32, way: Option<&str>) -> Result<Bytes> {
+    let path = format!("/api/v1/cluster/nodes/{node}/departure");
+    Ok(http.post(&path, json!({ "departure": way }).to_string()).await?)
 }
 
 /// Shows the progress until `left` returns no number of partitions any more.

@@ -1,6 +1,7 @@
 //! `ouzel cluster config`: shows and changes the settings that all nodes share. Runs on the CLI's main thread.
 
 use anyhow::Result;
+use ouzel_broker_core::TopicConfig;
 use serde_json::{Map, Value, json};
 
 use crate::cluster_args::ClusterConfigArgs;
@@ -10,7 +11,7 @@ use crate::topic::config_change;
 
 /// Makes the changes and prints the changed settings. Without changes, prints all settings.
 pub(crate) fn run(args: ClusterConfigArgs, json: bool) -> Result<()> {
-    let changes: Vec<_> = args.changes.into_iter().map(config_change).collect();
+    let changes: Vec<_> = args.changes.into_iter().map(with_cluster_key).map(config_change).collect();
     block_on(async {
         let admin = connect(&args.broker).await?.admin();
         if !changes.is_empty() {
@@ -35,4 +36,9 @@ pub(crate) fn run(args: ClusterConfigArgs, json: bool) -> Result<()> {
         });
         print_line(&table(&["key", "value", "from"], &[], rows))
     })
+}
+
+/// Replaces the key of a topic's setting by that of its default, such as `retention.ms` by `log.retention.ms`.
+fn with_cluster_key((key, value): (String, String)) -> (String, String) {
+    (TopicConfig::setting(&key).and_then(|setting| setting.broker_name).map_or(key, str::to_owned), value)
 }

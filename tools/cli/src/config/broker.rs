@@ -5,7 +5,7 @@ use std::cell::LazyCell;
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 
 use anyhow::{Context, Result, anyhow, bail};
-use ouzel_broker::{BrokerConfig, ListenerConfig, ListenerProtocol, ShownSetting};
+use ouzel_broker::{BrokerConfig, DeclaredTopic, ListenerConfig, ListenerProtocol, ShownSetting};
 use ouzel_broker_core::TopicConfig;
 
 use super::{DEFAULT, EffectiveSettings, SETTINGS, Value, addresses, host, setting, warnings};
@@ -22,6 +22,8 @@ impl EffectiveSettings {
         config.listeners = [more_kafka, more_native].concat();
         config.security = self.security_config()?;
         config.admin = Some(self.admin_address(&config)?);
+        let hosts = self.value("admin.hosts").text.split(',').map(str::trim);
+        config.admin_hosts = hosts.filter(|name| !["", "none"].contains(name)).map(str::to_owned).collect();
         config.schema_registry = Some(self.value("schema.registry.url").text.clone()).filter(|url| url != "none");
         self.set_cluster(&mut config)?;
         config.cpus = self.cores("cpus");
@@ -44,6 +46,7 @@ impl EffectiveSettings {
         config.topic_defaults.balances = self.switch("balance.enable");
         self.set_number("balance.bytes.per.second", &mut config.topic_defaults.balance_rate);
         config.topic_config = self.topic_config();
+        config.topics = DeclaredTopic::parse_list(&self.value("topics").text).expect("checked when it was read");
         let groups = &mut config.groups;
         self.set_number("group.initial.rebalance.delay.ms", &mut groups.initial_rebalance_delay_ms);
         self.set_number("group.min.session.timeout.ms", &mut groups.session_timeout_ms_min);

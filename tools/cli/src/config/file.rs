@@ -22,10 +22,13 @@ pub(super) struct Entry {
 /// Reads all values of a file, in the order of their lines.
 pub(super) fn read(path: &Path) -> Result<Vec<Entry>> {
     let file_name = path.display().to_string();
-    let text = std::fs::read_to_string(path).with_context(|| {
-        format!("cannot read the configuration file {file_name}; name another with --config, or leave it out")
-    })?;
+    let text = std::fs::read_to_string(path).with_context(|| cannot_read(path))?;
     parse(&file_name, &text)
+}
+
+/// Returns the message for a file that cannot be read.
+pub(super) fn cannot_read(path: &Path) -> String {
+    format!("cannot read the configuration file {}; name another with --config, or leave it out", path.display())
 }
 
 fn parse(file_name: &str, text: &str) -> Result<Vec<Entry>> {
@@ -34,7 +37,8 @@ fn parse(file_name: &str, text: &str) -> Result<Vec<Entry>> {
         // The line may come from Kafka's server.properties.
         let pair = text.lines().nth(line - 1).and_then(|line| line.split_once('='));
         let unknown = pair.map(|(key, _)| key.trim()).filter(|key| super::Setting::find(key).is_none());
-        let hint = unknown.and_then(of_kafka).unwrap_or_default();
+        let with_name = |hint| format!("{hint}; the name of a file in Kafka's format must end in .properties");
+        let hint = unknown.and_then(of_kafka).map(with_name).unwrap_or_default();
         anyhow!("{file_name}:{line} is not TOML: {}{hint}", error.message())
     })?;
     let mut entries = Vec::new();

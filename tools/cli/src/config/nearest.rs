@@ -61,12 +61,19 @@ pub(super) fn of_kafka(word: &str) -> Option<String> {
     if let Some((_, name, hint)) = OF_KAFKA.iter().find(|(known, ..)| *known == word) {
         return Some(format!("; use `{name}`{hint}"));
     }
-    if let Some(setting) = TopicConfig::settings().iter().find(|setting| setting.name == word) {
-        let of_topic = || "; set it for each topic, with `ouzel topic alter`".to_owned();
-        return Some(setting.broker_name.map_or_else(of_topic, |name| format!("; use `{name}`")));
-    }
-    let (_, reason) = NOT_NEEDED.iter().find(|(parts, _)| parts.iter().any(|part| word.contains(part)))?;
-    Some(format!("; remove it: {reason}"))
+    of_topics(word).or_else(|| Some(format!("; remove it: {}", not_needed(word)?)))
+}
+
+/// Returns the advice for a key that is the name of a topic setting.
+pub(super) fn of_topics(word: &str) -> Option<String> {
+    let setting = TopicConfig::settings().iter().find(|setting| setting.name == word)?;
+    let of_topic = || "; set it for each topic, with `ouzel topic alter`".to_owned();
+    Some(setting.broker_name.map_or_else(of_topic, |name| format!("; use `{name}`")))
+}
+
+/// Returns the reason why one of Kafka's settings has no counterpart.
+pub(super) fn not_needed(word: &str) -> Option<&'static str> {
+    NOT_NEEDED.iter().find(|(parts, _)| parts.iter().any(|part| word.contains(part))).map(|(_, reason)| *reason)
 }
 
 /// Returns the number of letters to insert, drop or replace to turn one word into the other.

@@ -1,7 +1,7 @@
 //! The unit, the range and the check of a single setting. `broker.rs` reports settings that contradict each other.
 //! Pure.
 
-use ouzel_broker::{Kind, Scope, Setting};
+use ouzel_broker::{DeclaredTopic, Kind, Scope, Setting};
 use ouzel_broker_core::ConfigKind;
 use ouzel_protocol::units::parse_ms;
 use ouzel_runtime::ExecutorKind;
@@ -33,6 +33,7 @@ pub(crate) fn unit(setting: &Setting) -> &'static str {
         Kind::Text { unit, .. } => unit,
         Kind::Address => "host:port",
         Kind::Listeners => "host:port, and for each further listener name=host:port",
+        Kind::Topics => "topics, separated by commas",
         Kind::Peers => "host:port, separated by commas",
         Kind::AdvertisedAddress => "host or host:port, and for single listeners name=host:port",
         Kind::Number { unit, .. } => unit,
@@ -63,6 +64,7 @@ pub(crate) fn range(setting: &Setting) -> String {
             "a name or address of this host, port 0 to 65535; 0 picks a free one".to_owned()
         }
         Kind::Peers => "the `peer` addresses of other nodes, or none".to_owned(),
+        Kind::Topics => "NAME[:PARTITIONS[:REPLICAS]][:KEY=VALUE]..., or none".to_owned(),
         Kind::Url => "http://HOST:PORT with an optional path, or none".to_owned(),
         Kind::Name => "1 to 255 bytes, or none".to_owned(),
         Kind::AdvertisedAddress => "a name or address by which clients reach this host".to_owned(),
@@ -105,6 +107,7 @@ pub(crate) fn check(setting: &Setting, text: &str) -> Result<(), String> {
             Err(format!("`{text}` is invalid: expected {}", range(setting)))
         }
         Kind::Path | Kind::File | Kind::Name | Kind::Url | Kind::Text { .. } | Kind::Choice(_) => Ok(()),
+        Kind::Topics => DeclaredTopic::parse_list(text).map(drop),
         Kind::Peers => addresses::peers(text).map(drop),
         Kind::Address => addresses::check_address(text),
         Kind::Listeners => addresses::check_listeners(text),

@@ -5,10 +5,11 @@ use std::io::Write;
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use ouzel_client::ConsumedRecord;
-use serde_json::{Value, json};
 
+use super::schemas::{Decoded, text_of};
 use crate::escapes::unescape;
 use crate::record_args::{ConsumeArgs, Field};
+use crate::record_json::as_json;
 use crate::units::rfc_3339;
 
 /// The form in which records are printed.
@@ -44,18 +45,28 @@ impl Format {
     }
 
     /// Appends a record to `line`.
-    pub(super) fn append(&self, record: &ConsumedRecord, line: &mut Vec<u8>) -> Result<()> {
+    pub(super) fn append(&self, record: &ConsumedRecord, decoded: &Decoded, line: &mut Vec<u8>) -> Result<()> {
         for piece in &self.pieces {
             match piece {
                 Piece::Text(text) => line.extend_from_slice(text),
-                Piece::Field(field) => self.append_field(*field, record, line)?,
-                Piece::Json => serde_json::to_writer(&mut *line, &as_json(record))?,
+                Piece::Field(field) => self.append_field(*field, record, decoded, line)?,
+                Piece::Json => {
+                    let mut object = as_json(record);
+                    decoded.add_to(&mut object);
+                    serde_json::to_writer(&mut *line, &object)?;
+                }
             }
         }
         Ok(())
     }
 
-    fn append_field(&self, field: Field, record: &ConsumedRecord, line: &mut Vec<u8>) -> std::io::Result<()> {
+    fn append_field(
+        &self,
+        field: Field,
+        record: &ConsumedRecord,
+        decoded: &Decoded,
+        line: &mut Vec<u8>,
+    ) -> std::io::Result<()> {
         let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(-1, |bytes| bytes.len() as i64);
         match field {
             Field::Topic => write!(line, "{}", record.topic),
@@ -63,8 +74,14 @@ impl Format {
             Field::Offset => write!(line, "{}", record.offset),
             Field::Timestamp => write!(line, "{}", rfc_3339(record.timestamp)),
             Field::Milliseconds => write!(line, "{}", record.timestamp),
-            Field::Key => line.write_all(record.key.as_deref().unwrap_or(self.null_key.as_bytes())),
-            Field::Value => line.write_all(record.value.as_deref().unwrap_or(self.null_value.as_bytes())),
+            Field::Key => {
+                let key = text_of(decoded.key.as_ref()).or(record.key.as_deref());
+                line.write_all(key.unwrap_or(self.null_key.as_bytes()))
+            }
+            Field::Value => {
+                let value = text_of(decoded.value.as_ref()).or(record.value.as_deref());
+                line.write_all(value.unwrap_or(self.null_value.as_bytes()))
+            }
             Field::KeyBytes => write!(line, "{}", length(&record.key)),
             Field::ValueBytes => write!(line, "{}", length(&record.value)),
             Field::Headers => {
@@ -115,44 +132,4 @@ fn parse(mut text: &str) -> Result<Vec<Piece>> {
     }
     pieces.push(literal(text)?);
     Ok(pieces)
-}
-
-fn as_json(record: &ConsumedRecord) -> Value {
-    let headers = record.headers.iter().map(|header| {
-        let name = String::from_utf8_lossy(header.key.as_ref());
-        with_bytes(json!({ "name": name }), "value", header.value.as_deref())
-    });
-    let object = json!({
-        "topic": &*record.topic,
-        "partition": record.partition.0,
-        "offset": record.offset.0,
-        "timestamp": record.timestamp,
-        "headers": headers.collect::<Vec<_>>(),
-    });
-    with_bytes(with_bytes(object, "key", record.key.as_deref()), "value", record.value.as_deref())
-}
-
-/// Adds bytes to an object as text. Bytes that are not UTF-8 are added in hexadecimal, with `_hex` at the end of the
-/// name, so that nothing is lost.
-fn with_bytes(mut object: Value, name: &str, bytes: Option<&[u8]>) -> Value {
-    match bytes.map(|bytes| std::str::from_utf8(bytes).map_err(|_| bytes)) {
-        None => object[name] = Value::Null,
-        Some(Ok(text)) => object[name] = text.into(),
-        Some(Err(bytes)) => {
-            object[format!("{name}_hex")] = bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>().into();
-        }
-    }
-    object
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn bytes_that_are_not_utf_8_are_shown_in_hexadecimal() {
-        let object = with_bytes(json!({}), "a", Some(b"tea"));
-        let object = with_bytes(with_bytes(object, "b", Some(&[0xff, 0x01])), "c", None);
-        assert_eq!(object, json!({ "a": "tea", "b_hex": "ff01", "c": null }));
-    }
 }

@@ -6,13 +6,14 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use ouzel_client::{
     Admin, Client, ClientError, ConsumedRecord, Consumer, ConsumerConfig, IsolationLevel, Offset, OffsetSpec,
-    PartitionIndex, Partitions, StartAt,
+    PartitionIndex, Partitions, StartAt, TopicPartition,
 };
 use tokio::time::{Instant, timeout};
 
-use super::selection::{Selection, Topics};
+use crate::bounds::{Bounds, check_partitions};
 use crate::position::{Position, now_ms};
 use crate::record_args::ConsumeArgs;
+use crate::selection::{Selection, Topics};
 
 /// Interval between two searches for new topics, and the longest time that a search may hold up the records.
 const SEARCH_EVERY: Duration = Duration::from_secs(2);
@@ -37,7 +38,7 @@ impl<'a> Ranges<'a> {
         topics: Topics,
     ) -> Result<Ranges<'a>> {
         let admin = client.admin();
-        let consumer = client.consumer(ConsumerConfig { isolation: args.isolation, ..ConsumerConfig::default() })?;
+        let consumer = client.consumer(ConsumerConfig::default().isolation(args.isolation))?;
         let stop = args.stop().filter(|stop| args.last.is_some() || !is_ahead(*stop));
         let is_bounded = stop.is_some();
         let searched = Instant::now();
@@ -55,10 +56,10 @@ impl<'a> Ranges<'a> {
     /// Returns the next record; `None` after the last one. Cancel-safe.
     pub(super) async fn next(&mut self) -> Result<Option<ConsumedRecord>, ClientError> {
         if self.is_bounded {
-            return self.consumer.next_before_stop().await;
+            return self.consumer.recv_before_stop().await;
         }
         loop {
-            match self.consumer.next().await {
+            match self.consumer.recv().await {
                 Ok(record) if matches!(self.args.until, Some(Position::Time(ms)) if record.timestamp >= ms) => {}
                 Err(ClientError::UnknownTopic { topic }) if !self.selection.names.contains(&topic) => {
                     self.consumer.unassign(&topic);
@@ -85,7 +86,7 @@ impl<'a> Ranges<'a> {
         if let Some(stop) = stop {
             for logs in self.logs().await? {
                 for (partition, offset) in logs.partitions.iter().zip(logs.offsets(&self.admin, stop).await?) {
-                    self.consumer.stop_at(&logs.topic, *partition, offset)?;
+                    self.consumer.stop_at(&TopicPartition::new(&*logs.topic, *partition), offset)?;
                 }
             }
             self.is_bounded = true;
@@ -93,7 +94,7 @@ impl<'a> Ranges<'a> {
         Ok(())
     }
 
-    async fn assign(&mut self, logs: &Logs, stop: Option<Position>) -> Result<()> {
+    async fn assign(&mut self, logs: &Bounds, stop: Option<Position>) -> Result<()> {
         let starts = logs.offsets(&self.admin, self.args.start()).await?;
         let starts = logs.partitions.iter().copied().zip(starts);
         let Some(stop) = stop else {
@@ -107,7 +108,7 @@ impl<'a> Ranges<'a> {
             .unzip();
         self.consumer.assign_offsets(&logs.topic, &starts).await?;
         for ((partition, _), stop) in starts.into_iter().zip(stops) {
-            self.consumer.stop_at(&logs.topic, partition, stop)?;
+            self.consumer.stop_at(&TopicPartition::new(&*logs.topic, partition), stop)?;
         }
         Ok(())
     }
@@ -125,21 +126,13 @@ impl<'a> Ranges<'a> {
     }
 
     /// Looks up the selected partitions. Fails if no topic has one of the partitions of `--partition`.
-    async fn logs(&self) -> Result<Vec<Logs>> {
-        if let Some((topic, &count)) = self.topics.iter().max_by_key(|(_, count)| **count)
-            && let Some(&missing) = self.args.partitions.iter().find(|partition| **partition >= count)
-        {
-            bail!(ClientError::UnknownPartition { topic: topic.clone(), partition: PartitionIndex(missing), count });
+    async fn logs(&self) -> Result<Vec<Bounds>> {
+        if let Some((topic, count)) = self.topics.iter().max_by_key(|(_, count)| **count) {
+            check_partitions(topic, *count, &self.args.partitions)?;
         }
         let mut all = Vec::new();
         for (topic, count) in &self.topics {
-            let partitions = self.wanted(0..*count);
-            let mut logs =
-                Logs { topic: topic.clone(), partitions, isolation: self.args.isolation, bounds: Vec::new() };
-            let starts = logs.list(&self.admin, OffsetSpec::Earliest).await?;
-            let ends = logs.list(&self.admin, OffsetSpec::Latest).await?;
-            logs.bounds = starts.into_iter().zip(ends).map(|(start, end)| (start.0, end.0)).collect();
-            all.push(logs);
+            all.push(Bounds::look_up(&self.admin, topic, self.wanted(0..*count), self.args.isolation).await?);
         }
         Ok(all)
     }
@@ -150,43 +143,12 @@ impl<'a> Ranges<'a> {
     }
 }
 
-/// The selected partitions of one topic.
-struct Logs {
-    topic: String,
-    partitions: Vec<PartitionIndex>,
-    isolation: IsolationLevel,
-    /// The log start and the end of each partition. With `read_committed`, the end is the last stable offset.
-    bounds: Vec<(u64, u64)>,
-}
-
-impl Logs {
-    /// Returns the offset of a position in each partition, or the nearest one that the partition has.
-    async fn offsets(&self, admin: &Admin, position: Position) -> Result<Vec<Offset>> {
-        let bounds = self.bounds.iter();
-        let offsets: Vec<u64> = match position {
-            Position::AfterStart(count) => bounds.map(|(start, _)| start.saturating_add(count)).collect(),
-            Position::BeforeEnd(count) => bounds.map(|(_, end)| end.saturating_sub(count)).collect(),
-            Position::Offset(offset) => bounds.map(|_| offset).collect(),
-            Position::Time(ms) => self.list(admin, OffsetSpec::Timestamp(ms)).await?.iter().map(|at| at.0).collect(),
-        };
-        Ok(offsets.into_iter().zip(&self.bounds).map(|(at, (start, end))| Offset(at.max(*start).min(*end))).collect())
-    }
-
-    async fn list(&self, admin: &Admin, spec: OffsetSpec) -> Result<Vec<Offset>> {
-        let wanted: Vec<_> = self.partitions.iter().map(|partition| (*partition, spec)).collect();
-        Ok(match (self.isolation, spec) {
-            (IsolationLevel::ReadCommitted, OffsetSpec::Latest) => admin.stable_offsets(&self.topic, &wanted).await?,
-            _ => admin.list_offsets(&self.topic, &wanted).await?,
-        })
-    }
-}
-
 fn is_ahead(position: Position) -> bool {
     matches!(position, Position::Time(ms) if ms > now_ms())
 }
 
 /// Refuses a start offset that no selected partition has.
-async fn check_offset(admin: &Admin, offset: u64, all: &[Logs], isolation: IsolationLevel) -> Result<()> {
+async fn check_offset(admin: &Admin, offset: u64, all: &[Bounds], isolation: IsolationLevel) -> Result<()> {
     let partitions =
         all.iter().flat_map(|logs| logs.partitions.iter().zip(&logs.bounds).map(|partition| (&logs.topic, partition)));
     let distance = |(start, end): &(u64, u64)| start.saturating_sub(offset).max(offset.saturating_sub(*end));

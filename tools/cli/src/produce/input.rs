@@ -14,6 +14,8 @@ use crate::units::human_bytes;
 /// Most bytes that are read from stdin at once.
 const READ_BYTES: usize = 256 * 1024;
 const RECORD_BYTES_MAX: u64 = BATCH_BYTES_MAX as u64;
+/// JSON needs up to six characters for a byte, and more for the fields.
+const JSON_BYTES_MAX: u64 = 8 * RECORD_BYTES_MAX;
 
 /// A reader of the bytes of one record after another.
 pub(super) struct Input<'a> {
@@ -35,7 +37,8 @@ impl Input<'_> {
         }
         if self.args.files.is_empty() {
             let separator = self.args.record_separator.as_deref().unwrap_or(b"\n");
-            return next_line(&mut self.stdin, bytes, separator, RECORD_BYTES_MAX).await;
+            let bytes_max = if self.args.format.is_some() { JSON_BYTES_MAX } else { RECORD_BYTES_MAX };
+            return next_line(&mut self.stdin, bytes, separator, bytes_max).await;
         }
         let Some(path) = self.args.files.get(self.count - 1) else { return Ok(false) };
         *bytes = read_whole(path).with_context(|| format!("cannot read --file {}", path.display()))?;

@@ -1,6 +1,6 @@
 //! The receiver of the records of `ouzel produce`, with or without a transaction.
 
-use ouzel_client::{ClientError, Delivery, Producer, ProducerStatus, Record, Transaction};
+use ouzel_client::{ClientError, Delivery, Producer, ProducerStatistics, Record, Transaction};
 
 /// A producer, or an open transaction.
 pub(super) enum Sink<'a> {
@@ -23,10 +23,10 @@ impl Sink<'_> {
         }
     }
 
-    pub(super) fn status(&self) -> ProducerStatus {
+    pub(super) fn statistics(&self) -> ProducerStatistics {
         match self {
-            Sink::Plain(producer) => producer.status(),
-            Sink::Transaction(transaction) => transaction.status(),
+            Sink::Plain(producer) => producer.statistics(),
+            Sink::Transaction(transaction) => transaction.statistics(),
         }
     }
 }

@@ -83,6 +83,7 @@ async fn commit(transaction: Transaction<'_>, id: &str, limit: Duration) -> Resu
              shows its state",
             pending.error()
         ),
+        Err(error) => Err(error.into()),
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::{Args, ValueEnum};
 use ouzel_bench::admin_port::CLUSTER_PATH;
-use ouzel_client::{Address, Client, ClientConfig, ClientError, ClientSecurity, Login, Tls};
+use ouzel_client::{Address, Client, ClientError, ClientSecurity, Login, Tls};
 use ouzel_protocol::access::ADMIN_USER;
 use ouzel_protocol::native::NodeInfo;
 use ouzel_security::rustls::pki_types::CertificateDer;
@@ -212,8 +212,8 @@ async fn check(settings: &ClientSettings, tls: Option<Tls>, reached: &str, host:
     let login =
         login.map(|(user, password)| Login::password(user.as_str(), password).with_mechanism(settings.mechanism));
     let log_in = async |address: &str, tls| {
-        let config = client_config(ClientSecurity { tls, login: login.clone() });
-        let client = Client::connect(address.to_owned(), ClientConfig { operation_timeout: REACH_WAIT, ..config });
+        let config = client_config(ClientSecurity::default().tls(tls).login(login.clone()));
+        let client = Client::connect(address.to_owned(), config.operation_timeout(REACH_WAIT));
         client.await.map(drop)
     };
     match tokio::time::timeout(REACH_WAIT, log_in(&settings.bootstrap, tls.clone())).await {

@@ -16,16 +16,21 @@ pub(crate) fn directory() -> TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory")
 }
 
-/// Returns a command of the binary, without the `OUZEL_*` variables of the environment and the user's profiles.
+/// Returns a command of the binary, without the settings in the environment and the user's profiles.
 pub(crate) fn ouzel(words: &[&str]) -> Command {
     let mut command = Command::new(OUZEL);
     for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("OUZEL_") {
+        if ["OUZEL_", "KAFKA_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
             command.env_remove(name);
         }
     }
     command.env("XDG_CONFIG_HOME", "/nonexistent").args(words).stdin(Stdio::null());
     command
+}
+
+/// Returns the words of a command line without quotes.
+pub(crate) fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
 }
 
 /// Runs a command to its end.

@@ -7,7 +7,7 @@ use std::process::Stdio;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use crate::common::{Broker, RunningCommand, assert_refused, directory, ouzel, run, stdout_of};
+use crate::common::{Broker, RunningCommand, assert_refused, directory, ouzel, run, stdout_of, words};
 
 /// Starts a broker with a topic of two partitions, and six records in each of them.
 fn with_records(directory: &tempfile::TempDir) -> Broker {
@@ -94,6 +94,45 @@ fn a_group_is_listed_described_reset_and_deleted() {
     let unknown = ["group", "reset-offsets", "billing", "--to-latest", "--topic", "none"];
     assert_refused(&broker.run(&unknown), &["topic none does not exist"]);
     broker.stop();
+}
+
+#[test]
+fn one_partition_is_reset_and_a_member_reads_to_the_end() {
+    let directory = directory();
+    let broker = Broker::start(directory.path(), &["--shards", "1"]);
+    broker.stdout(&words("topic create orders -p 3"));
+    let to_end = || broker.stdout(&words("consume orders -g billing -e"));
+    assert_eq!(to_end(), "");
+    stdout_of(&broker.produce(&words("orders -p 0"), "a\nb\n"));
+    // The last offset of this partition is a marker.
+    stdout_of(&broker.produce(&words("orders -p 1 --transactional-id shop"), "c\nd\n"));
+    assert_eq!(broker.stdout(&words("consume orders -g billing -n 4")).len(), 8);
+    assert_eq!(to_end(), "");
+
+    let reset = |flags: &str| broker.run(&words(&format!("group reset-offsets billing --execute {flags}")));
+    stdout_of(&reset("-t orders -p 1 --to-offset 1"));
+    assert_eq!(to_end(), "d\n");
+    stdout_of(&reset("-t orders:0,2 --to-earliest"));
+    assert_eq!(to_end(), "a\nb\n");
+    assert_refused(&reset("-t orders -p 3 --to-earliest"), &["no partition 3"]);
+    assert_refused(&reset("-t orders:x --to-earliest"), &["orders:0,1"]);
+    assert_refused(&reset("-p 0 --to-earliest"), &["--topic"]);
+}
+
+#[test]
+fn a_member_that_stops_at_the_end_leaves_later_records_to_the_next_one() {
+    let directory = directory();
+    let broker = Broker::start(directory.path(), &["--shards", "1"]);
+    broker.stdout(&words("topic create orders -p 1"));
+    // More than a pipe holds, so the member is still printing when the later records arrive.
+    let early = format!("{}\n", "x".repeat(9_999)).repeat(1_000);
+    stdout_of(&broker.produce(&["orders"], &early));
+    let mut member = RunningCommand::start(&words(&format!("consume orders -g billing -e -b {}", broker.native)));
+    member.line();
+    stdout_of(&broker.produce(&["orders"], "late\n"));
+    let (rest, status) = member.rest();
+    assert!(status.success() && rest.lines().count() == 999 && !rest.contains("late"));
+    assert_eq!(broker.stdout(&words("consume orders -g billing -e")), "late\n");
 }
 
 #[test]

@@ -44,14 +44,19 @@ fn runs(Target { bootstrap, kafka, admin, data_dir }: &Target<'_>, scratch: &str
         of("group describe", &["billing"], &ask),
         of("group reset-offsets", &["billing", "--to-earliest"], &ask),
         of("group delete", &["billing"], &ask),
+        of("topic delete-records", &["orders", "--all"], &ask),
         of("topic delete", &["orders"], &ask),
         of("cluster config", &[], &ask),
         of("cluster status", &["--admin", admin, "--wait", "30"], &[]),
         of("cluster verify", &["--admin", admin], &[]),
+        of("cluster log-level", &["--admin", admin, "--reset"], &[]),
+        of("debug bundle", &["--admin", admin, "--output", &format!("{scratch}.tar.gz")], &[]),
+        of("version", &[], &[]),
         of("cluster moves", &["--admin", admin], &[]),
         of("cluster balance", &["--admin", admin, "--dry-run"], &[]),
         of("cluster rescue", &["--admin", admin], &[]),
         of("cluster upgrade", &["--admin", admin], &[]),
+        of("health", &["--admin", admin, "--cluster", "--wait", "30"], &[]),
         of("top", &["--admin", admin, "--interval-ms", "100"], &[]),
         of("bench run", &["latency", "--rate=100", "--rounds=1", "--warmup=0", "--seconds=0.1"], &["-b", kafka]),
         of("bench produce", &["--records", "100"], &ask),
@@ -88,7 +93,9 @@ fn run_every_command(target: &Target<'_>, flags: &[&str]) -> Vec<(&'static str, 
         "profile delete",
         "cluster drain",
         "cluster remove",
+        "cluster shrink",
         "cluster recover",
+        "migration check",
     ]);
     tried.extend(SECURE_COMMANDS.map(|(name, _)| name));
     tried.sort_unstable();
@@ -154,6 +161,9 @@ fn the_commands_that_take_nodes_away_print_objects() {
     for command in ["drain", "remove"] {
         object(&stdout_of(&run(&["cluster", command, "2", "--admin", admin, "--json"])));
     }
+    let shrink = |id| run(&["cluster", "shrink", "--from-id", id, "--admin", admin, "--json"]);
+    assert_eq!(object(&stdout_of(&shrink("2")))["removed"], Value::Array(Vec::new()));
+    assert!(stderr_of(&shrink("0")).contains("would leave too"));
     let data_dir = format!("{path}/node-0");
     let recover = ["cluster", "recover", "--data-dir", &data_dir, "--json", "--accept-loss"];
     assert!(stderr_of(&run(&recover)).contains("in use"));

@@ -92,17 +92,15 @@ fn hand_back(mut broker: &TcpStream, mut client: &TcpStream, port: u16, response
 }
 
 fn impatient() -> ClientConfig {
-    ClientConfig {
-        backoff_min: Duration::from_millis(1),
-        backoff_max: Duration::from_millis(50),
-        request_timeout: Duration::from_secs(5),
-        ..ClientConfig::default()
-    }
+    ClientConfig::default()
+        .backoff_min(Duration::from_millis(1))
+        .backoff_max(Duration::from_millis(50))
+        .request_timeout(Duration::from_secs(5))
 }
 
 async fn produce(port: u16, mut restart: impl FnMut()) -> u32 {
     let client = Client::connect(format!("127.0.0.1:{port}"), impatient()).await.expect("connected");
-    let settings = ProducerConfig { batch_bytes: 200, linger: Duration::ZERO, ..ProducerConfig::default() };
+    let settings = ProducerConfig::default().batch_bytes(200).linger(Duration::ZERO);
     let producer = client.producer(settings).expect("sound settings");
     let mut count = 0;
     for _ in 0..4 {
@@ -125,7 +123,7 @@ async fn check(native: &str, count: u32) {
     consumer.assign("orders", Partitions::All, StartAt::Earliest).await.expect("assigned");
     let mut next = [0; PARTITIONS as usize];
     for _ in 0..count {
-        let record = consumer.next().await.expect("a record");
+        let record = consumer.recv().await.expect("a record");
         let at: &mut u32 = &mut next[record.partition.0 as usize];
         let value = String::from_utf8_lossy(record.value.as_deref().unwrap_or_default()).into_owned();
         assert_eq!((value, record.offset.0), (at.to_string(), u64::from(*at)), "partition {}", record.partition);

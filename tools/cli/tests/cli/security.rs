@@ -80,6 +80,19 @@ fn the_commands_of_a_secure_cluster_print_objects() {
 }
 
 #[test]
+fn only_an_administrator_changes_the_log_level() {
+    let secured = Secured::start();
+    secured.save("alice.pass", "user create alice");
+    let as_alice =
+        |line: &str| secured.run(&format!("{line} --user alice --password-file alice.pass --ca-file ca.pem"));
+    stdout_of(&secured.run_with_token("acl add --user alice --preset reader --topic orders"));
+    assert_refused(&secured.run("cluster log-level debug"), &["--token-file"]);
+    assert_refused(&as_alice("cluster log-level debug"), &["denies access", "alter"]);
+    assert!(!stdout_of(&as_alice("cluster log-level")).contains("debug"));
+    assert!(stdout_of(&secured.run_with_token("cluster log-level warn")).contains("warn"));
+}
+
+#[test]
 fn a_refusal_names_the_flag_or_the_command_that_helps() {
     let secured = Secured::start();
     secured.save("alice.pass", "user create alice");

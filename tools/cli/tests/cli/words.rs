@@ -3,7 +3,7 @@
 
 use std::process::{Command, Stdio};
 
-use crate::common::{assert_refused, commands, directory, ouzel, run, stdout_of};
+use crate::common::{Broker, assert_refused, commands, directory, ouzel, run, stdout_of};
 
 #[test]
 fn completions_name_every_command_and_their_shell_accepts_them() {
@@ -134,4 +134,28 @@ fn invalid_settings_are_refused_with_key_source_and_reason_before_anything_start
         &run(&["config", "--set", "cpus=0,1", "--shards", "3"]),
         &["`cpus` from flag --set cpus", "2 cores"],
     );
+}
+
+#[test]
+fn a_host_without_a_port_gets_the_usual_one() {
+    // A connection to a broadcast address fails at once.
+    assert_refused(&run(&["topic", "list", "-b", "255.255.255.255"]), &["255.255.255.255:9092"]);
+    assert_refused(&run(&["cluster", "status", "--admin", "255.255.255.255"]), &["255.255.255.255:9191"]);
+    let home = directory();
+    let mut set = ouzel(&["profile", "set", "p", "-b", "localhost,::1,[::2],a.lan:1", "--admin", "a.lan"]);
+    let listed = stdout_of(&set.env("XDG_CONFIG_HOME", home.path()).output().expect("runs"));
+    assert!(
+        listed.contains("localhost:9092,[::1]:9092,[::2]:9092,a.lan:1 ") && listed.contains("a.lan:9191"),
+        "{listed}"
+    );
+}
+
+#[test]
+fn the_key_of_a_topic_sets_the_default_of_the_cluster() {
+    let directory = directory();
+    let broker = Broker::start(directory.path(), &["--shards", "1"]);
+    broker.stdout(&["topic", "create", "orders"]);
+    assert_eq!(broker.json(&["cluster", "config", "retention.ms=1s"])["log.retention.ms"]["value"], "1000");
+    assert_eq!(broker.json(&["topic", "describe", "orders"])["configs"]["retention.ms"], "1000");
+    assert_refused(&run(&["cluster", "config", "set", "retention.ms=1s"]), &["`ouzel cluster config retention.ms=3d`"]);
 }

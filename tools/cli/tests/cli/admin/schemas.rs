@@ -8,7 +8,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::get;
-use crate::common::{Broker, directory, stdout_of};
+use crate::common::{Broker, assert_refused, directory, stderr_of, stdout_of, words};
 
 /// The descriptor of `message M { repeated E f = 1; message E { option map_entry = true; } }`, as Base64.
 const MAP_WITHOUT_FIELDS: &str = "Ih0KAU0SDwoBZhgBIAMoCzIELk0uRRoHCgFFOgI4AWIGcHJvdG8z";
@@ -81,6 +81,34 @@ fn a_hostile_schema_costs_only_the_values_that_use_it() {
     }
     assert_eq!(decoders(&broker).len(), 1);
     broker.stop();
+}
+
+#[test]
+fn consume_decodes_keys_and_values_and_outlives_a_hostile_schema() {
+    let order = json!({ "type": "record", "name": "Order", "fields": [{ "name": "item", "type": "string" }] });
+    let hostile = json!({ "schemaType": "PROTOBUF", "schema": MAP_WITHOUT_FIELDS });
+    let url = registry(vec![avro(&json!("int")), avro(&order), hostile]);
+    let directory = directory();
+    let broker = Broker::start(directory.path(), &["--shards", "1"]);
+    broker.stdout(&words("topic create t copy"));
+    let lines = "\0\0\0\0\x01\x0e=\0\0\0\0\x02\x06tea\na=plain\nb=\0\0\0\0\x03\0\nc=\0\0\0\0\x01\x10\n";
+    stdout_of(&broker.produce(&words("t -K ="), lines));
+    let consume = |flags: &str| broker.run(&words(&format!("consume t -e --schema-registry {url} {flags}")));
+
+    let all = consume("-K =");
+    assert_refused(&all, &["1 value could not be decoded"]);
+    assert!(stderr_of(&all).contains("offset 2: the value with schema 3"), "{}", stderr_of(&all));
+    assert_eq!(all.stdout, b"7={\"item\":\"tea\"}\na=plain\nb=\0\0\0\0\x03\0\nc=8\n");
+
+    let line = stdout_of(&consume("-n 1 -f json"));
+    let record: Value = serde_json::from_str(&line).expect("an object");
+    assert_eq!((&record["key_decoded"], &record["value_decoded"]), (&json!(7), &json!({ "item": "tea" })));
+    stdout_of(&broker.produce(&words("copy -f json"), &line));
+    assert_eq!(broker.stdout(&words("consume copy -e")), "\0\0\0\0\x02\x06tea\n");
+
+    let secret = broker.run(&words("consume t --schema-registry http://a:hunter2@registry"));
+    assert_refused(&secret, &["--schema-registry"]);
+    assert!(!stderr_of(&secret).contains("hunter2"));
 }
 
 #[test]

@@ -5,12 +5,8 @@ use std::time::UNIX_EPOCH;
 use ouzel_client::{Client, ClientConfig, ProducerConfig, Record};
 
 use super::numbers;
-use crate::common::{Broker, RunningCommand, assert_refused, directory, ouzel, stdout_of};
+use crate::common::{Broker, RunningCommand, assert_refused, directory, ouzel, stdout_of, words};
 use crate::terminal::Terminal;
-
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
 
 fn sorted_lines(text: &str) -> String {
     let mut lines: Vec<&str> = text.lines().collect();

@@ -12,22 +12,21 @@ use ouzel_protocol::check_topic_name;
 const PATTERN_MARKS: [char; 10] = ['*', '+', '?', '[', '(', '{', '|', '^', '$', '\\'];
 
 /// The number of partitions of each topic.
-pub(super) type Topics = BTreeMap<String, u32>;
+pub(crate) type Topics = BTreeMap<String, u32>;
 
 /// Names and patterns of topics.
 #[derive(Default)]
-pub(super) struct Selection {
-    pub(super) names: BTreeSet<String>,
+pub(crate) struct Selection {
+    pub(crate) names: BTreeSet<String>,
     patterns: Vec<SubscriptionPattern>,
 }
 
 impl Selection {
-    pub(super) fn parse<'a>(words: impl Iterator<Item = &'a String>) -> Result<Selection> {
+    pub(crate) fn parse<'a>(words: impl Iterator<Item = &'a String>) -> Result<Selection> {
         let mut selection = Selection::default();
         for word in words {
-            if word.contains(PATTERN_MARKS) {
-                let invalid = |error| anyhow!("`{word}`: {error}; write a regular expression, where .* is any text");
-                selection.patterns.push(SubscriptionPattern::parse(word).map_err(invalid)?);
+            if is_pattern(word) {
+                selection.patterns.push(parse_pattern(word)?);
             } else {
                 check_topic_name(word)?;
                 selection.names.insert(word.clone());
@@ -37,7 +36,7 @@ impl Selection {
     }
 
     /// Returns all selected topics. Fails if a name or a pattern has no topic.
-    pub(super) async fn existing(&self, admin: &Admin) -> Result<Topics> {
+    pub(crate) async fn existing(&self, admin: &Admin) -> Result<Topics> {
         let mut topics = self.matching(admin).await?;
         if let Some(pattern) = self.patterns.iter().find(|pattern| !topics.keys().any(|name| pattern.fits(name))) {
             bail!(
@@ -53,17 +52,41 @@ impl Selection {
     }
 
     /// Returns the topics that match a pattern, without the internal ones.
-    pub(super) async fn matching(&self, admin: &Admin) -> Result<Topics> {
+    pub(crate) async fn matching(&self, admin: &Admin) -> Result<Topics> {
         if self.patterns.is_empty() {
             return Ok(Topics::new());
         }
-        let fits = |name: &str| !is_internal(name) && self.patterns.iter().any(|pattern| pattern.fits(name));
         let all = admin.list_topics().await?.into_iter();
-        Ok(all.filter(|(name, ..)| fits(name)).map(|(name, _, count)| (name, count)).collect())
+        Ok(all.filter(|(name, ..)| self.fits(name)).map(|(name, _, count)| (name, count)).collect())
     }
 
-    pub(super) fn subscription(&self) -> Subscription {
-        let patterns = self.patterns.iter().map(|pattern| format!("({})", pattern.as_str()));
-        Subscription { pattern: patterns.reduce(|all, next| all + "|" + &next), ..Subscription::topics(&self.names) }
+    pub(crate) fn has(&self, topic: &str) -> bool {
+        self.names.contains(topic) || self.fits(topic)
     }
+
+    pub(crate) fn has_patterns(&self) -> bool {
+        !self.patterns.is_empty()
+    }
+
+    fn fits(&self, topic: &str) -> bool {
+        !is_internal(topic) && self.patterns.iter().any(|pattern| pattern.fits(topic))
+    }
+
+    pub(crate) fn subscription(&self) -> Subscription {
+        let patterns = self.patterns.iter().map(|pattern| format!("({})", pattern.as_str()));
+        let mut subscription = Subscription::topics(&self.names);
+        subscription.pattern = patterns.reduce(|all, next| all + "|" + &next);
+        subscription
+    }
+}
+
+/// Returns whether a word is a pattern, and not the name of a topic.
+pub(crate) fn is_pattern(word: &str) -> bool {
+    word.contains(PATTERN_MARKS)
+}
+
+/// Parses a regular expression that must match a whole name.
+pub(crate) fn parse_pattern(word: &str) -> Result<SubscriptionPattern> {
+    SubscriptionPattern::parse(word)
+        .map_err(|error| anyhow!("`{word}`: {error}; write a regular expression, where .* is any text"))
 }

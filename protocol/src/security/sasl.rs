@@ -3,11 +3,10 @@
 use std::fmt;
 use std::str::FromStr;
 
-use ouzel_protocol::access::ScramMechanism;
-
-use crate::error::SecurityError;
-use crate::scram::ScramClient;
-use crate::secret::{Secret, hex, is_equal, random_bytes};
+use super::error::SecurityError;
+use super::scram::ScramClient;
+use super::secret::{Secret, hex, is_equal, random_bytes};
+use crate::access::ScramMechanism;
 
 /// A way to log in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,10 +6,10 @@ use std::num::NonZeroU32;
 use aws_lc_rs::{digest, hmac, pbkdf2};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ouzel_protocol::access::{ScramCredential, ScramMechanism};
 
-use crate::error::SecurityError;
-use crate::secret::{Secret, is_equal, random_bytes};
+use super::error::SecurityError;
+use super::secret::{Secret, is_equal, random_bytes};
+use crate::access::{ScramCredential, ScramMechanism};
 
 /// The iterations of a new password. Each login of a client costs that client as many hashes.
 pub const ITERATIONS: u32 = 4096;
@@ -33,7 +33,12 @@ impl SaltedPassword {
         Self::with_salt(mechanism, password, &random_bytes::<32>(), ITERATIONS)
     }
 
-    pub(crate) fn with_salt(mechanism: ScramMechanism, password: &Secret, salt: &[u8], iterations: u32) -> Self {
+    /// Hashes a password with this salt.
+    ///
+    /// # Panics
+    /// If `iterations` is 0.
+    #[must_use]
+    pub fn with_salt(mechanism: ScramMechanism, password: &Secret, salt: &[u8], iterations: u32) -> Self {
         let algorithm = match mechanism {
             ScramMechanism::Sha256 => pbkdf2::PBKDF2_HMAC_SHA256,
             ScramMechanism::Sha512 => pbkdf2::PBKDF2_HMAC_SHA512,
@@ -105,11 +110,15 @@ pub fn is_password_of(credential: &ScramCredential, password: &Secret) -> bool {
     is_equal(&salted.credential().stored_key, &credential.stored_key)
 }
 
-pub(crate) fn server_final(credential: &ScramCredential, transcript: &str) -> String {
+/// Returns the last message of a broker, which proves that the broker has the credential.
+#[must_use]
+pub fn server_final(credential: &ScramCredential, transcript: &str) -> String {
     format!("v={}", STANDARD.encode(sign(credential.mechanism, &credential.server_key, transcript)))
 }
 
-pub(crate) fn sign(mechanism: ScramMechanism, key: &[u8], text: &str) -> Vec<u8> {
+/// Returns the HMAC of `text`.
+#[must_use]
+pub fn sign(mechanism: ScramMechanism, key: &[u8], text: &str) -> Vec<u8> {
     let algorithm = match mechanism {
         ScramMechanism::Sha256 => hmac::HMAC_SHA256,
         ScramMechanism::Sha512 => hmac::HMAC_SHA512,
@@ -117,7 +126,9 @@ pub(crate) fn sign(mechanism: ScramMechanism, key: &[u8], text: &str) -> Vec<u8>
     hmac::sign(&hmac::Key::new(algorithm, key), text.as_bytes()).as_ref().to_vec()
 }
 
-pub(crate) fn hash(mechanism: ScramMechanism, bytes: &[u8]) -> Vec<u8> {
+/// Returns the hash of `bytes`.
+#[must_use]
+pub fn hash(mechanism: ScramMechanism, bytes: &[u8]) -> Vec<u8> {
     let algorithm = match mechanism {
         ScramMechanism::Sha256 => &digest::SHA256,
         ScramMechanism::Sha512 => &digest::SHA512,
@@ -125,7 +136,9 @@ pub(crate) fn hash(mechanism: ScramMechanism, bytes: &[u8]) -> Vec<u8> {
     digest::digest(algorithm, bytes).as_ref().to_vec()
 }
 
-pub(crate) fn xor(one: &[u8], other: &[u8]) -> Vec<u8> {
+/// Returns the exclusive or of two keys of the same length.
+#[must_use]
+pub fn xor(one: &[u8], other: &[u8]) -> Vec<u8> {
     one.iter().zip(other).map(|(one, other)| one ^ other).collect()
 }
 

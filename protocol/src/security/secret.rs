@@ -5,7 +5,7 @@ use std::path::Path;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 
-use crate::error::{SecurityError, read};
+use super::error::{SecurityError, read};
 
 /// A password or a bearer token. `Debug` hides it, and there is no `Display`.
 #[derive(Clone, PartialEq, Eq)]
@@ -37,7 +37,9 @@ impl Secret {
     }
 
     /// Spells bytes with characters that no shell and no file of settings needs to escape.
-    pub(crate) fn from_bytes(bytes: &[u8]) -> Self {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn from_bytes(bytes: &[u8]) -> Self {
         Self(hex(bytes))
     }
 }
@@ -63,10 +65,13 @@ pub fn random_bytes<const N: usize>() -> [u8; N] {
 }
 
 /// Compares in a time that does not depend on the content.
-pub(crate) fn is_equal(one: &[u8], other: &[u8]) -> bool {
+#[must_use]
+pub fn is_equal(one: &[u8], other: &[u8]) -> bool {
     verify_slices_are_equal(one, other).is_ok()
 }
 
-pub(crate) fn hex(bytes: &[u8]) -> String {
+/// Spells bytes in lower-case hexadecimal.
+#[must_use]
+pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

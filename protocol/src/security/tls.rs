@@ -11,7 +11,8 @@ use rustls::{AlertDescription, CertificateError, ClientConfig, Error, RootCertSt
 /// so it can reach a node at any address, also if that node has a certificate of another authority for all others.
 pub const NODE_NAME: &str = "node.ouzel.invalid";
 
-pub(crate) const VERSION_1: &str = "of X.509 version 1, which rustls refuses; sign it again with an extension, such as \
+/// The flaw of a certificate without extensions, with its remedy.
+pub const VERSION_1: &str = "of X.509 version 1, which rustls refuses; sign it again with an extension, such as \
     `openssl x509 -req ... -extfile <(echo subjectAltName=DNS:HOST)`";
 
 /// Returns whether a stream begins with a TLS handshake, or `None` if more bytes must decide. No valid first frame of
@@ -26,7 +27,8 @@ pub fn is_handshake(first: &[u8]) -> Option<bool> {
 }
 
 /// Returns the cryptography of all connections. AES-128 comes first, because it is the fastest on servers.
-pub(crate) fn provider() -> Arc<CryptoProvider> {
+#[must_use]
+pub fn provider() -> Arc<CryptoProvider> {
     let mut provider = aws_lc_rs::default_provider();
     provider.cipher_suites.sort_by_key(|suite| *suite != aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256);
     Arc::new(provider)

@@ -9,8 +9,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use rustls::{Error, InconsistentKeys};
 
-use crate::error::{SecurityError, read};
-use crate::tls::{VERSION_1, provider};
+use super::error::{SecurityError, read};
+use super::tls::{VERSION_1, provider};
 
 /// The first bytes of Java's key stores JKS and JCEKS.
 const JAVA_MAGICS: [[u8; 4]; 2] = [[0xfe, 0xed, 0xfe, 0xed], [0xce; 4]];

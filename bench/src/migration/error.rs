@@ -1,0 +1,39 @@
+//! The failures that end a check without a report.
+
+use ouzel_client::ClientError;
+
+use crate::kafka::RunError;
+
+/// A failure of `ouzel migration check`.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the variants and their fields")]
+pub enum CheckError {
+    #[error("cannot read {name}: {}", worded(error))]
+    Cluster { name: String, error: Box<RunError> },
+    #[error("--source and --bootstrap name the same cluster; give Kafka's address to --source")]
+    SameCluster,
+    #[error("the check cannot run: {0}; lower --parallel, or raise `ulimit -n`")]
+    Resources(#[from] std::io::Error),
+}
+
+/// Words the failure of a request. The remedies in the error's own message are those of the load generator.
+pub(super) fn worded(error: &RunError) -> String {
+    match error {
+        RunError::Opening(error @ ClientError::Connect { .. }) => error.to_string(),
+        RunError::Opening(error) => format!("{error}; check that this is a Kafka port, and its TLS and login"),
+        RunError::Rejected { address } => format!("{address} closed the connection; the port may need a login"),
+        RunError::Silent { address, seconds } => format!("{address} has not responded for {seconds} s"),
+        RunError::Version { address, api } => format!("{address} offers no usable version of {api:?}"),
+        RunError::Refused { api, code, message } if message.is_empty() => format!("{api:?} is refused: {code}"),
+        RunError::Refused { api, code, message } => format!("{api:?} is refused for {message}: {code}"),
+        other => other.to_string(),
+    }
+}
+
+/// Separates the failures that make one finding from those that a retry may mend.
+pub(super) fn settled<T>(result: Result<T, RunError>) -> Result<Result<T, String>, RunError> {
+    match result {
+        Err(error) if error.is_retriable() => Err(error),
+        other => Ok(other.map_err(|error| worded(&error))),
+    }
+}

@@ -1,0 +1,76 @@
+//! One of the two clusters of a check, with a connection to each node that was asked. Belongs to one thread.
+
+use std::collections::BTreeMap;
+
+use ouzel_client::ClientSecurity;
+use ouzel_protocol::kafka::{KafkaError, Message};
+use ouzel_protocol::{NodeId, Offset};
+
+use super::error::CheckError;
+use crate::kafka::cluster::{Cluster, retried};
+use crate::kafka::connection::{Connection, Response};
+use crate::kafka::{RunError, Target};
+
+/// A client of one cluster.
+#[derive(Debug)]
+pub(super) struct Side {
+    pub(super) cluster_id: Option<String>,
+    /// The client for the requests that any node handles.
+    pub(super) cluster: Cluster,
+    name: String,
+    security: ClientSecurity,
+    connections: BTreeMap<NodeId, Connection>,
+}
+
+impl Side {
+    pub(super) async fn connect(target: &Target) -> Result<Side, CheckError> {
+        let Target { name, security, .. } = target.clone();
+        match Cluster::connect(target).await {
+            Ok((cluster, layout)) => {
+                Ok(Side { cluster_id: layout.cluster_id, cluster, name, security, connections: BTreeMap::new() })
+            }
+            Err(error) => Err(CheckError::Cluster { name, error: Box::new(error) }),
+        }
+    }
+
+    /// Returns a client of the same cluster that has no connection yet.
+    pub(super) fn sibling(&self) -> Side {
+        Side {
+            cluster_id: self.cluster_id.clone(),
+            cluster: self.cluster.sibling(),
+            name: self.name.clone(),
+            security: self.security.clone(),
+            connections: BTreeMap::new(),
+        }
+    }
+
+    /// Repeats an operation while its errors are retriable, for one minute at most.
+    pub(super) async fn retried<T>(
+        &mut self,
+        mut operation: impl AsyncFnMut(&mut Side) -> Result<T, RunError>,
+    ) -> Result<T, CheckError> {
+        let result = retried(async || operation(self).await).await;
+        result.map_err(|error| CheckError::Cluster { name: self.name.clone(), error: Box::new(error) })
+    }
+
+    /// Sends a request to a node. After a failure, the next call connects again.
+    pub(super) async fn call<'a, M: Message<'a>>(&mut self, node: NodeId, request: &M) -> Result<Response, RunError> {
+        let mut connection = match self.connections.remove(&node) {
+            Some(connection) => connection,
+            None => {
+                let address = self.cluster.layout(None).await?.nodes.remove(&node);
+                let message = format!("node {node}");
+                let gone = RunError::Refused { api: M::API, code: KafkaError::LEADER_NOT_AVAILABLE, message };
+                Connection::open(&address.ok_or(gone)?, &self.security).await?
+            }
+        };
+        let response = connection.call(request).await?;
+        self.connections.insert(node, connection);
+        Ok(response)
+    }
+}
+
+/// Returns an offset of a response; `None` for the negative number that stands for no offset.
+pub(super) fn offset(on_wire: i64) -> Option<Offset> {
+    u64::try_from(on_wire).ok().map(Offset)
+}

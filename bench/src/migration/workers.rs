@@ -1,0 +1,111 @@
+//! Compares all partitions. Each thread has its own connections, and takes one partition after another.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::time::Duration;
+
+use ouzel_protocol::Offset;
+
+use super::Step;
+use super::args::CheckArgs;
+use super::error::CheckError;
+use super::partition::{self, Job, Policy, Verdict};
+use super::positions;
+use super::reader::{ReadError, Reader};
+use super::report::{Finding, Kind, Report};
+use super::side::Side;
+use super::snapshot::Snapshot;
+use super::topics::Place;
+use crate::payload::now_ms;
+
+/// Longest time between two reports of the progress.
+const SHOW_EVERY: Duration = Duration::from_millis(200);
+
+/// The state that the threads share.
+struct Queue<'a> {
+    jobs: Vec<Job<'a>>,
+    /// The index of the next job.
+    next: AtomicUsize,
+    fetched_bytes: AtomicU64,
+    keys_max: usize,
+}
+
+type Done<'a> = Result<(&'a Place, Verdict), CheckError>;
+
+/// Reports the differences in records and positions. Returns the offset of the first copy in each partition.
+pub(super) fn compare(
+    snapshot: &Snapshot,
+    sides: [&Side; 2],
+    args: &CheckArgs,
+    report: &mut Report,
+    show: &mut dyn FnMut(Step),
+) -> Result<BTreeMap<Place, Offset>, CheckError> {
+    let (next, fetched_bytes) = Default::default();
+    let queue = &Queue { jobs: jobs(snapshot), next, fetched_bytes, keys_max: args.keys_max as usize };
+    let (partitions, mut partitions_done) = (queue.jobs.len(), 0);
+    let mut first_copies = BTreeMap::new();
+    std::thread::scope(|scope| {
+        // A thread ends when it cannot send a result, so an error here stops all threads after their present partition.
+        let (sender, results) = channel();
+        for _ in 0..partitions.min(args.parallel.into()) {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            let (sides, sender) = (sides.map(Side::sibling), sender.clone());
+            let thread = std::thread::Builder::new().name("compare".to_owned());
+            thread.spawn_scoped(scope, move || runtime.block_on(queue.work(sides, sender)))?;
+        }
+        drop(sender);
+        loop {
+            show(Step::Comparing { partitions_done, partitions, bytes: queue.fetched_bytes.load(Ordering::Relaxed) });
+            let (place, verdict) = match results.recv_timeout(SHOW_EVERY) {
+                Ok(done) => done?,
+                Err(RecvTimeoutError::Timeout) => continue,
+                Err(RecvTimeoutError::Disconnected) => return Ok::<(), CheckError>(()),
+            };
+            partitions_done += 1;
+            report.records += verdict.copied;
+            first_copies.extend(verdict.first_copy.map(|offset| (place.clone(), offset)));
+            report.findings.extend(verdict.findings.into_iter().map(|one| one.of_partition(&place.0, place.1)));
+        }
+    })?;
+    assert_eq!(partitions_done, partitions, "each partition has a verdict");
+    report.partitions = partitions as u64;
+    Ok(first_copies)
+}
+
+/// Returns the partitions to compare. The comparison of topics reports those that are left out.
+fn jobs(snapshot: &Snapshot) -> Vec<Job<'_>> {
+    let mut positions = positions::by_place(snapshot);
+    let mut jobs = Vec::new();
+    for (name, topic) in &snapshot.kafka {
+        let copy = snapshot.ouzel.get(name).filter(|copy| copy.settings.is_ok());
+        let (Ok(settings), Some(copy)) = (&topic.settings, copy) else { continue };
+        let policy = Policy::of(settings, now_ms());
+        for (index, kafka) in &topic.partitions {
+            let Some(ouzel) = copy.partitions.get(index) else { continue };
+            let place = (name.clone(), *index);
+            let positions = positions.remove(&place).unwrap_or_default();
+            jobs.push(Job { place, kafka: *kafka, ouzel: *ouzel, policy, positions });
+        }
+    }
+    jobs
+}
+
+impl Queue<'_> {
+    async fn work<'q>(&'q self, [mut kafka, mut ouzel]: [Side; 2], results: Sender<Done<'q>>) {
+        while let Some(job) = self.jobs.get(self.next.fetch_add(1, Ordering::Relaxed)) {
+            let mut original = Reader::new("Kafka", &mut kafka, &job.place, job.kafka, &self.fetched_bytes);
+            let mut copy = Reader::new("ouzel", &mut ouzel, &job.place, job.ouzel, &self.fetched_bytes);
+            let verdict = match partition::compare(job, &mut original, &mut copy, self.keys_max).await {
+                Ok(verdict) => Ok(verdict),
+                Err(ReadError::Partition(reason)) => {
+                    Ok(Verdict { findings: vec![Finding::new(Kind::Unchecked, reason)], ..Verdict::default() })
+                }
+                Err(ReadError::Cluster(error)) => Err(error),
+            };
+            if results.send(verdict.map(|verdict| (&job.place, verdict))).is_err() {
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! The level of this node's log, which can change while the node runs. The program owns the log, and lends its level to
+//! this module. A change lasts until the process ends.
+
+use std::sync::{Arc, OnceLock};
+
+use axum::body::Bytes;
+use axum::extract::State;
+use axum::http::StatusCode;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::Admin;
+use super::changes::parse;
+use super::gate::HttpClient;
+use super::responses::{HandlerResult, Refusal, json_of};
+
+/// A process has one log, however many brokers it runs.
+static LEVEL: OnceLock<Box<dyn LogLevel>> = OnceLock::new();
+
+/// The level of the log of this process, like `info,ouzel_storage=debug`.
+pub trait LogLevel: Send + Sync {
+    /// Returns the level in force.
+    fn current(&self) -> String;
+
+    /// Returns the level with which the process has started.
+    fn initial(&self) -> String;
+
+    /// Changes the level.
+    ///
+    /// # Errors
+    /// The reason for people, if the text is no level.
+    fn set(&self, level: &str) -> Result<(), String>;
+}
+
+/// Lets the admin servers of this process show and change the level. Only the first call counts.
+pub fn offer_log_level(level: impl LogLevel + 'static) {
+    LEVEL.get_or_init(|| Box::new(level));
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct LevelChange {
+    /// The new level; `None` for the initial one. The field is required.
+    #[serde(deserialize_with = "Option::deserialize")]
+    level: Option<String>,
+}
+
+pub(super) async fn describe(State(admin): State<Arc<Admin>>) -> HandlerResult {
+    let log = offered()?;
+    Ok(json_of(&json!({ "node": admin.node.0, "level": log.current(), "initial_level": log.initial() })))
+}
+
+pub(super) async fn change(admin: State<Arc<Admin>>, client: HttpClient, body: Bytes) -> HandlerResult {
+    let LevelChange { level } = parse(&body, "change the log level")?;
+    let log = offered()?;
+    let level = level.unwrap_or_else(|| log.initial());
+    log.set(&level).map_err(|why| Refusal::of(StatusCode::BAD_REQUEST, "the log level was not changed", why))?;
+    client.requester().log(format_args!("set the log level to {level}"));
+    describe(admin).await
+}
+
+fn offered() -> Result<&'static dyn LogLevel, Refusal> {
+    let why = "the broker is part of another program, which owns the log";
+    LEVEL.get().map(Box::as_ref).ok_or_else(|| Refusal::not_found("this node has no log level", why))
+}

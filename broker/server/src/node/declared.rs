@@ -1,0 +1,63 @@
+//! Creates the declared topics that are missing, once in each start. Changes no topic that exists. Runs on shard 0.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ouzel_protocol::{ErrorCode, TopicId};
+
+use crate::declared_topics::DeclaredTopic;
+use crate::shard::metadata_changes::{propose, refresh};
+use crate::shard::state::ShardState;
+
+const RETRY: Duration = Duration::from_millis(200);
+/// Topics that are proposed at once, and can share a commit.
+const AT_ONCE_COUNT_MAX: usize = 16;
+
+/// Creates the topics as soon as the cluster can, and then sets `declared_topics_done`. A refused topic keeps the
+/// node from being ready. It gets another try when the number of nodes changes, because it may have lacked nodes.
+pub(super) async fn create_all(state: Rc<ShardState>) {
+    state.topics.until(|| state.topics.leaders().is_started).await;
+    let node_count = || state.topics.image().members().len();
+    let exists = |topic: &DeclaredTopic| state.topics.image().topic_named(&topic.name).is_some();
+    let mut missing: Vec<&DeclaredTopic> = state.declared_topics.iter().collect();
+    while !missing.is_empty() && !state.stopping.is_set() {
+        let tried_with = node_count();
+        let mut refused = Vec::new();
+        for some in missing.chunks(AT_ONCE_COUNT_MAX) {
+            let outcomes = join_all(some.iter().map(|topic| create(&state, topic))).await;
+            refused.extend(some.iter().zip(outcomes).filter(|(_, is_there)| !is_there).map(|(topic, _)| *topic));
+        }
+        refresh(&state).await;
+        state.topics.until(|| refused.iter().all(|topic| exists(topic)) || node_count() != tried_with).await;
+        missing = refused;
+    }
+    state.declared_topics_done.set();
+}
+
+/// Returns whether the topic exists.
+async fn create(state: &ShardState, declared: &DeclaredTopic) -> bool {
+    let topic = &declared.name;
+    if let Some(found) = state.topics.image().topic_named(topic).map(|topic| topic.partitions.len()) {
+        if declared.partitions != 0 && found != declared.partitions as usize {
+            let declared = declared.partitions;
+            tracing::warn!(topic, found, declared, "a declared topic exists with other partitions, and stays as it is");
+        }
+        return true;
+    }
+    while !state.stopping.is_set() {
+        match propose(state, declared.command(TopicId(state.shard.random().max(1)))).await {
+            Ok(_) => {
+                tracing::info!(topic, "created a declared topic");
+                return true;
+            }
+            Err((ErrorCode::TopicAlreadyExists, _)) => return true,
+            Err((code, _)) if code.is_retriable() => state.shard.sleep(RETRY).await,
+            Err((_, reason)) => {
+                tracing::error!(topic, reason, "cannot create a declared topic, so the node is not ready");
+                break;
+            }
+        }
+    }
+    false
+}

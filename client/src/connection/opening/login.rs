@@ -1,0 +1,98 @@
+//! The login of a new connection, with SASL.
+
+use std::time::Duration;
+
+use ouzel_protocol::kafka::{
+    KafkaError, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+};
+use ouzel_protocol::security::Secret;
+use ouzel_protocol::security::sasl::{ClientExchange, Mechanism};
+use tokio::time::Instant;
+
+use super::{Framing, Opening, in_time};
+use crate::address::Address;
+use crate::config::ClientConfig;
+use crate::control::version;
+use crate::error::ClientError;
+use crate::security::Login;
+
+/// Share of a session's lifetime after which a connection takes no new requests. Those in flight have the rest.
+const LIFETIME_SHARE_USED: f64 = 0.85;
+
+/// Calls `greet` and logs in, with one secret after another, until the broker accepts one. Also returns the time at
+/// which to replace the connection. Returns `None` if the client has no login.
+pub(super) async fn logged_in<'a, T, F: Future<Output = Result<(T, Opening<'a>), ClientError>>>(
+    address: &Address,
+    config: &ClientConfig,
+    greet: impl Fn() -> F,
+) -> Result<Option<(T, Opening<'a>, Option<Instant>)>, ClientError> {
+    config.security.check()?;
+    let Some(login) = &config.security.login else { return Ok(None) };
+    let secrets = login.secrets().map_err(|reason| ClientError::Login { address: address.clone(), reason })?;
+    let mut refused = None;
+    // A broker closes the connection after a failed login, so each secret needs a new one.
+    for secret in &secrets {
+        let attempt = async {
+            let (greeting, mut opening) = greet().await?;
+            let replace_at = opening.log_in(login, secret).await?;
+            Ok(Some((greeting, opening, replace_at)))
+        };
+        match in_time(address, config, attempt).await {
+            Err(error @ ClientError::Login { .. }) => refused = Some(error),
+            other => return other.inspect(|_| login.prefer(secret)),
+        }
+    }
+    Err(refused.expect("a login has at least one secret"))
+}
+
+impl Opening<'_> {
+    /// Logs in. If the session has a lifetime, returns the time at which to replace the connection.
+    pub(super) async fn log_in(&mut self, login: &Login, secret: &Secret) -> Result<Option<Instant>, ClientError> {
+        self.choose(login.mechanism).await?;
+        let user = login.passwords().map(|(user, _)| user);
+        let (mut exchange, mut message) = ClientExchange::begin(login.mechanism, user.unwrap_or_default(), secret);
+        let version = match self.framing {
+            Framing::Native => version::SASL_AUTHENTICATE,
+            Framing::Kafka { authenticate_version } => authenticate_version,
+        };
+        loop {
+            let sent_at = Instant::now();
+            let request = SaslAuthenticateRequest { auth_bytes: &message };
+            let body = self.control(version, &request).await?;
+            let response: SaslAuthenticateResponse<'_> = self.decode(&body, version)?;
+            match (response.error_code, user) {
+                (KafkaError::NONE, _) => {}
+                (KafkaError::SASL_AUTHENTICATION_FAILED, Some(user)) => {
+                    return Err(self.failed(format!("user {user} does not exist or has another password")));
+                }
+                (KafkaError::SASL_AUTHENTICATION_FAILED, None) => {
+                    return Err(self.failed("the broker refuses the bearer token; its log has the reason"));
+                }
+                (other, _) => return Err(self.failed(other.sentence())),
+            }
+            let Some(next) = exchange.step(response.auth_bytes).map_err(|error| self.failed(error))? else {
+                let lifetime_ms = u64::try_from(response.session_lifetime_ms).ok().filter(|ms| *ms > 0);
+                let usable = lifetime_ms.map(|ms| Duration::from_millis(ms).mul_f64(LIFETIME_SHARE_USED));
+                return Ok(usable.and_then(|usable| sent_at.checked_add(usable)));
+            };
+            message = next;
+        }
+    }
+
+    async fn choose(&mut self, mechanism: Mechanism) -> Result<(), ClientError> {
+        let request = SaslHandshakeRequest { mechanism: mechanism.name() };
+        let body = self.control(version::SASL_HANDSHAKE, &request).await?;
+        let response: SaslHandshakeResponse<'_> = self.decode(&body, version::SASL_HANDSHAKE)?;
+        let offered = response.mechanisms.iter().collect::<Vec<_>>().join(", ");
+        match response.error_code {
+            KafkaError::NONE => Ok(()),
+            _ if offered.is_empty() && self.framing != Framing::Native => {
+                Err(self.failed("this port has no SASL; connect without a login, or to another port"))
+            }
+            _ if offered.is_empty() => {
+                Err(self.failed("the broker has no token, and so no users; connect without a login"))
+            }
+            _ => Err(self.failed(format!("the broker does not offer {mechanism}, but {offered}"))),
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! The statistics of producers and consumers. Reading them sends no request.
+
+use ouzel_protocol::Offset;
+
+use crate::error::ClientError;
+use crate::topic_partition::TopicPartition;
+
+/// The counts of a producer since its start, and the reason for current retries.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct ProducerStatistics {
+    /// Records that were acknowledged.
+    pub acknowledged: u64,
+    /// Batches that were acknowledged.
+    pub batches: u64,
+    /// Bytes of those batches, before compression.
+    pub bytes: u64,
+    /// Records that have failed for good.
+    pub failed: u64,
+    /// Attempts to send a batch that have failed with an error that may pass.
+    pub retries: u64,
+    /// Bytes of [`buffer_bytes`](crate::ProducerConfig#structfield.buffer_bytes) that are in use now.
+    pub buffered_bytes: usize,
+    /// The reason why records are sent again, such as a full disk or an unreachable broker. `None` after the next
+    /// acknowledgement.
+    pub obstacle: Option<ClientError>,
+}
+
+/// The counts of a consumer since its start, and the state of its partitions.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct ConsumerStatistics {
+    /// Records that were returned to the program.
+    pub records: u64,
+    /// Bytes of batches that were fetched, as they were sent.
+    pub bytes: u64,
+    /// Bytes of fetched batches that wait for the program now.
+    pub buffered_bytes: usize,
+    /// The reason why a fetch or a heartbeat is sent again, such as an unreachable broker. `None` if none is.
+    pub obstacle: Option<ClientError>,
+    /// The assigned partitions, ordered by topic and index.
+    pub partitions: Vec<PartitionStatistics>,
+}
+
+impl ConsumerStatistics {
+    /// Returns the sum of the known [lags](PartitionStatistics::lag).
+    #[must_use]
+    pub fn lag(&self) -> u64 {
+        self.partitions.iter().filter_map(PartitionStatistics::lag).sum()
+    }
+}
+
+/// The state of one assigned partition.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct PartitionStatistics {
+    /// The partition.
+    pub at: TopicPartition,
+    /// The position. The next record has this offset or a higher one.
+    pub position: Offset,
+    /// The end of the partition at its last fetch. `None` before the first one. A paused partition is not fetched.
+    pub end: Option<Offset>,
+    /// Whether the partition is paused.
+    pub is_paused: bool,
+}
+
+impl PartitionStatistics {
+    /// Returns the number of offsets from the position to the end.
+    #[must_use]
+    pub fn lag(&self) -> Option<u64> {
+        Some(self.end?.0.saturating_sub(self.position.0))
+    }
+}

@@ -1,0 +1,21 @@
+//! The error type of a login at a broker. No message has a secret in it.
+
+/// The reason why a login has failed. It is for the broker's log, and not for the client.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the variants")]
+pub enum LoginError {
+    #[error("the message does not follow the mechanism")]
+    Malformed,
+    #[error("the client wants to act as another user")]
+    OtherUser,
+    #[error("there is no such user, or it has no password for this mechanism")]
+    UnknownUser,
+    #[error("the password is wrong")]
+    WrongPassword,
+    #[error("the bearer token {0}")]
+    InvalidBearer(&'static str),
+    #[error("the bearer token is signed with a key that the key set lacks")]
+    UnknownKey,
+    #[error("the name is reserved for a login with a password, or is not legal")]
+    IllegalName,
+}

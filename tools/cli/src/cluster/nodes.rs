@@ -1,0 +1,48 @@
+//! The admin ports of all nodes of a cluster, as one node lists them. Runs on the CLI's main thread.
+
+use anyhow::{Context, Result, ensure};
+use ouzel_bench::admin_port::{CLUSTER_PATH, Http, HttpError};
+use serde::Deserialize;
+use serde_json::Value;
+
+/// The path of a node's log level. The response also has the id of the node.
+pub(crate) const LOG_PATH: &str = "/api/v1/log";
+
+/// A member of a cluster.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Node {
+    pub(crate) id: u32,
+    admin: Option<String>,
+}
+
+impl Node {
+    /// Returns the members, beginning with the node at `address`. That node keeps this address, because a tunnel may
+    /// lead to it.
+    pub(crate) async fn all(port: &mut Http, address: &str) -> Result<Vec<Node>> {
+        #[derive(Deserialize)]
+        struct Listed {
+            nodes: Vec<Node>,
+        }
+        let listed = serde_json::from_slice(&port.get(CLUSTER_PATH).await?);
+        let Listed { mut nodes } = listed.context(super::DIFFERENT)?;
+        nodes.first_mut().context(super::DIFFERENT)?.admin = Some(address.to_owned());
+        Ok(nodes)
+    }
+
+    /// Returns a client of this node's admin port, with the login of `like`. Fails if the port does not respond.
+    pub(crate) async fn reach(&self, like: &Http) -> Result<Http> {
+        let address = self.admin.as_deref().context("it has no admin port")?;
+        let mut port = like.at(address);
+        match port.get(LOG_PATH).await {
+            // Nodes that listen on the loopback interface may all have the same address.
+            Ok(body) => {
+                let found = &serde_json::from_slice::<Value>(&body).context(super::DIFFERENT)?["node"];
+                ensure!(*found == self.id, "{address} leads to node {found}; run the command on the host of this node");
+            }
+            // The node runs. It may have an older version, or allow other requests.
+            Err(HttpError::Refused { .. } | HttpError::Denied { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+        Ok(port)
+    }
+}

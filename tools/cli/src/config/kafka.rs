@@ -1,0 +1,220 @@
+//! Translates Kafka's settings, from the variables of its images and from a `server.properties`, into ouzel's. Each one
+//! is obeyed, gets a remark, or stops the start. Only obeyed values are ever printed, because others may be secrets.
+//! Runs on the CLI's main thread before a broker starts.
+
+mod given;
+mod listeners;
+mod properties;
+mod quorum;
+mod remarks;
+mod security;
+mod unused;
+mod volume;
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::Path;
+
+use anyhow::Result;
+use ouzel_broker::{Kind, Scope, Setting};
+
+use self::given::Given;
+pub(crate) use self::given::is_variable_of_kafka;
+use self::listeners::Listeners;
+pub(super) use self::properties::is_properties;
+pub(crate) use self::remarks::Remarks;
+use self::remarks::Verdict;
+pub(crate) use self::volume::{check_remains_of_kafka, data_dir_of_kafka, is_in_container};
+use super::{EffectiveSettings, Layer};
+
+const MINUTE_MS: i64 = 60_000;
+const HOUR_MS: i64 = 60 * MINUTE_MS;
+
+/// Times that Kafka takes in several units: the key here, and Kafka's other keys. The finest unit wins, as in Kafka.
+const TIMES: [(&str, &[(&str, i64)]); 3] = [
+    ("log.retention.ms", &[("log.retention.minutes", MINUTE_MS), ("log.retention.hours", HOUR_MS)]),
+    ("log.roll.ms", &[("log.roll.hours", HOUR_MS)]),
+    ("log.roll.jitter.ms", &[("log.roll.jitter.hours", HOUR_MS)]),
+];
+
+/// Settings of a node: Kafka's key, and the key here.
+const OF_NODES: [(&str, &str); 5] = [
+    ("broker.rack", "rack"),
+    ("connections.max.idle.ms", "connections.max.idle.ms"),
+    ("create.topics", "topics"),
+    ("max.connections", "connections.max"),
+    ("max.connections.per.ip", "connections.per.source.max"),
+];
+
+/// Limits for which Kafka takes a larger number than ouzel, to mean no limit.
+const LIMITS: [&str; 4] =
+    ["connections.max", "connections.max.idle.ms", "connections.per.source.max", "group.max.size"];
+
+/// Kafka's settings on their way into ouzel's.
+pub(super) struct Translation<'a> {
+    settings: &'a mut EffectiveSettings,
+    /// The settings that no step has taken yet, by Kafka's keys.
+    given: BTreeMap<String, Given>,
+    remarks: Remarks,
+}
+
+impl<'a> Translation<'a> {
+    /// Applies Kafka's settings to `settings`, which has all other sources already. `secure` applies the remaining
+    /// sources of security. It runs in between, because a properties file may name the token.
+    pub(super) fn apply(
+        settings: &'a mut EffectiveSettings,
+        file: Option<&Path>,
+        environment: &BTreeMap<OsString, OsString>,
+        secure: impl FnOnce(&mut EffectiveSettings) -> Result<()>,
+    ) -> Result<Remarks> {
+        let mut remarks = Remarks::default();
+        let given = given::collect(file, environment, &mut remarks)?;
+        let mut translation = Self { settings, given, remarks };
+        let node = translation.node_id();
+        translation.data_dir();
+        translation.times();
+        translation.single_keys();
+        let listeners = Listeners::read(&mut translation);
+        let own_addresses = translation.quorum(node, &listeners);
+        listeners.apply(&mut translation, own_addresses);
+        secure(translation.settings)?;
+        translation.security(&listeners);
+        translation.unused();
+        translation.remarks.or_refusal()
+    }
+
+    /// Applies the id of the node. Returns the id in Kafka's settings, or else the one from another source.
+    fn node_id(&mut self) -> Option<u64> {
+        let old = self.take("broker.id");
+        // With ZooKeeper, -1 asks for a generated id.
+        if let Some(old) = old.as_ref().filter(|old| old.text == "-1") {
+            self.remarks.add(Verdict::NotNeeded, old, "a single node has the id 0");
+        }
+        let ids: Vec<Given> = self.take("node.id").into_iter().chain(old.filter(|old| old.text != "-1")).collect();
+        match &ids[..] {
+            [new, old] if new.text != old.text => {
+                self.remarks.add(Verdict::Refused, old, format!("{} has another id; remove one of the two", new.name));
+            }
+            _ => ids.iter().for_each(|id| self.offer("node.id", id.text.clone(), id)),
+        }
+        let own = self.settings.number("node.id").filter(|_| self.settings.value("node.id").layer > Layer::Default);
+        ids.first().and_then(|id| id.text.parse().ok()).or(own)
+    }
+
+    fn data_dir(&mut self) {
+        let Some((_, given)) = self.take_first(["log.dirs", "log.dir"]) else { return self.volume() };
+        let first = first_directory(&given.text);
+        if items(&given.text).count() > 1 && !self.is_overridden("data_dir") {
+            let reason = format!("a node has one data directory, so all records are in {first}");
+            self.remarks.add(Verdict::NotObeyed, &given, reason);
+        }
+        self.offer("data_dir", first.to_owned(), &given);
+    }
+
+    /// Moves the data directory of the image into the volume that was mounted for Kafka's image.
+    fn volume(&mut self) {
+        let value = self.settings.value("data_dir");
+        if (value.layer, &*value.text) == (Layer::File, volume::IMAGE_DATA_DIR)
+            && let Some((volume, data_dir)) = volume::volume_to_use()
+        {
+            let name = format!("the volume at {volume}");
+            let given = Given { source: name.clone(), name, text: data_dir.to_owned(), is_variable: false };
+            self.offer("data_dir", given.text.clone(), &given);
+        }
+    }
+
+    fn times(&mut self) {
+        for (key, others) in TIMES {
+            let keys = std::iter::once(key).chain(others.iter().map(|(other, _)| *other));
+            let Some((found, given)) = self.take_first(keys) else { continue };
+            let unit_ms = others.iter().find(|(other, _)| *other == found).map_or(1, |(_, unit_ms)| *unit_ms);
+            match given.text.parse::<i64>() {
+                // Kafka takes every negative retention for no limit.
+                Ok(..0) if key == "log.retention.ms" => self.offer(key, "-1".to_owned(), &given),
+                Ok(number) => self.offer(key, number.saturating_mul(unit_ms).to_string(), &given),
+                Err(_) if unit_ms == 1 => self.offer(key, given.text.clone(), &given),
+                Err(_) => self.remarks.add(Verdict::Refused, &given, "the value must be a whole number"),
+            }
+        }
+    }
+
+    /// Applies the settings that are one key here too. A properties file may also have ouzel's own keys.
+    fn single_keys(&mut self) {
+        let key_here = |key: &str, given: &Given| {
+            if let Some((_, here)) = OF_NODES.iter().find(|(of_kafka, _)| *of_kafka == key) {
+                return Some(*here);
+            }
+            // The console reads only from one registry without TLS or a password.
+            if key == "confluent.schema.registry.url" {
+                let is_plain = given.text.starts_with("http://") && !given.text.contains(['@', ',', '?']);
+                return is_plain.then_some("schema.registry.url");
+            }
+            let setting = Setting::find(key).filter(|_| !security::SAME_KEYS.contains(&key))?;
+            (setting.scope != Scope::Node || !given.is_variable).then_some(setting.key)
+        };
+        for (key, given) in std::mem::take(&mut self.given) {
+            match key_here(&key, &given) {
+                Some(here) => self.offer(here, normalized(here, &given.text), &given),
+                None => drop(self.given.insert(key, given)),
+            }
+        }
+    }
+
+    fn take(&mut self, key: &str) -> Option<Given> {
+        self.given.remove(key)
+    }
+
+    /// Takes all of these keys, and returns the first that is given. The others get a remark.
+    fn take_first(&mut self, keys: impl IntoIterator<Item = &'static str>) -> Option<(&'static str, Given)> {
+        let mut found = keys.into_iter().filter_map(|key| Some((key, self.given.remove(key)?)));
+        let first = found.next()?;
+        found.for_each(|(_, weaker)| self.remarks.overridden(&weaker, &first.1.source));
+        Some(first)
+    }
+
+    /// Returns whether a flag or an `OUZEL_*` variable has set a key.
+    fn is_overridden(&self, key: &str) -> bool {
+        self.settings.value(key).layer > Layer::Kafka
+    }
+
+    /// Sets one of ouzel's settings, unless a stronger source has set it.
+    fn offer(&mut self, key: &str, text: String, given: &Given) {
+        if self.is_overridden(key) {
+            return self.remarks.overridden(given, &self.settings.value(key).source);
+        }
+        if text.contains(char::REPLACEMENT_CHARACTER) {
+            return self.remarks.add(Verdict::Refused, given, "the value is not UTF-8; set it to text");
+        }
+        match self.settings.try_set(key, text, Layer::Kafka, given.source.clone()) {
+            Ok(()) => self.remarks.obeyed(given),
+            Err(why) => self.remarks.add(Verdict::Refused, given, why),
+        }
+    }
+}
+
+fn first_directory(list: &str) -> &str {
+    items(list).next().unwrap_or_default()
+}
+
+/// Splits one of Kafka's lists.
+fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+/// Returns a value of Kafka's as the setting `key` takes it.
+fn normalized(key: &str, text: &str) -> String {
+    if ["true", "false"].iter().any(|switch| text.eq_ignore_ascii_case(switch)) {
+        return text.to_ascii_lowercase();
+    }
+    match (Setting::find(key).map(|setting| setting.kind), text.parse::<i64>()) {
+        (Some(Kind::Number { most, .. }), Ok(number))
+            if LIMITS.contains(&key) && (number == -1 || number >= i32::MAX.into()) =>
+        {
+            most.to_string()
+        }
+        _ => text.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests;

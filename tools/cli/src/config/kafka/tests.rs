@@ -1,0 +1,153 @@
+//! Tests of the translation, from variables and files to settings and remarks.
+
+use super::*;
+use crate::args::SettingArgs;
+
+const IMAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../container/ouzel.toml");
+const SECRET: &str = "hunter2";
+
+/// Loads the settings of the image with variables that are separated by spaces.
+fn load(variables: &str, properties: Option<&str>) -> Result<EffectiveSettings> {
+    let directory = tempfile::tempdir()?;
+    let file = directory.path().join("server.properties");
+    std::fs::write(&file, properties.unwrap_or_default())?;
+    let arguments = SettingArgs { config: Some(properties.map_or(IMAGE.into(), |_| file)), ..SettingArgs::default() };
+    let pairs = variables.split_whitespace().filter_map(|pair| pair.split_once('=')).chain([("OUZEL_CONFIG", IMAGE)]);
+    let settings = EffectiveSettings::load(&arguments, pairs.map(|(name, text)| (name.into(), text.into())))?;
+    settings.broker_config()?;
+    Ok(settings)
+}
+
+fn remarks(settings: &EffectiveSettings) -> String {
+    settings.remarks.lines().collect::<Vec<_>>().join("\n")
+}
+
+#[test]
+fn variables_become_settings() {
+    let two = "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=IN:PLAINTEXT,ADMIN:PLAINTEXT KAFKA_INTER_BROKER_LISTENER_NAME=in \
+               KAFKA_ADVERTISED_LISTENERS=ADMIN://localhost:1,IN://a:2";
+    let three = "KAFKA_NODE_ID=2 KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:9093,2@b:9093,3@c:9093 \
+                 KAFKA_LISTENERS=PLAINTEXT://:9092,CONTROLLER://:9093";
+    let dynamic = "KAFKA_NODE_ID=2 KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=a:9093,b:9093 \
+                   KAFKA_LISTENERS=PLAINTEXT://:9092,CONTROLLER://:9093 KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://b:9092";
+    let pem = "OUZEL_TOKEN_FILE=t KAFKA_LISTENERS=SASL_SSL://:9093 KAFKA_SSL_KEYSTORE_TYPE=PEM \
+               KAFKA_SSL_KEYSTORE_LOCATION=k KAFKA_SSL_TRUSTSTORE_TYPE=PEM KAFKA_SSL_TRUSTSTORE_LOCATION=c \
+               KAFKA_SSL_CLIENT_AUTH=requested KAFKA_SUPER_USERS=User:a";
+    for (variables, key, expected) in [
+        ("KAFKA_LOG_RETENTION_HOURS=-1", "log.retention.ms", "-1"),
+        ("KAFKA_LOG_RETENTION_HOURS=2", "log.retention.ms", "7200000"),
+        ("KAFKA_LOG_RETENTION_HOURS=2 KAFKA_LOG_RETENTION_MINUTES=1", "log.retention.ms", "60000"),
+        ("KAFKA_LOG_RETENTION_MS=5 KAFKA_CFG_LOG_RETENTION_MINUTES=1", "log.retention.ms", "5"),
+        ("KAFKA_LOG_RETENTION_HOURS=2 OUZEL_LOG_RETENTION_MS=7", "log.retention.ms", "7"),
+        ("KAFKA_NUM_PARTITIONS=2 KAFKA_CFG_NUM_PARTITIONS=3", "num.partitions", "3"),
+        ("KAFKA_AUTO_CREATE_TOPICS_ENABLE=FALSE", "auto.create.topics.enable", "false"),
+        ("KAFKA_MAX_CONNECTIONS=2147483647", "connections.max", "10000000"),
+        ("KAFKA_LOG_DIRS=/a,/b KAFKA_LOG_DIR=/c", "data_dir", "/a"),
+        ("KAFKA_DATA_DIR=/a", "data_dir", "/var/lib/ouzel"),
+        ("KAFKA_BROKER_ID=4", "node.id", "4"),
+        ("KAFKA_CREATE_TOPICS=a:2:1,b:1:1:compact", "topics", "a:2:1,b:1:1:compact"),
+        ("KAFKA_PORT=tcp://10.0.0.1:9 KAFKA_SERVICE_PORT_SSL=9 KAFKA_SASL_PORT_9_TCP_PORT=9", "kafka", "0.0.0.0:9092"),
+        ("KAFKA_ADVERTISED_HOST_NAME=a KAFKA_ADVERTISED_PORT=7", "advertise", "kafka=a:7"),
+        ("KAFKA_CFG_ADVERTISED_LISTENERS=PLAINTEXT://a:7", "kafka", "0.0.0.0:9092"),
+        ("KAFKA_LISTENERS=PLAINTEXT://[::1]:7", "kafka", "[::1]:7"),
+        ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:PLAINTEXT,SSL:SSL", "token.file", "none"),
+        ("KAFKA_CONFLUENT_SECURITY_EVENT_LOGGER_EXPORTER_KAFKA_TOPIC_REPLICAS=1", "token.file", "none"),
+        ("ALLOW_PLAINTEXT_LISTENER=yes KAFKA_EXTRA_FLAGS=--override=num.io.threads=1", "token.file", "none"),
+        (two, "kafka", "0.0.0.0:2,admin-listener=0.0.0.0:1"),
+        (two, "advertise", "kafka=a:2,admin-listener=localhost:1"),
+        (&format!("{two} OUZEL_KAFKA=0.0.0.0:3"), "advertise", "kafka=a:2"),
+        ("KAFKA_NODE_ID=1 KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:9093", "join", "none"),
+        (three, "join", "a:9093,b:9093,c:9093"),
+        (three, "peer", "0.0.0.0:9093"),
+        (three, "advertise", "b,peer=b:9093"),
+        (dynamic, "advertise", "b,peer=b:9093,kafka=b:9092"),
+        (pem, "tls.cert.file", "k"),
+        (pem, "tls.client.ca.file", "c"),
+        (pem, "super.users", "User:a"),
+    ] {
+        assert_eq!(load(variables, None).expect(variables).value(key).text, expected, "{variables}");
+    }
+}
+
+#[test]
+fn a_request_for_security_that_is_not_met_stops_the_start_and_shows_no_value() {
+    let unmet = [
+        "KAFKA_LISTENERS=SASL_PLAINTEXT://:9092",
+        "KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=CLIENT:SASL_PLAINTEXT",
+        "KAFKA_SSL_KEYSTORE_PASSWORD=hunter2",
+        "KAFKA_SSL_CLIENT_AUTH=required",
+        "KAFKA_SSL_CIPHER_SUITES=hunter2",
+        "KAFKA_LISTENER_NAME_A_PLAIN_SASL_JAAS_CONFIG=hunter2",
+        "KAFKA_CLIENT_PASSWORDS=hunter2",
+        "KAFKA_OPTS=-Djava.security.auth.login.config=hunter2",
+        "KAFKA_EXTRA_ARGS=-Djava.security.auth.login.config=hunter2",
+        "KAFKA_EXTRA_FLAGS=--override=authorizer.class.name=hunter2",
+        "KAFKA_AUTHORIZER_CLASS_NAME=hunter2",
+        "KAFKA_SASL_ENABLED_MECHANISMS=GSSAPI",
+    ];
+    let met_by_a_token = [
+        "KAFKA_ADVERTISED_LISTENERS=SSL://a:9093",
+        "KAFKA_AUTHORIZER_CLASS_NAME=kafka.security.authorizer.AclAuthorizer",
+        "KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND=false",
+        "KAFKA_SECURITY_INTER_BROKER_PROTOCOL=SSL",
+        "KAFKA_ALLOW_PLAINTEXT_LISTENER=no",
+    ];
+    for variable in unmet.iter().chain(&met_by_a_token) {
+        let name = variable.split('=').next().expect("a name");
+        for more in ["", "OUZEL_INSECURE=1", "OUZEL_TOKEN_FILE=t OUZEL_SECURITY_MODE=permissive", "OUZEL_TOKEN_FILE=t"]
+        {
+            let outcome = load(&format!("{variable} {more}"), None).map(drop).map_err(|error| error.to_string());
+            if more == "OUZEL_TOKEN_FILE=t" && met_by_a_token.contains(variable) {
+                assert_eq!(outcome, Ok(()));
+            } else {
+                assert!(
+                    outcome.is_err_and(|error| error.contains(name) && !error.contains(SECRET)),
+                    "{variable} {more}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn every_variable_is_named_once_and_without_its_value() {
+    let variables = "KAFKA_HEAP_OPTS=hunter2 KAFKA_ZOOKEEPER_PASSWORD=hunter2 KAFKA_DELETE_TOPIC_ENABLE=false \
+                     KAFKA_NUM_PARTITONS=3 KAFKA_BROKER_RACK= KAFKA_MESSAGE_MAX_BYTES=5 CLUSTER_ID=hunter2 \
+                     KAFKA_SSL_CLIENT_AUTH=none KAFKA_LISTENERS=PLAINTEXT://a.invalid:1 OUZEL_KAFKA=127.0.0.1:2";
+    let said = remarks(&load(variables, None).expect("possible"));
+    for (name, _) in variables.split(' ').filter_map(|pair| pair.split_once('=')) {
+        assert_eq!(said.matches(name).count(), 1, "{name}: {said}");
+    }
+    assert!(!said.contains(SECRET) && said.contains("did you mean `num.partitions`"), "{said}");
+}
+
+#[test]
+fn differences_that_an_operator_may_notice_get_a_warning() {
+    for (variable, advice) in
+        [("KAFKA_AUTO_LEADER_REBALANCE_ENABLE=false", "`balance.enable`"), ("KAFKA_PORT=9095", "`listeners`")]
+    {
+        let said = remarks(&load(variable, None).expect("possible"));
+        assert!(said.contains("not obeyed as written") && said.contains(advice), "{said}");
+    }
+}
+
+#[test]
+fn a_properties_file_is_between_the_toml_file_and_the_variables() {
+    let file = "num.partitions=2\nlog.retention.hours=1\nshards=1\nnum.io.threads=8\nhunter2\nlog.dirs=/a";
+    let settings = load("KAFKA_NUM_PARTITIONS=3", Some(file)).expect("possible");
+    let values = ["num.partitions", "log.retention.ms", "shards", "data_dir", "admin"];
+    assert_eq!(values.map(|key| &*settings.value(key).text), ["3", "3600000", "1", "/a", "0.0.0.0:9191"]);
+    assert!(settings.value("log.retention.ms").source.ends_with("server.properties:2"));
+    let said = remarks(&settings);
+    assert!(said.contains("num.io.threads") && !said.contains(SECRET), "{said}");
+}
+
+#[test]
+fn all_refusals_come_at_once() {
+    let file = "num.partitions=many\nlog.roll.hours=x\nlisteners=9092\nprocess.roles=controller\nssl.key.password=p\n\
+                controller.quorum.voters=a\nnode.id=1\nbroker.id=2\ncreate.topics=a/b";
+    let error = load("", Some(file)).expect_err("impossible").to_string();
+    for line in [1, 2, 3, 4, 5, 6, 8, 9] {
+        assert!(error.contains(&format!("server.properties:{line})")), "{line}: {error}");
+    }
+}

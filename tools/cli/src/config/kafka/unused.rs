@@ -1,0 +1,65 @@
+//! Gives a remark to each of Kafka's settings that has no counterpart here.
+
+use super::Translation;
+use super::remarks::Verdict;
+use crate::config::{SETTINGS, Scope, nearest};
+
+/// Families of settings that nobody misses: parts of their keys, and the reason.
+const NOT_NEEDED: &[(&[&str], &str)] = &[
+    (&["log4j", "loglevel"], "OUZEL_LOG sets the level of the log"),
+    (&["jmx", "metric"], "the admin port has metrics for Prometheus"),
+    (&["opts", "heap", "jvm", "daemon."], "ouzel has no JVM"),
+    (&["zookeeper", "kraft.storage", "enable.kraft", "initial.controllers"], "ouzel keeps its metadata itself"),
+    (&["cluster.id"], "a cluster chooses its own id"),
+    (&["allow.plaintext", "allow.everyone", "security.", "ssl.", "tls.", "reauth"], "the value asks for no security"),
+    (&["share."], "this version has no share groups"),
+    (&["confluent."], "only Confluent Server has these features"),
+    (
+        &["offsets.topic.", "transaction.state.log."],
+        "ouzel sizes its internal topics itself, with three replicas from three nodes on",
+    ),
+    (&["replica.", "controller.", "leader.", "controlled.shutdown", "inter.broker."], "replication needs no tuning"),
+    (
+        &["log.cleaner.threads", "log.cleaner.backoff", "log.cleaner.dedupe", "log.cleaner.io"],
+        "compaction needs no tuning",
+    ),
+    (&["max.request.size", "max.partition.fetch.bytes", "bootstrap.servers"], "only clients have this setting"),
+];
+
+/// Features that are always on.
+const ALWAYS_ON: [(&str, &str); 3] = [
+    ("auto.leader.rebalance.enable", "the cluster still moves leaders; see `balance.enable`"),
+    ("delete.topic.enable", "topics can always be deleted; ACLs can forbid that"),
+    ("log.cleaner.enable", "topics with the cleanup policy `compact` are always compacted"),
+];
+
+/// Addresses in the form of Kafka 2. Some are left if there is a list of listeners, or no advertised host.
+const OLD_ADDRESS: [&str; 4] = ["advertised.host.name", "advertised.port", "host.name", "port"];
+
+impl Translation<'_> {
+    /// Takes all settings that are left.
+    pub(super) fn unused(&mut self) {
+        for (key, given) in std::mem::take(&mut self.given) {
+            let (verdict, reason) = verdict_on(&key, &given.text);
+            self.remarks.add(verdict, &given, reason);
+        }
+    }
+}
+
+fn verdict_on(key: &str, text: &str) -> (Verdict, String) {
+    if let Some((_, reason)) = ALWAYS_ON.iter().find(|(known, _)| *known == key) {
+        let is_on = text.eq_ignore_ascii_case("true");
+        return if is_on { (Verdict::Obeyed, String::new()) } else { (Verdict::NotObeyed, (*reason).to_owned()) };
+    }
+    if OLD_ADDRESS.contains(&key) {
+        return (Verdict::NotObeyed, "write the address in `listeners` and `advertised.listeners`".to_owned());
+    }
+    let family = NOT_NEEDED.iter().find(|(parts, _)| parts.iter().any(|part| key.contains(part)));
+    if let Some(reason) = family.map(|(_, reason)| *reason).or_else(|| nearest::not_needed(key)) {
+        return (Verdict::NotNeeded, reason.to_owned());
+    }
+    let shared = SETTINGS.iter().filter(|setting| setting.scope != Scope::Node).map(|setting| setting.key);
+    let others = ["listeners", "advertised.listeners", "log.dirs", "log.retention.hours", "log.retention.minutes"];
+    let hint = nearest::of_topics(key).unwrap_or_else(|| nearest::suggestion(key, shared.chain(others)));
+    (Verdict::NotObeyed, format!("ouzel has no such setting of Kafka{hint}"))
+}

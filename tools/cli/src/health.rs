@@ -1,0 +1,71 @@
+//! `ouzel health`: exits with 0 if a node is ready. It is the health check of the image, which has no shell. Runs on
+//! the CLI's main thread.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use ouzel_bench::admin_port::{CLUSTER_PATH, Http};
+use serde_json::{Value, json};
+
+use crate::cluster_args::AdminArgs;
+use crate::connect::block_on;
+use crate::output::{print_json, print_line};
+
+/// Pause between two requests of `--wait`.
+const ASK_EVERY: Duration = Duration::from_millis(200);
+
+/// `ouzel health`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+A node is ready when it serves clients, has caught up with its cluster, and has created its declared topics.
+Only --cluster needs a login.
+
+Examples:
+  ouzel health
+  ouzel health --admin 10.0.0.7:9191 --wait 60
+  ouzel health --cluster")]
+pub(crate) struct HealthArgs {
+    #[command(flatten)]
+    port: AdminArgs,
+    /// Also require that all nodes are up and all replicas are in sync
+    #[arg(long)]
+    cluster: bool,
+    /// Only require that the node serves clients; this needs no majority of its cluster
+    #[arg(long, conflicts_with = "cluster")]
+    local: bool,
+    /// Ask again for this long before failing
+    #[arg(long, default_value_t = 0, value_name = "SECONDS")]
+    wait: u32,
+}
+
+/// Prints `ready`, or fails with the reason.
+pub(crate) fn run(args: &HealthArgs, json: bool) -> Result<()> {
+    let deadline = Instant::now() + Duration::from_secs(args.wait.into());
+    block_on(async {
+        loop {
+            let outcome = ask(args).await;
+            if outcome.is_ok() || Instant::now() >= deadline {
+                return outcome;
+            }
+            tokio::time::sleep(ASK_EVERY).await;
+        }
+    })?;
+    if json { print_json(&json!({ "ready": true })) } else { print_line("ready") }
+}
+
+async fn ask(args: &HealthArgs) -> Result<()> {
+    // Probes need neither TLS nor a login, so the check also works for a user who cannot read the token.
+    Http::new(&args.port.target()?.address).get(if args.local { "/ready?local" } else { "/ready" }).await?;
+    if args.cluster {
+        let body = args.port.http()?.get(CLUSTER_PATH).await?;
+        let status: Value = serde_json::from_slice(&body).context("the broker has a different version")?;
+        let health = &status["health"];
+        let verdict = health["verdict"].as_str().unwrap_or_default();
+        ensure!(
+            health["is_well"] == true,
+            "the node is ready, but its cluster is {verdict}; see `ouzel cluster status`"
+        );
+    }
+    Ok(())
+}

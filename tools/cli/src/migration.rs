@@ -1,0 +1,134 @@
+//! `ouzel migration check`: turns flags and profiles into two clusters, shows the progress, and prints the report.
+//! Compares nothing itself. Runs on the CLI's main thread.
+
+use std::io::IsTerminal;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use clap::{ArgGroup, Args, Subcommand};
+use indicatif::ProgressBar;
+use ouzel_bench::kafka::Target;
+use ouzel_bench::migration::{self, CheckArgs, Finding, Kind, Report, Step};
+use ouzel_bench::report::grouped;
+use ouzel_protocol::units::counted;
+
+use crate::args::BrokerArgs;
+use crate::output::{print_json, print_line, print_note};
+use crate::printable::printable;
+use crate::profile::{self, Port};
+use crate::units::human_bytes;
+
+/// Findings of one kind in the text. JSON has all.
+const SHOWN_MAX: usize = 20;
+/// Time between two lines about the progress, if stderr is no terminal.
+const PROGRESS_EVERY: Duration = Duration::from_secs(10);
+/// Time between two turns of the spinner on a terminal.
+const TICK: Duration = Duration::from_millis(200);
+
+/// `ouzel migration ...`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum MigrationCommand {
+    /// Compare a Kafka cluster with its copy in ouzel; exit code 0 means that the switch loses nothing
+    #[command(after_help = "\
+Compares topics, partition counts, effective settings, every record, the positions of groups, ACLs, users and quotas.
+Changes nothing. --bootstrap must name Kafka ports of ouzel; its default is 127.0.0.1:9092 here.
+
+Examples:
+  ouzel migration check --source kafka.lan:9092 --bootstrap ouzel.lan:9092
+  ouzel profile set kafka -b kafka.lan:9093 --user mirror --password-file mirror.pass --ca-file ca.pem
+  ouzel migration check --source-profile kafka --profile prod
+  ouzel migration check --source kafka.lan:9092 --skip-group 'console-consumer-*' --accept extra-records")]
+    Check(Box<MigrationCheckArgs>),
+}
+
+/// `ouzel migration check`.
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("kafka").required(true).multiple(true).args(["source", "source_profile"]))]
+pub(crate) struct MigrationCheckArgs {
+    /// Brokers of Kafka, separated by commas
+    #[arg(long, value_name = "HOST:PORT")]
+    source: Option<String>,
+    /// Take the brokers, TLS and login of Kafka from this profile; the other login flags are for ouzel
+    #[arg(long, value_name = "PROFILE")]
+    source_profile: Option<String>,
+    #[command(flatten)]
+    check: CheckArgs,
+}
+
+/// Runs the check and prints its report. Fails unless the switch is safe.
+pub(crate) fn run(MigrationCommand::Check(args): &MigrationCommand, broker: &BrokerArgs, json: bool) -> Result<()> {
+    let (kafka, ouzel) = (kafka(args)?, ouzel(broker)?);
+    let bar = ProgressBar::new_spinner();
+    bar.enable_steady_tick(TICK);
+    let (prints_lines, mut printed_at) = (!json && !std::io::stderr().is_terminal(), Instant::now());
+    let report = migration::check(&args.check, &kafka, &ouzel, &mut |step| {
+        bar.set_message(progress(step));
+        if prints_lines && printed_at.elapsed() >= PROGRESS_EVERY {
+            print_note(&progress(step));
+            printed_at = Instant::now();
+        }
+    });
+    bar.finish_and_clear();
+    let report = report?;
+    let printed = if json { print_json(&report) } else { print_line(&text(&report)) };
+    // A closed stdout counts as a success, so the verdict comes first.
+    let blocking = report.findings.iter().filter(|finding| finding.is_blocking).count();
+    ensure!(report.is_safe, "do not switch yet: {} to resolve", counted(blocking, "finding"));
+    printed
+}
+
+/// Returns the source. It never gets a login from the flags or the environment, because those are ouzel's.
+fn kafka(args: &MigrationCheckArgs) -> Result<Target> {
+    let (stored, login) = args.source_profile.as_deref().map(profile::stored).transpose()?.unwrap_or_default();
+    let named = args.source.clone().or(stored).context("the profile of Kafka has no address; add --source")?;
+    let bootstrap = Port::BOOTSTRAP.completed(&named);
+    let security = login.security().context("the profile of Kafka has no usable login")?;
+    Ok(Target { name: "Kafka (--source or --source-profile)".to_owned(), bootstrap, security })
+}
+
+fn ouzel(broker: &BrokerArgs) -> Result<Target> {
+    let chosen = broker.target()?;
+    let bootstrap = chosen.kafka_address().to_owned();
+    Ok(Target { name: format!("ouzel (from {})", chosen.source), bootstrap, security: chosen.login.security()? })
+}
+
+fn progress(step: Step) -> String {
+    match step {
+        Step::Listing => "reading topics, groups and ACLs".to_owned(),
+        Step::Comparing { partitions_done, partitions, bytes } => {
+            format!("compared {partitions_done} of {}, read {}", counted(partitions, "partition"), human_bytes(bytes))
+        }
+        Step::Watching => "watching for changes".to_owned(),
+    }
+}
+
+fn text(report: &Report) -> String {
+    let mut lines = Vec::new();
+    for findings in report.findings.chunk_by(|one, next| one.kind == next.kind) {
+        lines.extend(section(findings).iter().map(|line| printable(line)));
+    }
+    let Report { topics, partitions, records, groups, acls, .. } = *report;
+    let counts = [(topics, "topic"), (partitions, "partition"), (records, "record"), (groups, "group"), (acls, "ACL")];
+    lines.push(format!("compared {}", counts.map(|(count, noun)| counted(grouped(count), noun)).join(", ")));
+    if report.is_safe {
+        let has_accepted = report.findings.iter().any(|finding| finding.kind != Kind::Note);
+        lines.push(format!("nothing would be lost{}", if has_accepted { ", except as accepted" } else { "" }));
+    }
+    lines.join("\n")
+}
+
+/// Returns the lines for the findings of one kind.
+fn section(findings: &[Finding]) -> Vec<String> {
+    let Some(Finding { kind, is_blocking, .. }) = findings.first() else { return Vec::new() };
+    let advice = if *is_blocking || *kind == Kind::Note { kind.remedy() } else { "accepted" };
+    let mut lines = vec![format!("{}: {advice}", kind.name())];
+    for finding in findings.iter().take(SHOWN_MAX) {
+        lines.push(format!("  {finding}"));
+        lines.extend(finding.command.iter().map(|command| format!("    {command}")));
+    }
+    if findings.len() > SHOWN_MAX {
+        lines.push(format!("  and {} more; --json lists all", findings.len() - SHOWN_MAX));
+    }
+    lines.push(String::new());
+    lines
+}

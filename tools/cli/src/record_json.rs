@@ -1,0 +1,99 @@
+//! A record as one line of JSON: `ouzel consume` prints it, and `ouzel produce` reads it. Bytes that are not UTF-8 are
+//! in hexadecimal, in a field whose name ends with `_hex`, so that nothing is lost. Pure.
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use ouzel_client::ConsumedRecord;
+use serde_json::{Map, Value, json};
+
+/// Fields that `consume` prints and that a new record has no use for.
+const IGNORED: &str = "topic offset key_schema_id key_decoded key_error value_schema_id value_decoded value_error";
+
+/// The name and the value of a header.
+type Header = (Vec<u8>, Option<Vec<u8>>);
+
+/// A record that was read from a line.
+#[derive(Debug)]
+pub(crate) struct JsonRecord {
+    pub(crate) partition: Option<u32>,
+    pub(crate) timestamp: Option<i64>,
+    pub(crate) key: Option<Vec<u8>>,
+    pub(crate) value: Option<Vec<u8>>,
+    pub(crate) headers: Vec<Header>,
+}
+
+impl JsonRecord {
+    /// Parses a line. It needs a value and no unknown field, so that other JSON does not become a tombstone.
+    pub(crate) fn parse(line: &[u8]) -> Result<JsonRecord> {
+        let mut fields: Map<String, Value> = serde_json::from_slice(line).map_err(|error| {
+            let problem = error.to_string();
+            anyhow!("{} at column {}", problem.split(" at line ").next().unwrap_or_default(), error.column())
+        })?;
+        ensure!(fields.contains_key("value") || fields.contains_key("value_hex"), "the field `value` is missing");
+        let mut take = |name| fields.remove(name).unwrap_or_default();
+        let partition = serde_json::from_value(take("partition")).ok().context("`partition` must be 0 or more")?;
+        let timestamp = serde_json::from_value(take("timestamp")).ok().context("`timestamp` must be milliseconds")?;
+        let headers: Option<Vec<Map<String, Value>>> =
+            serde_json::from_value(take("headers")).ok().context("`headers` must be a list of objects")?;
+        let headers = headers.into_iter().flatten().map(header).collect::<Result<_>>()?;
+        let (key, value) = (take_bytes(&mut fields, "key")?, take_bytes(&mut fields, "value")?);
+        if let Some(name) = fields.keys().find(|name| !IGNORED.split(' ').any(|ignored| ignored == *name)) {
+            bail!("the field `{name}` is unknown");
+        }
+        Ok(JsonRecord { partition, timestamp, key, value, headers })
+    }
+}
+
+/// Returns a record as an object.
+pub(crate) fn as_json(record: &ConsumedRecord) -> Value {
+    let headers = record
+        .headers
+        .iter()
+        .map(|header| with_bytes(with_bytes(json!({}), "name", Some(&header.key)), "value", header.value.as_deref()));
+    let object = json!({
+        "topic": &*record.topic,
+        "partition": record.partition.0,
+        "offset": record.offset.0,
+        "timestamp": record.timestamp,
+        "headers": headers.collect::<Vec<_>>(),
+    });
+    with_bytes(with_bytes(object, "key", record.key.as_deref()), "value", record.value.as_deref())
+}
+
+fn with_bytes(mut object: Value, name: &str, bytes: Option<&[u8]>) -> Value {
+    match bytes.map(|bytes| std::str::from_utf8(bytes).map_err(|_| bytes)) {
+        None => object[name] = Value::Null,
+        Some(Ok(text)) => object[name] = text.into(),
+        Some(Err(bytes)) => {
+            object[format!("{name}_hex")] = bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>().into();
+        }
+    }
+    object
+}
+
+fn header(mut fields: Map<String, Value>) -> Result<Header> {
+    let name = take_bytes(&mut fields, "name")?.context("a header has no `name`")?;
+    let value = take_bytes(&mut fields, "value")?;
+    if let Some(unknown) = fields.keys().next() {
+        bail!("the field `{unknown}` of a header is unknown");
+    }
+    Ok((name, value))
+}
+
+/// Removes a field in either form. A missing field is null.
+fn take_bytes(fields: &mut Map<String, Value>, name: &str) -> Result<Option<Vec<u8>>> {
+    match (fields.remove(name).unwrap_or_default(), fields.remove(&format!("{name}_hex")).unwrap_or_default()) {
+        (Value::Null, Value::Null) => Ok(None),
+        (Value::String(text), Value::Null) => Ok(Some(text.into_bytes())),
+        (_, Value::Null) => bail!("`{name}` must be a string or null"),
+        (Value::Null, hex) => {
+            let bytes = hex.as_str().and_then(from_hex);
+            bytes.map(Some).with_context(|| format!("`{name}_hex` must be pairs of hexadecimal digits"))
+        }
+        _ => bail!("`{name}` and `{name}_hex` exclude each other"),
+    }
+}
+
+fn from_hex(text: &str) -> Option<Vec<u8>> {
+    let digit = |byte: &u8| char::from(*byte).to_digit(16);
+    text.as_bytes().chunks(2).map(|pair| u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok()).collect()
+}
