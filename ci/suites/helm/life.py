@@ -1,0 +1,249 @@
+"""The life of a release with real nodes, in the order of an operator. Each step builds on the one before."""
+import json
+import re
+import shlex
+import shutil
+from pathlib import Path
+
+from suites import install
+from suites.helm.control_plane import CHART, NAMESPACE, Refused, path_of
+from suites.helm.pods import BALANCER_ANNOTATION, NODE_PORTS, Hosts, selects
+from suites.package.containers import Client
+from suites.results import until
+
+STOP_WAIT_S = 15
+VALUES = {
+    "seccompProfile": "ouzel.json", "settings": {"journal.bytes.max": "32MiB"}, "updates": {"beginWaitSeconds": 15, "stopWaitSeconds": STOP_WAIT_S},
+    "external": {"enabled": True, "host": "192.0.2.1{index}", "annotations": {BALANCER_ANNOTATION: "{host}"}},
+    "serviceMonitor": {"enabled": True, "secret": "ouzel-prometheus"}, "networkPolicy": {"admins": [{"podSelector": {}}]},
+}
+
+
+def check(unit, plane, podman):
+    hosts = Hosts(plane, podman)
+    hosts.start()
+    release = Release(hosts, "ouzel", VALUES)
+    try:
+        for title, step in [
+                ("three pods form a secure cluster on io_uring, with their zones as racks", forms),
+                ("a Kafka client outside reaches each pod through its load balancer", lambda release: release.read_outside("192.0.2.10:9094")),
+                ("the ServiceMonitor's login and authority fit each pod", is_scraped),
+                ("a fourth replica gets partitions and an address, and no other pod restarts", grows),
+                ("an upgrade to too few nodes for the copies fails, and changes nothing", keeps_needed_nodes),
+                ("with three replicas again, the fourth node leaves before its pod", shrinks),
+                ("it returns with a new volume, and a rollback removes it although it is dead", returns),
+                ("an update to node ports, epoll and an existing Secret restarts one pod at a time", rolls),
+                ("while a host is down, an eviction and an upgrade are refused", guards),
+                ("without hooks, that update waits for each pod's time limit, and goes on", rolls_with_a_lost_node),
+                ("after a stop of all hosts, a first pod without its volume waits for the others", starts_cold),
+                ("the token and the records survive all of that, and a new installation", survives),
+                ("a single node without security and without a zone grows to three", grows_from_one)]:
+            if not unit.holds(title, step, release):
+                break
+    finally:
+        hosts.end()
+
+
+class Release:
+    def __init__(self, hosts, name, values):
+        self.hosts, self.plane, self.unit, self.podman = hosts, hosts.plane, hosts.unit, hosts.podman
+        self.name, self.values, self.token = name, values, None
+        self.client = Client(self.unit, None, f"{name}.{NAMESPACE}.svc:9192")
+
+    def apply(self, *flags, status=0, **changes):
+        """Installs or upgrades the release. Returns Helm's output. If the upgrade succeeds, the changes stay."""
+        values = {**self.values, **changes}
+        said = self.plane.helm("upgrade", "--install", self.name, CHART, *flags, values=values, status=status)
+        self.values = self.values if status else values
+        return said
+
+    def pod_ids(self):
+        return {name: pod["metadata"]["uid"] for name, pod in self.plane.all("pods").items() if re.fullmatch(rf"{self.name}-\d+", name)}
+
+    def inside(self):
+        """Returns the client, whose commands run as with `kubectl exec` in the first pod whose host is up."""
+        pod = self.hosts.newest(f"{self.name}-{int(0 in self.hosts.down)}")
+        self.client.ouzel = self.podman.words("podman", "exec", "--interactive", pod.uid, "ouzel")
+        return self.client
+
+    def nodes(self):
+        """Returns the members by their ids."""
+        return {node["id"]: node for node in json.loads(self.inside().says("cluster", "moves", "--json"))["nodes"]}
+
+    def settle(self, count):
+        """Waits until this many pods are ready and up to date, and checks that their nodes are the whole cluster."""
+        def counts():
+            found = self.plane.all("statefulsets", "apps/v1")[self.name]
+            is_seen = found["status"].get("observedGeneration") == found["metadata"]["generation"]
+            return is_seen and {found["status"].get(f"{kind}Replicas") for kind in ("ready", "updated")} | {len(self.pod_ids())}
+        assert until({count}, counts, within_s=240, every_s=1) == {count}, f"the pods are not ready: {counts()}"
+        self.inside().says("cluster", "status", "--wait", 60)
+        assert sorted(self.nodes()) == list(range(count)), self.nodes()
+
+    def authority(self):
+        file = Path(self.unit.path("ca.pem"))
+        file.write_text(self.inside().says("token", "authority", "/etc/ouzel-token/token"))
+        return file
+
+    def read_outside(self, bootstrap):
+        """Reads all records with kcat, which cannot resolve the names of the pods. Returns the brokers that it sees."""
+        settings = Path(self.unit.path("kcat.conf"))
+        settings.write_text(f"security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-256\nssl.ca.location={self.authority()}\n"
+                            f"sasl.username=admin\nsasl.password={self.inside().export('java')['password']}\n")
+        kcat = lambda *words: self.podman.says("kcat", "-F", settings, "-b", bootstrap, "-q", *words)
+        self.client.compare(kcat("-C", "-t", "orders", "-e"))
+        return set(re.findall(r"broker \d+ at (\S+)", kcat("-L")))
+
+    def delete_volume(self, name):
+        self.plane.ask("DELETE", path_of("persistentvolumeclaims", name))
+        assert not until(False, lambda: name in self.plane.all("persistentvolumeclaims")), f"{name} stays"
+
+
+def forms(release):
+    notes = release.apply("--wait")
+    release.token = release.plane.all("secrets")["ouzel-token"]
+    commands = re.findall(rf"kubectl -n {NAMESPACE} exec ouzel-0 -- ouzel (.*)", notes)
+    assert len(commands) == 2, notes
+    for words in commands:
+        release.inside().says(*shlex.split(words))
+    release.plane.helm("test", release.name)
+    release.inside().begin()
+    nodes = json.loads(release.inside().says("cluster", "status", "--json"))["nodes"]
+    assert {node["id"]: node["rack"] for node in nodes} == {index: f"zone-{index}" for index in range(3)}, nodes
+    assert all(map(release.podman.has_ring, release.pod_ids().values())), "a node runs without io_uring"
+
+
+def is_scraped(release):
+    client, plane = release.inside(), release.plane
+    password = json.loads(client.says("user", "create", "prometheus", "--json"))["password"]
+    client.says("acl", "add", "--user", "prometheus", "--operation", "describe", "--cluster", "--topic", "*", "--group", "*")
+    secret = {"username": "prometheus", "password": password, "ca.pem": release.authority()}
+    monitor = plane.all("servicemonitors", "monitoring.coreos.com/v1")["ouzel"]["spec"]
+    [endpoint] = monitor["endpoints"]
+    [service] = [one["spec"] for one in plane.all("services").values() if selects(monitor["selector"]["matchLabels"], one["metadata"]["labels"])]
+    [port] = [one["targetPort"] for one in service["ports"] if one["name"] == endpoint["port"]]
+    tls, login = endpoint["tlsConfig"], ":".join(secret[endpoint["basicAuth"][part]["key"]] for part in ("username", "password"))
+    for name in release.pod_ids():
+        said = release.podman.says("curl", "--silent", "--fail-with-body", "--user", login, "--cacert", secret[tls["ca"]["secret"]["key"]],
+                                   "--resolve", f"{tls['serverName']}:{port}:{release.hosts.newest(name).address}",
+                                   f"{endpoint['scheme']}://{tls['serverName']}:{port}{endpoint['path']}")
+        assert "\nouzel_cluster_well " in said, said[:500]
+
+
+def grows(release):
+    before = release.pod_ids()
+    release.apply("--wait", replicas=4)
+    release.settle(4)
+    assert until(True, lambda: release.nodes()[3]["copies"] > 0, every_s=2), release.nodes()
+    release.inside().go_on()
+    assert release.read_outside("192.0.2.13:9094") == {f"192.0.2.1{index}:9094" for index in range(4)}
+    assert before.items() <= release.pod_ids().items(), "a pod has restarted"
+
+
+def keeps_needed_nodes(release):
+    before = release.pod_ids()
+    release.apply(replicas=1, status=1)
+    log = install.contents(release.hosts.newest("ouzel-shrink").log)
+    assert "has 3 copies" in log, log
+    assert release.pod_ids() == before and not any(node["departure"] for node in release.nodes().values()), release.nodes()
+
+
+def shrinks(release):
+    before = release.pod_ids()
+    notes = release.apply("--wait", replicas=3)
+    release.settle(3)
+    release.inside().go_on()
+    assert release.pod_ids().items() <= before.items(), "a pod has restarted"
+    release.delete_volume(*re.findall(r"delete pvc (\S+)", notes))
+
+
+def returns(release):
+    release.apply("--wait", replicas=4)
+    release.settle(4)
+    release.hosts.down = {3}
+    # The first revision was an installation, and has its hook nevertheless.
+    release.plane.helm("rollback", release.name, 1, "--wait")
+    release.values["replicas"] = 3
+    release.settle(3)
+    release.hosts.down = set()
+    release.inside().go_on()
+
+
+def rolls(release):
+    hosts, old = release.hosts, [release.hosts.pods[uid] for uid in release.pod_ids().values()]
+    hosts.absent, hosts.absent_count_max = set(), 0
+    release.plane.ask("POST", path_of("secrets"), {"metadata": {"name": "mine"}, "data": release.token["data"]})
+    release.apply("--wait", seccompProfile="", security={"existingSecret": "mine"}, external={"enabled": True, "type": "NodePort", "host": NODE_PORTS})
+    release.settle(3)
+    assert hosts.absent_count_max == 1, f"{hosts.absent_count_max} nodes were away at once"
+    for pod in old:
+        assert "all replicas are in sync" in pod.stop_verdict and pod.stop_status == 0, (pod.stop_verdict, pod.stop_status)
+    assert not any(map(release.podman.has_ring, release.pod_ids().values())), "a node has io_uring"
+    release.inside().go_on()
+    assert release.read_outside(f"{NODE_PORTS}:30094") == {f"{NODE_PORTS}:{30094 + index}" for index in range(3)}
+
+
+def guards(release):
+    def may_evict():
+        try:
+            return bool(release.plane.ask("POST", path_of("pods", "ouzel-0/eviction?dryRun=All"),
+                                          {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "ouzel-0"}}))
+        except Refused as refusal:
+            assert refusal.status == 429, refusal
+            return False
+    before = release.pod_ids()
+    assert until(True, may_evict), "a whole cluster cannot spare a pod"
+    release.hosts.down = {1}
+    assert not until(False, may_evict), "a second pod may be evicted"
+    release.apply(podAnnotations={"update": "1"}, status=1)
+    log = install.contents(release.hosts.newest("ouzel-whole").log)
+    assert "node 1 is down" in log and release.pod_ids() == before, log
+    release.hosts.down = set()
+    release.settle(3)
+
+
+def rolls_with_a_lost_node(release):
+    hosts, old = release.hosts, [release.hosts.newest(f"ouzel-{index}") for index in range(3)]
+    hosts.down = {0}
+    assert until(("Running", False), lambda: old[0].reported) == ("Running", False)
+    release.apply("--no-hooks", podAnnotations={"update": "2"})
+    # The controller deletes the first pod only after the others are ready again.
+    assert not until(False, old[0].is_alive, within_s=240), "the update does not reach the first pod"
+    for pod in old[1:]:
+        assert "node 0 is down" in pod.stop_verdict and pod.stop_wait_s >= STOP_WAIT_S, (pod.stop_verdict, pod.stop_wait_s)
+    hosts.down = set()
+    release.settle(3)
+    release.inside().go_on()
+
+
+def starts_cold(release):
+    hosts, first = release.hosts, release.hosts.newest("ouzel-0")
+    hosts.down = {0, 1, 2}
+    assert not until(False, lambda: any(hosts.newest(name).program for name in release.pod_ids())), "a node still runs"
+    shutil.rmtree(release.unit.path("volumes", release.plane.all("persistentvolumeclaims")["data-ouzel-0"]["metadata"]["uid"]))
+    hosts.down = {1, 2}
+    assert until(True, lambda: "waiting to join" in install.contents(first.log)), install.contents(first.log)
+    hosts.down = set()
+    release.settle(3)
+    release.inside().go_on()
+
+
+def survives(release):
+    release.plane.helm("uninstall", release.name)
+    assert not until({}, release.pod_ids), "the pods stay"
+    release.apply("--wait", security={})
+    release.settle(3)
+    release.inside().go_on()
+    assert release.plane.all("secrets")["ouzel-token"] == release.token, "the Secret has changed"
+    release.plane.helm("uninstall", release.name)
+
+
+def grows_from_one(first):
+    first.hosts.has_zones = False
+    release = Release(first.hosts, "small-ouzel", {"replicas": 1, "shards": 1, "security": {"enabled": False}, "settings": VALUES["settings"]})
+    release.apply("--wait")
+    release.inside().begin()
+    release.apply("--wait", replicas=3)
+    release.settle(3)
+    release.inside().go_on()
+    assert all(node["copies"] >= 6 for node in release.nodes().values()), release.nodes()

@@ -1,0 +1,88 @@
+"""Checks the chart without nodes: Helm renders sets of values, and Kubernetes validates the objects."""
+import re
+import tomllib
+from pathlib import Path
+
+from suites import install
+from suites.helm.control_plane import CHART, HELM, path_of
+from suites.package.containers import tool
+
+HELM_3 = ("helm-3", ("kubernetes-helm=3.19.0",))
+OUTSIDE = {"enabled": True, "host": "kafka-{index}.example.com"}
+# The name of a set of values, the values, and texts that the objects must have.
+ACCEPTED = [
+    ("the defaults", {}, ["kind: Secret", "type: RuntimeDefault"]),
+    ("one node without security", {
+        "replicas": 1, "security": {"enabled": False}, "rackLabel": "", "networkPolicy": {"enabled": False}, "updates": {"stopWaitSeconds": 0},
+        "disruptionBudget": {"enabled": False}, "serviceMonitor": {"enabled": True}, "podSecurityContext": {"fsGroup": None},
+    }, ["--insecure", "kind: ServiceMonitor"]),
+    ("further arguments", {"extraArgs": ["--accept-loss"]}, ['- "--accept-loss"']),
+    ("twelve nodes on node ports", {"replicas": 12, "external": {"enabled": True, "type": "NodePort", "host": "example.com"}},
+     ["external=example.com:30105", "nodePort: 30105"]),
+    ("a list of hosts", {"external": {"enabled": True, "hosts": ["a.example", "192.0.2.7", "c.example", "spare.example"], "port": 443,
+                                      "annotations": {"address": "{host}"}}}, ["external=192.0.2.7:443", 'address: "c.example"']),
+    ("all other values", {
+        "replicas": 5, "image": {"repository": "example.com/ouzel", "tag": "1", "pullSecrets": [{"name": "registry"}]}, "shards": 8,
+        "storage": {"size": "1Ti", "className": "fast"}, "settings": {"log.retention.ms": 604800000, "auto.create.topics.enable": False},
+        "security": {"existingSecret": "mine", "tlsNames": ["kafka.example.com"]}, "spread": {"zones": "required", "hosts": "required"},
+        "external": {**OUTSIDE, "loadBalancerClass": "example.com/balancer", "loadBalancerSourceRanges": ["192.0.2.0/24"]},
+        "networkPolicy": {"clients": [], "admins": [{"namespaceSelector": {}}]}, "seccompProfile": "ouzel.json", "clusterDomain": "example",
+        "serviceMonitor": {"enabled": True, "secret": "login", "labels": {"release": "prometheus"}}, "podLabels": {"team": "7"},
+        "podAnnotations": {"note": "true"}, "nodeSelector": {"disk": "nvme"}, "tolerations": [{"operator": "Exists"}], "priorityClassName": "high",
+        "extraEnv": [{"name": "OUZEL_LOG", "value": "debug"}], "extraVolumes": [{"name": "tls", "secret": {"secretName": "tls"}}],
+        "extraVolumeMounts": [{"name": "tls", "mountPath": "/etc/tls"}],
+    }, ["--set=log.retention.ms=604800000", "--set=auto.create.topics.enable=false", "DoNotSchedule", "release: prometheus"]),
+]
+# Values, and a part of the error.
+REFUSED = [
+    ({"replica": 4}, "replica"),
+    ({"replicas": 0}, "replicas"),
+    ({"replicas": 2}, "two nodes replicate no records"),
+    ({"settings": {"num": {"partitions": 6}}}, "settings"),
+    ({"settings": {"advertise": "example.com"}}, "the chart sets `advertise` itself"),
+    ({"external": {"enabled": True}}, "set either external.host"),
+    ({"external": {"enabled": True, "host": "example.com"}}, "each pod needs an address of its own"),
+    ({"external": {"enabled": True, "hosts": ["a", "b"]}}, "3 pods need 3 hosts"),
+    ({"external": OUTSIDE, "security": {"enabled": False}}, "set security.enabled=true"),
+    ({"external": OUTSIDE, "settings": {"security.mode": "permissive"}}, "a permissive node lets everybody in"),
+    ({"serviceMonitor": {"enabled": True}}, "Prometheus needs a login"),
+    ({"serviceMonitor": {"enabled": True, "secret": "login"}}, "the policy would block Prometheus"),
+]
+
+
+def check(unit, plane):
+    version = tomllib.loads(install.contents("Cargo.toml"))["workspace"]["package"]["version"]
+    unit.check(f"\nappVersion: {version}\n" in install.contents(f"{CHART}/Chart.yaml"), "the chart names the image of this version")
+    for name, values, texts in ACCEPTED:
+        unit.holds(f"{name}: Helm 3 and 4 lint and render the chart, and Kubernetes accepts the objects", accepts, plane, values, texts)
+    for values, reason in REFUSED:
+        unit.holds(f"the chart refuses {values}", refuses, plane, values, reason)
+    unit.holds("Helm accepts the values of the documentation", accepts_documentation, plane)
+
+
+def accepts(plane, values, texts):
+    for program in (HELM_3, HELM):
+        plane.helm("lint", "--strict", CHART, values=values, program=program)
+        rendered = plane.helm("template", "events", CHART, "--is-upgrade", values=values, program=program)
+        missing = [text for text in texts if text not in rendered]
+        assert not missing, f"{missing} is not in {rendered}"
+    objects = rendered.split("---\n")[1:]
+    for text in objects:
+        version, kind = (re.search(rf"^{field}: (.*)", text, re.MULTILINE)[1] for field in ("apiVersion", "kind"))
+        plane.ask("POST", path_of(re.sub("y$", "ie", kind.lower()) + "s", version=version) + "?dryRun=All&fieldValidation=Strict", text)
+    # The schemas are of a newer Kubernetes than the API server.
+    file = Path(plane.unit.path("rendered.yaml"))
+    file.write_text("---\n".join(text for text in objects if "kind: ServiceMonitor" not in text))
+    plane.unit.says(tool("kubernetes-validate"), "--strict", file)
+
+
+def refuses(plane, values, reason):
+    said = plane.helm("template", CHART, values=values, status=1)
+    assert reason in said, said
+
+
+def accepts_documentation(plane):
+    blocks = re.findall(r"```yaml\n(.*?)```", install.contents("docs/kubernetes.md"), re.DOTALL)
+    assert blocks, "the page has no values"
+    for block in blocks:
+        plane.helm("template", CHART, "--values", "-", stdin=None, input=block)

@@ -1,0 +1,98 @@
+{{/* The name of the StatefulSet and of the Service. The other names add up to 14 characters. */}}
+{{- define "ouzel.name" -}}
+{{- ternary .Release.Name (print .Release.Name "-ouzel") (contains "ouzel" .Release.Name) -}}
+{{- end }}
+
+{{/* The labels of all pods of the release: the nodes and the hooks. */}}
+{{- define "ouzel.releaseSelector" -}}
+app.kubernetes.io/name: ouzel
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "ouzel.nodeSelector" -}}
+{{ include "ouzel.releaseSelector" . }}
+app.kubernetes.io/component: node
+{{- end }}
+
+{{/* The metadata of an object. Takes the root context and the end of the name. */}}
+{{- define "ouzel.metadata" -}}
+{{- $root := first . -}}
+name: {{ include "ouzel.name" $root }}{{ last . }}
+namespace: {{ $root.Release.Namespace | quote }}
+labels:
+  {{- include "ouzel.releaseSelector" $root | nindent 2 }}
+  app.kubernetes.io/managed-by: {{ $root.Release.Service }}
+  helm.sh/chart: {{ print $root.Chart.Name "-" $root.Chart.Version | replace "+" "_" }}
+{{- end }}
+
+{{/* The host name of a pod inside Kubernetes. Takes the root context and the index. */}}
+{{- define "ouzel.host" -}}
+{{- $root := first . -}}
+{{- $name := include "ouzel.name" $root -}}
+{{ $name }}-{{ last . }}.{{ $name }}-nodes.{{ $root.Release.Namespace }}.svc.{{ $root.Values.clusterDomain }}
+{{- end }}
+
+{{/* The host of a pod for clients outside. Takes the root context and the index. */}}
+{{- define "ouzel.externalHost" -}}
+{{- $external := (first .).Values.external -}}
+{{- if $external.hosts -}}
+{{ index $external.hosts (last .) }}
+{{- else -}}
+{{ replace "{index}" (toString (last .)) $external.host }}
+{{- end -}}
+{{- end }}
+
+{{/* The same with its port. */}}
+{{- define "ouzel.externalAddress" -}}
+{{- $external := (first .).Values.external -}}
+{{- $port := ternary (add $external.firstNodePort (last .)) (int $external.port) (eq $external.type "NodePort") -}}
+{{ include "ouzel.externalHost" . }}:{{ $port }}
+{{- end }}
+
+{{- define "ouzel.tokenSecret" -}}
+{{- .Values.security.existingSecret | default (print (include "ouzel.name" .) "-token") -}}
+{{- end }}
+
+{{/* The fields that all pods share. Takes the root context and the name of a seccomp profile. */}}
+{{- define "ouzel.pod" -}}
+{{- $values := (first .).Values -}}
+# Kubernetes would set OUZEL_PORT and more, which ouzel refuses as unknown settings.
+enableServiceLinks: false
+automountServiceAccountToken: false
+securityContext:
+  {{- $profile := dict "type" "RuntimeDefault" }}
+  {{- with last . }}{{ $profile = dict "type" "Localhost" "localhostProfile" . }}{{ end }}
+  {{- merge (dict "seccompProfile" $profile) $values.podSecurityContext | toYaml | nindent 2 }}
+imagePullSecrets: {{ toJson $values.image.pullSecrets }}
+nodeSelector: {{ toJson $values.nodeSelector }}
+tolerations: {{ toJson $values.tolerations }}
+{{- end }}
+
+{{/* The fields that all containers share. */}}
+{{- define "ouzel.container" -}}
+name: ouzel
+image: {{ print .Values.image.repository ":" (.Values.image.tag | default .Chart.AppVersion) | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: { drop: [ALL] }
+{{- end }}
+
+{{/* A variable and not a flag, so that hooks and the commands of `kubectl exec` log in with the token too. */}}
+{{- define "ouzel.tokenVariable" -}}
+- { name: OUZEL_TOKEN_FILE, value: /etc/ouzel-token/token }
+{{- end }}
+
+{{/* Without subPath, so that a rotated token reaches the running pods. */}}
+{{- define "ouzel.tokenMount" -}}
+- { name: token, mountPath: /etc/ouzel-token, readOnly: true }
+{{- end }}
+
+{{- define "ouzel.tokenVolume" -}}
+- name: token
+  secret:
+    secretName: {{ include "ouzel.tokenSecret" . | quote }}
+    items: [{ key: token, path: token, mode: 288 }] # 0440
+{{- end }}

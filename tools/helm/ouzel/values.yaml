@@ -1,0 +1,112 @@
+# The values of the chart. docs/kubernetes.md explains their use.
+
+# Number of nodes: 1, or 3 and more. Change it with `helm upgrade`, never with `kubectl scale`.
+replicas: 3
+
+image:
+  # No registry has the image yet. Push it to yours, and name it here.
+  repository: localhost/ouzel
+  # The default is the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# Threads of each node. Request about one core for each under load.
+shards: 2
+resources:
+  requests: { cpu: 500m, memory: 1Gi }
+  limits: { memory: 1Gi }
+
+# Kubernetes refuses a change of these two after the installation.
+storage:
+  size: 20Gi
+  # Empty means the default class.
+  className: ""
+
+# Further settings of the nodes by their keys, such as `memory.bytes.max: 4GiB`. See docs/settings.md.
+settings: {}
+
+security:
+  # TLS, logins and ACLs. Without them, everybody who reaches a port may do everything.
+  enabled: true
+  # A Secret with the cluster token under the key `token`. Without one, the first installation creates NAME-token.
+  # Required with Argo CD and `helm template`, which cannot see that the Secret exists.
+  existingSecret: ""
+  # Further names in the certificates. Those of the Services and of `external` are there already.
+  tlsNames: []
+
+# The label of a pod that names its rack. Kubernetes 1.35 and newer copy this one from the pod's host.
+# A pod without the label has no rack. An empty name turns racks off.
+rackLabel: topology.kubernetes.io/zone
+
+# `preferred` or `required`: equally many pods in each zone, and at most one pod on each host.
+spread:
+  zones: preferred
+  hosts: preferred
+
+# A listener for Kafka clients outside of Kubernetes, with one Service for each pod.
+external:
+  enabled: false
+  # LoadBalancer, NodePort, or ClusterIP behind a proxy of your own.
+  type: LoadBalancer
+  # The host at which clients reach a pod. {index} stands for its number: kafka-{index}.example.com.
+  host: ""
+  # In place of `host`: one host for each pod. A change of this list restarts all pods.
+  hosts: []
+  # The port of each Service.
+  port: 9094
+  # With NodePort, pod 0 has this port on all hosts, pod 1 the next one, and so on.
+  firstNodePort: 30094
+  # Annotations of each Service. {index} and {host} stand for those of its pod.
+  annotations: {}
+  loadBalancerClass: ""
+  loadBalancerSourceRanges: []
+
+updates:
+  # Longest time for which `helm upgrade` waits until the cluster is whole. It then fails, and changes no pod.
+  beginWaitSeconds: 120
+  # Longest time for which a pod delays its stop until the cluster is whole. It then stops nevertheless.
+  stopWaitSeconds: 300
+
+disruptionBudget:
+  enabled: true
+
+networkPolicy:
+  enabled: true
+  # Peers that reach the ports for clients. The default is all pods of the namespace.
+  clients:
+    - podSelector: {}
+  # Peers that reach the admin port, such as Prometheus and an ingress controller.
+  admins: []
+
+# Needs the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  # With security: a Secret with the keys `username`, `password` and `ca.pem`.
+  secret: ""
+  interval: 30s
+  # The labels by which your Prometheus selects it.
+  labels: {}
+
+# The file of tools/container/seccomp.json below /var/lib/kubelet/seccomp on each host, such as ouzel.json.
+# Without it, the runtime's profile forbids io_uring, and the nodes run on epoll.
+seccompProfile: ""
+
+podSecurityContext:
+  runAsNonRoot: true
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+
+# The DNS domain of the Kubernetes cluster.
+clusterDomain: cluster.local
+
+# These go into the pods of the nodes as they are. The hooks get the first three too.
+podLabels: {}
+nodeSelector: {}
+tolerations: []
+podAnnotations: {}
+priorityClassName: ""
+extraArgs: []
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
