@@ -1,0 +1,143 @@
+"""Apicurio Registry keeps its schemas in the broker. Stock serializers write Avro and Protobuf, and the console and the
+command line decode them. The settings and the first producer are those of docs/schema-registry.md.
+"""
+import glob
+import json
+import os
+import re
+import subprocess
+import urllib.error
+import urllib.request
+
+from suites import brokers, command, install
+from suites.ecosystem import packages
+from suites.program import Program
+from suites.results import WITHIN_S, until
+
+PAGE = install.contents(os.path.join(command.ROOT, "docs", "schema-registry.md"))
+PORT = brokers.free_ports(2)
+URL = f"http://127.0.0.1:{PORT}/apis/ccompat/v7"
+BROKER_SETTINGS = {"schema.registry.url": URL}
+JOURNAL = "kafkasql-journal"
+
+FIELDS = [{"name": "id", "type": "int"}, {"name": "item", "type": "string"}]
+COUNT = {"name": "count", "type": "int"}
+# The first order is that of the page. The second one has a later version of its schema.
+ORDERS = [{"id": 1, "item": "tea"}, {"id": 2, "item": "crème brûlée", "count": 3}]
+PARCELS = [{"id": 7, "to": {"city": "Osaka"}, "sent": "2026-01-02T03:04:05Z", "labels": [{"text": "fragile"}, {"text": "cold"}]}]
+
+
+def block(language):
+    return re.search(rf"^```{language}\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)[1]
+
+
+def order_schema(*more):
+    return json.dumps({"type": "record", "name": "Order", "fields": [*FIELDS, *more]})
+
+
+def request(path, body=None, url=URL):
+    """Returns the status and the JSON of the registry's response, or no status if it does not listen."""
+    asked = urllib.request.Request(url + path, body and json.dumps(body).encode(), {"Content-Type": "application/vnd.schemaregistry.v1+json"})
+    try:
+        with urllib.request.urlopen(asked, timeout=WITHIN_S) as response:
+            return response.status, json.load(response)
+    except urllib.error.HTTPError as error:
+        return error.code, None
+    except OSError:
+        return None, None
+
+
+def start(registry):
+    """Starts the registry, and waits until it has read its topic. Its API responds earlier, with schemas missing."""
+    registry.start()
+    if until(200, lambda: request("/health/ready", url=f"http://127.0.0.1:{PORT + 1}")[0]) != 200:
+        raise RuntimeError(f"the registry does not become ready; its log: {registry.log}")
+
+
+def register(subject, schema):
+    return request(f"/subjects/{subject}/versions", {"schema": schema})
+
+
+def schemas():
+    """Returns all versions of all subjects, with their ids and texts."""
+    return {(subject, version): request(f"/subjects/{subject}/versions/{version}")[1]
+            for subject in request("/subjects")[1] for version in request(f"/subjects/{subject}/versions")[1]}
+
+
+def registry_of(bootstrap, found, directory):
+    """Installs the registry. Returns its program."""
+    kind = "ecosystem/apicurio"
+    with found.fresh(kind, packages.APICURIO) as missing:
+        if missing:
+            found.run([install.need("mvn"), "-q", "-B", "dependency:copy", f"-Dartifact={packages.APICURIO}", "-DoutputDirectory=."],
+                      cwd=found.path(kind))
+            [archive] = glob.glob(found.path(kind, "*.tar.gz"))
+            found.run(["tar", "-xzf", archive, "-C", found.path(kind)])
+            os.remove(archive)
+    settings = os.path.join(directory, "registry.properties")
+    with open(settings, "w") as file:
+        file.write(block("properties").replace("localhost:9092", bootstrap).replace("=8081", f"={PORT}").replace("=8082", f"={PORT + 1}"))
+    return Program([os.path.join(found.conda(*packages.JAVA_21), "java"), "-Xmx384M", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
+                    f"-Dquarkus.config.locations={settings}", "-jar", found.path(kind, "quarkus-run.jar")], os.path.join(directory, "registry.log"))
+
+
+class Serializers:
+    """The programs that use the serializers of confluent-kafka."""
+
+    def __init__(self, bootstrap, found, directory):
+        self.bootstrap, self.interpreter, self.directory = bootstrap, found.python(*packages.SERIALIZERS), directory
+        self.python("-m", "grpc_tools.protoc", "-I", packages.path("applications"), "--python_out", directory, "address.proto", "parcel.proto")
+
+    def python(self, *words, lines=""):
+        return subprocess.run([self.interpreter, *words], input=lines, stdout=subprocess.PIPE, text=True, check=True, timeout=WITHIN_S,
+                              env={**os.environ, "PYTHONPATH": self.directory}).stdout
+
+    def run(self, *words, values=()):
+        output = self.python(packages.path("applications", "serializers.py"), self.bootstrap, URL, *words,
+                             lines="".join(json.dumps(value) + "\n" for value in values))
+        return [json.loads(line) for line in output.splitlines()]
+
+
+def in_console(broker, topic):
+    """Returns the keys and values that the console shows. A field that is not decoded stays as the API has it."""
+    records = json.loads(broker.get(f"/api/v1/topics/{topic}/partitions/0/records?from=earliest")[1])["records"]
+    return [[json.loads(field["text"]) if "format" in field.get("schema", {}) else field for field in (record["key"], record["value"])]
+            for record in records]
+
+
+def in_command_line(broker, topic):
+    lines = broker.run("consume", topic, "-e", "--schema-registry", URL, "--format", r"[%k,%v]\n")
+    return [json.loads(line) for line in lines.splitlines()]
+
+
+def run(kafka, found, checks, directory):
+    registry, serializers = registry_of(kafka.bootstrap, found, directory), Serializers(kafka.bootstrap, found, directory)
+    kafka.create("orders")
+    kafka.create("parcels")
+    try:
+        start(registry)
+        checks.equal("its topic keeps all records", [kafka.config(JOURNAL, name) for name in ("retention.ms", "retention.bytes")], ["-1", "-1"])
+        checks.equal("it takes a rule of compatibility", request("/config")[1], {"compatibilityLevel": "BACKWARD"})
+        serializers.python("-c", block("python"), kafka.bootstrap, URL)
+        serializers.run("orders", "write", order_schema(COUNT | {"default": 1}), values=ORDERS[1:])
+        serializers.run("parcels", "write", values=PARCELS)
+        stored = schemas()
+        checks.equal("the serializers register their schemas", {("orders-value", 2), ("parcels-value", 1), ("address.proto", 1)} - set(stored), set())
+
+        registry.kill()
+        kafka.broker.restart()
+        start(registry)
+        checks.equal("after kill -9 of the registry and the broker, all schemas have their ids", schemas(), stored)
+        note = {"name": "note", "type": "string"}
+        checks.equal("an incompatible schema is refused", register("orders-value", order_schema(note))[0], 409)
+        status, added = register("orders-value", order_schema(note | {"default": ""}))
+        checks.check(status == 200 and added["id"] > max(schema["id"] for schema in stored.values()), "a new schema gets a new id")
+
+        for name, topic, values in (("Avro", "orders", ORDERS), ("Protobuf", "parcels", PARCELS)):
+            expected = [[f"id-{value['id']}", value] for value in values]
+            checks.equal(f"the stock deserializer reads {name}", serializers.run(topic, "read", str(len(values))), expected)
+            if isinstance(kafka.broker, brokers.Ouzel):
+                checks.equal(f"the console decodes {name}", in_console(kafka.broker, topic), expected)
+                checks.equal(f"ouzel consume decodes {name}", in_command_line(kafka.broker, topic), expected)
+    finally:
+        registry.stop()
