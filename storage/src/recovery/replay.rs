@@ -30,7 +30,7 @@ use crate::segment::SegmentFiles;
 use crate::state::partition::{BatchRef, align_down, align_up};
 use crate::state::recovered::{AssignedIds, LostRecords, RecoveredPartition};
 
-use blocks::{note_blocks, open_last, write_back_blocks};
+use blocks::{note_blocks, open_last, write_back_all, write_back_blocks};
 use partition::{FragmentOutcome, ReplayedPartition, assemble, orphan, restore};
 use sets::ReplayedSets;
 
@@ -50,6 +50,8 @@ pub(crate) struct Replay<'a> {
     limits: ProducerLimits,
     tail_bytes_max: usize,
     tail_bytes: usize,
+    /// The part of `tail_bytes` that the last write-back has left.
+    remainder_bytes: usize,
     live: &'a BTreeMap<PartitionId, PartitionConfig>,
     assigned: AssignedIds,
     last_drops: &'a BTreeMap<PartitionId, u64>,
@@ -87,6 +89,7 @@ impl<'a> Replay<'a> {
             files: SegmentFiles::new(shard, data_dir, config.segments_open_max),
             tail_bytes_max: (config.dirty_bytes_max / 2).min(config.journal_bytes_max as usize / 4),
             tail_bytes: 0,
+            remainder_bytes: 0,
             live,
             assigned,
             last_drops,
@@ -170,18 +173,17 @@ impl<'a> Replay<'a> {
             }
             self.tail_bytes = self.tail_bytes + partition.state.tail.len() - before;
         }
-        if self.tail_bytes > self.tail_bytes_max {
+        // The remainders of very many partitions may exceed the limit alone, and no write-back takes them.
+        if self.tail_bytes > self.tail_bytes_max.max(self.remainder_bytes + self.tail_bytes_max / 4) {
             self.write_back_tails().await?;
         }
         Ok(count)
     }
 
     async fn write_back_tails(&mut self) -> Result<(), StorageError> {
-        self.tail_bytes = 0;
-        for partition in self.partitions.values_mut() {
-            write_back_blocks(&self.files, partition).await?;
-            self.tail_bytes += partition.state.tail.len();
-        }
+        write_back_all(&self.files, self.partitions.values_mut()).await?;
+        self.tail_bytes = self.partitions.values().map(|partition| partition.state.tail.len()).sum();
+        self.remainder_bytes = self.tail_bytes;
         Ok(())
     }
 
@@ -207,9 +209,7 @@ impl<'a> Replay<'a> {
                 lost.extend(gaps::cut(&self.files, partition, self.last_gap.unwrap_or(0)).await?);
             }
         }
-        for segment in self.files.dirty(|_| true) {
-            self.files.with_reserves_of_before(async || segment.sync().await).await?;
-        }
+        self.files.sync_at_start(self.files.dirty(|_| true)).await?;
         self.files.with_reserves_of_before(async || self.files.sync_directories().await).await?;
         let partitions = self.partitions.into_values().map(|partition| partition.state).collect();
         let continued_sets = self.sets.continued.take().unwrap_or_default();

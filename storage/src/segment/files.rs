@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{Offset, PartitionId};
 use ouzel_runtime::sync::{Notify, Permit, Semaphore};
@@ -26,6 +27,8 @@ use crate::space::reserve::with_reserves_of_before;
 
 /// Segments that may be opened at once, however few may stay open.
 const OPENING_COUNT_MIN: usize = 4;
+/// Segments that a start syncs at once. They share the flushes of the disk, and no commit waits behind them yet.
+const SYNCS_IN_FLIGHT_AT_START: usize = 64;
 
 /// The open segments of a shard. The least recently used ones are closed first.
 pub(crate) struct SegmentFiles {
@@ -204,13 +207,25 @@ impl SegmentFiles {
             return Vec::new();
         }
         let dirty = open.values().filter(|(_, segment)| segment.dirty.get());
-        let mut dirty: Vec<_> = dirty.map(|(used, segment)| (*used, segment.clone())).collect();
+        let mut dirty: Vec<_> = dirty.collect();
         if dirty.len() < open_max - open_max / 8 {
             return Vec::new();
         }
         dirty.sort_unstable_by_key(|(used, _)| *used);
         let surplus = open.len() - (open_max - open_max / 8);
-        dirty.into_iter().take(surplus + 1).map(|(_, segment)| segment).collect()
+        dirty.into_iter().take(surplus + 1).map(|(_, segment)| segment.clone()).collect()
+    }
+
+    /// Syncs segments during a start, several at a time. No other task may sync meanwhile.
+    pub(crate) async fn sync_at_start(&self, segments: Vec<Rc<OpenSegment>>) -> Result<(), StorageError> {
+        for some in segments.chunks(SYNCS_IN_FLIGHT_AT_START) {
+            let sync = async || {
+                let outcomes = join_all(some.iter().map(|segment| segment.sync())).await;
+                outcomes.into_iter().try_for_each(|outcome| outcome.map(drop))
+            };
+            self.with_reserves_of_before(sync).await?;
+        }
+        Ok(())
     }
 
     /// Waits for the turn to sync segments, or to change them so that no sync may run. Nobody else has it meanwhile.

@@ -107,14 +107,14 @@ impl Cache {
     }
 
     /// Returns whether a permit for `bytes` more fits beside the chunks and the `reserved` bytes of other permits.
-    /// Chunks that still take appends cannot be freed. They must not block producers for ever, so half a budget is
-    /// always left beside them.
+    /// Chunks that still take appends cannot be freed. They must not block producers for ever, so three eighths of
+    /// the budget are always left beside them. That is the part that remainders leave.
     pub(crate) fn has_capacity(&self, reserved: usize, bytes: usize) -> bool {
         let live = self.ledger.live_bytes();
         let open = self.ledger.open_bytes();
         let budget = self.ledger.budget();
         let is_alone = live <= open && reserved == 0;
-        is_alone || live + reserved + bytes <= budget.max(open + budget / 2)
+        is_alone || live + reserved + bytes <= budget.max(open + budget / 8 * 3)
     }
 
     /// Returns the largest chunk that a partition should grow to. With many partitions in memory, larger chunks would
@@ -157,8 +157,8 @@ mod tests {
             let cache = Cache::new(64 * KIB);
             let open: Vec<_> = (0..4).map(|_| TailChunk::counted_in(32 * KIB, &cache.ledger)).collect();
             assert!(cache.has_capacity(0, 1000 * KIB), "the first one always fits");
-            assert!(cache.has_capacity(1, 31 * KIB));
-            assert!(!cache.has_capacity(1, 32 * KIB));
+            assert!(cache.has_capacity(1, 23 * KIB));
+            assert!(!cache.has_capacity(1, 24 * KIB));
             drop(open);
             let mut full = TailChunk::counted_in(32 * KIB, &cache.ledger);
             full.append(&[0; 32 * KIB]);

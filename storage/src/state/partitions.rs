@@ -128,17 +128,23 @@ impl Partitions {
     /// Returns the partitions that are in a condition, in order of id.
     pub(crate) fn that_are(&self, condition: Condition) -> Vec<SharedPartition> {
         let mut found = Vec::new();
+        self.visit(condition, |handle| found.push(handle.clone()));
+        found
+    }
+
+    /// Calls `visitor` with each partition that is in a condition, in order of id. The visitor must not change any.
+    pub(crate) fn visit(&self, condition: Condition, mut visitor: impl FnMut(&SharedPartition)) {
+        let open = self.open.borrow();
         self.lists[condition as usize].borrow_mut().retain(|id| {
-            let Ok(handle) = self.find(*id) else { return false };
+            let Some(handle) = open.get(id) else { return false };
             let holds = condition.holds(&handle.borrow());
             if holds {
-                found.push(handle);
+                visitor(handle);
             } else {
                 handle.borrow_mut().listed &= !condition.bit();
             }
             holds
         });
-        found
     }
 
     /// Removes a partition. Its sizes still count.

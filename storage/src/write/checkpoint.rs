@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{Offset, ShardIndex};
-use ouzel_runtime::{AlignedBuf, OpenMode};
+use ouzel_runtime::{AlignedBuf, OpenMode, SharedSlice};
 
 use crate::core::Core;
 use crate::error::{IoContext, StorageError};
@@ -68,6 +68,10 @@ async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageErr
         let compacted: Vec<_> = compacted.filter(|(_, to)| *to > Offset::ZERO).collect();
         (checkpoint.encode().expect("a shard's checkpoint is within the format's limit"), compacted)
     };
+    let mut copy = AlignedBuf::zeroed(bytes.len());
+    copy.copy_from_slice(&bytes);
+    drop(bytes);
+    let copy = SharedSlice::from(copy);
     let path = slot_path(core, generation);
     let fs = core.shard.fs();
     let file = match fs.open(&path, OpenMode::ReadWrite).await {
@@ -81,12 +85,8 @@ async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageErr
     // A log that was poisoned while the file was opened must not claim anything.
     core.lifecycle.check_poison()?;
     // Written twice, because a damaged checkpoint would keep every partition of the shard closed.
-    let mut image = AlignedBuf::zeroed(2 * bytes.len());
-    let image_bytes = image.len() as u64;
-    image.chunks_exact_mut(bytes.len()).for_each(|copy| copy.copy_from_slice(&bytes));
-    drop(bytes);
-    let (written, _) = file.write_at(image, 0).await;
-    written.during("write checkpoint", &path)?;
+    let image_bytes = 2 * copy.len() as u64;
+    file.write_parts_at(vec![copy.clone(), copy], 0).await.during("write checkpoint", &path)?;
     if !Mutation::NoFdatasync.is_active() {
         file.fdatasync().await.during("fdatasync checkpoint", &path)?;
     }

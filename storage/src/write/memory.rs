@@ -4,6 +4,7 @@
 //! Owns the task; the limits are in `state/cache.rs`. Lives on the owner shard.
 
 use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -12,7 +13,6 @@ use ouzel_protocol::PartitionId;
 use crate::config::BLOCK;
 use crate::core::Core;
 use crate::error::StorageError;
-use crate::state::partition::SharedPartition;
 use crate::state::partitions::Condition;
 use crate::write::sync::sync_segments;
 use crate::write::write_back::write_back_partitions;
@@ -63,14 +63,19 @@ fn complete_blocks(core: &Core) -> Vec<PartitionId> {
     if !core.has_remainder_excess() {
         return Vec::new();
     }
-    let mut largest = core.partitions.that_are(Condition::OnlyRemainder);
-    largest.retain(|partition| partition.borrow().is_quiet());
-    largest.sort_by_cached_key(|partition| Reverse(partition.borrow().appended % BLOCK as u64));
-    let complete = |partition: &SharedPartition| {
+    // Very many partitions do not fit into the caches of the CPU, so each is visited only once.
+    let mut remainders = Vec::new();
+    core.partitions.visit(Condition::OnlyRemainder, |partition| {
+        let partition = partition.borrow();
+        remainders.extend(partition.is_quiet().then(|| (partition.appended % BLOCK as u64, Reverse(partition.id))));
+    });
+    let mut remainders = BinaryHeap::from(remainders);
+    let largest = std::iter::from_fn(|| remainders.pop()).map(|(_, Reverse(id))| id);
+    let ids: Vec<_> = largest.take((core.config.cache_bytes_max / COMPLETED_SHARE).div_ceil(BLOCK)).collect();
+    for partition in ids.iter().filter_map(|id| core.partitions.find(*id).ok()) {
         core.complete_block(&mut partition.borrow_mut());
-        partition.borrow().id
-    };
-    largest.iter().take((core.config.cache_bytes_max / COMPLETED_SHARE).div_ceil(BLOCK)).map(complete).collect()
+    }
+    ids
 }
 
 /// Writes the tails of partitions into their segments, and frees their memory.

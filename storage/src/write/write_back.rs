@@ -21,6 +21,21 @@ use crate::write::sync::{for_each_limited, free_slot_for_segment, sync_partition
 
 /// Largest number of segment writes in flight.
 pub(crate) const WRITE_BACK_TASKS: usize = 4;
+/// Largest write-back that counts as small. Opening its segment costs more than writing it.
+const SMALL_BYTES_MAX: u64 = 16 * 1024;
+/// Small write-backs that make a *crowd*. In turns, they would take so long that the journal fills up meanwhile.
+const CROWD_COUNT_MIN: usize = 256;
+/// Write-backs of a crowd in flight. They share the wake-ups of the thread that opens files, and together they are
+/// smaller than one large write.
+const CROWD_IN_FLIGHT_MAX: usize = 32;
+
+/// The moment at which a write goes to the disk while the journal has capacity.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Timing {
+    /// In its turn among all background work.
+    InTurn,
+    AtOnce,
+}
 
 /// Returns how many write-back tasks may work now.
 fn allowed(core: &Core) -> usize {
@@ -59,16 +74,7 @@ pub(crate) async fn write_back_task(core: Rc<Core>, rank: usize) {
 /// write-back per partition at a time: a second caller waits for the first and then writes the rest. After an error,
 /// the bytes that were not written stay in memory and in the journal. Must not be cancelled.
 pub(crate) async fn write_back_partition(core: &Rc<Core>, id: PartitionId) -> Result<u64, StorageError> {
-    let Ok(partition) = core.partitions.find(id) else { return Ok(0) };
-    while partition.borrow().is_writing_back {
-        core.write_back.ended.notified().await;
-        core.lifecycle.check_poison()?;
-    }
-    partition.borrow_mut().is_writing_back = true;
-    let result = write_pieces(core, &partition).await;
-    partition.borrow_mut().is_writing_back = false;
-    core.write_back.ended.notify_all();
-    result
+    write_back(core, id, Timing::InTurn).await
 }
 
 /// Writes all durable bytes into segments and syncs them. Runs as a task of its own, because a write-back must not be
@@ -81,16 +87,39 @@ pub(crate) async fn write_back_and_sync(core: &Rc<Core>, id: PartitionId) -> Res
     core.to_the_end(work).await
 }
 
-/// Writes partitions back, at most `limit` at a time.
+/// Writes partitions back, at most `limit` at a time. A crowd of small ones goes first, with a limit of its own.
 pub(crate) async fn write_back_partitions(
     core: &Rc<Core>,
-    ids: Vec<PartitionId>,
+    mut ids: Vec<PartitionId>,
     limit: usize,
 ) -> Result<(), StorageError> {
-    for_each_limited(core, ids, limit, |core, id| async move { write_back_partition(&core, id).await.map(drop) }).await
+    let with = |timing| move |core, id| async move { write_back(&core, id, timing).await.map(drop) };
+    let is_small = |id| core.partitions.find(id).is_ok_and(|found| found.borrow().writable_bytes() <= SMALL_BYTES_MAX);
+    let (small, large): (Vec<_>, Vec<_>) = ids.iter().partition(|id| is_small(**id));
+    // On a full disk, each write that fails releases a step of the reserve.
+    if small.len() >= CROWD_COUNT_MIN && !core.space.is_full() {
+        // Segments that are opened at once may exceed the limit of open ones.
+        let in_flight = (core.segments.open_max() / 8).min(CROWD_IN_FLIGHT_MAX).max(limit);
+        for_each_limited(core, small, in_flight, with(Timing::AtOnce)).await?;
+        ids = large;
+    }
+    for_each_limited(core, ids, limit, with(Timing::InTurn)).await
 }
 
-async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition) -> Result<u64, StorageError> {
+async fn write_back(core: &Rc<Core>, id: PartitionId, timing: Timing) -> Result<u64, StorageError> {
+    let Ok(partition) = core.partitions.find(id) else { return Ok(0) };
+    while partition.borrow().is_writing_back {
+        core.write_back.ended.notified().await;
+        core.lifecycle.check_poison()?;
+    }
+    partition.borrow_mut().is_writing_back = true;
+    let result = write_pieces(core, &partition, timing).await;
+    partition.borrow_mut().is_writing_back = false;
+    core.write_back.ended.notify_all();
+    result
+}
+
+async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition, timing: Timing) -> Result<u64, StorageError> {
     let mut total = 0;
     loop {
         let bytes_max = pace(core, partition).await;
@@ -116,8 +145,8 @@ async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition) -> Result<u6
                 let growth = if core.space.is_full() { Growth::Exact } else { Growth::Steps };
                 segment.write_blocks(piece.position, parts.clone(), growth).await
             };
-            // While the journal has capacity, the write waits for its turn among all background work.
-            let _turn = if allowed(core) == 1 { Some(core.background.urgent_turn().await) } else { None };
+            let takes_turn = timing == Timing::InTurn && allowed(core) == 1;
+            let _turn = if takes_turn { Some(core.background.urgent_turn().await) } else { None };
             core.settled(core.with_space(write).await)?;
             core.background.spend_urgently(bytes);
             core.metrics.count(|stats| stats.segment_bytes += bytes);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use ouzel_protocol::records::{BatchBuilder, Dialect};
 use ouzel_protocol::{Codec, Incarnation, LeaderEpoch, Offset, PartitionId, ShardIndex, batches, parse_header};
 use ouzel_runtime::Shard;
@@ -98,6 +99,58 @@ fn very_many_partitions_stay_within_the_memory_and_keep_one_segment_each() {
                 }
             });
         }
+    }
+}
+
+#[test]
+fn a_crowd_of_small_blocks_is_written_side_by_side_and_survives_a_power_cut() {
+    const COUNT: u64 = 300;
+    let config = StoreConfig { remainder_percent_max: 0, ..StoreConfig::for_shard(32 << 20, 64 << 20) };
+    let [alone, crowd] = [COUNT / 3, COUNT].map(|count| {
+        let disk = SimDisk::new(1);
+        let took = live(&disk, 1, &config, count + 1, async |shard, store| {
+            join_all((0..count).map(|id| append(store, PartitionId(id)))).await;
+            let begun = shard.now();
+            // Only an append makes the store look for remainders.
+            append(store, PartitionId(count)).await;
+            while store.stats().segment_bytes < count * BLOCK as u64 {
+                assert!(shard.now() - begun < Duration::from_secs(60), "{:?}", store.stats());
+                shard.sleep(Duration::from_millis(1)).await;
+            }
+            shard.now() - begun
+        });
+        live(&disk, 2, &config, count + 1, async |_, store| {
+            for id in (0..count).map(PartitionId) {
+                assert_eq!(store.end_offset(id).expect("open"), Offset(1));
+                assert_eq!(read_all(store, id, KIB).await, [0; 0]);
+            }
+        });
+        took
+    });
+    assert!(crowd < alone, "{crowd:?} for all blocks, and {alone:?} for a third of them");
+}
+
+#[test]
+fn a_start_with_little_memory_and_few_open_files_writes_back_very_many_tails() {
+    const COUNT: u64 = 400;
+    const ROUND_COUNT: u64 = 30;
+    let roomy = StoreConfig::for_shard(64 << 20, 64 << 20);
+    let tight = StoreConfig { dirty_bytes_max: 2 << 20, segments_open_max: 200, ..roomy.clone() };
+    let disk = SimDisk::new(1);
+    live(&disk, 1, &roomy, COUNT, async |_, store| {
+        for _ in 0..ROUND_COUNT {
+            join_all((0..COUNT).map(|id| append(store, PartitionId(id)))).await;
+        }
+        assert_eq!(store.stats().segment_bytes, 0);
+    });
+    for number in [2, 3] {
+        live(&disk, number, &tight, COUNT, async |_, store| {
+            assert!(store.stats().dirty_bytes <= tight.dirty_bytes_max as u64, "{:?}", store.stats());
+            for id in (0..COUNT).map(PartitionId) {
+                assert_eq!(store.end_offset(id).expect("open").0, ROUND_COUNT);
+                assert_eq!(read_all(store, id, 64 * KIB).await, [0; 0]);
+            }
+        });
     }
 }
 
