@@ -7,6 +7,7 @@ mod sink;
 use std::sync::Arc;
 
 use ouzel_protocol::ProducerIdentity;
+use parking_lot::Mutex;
 
 use crate::accumulator::Accumulator;
 use crate::cluster::Cluster;
@@ -16,7 +17,7 @@ use crate::error::ClientError;
 use crate::record::Record;
 use crate::sender::{self, Shared};
 use crate::statistics::ProducerStatistics;
-use handle::Handle;
+use handle::{Handle, NextFailure};
 use sink::SinkState;
 
 /// A producer of records. Clones share the buffer and the order.
@@ -33,10 +34,17 @@ use sink::SinkState;
 /// `feed`, `send_all` and `forward` act like [`enqueue`](Self::enqueue). The failure of any record is the error of the
 /// next use of the sink. Closing the sink only flushes, so clones stay usable. The sink is cancel-safe: a record that
 /// it has taken is delivered in its order, even if the future or the producer is dropped.
-#[derive(Clone)]
 pub struct Producer {
     handle: Arc<Handle>,
     sink: SinkState,
+    /// The first failure that this clone has not reported.
+    unreported: Mutex<NextFailure>,
+}
+
+impl Clone for Producer {
+    fn clone(&self) -> Producer {
+        Producer::of(Arc::clone(&self.handle))
+    }
 }
 
 impl std::fmt::Debug for Producer {
@@ -52,7 +60,11 @@ impl Producer {
         let accumulator = Accumulator::new(config, cluster.config.backoff(), rand::random());
         let shared = Arc::new(Shared::new(cluster, acks, accumulator, buffer_bytes));
         tokio::spawn(sender::run(Arc::clone(&shared)));
-        Producer { handle: Arc::new(Handle { shared, buffer_bytes }), sink: SinkState::default() }
+        Producer::of(Arc::new(Handle::new(shared, buffer_bytes)))
+    }
+
+    fn of(handle: Arc<Handle>) -> Producer {
+        Producer { unreported: Mutex::new(handle.next_failure()), handle, sink: SinkState::default() }
     }
 
     /// Produces a record and waits for its acknowledgement. To have many records in flight, call this from many tasks,
@@ -80,15 +92,16 @@ impl Producer {
         self.handle.enqueue(record).await
     }
 
-    /// Sends all records that were taken before this call, without waiting for their linger. Returns when all of them
-    /// are acknowledged or have failed.
+    /// Sends all records that this clone has taken, and all others in the buffer, without waiting for their linger.
+    /// Returns when all of them are acknowledged or have failed.
     ///
     /// # Errors
-    /// The first failure of any record since the last flush. Clones share it: only the first that flushes or uses its
-    /// sink is told.
+    /// The first failure of any clone's record since this clone was made or last reported one. Tasks that rely on their
+    /// own flush therefore need a clone each.
     pub async fn flush(&self) -> Result<(), ClientError> {
         self.sink.until_taken().await;
-        self.handle.flush().await
+        self.handle.flush().await;
+        self.report_failure()
     }
 
     /// Returns the counts of records, bytes and retries of all clones, and the reason for current retries.
@@ -116,6 +129,16 @@ impl Producer {
     pub(crate) fn discard(&self, error: ClientError) {
         self.handle.shared.accumulator.lock().discard(error);
         self.handle.shared.wake.notify_one();
+    }
+
+    /// Returns the first failure since the last call.
+    fn report_failure(&self) -> Result<(), ClientError> {
+        let mut unreported = self.unreported.lock();
+        let next = self.handle.next_failure();
+        if Arc::ptr_eq(&unreported, &next) {
+            return Ok(());
+        }
+        std::mem::replace(&mut *unreported, next).get().cloned().map_or(Ok(()), Err)
     }
 }
 

@@ -1,8 +1,9 @@
-//! The part of a producer that its clones share: the way of a record into the buffer, and the flush.
+//! The part of a producer that its clones share: the way of a record into the buffer, the flush, and the failures.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Instant, SystemTime};
 
+use parking_lot::Mutex;
 use tokio::sync::SemaphorePermit;
 
 use crate::accumulator::PushOutcome;
@@ -12,10 +13,14 @@ use crate::error::ClientError;
 use crate::record::Record;
 use crate::sender::Shared;
 
+/// The first failure after some moment. All clones that began to wait for one before it happened get it.
+pub(super) type NextFailure = Arc<OnceLock<ClientError>>;
+
 /// The buffer of a producer. Dropping it closes the producer.
 pub(super) struct Handle {
     pub(super) shared: Arc<Shared>,
-    pub(super) buffer_bytes: usize,
+    buffer_bytes: usize,
+    next_failure: Mutex<NextFailure>,
 }
 
 impl Drop for Handle {
@@ -25,6 +30,10 @@ impl Drop for Handle {
 }
 
 impl Handle {
+    pub(super) fn new(shared: Arc<Shared>, buffer_bytes: usize) -> Handle {
+        Handle { shared, buffer_bytes, next_failure: Mutex::default() }
+    }
+
     /// Copies a record into its batch. Waits for capacity, and for the metadata of a new topic. Cancel-safe.
     pub(super) async fn enqueue(&self, record: Record<'_>) -> Result<Delivery, ClientError> {
         let shared = &*self.shared;
@@ -50,8 +59,8 @@ impl Handle {
         self.push(record, permits, &mut Some(reservation))
     }
 
-    /// Sends all records of the buffer, and waits for their results. Returns the first failure since the last flush.
-    pub(super) async fn flush(&self) -> Result<(), ClientError> {
+    /// Sends all records of the buffer, and waits for their results.
+    pub(super) async fn flush(&self) {
         let shared = &*self.shared;
         let outstanding = {
             let mut accumulator = shared.accumulator.lock();
@@ -63,8 +72,15 @@ impl Handle {
             // The accumulator has kept the first error, if there was one.
             let _ = completion.delivery(0).await;
         }
-        let failed = shared.accumulator.lock().take_error();
-        failed.map_or(Ok(()), Err)
+    }
+
+    /// Gives a new failure to the clones that wait for one. Returns the place of the first failure from now on.
+    pub(super) fn next_failure(&self) -> NextFailure {
+        let mut next = self.next_failure.lock();
+        if let Some(error) = self.shared.accumulator.lock().take_error() {
+            std::mem::take(&mut *next).get_or_init(|| error);
+        }
+        Arc::clone(&next)
     }
 
     /// Returns the bytes of the buffer that a record needs.

@@ -25,15 +25,9 @@ pub(super) struct SinkState {
     /// The task that waits with a record, and a channel that closes at its end.
     waiting: Option<(JoinHandle<()>, watch::Receiver<()>)>,
     /// The flush in progress. The lock only makes the producer `Sync`.
-    flush: Mutex<Option<BoxFuture<'static, Result<(), ClientError>>>>,
+    flush: Mutex<Option<BoxFuture<'static, ()>>>,
     /// Set if a record was taken since that flush began.
     has_new_records: AtomicBool,
-}
-
-impl Clone for SinkState {
-    fn clone(&self) -> SinkState {
-        SinkState::default()
-    }
 }
 
 impl SinkState {
@@ -66,8 +60,7 @@ impl<'a> Sink<Record<'a>> for Producer {
 
     fn poll_ready(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<(), ClientError>> {
         ready!(self.sink.poll_taken(context));
-        let failure = self.handle.shared.accumulator.lock().take_error();
-        Poll::Ready(failure.map_or(Ok(()), Err))
+        Poll::Ready(self.report_failure())
     }
 
     fn start_send(mut self: Pin<&mut Self>, record: Record<'a>) -> Result<(), ClientError> {
@@ -89,8 +82,8 @@ impl<'a> Sink<Record<'a>> for Producer {
         Ok(())
     }
 
-    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<(), ClientError>> {
-        let Producer { handle, sink } = self.get_mut();
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<(), ClientError>> {
+        let Producer { handle, sink, .. } = &mut *self;
         ready!(sink.poll_taken(context));
         let flush = sink.flush.get_mut();
         // A flush that the program has given up does not cover later records.
@@ -101,9 +94,9 @@ impl<'a> Sink<Record<'a>> for Producer {
             let handle = Arc::clone(handle);
             async move { handle.flush().await }.boxed()
         };
-        let flushed = ready!(flush.get_or_insert_with(begin).poll_unpin(context));
+        ready!(flush.get_or_insert_with(begin).poll_unpin(context));
         *flush = None;
-        Poll::Ready(flushed)
+        Poll::Ready(self.report_failure())
     }
 
     fn poll_close(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<(), ClientError>> {

@@ -167,6 +167,24 @@ async fn a_record_that_cannot_be_sent_fails_with_the_reason() {
 }
 
 #[tokio::test]
+async fn each_clone_reports_a_failure_once_and_a_later_clone_does_not() {
+    let broker = MiniBroker::start(&[("t", 1)]);
+    let (_, first) = producer(&broker, quick()).await;
+    let (second, mut sink) = (first.clone(), first.clone());
+    for code in [ErrorCode::MessageTooLarge, ErrorCode::InvalidProducerEpoch] {
+        broker.misbehave([Fault::Refuse(code)]);
+        second.enqueue(Record::to("t")).await.unwrap();
+        assert_eq!(first.flush().await.unwrap_err().code(), Some(code));
+    }
+    second.clone().flush().await.unwrap();
+    let reports = [second.flush().await, futures_util::SinkExt::<Record<'_>>::flush(&mut sink).await];
+    assert_eq!(reports.map(|report| report.unwrap_err().code()), [Some(ErrorCode::MessageTooLarge); 2]);
+    for clone in [first, second, sink] {
+        clone.flush().await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn a_topic_deleted_under_a_producer_is_unknown_and_not_retried_forever() {
     let broker = MiniBroker::start(&[("t", 1)]);
     let (_, producer) = producer(&broker, quick()).await;
