@@ -165,21 +165,8 @@ impl Admin {
         topics: &[&str],
         to: ResetTo,
     ) -> Result<Vec<OffsetReset>, ClientError> {
-        for topic in topics {
-            check_topic_name(topic)?;
-        }
-        match self.describe_group(group).await {
-            Ok(described) if !described.members.is_empty() => {
-                let message = format!("it has members ({}); stop them first", described.members.len());
-                let group = group.to_owned();
-                return Err(ClientError::Group { group, code: ErrorCode::NonEmptyGroup, message });
-            }
-            Ok(_) => {}
-            // The group does not exist yet. The reset will create it.
-            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) && !topics.is_empty() => {}
-            Err(error) => return Err(error),
-        }
-        let committed = self.committed_offsets(group).await?;
+        topics.iter().try_for_each(|topic| check_topic_name(topic))?;
+        let committed = self.offsets_to_reset(group, !topics.is_empty()).await?;
         let mut all: Vec<&str> = match topics {
             [] => committed.keys().map(|at| &*at.topic).collect(),
             topics => topics.to_vec(),
@@ -187,30 +174,74 @@ impl Admin {
         all.dedup();
         let mut resets = Vec::new();
         for topic in all {
-            resets.extend(self.plan_topic_reset(topic, &committed, to).await?);
+            let partitions = Vec::from_iter((0..self.partition_count(topic).await?).map(PartitionIndex));
+            resets.extend(self.plan_topic_reset(topic, &partitions, &committed, to).await?);
         }
         Ok(resets)
+    }
+
+    /// Does the same as [`plan_offset_reset`](Self::plan_offset_reset) for some partitions. The other partitions of
+    /// their topics may be offline.
+    ///
+    /// # Errors
+    /// As for [`plan_offset_reset`](Self::plan_offset_reset), and if a partition does not exist.
+    pub async fn plan_partition_reset(
+        &self,
+        group: &str,
+        partitions: &[TopicPartition],
+        to: ResetTo,
+    ) -> Result<Vec<OffsetReset>, ClientError> {
+        partitions.iter().try_for_each(|at| check_topic_name(&at.topic))?;
+        let committed = self.offsets_to_reset(group, true).await?;
+        let mut resets = Vec::new();
+        for of_topic in partitions.chunk_by(|one, next| one.topic == next.topic) {
+            let topic = &*of_topic[0].topic;
+            let count = self.partition_count(topic).await?;
+            let indexes = Vec::from_iter(of_topic.iter().map(|at| at.partition));
+            if let Some(&partition) = indexes.iter().find(|index| index.0 >= count) {
+                return Err(ClientError::UnknownPartition { topic: topic.to_owned(), partition, count });
+            }
+            resets.extend(self.plan_topic_reset(topic, &indexes, &committed, to).await?);
+        }
+        Ok(resets)
+    }
+
+    /// Returns the committed offsets of a group without members. If `may_be_new`, the reset will create the group.
+    async fn offsets_to_reset(
+        &self,
+        group: &str,
+        may_be_new: bool,
+    ) -> Result<BTreeMap<TopicPartition, Offset>, ClientError> {
+        match self.describe_group(group).await {
+            Ok(described) if !described.members.is_empty() => {
+                let message = format!("it has members ({}); stop them first", described.members.len());
+                let group = group.to_owned();
+                return Err(ClientError::Group { group, code: ErrorCode::NonEmptyGroup, message });
+            }
+            Ok(_) => {}
+            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) && may_be_new => {}
+            Err(error) => return Err(error),
+        }
+        self.committed_offsets(group).await
     }
 
     async fn plan_topic_reset(
         &self,
         topic: &str,
+        partitions: &[PartitionIndex],
         committed: &BTreeMap<TopicPartition, Offset>,
         to: ResetTo,
     ) -> Result<Vec<OffsetReset>, ClientError> {
-        let count = self.partition_count(topic).await?;
-        let starts = self.offsets_at(topic, count, OffsetSpec::Earliest).await?;
-        let ends = self.offsets_at(topic, count, OffsetSpec::Latest).await?;
+        let each = |spec| Vec::from_iter(partitions.iter().map(|partition| (*partition, spec)));
+        let starts = self.list_offsets(topic, &each(OffsetSpec::Earliest)).await?;
+        let ends = self.list_offsets(topic, &each(OffsetSpec::Latest)).await?;
         let wanted = match to {
-            ResetTo::Timestamp(at) => self.offsets_at(topic, count, OffsetSpec::Timestamp(at)).await?,
-            ResetTo::Latest => {
-                let latest: Vec<_> = (0..count).map(|index| (PartitionIndex(index), OffsetSpec::Latest)).collect();
-                self.stable_offsets(topic, &latest).await?
-            }
+            ResetTo::Timestamp(at) => self.list_offsets(topic, &each(OffsetSpec::Timestamp(at))).await?,
+            ResetTo::Latest => self.stable_offsets(topic, &each(OffsetSpec::Latest)).await?,
             _ => Vec::new(),
         };
         let reset = |index: usize, (start, end): (&Offset, &Offset)| {
-            let at = TopicPartition::new(topic, PartitionIndex(u32::try_from(index).unwrap_or(u32::MAX)));
+            let at = TopicPartition::new(topic, partitions[index]);
             let from = committed.get(&at).copied();
             let to = match to {
                 ResetTo::Earliest => *start,
@@ -221,11 +252,6 @@ impl Admin {
             OffsetReset { at, from, to: to.clamp(*start, (*end).max(*start)) }
         };
         Ok(starts.iter().zip(&ends).enumerate().map(|(index, bounds)| reset(index, bounds)).collect())
-    }
-
-    async fn offsets_at(&self, topic: &str, count: u32, spec: OffsetSpec) -> Result<Vec<Offset>, ClientError> {
-        let wanted: Vec<_> = (0..count).map(|index| (PartitionIndex(index), spec)).collect();
-        self.list_offsets(topic, &wanted).await
     }
 
     /// Moves offsets of a group without members. Creates the group if it does not exist. The request is sent only once:

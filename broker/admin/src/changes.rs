@@ -9,7 +9,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use ouzel_broker_core::Command;
 use ouzel_broker_core::access::Resource;
-use ouzel_client::{Client, ClientError, OffsetReset, ProducerConfig, Record, ResetTo};
+use ouzel_client::{Client, ClientError, OffsetReset, ProducerConfig, Record, ResetTo, TopicPartition};
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::{Offset, PartitionIndex, ShardIndex, TopicId};
 use serde::de::DeserializeOwned;
@@ -172,14 +172,6 @@ pub(super) async fn reset_group(
     let not_reset = |failure| failed(&format!("group {group}"), "reset", failure);
     let mut plan = remote.ask(|remote| plan_reset(remote, &group, &reset)).await.map_err(not_reset)?;
     plan.retain(|change| client.authorizer.sees_topic(&change.at.topic));
-    if let (Some(topic), Some(partition)) = (&reset.topic, reset.partition) {
-        let count = plan.len();
-        plan.retain(|change| change.at.partition.0 == partition);
-        if plan.is_empty() {
-            let what = format!("there is no partition {partition} of {topic}");
-            return Err(Refusal::not_found(what, format!("the topic has {count}")));
-        }
-    }
     let topics = BTreeSet::from_iter(plan.iter().map(|change| &*change.at.topic));
     topics.iter().copied().try_for_each(may_read)?;
     if !reset.dry_run && !plan.is_empty() {
@@ -235,7 +227,12 @@ async fn plan_reset(client: &Client, group: &str, reset: &Reset) -> Result<Vec<O
         ResetTarget::Timestamp(ms) => ResetTo::Timestamp(i64::try_from(ms).unwrap_or(i64::MAX)),
         ResetTarget::Shift(by) => ResetTo::Shift(by),
     };
-    client.admin().plan_offset_reset(group, reset.topic.as_deref().as_slice(), to).await
+    match (reset.topic.as_deref(), reset.partition) {
+        (Some(topic), Some(index)) => {
+            client.admin().plan_partition_reset(group, &[TopicPartition::new(topic, PartitionIndex(index))], to).await
+        }
+        (topic, _) => client.admin().plan_offset_reset(group, topic.as_slice(), to).await,
+    }
 }
 
 pub(super) fn parse<T: DeserializeOwned>(body: &[u8], purpose: &str) -> Result<T, Refusal> {

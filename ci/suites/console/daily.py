@@ -148,7 +148,7 @@ class Checks(checks.Checks):
         browser.see("pair", "#reset-topic")
         browser.choose("#reset-topic", "pair")
         browser.type("#reset-partition", "2" + Keys.ENTER)
-        browser.see("There is no partition 2 of pair")
+        browser.see("pair has 2 partitions and no partition 2")
         browser.type("#reset-partition", "1" + Keys.ENTER)
         browser.click("#reset-apply")
         total_lag(browser, "3")

@@ -280,7 +280,10 @@ async fn reset(admin: &Admin, args: &GroupResetArgs, json: bool) -> Result<()> {
 
 /// Plans a reset of the selected partitions.
 async fn plan(admin: &Admin, args: &GroupResetArgs, to: ResetTo) -> Result<Vec<OffsetReset>> {
-    let mut wanted = Vec::new();
+    if args.topics.is_empty() {
+        return Ok(admin.plan_offset_reset(&args.group, &[], to).await?);
+    }
+    let mut wanted = BTreeSet::new();
     for word in &args.topics {
         let (topic, list) = word.split_once(':').map_or((word.as_str(), None), |(topic, list)| (topic, Some(list)));
         ensure!(
@@ -288,20 +291,14 @@ async fn plan(admin: &Admin, args: &GroupResetArgs, to: ResetTo) -> Result<Vec<O
             "--topic `{word}` names partitions; leave out --partition"
         );
         let listed = list.map(|list| list.split(',').map(str::parse).collect::<Result<Vec<u32>, _>>().ok());
-        let partitions = listed.unwrap_or_else(|| Some(args.partitions.clone()));
-        wanted.push((topic, partitions.with_context(|| format!("--topic `{word}` is not like orders:0,1"))?));
+        let named = listed.unwrap_or_else(|| Some(args.partitions.clone()));
+        let named = named.with_context(|| format!("--topic `{word}` is not like orders:0,1"))?;
+        let count = admin.partition_count(topic).await?;
+        check_partitions(topic, count, &named)?;
+        let partitions = if named.is_empty() { (0..count).collect() } else { named };
+        wanted.extend(partitions.into_iter().map(|index| TopicPartition::new(topic, PartitionIndex(index))));
     }
-    let topics = Vec::from_iter(wanted.iter().map(|(topic, _)| *topic).collect::<BTreeSet<_>>());
-    let mut resets = admin.plan_offset_reset(&args.group, &topics, to).await?;
-    for (topic, partitions) in &wanted {
-        let count = resets.iter().filter(|reset| &*reset.at.topic == *topic).count();
-        check_partitions(topic, u32::try_from(count)?, partitions)?;
-    }
-    let is_wanted = |at: &TopicPartition| {
-        wanted.iter().any(|(topic, only)| *topic == &*at.topic && (only.is_empty() || only.contains(&at.partition.0)))
-    };
-    resets.retain(|reset| wanted.is_empty() || is_wanted(&reset.at));
-    Ok(resets)
+    Ok(admin.plan_partition_reset(&args.group, &Vec::from_iter(wanted), to).await?)
 }
 
 /// Deletes each group. A group that the broker refuses does not keep the others from being deleted.

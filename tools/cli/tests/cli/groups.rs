@@ -120,6 +120,28 @@ fn one_partition_is_reset_and_a_member_reads_to_the_end() {
 }
 
 #[test]
+fn one_partition_is_reset_while_another_is_offline() {
+    let home = directory();
+    let line = format!("cluster try --json --restart-seconds=600 --data-dir={}", home.path().display());
+    let mut trial = RunningCommand::start(&words(&line));
+    let ready: Value = serde_json::from_str(&trial.line()).expect("an object");
+    let native = ready["native"].as_str().expect("addresses");
+    let json = |line: &str| {
+        let text = stdout_of(&run(&words(&format!("{line} --json --bootstrap {native}"))));
+        serde_json::from_str::<Value>(&text).expect("an object")
+    };
+    json("topic create orders --partitions 3 --replication-factor 1");
+    json("group reset-offsets billing --topic orders --to-earliest --execute");
+    let described = json("topic describe orders");
+    let led_by = |node: u32| described["partitions"].as_array()?.iter().position(|one| one["leader"] == node);
+    let (Some(online), Some(_)) = (led_by(0), led_by(1)) else { panic!("a node has no partition: {described}") };
+    let pid = ready["nodes"][1]["pid"].as_i64().and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
+    kill_process(pid.expect("a process"), Signal::KILL).expect("it runs");
+    let reset = json(&format!("group reset-offsets billing --topic orders:{online} --to-latest --execute"));
+    assert_eq!((&reset["executed"], &reset["offsets"][0]["partition"]), (&json!(true), &json!(online)));
+}
+
+#[test]
 fn a_member_that_stops_at_the_end_leaves_later_records_to_the_next_one() {
     let directory = directory();
     let broker = Broker::start(directory.path(), &["--shards", "1"]);
