@@ -39,12 +39,30 @@ const FORMS: [&str; 8] = [
     r#"\buser_[\w.@-]+=\\?"([^\n]+)"#,
 ];
 
+/// Returns the ways in which tables, YAML, XML and JSON in a log give a name its value. These values have more than the
+/// secret, so they are not learnt.
+fn loose_forms() -> [String; 6] {
+    // The rest of a line, and the lines of YAML that continue it.
+    let lines = r"[^\n]*\n(?:(?:[ \t]+|- )[^\n]*\n?|\r?\n)*";
+    [
+        format!(r"(?m:^|\|)[ \t]*[\w.-]*{NAME}[ \t]+([^\n]+)"),
+        // A netrc file.
+        r"\blogin \S+ password ([^\n]+)".to_owned(),
+        format!(r"{NAME}{CLOSING}:[ \t]*([|>]?[\d+-]*\r?\n(?:\r?\n)*(?:[ \t]|- ){lines})"),
+        format!(r"<[\w.-]*{NAME}>([^<]+)"),
+        // A name and a value as two fields, as in the variables of Kubernetes.
+        format!(r#"{NAME}[\\"']*(?:,[^\n{{}}]*?|\r?\n[ \t]+)\bvalue{CLOSING}[=:][ \t]*([|>]{lines}|[^\n]+)"#),
+        format!(r"\bvalue{CLOSING}[=:][ \t]*([^\n]+?),?\s*{CLOSING}(?:name|key){CLOSING}[=:][^\n,]*{NAME}\b"),
+    ]
+}
+
 /// The rules that find secrets.
 pub(super) struct Secrets {
     name: Regex,
     /// A name, and the rest of its line.
     named: Regex,
     forms: Vec<Regex>,
+    loose_forms: Vec<Regex>,
     known: BTreeSet<String>,
 }
 
@@ -55,6 +73,7 @@ impl Secrets {
             name: regex(&format!("{NAME}$"))?,
             named: regex(&format!(r#"(?:{NAME}{CLOSING}[=:]|--[\w-]*{NAME}[ \t])[ \t]*([^\n]+)"#))?,
             forms: FORMS.into_iter().map(regex).collect::<Result<_>>()?,
+            loose_forms: loose_forms().iter().map(|form| regex(form)).collect::<Result<_>>()?,
             known: BTreeSet::new(),
         };
         for (name, value) in environment {
@@ -109,10 +128,11 @@ impl Secrets {
             Value::String(text) => *text = self.hide_in_text(text),
             Value::Array(items) => items.iter_mut().for_each(|item| self.hide_in_json(item)),
             Value::Object(fields) => {
-                // A list of settings has the name of each in its field `key`.
-                let is_secret = fields.get("key").and_then(Value::as_str).is_some_and(|key| self.name.is_match(key));
+                // A list of settings has the name of each in its field `key`, and a list of variables in `name`.
+                let names_secret = |field| fields.get(field)?.as_str().map(|text| self.name.is_match(text));
+                let [is_setting, is_variable] = ["key", "name"].map(|field| names_secret(field) == Some(true));
                 for (name, field) in fields {
-                    if (is_secret && name != "key") || self.name.is_match(name) {
+                    if (is_setting && name != "key") || (is_variable && name == "value") || self.name.is_match(name) {
                         *field = HIDDEN.into();
                     } else {
                         self.hide_in_json(field);
@@ -126,7 +146,7 @@ impl Secrets {
     /// Finds all secrets before it replaces one, because they may overlap.
     fn hide_in_text(&self, text: &str) -> String {
         let known = self.known.iter().flat_map(|secret| text.match_indices(secret).map(|(at, it)| at..at + it.len()));
-        let patterns = self.forms.iter().chain([&self.named]);
+        let patterns = self.forms.iter().chain(&self.loose_forms).chain([&self.named]);
         let mut ranges: Vec<Range<usize>> = patterns.flat_map(|pattern| found(pattern, text)).chain(known).collect();
         ranges.sort_by_key(|range| range.start);
         let mut shown = Vec::new();

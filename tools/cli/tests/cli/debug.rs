@@ -23,6 +23,22 @@ KAFKA_CLIENT_PASSWORDS=one,PLANTED
 {"message":"sasl.jaas.config=Module required username=\"a\" password=\"PLANTED\";"}
   user_alice="PLANTED";
 ran with --password PLANTED
+ssl.key.password two PLANTED
+| ssl.key.password | PLANTED |
+<password>PLANTED</password>
+machine registry.lan login alice password PLANTED
+clientSecret: |2
+  PLANTED
+
+  PLANTED
+passwords:
+- PLANTED
+a wrong password of a harmless user
+- name: KAFKA_KEY_PASSWORD
+  value: |
+    PLANTED
+{"name":"KAFKA_KEY_PASSWORD","type":"text","value":"PLANTED"}
+{"value": "PLANTED", "name": "KAFKA_KEY_PASSWORD"}
 Authorization: Basic PLANTED
 a login with eyJhbGciOi.PLANTED.PLANTED failed
 ouzel-token-1-PLANTED
@@ -83,7 +99,9 @@ fn a_bundle_has_no_secret_whether_its_node_runs_or_not() {
             assert!(secrets.iter().all(|secret| !text.contains(secret)), "{name}: {text}");
         }
         assert!(
-            ["a harmless line", "the last harmless line"].iter().all(|line| files["logs/0-node.log"].contains(line))
+            ["a harmless line", "password of a harmless user", "the last harmless line"]
+                .iter()
+                .all(|line| files["logs/0-node.log"].contains(line))
         );
         assert!(files["host/variables.txt"].contains("KAFKA_OPTS\n") && files.contains_key("host/inspect.txt"));
         files
