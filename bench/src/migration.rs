@@ -39,6 +39,7 @@ pub use report::{Finding, Kind, Report};
 use self::side::Side;
 use self::snapshot::Snapshot;
 use crate::kafka::Target;
+use crate::topic::DURABILITY_KEY;
 
 /// The step that a check has reached.
 #[derive(Clone, Copy, Debug)]
@@ -61,7 +62,7 @@ pub enum Step {
 /// Compares the clusters. Calls `show` on this thread for each new step, and several times a second during a long one.
 ///
 /// # Errors
-/// If a cluster cannot be reached, or both addresses belong to one cluster.
+/// If a cluster cannot be reached, both addresses belong to one cluster, or the copy is not in ouzel.
 pub fn check(
     args: &CheckArgs,
     kafka: &Target,
@@ -76,6 +77,11 @@ pub fn check(
     }
     let mut report = Report::default();
     let before = runtime.block_on(Snapshot::take(&mut kafka, &mut ouzel, args))?;
+    // Only the source is searched for things without a copy, so swapped addresses could hide a loss.
+    let mut settings = before.ouzel.values().filter_map(|topic| topic.settings.as_ref().ok());
+    if settings.any(|settings| !settings.contains_key(DURABILITY_KEY)) {
+        return Err(CheckError::OtherTarget);
+    }
     let watched_from = Instant::now();
     before.judge(&mut report);
     settings::compare(&before, args, &mut report);

@@ -119,9 +119,6 @@ async fn users(side: &mut Side, args: &CheckArgs) -> Result<BTreeSet<String>, Ru
     if described.error_code == KafkaError::SECURITY_DISABLED {
         return Ok(BTreeSet::new());
     }
-    if described.error_code == KafkaError::SECURITY_DISABLED {
-        return Ok(BTreeSet::new());
-    }
     RunError::check(ApiKey::DescribeUserScramCredentials, described.error_code, None)?;
     let mut lines = BTreeSet::new();
     for user in described.results.iter().filter(|user| !matches(&args.skipped_users, user.user)) {

@@ -43,7 +43,7 @@ pub(super) enum Acceptable {
     ExtraRecords,
     /// ouzel has deleted records that are older than their retention at Kafka
     ExpiredRecords,
-    /// ACLs, users or quotas differ
+    /// ACLs, users or quotas differ, or cannot be read
     Access,
 }
 

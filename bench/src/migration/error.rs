@@ -12,6 +12,10 @@ pub enum CheckError {
     Cluster { name: String, error: Box<RunError> },
     #[error("--source and --bootstrap name the same cluster; give Kafka's address to --source")]
     SameCluster,
+    #[error(
+        "--bootstrap names a cluster that is not ouzel; give Kafka's address to --source, and ouzel's to --bootstrap"
+    )]
+    OtherTarget,
     #[error("the check cannot run: {0}; lower --parallel, or raise `ulimit -n`")]
     Resources(#[from] std::io::Error),
 }

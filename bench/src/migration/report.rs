@@ -59,7 +59,7 @@ pub enum Kind {
     ExtraRecords,
     /// A group could skip records.
     Position,
-    /// ACLs, users or quotas differ.
+    /// ACLs, users or quotas differ, or cannot be read.
     Access,
     /// A fact that loses nothing.
     Note,

@@ -39,8 +39,11 @@ def run(plain, found, checks, directory):
         checks.equal("before the copy, the check misses each topic", (status, missing), (1, [TOPIC, PAYMENTS, COMPACTED]))
         done = stage.ouzel("migration", "check", "--source-profile", "mirror", "--bootstrap", plain.bootstrap, "--watch", "0s")
         checks.check("ouzel has no token" in done.stdout, "a target without security is a finding")
+        plain.create(TOPIC)
         if not copy(move, orders, checks):
             return
+        done = stage.ouzel("migration", "check", "--source", plain.bootstrap, "--bootstrap", move.source.bootstrap, "--watch", "0s")
+        checks.check(done.returncode == 1 and "is not ouzel" in done.stderr, "swapped addresses are refused")
         check_and_mend(move, checks)
         migration_differences.run(move, checks)
         move.cluster.nodes[0].kill()
