@@ -1,11 +1,9 @@
 //! The topics that the setting `topics` declares. Values only: `node/declared.rs` creates them.
 
-use ouzel_broker_core::limits::TOPIC_PARTITION_COUNT_MAX;
+use ouzel_broker_core::limits::{REPLICATION_FACTOR_MAX, TOPIC_PARTITION_COUNT_MAX};
 use ouzel_broker_core::metadata::internal::is_internal;
 use ouzel_broker_core::{Command, TopicConfig};
 use ouzel_protocol::{TopicId, check_topic_name};
-
-const REPLICA_COUNT_MAX: u32 = 5;
 
 /// A topic that a start creates if it is missing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +53,7 @@ impl DeclaredTopic {
             }
         };
         let partitions = count("partitions", TOPIC_PARTITION_COUNT_MAX)?;
-        let replication_factor = count("replicas", REPLICA_COUNT_MAX)? as u16;
+        let replication_factor = count("replicas", REPLICATION_FACTOR_MAX.into())? as u16;
         let pairs = fields.map(|field| field.split_once('=').unwrap_or(("cleanup.policy", field)));
         let configs: Vec<_> = pairs.map(|(key, value)| (key.to_owned(), value.replace('+', ","))).collect();
         TopicConfig::from_entries(configs.iter().map(|(key, value)| (&**key, &**value)))

@@ -8,7 +8,7 @@ use ouzel_protocol::{FeatureLevel, TopicId};
 use super::{MetadataImage, Partition, Topic, internal};
 use crate::cluster_settings::ClusterKey;
 use crate::error::MetadataError;
-use crate::limits::REPLICATION_FACTOR_DEFAULT;
+use crate::limits::{REPLICATION_FACTOR_DEFAULT, REPLICATION_FACTOR_MAX};
 
 /// The knowledge of one node about the size of its cluster.
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +40,7 @@ impl MetadataImage {
         match factor {
             1 => Ok(1),
             2 | 3 if self.staying().count() >= 3 => Ok(3),
-            4 | 5 if self.staying().count() >= 5 => Ok(5),
+            4..=REPLICATION_FACTOR_MAX if self.staying().count() >= 5 => Ok(REPLICATION_FACTOR_MAX),
             got => Err(MetadataError::InvalidReplicationFactor { got, nodes: self.staying().count().max(1) }),
         }
     }

@@ -5,7 +5,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 
-use ouzel_broker::{BrokerConfig, ClientLimits, RunningBroker, StartError};
+use ouzel_broker::{BrokerConfig, ClientLimits, DeclaredTopic, RunningBroker, StartError};
 use ouzel_protocol::kafka::{
     FindCoordinatorRequest, FindCoordinatorResponse, JoinGroupRequest, JoinGroupResponse, JoinProtocol, KafkaError,
     SyncAssignment, SyncGroupRequest, SyncGroupResponse,
@@ -66,6 +66,19 @@ fn the_broker_is_ready_only_between_its_recovery_and_its_stop() {
     assert_eq!(Metrics::scrape(admin).sum("ouzel_ready", &[]), Some(1.0));
     broker.stop().expect("a clean stop");
     assert!(http::try_request(admin, "GET", "/ready").is_none(), "the server ends with the broker");
+}
+
+#[test]
+fn a_declared_topic_that_is_refused_keeps_the_node_from_being_ready() {
+    let directory = directory();
+    let topics = DeclaredTopic::parse_list("wide:10000,narrow:2").expect("valid");
+    // This memory holds about 8,000 partitions.
+    let config = BrokerConfig { topics, memory_bytes_max: 32 << 20, ..with_admin(directory.path()) };
+    let broker = support::try_start(config).expect("it starts");
+    let admin = broker.addresses().admin.expect("it has an admin server");
+    let ready = http::get(admin, "/ready");
+    assert!(ready.status == 503 && ready.body.contains("declared topics"), "{}", ready.body);
+    assert_eq!(["wide", "narrow"].map(|name| http::get(admin, &format!("/api/v1/topics/{name}")).status), [404, 200]);
 }
 
 #[test]
