@@ -15,7 +15,9 @@ ACCEPTED = [
     ("one node without security", {
         "replicas": 1, "security": {"enabled": False}, "rackLabel": "", "networkPolicy": {"enabled": False}, "updates": {"stopWaitSeconds": 0},
         "disruptionBudget": {"enabled": False}, "serviceMonitor": {"enabled": True}, "podSecurityContext": {"fsGroup": None},
-    }, ["--insecure", "kind: ServiceMonitor"]),
+    }, ["--insecure", "kind: ServiceMonitor", "--set=admin.hosts=events-ouzel,"]),
+    ("a name of an ingress without security", {"security": {"enabled": False}, "settings": {"admin.hosts": "ouzel.example.com"}},
+     [".svc.cluster.local,ouzel.example.com\n"]),
     ("further arguments", {"extraArgs": ["--accept-loss"]}, ['- "--accept-loss"']),
     ("twelve nodes on node ports", {"replicas": 12, "external": {"enabled": True, "type": "NodePort", "host": "example.com"}},
      ["external=example.com:30105", "nodePort: 30105"]),

@@ -89,13 +89,14 @@ spec:
             - --kafka=0.0.0.0:9092
             - --advertise={{ include "ouzel.host" (list . "$(INDEX)") }}
             {{- end }}
-            {{- if .Values.security.enabled }}
             {{- $names := list $name $service (print $service ".svc") (print $service ".svc." .Values.clusterDomain) }}
+            {{- if .Values.security.enabled }}
             - --set=tls.names={{ concat $names .Values.security.tlsNames | join "," }}
             {{- else }}
             - --insecure
+            - --set=admin.hosts={{ get .Values.settings "admin.hosts" | append $names | compact | join "," }}
             {{- end }}
-            {{- range $key, $value := .Values.settings }}
+            {{- range $key, $value := .Values.security.enabled | ternary .Values.settings (omit .Values.settings "admin.hosts") }}
             {{- /* Without toJson, a large number would have an exponent. */}}
             - {{ print "--set=" $key "=" (kindIs "string" $value | ternary $value (toJson $value)) | quote }}
             {{- end }}
