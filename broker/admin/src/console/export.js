@@ -60,8 +60,10 @@ export async function exportRecords(topic, scan, offline, progress) {
     command(`ouzel consume ${topic} --until end --format json`)), scan.failures.slice(0, 3).map(failure)];
 }
 
-/** Returns a record with its original bytes as one line of JSON, or null if the broker does not show all of it. */
+/** Returns a record with its original bytes as one line of JSON, or null if the console does not have all of it. */
 async function lineOf(topic, shown) {
+  // JavaScript has rounded a timestamp of 2^53 or more, such as one in nanoseconds.
+  if (!Number.isSafeInteger(shown.timestamp)) return null;
   const parts = ({ key, value, headers }) => [key, value, ...headers.flatMap((header) => [header.key, header.value])];
   const row = parts(shown).some((part) => part?.cut || part?.schema?.format) ? await reread(topic, shown, false) : shown;
   if (row.headers_left_out > 0 || parts(row).some((part) => part?.cut)) return null;
@@ -85,8 +87,8 @@ function textOf(hex) {
 }
 
 function tooLarge(topic, { partition, offset }) {
-  return new Error(`The console copies at most ${bytes(RECORD_BYTES_MAX)} and 256 headers. This command prints the record: `
-    + `ouzel consume ${topic} --partition ${partition} --from ${offset} --count 1 --format json`);
+  return new Error(`The console copies at most ${bytes(RECORD_BYTES_MAX)} and 256 headers, and only timestamps below 2^53. `
+    + `This command prints the record: ouzel consume ${topic} --partition ${partition} --from ${offset} --count 1 --format json`);
 }
 
 /** Browsers offer `navigator.clipboard` only with TLS or on localhost. Other pages need the older command. */

@@ -58,7 +58,9 @@ function valueOf(topic, row, view) {
     const json = !isHex && !value.cut && indentedJson(value.text);
     const text = isHex ? hexDump(value.hex ?? hexOf(value.text)) : ((isOpen || view === "indented") && json) || value.text;
     const isCut = !isOpen && (value.cut || text.length > SHOWN_CHARACTERS);
-    const part = isCut ? `${text.slice(0, SHOWN_CHARACTERS)} …` : text;
+    const start = text.slice(0, SHOWN_CHARACTERS);
+    // A hex dump is cut between lines, because half of a byte reads as another byte.
+    const part = !isCut ? text : isHex ? start.replace(/\n.*$/, "\n…") : `${start} …`;
     const action = isOpen ? "Collapse" : isCut ? `Show all ${bytes(value.bytes)}` : json && json !== text && "Expand";
     fill(node, el("pre", { class: isHex ? "hex" : "", tabIndex: 0, "aria-label": `Value at offset ${offset}` }, json ? coloured(part) : part),
       format && badge(`${format} #${id}`),
