@@ -58,6 +58,17 @@ def register(subject, schema):
     return request(f"/subjects/{subject}/versions", {"schema": schema})
 
 
+def copy_with_text_schema(kafka):
+    """Registers the files of a parcel as text, as Java's serializer does. Copies the parcels with the id of that schema."""
+    def registered(subject, file, *references):
+        text = install.contents(packages.path("applications", file)).replace("package shop;", "package texts;")
+        return request(f"/subjects/{subject}/versions", {"schemaType": "PROTOBUF", "schema": text, "references": references})[1]["id"]
+    registered("address-text", "address.proto")
+    number = registered("texts-value", "parcel.proto", {"name": "address.proto", "subject": "address-text", "version": 1})
+    kafka.create("texts")
+    kafka.produce("texts", [{"key": one.key(), "value": b"\0" + number.to_bytes(4, "big") + one.value()[5:]} for one in kafka.messages("parcels")[0]])
+
+
 def schemas():
     """Returns all versions of all subjects, with their ids and texts."""
     return {(subject, version): request(f"/subjects/{subject}/versions/{version}")[1]
@@ -133,11 +144,15 @@ def run(kafka, found, checks, directory):
         status, added = register("orders-value", order_schema(note | {"default": ""}))
         checks.check(status == 200 and added["id"] > max(schema["id"] for schema in stored.values()), "a new schema gets a new id")
 
-        for name, topic, values in (("Avro", "orders", ORDERS), ("Protobuf", "parcels", PARCELS)):
+        copy_with_text_schema(kafka)
+        for name, topic, values in (("Avro", "orders", ORDERS), ("Protobuf", "parcels", PARCELS), ("Protobuf from text", "texts", PARCELS)):
             expected = [[f"id-{value['id']}", value] for value in values]
-            checks.equal(f"the stock deserializer reads {name}", serializers.run(topic, "read", str(len(values))), expected)
+            if topic != "texts":
+                checks.equal(f"the stock deserializer reads {name}", serializers.run(topic, "read", str(len(values))), expected)
             if isinstance(kafka.broker, brokers.Ouzel):
-                checks.equal(f"the console decodes {name}", in_console(kafka.broker, topic), expected)
+                # The first conversion of a text takes a new registry longer than a lookup may.
+                shown = until(expected, lambda topic=topic: in_console(kafka.broker, topic), every_s=1)
+                checks.equal(f"the console decodes {name}", shown, expected)
                 checks.equal(f"ouzel consume decodes {name}", in_command_line(kafka.broker, topic), expected)
     finally:
         registry.stop()

@@ -58,7 +58,7 @@ pub(super) async fn sources(url: &str, id: u32) -> Result<(Source, Vec<Source>),
     let format = match current.format()? {
         // Apicurio returns a schema as it was registered, and fails to serialize one that is serialized already.
         Format::Protobuf if BASE64_STANDARD.decode(&current.schema).is_ok() => "",
-        // The serialized format is a descriptor, so no parser of `.proto` files is needed.
+        // The serialized format is a descriptor, in which the registry has resolved its built-in types.
         Format::Protobuf => {
             current = get(&format!("{url}/schemas/ids/{id}?format=serialized"), &mut bytes_left).await?;
             "&format=serialized"

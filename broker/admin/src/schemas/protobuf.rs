@@ -4,7 +4,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use prost_reflect::prost::Message;
 use prost_reflect::prost::encoding::decode_varint;
 use prost_reflect::prost_types::field_descriptor_proto::Type;
-use prost_reflect::prost_types::{DescriptorProto, FileDescriptorProto};
+use prost_reflect::prost_types::{DescriptorProto, FileDescriptorProto, UninterpretedOption};
 use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, MessageDescriptor, SerializeOptions};
 
 use super::json;
@@ -23,8 +23,10 @@ impl Decoder {
         // A copy of the pool with Google's well-known types.
         let mut pool = DescriptorPool::global();
         for (name, source) in imports.iter().map(|source| (&*source.name, source)).chain([(ROOT, root)]) {
-            let bytes = BASE64_STANDARD.decode(&source.schema).map_err(|_| "the registry ignores format=serialized")?;
-            let mut file = FileDescriptorProto { name: Some(name.to_owned()), ..FileDescriptorProto::decode(&*bytes)? };
+            let mut file = match BASE64_STANDARD.decode(&source.schema) {
+                Ok(bytes) => FileDescriptorProto { name: Some(name.to_owned()), ..Message::decode(&*bytes)? },
+                Err(_) => protox_parse::parse(name, &source.schema)?,
+            };
             // Registries have some files built in, such as `confluent/meta.proto`, and list no reference for them.
             for name in &file.dependency {
                 if pool.get_file_by_name(name).is_none() {
@@ -61,10 +63,13 @@ impl Decoder {
 }
 
 /// Turns fields whose types only the registry knows into bytes, or into numbers if they are enums. The other fields of
-/// their messages can then be shown.
+/// their messages can then be shown. Removes the options that a `.proto` text takes from such files.
 fn replace_built_in_types(messages: &mut [DescriptorProto], pool: &DescriptorPool) {
+    let is_standard = |option: &UninterpretedOption| !option.name.iter().any(|part| part.is_extension);
     for message in messages {
+        message.options.iter_mut().for_each(|options| options.uninterpreted_option.retain(is_standard));
         for field in &mut message.field {
+            field.options.iter_mut().for_each(|options| options.uninterpreted_option.retain(is_standard));
             let name = field.type_name().trim_start_matches('.');
             let is_built_in = name.starts_with("confluent.type.") || name.starts_with("google.type.");
             if is_built_in && pool.get_message_by_name(name).is_none() {
