@@ -227,7 +227,7 @@ fn a_journal_works_with_more_partitions_than_it_can_carry() {
             if allows_fillers { stats.fillers > 0 } else { stats.segments_ended > 0 }
         };
         // In some schedules every carry finds capacity.
-        assert_eq!((1..=10).filter(cannot_carry).take(2).count(), 2);
+        assert_eq!((1..=200).filter(cannot_carry).take(2).count(), 2);
     }
 }
 

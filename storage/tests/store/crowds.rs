@@ -104,20 +104,24 @@ fn very_many_partitions_stay_within_the_memory_and_keep_one_segment_each() {
 
 #[test]
 fn a_crowd_of_small_blocks_is_written_side_by_side_and_survives_a_power_cut() {
-    const COUNT: u64 = 300;
-    let config = StoreConfig { remainder_percent_max: 0, ..StoreConfig::for_shard(32 << 20, 64 << 20) };
-    let [alone, crowd] = [COUNT / 3, COUNT].map(|count| {
+    for (count, segments_open_max, expected) in [(300, 4096, 24..48), (300, 16, 1..24), (100, 4096, 1..24)] {
+        let roomy = StoreConfig::for_shard(32 << 20, 64 << 20);
+        let config = StoreConfig { remainder_percent_max: 0, segments_open_max, ..roomy };
         let disk = SimDisk::new(1);
-        let took = live(&disk, 1, &config, count + 1, async |shard, store| {
+        live(&disk, 1, &config, count + 1, async |shard, store| {
             join_all((0..count).map(|id| append(store, PartitionId(id)))).await;
             let begun = shard.now();
             // Only an append makes the store look for remainders.
             append(store, PartitionId(count)).await;
+            let mut in_flight = Vec::new();
             while store.stats().segment_bytes < count * BLOCK as u64 {
                 assert!(shard.now() - begun < Duration::from_secs(60), "{:?}", store.stats());
                 shard.sleep(Duration::from_millis(1)).await;
+                in_flight.push(2 * disk.stats().ops - disk.stats().events);
             }
-            shard.now() - begun
+            in_flight.sort_unstable();
+            let median = in_flight[in_flight.len() / 2];
+            assert!(expected.contains(&median), "{median} operations in flight for {count} partitions");
         });
         live(&disk, 2, &config, count + 1, async |_, store| {
             for id in (0..count).map(PartitionId) {
@@ -125,9 +129,7 @@ fn a_crowd_of_small_blocks_is_written_side_by_side_and_survives_a_power_cut() {
                 assert_eq!(read_all(store, id, KIB).await, [0; 0]);
             }
         });
-        took
-    });
-    assert!(crowd < alone, "{crowd:?} for all blocks, and {alone:?} for a third of them");
+    }
 }
 
 #[test]
