@@ -70,7 +70,7 @@ struct Admin {
     /// The names of this host in the settings `admin.hosts` and `tls.names`.
     host_names: Vec<String>,
     started: SystemTime,
-    /// Set once the node was seen to have caught up with its cluster.
+    /// Set once the node was seen to have caught up with its cluster, and to have its declared topics.
     has_caught_up: AtomicBool,
     snapshot_cache: metrics::SnapshotCache,
     settings: Vec<ShownSetting>,
@@ -115,7 +115,7 @@ impl AdminServer {
             broker,
             node: config.node,
             started: SystemTime::now(),
-            has_caught_up: AtomicBool::new(config.cluster.peer.is_none()),
+            has_caught_up: AtomicBool::new(config.cluster.peer.is_none() && config.topics.is_empty()),
             snapshot_cache: metrics::SnapshotCache::default(),
             settings: config.settings.clone(),
             history: history::History::default(),
