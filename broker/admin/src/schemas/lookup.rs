@@ -49,6 +49,11 @@ impl Source {
             Some(other) => Err(format!("schemas of type {other} are not supported").into()),
         }
     }
+
+    /// Returns whether a Protobuf schema is a descriptor in Base64, and not a `.proto` text.
+    fn is_serialized(&self) -> bool {
+        BASE64_STANDARD.decode(&self.schema).is_ok()
+    }
 }
 
 /// Returns a schema, and all schemas that it needs. Each of those follows the ones that it needs itself.
@@ -57,12 +62,16 @@ pub(super) async fn sources(url: &str, id: u32) -> Result<(Source, Vec<Source>),
     let mut current = get(&format!("{url}/schemas/ids/{id}"), &mut bytes_left).await?;
     let format = match current.format()? {
         // Apicurio returns a schema as it was registered, and fails to serialize one that is serialized already.
-        Format::Protobuf if BASE64_STANDARD.decode(&current.schema).is_ok() => "",
+        Format::Protobuf if current.is_serialized() => "",
         // The serialized format is a descriptor, in which the registry has resolved its built-in types.
-        Format::Protobuf => {
-            current = get(&format!("{url}/schemas/ids/{id}?format=serialized"), &mut bytes_left).await?;
-            "&format=serialized"
-        }
+        Format::Protobuf => match get(&format!("{url}/schemas/ids/{id}?format=serialized"), &mut bytes_left).await {
+            Ok(serialized) if serialized.is_serialized() => {
+                current = serialized;
+                "&format=serialized"
+            }
+            // Apicurio does not encode the descriptor of a text, so the text is used.
+            _ => "",
+        },
         Format::Json => return Ok((current, Vec::new())),
         Format::Avro => "",
     };
