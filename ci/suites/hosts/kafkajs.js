@@ -305,7 +305,7 @@ async function stream({ topic, partitions, turn_ms, ledger, timeout_ms }) {
   // kafkajs has no queue of records. It keeps their order only if each call waits for the previous one.
   async function produce(partition) {
     const producer = client.producer({ idempotent: true, retry })
-    await producer.connect()
+    await persist(() => producer.connect())
     for (let next = 0; !ending || next < turns; await sleep(2 * turn_ms)) {
       const messages = []
       while (next < turns) messages.push({ partition, value: String(next++) })
