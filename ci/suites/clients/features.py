@@ -355,6 +355,9 @@ def reassign(s):
     if not brokers:
         return
     s.filled(t, THROTTLED_RECORDS, replicas=1)
+    # A throttle lets the first batch pass at once, and all those records may be in one.
+    for seed in (8, 9):
+        s.helper.call("produce", topic=t, count=THROTTLED_RECORDS, seed=seed, base=s.base, partitions=1)
     before = s.helper.call("read", topic=t, partitions=1)
     home = s.client.call("placement", topic=t).get("ok", {}).get("replicas")
     away = [next((broker for broker in brokers if [broker] != home), brokers[0])]
