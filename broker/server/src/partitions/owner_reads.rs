@@ -214,6 +214,10 @@ fn with_records(
                 let offset = offset.0;
                 tracing::error!(shard = state.index.0, partition = id.0, offset, %error, "a read failed");
             }
+            // The consumer continues at the log start, which has moved since the read began.
+            if let StorageError::OffsetOutOfRange { log_start, .. } = error {
+                outcome.log_start = outcome.log_start.max(log_start);
+            }
             outcome.error = error_map::of_storage(&error);
         }
     }
