@@ -8,8 +8,8 @@ import statistics
 import subprocess
 import sys
 
-from suites import command
-from suites.results import table
+from harness import command
+from harness.results import table
 
 CASES = list(itertools.product(["none", "lz4", "zstd", "gzip"], [16, 128, 1000]))
 

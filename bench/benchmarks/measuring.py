@@ -13,7 +13,7 @@ import subprocess
 import tempfile
 import time
 
-from suites import brokers, command, install
+from harness import brokers, command, install
 
 BROKER_CORE = 0
 GENERATOR_CORE = 1

@@ -14,8 +14,8 @@ import tempfile
 import time
 
 from benchmarks import measuring
-from suites import command, nodes
-from suites.results import table
+from harness import command, nodes
+from harness.results import table
 
 LOOKS = 10
 Look = collections.namedtuple("Look", "at_s cpu_s rss_bytes disk_bytes")

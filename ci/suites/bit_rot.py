@@ -14,8 +14,9 @@ import subprocess
 import tempfile
 import time
 
-from suites import brokers, command, destroyed_commits, wire
-from suites.results import Results, until
+from harness import brokers, command, wire
+from harness.results import Results, until
+from suites import destroyed_commits
 
 CODECS = ["none", "zstd", "lz4", "snappy", "gzip"]
 GROUPS = [f"group-{number}" for number in range(12)]

@@ -12,8 +12,8 @@ import struct
 import threading
 import time
 
-from suites import command, nodes, wire
-from suites.results import Results, some, until
+from harness import command, nodes, wire
+from harness.results import Results, some, until
 
 TOPIC = "load"
 MIB = 1 << 20

@@ -1,8 +1,8 @@
 """Runs ci/test and then ci/lint, also if the first one fails. The last line has the results of both."""
 import os
 
-from suites import command
-from suites.results import Steps
+from harness import command
+from harness.results import Steps
 
 
 def main():

@@ -8,8 +8,9 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from suites import circles, command
-from suites.results import Results
+from harness import command
+from harness.results import Results
+from suites import circles
 
 # The allowed dependencies, from docs/architecture.md. A crate that is not in this table is refused, so that a new crate
 # is a decision.

@@ -9,8 +9,8 @@ import re
 import shutil
 import struct
 
-from suites import brokers, nodes, wire
-from suites.results import until
+from harness import brokers, nodes, wire
+from harness.results import until
 
 SETTINGS = {"journal.bytes.max": "32MiB", "memory.bytes.max": "128MiB"}
 BLOCK = 4096

@@ -11,8 +11,8 @@ import shlex
 import shutil
 import subprocess
 
-from suites import brokers, command, install, runbook, wire
-from suites.results import WITHIN_S, Results
+from harness import brokers, command, install, runbook, wire
+from harness.results import WITHIN_S, Results
 
 PAGE = "first-program.md"
 SECTION = re.compile(r"^## (\w+)\n(?:(?!^## ).)*?^`([\w./]+)`:\n\n```\w+\n(.*?)^```\n\n```sh\n(.*?)^```", re.MULTILINE | re.DOTALL)

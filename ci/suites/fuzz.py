@@ -11,8 +11,8 @@ import re
 import subprocess
 from pathlib import Path
 
-from suites import command
-from suites.results import Results
+from harness import command
+from harness.results import Results
 from suites.sanitize import succeeds
 
 HOST = "x86_64-unknown-linux-gnu"

@@ -7,7 +7,7 @@ import socket
 import struct
 import sys
 
-from suites import wire
+from harness import wire
 
 # The native protocol: docs/formats has the layouts.
 HELLO, PRODUCE, FETCH = 1, 3, 4

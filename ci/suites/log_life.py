@@ -10,8 +10,8 @@ import os
 import subprocess
 import time
 
-from suites import brokers, command, install
-from suites.results import Results
+from harness import brokers, command, install
+from harness.results import Results
 
 WITHIN_S = 30
 VALUE = 100_000 * b"x"
@@ -19,7 +19,7 @@ VALUE = 100_000 * b"x"
 
 class Life:
     def __init__(self, broker, jars, checks):
-        from suites import kafka
+        from harness import kafka
         self.kafka, self.broker, self.jars, self.checks = kafka.Client(broker.bootstrap), broker, jars, checks
         self.range = self.kafka.range
 

@@ -17,8 +17,8 @@ import subprocess
 import threading
 import time
 
-from suites import admin_wire, command, nodes, wire
-from suites.results import Results, until
+from harness import admin_wire, command, nodes, wire
+from harness.results import Results, until
 
 TOPIC, MIB = "load", 1 << 20
 ROUNDS, TOPIC_COUNT, ENDED_WITHIN_S = 3, 10, 900

@@ -10,8 +10,8 @@ import json
 import os
 import re
 
-from suites import command, vdisk
-from suites.results import Steps
+from harness import command, vdisk
+from harness.results import Steps
 
 # Mutations that the rounds with a real broker must notice.
 REAL_MUTATIONS = ["no_fdatasync", "ack_at_write", "ack_out_of_order"]

@@ -8,8 +8,9 @@ import os
 import shlex
 import tomllib
 
-from suites import command, english, install
-from suites.results import Steps
+from harness import command, install
+from harness.results import Steps
+from suites import english
 
 # Slow tests that the short loop leaves out, as `package/test`. Such a test runs anyway when one of its files changed.
 SLOW = {"ouzel-broker/hostile", "ouzel-groups/migration_schedules"}

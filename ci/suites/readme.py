@@ -14,7 +14,7 @@ import socket
 import subprocess
 import tempfile
 
-from suites import command, install
+from harness import command, install
 
 READY = re.compile(r"ouzel ready .*native=(\S+) admin=(\S+)")
 ADMIN, NATIVE_PORT = "127.0.0.1:9191", 9192

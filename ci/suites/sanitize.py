@@ -12,8 +12,8 @@ skipped`, in tests; a sanitizer that is missing is skipped as one, which needs -
 import os
 import subprocess
 
-from suites import command
-from suites.results import Steps
+from harness import command
+from harness.results import Steps
 
 
 def succeeds(*words):

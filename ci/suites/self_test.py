@@ -8,8 +8,9 @@ import os
 import shlex
 from unittest import mock
 
-from suites import command, full, lint, soak, test, tier
-from suites.results import ALLOW_SKIPS, LINE, Results, Steps
+from harness import command
+from harness.results import ALLOW_SKIPS, LINE, Results, Steps
+from suites import full, lint, soak, test, tier
 from suites.tier import Step
 
 # The commands of ci/ that are no suites.
@@ -24,7 +25,7 @@ def script(text, count=Steps.suite, **fields):
 
 def suite(calls):
     """Returns a suite that passes one check, and makes these calls on its results."""
-    text = f"from suites.results import Results; results = Results(); results.add(1); {calls}; raise SystemExit(results.end())"
+    text = f"from harness.results import Results; results = Results(); results.add(1); {calls}; raise SystemExit(results.end())"
     return Step("stub", 1, shlex.join(["python3", "-c", text]))
 
 

@@ -14,8 +14,8 @@ import subprocess
 import sys
 import time
 
-from suites import brokers, command, wire
-from suites.results import Results
+from harness import brokers, command, wire
+from harness.results import Results
 
 TOPIC, READ_TOPIC = "measured", "read"
 # Open files that are reserved for other purposes than connections.

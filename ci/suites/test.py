@@ -5,8 +5,8 @@ that build, the run takes about 20 minutes on 2 cores.
 Installs a C compiler (apt-get), the pinned toolchain (rustup) and Kafka's clients when they are missing. The last line
 is `N passed, N failed, N skipped`. The exit code is 0 only if every step ran and passed. See docs/testing.md.
 """
+from harness.results import Steps
 from suites import tier
-from suites.results import Steps
 from suites.tier import Step, cargo_test, on_dev, simulator
 
 # The clients of ci/groups that start at once. ci/full has all.

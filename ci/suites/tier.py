@@ -9,8 +9,8 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from suites import command
-from suites.results import Results, Steps, table
+from harness import command
+from harness.results import Results, Steps, table
 
 # The time limit of a step is its usual time multiplied by the factor, plus the margin.
 LIMIT_FACTOR = 4

@@ -10,7 +10,7 @@ import time
 from benchmarks.bars.slices import Probe
 from benchmarks.bars.stage import on
 from benchmarks.measuring import Missing
-from suites import nodes, vdisk, wire
+from harness import nodes, vdisk, wire
 
 TOPIC = "load"
 # Records of 1 KiB that fill the journal three times (rule M2).

@@ -13,7 +13,7 @@ import select
 import sys
 import time
 
-from suites import wire
+from harness import wire
 
 
 class Partition:

@@ -19,7 +19,7 @@ import time
 
 from benchmarks import measuring
 from benchmarks.compare import loads, report, servers
-from suites import install, wire
+from harness import install, wire
 
 ERRORS = (measuring.Missing, install.Unavailable, wire.Refused, OSError, RuntimeError)
 

@@ -3,7 +3,7 @@ from html import escape
 from statistics import median
 
 from benchmarks.measuring import BOUND_SHARE, REFERENCE_SPREAD_MAX, spread
-from suites.results import table
+from harness.results import table
 
 RATES = {"mb_per_s": "MB/s"}
 LATENCIES = {"p50_ms": "p50, ms", "p99_ms": "p99, ms"}

@@ -6,8 +6,8 @@ import socket
 from dataclasses import dataclass
 
 from benchmarks.measuring import BROKER_CORE, Missing, Serve, drop_pages, run
-from suites import admin_wire, brokers, command, install, wire
-from suites.results import until
+from harness import admin_wire, brokers, command, install, wire
+from harness.results import until
 
 # Debian 12 has 2.9, which cannot sync before it acknowledges.
 NATS = "github.com/nats-io/nats-server/v2@v2.15.0"

@@ -12,9 +12,9 @@ import os
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from suites import brokers, command, hosts, install, nodes
+from harness import brokers, command, hosts, install, nodes
+from harness.results import Cells
 from suites.clients import features, matrix, native, native_transactions, sizes, table, transactions
-from suites.results import Cells
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 EXPECTED = os.path.join(HERE, "expected.json")

@@ -5,8 +5,8 @@ own refusal.
 import re
 import time
 
+from harness.hosts.records import expected
 from suites.clients.transactions import tool_steps, transaction_steps
-from suites.hosts.records import expected
 
 FEATURES = {}
 COMPLETED = "Reassignment of partition TOPIC-0 is completed."

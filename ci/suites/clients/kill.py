@@ -8,7 +8,7 @@ import time
 
 import confluent_kafka
 
-from suites import kafka, ledger
+from harness import kafka, ledger
 
 RECORDS = 100_000
 PARTITIONS = 4

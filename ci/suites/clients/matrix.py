@@ -5,7 +5,7 @@ import os
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from suites.hosts import records
+from harness.hosts import records
 
 PARTITIONS = 4
 

@@ -3,7 +3,7 @@ partitions.
 """
 import json
 
-from suites.hosts import records
+from harness.hosts import records
 
 ODD, LINES, PARTITIONS = 48, 500, 4
 

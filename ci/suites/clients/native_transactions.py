@@ -3,10 +3,10 @@ import json
 import os
 import signal
 
+from harness.program import Program
+from harness.results import until
 from suites.clients import transactions
 from suites.clients.transactions import LAST, VISIBLE_WITHIN_S, Producer
-from suites.program import Program
-from suites.results import until
 
 TIMEOUT_MS, TIMEOUT_MS_MAX = 60_000, 900_000
 COPIED_RECORDS = 250

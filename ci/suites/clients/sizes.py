@@ -3,7 +3,7 @@ must not depend on the broker's number of shards.
 """
 import struct
 
-from suites import wire
+from harness import wire
 
 REQUEST_BYTES, PARTITIONS = 100 << 20, 100
 # Room for the fields around the value of each batch.

@@ -2,7 +2,7 @@
 import json
 import os
 
-from suites import command, hosts, install, results
+from harness import command, hosts, install, results
 from suites.clients import features, transactions
 
 DOCUMENT = os.path.join(command.ROOT, "docs", "clients.md")

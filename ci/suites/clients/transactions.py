@@ -14,7 +14,7 @@ offset and the value of each record.
 import re
 from concurrent.futures import ThreadPoolExecutor
 
-from suites.results import until
+from harness.results import until
 
 COMMITTED, UNCOMMITTED = LEVELS = "read_committed", "read_uncommitted"
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")

@@ -37,10 +37,10 @@ import random
 import statistics
 import time
 
-from suites import command, hosts, install, nodes, vdisk
+from harness import command, hosts, install, nodes, vdisk
+from harness.results import Results, some, table
 from suites.cluster import faults, ledger, replicas
 from suites.cluster.streams import Stream
-from suites.results import Results, some, table
 
 NODES = 3
 LIBRDKAFKA, KAFKAJS, NATIVE, NEW_LEADERS = "confluent-kafka", "kafkajs", "native", "new leaders"
@@ -186,7 +186,7 @@ class Run:
 
     def judge_records(self):
         # Only the interpreter of the environment has confluent-kafka.
-        from suites import kafka
+        from harness import kafka
         reader, rows = kafka.Client(self.cluster.bootstrap), []
         for stream in self.streams:
             stream.end()

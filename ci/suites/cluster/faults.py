@@ -4,8 +4,8 @@ import os
 import signal
 import time
 
-from suites import wire
-from suites.results import until
+from harness import wire
+from harness.results import until
 
 # The topic of the suite's own requests.
 PROBE = "probe"

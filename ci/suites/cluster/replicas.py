@@ -2,7 +2,7 @@
 import hashlib
 import subprocess
 
-from suites import wire
+from harness import wire
 from suites.cluster.faults import produce_elsewhere
 
 

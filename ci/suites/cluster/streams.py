@@ -2,9 +2,9 @@
 import os
 import time
 
+from harness.nodes import LOOK_S
+from harness.results import until
 from suites.cluster.ledger import Ledger
-from suites.nodes import LOOK_S
-from suites.results import until
 
 TURN_MS = 40
 # Time limit for a client to go on after a fault. Only a failed run reaches it.

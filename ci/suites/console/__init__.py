@@ -7,8 +7,8 @@ The last line is `N passed, N failed, N skipped`.
 import os
 import shutil
 
-from suites import brokers, command, install
-from suites.results import Results
+from harness import brokers, command, install
+from harness.results import Results
 
 SETTINGS = {"memory.bytes.max": "128MiB", "journal.bytes.max": "32MiB", "group.initial.rebalance.delay.ms": 0}
 SELENIUM = ("selenium", ("selenium==4.49.0", "confluent-kafka[avro,json,protobuf]==2.16.1"))

@@ -8,7 +8,7 @@ import time
 
 from selenium.webdriver.common.keys import Keys
 
-from suites import nodes, wire
+from harness import nodes, wire
 from suites.console.browser import Failed
 from suites.console.registry import framed
 

@@ -8,7 +8,7 @@ import time
 
 from selenium.webdriver.common.keys import Keys
 
-from suites import brokers, nodes, wire
+from harness import brokers, nodes, wire
 from suites.console import checks
 from suites.console.checks import expect, total_lag
 

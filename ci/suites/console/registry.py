@@ -13,7 +13,7 @@ from confluent_kafka.serialization import SerializationContext
 from google.protobuf import any_pb2, descriptor_pb2, descriptor_pool, message_factory, text_format, timestamp_pb2
 from google.type import date_pb2
 
-from suites.wire import varint
+from harness.wire import varint
 
 PLACE_PROTO = """name: "shop/place.proto" package: "shop" syntax: "proto3"
     message_type { name: "Place" field { name: "city" number: 1 type: TYPE_STRING } }"""

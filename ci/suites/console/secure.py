@@ -1,7 +1,7 @@
 """The checks of the console of a broker with a token, in the order in which a person would use it."""
 import os
 
-from suites import logins
+from harness import logins
 from suites.console.checks import expect
 
 USER, PASSWORD = "zoë", "a: pässword"

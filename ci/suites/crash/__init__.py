@@ -15,9 +15,9 @@ import tempfile
 import threading
 import time
 
-from suites import brokers, command, install, logins
+from harness import brokers, command, install, logins
+from harness.results import Steps
 from suites.crash import power_cuts, self_test
-from suites.results import Steps
 
 # Share of kills that wait for a compaction, and the longest time that they wait.
 AIMED, AIMED_S_MAX = 0.8, 5

@@ -5,7 +5,7 @@ import time
 import confluent_kafka
 import confluent_kafka.admin
 
-from suites import ledger, logins
+from harness import ledger, logins
 
 WITHIN_S = 60
 # Keys that get new records again and again. Low ones get more of them, so that some latest values become old.

@@ -4,7 +4,7 @@ import re
 import subprocess
 import time
 
-from suites import command
+from harness import command
 
 # Includes the build of the test.
 WITHIN_S = 1500

@@ -1,5 +1,5 @@
 """The first step of every run: the ledger finds each fault that it is there for, and none in a sound log."""
-from suites import ledger
+from harness import ledger
 
 # Keys and lengths of values, by offset. None is a tombstone.
 SENT = [(b"a", 9), (b"b", 5), (b"a", 7), (b"c", 3), (b"c", None), (b"b", 0), (b"a", 8), (b"d", 4), (b"d", None), (b"e", 2)]

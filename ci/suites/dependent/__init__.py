@@ -14,9 +14,10 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from suites import command, deps
-from suites.brokers import Ouzel
-from suites.results import Steps
+from harness import command
+from harness.brokers import Ouzel
+from harness.results import Steps
+from suites import deps
 
 ROOT = Path(command.ROOT)
 # The program's features of rkyv, its archive of `(1u8, 1000usize)` without ouzel, and how it reads misaligned values.

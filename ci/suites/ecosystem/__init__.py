@@ -9,8 +9,8 @@ import os
 import time
 import traceback
 
-from suites import brokers, command, install, nodes
-from suites.results import Results
+from harness import brokers, command, install, nodes
+from harness.results import Results
 
 # Each tool is a module with a function `run`, and may have `BROKER_SETTINGS`, and `NODES` for a cluster of ouzel. The
 # first one is the short form.
@@ -36,7 +36,7 @@ def broker_of(kind, asked, found, directory, given, count):
 def try_tool(name, asked, found, checks, directory):
     """Runs the checks of one tool against a broker of its own."""
     # Only the interpreter of the environment has confluent-kafka.
-    from suites import kafka
+    from harness import kafka
     started = time.monotonic()
     print(TOOLS[name])
     os.makedirs(directory)

@@ -5,10 +5,10 @@ import os
 import urllib.error
 import urllib.request
 
-from suites import brokers
+from harness import brokers
+from harness.program import Jvm
+from harness.results import WITHIN_S, until
 from suites.ecosystem import packages
-from suites.program import Jvm
-from suites.results import WITHIN_S, until
 
 LINES = 20_000
 TOPIC = "lines"

@@ -3,9 +3,9 @@ import collections
 import os
 import shutil
 
+from harness.program import Program
+from harness.results import until
 from suites.ecosystem import packages
-from suites.program import Program
-from suites.results import until
 
 INPUT, OUTPUT, GROUP = "words", "counts", "counting"
 PARTITIONS = 3

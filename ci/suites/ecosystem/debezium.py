@@ -2,10 +2,10 @@
 import json
 import os
 
+from harness.results import until
 from suites.ecosystem import packages
 from suites.ecosystem.connect import Worker
 from suites.ecosystem.postgres import Postgres
-from suites.results import until
 
 TOPIC = "shop.public.orders"
 JSON = {f"{part}.converter{setting}": value for part in ("key", "value")

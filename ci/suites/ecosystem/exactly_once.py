@@ -9,8 +9,8 @@ import time
 
 import confluent_kafka
 
-from suites import nodes
-from suites.results import WITHIN_S, until
+from harness import nodes
+from harness.results import WITHIN_S, until
 
 INPUT, OUTPUT, PARTITIONS = "input", "output", 3
 NODES = 3

@@ -1,7 +1,7 @@
 """Faust: counts in a table, which is restored from its changelog."""
-from suites import install
+from harness import install
+from harness.results import until
 from suites.ecosystem import counting, packages
-from suites.results import until
 
 
 class Application(counting.Application):

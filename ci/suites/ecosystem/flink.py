@@ -1,9 +1,9 @@
 """Apache Flink: a job copies a topic to another one."""
 import os
 
+from harness.program import Jvm
+from harness.results import until
 from suites.ecosystem import packages
-from suites.program import Jvm
-from suites.results import until
 
 INPUT, OUTPUT = "numbers", "copies"
 RECORDS = 20_000

@@ -2,9 +2,9 @@
 import glob
 import os
 
+from harness.program import Jvm
+from harness.results import until
 from suites.ecosystem import exactly_once, flink, packages
-from suites.program import Jvm
-from suites.results import until
 
 NODES = exactly_once.NODES
 # The sink asks for a timeout of one hour.

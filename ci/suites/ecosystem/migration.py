@@ -7,11 +7,11 @@ import time
 
 import confluent_kafka
 
-from suites import command, install
+from harness import command, install
+from harness.results import until
 from suites.ecosystem import migration_differences, mirror, packages
 from suites.ecosystem.migration_stage import Migration, add_acl, delete_records
 from suites.ecosystem.mirror import COMPACTED, GROUP, TOPIC
-from suites.results import until
 from suites.security.stage import Stage
 
 SHIPPED = os.path.join(command.ROOT, "tools", "migration")

@@ -4,7 +4,7 @@ import shlex
 
 from confluent_kafka import TopicPartition, admin
 
-from suites import brokers, kafka, logins
+from harness import brokers, kafka, logins
 from suites.security.authority import Authority
 from suites.security.stage import output_of, password_of
 

@@ -2,10 +2,10 @@
 import os
 import re
 
-from suites import install
+from harness import install
+from harness.program import Jvm
+from harness.results import until
 from suites.ecosystem import packages
-from suites.program import Jvm
-from suites.results import until
 
 TOPIC, COMPACTED, HEARTBEATS, GROUP = "orders", "prices", "heartbeats", "billing"
 RECORDS = 2_000

@@ -1,7 +1,7 @@
 """The tools of Kafka's ecosystem at pinned versions: their directories below target/clients, and their packages."""
 import os
 
-from suites import install
+from harness import install
 
 FLINK_VERSION = "2.2.0"
 # Writes the tools' logs to stderr.

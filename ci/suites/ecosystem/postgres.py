@@ -6,8 +6,8 @@ import subprocess
 import tempfile
 import time
 
-from suites import brokers, install
-from suites.program import Child
+from harness import brokers, install
+from harness.program import Child
 
 READY_WITHIN_S = 60
 

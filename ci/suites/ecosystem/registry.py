@@ -9,10 +9,10 @@ import subprocess
 import urllib.error
 import urllib.request
 
-from suites import brokers, command, install
+from harness import brokers, command, install
+from harness.program import Program
+from harness.results import WITHIN_S, until
 from suites.ecosystem import packages
-from suites.program import Program
-from suites.results import WITHIN_S, until
 
 PAGE = install.contents(os.path.join(command.ROOT, "docs", "schema-registry.md"))
 PORT = brokers.free_ports(2)

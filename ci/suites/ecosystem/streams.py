@@ -4,9 +4,9 @@ import os
 import shutil
 import time
 
+from harness.program import Jvm
+from harness.results import until
 from suites.ecosystem import packages
-from suites.program import Jvm
-from suites.results import until
 
 INPUT = "visits"
 APPLICATION = "counts"

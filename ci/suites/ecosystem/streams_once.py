@@ -1,8 +1,8 @@
 """Kafka Streams with `exactly_once_v2`: counts pass a repartition topic and a state store, and each is written once."""
 import os
 
+from harness.program import Jvm
 from suites.ecosystem import exactly_once, packages
-from suites.program import Jvm
 
 NODES = exactly_once.NODES
 PAGES = 20

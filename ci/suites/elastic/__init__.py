@@ -1,5 +1,5 @@
 """The runs of `ci/cluster --grow` and `ci/cluster --upgrade`. Each has a cluster and a load of its own."""
-from suites import command, nodes, older
+from harness import command, nodes, older
 from suites.elastic.growth import Growth
 from suites.elastic.upgrade import Upgrade
 from suites.nemesis import machines, page

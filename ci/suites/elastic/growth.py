@@ -1,9 +1,9 @@
 """The steps of `ci/cluster --grow` and `--shrink`."""
 import collections
 
+from harness.results import some
 from suites.elastic.operation import Operation
 from suites.nemesis import load
-from suites.results import some
 
 # A topic that is written only at the start. It has enough partitions for an even share of its own.
 OLD, OLD_PARTITIONS, OLD_RECORDS = "old", 60, 600

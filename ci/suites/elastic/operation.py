@@ -2,9 +2,9 @@
 import contextlib
 import time
 
+from harness.results import some, until
 from suites.nemesis import load, probes, records, run
 from suites.nemesis.history import CHECKS, Fault
-from suites.results import some, until
 
 # Time limit for the end of a node that is removed.
 ENDED_WITHIN_S = 30

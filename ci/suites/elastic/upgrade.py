@@ -1,7 +1,7 @@
 """The steps of `ci/cluster --upgrade`."""
+from harness.results import until
+from harness.runbook import Section
 from suites.elastic.operation import ENDED_WITHIN_S, Operation
-from suites.results import until
-from suites.runbook import Section
 
 PAGE = "cluster-upgrades.md"
 

@@ -11,9 +11,9 @@ import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
 
-from suites import brokers, command, hosts, install, nodes, wire
+from harness import brokers, command, hosts, install, nodes, wire
+from harness.results import Cells, Results, table
 from suites.groups import self_test
-from suites.results import Cells, Results, table
 
 # Number of scenarios that run at the same time. They mostly wait.
 AT_ONCE = 5
@@ -93,7 +93,7 @@ class Run:
     """A run against one broker, with the clients that are available."""
 
     def __init__(self, asked, installed, broker, results, logs):
-        from suites import kafka
+        from harness import kafka
         from suites.groups import scenarios, stage
         self.asked, self.installed, self.broker, self.results, self.logs = asked, installed, broker, results, logs
         self.kafka, self.scenarios, self.stage = kafka.Client(broker.bootstrap, asked.nodes), scenarios, stage

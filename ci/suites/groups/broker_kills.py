@@ -6,8 +6,8 @@ processed. In a cluster, the coordinator of a group is killed, and all of this m
 import random
 import time
 
+from harness.results import some
 from suites.groups import ledger, stage
-from suites.results import some
 
 # Number of members at first, and the limits of their number.
 MEMBERS, MEMBERS_MIN, MEMBERS_MAX = 6, 3, 8

@@ -5,7 +5,7 @@ death.
 """
 from dataclasses import dataclass, field
 
-from suites.results import some
+from harness.results import some
 
 FOREVER = 1 << 63
 

@@ -3,7 +3,7 @@ has one group that lives through the restart, and one that leaves before it and 
 """
 from concurrent.futures import ThreadPoolExecutor
 
-from suites import nodes
+from harness import nodes
 
 NAME = "resume"
 

@@ -1,8 +1,8 @@
 """The scenarios. Each one plays one or more groups of one client and returns the faults of their ledgers: title ->
 fault. The rows are those of the acceptance table.
 """
+from harness.results import some
 from suites.groups import ledger, stage
-from suites.results import some
 
 SCENARIOS = {}
 NATIVE = "native"

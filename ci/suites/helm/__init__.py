@@ -9,11 +9,11 @@ import glob
 import os
 import subprocess
 
-from suites import command
+from harness import command
+from harness.results import Results
 from suites.helm import life, templates
 from suites.helm.control_plane import ControlPlane
 from suites.package import Unit, containers
-from suites.results import Results
 
 
 def main():

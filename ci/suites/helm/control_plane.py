@@ -7,10 +7,10 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 
-from suites import install
-from suites.brokers import free_ports
-from suites.program import Program
-from suites.results import until
+from harness import install
+from harness.brokers import free_ports
+from harness.program import Program
+from harness.results import until
 
 HELM = ("helm", ("kubernetes-helm=4.2.0",))
 KUBERNETES = ("kubernetes", ("kubernetes-server=1.34.3", "etcd=3.4.16"))

@@ -5,11 +5,11 @@ import shlex
 import shutil
 from pathlib import Path
 
-from suites import install
+from harness import install
+from harness.results import until
 from suites.helm.control_plane import CHART, NAMESPACE, Refused, path_of
 from suites.helm.pods import BALANCER_ANNOTATION, NODE_PORTS, Hosts, selects
 from suites.package.containers import Client
-from suites.results import until
 
 STOP_WAIT_S = 15
 VALUES = {

@@ -13,8 +13,8 @@ import time
 import traceback
 from pathlib import Path
 
+from harness.program import Program
 from suites.helm.control_plane import NAMESPACE, Refused, path_of
-from suites.program import Program
 
 LOOK_EVERY_S = 0.5
 # The address at which clients outside reach node ports. A load balancer gets the address in its annotation.

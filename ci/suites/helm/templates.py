@@ -3,7 +3,7 @@ import re
 import tomllib
 from pathlib import Path
 
-from suites import install
+from harness import install
 from suites.helm.control_plane import CHART, HELM, path_of
 from suites.package.containers import tool
 

@@ -6,9 +6,9 @@ A container is a set of namespaces here, so this needs root but no engine. ci/pa
 import subprocess
 import sys
 
-from suites import command, install
+from harness import command, install
+from harness.results import Steps
 from suites.nemesis import UNSHARE
-from suites.results import Steps
 
 
 def main():

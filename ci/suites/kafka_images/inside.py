@@ -12,11 +12,11 @@ import tempfile
 import threading
 from pathlib import Path
 
-from suites import command, logins
+from harness import command, logins
+from harness.program import Program
+from harness.results import Results
 from suites.kafka_images.files import FILES
 from suites.nemesis import network
-from suites.program import Program
-from suites.results import Results
 
 CLIENT = os.path.join(os.path.dirname(__file__), "client.py")
 TOPIC, PARTITIONS = "orders", 6

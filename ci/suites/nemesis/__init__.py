@@ -33,10 +33,10 @@ import subprocess
 import sys
 import threading
 
-from suites import command, install, older, vdisk
-from suites.hosts import transactors
+from harness import command, install, older, vdisk
+from harness.hosts import transactors
+from harness.results import Results, table
 from suites.nemesis import faults, machines, page
-from suites.results import Results, table
 
 JOB, OUTCOME = "job.pickle", "outcome.pickle"
 SCENARIOS = {"faults": "the faults above (default)",

@@ -7,7 +7,7 @@ import random
 import signal
 import sys
 
-from suites import install, logins
+from harness import install, logins
 from suites.nemesis import JOB, OUTCOME, machines, planted, run, silent_leader, slow_links
 from suites.nemesis.transactions import run as transactions
 

@@ -13,7 +13,7 @@ import time
 
 import confluent_kafka
 
-from suites import hosts, ledger, logins
+from harness import hosts, ledger, logins
 from suites.cluster.streams import Stream
 from suites.groups import SESSION_MS, stage
 from suites.groups import ledger as members

@@ -5,7 +5,7 @@ import glob
 import os
 import shutil
 
-from suites import logins, nodes
+from harness import logins, nodes
 from suites.nemesis import network
 from suites.nemesis.network import run
 

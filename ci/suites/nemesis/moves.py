@@ -7,7 +7,7 @@ returns the reason why the change has not ended, or None.
 import contextlib
 import functools
 
-from suites import admin_wire
+from harness import admin_wire
 from suites.nemesis import load, probes
 
 # The topics with three copies that an operator reassigns.

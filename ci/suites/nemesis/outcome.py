@@ -2,8 +2,8 @@
 import itertools
 from dataclasses import dataclass, field, replace
 
+from harness.results import some
 from suites.nemesis.history import PAUSE_S
-from suites.results import some
 
 
 @dataclass

@@ -1,8 +1,8 @@
 """The tables of ci/nemesis, and its page: one file without scripts, with a timeline for each run."""
 from html import escape
 
+from harness.results import table
 from suites.nemesis.history import PAUSE_S, STALL_S_MAX
-from suites.results import table
 
 # The sizes of a timeline, in pixels.
 WIDTH, LABELS, ROW = 1280, 230, 26

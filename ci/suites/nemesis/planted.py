@@ -5,11 +5,11 @@ import random
 import struct
 import time
 
-from suites import wire
+from harness import wire
+from harness.results import until
 from suites.nemesis import damage, faults, load, probes, records, slow_links
 from suites.nemesis.history import CHECKS, NOTICED_WITHIN_S, STALL_S_MAX, Fault, Violation
 from suites.nemesis.transactions import planted as transactions
-from suites.results import until
 
 DELETE_RECORDS = 21
 # The check, the planted fault, and words of the violation that it must cause.

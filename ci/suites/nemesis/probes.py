@@ -10,7 +10,7 @@ import math
 import threading
 import time
 
-from suites import admin_wire, wire
+from harness import admin_wire, wire
 from suites.nemesis.history import STALL_S_MAX, Call, Service
 
 TOPIC = "probe"

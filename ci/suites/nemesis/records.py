@@ -4,9 +4,9 @@ import subprocess
 
 import confluent_kafka
 
-from suites import ledger
+from harness import ledger
+from harness.results import until
 from suites.nemesis import load, probes
-from suites.results import until
 
 PAGE_RECORDS = 500
 VERIFY_S_MAX = 60

@@ -6,11 +6,11 @@ import itertools
 import random
 import time
 
-from suites import admin_wire, kafka
+from harness import admin_wire, kafka
+from harness.results import until
 from suites.nemesis import faults, load, moves, probes, records
 from suites.nemesis.history import CHECKS, NOTICED_WITHIN_S, STALL_S_MAX, Call, Fault, History
 from suites.nemesis.outcome import Outcome
-from suites.results import until
 
 # A fault lasts long enough for a stall to exceed its limit, also that of a topic that is created during the fault.
 NEW_TOPIC_AFTER_S = 3

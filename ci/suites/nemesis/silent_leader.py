@@ -9,11 +9,11 @@ import itertools
 import statistics
 import time
 
-from suites import admin_wire
+from harness import admin_wire
+from harness.results import until
 from suites.nemesis import faults, load, machines, network, probes
 from suites.nemesis.history import Fault, History
 from suites.nemesis.outcome import Outcome
-from suites.results import until
 
 TURN_MS = 500
 CLOSED_AFTER_S = 2

@@ -5,10 +5,10 @@ import time
 
 import confluent_kafka
 
-from suites import admin_wire, ledger, logins
+from harness import admin_wire, ledger, logins
+from harness.results import until
 from suites.nemesis.history import Fault, History
 from suites.nemesis.outcome import Outcome
-from suites.results import until
 
 TOPIC, PARTITIONS = "flood", 12
 # The settings of the producer of each leader. One has many batches in flight, and the other one has large batches.

@@ -16,10 +16,10 @@ import resource
 import shutil
 import subprocess
 
-from suites import command, install
+from harness import command, install
+from harness.program import Child
+from harness.results import Results
 from suites.package import artefacts, systemd
-from suites.program import Child
-from suites.results import Results
 
 # The highest accepted exposure, in tenths.
 EXPOSURE_MAX = 14

@@ -9,9 +9,9 @@ import re
 import shutil
 from pathlib import Path
 
-from suites import install
+from harness import install
+from harness.program import Program
 from suites.package import containers, systemd
-from suites.program import Program
 
 PATTERNS = {"tar": "*-{0}-linux.tar.gz", "deb": "*_{1}.deb", "rpm": "*.{0}.rpm", "image": "*-{0}-image.tar", "sbom": "*-{0}.cdx.json"}
 # Each script unpacks the file $0 into the current directory.

@@ -9,9 +9,9 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from suites import command, install
-from suites.program import Program
-from suites.results import until
+from harness import command, install
+from harness.program import Program
+from harness.results import until
 
 PROGRAMS = ("podman:podman", "crun:crun", "catatonit:catatonit", "iptables:iptables", "ip:iproute2", "kcat:kcat", "curl:curl",
             "/usr/lib/podman/netavark:netavark", "/usr/lib/podman/aardvark-dns:aardvark-dns")

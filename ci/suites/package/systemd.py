@@ -9,7 +9,7 @@ import subprocess
 import tempfile
 import time
 
-from suites import install
+from harness import install
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 PROGRAMS = ("/lib/systemd/systemd", "systemctl", "systemd-sysusers", "unshare", "nsenter", "pivot_root")

@@ -11,8 +11,8 @@
 
 `ci/cluster --upgrade` follows the page on upgrades. The last line is `N passed, N failed, N skipped`.
 """
-from suites import command, install, nodes
-from suites.results import Results
+from harness import command, install, nodes
+from harness.results import Results
 
 SCENARIOS = {"restore": 3, "majority": 3, "rescue": 5, "damage": 3, "racks": 3, "returns": 4, "arrival": 4, "cores": 3}
 SETTINGS = {"journal.bytes.max": "32MiB", "group.initial.rebalance.delay.ms": 0}

@@ -4,8 +4,8 @@ import glob
 import os
 import shutil
 
-from suites.results import until
-from suites.runbook import Section
+from harness.results import until
+from harness.runbook import Section
 from suites.runbooks.records import Topic
 
 PAGE, GROUP = "cluster-recovery.md", "readers"

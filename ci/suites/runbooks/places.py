@@ -8,8 +8,8 @@ import subprocess
 
 import confluent_kafka
 
-from suites import install, kafka
-from suites.results import until
+from harness import install, kafka
+from harness.results import until
 from suites.runbooks.records import PARTITIONS, Topic
 
 TOPIC, RECORD_BYTES = "orders", 1000

@@ -1,6 +1,6 @@
 """A topic with known records."""
-from suites import kafka
-from suites.results import some
+from harness import kafka
+from harness.results import some
 
 PARTITIONS = 20
 

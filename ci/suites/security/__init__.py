@@ -17,8 +17,8 @@ The last line is `N passed, N failed, N skipped`, in checks.
 import importlib
 import time
 
-from suites import command, install
-from suites.results import Results
+from harness import command, install
+from harness.results import Results
 from suites.security.stage import Stage
 
 # Each scenario is a module with `run(results, stage)`.

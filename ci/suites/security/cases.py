@@ -2,8 +2,8 @@
 import collections
 import itertools
 
-from suites import wire
-from suites.results import until
+from harness import wire
+from harness.results import until
 from suites.security import schemas
 from suites.security.connections import acl, fetch_fields, produce_fields
 

@@ -2,8 +2,8 @@
 import dataclasses
 import json
 
-from suites import hosts, logins
-from suites.results import table
+from harness import hosts, logins
+from harness.results import table
 from suites.security import log
 from suites.security.authority import AUDIENCE, ISSUER, Authority, SigningKey
 from suites.security.stage import password_of

@@ -8,7 +8,7 @@ import socket
 import struct
 import time
 
-from suites import wire
+from harness import wire
 from suites.security import schemas
 from suites.security.stage import ADMIN, password_of
 

@@ -13,8 +13,8 @@ import time
 
 import confluent_kafka
 
-from suites import brokers, hosts, kafka, logins, wire
-from suites.results import table
+from harness import brokers, hosts, kafka, logins, wire
+from harness.results import table
 
 USER, TOPIC_PREFIX = "measured", "costs-"
 CPU_ROUNDS, RECORDS, RECORD_BYTES = 11, 16_384, 16_384

@@ -9,10 +9,10 @@ import shutil
 import subprocess
 import sys
 
-from suites import command, kafka, logins, wire
+from harness import command, kafka, logins, wire
+from harness.program import Program
+from harness.results import Results, Steps, until
 from suites.nemesis import UNSHARE, machines, network
-from suites.program import Program
-from suites.results import Results, Steps, until
 from suites.security.capture import Capture
 from suites.security.load import Load
 

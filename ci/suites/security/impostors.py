@@ -3,7 +3,7 @@ no secret: they stand in every batch. Each such request must fail, and must leav
 """
 import time
 
-from suites import wire
+from harness import wire
 from suites.security import connections
 from suites.security.connections import Native, acl, log_in
 from suites.security.permissions import REVOKED_WITHIN_S, TRANSACTION_DENIED

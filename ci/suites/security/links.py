@@ -5,8 +5,8 @@ import ssl
 import threading
 import types
 
-from suites import nodes
-from suites.results import until
+from harness import nodes
+from harness.results import until
 from suites.security.authority import Authority, trusting_all
 from suites.security.connections import Kafka
 from suites.security.log import lines_with

@@ -3,7 +3,7 @@ import threading
 
 import confluent_kafka
 
-from suites.results import until
+from harness.results import until
 
 TURN_S, WITHIN_S = 0.02, 60
 

@@ -1,5 +1,5 @@
 """The lines that a broker logs because of one attempt."""
-from suites.results import until
+from harness.results import until
 
 LOGGED_WITHIN_S = 10
 

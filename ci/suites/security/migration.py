@@ -1,8 +1,8 @@
 """A running cluster becomes secure without downtime: open, then permissive, then enforcing."""
 import json
 
-from suites import brokers, kafka, logins, nodes, wire
-from suites.results import until
+from harness import brokers, kafka, logins, nodes, wire
+from harness.results import until
 from suites.security import stage as stages
 from suites.security.load import Load
 

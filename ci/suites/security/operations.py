@@ -1,8 +1,8 @@
 """The life of a secure cluster: it grows, shrinks, loses a disk, and is recovered from one node. Its users and ACLs last."""
 import shutil
 
-from suites import kafka
-from suites.results import until
+from harness import kafka
+from harness.results import until
 from suites.security.connections import log_in, refusal
 from suites.security.load import Load
 from suites.security.migration import modes

@@ -7,8 +7,8 @@ import functools
 import struct
 import time
 
-from suites import brokers, wire
-from suites.results import some, until
+from harness import brokers, wire
+from harness.results import some, until
 from suites.security import cases, connections, routes, schemas, users
 from suites.security.cases import CASES, GROUP, PUBLIC, RECORD, TOPIC
 from suites.security.connections import Kafka, Native, acl, log_in, native_id, native_text

@@ -7,8 +7,8 @@ import time
 
 import confluent_kafka
 
-from suites import wire
-from suites.results import until
+from harness import wire
+from harness.results import until
 from suites.security import connections, schemas
 from suites.security.connections import Native, acl, log_in
 

@@ -4,8 +4,8 @@ import json
 import os
 import re
 
-from suites import command, install
-from suites.results import some
+from harness import command, install
+from harness.results import some
 from suites.security import users
 from suites.security.cases import GROUP, PREFIX, PRIVATE, PUBLIC, RECORD, TOPIC
 from suites.security.connections import Kafka

@@ -7,7 +7,7 @@ import re
 import struct
 import zipfile
 
-from suites import install, wire
+from harness import install, wire
 
 NUMBERS = {"bool": "?", "int8": "b", "int16": "h", "uint16": "H", "int32": "i", "int64": "q", "float64": "d"}
 NO_ID = bytes(16)

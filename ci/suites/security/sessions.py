@@ -7,8 +7,8 @@ import time
 
 import confluent_kafka
 
-from suites import wire
-from suites.results import until
+from harness import wire
+from harness.results import until
 from suites.security import schemas
 from suites.security.authority import Authority, Provider, SigningKey, contents, encoded, openssl, showing, trusting_all
 from suites.security.connections import AUTHENTICATION_FAILED, Kafka, Native, acl, connect, log_in, refusal

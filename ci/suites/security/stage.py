@@ -6,8 +6,8 @@ import os
 import ssl
 import subprocess
 
-from suites import brokers, nodes
-from suites.logins import TOKEN_PREFIX, derived_password
+from harness import brokers, nodes
+from harness.logins import TOKEN_PREFIX, derived_password
 
 ADMIN, TOKEN_USER = "admin", "ouzel-node"
 

@@ -12,8 +12,8 @@ import struct
 import subprocess
 import time
 
-from suites import brokers, wire
-from suites.results import until
+from harness import brokers, wire
+from harness.results import until
 from suites.security import connections, links, schemas
 from suites.security.authority import Authority, contents, showing
 from suites.security.connections import AUTHENTICATION_FAILED, Kafka, Native, Refused, acl, connect, log_in, refusal

@@ -3,9 +3,9 @@ import os
 import re
 import subprocess
 
-from suites import brokers, hosts, install, kafka, logins
+from harness import brokers, hosts, install, kafka, logins
+from harness.results import until
 from suites.ecosystem import migration, mirror, packages
-from suites.results import until
 
 USER, PASSWORD, TOPIC = "alice", "the-password-of-alice", "payments"
 KAFKA_LOGIN = f'{logins.JAVA_PACKAGE}.plain.PlainLoginModule required username="mirror" password="mirror-secret"'

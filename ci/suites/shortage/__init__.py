@@ -6,8 +6,8 @@ space or without inodes. The small file systems need root and loop devices. The 
 """
 import os
 
-from suites import command
-from suites.results import Results
+from harness import command
+from harness.results import Results
 from suites.shortage import descriptors, disks, privacy
 
 # Each scenario, with the numbers of shards of the short form and of the long form.

@@ -5,8 +5,8 @@ import resource
 import socket
 import threading
 
-from suites import brokers, wire
-from suites.results import until
+from harness import brokers, wire
+from harness.results import until
 from suites.shortage.node import Node, batch_of, errors
 
 # The warning of a broker that has found no descriptor.

@@ -8,8 +8,8 @@ import shutil
 import subprocess
 import tempfile
 
-from suites import vdisk, wire
-from suites.results import until
+from harness import vdisk, wire
+from harness.results import until
 from suites.shortage.node import Node, batch_of
 
 CLONE_NEWNS = 0x20000

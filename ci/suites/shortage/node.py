@@ -3,8 +3,8 @@ import contextlib
 import struct
 import time
 
-from suites import brokers, wire
-from suites.results import until
+from harness import brokers, wire
+from harness.results import until
 
 DELETE_RECORDS = 21
 

@@ -5,8 +5,8 @@ import os
 import re
 import subprocess
 
-from suites import nodes
-from suites.results import until
+from harness import nodes
+from harness.results import until
 
 SETTINGS = {"journal.bytes.max": "32MiB", "log.retention.check.interval.ms": 100}
 

@@ -10,8 +10,8 @@ import os
 import time
 import traceback
 
-from suites import brokers, command, install
-from suites.results import Results
+from harness import brokers, command, install
+from harness.results import Results
 from suites.transactions import codes, costs, faults, growth, inspection, log_life, offsets, reading, restarts
 from suites.transactions.scene import Scene, Stage, nodes_of, terms
 

@@ -3,8 +3,8 @@ import collections
 import itertools
 import time
 
-from suites import wire
-from suites.results import until
+from harness import wire
+from harness.results import until
 from suites.security import schemas
 from suites.security.connections import Kafka, fetch_fields
 from suites.transactions import errors, records

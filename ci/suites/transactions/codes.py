@@ -1,5 +1,5 @@
 """The versions of the transactional requests, and the error code of each refusal."""
-from suites import wire
+from harness import wire
 from suites.security import schemas
 from suites.transactions import errors, records
 from suites.transactions.client import fresh

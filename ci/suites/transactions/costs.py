@@ -8,9 +8,9 @@ import statistics
 import subprocess
 import time
 
-from suites import brokers, command, install, wire
-from suites.program import Jvm
-from suites.results import table
+from harness import brokers, command, install, wire
+from harness.program import Jvm
+from harness.results import table
 from suites.transactions import frames
 from suites.transactions.client import Client
 from suites.transactions.producer import Producer

@@ -1,5 +1,5 @@
 """The error codes of Kafka's protocol that the cases expect."""
-from suites import wire
+from harness import wire
 
 NONE = 0
 OFFSET_OUT_OF_RANGE = wire.OFFSET_OUT_OF_RANGE

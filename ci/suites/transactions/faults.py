@@ -5,7 +5,7 @@ import itertools
 import random
 import time
 
-from suites import wire
+from harness import wire
 from suites.security import schemas
 from suites.transactions import errors, frames
 from suites.transactions.client import error_of, eventually, fresh, only

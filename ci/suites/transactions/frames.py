@@ -5,7 +5,7 @@ import socket
 import struct
 import time
 
-from suites import wire
+from harness import wire
 from suites.security import schemas
 from suites.security.connections import Kafka
 from suites.transactions import errors, records

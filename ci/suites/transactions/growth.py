@@ -11,8 +11,8 @@ import signal
 import subprocess
 import time
 
-from suites import brokers, wire
-from suites.results import table
+from harness import brokers, wire
+from harness.results import table
 from suites.security import schemas
 from suites.transactions import frames
 from suites.transactions.client import UNCOMMITTED, Client, fresh, only

@@ -1,8 +1,8 @@
 """Transactions in logs that lose records or change: DeleteRecords, retention, compaction, and deleted topics."""
 import itertools
 
-from suites import wire
-from suites.results import until
+from harness import wire
+from harness.results import until
 from suites.transactions import errors, records
 from suites.transactions.client import EARLIEST, UNCOMMITTED, eventually, fresh
 from suites.transactions.scene import BOTH, Cases

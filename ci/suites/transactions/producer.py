@@ -2,7 +2,7 @@
 import collections
 import copy
 
-from suites import wire
+from harness import wire
 from suites.security import schemas
 from suites.transactions import records
 from suites.transactions.client import OF_GROUP, by_topic, error_of, eventually, fresh, only

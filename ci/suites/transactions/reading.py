@@ -3,7 +3,7 @@ import random
 import select
 import struct
 
-from suites import wire
+from harness import wire
 from suites.security import connections, schemas
 from suites.transactions import errors, records
 from suites.transactions.client import NEWEST_TIME, UNCOMMITTED, error_of, only

@@ -4,7 +4,7 @@ import itertools
 import struct
 import time
 
-from suites import wire
+from harness import wire
 
 NATIVE_MAGIC, NATIVE_LAYOUT = 79, 1 << 8
 ABORT_KEY, COMMIT_KEY = b"\0\0\0\0", b"\0\0\0\1"

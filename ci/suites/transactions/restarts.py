@@ -1,6 +1,6 @@
 """Transactions in all their phases across kills, restarts, other numbers of shards, and moves. Wide transactions."""
-from suites import admin_wire, wire
-from suites.results import until
+from harness import admin_wire, wire
+from harness.results import until
 from suites.security import schemas
 from suites.transactions import errors, log_life, records
 from suites.transactions.client import OF_GROUP, WITHIN_S, by_topic, error_of, eventually, fresh, only

@@ -4,7 +4,7 @@ import dataclasses
 import os
 import typing
 
-from suites import nodes
+from harness import nodes
 from suites.transactions.client import Client, fresh
 from suites.transactions.producer import Producer
 

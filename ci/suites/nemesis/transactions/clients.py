@@ -6,7 +6,7 @@ import os
 import threading
 import time
 
-from suites.hosts.transactors import Transactor
+from harness.hosts.transactors import Transactor
 from suites.nemesis import load
 from suites.nemesis.transactions.checker import COMMITTED, Read, Transaction, Write
 

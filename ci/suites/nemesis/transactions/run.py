@@ -4,11 +4,11 @@ import os
 import random
 import time
 
-from suites import admin_wire, logins
-from suites.hosts import transactors
+from harness import admin_wire, logins
+from harness.hosts import transactors
+from harness.results import until
 from suites.nemesis import history, load, probes, run
 from suites.nemesis.transactions import checker, clients, stable
-from suites.results import until
 
 STATE_TOPIC = "__transaction_state"
 # Time limit for the last transactions to end.

@@ -3,7 +3,7 @@
 import struct
 import time
 
-from suites import wire
+from harness import wire
 from suites.nemesis import probes
 from suites.nemesis.history import Call
 from suites.nemesis.transactions import clients

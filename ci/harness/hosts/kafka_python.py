@@ -15,10 +15,10 @@ from kafka.coordinator.assignors.roundrobin import RoundRobinPartitionAssignor
 from kafka.errors import KafkaConnectionError, KafkaError
 from kafka.net.sasl.oauth import AbstractTokenProvider
 
-from suites import logins
-from suites.hosts.member import Members, parts_of, place_of
-from suites.hosts.records import Digests, record
-from suites.hosts.serve import Refused, serve
+from harness import logins
+from harness.hosts.member import Members, parts_of, place_of
+from harness.hosts.records import Digests, record
+from harness.hosts.serve import Refused, serve
 
 BOOTSTRAP = sys.argv[1]
 

@@ -7,9 +7,9 @@ import subprocess
 import sys
 import time
 
-from suites import logins
-from suites.hosts.records import Digests, record
-from suites.hosts.serve import Refused, Unsupported, serve
+from harness import logins
+from harness.hosts.records import Digests, record
+from harness.hosts.serve import Refused, Unsupported, serve
 
 KCAT, BOOTSTRAP = sys.argv[1:3]
 # Format of a record in kcat's output. Keys and values have their lengths. The other fields have none, but in the

@@ -9,10 +9,10 @@ import confluent_kafka
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic, OffsetSpec, ResourceType
 
-from suites import logins
-from suites.hosts.member import POLL_S, Members, parts_of, place_of
-from suites.hosts.records import Digests, record
-from suites.hosts.serve import Refused, serve
+from harness import logins
+from harness.hosts.member import POLL_S, Members, parts_of, place_of
+from harness.hosts.records import Digests, record
+from harness.hosts.serve import Refused, serve
 
 COMMON = {"bootstrap.servers": sys.argv[1], **logins.librdkafka()}
 WAIT_S = 30

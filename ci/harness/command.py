@@ -5,7 +5,7 @@ import os
 import subprocess
 import sys
 
-from suites.results import ALLOW_SKIPS
+from harness.results import ALLOW_SKIPS
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 TARGET = os.environ.get("CARGO_TARGET_DIR") or os.path.join(ROOT, "target")

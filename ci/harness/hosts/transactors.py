@@ -15,8 +15,8 @@ import subprocess
 import threading
 import time
 
-from suites import install, logins
-from suites.program import Child
+from harness import install, logins
+from harness.program import Child
 
 JAVA, LIBRDKAFKA, FRANZ, NATIVE = "java", "librdkafka", "franz-go", "native"
 JARS = (f"org.apache.kafka:kafka-clients:{install.KAFKA}", "org.slf4j:slf4j-simple:1.7.36")
@@ -28,7 +28,7 @@ def stock(installed):
     """Installs the transactors of the stock clients. Returns name -> command."""
     class_path = installed.compiled("java-transactor", os.path.join(install.HOSTS, "JavaTransactor.java"), "java-transactor-jars", JARS)
     return {JAVA: [*JVM, "-cp", class_path, "JavaTransactor"],
-            LIBRDKAFKA: [installed.python(), "-m", "suites", "suites.hosts.confluent_transactor"],
+            LIBRDKAFKA: [installed.python(), "-m", "suites", "harness.hosts.confluent_transactor"],
             FRANZ: [franz(installed)]}
 
 

@@ -8,9 +8,9 @@ import select
 import subprocess
 import time
 
-from suites import install
-from suites.hosts.records import Digests, record
-from suites.program import Child
+from harness import install
+from harness.hosts.records import Digests, record
+from harness.program import Child
 
 
 class Client(Child):
@@ -310,7 +310,7 @@ def kinds(installed):
     """Returns a function for each name. It returns the class, the command and the environment of the client, or raises
     Unavailable.
     """
-    python = lambda module: (Client, [installed.python(), "-m", f"suites.hosts.{module}"], None)
+    python = lambda module: (Client, [installed.python(), "-m", f"harness.hosts.{module}"], None)
     java = lambda kind: (kind, ["java", "-Xmx512M", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", installed.java(), "JavaClient"], None)
     return {
         "confluent-kafka": lambda: python("confluent"),
@@ -319,7 +319,7 @@ def kinds(installed):
         "kafka-clients": lambda: java(Client),
         "kafkajs": lambda: (Client, ["node", os.path.join(install.HOSTS, "kafkajs.js")], {"NODE_PATH": installed.node()}),
         "kafka-go": lambda: (Client, [installed.go()], None),
-        "kcat": lambda: (Client, ["python3", "-m", "suites.hosts.kcat", install.need("kcat")], None),
+        "kcat": lambda: (Client, ["python3", "-m", "harness.hosts.kcat", install.need("kcat")], None),
         "kafka-tools": lambda: java(Tools),
     }
 

@@ -4,8 +4,8 @@ import os
 import subprocess
 import time
 
-from suites import brokers, wire
-from suites.results import until
+from harness import brokers, wire
+from harness.results import until
 
 WHOLE_WITHIN_S = 60
 # Time between two looks at the state of a cluster.

@@ -1,8 +1,8 @@
 """Kafka's requests that create, delete and move topics, without a client library."""
 import struct
 
-from suites import wire
-from suites.wire import array, text
+from harness import wire
+from harness.wire import array, text
 
 CREATE_TOPICS, DELETE_TOPICS, ALTER_PARTITION_REASSIGNMENTS = 19, 20, 45
 

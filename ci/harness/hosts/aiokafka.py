@@ -13,10 +13,10 @@ from aiokafka.coordinator.assignors.range import RangePartitionAssignor
 from aiokafka.coordinator.assignors.roundrobin import RoundRobinPartitionAssignor
 from aiokafka.errors import KafkaError
 
-from suites import logins
-from suites.hosts.member import POLL_S, Members, parts_of, place_of
-from suites.hosts.records import Digests, record
-from suites.hosts.serve import Refused, Unsupported, serve
+from harness import logins
+from harness.hosts.member import POLL_S, Members, parts_of, place_of
+from harness.hosts.records import Digests, record
+from harness.hosts.serve import Refused, Unsupported, serve
 
 BOOTSTRAP = sys.argv[1]
 

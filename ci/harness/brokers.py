@@ -14,8 +14,8 @@ import urllib.error
 import urllib.request
 import uuid
 
-from suites import logins, wire
-from suites.program import Child
+from harness import logins, wire
+from harness.program import Child
 
 READY_WITHIN_S = STOPPED_WITHIN_S = COMMAND_WITHIN_S = 120
 # Ports that this process has given to brokers, which may not listen yet.

@@ -3,8 +3,8 @@ import os
 import socket
 import subprocess
 
-from suites import command
-from suites.program import Child
+from harness import command
+from harness.program import Child
 
 # Settings with which a broker fits on such a disk.
 SETTINGS = {"journal.bytes.max": "64MiB"}

@@ -4,7 +4,7 @@ import re
 import shlex
 import subprocess
 
-from suites import command
+from harness import command
 
 # The paths that the pages use.
 DATA, BACKUP = "/var/lib/ouzel", "/backup/ouzel"

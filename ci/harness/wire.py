@@ -4,7 +4,7 @@ with unchanged error codes.
 import socket
 import struct
 
-from suites import logins
+from harness import logins
 
 PRODUCE, FETCH, LIST_OFFSETS, METADATA, OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR, API_VERSIONS = 0, 1, 2, 3, 8, 9, 10, 18
 SASL_HANDSHAKE, SASL_AUTHENTICATE = 17, 36

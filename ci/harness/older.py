@@ -3,7 +3,7 @@ import os
 import shutil
 import subprocess
 
-from suites import command
+from harness import command
 
 DIRECTORY = os.path.join(command.TARGET, "older")
 # The line that names the highest feature level of a binary, and its file.

@@ -5,7 +5,7 @@ import time
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
-from suites import logins
+from harness import logins
 
 REQUEST_TIMEOUT_MS, CONNECT_TIMEOUT_MS, COMMAND_S_MAX = 3000, 10_000, 60
 COPY_TIMEOUT_MS, COPY_TURN_S, COPY_ABORTS_EVERY = 10_000, 0.5, 5

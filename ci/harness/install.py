@@ -11,7 +11,7 @@ import shutil
 import subprocess
 import sys
 
-from suites import command
+from harness import command
 
 KAFKA = "4.4.0"
 PYPI = ("confluent-kafka==2.16.1", "kafka-python==3.0.12", "aiokafka==0.14.0",
@@ -25,7 +25,7 @@ NPM = ("kafkajs@2.2.4", "kafkajs-snappy@1.1.0", "lz4-napi@2.10.0", "zstd-codec@0
 MICROMAMBA = "https://conda.anaconda.org/conda-forge/linux-64/micromamba-2.3.3-0.tar.bz2"
 MICROMAMBA_SHA256 = "e7274528ceb9c20d048a428d6c22d7e02e268f8ffb762c4c365422347c8b8ba2"
 
-HOSTS = os.path.join(command.ROOT, "ci", "suites", "hosts")
+HOSTS = os.path.join(command.ROOT, "ci", "harness", "hosts")
 INSTALL_S_MAX = 240
 # Time limit for a registry that does not respond.
 REACH_S_MAX = 60

@@ -9,7 +9,7 @@ import time
 import confluent_kafka
 from confluent_kafka import TopicPartition, admin
 
-from suites import logins, wire
+from harness import logins, wire
 
 WITHIN_S = 90
 
