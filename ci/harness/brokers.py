@@ -3,11 +3,9 @@ started again.
 """
 import base64
 import os
-import random
 import re
 import select
 import shutil
-import socket
 import subprocess
 import time
 import urllib.error
@@ -15,35 +13,10 @@ import urllib.request
 import uuid
 
 from harness import logins, wire
+from harness.ports import free_ports
 from harness.program import Child
 
 READY_WITHIN_S = STOPPED_WITHIN_S = COMMAND_WITHIN_S = 120
-# Ports that this process has given to brokers, which may not listen yet.
-GIVEN_PORTS = set()
-
-
-def free_ports(count=1):
-    """Returns the first of `count` free ports in a row. They are outside of the range from which the kernel takes ports
-    for connections. Otherwise a connection that is made while a broker is down could get the broker's port.
-    """
-    with open("/proc/sys/net/ipv4/ip_local_port_range") as given:
-        end = int(given.read().split()[0])
-    while True:
-        first = random.randrange(end // 2, end - count)
-        if GIVEN_PORTS.intersection(range(first, first + count)):
-            continue
-        probes = []
-        try:
-            for port in range(first, first + count):
-                probes.append(socket.socket())
-                probes[-1].bind(("127.0.0.1", port))
-            GIVEN_PORTS.update(range(first, first + count))
-            return first
-        except OSError:
-            continue
-        finally:
-            for probe in probes:
-                probe.close()
 
 
 def responds_as_kafka(port):

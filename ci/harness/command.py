@@ -1,5 +1,6 @@
 """The command line of a suite, and the binaries that it tests."""
 import argparse
+import functools
 import importlib.util
 import os
 import subprocess
@@ -10,10 +11,8 @@ from harness.results import ALLOW_SKIPS
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 TARGET = os.environ.get("CARGO_TARGET_DIR") or os.path.join(ROOT, "target")
 
-# Environment of a build in which OUZEL_MUTATION takes a rule out. Only our own crates are compiled again. Its programs
-# have a directory of their own, so that no mutation gets into a binary that somebody runs.
-MUTATED = {"RUSTC_WORKSPACE_WRAPPER": os.path.join(ROOT, "ci", "suites", "rustc-with-mutations"), "CARGO_BUILD_BUILD_DIR": TARGET,
-           "CARGO_TARGET_DIR": os.path.join(TARGET, "mutations")}
+# The one dev build. A package that is built alone has other features, and would compile its dependencies again.
+DEV_TARGETS = ("--workspace", "--bins", "--examples", "--tests")
 
 
 class AllowSkips(argparse.Action):
@@ -75,18 +74,14 @@ def directory_of(profile):
     return "debug" if profile == "dev" else profile
 
 
+@functools.cache
 def built(package, name, profile, kind="bin"):
     """Builds a program or an example. Returns its path. If CI_PREBUILT is set, the program exists already."""
     if not os.environ.get("CI_PREBUILT"):
-        build(name, profile, "--package", package, f"--{kind}", name)
+        # With the workspace and any example, cargo selects the features of the tests.
+        scope = ("--workspace", "--example", "echo") if profile == "dev" else ("--package", package)
+        build(name, profile, *scope, f"--{kind}", name)
     return os.path.join(TARGET, directory_of(profile), "examples" if kind == "example" else "", name)
-
-
-def mutated(profile):
-    """Builds the broker with the mutations. Returns its path."""
-    # With the workspace and an example, cargo selects the features of ci/test, and reuses its dependencies.
-    build("ouzel", profile, "--workspace", "--bin", "ouzel", "--example", "echo", **MUTATED)
-    return os.path.join(MUTATED["CARGO_TARGET_DIR"], directory_of(profile), "ouzel")
 
 
 def ouzel(profile):

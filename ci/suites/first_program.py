@@ -1,7 +1,7 @@
 """Runs the programs of docs/first-program.md as the page shows them, one after the other, against a real broker.
 
 A section of the page has the name of a file, its text, and commands. The last command runs the program, with the
-address of the test's broker. The other commands install a client; the suite uses the one below target/clients, and
+address of the test's broker. The other commands install a client; the suite uses the one in the cache, and
 checks that the page names its version. The program in Rust must be the example `first` of the client.
 The last line is `N passed, N failed, N skipped`.
 """

@@ -6,7 +6,7 @@ import socket
 from dataclasses import dataclass
 
 from benchmarks.measuring import BROKER_CORE, Missing, Serve, drop_pages, run
-from harness import admin_wire, brokers, command, install, wire
+from harness import admin_wire, brokers, cache, command, install, wire
 from harness.results import until
 
 # Debian 12 has 2.9, which cannot sync before it acknowledges.
@@ -59,15 +59,20 @@ PEERS = {"glommio": glommio, "kafka": kafka, "nats": nats, "redis": redis}
 
 def generator(protocol):
     """Returns the path of the generator for a protocol. Compiles it once."""
-    installed, kind = install.Installed(), f"load-{protocol}"
-    with installed.fresh(kind, *map(install.contents, sorted(glob.glob(f"{SOURCES}/*")))) as missing:
-        if missing:
-            command.prepared("prepare_host")
-            if protocol == "kafka" and not os.path.exists("/usr/include/librdkafka/rdkafka.h"):
-                command.prepared("install_programs", "no-program:librdkafka-dev")
-            installed.run([install.need("cc"), "-O2", "-Wall", "-pthread", "-o", installed.path(kind, "load"), "load.c", f"{protocol}.c",
-                           "-lrdkafka" if protocol == "kafka" else "lines.c"], cwd=SOURCES)
-    return installed.path(kind, "load")
+    def compile_into(directory):
+        command.prepared("prepare_host")
+        if protocol == "kafka" and not os.path.exists("/usr/include/librdkafka/rdkafka.h"):
+            command.prepared("install_programs", "no-program:librdkafka-dev")
+        install.Installed().run([install.need("cc"), "-O2", "-Wall", "-pthread", "-o", f"{directory}/load", "load.c", f"{protocol}.c",
+                                 "-lrdkafka" if protocol == "kafka" else "lines.c"], cwd=SOURCES)
+
+    sources = [install.contents(path) for path in sorted(glob.glob(f"{SOURCES}/*"))]
+    return os.path.join(cache.entry(f"load-{protocol}", sources, compile_into), "load")
+
+
+def install_nats(directory):
+    command.prepared("install_programs", "go:golang-go")
+    install.Installed().run([install.need("go"), "install", NATS], env={**os.environ, "GOBIN": directory, "CGO_ENABLED": "0"})
 
 
 class Server:
@@ -157,12 +162,7 @@ class Nats(TextServer):
 
     def __init__(self, directory, sync_interval):
         super().__init__(directory, cpus=BROKER_CORE)
-        installed = install.Installed()
-        with installed.fresh("nats", NATS) as missing:
-            if missing:
-                command.prepared("install_programs", "go:golang-go")
-                installed.run([install.need("go"), "install", NATS], env={**os.environ, "GOBIN": installed.path("nats"), "CGO_ENABLED": "0"})
-        self.program = installed.path("nats", "nats-server")
+        self.program = os.path.join(cache.entry("nats", [NATS], install_nats), "nats-server")
         with open(f"{directory}/nats.conf", "w") as file:
             json.dump({"listen": self.bootstrap, "jetstream": {"store_dir": self.data, "sync_interval": sync_interval}}, file, indent=1)
 

@@ -29,18 +29,7 @@ def stock(installed):
     class_path = installed.compiled("java-transactor", os.path.join(install.HOSTS, "JavaTransactor.java"), "java-transactor-jars", JARS)
     return {JAVA: [*JVM, "-cp", class_path, "JavaTransactor"],
             LIBRDKAFKA: [installed.python(), "-m", "suites", "harness.hosts.confluent_transactor"],
-            FRANZ: [franz(installed)]}
-
-
-def franz(installed):
-    install.need("go")
-    source, program = os.path.join(install.HOSTS, "franz_transactor"), installed.path("franz-transactor", "transactor")
-    pins = [install.contents(os.path.join(source, name)) for name in ("go.mod", "go.sum", "main.go")]
-    with installed.fresh("franz-transactor", *pins) as missing:
-        if missing:
-            installed.run(["go", "build", "-mod=readonly", "-buildvcs=false", "-o", program, "."], cwd=source,
-                          env={**os.environ, "GOTOOLCHAIN": "local", "GOFLAGS": ""})
-    return program
+            FRANZ: [installed.go("franz_transactor")]}
 
 
 class Transactor(Child):

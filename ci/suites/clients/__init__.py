@@ -4,7 +4,7 @@ Apache Kafka.
 
 Without --all and --kill: 10,000 records without a codec, 500 with each, all features. franz-go and sarama run only the
 transactions, and only with --all, --only or `--feature transactions`. Installs missing clients, at pinned versions,
-below target/clients, and kcat from Debian. A client whose registry cannot be reached fails.
+in the cache, and kcat from Debian. A client whose registry cannot be reached fails.
 The last line is `N passed, N failed, N skipped`.
 """
 import json

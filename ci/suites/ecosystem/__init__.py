@@ -1,6 +1,6 @@
 """Runs tools of Kafka's ecosystem, unmodified, against a real broker.
 
-Installs the tools at pinned versions below target/clients. A tool that cannot be installed fails, with the reason.
+Installs the tools at pinned versions in the cache. A tool that cannot be installed fails, with the reason.
 The last line is `N passed, N failed, N skipped`, in checks.
 """
 import contextlib

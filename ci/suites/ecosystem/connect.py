@@ -23,11 +23,11 @@ class Worker:
 
     def __init__(self, kafka, found, directory, plugins=(), name="connect", settings=None):
         self.rest = f"http://127.0.0.1:{brokers.free_ports()}"
-        found.compiled("ecosystem/connectors/file-lines", packages.path("FileLines.java"), *packages.KAFKA, services=SERVICES)
+        classes = found.classes("ecosystem/file-lines", packages.path("FileLines.java"), *packages.KAFKA, services=SERVICES)
         config = os.path.join(directory, f"{name}.properties")
         with open(config, "w") as file:
             file.writelines(f"{setting}={value}\n" for setting, value in {
-                "bootstrap.servers": kafka.bootstrap, "group.id": "connect", "listeners": self.rest, "plugin.path": ",".join([found.path("ecosystem", "connectors"), *plugins]),
+                "bootstrap.servers": kafka.bootstrap, "group.id": "connect", "listeners": self.rest, "plugin.path": ",".join([os.path.dirname(classes), *plugins]),
                 # Scanning all classes takes 10 s.
                 "plugin.discovery": "service_load",
                 "key.converter": "org.apache.kafka.connect.storage.StringConverter",

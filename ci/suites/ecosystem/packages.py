@@ -1,4 +1,4 @@
-"""The tools of Kafka's ecosystem at pinned versions: their directories below target/clients, and their packages."""
+"""The tools of Kafka's ecosystem at pinned versions: their directories in the cache, and their packages."""
 import os
 
 from harness import install

@@ -9,7 +9,7 @@ import subprocess
 import urllib.error
 import urllib.request
 
-from harness import brokers, command, install
+from harness import brokers, cache, command, install
 from harness.program import Program
 from harness.results import WITHIN_S, until
 from suites.ecosystem import packages
@@ -77,19 +77,18 @@ def schemas():
 
 def registry_of(bootstrap, found, directory):
     """Installs the registry. Returns its program."""
-    kind = "ecosystem/apicurio"
-    with found.fresh(kind, packages.APICURIO) as missing:
-        if missing:
-            found.run([install.need("mvn"), "-q", "-B", "dependency:copy", f"-Dartifact={packages.APICURIO}", "-DoutputDirectory=."],
-                      cwd=found.path(kind))
-            [archive] = glob.glob(found.path(kind, "*.tar.gz"))
-            found.run(["tar", "-xzf", archive, "-C", found.path(kind)])
-            os.remove(archive)
+    def unpack_into(place):
+        found.maven(place, "dependency:copy", f"-Dartifact={packages.APICURIO}", "-DoutputDirectory=.")
+        [archive] = glob.glob(os.path.join(place, "*.tar.gz"))
+        found.run(["tar", "-xzf", archive, "-C", place])
+        os.remove(archive)
+
+    jar = os.path.join(cache.entry("ecosystem/apicurio", [packages.APICURIO], unpack_into), "quarkus-run.jar")
     settings = os.path.join(directory, "registry.properties")
     with open(settings, "w") as file:
         file.write(block("properties").replace("localhost:9092", bootstrap).replace("=8081", f"={PORT}").replace("=8082", f"={PORT + 1}"))
     return Program([os.path.join(found.conda(*packages.JAVA_21), "java"), "-Xmx384M", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
-                    f"-Dquarkus.config.locations={settings}", "-jar", found.path(kind, "quarkus-run.jar")], os.path.join(directory, "registry.log"))
+                    f"-Dquarkus.config.locations={settings}", "-jar", jar], os.path.join(directory, "registry.log"))
 
 
 class Serializers:
