@@ -224,6 +224,11 @@ class Cluster:
             node.kill()
 
 
+def nodes_of(broker):
+    """Returns the nodes of a cluster, or a broker without peers as the only node."""
+    return getattr(broker, "nodes", [broker])
+
+
 def ouzel(binary, directory, count, **rest):
     """Returns a cluster, or a broker without peers if `count` is 1."""
     return Cluster(binary, directory, count, **rest) if count > 1 else brokers.Ouzel(binary, directory, **rest)

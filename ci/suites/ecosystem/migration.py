@@ -9,10 +9,10 @@ import confluent_kafka
 
 from harness import command, install
 from harness.results import until
+from harness.security.stage import Stage
 from suites.ecosystem import migration_differences, mirror, packages
 from suites.ecosystem.migration_stage import Migration, add_acl, delete_records
 from suites.ecosystem.mirror import COMPACTED, GROUP, TOPIC
-from suites.security.stage import Stage
 
 SHIPPED = os.path.join(command.ROOT, "tools", "migration")
 # The first step of the guide.

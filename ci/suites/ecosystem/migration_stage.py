@@ -5,8 +5,8 @@ import shlex
 from confluent_kafka import TopicPartition, admin
 
 from harness import brokers, kafka, logins
-from suites.security.authority import Authority
-from suites.security.stage import output_of, password_of
+from harness.security.authority import Authority
+from harness.security.stage import output_of, password_of
 
 # The superuser with which MirrorMaker and the check log in at Kafka.
 MIRROR = "mirror"

@@ -8,10 +8,10 @@ quotas       the rates of producers and consumers
 clients      Kafka's client libraries with each mechanism
 tools        kafka-acls, kafka-configs, and MirrorMaker from a secured Kafka
 hosts        the quick start on three hosts, a capture of their packets, and a new token
-migration    a running cluster becomes secure
 operations   a secure cluster grows, shrinks, and is recovered
 costs        measures CPU and latency; runs only with --only
 
+`ci/pytest ci/tests/security` checks that a running cluster becomes secure.
 The last line is `N passed, N failed, N skipped`, in checks.
 """
 import importlib
@@ -19,10 +19,10 @@ import time
 
 from harness import command, install
 from harness.results import Results
-from suites.security.stage import Stage
+from harness.security.stage import Stage
 
 # Each scenario is a module with `run(results, stage)`.
-SCENARIOS = ["permissions", "impostors", "strangers", "sessions", "quotas", "clients", "tools", "hosts", "migration", "operations"]
+SCENARIOS = ["permissions", "impostors", "strangers", "sessions", "quotas", "clients", "tools", "hosts", "operations"]
 MEASUREMENTS = ["costs"]
 
 

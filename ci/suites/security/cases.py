@@ -2,10 +2,9 @@
 import collections
 import itertools
 
-from harness import wire
+from harness import schemas, wire
+from harness.connections import acl, fetch_fields, produce_fields
 from harness.results import until
-from suites.security import schemas
-from suites.security.connections import acl, fetch_fields, produce_fields
 
 # The ACLs of the users are for all topics, groups and transactional ids with this prefix.
 PREFIX = "guarded-"

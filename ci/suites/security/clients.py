@@ -4,9 +4,9 @@ import json
 
 from harness import hosts, logins
 from harness.results import table
+from harness.security.authority import AUDIENCE, ISSUER, Authority, SigningKey
+from harness.security.stage import password_of
 from suites.security import log
-from suites.security.authority import AUDIENCE, ISSUER, Authority, SigningKey
-from suites.security.stage import password_of
 
 WRITER, READER, TOPIC_PREFIX, GROUP_PREFIX = "writer", "reader", "topic-", "group-"
 CERTIFICATE, NATIVE = "certificate", "ouzel"

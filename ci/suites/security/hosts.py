@@ -12,9 +12,9 @@ import sys
 from harness import command, kafka, logins, wire
 from harness.program import Program
 from harness.results import Results, Steps, until
+from harness.security.load import Load
 from suites.nemesis import UNSHARE, machines, network
 from suites.security.capture import Capture
-from suites.security.load import Load
 
 CREATE_TOKEN = "ouzel token create > token"
 SERVE = "ouzel serve --advertise {name} --node-id {id} --join a.lan,b.lan,c.lan"
@@ -218,7 +218,8 @@ def check_rotation(results, hosts):
         hosts[-1].node.stop()
         start(hosts[-1:], WITH_TOKEN)
         results.check(load.goes_on(), "the client goes on after a node has joined again with only the new token")
-    load.check(results, kafka.Client(BOOTSTRAP, login=logins.admin_of("ouzel", first.path("token")).librdkafka()))
+    reader = kafka.Client(BOOTSTRAP, login=logins.admin_of("ouzel", first.path("token")).librdkafka())
+    results.equal("each record is acknowledged, and stored once", load.faults(reader), [])
     refused = first.attempt(f"ouzel topic list --bootstrap {BOOTSTRAP} --token-file old-token")
     results.check(refused.returncode, f"the old token fails: {refused.stderr.strip()[:200]}")
     results.check(not logs_in(logins.Login(both, old.user, old.password)), "the old password of admin fails")

@@ -3,14 +3,13 @@ no secret: they stand in every batch. Each such request must fail, and must leav
 """
 import time
 
-from harness import wire
-from suites.security import connections
-from suites.security.connections import Native, acl, log_in
+from harness import connections, wire
+from harness.connections import Native, acl, log_in
+from harness.nodes import nodes_of
+from harness.security.stage import ADMIN
+from harness.transactions import client, errors, records
+from harness.transactions.producer import PROTOCOLS, Producer
 from suites.security.permissions import REVOKED_WITHIN_S, TRANSACTION_DENIED
-from suites.security.stage import ADMIN
-from suites.transactions import client, errors, records
-from suites.transactions.producer import Producer
-from suites.transactions.scene import BOTH, nodes_of
 
 GROUP, OWNER, IMPOSTOR, OPERATOR = "shared", "owner", "impostor", "operator"
 # With this many partitions, a cluster has leaders on the coordinator's node and on others.
@@ -40,7 +39,7 @@ def run(results, stage):
         broker = start()
         admin = Client(broker, ADMIN)
         grant(admin.at(admin.any_node()))
-        for protocol in BOTH:
+        for protocol in PROTOCOLS:
             check(results, f"{title}, protocol {protocol}", broker, admin, protocol)
         broker.kill()
 

@@ -6,11 +6,11 @@ import threading
 import types
 
 from harness import nodes
+from harness.connections import Kafka
 from harness.results import until
-from suites.security.authority import Authority, trusting_all
-from suites.security.connections import Kafka
+from harness.security.authority import Authority, trusting_all
+from harness.security.stage import Node, output_of
 from suites.security.log import lines_with
-from suites.security.stage import Node, output_of
 
 OFFER_BYTES, PROOF_BYTES = 64, 32
 

@@ -2,11 +2,10 @@
 import shutil
 
 from harness import kafka
+from harness.connections import log_in, refusal
 from harness.results import until
-from suites.security.connections import log_in, refusal
-from suites.security.load import Load
-from suites.security.migration import modes
-from suites.security.stage import output_of
+from harness.security.load import Load
+from harness.security.stage import output_of
 
 TOPIC, USER, FORMER_USER = "orders", "shop", "former"
 WITHIN_S = 60
@@ -29,7 +28,8 @@ def run(results, stage):
     cluster.order("verify")
     recover(stage, cluster)
     check_access(results, "recover", cluster, acls)
-    load.check(results, kafka.Client(cluster.bootstrap, login=stage.librdkafka(cluster)))
+    reader = kafka.Client(cluster.bootstrap, login=stage.librdkafka(cluster))
+    results.equal("each record is acknowledged, and stored once", load.faults(reader), [])
 
 
 def grow(cluster):
@@ -65,7 +65,7 @@ def recover(stage, cluster):
 
 def check_access(results, change, cluster, acls):
     enforcing = ["enforcing"] * len(cluster.nodes)
-    results.equal(f"{change}: all nodes enforce", until(enforcing, lambda: modes(cluster.nodes[0]), WITHIN_S), enforcing)
+    results.equal(f"{change}: all nodes enforce", until(enforcing, cluster.nodes[0].security_modes, WITHIN_S), enforcing)
     found = {node.id: ([not refusal(lambda: log_in(node, user)) for user in (USER, FORMER_USER)], node.run("acl", "list") == acls)
              for node in cluster.nodes}
     results.equal(f"{change}: each node has the same users and ACLs", found, {node.id: ([True, False], True) for node in cluster.nodes})

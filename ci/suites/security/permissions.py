@@ -7,12 +7,12 @@ import functools
 import struct
 import time
 
-from harness import brokers, wire
+from harness import brokers, connections, schemas, wire
+from harness.connections import Kafka, Native, acl, log_in, native_id, native_text
 from harness.results import some, until
-from suites.security import cases, connections, routes, schemas, users
+from harness.security.stage import password_of
+from suites.security import cases, routes, users
 from suites.security.cases import CASES, GROUP, PUBLIC, RECORD, TOPIC
-from suites.security.connections import Kafka, Native, acl, log_in, native_id, native_text
-from suites.security.stage import password_of
 
 TOPIC_DENIED, GROUP_DENIED, CLUSTER_DENIED, TRANSACTION_DENIED = DENIALS = 29, 30, 31, 53
 REVOKED_WITHIN_S = 1

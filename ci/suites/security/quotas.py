@@ -7,10 +7,9 @@ import time
 
 import confluent_kafka
 
-from harness import wire
+from harness import connections, schemas, wire
+from harness.connections import Native, acl, log_in
 from harness.results import until
-from suites.security import connections, schemas
-from suites.security.connections import Native, acl, log_in
 
 BYTES_PER_S, TOLERANCE = 400_000, 0.1
 # A client can save one second of its quota, at the start and whenever the machine stalls. That is within the tolerance.

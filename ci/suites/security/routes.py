@@ -5,11 +5,11 @@ import os
 import re
 
 from harness import command, install
+from harness.connections import Kafka
 from harness.results import some
+from harness.security.stage import ADMIN, basic, password_of
 from suites.security import users
 from suites.security.cases import GROUP, PREFIX, PRIVATE, PUBLIC, RECORD, TOPIC
-from suites.security.connections import Kafka
-from suites.security.stage import ADMIN, basic, password_of
 
 SOURCE = os.path.join(command.ROOT, "broker", "admin", "src", "routes.rs")
 HEADERS = {"Content-Type": "application/json", "X-Ouzel-Console": "1"}

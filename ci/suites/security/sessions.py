@@ -7,13 +7,12 @@ import time
 
 import confluent_kafka
 
-from harness import wire
+from harness import schemas, wire
+from harness.connections import AUTHENTICATION_FAILED, Kafka, Native, acl, connect, log_in, refusal
 from harness.results import until
-from suites.security import schemas
-from suites.security.authority import Authority, Provider, SigningKey, contents, encoded, openssl, showing, trusting_all
-from suites.security.connections import AUTHENTICATION_FAILED, Kafka, Native, acl, connect, log_in, refusal
+from harness.security.authority import Authority, Provider, SigningKey, contents, encoded, openssl, showing, trusting_all
+from harness.security.stage import ADMIN, TOKEN_USER, basic, output_of, password_of
 from suites.security.log import check_explained, lines_with
-from suites.security.stage import ADMIN, TOKEN_USER, basic, output_of, password_of
 
 TOPIC = "sessions"
 # librdkafka renews a session after nine tenths of its lifetime. The last tenth must suffice on a busy machine.

@@ -12,13 +12,13 @@ import struct
 import subprocess
 import time
 
-from harness import brokers, wire
+from harness import brokers, connections, schemas, wire
+from harness.connections import AUTHENTICATION_FAILED, Kafka, Native, Refused, acl, connect, log_in, refusal
 from harness.results import until
-from suites.security import connections, links, schemas
-from suites.security.authority import Authority, contents, showing
-from suites.security.connections import AUTHENTICATION_FAILED, Kafka, Native, Refused, acl, connect, log_in, refusal
+from harness.security.authority import Authority, contents, showing
+from harness.security.stage import ADMIN, TOKEN_PREFIX, TOKEN_USER, basic, derived_password, password_of
+from suites.security import links
 from suites.security.log import check_explained
-from suites.security.stage import ADMIN, TOKEN_PREFIX, TOKEN_USER, basic, derived_password, password_of
 
 TOPIC, RECORD = "vault", b"a confidential record"
 BEFORE_LOGIN = {"ApiVersions", "SaslHandshake", "SaslAuthenticate"}

@@ -1,8 +1,8 @@
 """The users with which a request is tried. Each one is named after its permissions."""
 import collections
 
+from harness.connections import DENY, OPERATIONS, PREFIXED, RESOURCES, acl
 from suites.security.cases import PREFIX, PUBLIC
-from suites.security.connections import DENY, OPERATIONS, PREFIXED, RESOURCES, acl
 
 # In Kafka, ClusterAction lets a client act as a broker. In ouzel it grants only WriteTxnMarkers, so no user here
 # has it.

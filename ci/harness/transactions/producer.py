@@ -1,17 +1,17 @@
-"""A transactional producer that a case drives request by request."""
+"""A transactional producer that a test drives request by request."""
 import collections
 import copy
 
-from harness import wire
-from suites.security import schemas
-from suites.transactions import records
-from suites.transactions.client import OF_GROUP, by_topic, error_of, eventually, fresh, only
+from harness import schemas, wire
+from harness.transactions import records
+from harness.transactions.client import OF_GROUP, by_topic, error_of, eventually, fresh, only
 
 # The versions of each transaction protocol. Protocol 2 is KIP-890.
 VERSIONS = {protocol: {"InitProducerId": 4, "AddPartitionsToTxn": 3, "AddOffsetsToTxn": 3, **own} for protocol, own in [
     (1, {"Produce": 11, "TxnOffsetCommit": 4, "EndTxn": 3}),
     (2, {"Produce": 12, "TxnOffsetCommit": 5, "EndTxn": 5}),
 ]}
+PROTOCOLS = tuple(VERSIONS)
 TIMEOUT_MS = 600_000
 
 

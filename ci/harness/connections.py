@@ -8,9 +8,8 @@ import socket
 import struct
 import time
 
-from harness import wire
-from suites.security import schemas
-from suites.security.stage import ADMIN, password_of
+from harness import schemas, wire
+from harness.security.stage import ADMIN, password_of
 
 WITHIN_S = 30
 HELLO, METADATA, PRODUCE, FETCH, DESCRIBE_TOPIC, CONTROL, HEALTH = 1, 2, 3, 4, 9, 21, 22

@@ -3,11 +3,10 @@ import collections
 import itertools
 import time
 
-from harness import wire
+from harness import schemas, wire
+from harness.connections import Kafka, fetch_fields
 from harness.results import until
-from suites.security import schemas
-from suites.security.connections import Kafka, fetch_fields
-from suites.transactions import errors, records
+from harness.transactions import errors, records
 
 WITHIN_S, PAUSE_S = 60, 0.03
 OF_GROUP, OF_TRANSACTION = 0, 1
@@ -17,7 +16,7 @@ NAMES = itertools.count()
 
 
 def fresh(kind):
-    """Returns a name that no other case has."""
+    """Returns a name that is unique in this process."""
     return f"{kind}-{next(NAMES)}"
 
 

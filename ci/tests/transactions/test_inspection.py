@@ -1,17 +1,18 @@
 """The requests of `kafka-transactions`: descriptions, lists, and the abort by an operator."""
-from suites.security import schemas
-from suites.transactions import errors, records
-from suites.transactions.client import eventually, fresh
-from suites.transactions.errors import NONE
-from suites.transactions.scene import BOTH, Cases
 
-CASES = Cases()
+from harness import schemas
+from harness.transactions import errors, records
+from harness.transactions.client import eventually, fresh
+from harness.transactions.errors import NONE
+
+from .marks import both_protocols, ouzel_only, shares_the_broker
+
+pytestmark = shares_the_broker
 
 
-@CASES(BOTH)
-def a_description_follows_the_transaction(scene):
-    client = scene.client
-    topic, producer = client.create(3), scene.producer(timeout_ms=123_000)
+@both_protocols
+def test_a_description_follows_the_transaction(client, new_producer):
+    topic, producer = client.create(3), new_producer(timeout_ms=123_000)
 
     def described():
         row = client.describe(producer.name)
@@ -20,34 +21,32 @@ def a_description_follows_the_transaction(scene):
 
     def start_ms():
         return client.describe(producer.name)["TransactionStartTimeMs"]
-    scene.expect("a new id", (described(), start_ms()), (("Empty", 123_000, producer.identity, []), -1))
+    assert (described(), start_ms()) == (("Empty", 123_000, producer.identity, []), -1), "a new id"
     for commit, state in [(True, "CompleteCommit"), (False, "CompleteAbort")]:
         before = records.now_ms()
         producer.send(topic, "a", partition=2)
         started, after = start_ms(), records.now_ms()
         producer.send(topic, "b")
-        scene.expect(
-            "an open transaction", described(), ("Ongoing", 123_000, producer.identity, [(topic, 0), (topic, 2)])
-        )
+        assert described() == ("Ongoing", 123_000, producer.identity, [(topic, 0), (topic, 2)]), "an open transaction"
         # The clocks of the suite and of the broker may round differently.
-        scene.expect(f"its start {started} is from {before} to {after}", before - 50 <= started <= after + 50, True)
-        scene.expect("its start after a second partition", start_ms(), started)
+        assert before - 50 <= started <= after + 50, f"its start {started} is from {before} to {after}"
+        assert start_ms() == started, "its start after a second partition"
         producer.end(commit)
         producer.wait_for(state)
-        scene.expect("an ended transaction", described(), (state, 123_000, producer.identity, []))
-    producer = producer.but(timeout_ms=5000).successor()
-    scene.expect("the id of a successor", described(), ("Empty", 5000, producer.identity, []))
+        assert described() == (state, 123_000, producer.identity, []), "an ended transaction"
+    producer = producer.but(timeout_ms=456_000).successor()
+    assert described() == ("Empty", 456_000, producer.identity, []), "the id of a successor"
     producer.send_offset(fresh("group"), topic, 1)
-    scene.expect("the topic of a group", [name for name, _ in described()[3]], ["__consumer_offsets"])
-    scene.expect("an unknown id", client.describe(fresh("id"))["ErrorCode"], errors.TRANSACTIONAL_ID_NOT_FOUND)
+    assert [name for name, _ in described()[3]] == ["__consumer_offsets"], "the topic of a group"
+    assert client.describe(fresh("id"))["ErrorCode"] == errors.TRANSACTIONAL_ID_NOT_FOUND, "an unknown id"
 
 
-@CASES()
-def a_list_obeys_its_filters(scene):
-    client, prefix = scene.client, fresh("listed")
+def test_a_list_obeys_its_filters(client, new_producer):
+    prefix = fresh("listed")
     topic = client.create()
-    empty, ongoing, done = [scene.producer(name=f"{prefix}-{name}") for name in ("empty", "ongoing", "done")]
-    ongoing.send(topic, "a"), done.send(topic, "b")
+    empty, ongoing, done = [new_producer(name=f"{prefix}-{name}") for name in ("empty", "ongoing", "done")]
+    ongoing.send(topic, "a")
+    done.send(topic, "b")
     done.commit()
     done.wait_for("CompleteCommit")
 
@@ -71,59 +70,59 @@ def a_list_obeys_its_filters(scene):
         ({"TransactionalIdPattern": "ongoing"}, []),
         ({"TransactionalIdPattern": ""}, [done, empty, ongoing]),
     ]:
-        scene.expect(f"the list with {filters}", listed(**filters), [rows[one] for one in expected])
+        assert listed(**filters) == [rows[one] for one in expected], f"the list with {filters}"
     unknown = client.listings(StateFilters=["Ongoing", "Dead", "PrepareEpochFence", "Nonsense"])[0][
         "UnknownStateFilters"
     ]
-    scene.expect("the unknown states", unknown, ["Nonsense"])
+    assert unknown == ["Nonsense"], "the unknown states"
     found = schemas.errors(client.listings(TransactionalIdPattern="(unclosed"))
-    scene.expect("a bad pattern", found, [errors.INVALID_REGULAR_EXPRESSION])
+    assert found == [errors.INVALID_REGULAR_EXPRESSION], "a bad pattern"
 
 
-@CASES(BOTH)
-def a_partition_describes_its_open_ranges(scene):
-    client = scene.client
-    topic, one, two = client.create(), scene.producer(), scene.producer()
+@both_protocols
+def test_a_partition_describes_its_open_ranges(client, new_producer):
+    topic, one, two = client.create(), new_producer(), new_producer()
     client.append(topic, "plain")
-    one.send(topic, "a", "b"), two.send(topic, "c"), one.send(topic, "d")
+    one.send(topic, "a", "b")
+    two.send(topic, "c")
+    one.send(topic, "d")
 
     def described(*fields):
         return {producer: tuple(row[field] for field in fields) for producer, row in client.producers(topic).items()}
     found = described("ProducerEpoch", "LastSequence", "CurrentTxnStartOffset")
-    scene.expect("two open ranges", found, {one.id: (0, 2, 1), two.id: (0, 0, 3)})
+    assert found == {one.id: (0, 2, 1), two.id: (0, 0, 3)}, "two open ranges"
     one.commit()
     one.wait_for("CompleteCommit")
-    scene.expect(
-        "one open range", described("ProducerEpoch", "CurrentTxnStartOffset"), {one.id: (one.epoch, -1), two.id: (0, 3)}
-    )
+    found = described("ProducerEpoch", "CurrentTxnStartOffset")
+    assert found == {one.id: (one.epoch, -1), two.id: (0, 3)}, "one open range"
     ages = [abs(records.now_ms() - timestamp) for (timestamp,) in described("LastTimestamp").values()]
-    scene.expect(f"the ages {ages} are below a minute", max(ages) < 60_000, True)
+    assert max(ages) < 60_000, f"the ages {ages} are below a minute"
 
 
-@CASES(BOTH, is_ouzel_only=True)
-def an_operator_aborts_the_whole_transaction(scene):
-    client = scene.client
+@both_protocols
+@ouzel_only
+def test_an_operator_aborts_the_whole_transaction(client, new_client, new_producer):
     topic, group = client.create(2), fresh("group")
     for version, address in zip([1, 2, 1], client.addresses * 3):
-        producer = scene.producer()
+        producer = new_producer()
         producer.send_to_all(topic, [0, 1], "lost")
         producer.send_offset(group, topic, 5)
-        tool = producer.but(client=scene.new_client())
-        scene.expect("WriteTxnMarkers", tool.try_marker(topic, version=version, route=lambda: address), NONE)
+        tool = producer.but(client=new_client())
+        assert tool.try_marker(topic, version=version, route=lambda: address) == NONE, "WriteTxnMarkers"
         found = ([client.settled(topic, partition) for partition in (0, 1)], client.stable_offset(group, topic))
-        scene.expect("the outcome", found, ([[], []], -1))
-        scene.expect("the next batch", producer.try_send(topic, "late"), errors.INVALID_PRODUCER_EPOCH)
-        scene.expect("the commit", producer.try_end(True), errors.PRODUCER_FENCED, errors.INVALID_TXN_STATE)
+        assert found == ([[], []], -1)
+        assert producer.try_send(topic, "late") == errors.INVALID_PRODUCER_EPOCH, "the next batch"
+        assert producer.try_end(True) in (errors.PRODUCER_FENCED, errors.INVALID_TXN_STATE), "the commit"
     producer = producer.successor()
     producer.send(topic, "kept")
     producer.commit()
-    scene.expect("the values of a successor", client.settled(topic), ["kept"])
+    assert client.settled(topic) == ["kept"], "the values of a successor"
 
 
-@CASES(BOTH, is_ouzel_only=True)
-def an_operator_changes_no_other_outcome(scene):
-    client = scene.client
-    topic, zombie = client.create(), scene.producer()
+@both_protocols
+@ouzel_only
+def test_an_operator_changes_no_other_outcome(client, new_producer):
+    topic, zombie = client.create(), new_producer()
     producer = zombie.successor()
     producer.send(topic, "kept")
     for subject, error in [
@@ -133,10 +132,10 @@ def an_operator_changes_no_other_outcome(scene):
         ("an unknown producer", producer.but(id=producer.id + (1 << 40)).try_marker(topic)),
         ("a plain producer", producer.but(id=7).try_marker(topic)),
     ]:
-        scene.expect(f"a marker with {subject} is refused", error != NONE, True)
-    scene.expect("the state and the end", (producer.state(), client.end_offset(topic)), ("Ongoing", 1))
+        assert error != NONE, f"a marker with {subject} is refused"
+    assert (producer.state(), client.end_offset(topic)) == ("Ongoing", 1), "the state and the end"
     late = producer.but()
     producer.commit()
-    scene.expect("the abort of a decided transaction is refused", late.try_marker(topic) != NONE, True)
-    scene.expect("the state", eventually("CompleteCommit", producer.state), "CompleteCommit")
-    scene.expect("the values and the end", (client.settled(topic), client.end_offset(topic)), (["kept"], 2))
+    assert late.try_marker(topic) != NONE, "the abort of a decided transaction is refused"
+    assert eventually("CompleteCommit", producer.state) == "CompleteCommit"
+    assert (client.settled(topic), client.end_offset(topic)) == (["kept"], 2), "the values and the end"

@@ -11,18 +11,25 @@ import signal
 import subprocess
 import time
 
-from harness import brokers, wire
+import pytest
+
+from harness import brokers, schemas, wire
+from harness.nodes import nodes_of
 from harness.results import table
-from suites.security import schemas
-from suites.transactions import frames
-from suites.transactions.client import UNCOMMITTED, Client, fresh, only
-from suites.transactions.producer import Producer
-from suites.transactions.scene import nodes_of, start
+from harness.transactions import frames
+from harness.transactions.client import UNCOMMITTED, Client, fresh, only
+from harness.transactions.launch import start, started
+from harness.transactions.producer import Producer
+
+from .marks import long_only, ouzel_only
+
+# All tests share one run, which measures the time of a start.
+pytestmark = [long_only, ouzel_only, pytest.mark.timed, pytest.mark.timeout(3600)]
 
 MIB = 1 << 20
 PRODUCERS, KEYS, PARTITIONS, SAMPLES = 250, 1000, 4, 12
 ABORT_EVERY, OFFSETS_EVERY = 10, 7
-JUDGED_COUNT_MIN = 500_000
+TRANSACTIONS = 1_000_000
 SETTINGS = {"journal.bytes.max": "64MiB", "memory.bytes.max": "128MiB"}
 CONFIG = {"cleanup.policy": "compact", "segment.bytes": MIB, "delete.retention.ms": 1000}
 
@@ -33,34 +40,50 @@ TITLES = Sample("disk without offsets, MiB", "offsets, MiB", "memory, MiB", "sta
 SLACK = Sample(disk_mib=24, offsets_mib=100, memory_mib=12, start_s=0.5, batches=100_000)
 
 
-def run(results, stage, count):
-    with stage.started("growth", settings=SETTINGS) as broker:
-        load, samples = Load(Client(broker.bootstrap)), []
-        rows, rounds = [["transactions", "per second", *TITLES]], -(-count // (PRODUCERS * SAMPLES))
-        for _ in range(SAMPLES):
-            began = time.monotonic()
-            for _ in range(rounds):
-                load.round()
-            rate = rounds * PRODUCERS / (time.monotonic() - began)
-            samples.append(sample(stage, broker, load))
-            rows.append([f"{load.rounds * PRODUCERS:,}", f"{rate:,.0f}", *(f"{value:,g}" for value in samples[-1])])
-            print("  " + " | ".join(rows[-1]), flush=True)
-        print(table(rows))
-        if count >= JUDGED_COUNT_MIN:
-            judge(results, samples)
-        else:
-            print(f"  the sizes are not judged: below {JUDGED_COUNT_MIN:,} transactions, they still fill their limits")
-        load.check(results, "at the end")
-        broker.kill()
-        start(broker)
-        load.client.close()
-        load.check(results, "after kill -9")
+@pytest.fixture(scope="module")
+def broker(module_testbed, binary, options, shards):
+    with started(binary, module_testbed.mkdir("broker"), options.nodes, shards, settings=SETTINGS) as broker:
+        yield broker
 
 
-def judge(results, samples):
-    for title, slack, values in zip(TITLES, SLACK, zip(*samples)):
-        before, last = max(values[:SAMPLES * 2 // 3]), max(values[SAMPLES * 2 // 3:])
-        results.check(last <= before + slack, f"{title}: at most {last:,g} in the last third, and {before:,g} before")
+@pytest.fixture(scope="module")
+def load(broker):
+    return Load(Client(broker.bootstrap))
+
+
+@pytest.fixture(scope="module")
+def samples(broker, load):
+    """Runs all transactions, and measures the broker at even intervals. The option -s shows the figures."""
+    found = []
+    rows, rounds = [["transactions", "per second", *TITLES]], -(-TRANSACTIONS // (PRODUCERS * SAMPLES))
+    for _ in range(SAMPLES):
+        began = time.monotonic()
+        for _ in range(rounds):
+            load.round()
+        rate = rounds * PRODUCERS / (time.monotonic() - began)
+        found.append(sample(broker, load))
+        rows.append([f"{load.rounds * PRODUCERS:,}", f"{rate:,.0f}", *(f"{value:,g}" for value in found[-1])])
+        print("  " + " | ".join(rows[-1]))
+
+    print(table(rows))
+    return found
+
+
+@pytest.mark.parametrize("figure", Sample._fields)
+def test_the_broker_stops_growing(samples, figure):
+    values = [getattr(one, figure) for one in samples]
+    last_third = SAMPLES * 2 // 3
+    assert max(values[last_third:]) <= max(values[:last_third]) + getattr(SLACK, figure), values
+
+
+@pytest.mark.usefixtures("samples")
+def test_the_last_committed_values_and_offsets_survive_compaction_and_a_kill(broker, load):
+    load.check()
+
+    broker.kill()
+    start(broker)
+    load.client.close()
+    load.check()
 
 
 class Load:
@@ -105,32 +128,31 @@ class Load:
                 count, offset = count + len(ends), ends[-1]
         return count
 
-    def check(self, results, moment):
+    def check(self):
         found = {}
         for partition in range(PARTITIONS):
             self.client.settle(self.topic, partition)
             found.update((int(record.key), int(record.value)) for record in self.client.read(self.topic, partition))
-        wrong = sorted(key for key in {*found, *self.values} if found.get(key) != self.values.get(key))
-        results.equal(f"{moment}, none of {len(self.values)} keys lacks its last committed value", wrong[:10], [])
-        wrong = [number for number in range(PRODUCERS)
-                 if self.client.stable_offset(self.group, self.source, number) != self.offsets.get(number, -1)]
-        results.equal(f"{moment}, none of {len(self.offsets)} offsets is wrong", wrong[:10], [])
+        assert found == self.values
+
+        offsets = [self.client.stable_offset(self.group, self.source, number) for number in range(PRODUCERS)]
+        assert offsets == [self.offsets.get(number, -1) for number in range(PRODUCERS)]
 
 
-def sample(stage, broker, load):
+def sample(broker, load):
     """Measures the first node, which never restarts, so that a leak of memory adds up."""
     first = nodes_of(broker)[0]
     disk_mib = int(subprocess.run(["du", "-sk", first.data], capture_output=True, text=True).stdout.split()[0]) / 1024
     offsets = json.loads(first.get("/api/v1/topics/__consumer_offsets")[1])["partitions"]
     offsets_mib = sum(partition["bytes"] for partition in offsets) / MIB
     memory_mib, batches = first.memory_bytes() / MIB, load.batches()
-    start_s = start_of_a_copy(stage, first) if stage.nodes == 1 else start_of_the_last_node(broker, load)
+    start_s = start_of_a_copy(first) if first is broker else start_of_the_last_node(broker, load)
     return Sample(round(disk_mib - offsets_mib), round(offsets_mib), round(memory_mib), round(start_s, 2), batches)
 
 
-def start_of_a_copy(stage, broker):
+def start_of_a_copy(broker):
     """Returns the seconds until a broker lists all transactions, from the files that kill -9 would leave now."""
-    copy = brokers.Ouzel(stage.binary, os.path.join(stage.directory, "copy"), broker.shards, broker.settings)
+    copy = brokers.Ouzel(broker.binary, os.path.join(broker.directory, "copy"), broker.shards, broker.settings)
     broker.process.send_signal(signal.SIGSTOP)
     try:
         os.waitid(os.P_PID, broker.process.pid, os.WSTOPPED)
@@ -142,9 +164,7 @@ def start_of_a_copy(stage, broker):
     client, began = Client(copy.bootstrap), time.monotonic()
     try:
         copy.start()
-        listed = len(schemas.values(client.listings(), "TransactionalId"))
-        if listed != PRODUCERS:
-            raise RuntimeError(f"the copy lists {listed} of {PRODUCERS} transactional ids")
+        assert len(schemas.values(client.listings(), "TransactionalId")) == PRODUCERS
         return time.monotonic() - began
     finally:
         client.close()

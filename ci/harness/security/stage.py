@@ -2,6 +2,7 @@
 import base64
 import functools
 import http.client
+import json
 import os
 import ssl
 import subprocess
@@ -62,6 +63,13 @@ class Secured:
         except subprocess.TimeoutExpired:
             return None, f"no result within {within_s} s"
         return done.returncode, done.stdout + done.stderr
+
+    def security_status(self):
+        return json.loads(self.command_line("security", "status", "--json").stdout)
+
+    def security_modes(self):
+        """Returns the mode of each node of the cluster."""
+        return [one["mode"] for one in self.security_status()["nodes"]]
 
     def logged(self):
         """Returns the log so far."""

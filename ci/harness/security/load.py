@@ -44,8 +44,13 @@ class Load:
         wanted = len(self.sent) + 10
         return until(True, lambda: self.acked >= wanted, WITHIN_S, TURN_S)
 
-    def check(self, results, reader):
-        """Compares the topic with the records of an ended load."""
-        results.equal(f"{self.name}: all {len(self.sent)} records are acknowledged", (self.acked, self.failures[:3]), (len(self.sent), []))
+    def faults(self, reader):
+        """Compares the topic with the records of an ended load. Returns a description of each fault."""
+        found = []
+        if self.acked != len(self.sent) or self.failures:
+            found.append(f"{self.acked} of {len(self.sent)} records are acknowledged; errors: {self.failures[:3]}")
+
         stored = [value for _, value in reader.read(self.topic) if value.startswith(f"{self.name} ".encode())]
-        results.check(sorted(stored) == sorted(self.sent), f"{self.name}: each record is stored once ({len(stored)} records)")
+        if sorted(stored) != sorted(self.sent):
+            found.append(f"the {len(stored)} stored records differ from the {len(self.sent)} sent ones")
+        return found

@@ -5,11 +5,10 @@ import socket
 import struct
 import time
 
-from harness import wire
-from suites.security import schemas
-from suites.security.connections import Kafka
-from suites.transactions import errors, records
-from suites.transactions.client import OF_GROUP, PAUSE_S, WITHIN_S
+from harness import schemas, wire
+from harness.connections import Kafka
+from harness.transactions import errors, records
+from harness.transactions.client import OF_GROUP, PAUSE_S, WITHIN_S
 
 # Numbers that mark their places in an encoded request.
 ID_MARK, EPOCH_MARK, OFFSET_MARK = 0x0102030405060708, 0x090A, 0x1112131415161718

@@ -10,10 +10,10 @@ import time
 
 from harness import brokers, command, install, wire
 from harness.program import Jvm
-from harness.results import table
-from suites.transactions import frames
-from suites.transactions.client import Client
-from suites.transactions.producer import Producer
+from harness.results import Results, table
+from harness.transactions import frames, launch
+from harness.transactions.client import Client
+from harness.transactions.producer import Producer
 
 SOURCE = os.path.join(os.path.dirname(__file__), "BackToBack.java")
 # Rounds that warm the JVMs up, rounds that count, and the seconds of a round.
@@ -23,15 +23,33 @@ JAVA, PLAIN = "Java client, transactions per second", "plain produce, ms"
 TRANSACTION = {protocol: f"transaction of protocol {protocol}, ms" for protocol in (1, 2)}
 
 
-def run(results, stage, counts, is_short):
-    command.refuse_memory(stage.directory)
-    plan, installed = SHORT if is_short else WHOLE, install.Installed()
+def main():
+    parser = command.parser("bench/transactions", __doc__)
+    parser.add_argument("--nodes", type=int, help="nodes of each broker (default: 1 and 3)")
+    parser.add_argument("--shards", type=int, default=launch.SHARDS, help="shards of each node (default: %(default)s)")
+    parser.add_argument("--short", action="store_true", help="short rounds, whose figures mean little")
+    asked = parser.parse_args()
+
+    install.Installed().use()
+    command.prepared("install_programs", "java:default-jdk-headless", "mvn:maven")
+    binary = command.ouzel(asked.profile)
+
+    results = Results()
+    with results.directory("transactions", asked.keep) as directory:
+        run(results, binary, directory, asked)
+    return results.end()
+
+
+def run(results, binary, directory, asked):
+    command.refuse_memory(directory)
+    plan, installed = SHORT if asked.short else WHOLE, install.Installed()
     class_path = installed.compiled("back-to-back", SOURCE)
-    for count in counts:
+    for count in [asked.nodes] if asked.nodes else [1, 3]:
         with contextlib.ExitStack() as stack:
-            ours = stack.enter_context(stage.started(f"ouzel-{count}", count)).bootstrap
-            theirs = start_kafka(stack, installed.jars(), os.path.join(stage.directory, f"kafka-{count}"), count)
-            sides = [Side(stack, bootstrap, class_path, stage.directory, plan.seconds) for bootstrap in (ours, theirs)]
+            ouzel = launch.started(binary, os.path.join(directory, f"ouzel-{count}"), count, asked.shards)
+            ours = stack.enter_context(ouzel).bootstrap
+            theirs = start_kafka(stack, installed.jars(), os.path.join(directory, f"kafka-{count}"), count)
+            sides = [Side(stack, bootstrap, class_path, directory, plan.seconds) for bootstrap in (ours, theirs)]
             for number in range(plan.warm_up + plan.rounds):
                 for side in sides[::1 if number % 2 else -1]:
                     side.round()

@@ -1,0 +1,1 @@
+"""Secured brokers, their certificates, and a producer that runs while they change."""

@@ -1,0 +1,1 @@
+"""Transactions in single requests of Kafka's protocol."""

@@ -1,0 +1,1 @@
+"""Checks of secured clusters. The program ci/security has more scenarios."""

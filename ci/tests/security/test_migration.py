@@ -1,0 +1,113 @@
+"""A running cluster becomes secure without downtime: open, then permissive, then enforcing."""
+import pytest
+
+from harness import brokers, kafka, logins, nodes, wire
+from harness.results import until
+from harness.security import stage as stages
+from harness.security.load import Load
+
+TOPIC, USER, OLD_CLIENT = "orders", "shop", "old-client"
+WITHIN_S = 30
+
+
+class Node(stages.Node):
+    """A node that is asked over plain HTTP as long as it has no token."""
+
+    def get(self, *words, **rest):
+        return (stages.Node if self.settings else brokers.Ouzel).get(self, *words, **rest)
+
+
+class Cluster(nodes.Cluster):
+    node_kind = Node
+
+
+@pytest.fixture
+def stage(testbed):
+    return testbed.enter_context(stages.Stage(testbed.binary, testbed.directory, testbed.installed))
+
+
+@pytest.fixture
+def cluster(testbed, stage):
+    """Three running nodes without a token."""
+    cluster = Cluster(stage.binary, stage.path("cluster"), 3, stage=stage)
+    for node in cluster.nodes:
+        node.settings = {}
+    return testbed.start(cluster)
+
+
+def test_a_cluster_under_load_becomes_secure_and_loses_no_record(cluster, stage):
+    first = cluster.nodes[0]
+    first.run("topic", "create", TOPIC, "--partitions", 3, login={})
+
+    with Load(OLD_CLIENT, TOPIC, {"bootstrap.servers": cluster.bootstrap}) as old:
+        assert old.goes_on()
+        for node in cluster.nodes:
+            restart(cluster, node, {"token.file": stage.token_file, "security.mode": "permissive"})
+            assert old.goes_on(), f"after node {node.id} has got the token"
+        check_permissive(first)
+        assert old.goes_on()
+
+    stage.create_user(first, USER)
+    first.run("acl", "add", "--user", USER, "--preset", "producer", "--topic", TOPIC)
+    cluster.wait_until_whole()
+    # A node that lags behind would count the first requests of the user as violations.
+    for node in cluster.nodes:
+        assert until(True, lambda: USER in node.run("acl", "list"), WITHIN_S)
+
+    with Load("new-client", TOPIC, stage.librdkafka(cluster, USER)) as new:
+        assert new.goes_on()
+        assert new.name not in [one["client_id"] for one in first.security_status()["violations"]]
+        # The nodes still remember the plain client.
+        first.run("security", "enforce", "--force")
+        assert until(["enforcing"] * 3, first.security_modes, WITHIN_S) == ["enforcing"] * 3
+        assert new.goes_on()
+        check_enforcing(cluster, stage)
+        assert new.goes_on()
+
+    admin = logins.Login(stage.authority_file, logins.ADMIN, stage.admin_password)
+    reader = kafka.Client(cluster.bootstrap, login=admin.librdkafka())
+    assert old.faults(reader) == []
+    assert new.faults(reader) == []
+
+
+def check_permissive(node):
+    assert until(["permissive"] * 3, node.security_modes, WITHIN_S) == ["permissive"] * 3
+    assert until(True, lambda: OLD_CLIENT in node.command_line("security", "status").stdout, WITHIN_S)
+
+    for words in (["security", "enforce", "--force"], ["user", "password", logins.ADMIN]):
+        stranger = node.command_line(*words, login={})
+        assert stranger.returncode != 0
+        assert "ANONYMOUS" in stranger.stderr
+
+    unforced = node.command_line("security", "enforce")
+    assert unforced.returncode != 0
+    assert "--force" in unforced.stdout + unforced.stderr
+
+
+def check_enforcing(cluster, stage):
+    assert [node.id for node in cluster.nodes if serves_plain_client(node)] == []
+
+    node = cluster.nodes[-1]
+    node.end(is_clean=True)
+    node.settings, logged = {}, len(node.logged())
+    node.spawn()
+    assert until(True, node.has_failed, WITHIN_S), "a node starts without a token"
+    assert "--token-file" in node.logged()[logged:]
+
+    node.process = None
+    restart(cluster, node, {"token.file": stage.token_file, "security.mode": "permissive"})
+    assert not serves_plain_client(node), "the setting `permissive` opens a node again"
+
+
+def restart(cluster, node, settings):
+    node.end(is_clean=True)
+    node.settings = settings
+    cluster.start()
+
+
+def serves_plain_client(node):
+    try:
+        with wire.Client(node.bootstrap, WITHIN_S) as client:
+            return bool(client.leaders(TOPIC))
+    except ConnectionError:
+        return False

@@ -1,0 +1,1 @@
+"""Checks that stalled clients do not delay others."""
