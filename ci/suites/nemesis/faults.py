@@ -8,9 +8,9 @@ import signal
 import subprocess
 import time
 
+from harness.full_disk import fill
 from suites.nemesis import damage, machines, network
 from suites.nemesis.history import Fault
-from suites.shortage.disks import fill
 
 # Sizes of a jump of the clock. Producers expire after a day.
 JUMPS_S = (60, 1800, 6 * 3600)

@@ -1,7 +1,7 @@
-"""The second half of ci/bit-rot: destroys the commits of a journal in turn, starts with --accept-loss, writes, and
-restarts twice with other numbers of shards. A case fails if a start fails, if the log does not name a lost offset, or
-if a retry of a lost batch counts as stored.
+"""Destroys a commit of a journal, starts with --accept-loss, writes, and restarts twice with other numbers of shards. A
+case fails if a start fails, if the log does not name a lost offset, or if a retry of a lost batch counts as stored.
 """
+import collections
 import glob
 import os
 import random
@@ -9,16 +9,92 @@ import re
 import shutil
 import struct
 
-from harness import brokers, nodes, wire
+import pytest
+
+from harness import wire
+from harness.options import only_if
 from harness.results import until
 
-SETTINGS = {"journal.bytes.max": "32MiB", "memory.bytes.max": "128MiB"}
+from .copies import SETTINGS, SHARDS, SHARDS_MAX, broker_on_copy
+
 BLOCK = 4096
 INIT_PRODUCER_ID = 22
 GROUP = "group"
 TOPICS = ["small", "half", "direct"]
 DISCARDED = re.compile(r'records are discarded.* topic="?([^" ]+)"? partition=(\d+) from=(\d+) end=(\d+)')
 MAY_BE_LOST = re.compile(r'records may be lost.* topic="?([^" ]+)"? partition=(\d+) from=(\d+)')
+DAMAGES = ["zeroed", "garbled"]
+
+# An undamaged data directory, with the results of `journals`, `fill` and `read`.
+Original = collections.namedtuple("Original", "data_dir journals sent content")
+
+shares_the_original = pytest.mark.xdist_group("destroyed-commits")
+
+
+@shares_the_original
+@only_if(lambda options: options.short)
+def test_a_broker_gets_past_the_first_commit_of_each_journal(testbed, original, rng):
+    for commits in original.journals:
+        check_destruction(testbed, original, commits[0], "zeroed", rng)
+
+
+@shares_the_original
+@only_if(lambda options: options.short)
+def test_a_broker_gets_past_a_random_commit(testbed, original, rng):
+    cases = [(commit, damage) for commits in original.journals for commit in commits if not commit.is_seal for damage in DAMAGES]
+    for commit, damage in rng.sample(cases, 2):
+        check_destruction(testbed, original, commit, damage, rng)
+
+
+@shares_the_original
+@pytest.mark.slow
+@pytest.mark.parametrize("damage", DAMAGES)
+def test_a_broker_gets_past_every_commit(testbed, original, rng, damage):
+    for commits in original.journals:
+        for commit in commits:
+            check_destruction(testbed, original, commit, damage, rng)
+
+
+def test_a_node_with_a_zeroed_commit_rejoins_its_cluster(testbed, options, rng):
+    cluster = testbed.cluster(settings=SETTINGS)
+    cluster.run("topic", "create", "replicated", "--partitions", 3)
+    cluster.run("topic", "create", "single", "--partitions", 3, "--replication-factor", 1)
+
+    for share in [rng.random()] if options.short else [0, 0.25, 0.5, 0.75, 1]:
+        node = rng.choice(cluster.nodes)
+        print(f"the commit at {share:.0%} of the journal of node {node.id} is zeroed")
+        rejoin(cluster, node, share)
+
+
+@pytest.fixture(scope="module")
+def original(module_testbed):
+    broker = module_testbed.ouzel(shards=SHARDS, settings=SETTINGS)
+    sent = fill(broker)
+    written = [commits for commits in journals(broker.data) if commits]
+    assert written, "there is no commit"
+
+    undamaged = broker_on_copy(module_testbed, broker.data)
+    undamaged.start()
+    content = read(undamaged)
+    undamaged.kill()
+    return Original(broker.data, written, sent, content)
+
+
+def check_destruction(testbed, original, commit, damage, rng):
+    """Destroys a commit in a copy of the directory, and checks a broker on that copy."""
+    broker = broker_on_copy(testbed, original.data_dir)
+    if damage == "zeroed":
+        commit.zero(broker.data)
+    else:
+        commit.garble(broker.data, rng)
+    print(f"commit {commit.sequence} of {os.path.join(broker.data, commit.path)} is {damage}")
+
+    loss = survive(broker, original.sent, original.content, rng)
+    print(f"lost: {loss}")
+
+    broker.kill()
+    if not testbed.options.keep:
+        shutil.rmtree(broker.directory)
 
 
 class Commit:
@@ -33,9 +109,9 @@ class Commit:
         """Zeroes the first block, so that nothing names the commit's partitions."""
         self.overwrite(data_dir, 0, bytes(BLOCK))
 
-    def garble(self, data_dir):
+    def garble(self, data_dir, rng):
         """Overwrites the last bytes of the entries."""
-        self.overwrite(data_dir, self.length - 16, random.randbytes(16))
+        self.overwrite(data_dir, self.length - 16, rng.randbytes(16))
 
     def overwrite(self, data_dir, at, content):
         with open(os.path.join(data_dir, self.path), "r+b") as file:
@@ -78,16 +154,16 @@ def fill(broker):
     """Writes in two starts, so that the second journal begins with the rests of batches that segments have in part.
     Returns (topic, offset, batch) for each batch of an idempotent producer.
     """
+    rng = random.Random(1)
     sent = []
 
     def produce(topic, size):
         sequence = sum(topic == other for other, _, _ in sent)
-        batch = wire.batch(random.randbytes(size), timestamp=-1, producer=(*producer, sequence))
+        batch = wire.batch(rng.randbytes(size), timestamp=-1, producer=(*producer, sequence))
         error, offset = send(client, topic, batch)
         assert error == 0, f"error {error}"
         sent.append((topic, offset, batch))
 
-    broker.start()
     for topic in TOPICS:
         broker.run("topic", "create", topic, "--partitions", 1)
     with wire.Client(broker.bootstrap) as client:
@@ -151,7 +227,7 @@ def write(broker, sent, found):
         commit_offset(client, 100)
 
 
-def survive(broker, sent, sound):
+def survive(broker, sent, sound, rng):
     """Starts a broker with a damaged journal. Returns a description of the loss."""
     try:
         broker.start()
@@ -160,7 +236,7 @@ def survive(broker, sent, sound):
     except RuntimeError:
         with open(broker.log, errors="replace") as log:
             assert "--accept-loss" in log.read(), "the refusal does not name the flag"
-    broker.extra, broker.shards = ["--accept-loss"], random.randint(1, 3)
+    broker.extra, broker.shards = ["--accept-loss"], rng.randint(1, SHARDS_MAX)
     broker.start()
     found = read(broker)
     with open(broker.log, errors="replace") as log:
@@ -169,43 +245,12 @@ def survive(broker, sent, sound):
     expected = read(broker)
     for end in (broker.kill, broker.stop):
         end()
-        broker.extra, broker.shards = [], random.randint(1, 3)
+        broker.extra, broker.shards = [], rng.randint(1, SHARDS_MAX)
         broker.start()
         assert read(broker) == expected, "a restart has changed a partition"
         with wire.Client(broker.bootstrap) as client:
             assert until((100, 0), lambda: client.committed(GROUP, "small"), every_s=0.02) == (100, 0), "a commit is lost"
     return f"{missing} batches, all named"
-
-
-def on_one_node(binary, asked, results, directory):
-    def broker_in(name):
-        broker = brokers.Ouzel(binary, os.path.join(directory, name), shards=3, settings=SETTINGS)
-        broker.shards = 2
-        return broker
-
-    source, undamaged = broker_in("journal"), broker_in("undamaged")
-    try:
-        sent = fill(source)
-        shutil.copytree(source.data, undamaged.data)
-        undamaged.start()
-        sound = read(undamaged)
-    finally:
-        source.kill()
-        undamaged.kill()
-    written = journals(source.data)
-    cases = [(commit, damage) for commits in written for commit in commits for damage in (Commit.zero, Commit.garble)]
-    if asked.short:
-        firsts = [(commits[0], Commit.zero) for commits in written if commits]
-        cases = firsts + random.sample([case for case in cases if not case[0].is_seal], 2)
-    for number, (commit, damage) in enumerate(cases):
-        broker = broker_in(f"commit-{number}")
-        shutil.copytree(source.data, broker.data)
-        damage(commit, broker.data)
-        judge(results, f"{damage.__name__} commit {commit.sequence} of {commit.path.split('/')[1]}", broker,
-              lambda: survive(broker, sent, sound))
-        broker.kill()
-        if not results.failed and not asked.keep:
-            shutil.rmtree(broker.directory)
 
 
 def rejoin(cluster, node, share):
@@ -222,21 +267,3 @@ def rejoin(cluster, node, share):
         node.kill()
         node.extra = extra + flags
         cluster.start()
-    return "starts, and is in sync"
-
-
-def on_a_cluster(binary, asked, results, directory):
-    with nodes.Cluster(binary, os.path.join(directory, "cluster"), 3, settings=SETTINGS) as cluster:
-        cluster.run("topic", "create", "replicated", "--partitions", 3)
-        cluster.run("topic", "create", "single", "--partitions", 3, "--replication-factor", 1)
-        for share in [random.random()] if asked.short else [0, 0.25, 0.5, 0.75, 1]:
-            node = random.choice(cluster.nodes)
-            judge(results, f"zero a commit at {share:.0%} on node {node.id} of 3", node,
-                  lambda: rejoin(cluster, node, share))
-
-
-def judge(results, case, broker, play):
-    try:
-        results.check(True, f"{case:45} {play()}")
-    except (AssertionError, RuntimeError, OSError) as error:
-        results.fail(f"{case:45} {error}; see {broker.log}")

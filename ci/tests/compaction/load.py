@@ -1,4 +1,4 @@
-"""The producers of ci/crash --workload compaction, and the reader."""
+"""The producers of compacted topics, and their reader."""
 import functools
 import time
 
@@ -109,6 +109,13 @@ class Topic:
         if left:
             self.ledgers[0].faults.append(f"{left} records were not acknowledged within {WITHIN_S} s")
         self.producer, self.resting = self.rng.sample((self.producer, self.resting), 2)
+
+    def close(self):
+        """Ends both producers, which would otherwise keep connecting during later tests."""
+        for producer in (self.producer, self.resting):
+            producer.purge()
+            producer.flush(0)
+        self.producer = self.resting = None
 
 
 def create(bootstrap):

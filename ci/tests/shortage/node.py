@@ -1,5 +1,6 @@
-"""A broker with few resources, and the requests of the scenarios."""
+"""A broker with few resources, and the requests of the tests."""
 import contextlib
+import functools
 import struct
 import time
 
@@ -9,27 +10,19 @@ from harness.results import until
 DELETE_RECORDS = 21
 
 
+@functools.cache
 def batch_of(size):
     """Returns a batch with one record of this size, which retention keeps."""
     return wire.batch(bytes(size), timestamp=int(time.time() * 1000))
 
 
-SMALL = batch_of(1)
-
-
 class Node(brokers.Ouzel):
-    """A broker with small journals and a limit of open files. It is killed at the end of a `with` block."""
+    """A broker with small journals and a limit of open files."""
 
-    def __init__(self, binary, directory, shards, files_max=4096, journal_mib=8, **rest):
+    def __init__(self, testbed, shards, files_max=4096, journal_mib=8, **rest):
         settings = {"journal.bytes.max": f"{journal_mib * shards}MiB", "memory.bytes.max": f"{64 * shards}MiB"}
-        super().__init__(binary, directory, shards, settings, **rest)
+        super().__init__(testbed.binary, testbed.mkdir("broker"), shards, settings, **rest)
         self.files_max = files_max
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        self.kill()
 
     def command(self):
         return ["prlimit", f"--nofile={self.files_max}", *super().command()]
@@ -41,10 +34,10 @@ class Node(brokers.Ouzel):
     def create(self, topic, partitions, *configs):
         self.run("topic", "create", topic, "--partitions", partitions, *[f"--config={config}" for config in configs])
 
-    def errors(self, topic, partitions, batch=SMALL):
+    def errors(self, topic, partitions, record_bytes=1):
         """Appends a batch to each partition, over a new connection. Returns the set of error codes."""
         with contextlib.suppress(ConnectionError), wire.Client(self.bootstrap) as client:
-            return errors(client, topic, partitions, batch)
+            return errors(client, topic, partitions, record_bytes)
         return {"closed"}
 
     def takes_records(self, topic, partitions):
@@ -65,11 +58,11 @@ class Node(brokers.Ouzel):
         return {reader.take("iqh")[2] for _ in reader.elements()}
 
 
-def errors(client, topic, partitions, batch):
+def errors(client, topic, partitions, record_bytes):
     """Appends a batch to each partition. Returns the set of error codes."""
     found = set()
     for partition in range(partitions):
-        client.socket.sendall(wire.produce_request(topic, batch, partition))
+        client.socket.sendall(wire.produce_request(topic, batch_of(record_bytes), partition))
         found.add(client.produced()[0])
     return found
 

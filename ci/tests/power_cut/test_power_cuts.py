@@ -1,0 +1,29 @@
+"""Power cuts and faults of the disk, without a mutation."""
+import math
+
+import pytest
+
+from harness import verify
+from harness.options import only_if
+
+
+# This test runs with --mutations as well: a caught mutation means nothing unless the code passes without it.
+@pytest.mark.timeout(0)
+def test_the_storage_survives_simulated_power_cuts(simulator, rounds):
+    status, report = simulator.play(rounds)
+
+    assert status == 0, report.get("failure")
+    assert report["rounds"] == rounds
+
+
+@pytest.mark.timed
+@pytest.mark.timeout(0)
+@only_if(lambda options: not options.mutations)
+def test_a_real_broker_survives_power_cuts(testbed, vdisk_program, rounds, seed):
+    verify.expect_pass(testbed, math.ceil(rounds / 5), seed, "--vdisk", vdisk_program)
+
+
+@pytest.mark.timed
+@only_if(lambda options: options.long)
+def test_a_real_broker_survives_a_failed_flush_and_a_full_disk(testbed, vdisk_program, seed):
+    verify.expect_pass(testbed, 2, seed, "--vdisk", vdisk_program, "--faults")

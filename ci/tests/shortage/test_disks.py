@@ -1,0 +1,150 @@
+"""Brokers on a small ext4 that has no space or no inodes left."""
+import json
+import os
+import shutil
+import subprocess
+import tempfile
+
+from harness import vdisk, verdict, wire
+from harness.full_disk import fill, until_full
+from harness.results import until
+
+from .node import Node
+from .shards import with_shards
+
+RECORD_BYTES = 200_000
+
+
+@with_shards(short=[2], full=[1, 8])
+def test_a_broker_starts_and_frees_space_on_a_full_disk(testbed, shards):
+    """Starts with 0 bytes free, again and again, and frees space in each of the three ways."""
+    partitions = 2 * shards
+    disk = Disk(testbed, shards)
+    node = disk.node
+    node.create("kept", partitions)
+    assert node.errors("kept", partitions, RECORD_BYTES) == {0}
+    for topic in ("cut", "deleted", "expired"):
+        node.create(topic, partitions, *["segment.bytes=1048576"] * (topic == "expired"))
+    produce_until_refused(node, "cut", partitions)
+
+    before = node.counts("cut", partitions)
+    for name, end in [("kill -9", node.kill), ("a clean stop", node.stop)] * 3:
+        disk.fill()
+        end()
+        disk.fill()
+        node.start()
+        assert node.counts("cut", partitions) == before, f"after {name}"
+
+    doctor = subprocess.run([node.binary, "doctor", "--json", "--data-dir", node.data, "--shards", "1"], capture_output=True)
+    assert json.loads(doctor.stdout)["starts"]
+
+    disk.fill()
+    assert node.delete_records("cut", partitions) == {0}
+    assert node.takes_records("kept", partitions)
+
+    for topic, words in (("deleted", ["delete"]), ("expired", ["alter", "--config", "retention.ms=1"])):
+        produce_until_refused(node, topic, partitions)
+        node.kill()
+        disk.fill()
+        node.start()
+        node.run("topic", words[0], topic, *words[1:])
+        assert node.takes_records("kept", partitions), f"a topic that is {topic} frees no space"
+    assert not node.logged("poisoned")
+
+
+@with_shards(full=[1, 4])
+def test_a_broker_survives_a_lack_of_inodes(testbed, shards):
+    """New partitions find no inodes for their segments, and the metadata log none for its snapshot."""
+    partitions = 4 * shards
+    disk = Disk(testbed, shards, "-N", str(512 + 32 * shards))
+    node = disk.node
+    node.create("t", partitions)
+
+    disk.take_inodes()
+    with wire.Client(node.bootstrap) as client:
+        for number in range(1100):
+            client.call(wire.METADATA, 8, wire.array([wire.text(f"t{number}")]) + b"\1\0\0")
+    produce_until_refused(node, "t", partitions)
+    assert node.logged("disk full")
+
+    before = node.counts("t", partitions)
+    for _ in range(2):
+        node.kill()
+        disk.take_inodes()
+        node.start()
+        assert node.counts("t", partitions) == before
+
+    shutil.rmtree(disk.other)
+    assert node.takes_records("t", partitions)
+    node.create("later", 1)
+    assert not node.logged("poisoned")
+
+
+@with_shards(full=[1])
+def test_a_topic_can_be_deleted_while_the_metadata_log_is_full(testbed, shards):
+    """Clients create topics on a full disk until the metadata log takes no more."""
+    disk = Disk(testbed, shards)
+    node = disk.node
+    node.create("large", shards)
+    produce_until_refused(node, "large", shards)
+
+    disk.fill()
+    with wire.Client(node.bootstrap) as client:
+        for number in range(300):
+            client.call(wire.METADATA, 8, wire.array([wire.text(f"t{number}")]) + b"\1\0\0")
+        assert len(client.partitions()) < 300, "no new topic is refused"
+
+    node.kill()
+    disk.fill()
+    node.start()
+    node.run("topic", "delete", "large")
+    assert until(True, lambda: node.errors("t0", 1) == {0})
+    node.create("later", 1)
+
+
+class Disk:
+    """A file system in a file, with a running broker on it. Another program's files are in `other`."""
+
+    def __init__(self, testbed, shards, *flags):
+        if why := vdisk.missing():
+            verdict.excuse(why)
+
+        point = testbed.mkdir("disk")
+        image = f"{point}.image"
+        subprocess.run(["mkfs.ext4", "-q", "-m0", "-b4096", *flags, image, f"{64 + 32 * shards}M"], check=True, capture_output=True)
+        testbed.callback(os.remove, image)
+        mount(testbed, image, point)
+
+        self.other = os.path.join(point, "other")
+        os.mkdir(self.other)
+        self.node = Node(testbed, shards)
+        self.node.data = os.path.join(point, "data")
+        testbed.start(self.node)
+
+    def fill(self):
+        """Takes every free block."""
+        fill(os.path.join(self.other, "filler"))
+
+    def take_inodes(self):
+        with until_full():
+            while True:
+                os.close(tempfile.mkstemp(dir=self.other)[0])
+
+
+def mount(testbed, image, point):
+    """Mounts an image until the test ends or this process is killed. A private mount namespace would do the same,
+    but its copies of the mounts of other tests would keep their disks busy.
+    """
+    # A new namespace needs the same capability as a mount.
+    if subprocess.run(["unshare", "--uts", "true"]).returncode:
+        verdict.excuse("this needs the privilege to mount file systems")
+
+    subprocess.run(["mount", "-o", "loop", image, point], check=True)
+    # The unmount is lazy, because the ring of a killed broker holds its files a moment longer.
+    guard = subprocess.Popen(["sh", "-c", 'read -r _; umount --lazy "$0"', point], stdin=subprocess.PIPE, start_new_session=True)
+    testbed.enter_context(guard)
+
+
+def produce_until_refused(node, topic, partitions):
+    while node.errors(topic, partitions, RECORD_BYTES) == {0}:
+        pass
