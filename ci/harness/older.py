@@ -1,11 +1,10 @@
-"""The older binary of `ci/cluster --upgrade` and `ci/nemesis --upgrade`."""
+"""The older binary of `ci/elastic --upgrade` and `ci/nemesis --upgrade`."""
 import os
 import shutil
 import subprocess
 
-from harness import command
+from harness import cache, command
 
-DIRECTORY = os.path.join(command.TARGET, "older")
 # The line that names the highest feature level of a binary, and its file.
 LEVEL_LINE, LEVEL_FILE = "const NEWEST: FeatureLevel", "protocol/src/ids.rs"
 
@@ -16,25 +15,22 @@ def binary(given):
         return os.path.abspath(given)
     revision = given or git("log", "-1", "--format=%H", "-G", LEVEL_LINE, "--", LEVEL_FILE).decode().strip() + "~1"
     commit = git("rev-parse", "--short=12", "--verify", f"{revision}^{{commit}}").decode().strip()
-    path = os.path.join(DIRECTORY, f"ouzel-{commit}")
-    if not os.path.exists(path):
-        print(f"building commit {commit}")
-        os.rename(build(commit), path)
-    return path
+    return os.path.join(cache.entry("older", [commit], lambda directory: build(commit, directory)), "ouzel")
 
 
-def build(commit):
+def build(commit, directory):
     """Builds a commit. Its target directory is its own, because cargo would take its crates for the present ones."""
-    source = os.path.join(DIRECTORY, "source")
-    shutil.rmtree(source, ignore_errors=True)
+    print(f"building commit {commit}")
+    source = os.path.join(directory, "source")
     os.makedirs(source)
     subprocess.run(["tar", "--extract", "--directory", source], input=git("archive", commit), check=True)
+
     target = os.path.join(source, "target")
-    command.build(f"commit {commit}", "dev", "--manifest-path", os.path.join(source, "Cargo.toml"), "--bin", "ouzel",
-                  "--package", "ouzel", CARGO_TARGET_DIR=target, CARGO_BUILD_BUILD_DIR=target, CARGO_INCREMENTAL="0")
-    built = shutil.copy(os.path.join(target, "debug", "ouzel"), DIRECTORY)
+    command.build(f"commit {commit}", "dev", "--manifest-path", os.path.join(source, "Cargo.toml"), "--bin", "ouzel", "--package", "ouzel",
+                  CARGO_TARGET_DIR=target, CARGO_BUILD_BUILD_DIR=target, CARGO_INCREMENTAL="0", CARGO_PROFILE_DEV_DEBUG="false",
+                  CARGO_PROFILE_DEV_CODEGEN_UNITS="1")
+    shutil.copy(os.path.join(target, "debug", "ouzel"), directory)
     shutil.rmtree(source)
-    return built
 
 
 def git(*words):

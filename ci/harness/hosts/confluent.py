@@ -310,13 +310,16 @@ class Verbs(Members):
             if time.monotonic() - committed_at >= settings["commit_ms"] / 1000:
                 commit(ledger.owned)
                 committed_at = time.monotonic()
+        # close() can leave the group before `revoked` runs. The broker would refuse the commit of that callback.
+        commit(ledger.owned)
+        ledger.say("closing")
         consumer.close()
         if ledger.owned:
             ledger.owns([])
 
 
 class Stream:
-    """The producer and the consumer of ci/cluster. cluster/ledger.py describes their ledger."""
+    """The producer and the consumer of ci/cluster. stream_ledger.py describes their ledger."""
 
     def __init__(self, topic, partitions, turn_ms, ledger, timeout_ms, producer=(), consumer=(), has_defaults=False):
         self.topic, self.partitions, self.turn_s, self.ledger = topic, range(partitions), turn_ms / 1000, open(ledger, "ab", buffering=0)

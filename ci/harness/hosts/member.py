@@ -2,10 +2,15 @@
 ledger. A host program has any number of members, each in a thread of its own. They end with it.
 
 The ledger is stdout, with one JSON object per line, between the responses to other commands. Each has the member, the
-time of the machine's monotonic clock (the same for all processes), and one of these events: owns   all partitions that
-the member owns from now on, and the generation if the client shows it. Written before the member gives any partition
-away read   partition -> [first, last] offset of the records processed since the last such line. Nothing is committed
-before acked  partition -> offset of a commit that the broker acknowledged refused / closed / failed
+time of the machine's monotonic clock (the same for all processes), and one of these events:
+
+    owns     all partitions that the member owns from now on, and the generation if the client shows it. Written before
+             the member gives any partition away
+    read     partition -> [first, last] offset of the records processed since the last such line. Written before their
+             commit
+    acked    partition -> offset of a commit that the broker acknowledged
+    closing  only librdkafka: the member has processed its last record, and calls close()
+    refused / closed / failed
 """
 import json
 import os

@@ -1,4 +1,4 @@
-"""The steps of `ci/cluster --grow` and `--shrink`."""
+"""The steps of `ci/elastic --grow` and `--shrink`."""
 import collections
 
 from harness.results import some

@@ -1,4 +1,4 @@
-"""The steps of `ci/cluster --upgrade`."""
+"""The steps of `ci/elastic --upgrade`."""
 from harness.results import until
 from harness.runbook import Section
 from suites.elastic.operation import ENDED_WITHIN_S, Operation

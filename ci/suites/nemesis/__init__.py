@@ -59,7 +59,7 @@ def arguments():
     parser.add_argument("--faults", type=lambda text: text.split(","), default=list(faults.FAULTS), metavar="LIST", help="only these faults")
     parser.add_argument("--moves", action="store_true", help="begin a move of partitions before each fault")
     parser.add_argument("--upgrade", action="store_true", help="begin with an older binary, and upgrade between faults")
-    parser.add_argument("--older", metavar="BINARY|REVISION", help="that binary, as for ci/cluster")
+    parser.add_argument("--older", metavar="BINARY|REVISION", help="that binary, as for ci/elastic")
     parser.add_argument("--secure", action="store_true", help="give the nodes a token; clients use TLS and log in")
     parser.add_argument("--transactions", action="store_true", help="add clients with transactions, and their checks; implies --moves")
     parser.add_argument("--scenario", choices=SCENARIOS, default="faults", help="; ".join(f"{name}: {text}" for name, text in SCENARIOS.items()))

@@ -13,10 +13,9 @@ import time
 
 import confluent_kafka
 
-from harness import hosts, ledger, logins
-from suites.cluster.streams import Stream
-from suites.groups import SESSION_MS, stage
-from suites.groups import ledger as members
+from harness import group_ledger, hosts, ledger, logins
+from harness.group_host import SESSION_MS, GroupHost
+from harness.streams import Stream
 
 # The JVM starts first, while nothing else needs the CPU.
 JAVA, LIBRDKAFKA = CLIENTS = "kafka-clients", "confluent-kafka"
@@ -48,9 +47,9 @@ class Groups:
 
     def __init__(self, installed, bootstrap, directory, has_defaults):
         _, words, environment = hosts.kinds(installed)[LIBRDKAFKA]()
-        self.host, self.members = stage.Host([*words, bootstrap], environment, os.path.join(directory, "members")), {}
+        self.host, self.members = GroupHost([*words, bootstrap], environment, os.path.join(directory, "members")), {}
         for protocol in ("classic", "consumer"):
-            self.members[protocol] = [members.Member(f"{protocol}-{number}") for number in (1, 2)]
+            self.members[protocol] = [group_ledger.Member(f"{protocol}-{number}") for number in (1, 2)]
             for member in self.members[protocol]:
                 self.host.tell(member, do="start", name=member.name, group=protocol, protocol=protocol, topics=[LIBRDKAFKA],
                                session_ms=SESSION_MS, commit_ms=1000, has_defaults=has_defaults)
@@ -61,11 +60,11 @@ class Groups:
         return all(all(counts) and sum(counts) == PARTITIONS for counts in shares)
 
     def behind(self, ends):
-        return [f"group {group}, {text}" for group, found in self.members.items() for text in members.missing(found, ends)]
+        return [f"group {group}, {text}" for group, found in self.members.items() for text in group_ledger.missing(found, ends)]
 
     def faults(self, ends):
         """Returns the broken rules. Two members may own a partition for a while if one of them is cut off."""
-        return [f"group {group}: {text}" for group, found in self.members.items() for rule, text in members.checked(found, ends).items()
+        return [f"group {group}: {text}" for group, found in self.members.items() for rule, text in group_ledger.checked(found, ends).items()
                 if text and rule != "no two owners"]
 
 

@@ -9,7 +9,7 @@
   arrival   a node loses the segments of a move that has not ended; it copies them again, and the move ends
   cores     the nodes get more shards, and an old topic spreads over them under load
 
-`ci/cluster --upgrade` follows the page on upgrades. The last line is `N passed, N failed, N skipped`.
+`ci/elastic --upgrade` follows the page on upgrades. The last line is `N passed, N failed, N skipped`.
 """
 from harness import command, install, nodes
 from harness.results import Results

@@ -1,7 +1,7 @@
-"""ci/groups --self-test, and the first step of every run: the judge must find each fault that it looks for, and none in
-a correct history.
-"""
-from suites.groups import ledger
+"""The rules of the members' ledgers, tried on planted faults and on correct histories."""
+import pytest
+
+from harness import group_ledger as ledger
 
 A, B = "t/0", "t/1"
 
@@ -22,9 +22,14 @@ def acked(at, offset, place=A):
     return at, "acked", {"at": {place: offset}}
 
 
+def closing(at):
+    return at, "closing", {}
+
+
 ENDS = {A: 20, B: 5}
 OTHER = [owns(1, B), read(2, 0, 4, B), owns(90)]
-HANDED_OVER = [owns(1, A), read(2, 0, 9), acked(3, 10), owns(4)]
+COMMITTED = [owns(1, A), read(2, 0, 9), acked(3, 10)]
+HANDED_OVER = [*COMMITTED, owns(4)]
 
 # Title, members, whether no member was killed, and the titles of the expected faults.
 CASES = [
@@ -52,13 +57,19 @@ CASES = [
      [member("a", *HANDED_OVER, read(5, 10, 10)), member("b", owns(6, A), read(7, 11, 19)), member("c", *OTHER)], True, {"processed by its owner"}),
     ("a member failed", [member("a", *HANDED_OVER), member("b", owns(5, A), read(6, 10, 19), (9, "failed", {"why": "x"})), member("c", *OTHER)],
      True, {"no member failed"}),
+    ("a late revocation in a closing member",
+     [member("a", *COMMITTED, closing(4), owns(6)), member("b", owns(5, A), read(7, 10, 19)), member("c", *OTHER)], True, set()),
+    ("a second owner before the first one closes",
+     [member("a", *COMMITTED, closing(6), owns(7)), member("b", owns(5, A), read(8, 10, 19)), member("c", *OTHER)], True, {"no two owners"}),
+    ("two owners beside a closing member",
+     [member("a", *COMMITTED, closing(4), owns(9)), member("b", owns(5, A), read(8, 10, 19)), member("c", *OTHER), member("d", owns(6, A), owns(7))],
+     True, {"no two owners"}),
+    ("a closing member processes a record",
+     [member("a", *COMMITTED, closing(4), read(6, 10, 10), owns(7)), member("b", owns(5, A), read(8, 11, 19)), member("c", *OTHER)],
+     True, {"processed by its owner"}),
 ]
 
 
-def faults():
-    """Returns title -> mistake of the judge, or an empty text."""
-    found = {}
-    for title, members, each_once, wrong in CASES:
-        titles = {what for what, fault in ledger.checked(members, ENDS, each_once=each_once).items() if fault}
-        found[title] = "" if titles == wrong else f": expected {sorted(wrong)}, found {sorted(titles)}"
-    return found
+@pytest.mark.parametrize("members, each_once, broken", [pytest.param(*case, id=title) for title, *case in CASES])
+def test_the_ledger_finds_exactly_the_planted_faults(members, each_once, broken):
+    assert {rule for rule, fault in ledger.checked(members, ENDS, each_once=each_once).items() if fault} == broken

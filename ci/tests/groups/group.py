@@ -1,15 +1,11 @@
-"""The stage of a scenario: the processes of the members, the flow of records, and functions that wait for a condition.
-"""
-import itertools
-import json
-import os
-import subprocess
+"""A group under test: its members, its flow of records, and functions that wait for a condition."""
 import threading
 import time
 
 import confluent_kafka
 
-from suites.groups import SESSION_MS, ledger
+from harness import group_ledger as ledger
+from harness.group_host import READY_WITHIN_S, SESSION_MS
 
 # Time limit for every wait of a scenario. Only a failed scenario reaches it.
 WAIT_S = 45
@@ -17,54 +13,6 @@ WAIT_S = 45
 RATE = 20
 # Time between two small bursts of records, and the limit for those in flight when a flow ends.
 FLOW_TURN_S, FLOW_END_S_MAX = 0.02, 60
-
-
-class Fault(Exception):
-    """An expectation that was not met in time."""
-
-
-class Host:
-    """A process with members of one client. A thread reads their events, and a file keeps them as well."""
-
-    def __init__(self, command, environment, log):
-        self.log, self.members, self.changed = log, {}, threading.Condition()
-        self.errors = open(log + ".err", "ab")
-        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self.errors,
-                                        env={**os.environ, **(environment or {})})
-        self.listener = threading.Thread(target=self.listen, daemon=True)
-        self.listener.start()
-
-    def listen(self):
-        with open(self.log, "ab", buffering=0) as kept:
-            for line in self.process.stdout:
-                kept.write(line)
-                if not line.endswith(b"\n"):
-                    # The process was killed while it wrote this line.
-                    break
-                event = json.loads(line)
-                if "m" not in event:
-                    # The response to a command.
-                    continue
-                with self.changed:
-                    self.members[event["m"]].events.append(event)
-                    self.changed.notify_all()
-
-    def tell(self, member, **command):
-        with self.changed:
-            self.members.setdefault(command["name"], member)
-        self.process.stdin.write(json.dumps(command).encode() + b"\n")
-        self.process.stdin.flush()
-
-    def kill(self):
-        """Kills the process with SIGKILL, and with it all its members."""
-        self.process.kill()
-        self.process.wait()
-        died = time.monotonic_ns()
-        # The thread still has to read the last events.
-        self.listener.join()
-        self.errors.close()
-        for member in self.members.values():
-            member.died = min(member.died, died)
 
 
 class Flow:
@@ -109,67 +57,25 @@ class Flow:
         self.stopping.set()
         self.thread.join()
         left = self.producer.flush(FLOW_END_S_MAX)
-        if left or self.refused:
-            raise Fault(f"{len(self.refused)} records of the flow were refused ({self.refused[:1]}), {left} are without a response")
+        assert not self.refused, f"{len(self.refused)} records of the flow were refused: {self.refused[0]}"
+        assert not left, f"{left} records of the flow have no response"
         return self.ends
 
-
-class Client:
-    """One of the clients, and the command that starts its members. `protocol` is the protocol of its groups."""
-
-    def __init__(self, name, command, environment, bootstrap, logs, protocol="classic"):
-        self.name, self.command, self.environment, self.logs, self.protocol = name, [*command, bootstrap], environment, logs, protocol
-        self.hosts, self.shared, self.lock = [], None, threading.Lock()
-
-    def host(self):
-        with self.lock:
-            self.hosts.append(Host(self.command, self.environment, os.path.join(self.logs, f"{self.name.replace(', ', '-')}-{len(self.hosts)}")))
-            return self.hosts[-1]
-
-    def common(self):
-        """Returns the shared process of all members that no scenario kills."""
-        with self.lock:
-            have = self.shared
-        if have is None:
-            have = self.host()
-            with self.lock:
-                self.shared = self.shared or have
-        return self.shared
-
-    def stop(self):
-        for host in self.hosts:
-            if host.process.poll() is None:
-                host.kill()
+    def abandon(self):
+        """Ends the flow and its producer, without waiting for responses."""
+        self.stopping.set()
+        self.thread.join()
+        self.producer.purge()
+        self.producer.poll(0)
+        self.producer = None
 
 
-class Mixed:
-    """Several clients, which take turns in starting the members of a group."""
-
-    def __init__(self, name, clients):
-        self.name, self.clients, self.turns = name, clients, itertools.cycle(clients)
-        self.logs, self.protocol, self.lock = clients[0].logs, clients[0].protocol, threading.Lock()
-
-    def next(self):
-        with self.lock:
-            return next(self.turns)
-
-    def host(self):
-        return self.next().host()
-
-    def common(self):
-        return self.next().common()
-
-    def stop(self):
-        for client in self.clients:
-            client.stop()
-
-
-class Stage:
+class Group:
     """One group of one client, with its topics and its flow of records."""
 
-    def __init__(self, client, kafka, name, topics, group=None, flow=True, rate=RATE, **settings):
-        self.client, self.kafka, self.group, self.topics = client, kafka, group or name, topics
-        self.settings = {"group": self.group, "topics": list(topics), "session_ms": SESSION_MS, "commit_ms": 200,
+    def __init__(self, client, kafka, name, topics, flow=True, rate=RATE, **settings):
+        self.client, self.kafka, self.name, self.topics = client, kafka, name, topics
+        self.settings = {"group": self.name, "topics": list(topics), "session_ms": SESSION_MS, "commit_ms": 200,
                          "protocol": client.protocol, **settings}
         self.members, self.flow, self.hosts, self.ends = {}, None, {}, None
         if flow:
@@ -189,7 +95,7 @@ class Stage:
 
     def start(self, name, host=None, **settings):
         """Starts a member, in the shared process or in a process that can be killed."""
-        spelled = f"{self.group}-{name}"
+        spelled = f"{self.name}-{name}"
         member = ledger.Member(spelled)
         self.members[name], self.hosts[name] = member, host or self.client.common()
         self.hosts[name].tell(member, do="start", **{**self.settings, **settings, "name": spelled})
@@ -202,13 +108,26 @@ class Stage:
         """Starts a member in a process of its own, which can be killed."""
         return self.start(name, self.client.host(), **settings)
 
+    def warm_host(self, name):
+        """Returns a new process in which a member of another group has run. A JVM has then loaded all classes of a
+        consumer, which can take longer than a session lasts.
+        """
+        rehearsal = Group(self.client, self.kafka, f"{self.name}-rehearsal-{name}", self.topics, flow=False)
+        member = rehearsal.alone(name)
+        rehearsal.until(lambda: member.said("read"), f"{member.name} reads", READY_WITHIN_S)
+        rehearsal.close(name)
+        return rehearsal.hosts[name]
+
     def kill(self, name):
         self.hosts[name].kill()
+
+    def ask_to_close(self, name):
+        self.hosts[name].tell(self.members[name], do="close", name=self.members[name].name)
 
     def close(self, name):
         """Makes a member leave the group, and waits until it has left."""
         member = self.members[name]
-        self.hosts[name].tell(member, do="close", name=member.name)
+        self.ask_to_close(name)
         self.until(lambda: member.said("closed") or member.said("failed"), f"{member.name} is closed")
 
     def living(self):
@@ -219,10 +138,10 @@ class Stage:
         while not condition():
             for member in self.members.values():
                 for event in member.said("failed"):
-                    raise Fault(f"{member.name} failed: {event['why']}")
+                    raise AssertionError(f"{member.name} failed: {event['why']}")
             if time.monotonic() > deadline:
                 shown = {m.name: sorted(m.owned()) for m in self.living()}
-                raise Fault(f"not within {wait_s} s: {what}; owned: {shown}")
+                raise AssertionError(f"not within {wait_s} s: {what}; owned: {shown}")
             time.sleep(0.02)
 
     def shares(self):
@@ -249,13 +168,13 @@ class Stage:
         self.until(self.described, "DescribeGroups agrees with the members")
 
     def described(self):
-        return self.kafka.describe(self.group) == ("STABLE", {m.name: sorted(m.owned()) for m in self.living()})
+        return self.kafka.describe(self.name) == ("STABLE", {m.name: sorted(m.owned()) for m in self.living()})
 
     def progressed(self, count=20):
         """Waits until `count` more records are processed in every partition."""
         before = ledger.processed(self.members.values())
-        self.until(lambda: all(ledger.processed(self.members.values()).get(place, 0) >= before.get(place, 0) + count
-                               for place in self.places()), "every partition is processed further")
+        ends = {place: before.get(place, 0) + count for place in self.places()}
+        self.until(lambda: not ledger.missing(self.members.values(), ends), "every partition is processed further")
 
     def drained(self):
         """Ends the flow and waits until all of its records are processed."""
@@ -266,15 +185,18 @@ class Stage:
     def close_all(self):
         """Makes all members leave at the same time."""
         leaving = [(name, m) for name, m in self.members.items() if m in self.living()]
-        for name, member in leaving:
-            self.hosts[name].tell(member, do="close", name=member.name)
+        for name, _ in leaving:
+            self.ask_to_close(name)
         self.until(lambda: all(m.said("closed") for _, m in leaving), "everybody has left")
 
     def end(self):
-        """Ends the flow if it still runs. The members end with their processes."""
+        """Ends the flow, and the members that a failed test has left in a shared process."""
         if self.flow:
-            self.flow.stopping.set()
+            self.flow.abandon()
+        for name, member in self.members.items():
+            if member in self.living() and self.hosts[name].runs():
+                self.ask_to_close(name)
 
-    def judged(self, **rules):
-        return ledger.checked(list(self.members.values()), self.ends, **rules)
-
+    def faults(self, **rules):
+        """Returns rule -> first fault, for the rules that the ledgers break."""
+        return {rule: fault for rule, fault in ledger.checked(list(self.members.values()), self.ends, **rules).items() if fault}

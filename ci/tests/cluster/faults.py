@@ -1,6 +1,10 @@
-"""The faults of ci/cluster. Each is a context: the node is away during the block, and can be started afterwards."""
+"""The faults of ci/cluster. Each is a context: the node is away during the block, and can be started afterwards.
+A fault appends the behaviour of the node to `observed`, for the tests to judge.
+"""
+import collections
 import contextlib
 import os
+import re
 import signal
 import time
 
@@ -12,26 +16,28 @@ PROBE = "probe"
 SUCCESSOR_WITHIN_S = 30
 # Longest wait of a power cut for the next write or flush.
 CUT_WITHIN_MS = 200
-# The log line of a shard that stops and leads no replica set any more.
-HANDED_OVER = b"the handover of leaderships has ended kept=0 "
+# The log line of a shard that stops, with the number of replica sets that it still leads.
+HANDOVER_END = re.compile(rb"the handover of leaderships has ended kept=(\d+) ")
+
+# The responses of a woken node for one partition, and the offset of a record that its successor took before.
+WokenResponses = collections.namedtuple("WokenResponses", "successor_offset produce_error offset fetch_error high_watermark")
 
 
 @contextlib.contextmanager
-def kill(cluster, node, chance):
+def kill(cluster, node, chance, observed):
     node.kill()
     yield
 
 
 @contextlib.contextmanager
-def term(cluster, node, chance):
-    """Stops a node, and checks that each shard has handed its leaderships over when the Kafka port first refuses."""
+def term(cluster, node, chance, observed):
+    """Stops a node. Observes the kept leaderships of each shard whose handover has ended when the port refuses."""
     with open(node.log, "rb") as log:
         log.seek(0, os.SEEK_END)
         node.ask_to_end()
         if until(False, lambda: listens(node), node.stopped_within_s, 0.001):
             raise RuntimeError(f"node {node.id} still listens after SIGTERM; its log: {node.log}")
-        if log.read().count(HANDED_OVER) != node.shards:
-            raise RuntimeError(f"node {node.id} closed its listener while it was a leader; its log: {node.log}")
+        observed.append([int(kept) for kept in HANDOVER_END.findall(log.read())])
     if node.process.wait(node.stopped_within_s) != 0:
         raise RuntimeError(f"node {node.id} ended with {node.process.returncode} after SIGTERM; its log: {node.log}")
     yield
@@ -47,7 +53,7 @@ def listens(node):
 
 
 @contextlib.contextmanager
-def power_cut(cluster, node, chance):
+def power_cut(cluster, node, chance, observed):
     node.disk.send(f"cut on {chance.choice(['write', 'flush'])} {CUT_WITHIN_MS}")
     lose_power([node])
     yield
@@ -55,7 +61,7 @@ def power_cut(cluster, node, chance):
 
 
 @contextlib.contextmanager
-def blackout(cluster, node, chance):
+def blackout(cluster, node, chance, observed):
     """Cuts the power of all nodes, so that no record survives in memory. The others return before the leader."""
     others = [other for other in cluster.nodes if other is not node]
     others[0].disk.send(f"cut on flush {CUT_WITHIN_MS}")
@@ -79,24 +85,24 @@ def lose_power(nodes):
 
 
 @contextlib.contextmanager
-def stop(cluster, node, chance):
-    """Freezes a node, and checks that it is fenced: it refuses requests that are in its sockets when it wakes."""
+def stop(cluster, node, chance, observed):
+    """Freezes a node. Observes its responses to the requests that are in its sockets when it wakes."""
     with contextlib.ExitStack() as stack:
         clients = {partition: [stack.enter_context(wire.Client(node.bootstrap)) for _ in range(2)] for partition in led_by(node)}
         for client in sum(clients.values(), []):
             client.apis()
         node.process.send_signal(signal.SIGSTOP)
         yield
+
+        offsets = {}
         for partition, (producer, consumer) in clients.items():
-            offset = produce_elsewhere(cluster, node, partition)
+            offsets[partition] = produce_elsewhere(cluster, node, partition)
             producer.socket.sendall(wire.produce_request(PROBE, wire.batch(b"stale"), partition))
             # The frozen node lacks this offset. OFFSET_OUT_OF_RANGE would make a consumer go back.
-            consumer.socket.sendall(wire.fetch_request(PROBE, 1 << 20, partition, offset + 1))
+            consumer.socket.sendall(wire.fetch_request(PROBE, 1 << 20, partition, offsets[partition] + 1))
         node.process.send_signal(signal.SIGCONT)
         for partition, (producer, consumer) in clients.items():
-            errors = producer.produced()[0], consumer.fetched()[0]
-            if not set(errors) <= set(wire.NO_LEADER_HERE):
-                raise RuntimeError(f"node {node.id} is not fenced: produce and fetch of {PROBE}/{partition} have the errors {errors}")
+            observed.append(WokenResponses(offsets[partition], *producer.produced(), *consumer.fetched()[:2]))
 
 
 def led_by(node):

@@ -1,10 +1,10 @@
-"""The clients of ci/cluster. Each runs one stream (ledger.py) through all rounds."""
+"""The clients of ci/cluster and ci/nemesis. Each runs one stream (stream_ledger.py) through all faults."""
 import os
 import time
 
 from harness.nodes import LOOK_S
 from harness.results import until
-from suites.cluster.ledger import Ledger
+from harness.stream_ledger import Ledger
 
 TURN_MS = 40
 # Time limit for a client to go on after a fault. Only a failed run reaches it.
@@ -21,7 +21,7 @@ class Stream:
         self.ledger, self.path, self.position = Ledger(partitions), os.path.join(directory, f"{host.name}.ledger"), 0
 
     def start(self, timeout_ms, **settings):
-        """Starts the load. If `timeout_ms` is None, the client keeps its default timeouts. librdkafka and Java take more
+        """Starts the load. If `timeout_ms` is None, the client keeps its own timeouts. librdkafka and Java take more
         settings in the dictionaries `producer` and `consumer`. With `has_defaults`, librdkafka keeps its back-offs.
         """
         self.host.start()

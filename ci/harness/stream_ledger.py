@@ -74,24 +74,3 @@ def violations(acked, read, log, turns):
         if seen != stored:
             yield "misread", f"the consumer got (record, offset) {seen} where the log has {stored}"
             break
-
-
-# The violated rules, and the records of a stream of two turns: acknowledged, read, and in the log.
-SOUND = [(0, 0), (1, 1)]
-CASES = [
-    (set(), SOUND, SOUND, SOUND),
-    ({"lost"}, SOUND, SOUND[:1], SOUND[:1]),
-    ({"lost"}, [(0, 0), (1, 0)], SOUND, SOUND),
-    ({"duplicated"}, SOUND, [*SOUND, (1, 2)], [*SOUND, (1, 2)]),
-    ({"reordered"}, *[[(1, 0), (0, 1)]] * 3),
-    ({"misread"}, SOUND, [*SOUND, (1, 1)], SOUND),
-    ({"misread"}, SOUND, [(0, 0), (7, 1)], SOUND),
-    ({"misread"}, SOUND, SOUND[:1], SOUND),
-    ({"failed"}, SOUND[:1], SOUND, SOUND),
-]
-
-
-def finds_planted_faults():
-    def violated(acked, read, log):
-        return {rule for rule, _ in violations(*([Event(*pair, 0) for pair in pairs] for pairs in (acked, read)), log, 2)}
-    return all(violated(*records) == rules for rules, *records in CASES)

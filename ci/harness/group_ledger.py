@@ -1,6 +1,6 @@
 """The ledgers of a group's members, and the rules that they must keep. Pure: turns lists of events into faults.
 
-member.py describes the events. Times are nanoseconds of one clock. For a killed member, `died` is the time of its
+hosts/member.py describes the events. Times are nanoseconds of one clock. For a killed member, `died` is the time of its
 death.
 """
 from dataclasses import dataclass, field
@@ -36,6 +36,10 @@ class Member:
                 since.setdefault(place, (event["t"], event.get("generation")))
         return found + [(place, start, self.died, generation) for place, (start, generation) in since.items()]
 
+    def closing_at(self):
+        """Returns the time at which a member of librdkafka called `close()`. Other clients do not report that."""
+        return next((event["t"] for event in self.said("closing")), FOREVER)
+
     def generation(self):
         """Returns the last known generation, or None if the client does not show it."""
         return next((event["generation"] for event in reversed(self.said("owns")) if event.get("generation") is not None), None)
@@ -44,11 +48,11 @@ class Member:
         return [event for event in self.events if event["e"] == kind]
 
 
-def processed(members):
-    """Returns place -> offset after the last processed record, up to the first gap."""
+def processed(members, before=FOREVER):
+    """Returns place -> offset after the last record that was processed before a time, up to the first gap."""
     ends = {}
-    for _, place, first, last, _ in reads(members):
-        if first <= ends.get(place, 0):
+    for time, place, first, last, _ in reads(members):
+        if time < before and first <= ends.get(place, 0):
             ends[place] = max(ends.get(place, 0), last + 1)
     return ends
 
@@ -96,10 +100,18 @@ def skipped(members):
 
 
 def two_owners(members):
+    """Returns the overlaps of two owners. A member of librdkafka is an owner only until it calls `close()`.
+
+    If a revocation waits for its callback, `close()` leaves the group before `on_revoke` has run for all partitions.
+    See `rd_kafka_cgrp_revoke_all_rejoin` and `rd_kafka_cgrp_consumer_incr_unassign_done` in rdkafka_cgrp.c. Any broker
+    then assigns those partitions to other members. `strangers` checks that the closing member processes no record.
+    """
     faults, by_place = [], {}
     for member in members:
+        closing_at = member.closing_at()
         for place, start, end, generation in member.periods():
-            by_place.setdefault(place, []).append((start, end, member.name, generation))
+            if start < closing_at:
+                by_place.setdefault(place, []).append((start, min(end, closing_at), member.name, generation))
     for place, periods in sorted(by_place.items()):
         periods.sort()
         for (_, end, name, generation), (start, _, other, later) in zip(periods, periods[1:]):
@@ -112,10 +124,10 @@ def two_owners(members):
 def strangers(members):
     faults = []
     for member in members:
-        owned = set()
+        owned, closing_at = set(), member.closing_at()
         for event in member.events:
-            if event["e"] == "owns":
-                owned = set(event["at"])
+            if event["e"] in ("owns", "closing"):
+                owned = set(event["at"]) if event["t"] < closing_at else set()
             elif event["e"] == "read":
                 faults += [f"{member.name} processed {place} {event['at'][place]} and did not own it" for place in set(event["at"]) - owned]
     return faults
@@ -141,4 +153,3 @@ def twice(members):
             faults.append(f"{name} processed {place} from {first}; it was processed up to {ends[place]}")
         ends[place] = max(ends.get(place, 0), last + 1)
     return faults
-
