@@ -288,7 +288,9 @@ class Tools(Client):
         return [[at, value] for _, _, at, _, value in found]
 
     def do_fetch(self, topic, partition, offset):
-        found = self.consume(topic, partition, offset, 1, 5000)
+        # For an offset out of range, the tool waits until its time-out. A record that exists gets the usual time.
+        exists = self.do_offset(topic, partition, "earliest") <= offset < self.do_offset(topic, partition, "latest")
+        found = self.consume(topic, partition, offset, 1) if exists else self.consume(topic, partition, offset, 1, 5000)
         if not found:
             return None
         kind, time_ms, at, _, _ = found[0]

@@ -10,17 +10,15 @@ REQUEST_BYTES, PARTITIONS = 100 << 20, 100
 ROW_BYTES = 128
 
 
-def run(broker, results, prefix, base):
-    """`broker` is a single ouzel with its default sizes."""
-    topic = f"{prefix}-largest-request"
-    broker.run("topic", "create", topic, "--partitions", PARTITIONS)
-    batch = wire.batch(b"x" * (REQUEST_BYTES // PARTITIONS - ROW_BYTES), timestamp=base)
-    with wire.Client(broker.bootstrap) as client:
-        try:
-            errors = produce(client, topic, batch)
-        except OSError as error:
-            errors = error
-    results.equal(f"a request of 100 MiB is stored with {broker.shards} shard(s)", errors, {0})
+def assert_largest_request_is_stored(clients):
+    """Needs a single ouzel with its default sizes."""
+    topic = clients.topic("largest-request")
+    clients.broker.run("topic", "create", topic, "--partitions", PARTITIONS)
+    batch = wire.batch(b"x" * (REQUEST_BYTES // PARTITIONS - ROW_BYTES), timestamp=clients.base)
+
+    with wire.Client(clients.broker.bootstrap) as client:
+        errors = produce(client, topic, batch)
+    assert errors == {0}
 
 
 def produce(client, topic, batch):

@@ -14,16 +14,12 @@ offset and the value of each record.
 import re
 from concurrent.futures import ThreadPoolExecutor
 
-from harness.results import until
+from .libraries import CODECS, wait_until_open
 
 COMMITTED, UNCOMMITTED = LEVELS = "read_committed", "read_uncommitted"
-CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
-WRITTEN, READS = "its transactions are read", "reads the others' transactions"
 LAST = "last"
 # Producers compress only the batches that become smaller.
 PADDING = "." * 200
-# Time limit for the markers of a transaction that has ended.
-VISIBLE_WITHIN_S = 10
 # The reader of kafka-go shows markers and aborted records at both levels, with Apache Kafka as well.
 SHOWS_ALL = "kafka-go"
 MARKER_VALUE = re.compile("\0\0....", re.DOTALL)
@@ -121,75 +117,51 @@ def visible(helper, topic, last=None):
     return [value for _, value in response["ok"]] if "ok" in response else response
 
 
-def cross(clients, helper, results, prefix, is_ouzel):
-    """Lets all clients commit and abort in one partition with each codec. Each client then reads the partition with
-    both isolation levels.
-    """
-    topic = f"{prefix}-all-transactions"
-    helper.call("create", topic=topic, partitions=1, replicas=helper.nodes)
-    until(True, lambda: "ok" in helper.call("offset", topic=topic, partition=0, at="latest"), VISIBLE_WITHIN_S)
-    writers, written = clients, {}
-    with ThreadPoolExecutor(len(clients)) as pool:
+class SharedPartition:
+    """A partition in which all clients commit and abort at the same time, with each codec."""
+
+    def __init__(self, topic, helper):
+        self.topic = topic
+        self.helper = helper
+        # The ending of the transaction of each value.
+        self.endings = {}
+        # The first failed response of each writer.
+        self.errors = {}
+        # The offset and the value of each record. The writers run at the same time, so only the log has their order.
+        self.log = []
+
+    def fill(self, writers):
+        self.helper.call("create", topic=self.topic, partitions=1, replicas=self.helper.nodes)
+        wait_until_open(self.helper, self.topic, 1)
         for codec in CODECS:
-            writers = write_together(pool, writers, results, topic, codec, written)
-        closing = Producer(helper, LAST)
-        closing.call("init", id=topic)
-        closing.transact("commit", topic, LAST)
+            self.write_together([Producer(writer, codec) for writer in writers], codec)
+
+        closing = Producer(self.helper, LAST)
+        closing.call("init", id=self.topic)
+        closing.transact("commit", self.topic, LAST)
         closing.call("close")
-        # The writers run at the same time, so only the log has their order.
-        log = helper.call("values", topic=topic, isolation=UNCOMMITTED, last=LAST).get("ok", [])
-        for writer in writers:
-            sent = [value for value in written if value.startswith(f"{writer.name}/")]
-            results.judge(writer.name, WRITTEN, difference([value for _, value in log if value in sent], sent))
-        for reader, responses in zip(clients, pool.map(lambda reader: read_both(reader, topic), clients)):
-            for level, response in responses.items():
-                if is_ouzel or (reader.name, level) != (NEEDS_ORDER, COMMITTED):
-                    fault = misread(reader, level, response, log, written)
-                    results.judge(reader.name, READS, fault and f"topic {topic}, {level}: {fault}")
-    for client in clients:
-        results.cells.setdefault((client.name, WRITTEN), "–")
-        if client.name == SHOWS_ALL and results.cells[client.name, READS] == "yes":
-            results.cells[client.name, READS] = "shows all records and markers"
+        self.log = self.read(self.helper, UNCOMMITTED)
 
+    def read(self, reader, level):
+        response = reader.call("values", topic=self.topic, isolation=level, last=LAST)
+        assert "ok" in response, f"{reader.name} does not read {self.topic}: {response}"
+        return response["ok"]
 
-def write_together(pool, clients, results, topic, codec, written):
-    """Runs two transactions of each client. They overlap with those of all others, and half of them abort. Notes the
-    ending of each value in `written`. Returns the clients that have transactions.
-    """
-    def each(producers, work):
-        responses = list(pool.map(work, producers))
-        for producer, response in zip(producers, responses):
-            if "error" in response:
-                results.judge(producer.client.name, WRITTEN, f"topic {topic}, {codec}: {response}")
-        return [producer for producer, response in zip(producers, responses) if "ok" in response]
+    def write_together(self, producers, codec):
+        """Runs two transactions of each producer. They overlap with those of all others, and half of them abort."""
+        self.each(producers, lambda one: one.call("init", id=f"{self.topic}-{one.client.name}", codec=codec))
+        for turn in range(2):
+            endings = {one: ("commit", "abort")[(number + turn + CODECS.index(codec)) % 2] for number, one in enumerate(producers)}
+            values = {one: [f"{one.client.name}/{codec}/{endings[one]}/{index}{PADDING}" for index in range(3)] for one in producers}
+            self.endings.update({value: endings[one] for one in producers for value in values[one]})
+            self.each(producers, lambda one: one.write(self.topic, *values[one]))
+            self.each(producers, lambda one: one.call(endings[one]))
+        self.each(producers, lambda one: one.call("close"))
 
-    producers = each([Producer(client, codec) for client in clients],
-                     lambda one: one.call("init", id=f"{topic}-{one.client.name}", codec=codec))
-    for turn in range(2):
-        endings = {one: ("commit", "abort")[(number + turn + CODECS.index(codec)) % 2] for number, one in enumerate(producers)}
-        values = {one: [f"{one.client.name}/{codec}/{endings[one]}/{index}{PADDING}" for index in range(3)] for one in producers}
-        written.update({value: endings[one] for one in producers for value in values[one]})
-        producers = each(producers, lambda one: one.write(topic, *values[one]))
-        producers = each(producers, lambda one: one.call(endings[one]))
-    return [one.client for one in each(producers, lambda one: one.call("close"))]
-
-
-def read_both(reader, topic):
-    return {level: reader.call("values", topic=topic, isolation=level, last=LAST) for level in LEVELS}
-
-
-def misread(reader, level, response, log, written):
-    """Returns the first fault in the response of a reader, or an empty text."""
-    if "ok" not in response:
-        return str(response)[:500]
-    if reader.name == SHOWS_ALL:
-        return difference([row for row in response["ok"] if not MARKER_VALUE.fullmatch(row[1])], log)
-    return difference(response["ok"], [row for row in log if level == UNCOMMITTED or written.get(row[1]) != "abort"])
-
-
-def difference(found, wanted):
-    """Returns a description of the first difference of two lists, or an empty text."""
-    for index, pair in enumerate(zip([*found, "nothing"], [*wanted, "nothing"])):
-        if pair[0] != pair[1]:
-            return f"record {index}: expected {pair[1]!r}, got {pair[0]!r}".replace(PADDING, "")
-    return ""
+    def each(self, producers, work):
+        """Runs `work` at the same time for the producers of all writers that have not failed."""
+        healthy = [one for one in producers if one.client.name not in self.errors]
+        with ThreadPoolExecutor(len(producers)) as pool:
+            for one, response in zip(healthy, pool.map(work, healthy)):
+                if "ok" not in response:
+                    self.errors[one.client.name] = f"codec {one.name}: {response}"

@@ -1,25 +1,23 @@
-"""ci/clients --kill: an idempotent producer keeps sending while the broker is killed with -9 and started again.
-Afterwards each partition must have every record once, at its acknowledged offset, and in the order in which they were
-sent.
-"""
+"""An idempotent producer sends while the broker is killed with -9 and started again. --rounds sets the kills."""
 import functools
 import random
 import time
 
 import confluent_kafka
+import pytest
 
 from harness import kafka, ledger
+from harness.options import only_if
 
+KILLS = 5
 RECORDS = 100_000
 PARTITIONS = 4
 TOPIC = "killed"
 
 
-def run(asked, broker, results):
-    if not hasattr(broker, "kill"):
-        raise RuntimeError("--kill needs a broker that it may kill: not --bootstrap")
-    seed = asked.seed if asked.seed is not None else random.randrange(1 << 31)
-    print(f"seed {seed}, {asked.kills} kills, {RECORDS} records in {PARTITIONS} partitions")
+@pytest.mark.slow
+@only_if(lambda options: options.nodes == 1 and not options.bootstrap)
+def test_each_record_is_stored_once_and_in_order_across_kills(broker, options, seed):
     client, chance = kafka.Client(broker.bootstrap), random.Random(seed)
     client.create(TOPIC, PARTITIONS)
     logs = [ledger.Ledger(TOPIC, index) for index in range(PARTITIONS)]
@@ -31,7 +29,7 @@ def run(asked, broker, results):
         log.faults.append(f"record {offset}: {error}") if error else log.acknowledge(offset, message.offset())
 
     # Each kill happens at a number of acknowledgements, so that all kills hit the middle of the run.
-    moments = sorted(chance.sample(range(RECORDS // 20, RECORDS - RECORDS // 10), asked.kills))
+    moments = sorted(chance.sample(range(RECORDS // 20, RECORDS - RECORDS // 10), options.rounds or KILLS))
     for index in range(RECORDS):
         log = logs[index % PARTITIONS]
         record = ledger.Record(b"%d" % index, index, index % 100, None, None)
@@ -51,11 +49,13 @@ def run(asked, broker, results):
             down_s = chance.random() * 0.5
             time.sleep(down_s)
             print(f"killed after {acked} acknowledgements, down {down_s:.2f} s, ready again after {broker.start():.2f} s")
-    left = producer.flush(150)
-    results.judge("confluent-kafka", "kills", f"the producer ended before {len(moments)} of them" if moments else "")
-    results.judge("confluent-kafka", "every record acknowledged", f"{left} are left" if left else "")
-    for index, messages in client.messages(TOPIC).items():
-        log, found = logs[index], [ledger.Read(m.offset(), m.key(), m.value(), None, None) for m in messages]
-        results.judge("confluent-kafka", f"partition {index}: all records once and in order",
-                      "; ".join(log.faults[:1]) or (f"{len(found)} of {len(log.records)} are there" if len(found) != len(log.records) else "")
-                      or log.check_records(found))
+
+    assert producer.flush(150) == 0
+    assert not moments, "the producer ended before the last kills"
+
+    messages = client.messages(TOPIC)
+    for log in logs:
+        found = [ledger.Read(message.offset(), message.key(), message.value(), None, None) for message in messages[log.index]]
+        assert not log.faults
+        assert len(found) == len(log.records)
+        assert not log.check_records(found)

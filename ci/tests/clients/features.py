@@ -4,11 +4,17 @@ own refusal.
 """
 import re
 import time
+from concurrent.futures import ThreadPoolExecutor
 
+from harness import results
 from harness.hosts.records import expected
-from suites.clients.transactions import tool_steps, transaction_steps
+
+from .libraries import CODECS, wait_until_open
+from .transactions import tool_steps, transaction_steps
 
 FEATURES = {}
+# The outcome of a step that the client does not have.
+UNSUPPORTED = "no such thing"
 COMPLETED = "Reassignment of partition TOPIC-0 is completed."
 # A rate in bytes per second, and records that take minutes at that rate.
 THROTTLE, THROTTLED_RECORDS = 1024, 4000
@@ -39,19 +45,20 @@ class Steps:
         return f"{self.prefix}{suffix}"
 
     def step(self, title, verb, show=lambda value: value, until=None, **arguments):
-        """Runs a step and stores its outcome under a title. If `until` is given, the step is repeated for 5 s until it
-        has that outcome, because earlier changes may not be visible yet (Kafka announces a change of a topic a moment
+        """Runs a step and stores its outcome under a title. If `until` is given, the step is repeated until it has
+        that outcome, because earlier changes may not be visible yet (Kafka announces a change of a topic a moment
         after its response).
         """
         if verb == "create":
             arguments.setdefault("replicas", self.helper.nodes)
-        for _ in range(20):
+        deadline = time.monotonic() + results.WITHIN_S
+        while True:
             response = self.client.call(verb, **arguments)
             outcome = self.outcome(response, show)
-            if until is None or outcome in (until, "no such thing"):
+            if until is None or outcome in (until, UNSUPPORTED) or time.monotonic() > deadline:
                 break
             time.sleep(0.25)
-        if outcome != "no such thing":
+        if outcome != UNSUPPORTED:
             self.can = True
         self.outcomes[title] = outcome
         return response.get("ok")
@@ -64,7 +71,7 @@ class Steps:
 
     def outcome(self, response, show):
         if "unsupported" in response:
-            return "no such thing"
+            return UNSUPPORTED
         if "error" in response:
             error = response["error"]
             if error["code"] is not None:
@@ -85,12 +92,7 @@ class Steps:
         if "error" in response:
             self.outcomes["topic made for it"] = self.outcome(response, str)
             return
-        for p in range(partitions):
-            for _ in range(100):
-                # Kafka announces a topic a moment before it opens it.
-                if "ok" in self.helper.call("offset", topic=topic, partition=p, at="latest"):
-                    break
-                time.sleep(0.05)
+        wait_until_open(self.helper, topic, partitions)
 
     def filled(self, topic, count=200, partitions=1, replicas=None):
         self.made(topic, partitions, replicas)
@@ -246,12 +248,12 @@ def acks(s):
 def as_sent(s, topic, count, seed):
     """Returns whether the helper finds the records that the client sent. Records with acks=0 may arrive later."""
     wanted = expected(seed, count, s.base, 2, s.client.profile)["partitions"]
-    for _ in range(50):
+
+    def compare():
         found = s.helper.call("read", topic=topic, partitions=2).get("ok", {}).get("partitions", [])
-        if [p["content"] for p in found] == [p["content"] for p in wanted]:
-            return True
-        time.sleep(0.1)
-    return [p["count"] for p in found] if found else False
+        return [p["content"] for p in found] == [p["content"] for p in wanted] or [p["count"] for p in found]
+
+    return results.until(True, compare)
 
 
 @feature
@@ -259,7 +261,7 @@ def odd_records(s):
     if s.client.profile == "text":
         # Command-line consumers print null like text.
         return
-    for codec in ("none", "gzip", "snappy", "lz4", "zstd"):
+    for codec in CODECS:
         t = s.topic(f"-{codec}")
         s.made(t, 1)
         s.helper.call("produce", topic=t, count=48, seed=1, base=s.base, partitions=1, codec=codec, profile="odd")
@@ -322,17 +324,17 @@ def delete(s):
         s.outcomes["is gone"] = gone(s.helper, s.topic())
     s.step("a topic that is not there", "delete", done, topic=s.topic("-absent"))
     if s.can:
+        # In ouzel, the new topic has a higher leader epoch. The admin client of librdkafka keeps the epoch of the
+        # deleted topic, and does not refresh its metadata after FENCED_LEADER_EPOCH.
+        s.helper.stop()
+        s.helper.start()
         s.made(s.topic())
         s.step("made again, it is empty", "offset", until=0, topic=s.topic(), partition=0, at="latest")
 
 
 def gone(helper, topic):
     """Returns whether the topic is gone. A deletion reaches the broker's metadata a moment after the response."""
-    for _ in range(50):
-        if topic not in helper.call("list").get("ok", [topic]):
-            return True
-        time.sleep(0.1)
-    return False
+    return results.until(True, lambda: topic not in helper.call("list").get("ok", [topic]))
 
 
 @feature
@@ -386,6 +388,9 @@ def leader_election(s):
     order = s.client.call("placement", topic=t).get("ok", {}).get("replicas", [])[::-1]
     s.step("another order", "reassign", action="execute", topic=t, replicas=order)
     s.step("has that order", "placement", lambda found: found["replicas"] == order, True, topic=t)
+    # In ouzel, another order is a move. Metadata shows the new order at once, but an election follows the old order
+    # until the cutover, and finds no leader during the cutover.
+    wait_until_moved(s.client, t, order)
     # Brokers also elect the preferred leader by themselves, so the tool may find nothing to do.
     s.step("preferred", "elect", done, kind="preferred", topic=t)
     s.step("the first replica leads", "placement", lambda found: [found["leader"]] == order[:1], True, topic=t)
@@ -394,10 +399,25 @@ def leader_election(s):
     s.step("a topic that is not there", "elect", kind="preferred", topic=s.topic("-absent"))
 
 
-def run(name, client, helper, prefix, base):
-    """Returns (outcomes, whether the client has any part of the feature)."""
-    steps = Steps(client, helper, prefix, base)
-    FEATURES[name](steps)
-    client.again()
-    helper.again()
-    return steps.outcomes, steps.can
+def wait_until_moved(tools, topic, replicas):
+    def verify():
+        return tools.call("reassign", action="verify", topic=topic, replicas=replicas, options=["--preserve-throttles"])
+
+    response = results.until({"ok": [COMPLETED]}, verify)
+    assert response == {"ok": [COMPLETED]}, f"the reassignment of {topic} does not end: {response}"
+
+
+def run(clients, library, names):
+    """Runs these features of one client, in order. Returns a future for each, with its outcomes or its exception."""
+    helper = clients.start_helper()
+
+    def outcomes_of(name):
+        helper.again()
+        steps = Steps(clients[library], helper, clients.topic(f"{library}-{name.replace(' ', '-')}"), clients.base)
+        FEATURES[name](steps)
+        return steps.outcomes
+
+    with ThreadPoolExecutor(1) as in_order:
+        futures = {name: in_order.submit(outcomes_of, name) for name in names}
+    helper.stop()
+    return futures

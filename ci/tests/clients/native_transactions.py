@@ -4,12 +4,9 @@ import os
 import signal
 
 from harness.program import Program
-from harness.results import until
-from suites.clients import transactions
-from suites.clients.transactions import LAST, VISIBLE_WITHIN_S, Producer
+from harness.results import WITHIN_S, until
 
-TIMEOUT_MS, TIMEOUT_MS_MAX = 60_000, 900_000
-COPIED_RECORDS = 250
+TIMEOUT_MS = 60_000
 
 
 class Failed(Exception):
@@ -60,24 +57,24 @@ class Piped:
         self.program = self.native.started([self.native.binary, "produce", topic, *self.options, "--bootstrap", broker.native])
         print(*values, sep="\n", file=self.program.process.stdin, flush=True)
         arrived = lambda: values[-1] in broker.run("consume", topic, "--from", "earliest", "-e", "--isolation", "read_uncommitted")
-        if not until(True, arrived, VISIBLE_WITHIN_S, 0.05):
+        if not until(True, arrived, WITHIN_S, 0.05):
             raise Failed(f"the records do not arrive; the log: {self.program.log}")
 
     def commit(self):
         self.program.process.stdin.close()
-        if self.program.process.wait(VISIBLE_WITHIN_S):
+        if self.program.process.wait(WITHIN_S):
             raise Failed(f"ouzel produce ended with {self.program.process.returncode}; its log: {self.program.log}")
 
     def abort(self):
         self.program.process.send_signal(signal.SIGINT)
-        self.program.process.wait(VISIBLE_WITHIN_S)
+        self.program.process.wait(WITHIN_S)
 
     def close(self):
         pass
 
 
 class Native:
-    """ouzel's own client, with the commands of a host program that `transactions.cross` needs."""
+    """ouzel's own client, with the commands of a host program that `SharedPartition` needs."""
 
     name = "ouzel"
 
@@ -111,40 +108,5 @@ class Native:
         def read():
             printed = self.broker.run("consume", topic, "--from", "earliest", "-e", "--isolation", isolation, "--format", "json")
             return [[record["offset"], record["value"]] for record in map(json.loads, printed.splitlines())]
-        until(True, lambda: last in (value for _, value in read()), VISIBLE_WITHIN_S)
+        until(True, lambda: last in (value for _, value in read()), WITHIN_S)
         return read()
-
-
-def run(native, helper, results, prefix):
-    """Commits, aborts, fences a producer and sends offsets. `helper` reads the results."""
-    topic, copies = f"{prefix}-native-transactions", f"{prefix}-native-copies"
-    old, new = Producer(native, "old"), Producer(native, "new")
-
-    def equal(step, found, expected):
-        results.judge(native.name, "transactions", "" if found == expected else f"{step}: expected {expected!r}, got {found!r}"[:500])
-
-    def word(response):
-        return response["error"]["text"].split()[0] if "error" in response else "ok"
-
-    for name in (topic, copies):
-        native.broker.run("topic", "create", name, "--partitions", 1)
-    committed = [f"value-{number}" for number in range(COPIED_RECORDS)]
-    equal("init", old.call("init", id=topic), {"ok": None})
-    equal("send", old.write(topic, *committed), {"ok": None})
-    equal("visible while it is open", transactions.visible(helper, topic), [])
-    equal("commit", old.call("commit"), {"ok": None})
-    equal("abort", old.transact("abort", topic, "aborted"), {"ok": None})
-    equal("send again", old.write(topic, "fenced"), {"ok": None})
-    equal("init of a successor", new.call("init", id=topic), {"ok": None})
-    equal("commit of the fenced producer", word(old.call("commit")), "fenced")
-    equal("commit of the successor", new.transact("commit", topic, LAST), {"ok": None})
-    equal("the committed records", transactions.visible(helper, topic, LAST), [*committed, LAST])
-    equal("a timeout above the maximum", word(new.call("init", id=copies, timeout_ms=TIMEOUT_MS_MAX + 1)), "error")
-
-    copier = native.started([native.transactor, native.broker.native, "copy", copies, copies, topic, copies])
-    equal("the copies", transactions.visible(helper, copies, LAST), [*committed, LAST])
-    last_offset = native.values(topic, transactions.COMMITTED, LAST)[-1][0]
-    # The position may also be behind the last marker.
-    offset = helper.call("stable_offset", group=copies, input=topic).get("ok")
-    equal(f"the group's offset {offset} follows the copies", offset in (last_offset + 1, last_offset + 2), True)
-    copier.kill()
