@@ -14,6 +14,9 @@ READY_WITHIN_S = 120
 class GroupHost:
     """A process with members of one client. A thread reads their events, and a file keeps them as well."""
 
+    # Whether the first member is slow to start, as in a JVM.
+    needs_warm_up = False
+
     def __init__(self, command, environment, log):
         self.log, self.members, self.changed = log, {}, threading.Condition()
         self.has_responded = threading.Event()

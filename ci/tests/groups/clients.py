@@ -58,6 +58,7 @@ class Library:
         testbed.callback(host.kill)
         if self.name in JAVA:
             host.wait_until_ready()
+            host.needs_warm_up = True
         return host
 
 

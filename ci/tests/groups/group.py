@@ -95,9 +95,13 @@ class Group:
 
     def start(self, name, host=None, **settings):
         """Starts a member, in the shared process or in a process that can be killed."""
+        host = host or self.client.common()
+        if host.needs_warm_up:
+            self.warmed(host, name)
+
         spelled = f"{self.name}-{name}"
         member = ledger.Member(spelled)
-        self.members[name], self.hosts[name] = member, host or self.client.common()
+        self.members[name], self.hosts[name] = member, host
         self.hosts[name].tell(member, do="start", **{**self.settings, **settings, "name": spelled})
         return member
 
@@ -108,15 +112,16 @@ class Group:
         """Starts a member in a process of its own, which can be killed."""
         return self.start(name, self.client.host(), **settings)
 
-    def warm_host(self, name):
-        """Returns a new process in which a member of another group has run. A JVM has then loaded all classes of a
+    def warmed(self, host, name):
+        """Returns a process once a member of another group has run in it. A JVM has then loaded all classes of a
         consumer, which can take longer than a session lasts.
         """
+        host.needs_warm_up = False
         rehearsal = Group(self.client, self.kafka, f"{self.name}-rehearsal-{name}", self.topics, flow=False)
-        member = rehearsal.alone(name)
+        member = rehearsal.start(name, host)
         rehearsal.until(lambda: member.said("read"), f"{member.name} reads", READY_WITHIN_S)
         rehearsal.close(name)
-        return rehearsal.hosts[name]
+        return host
 
     def kill(self, name):
         self.hosts[name].kill()

@@ -235,7 +235,7 @@ def test_a_static_member_keeps_its_partitions(new_group, client):
     """Static members get their old partitions back after a close and after a kill, and no other member notices."""
     group = new_group({"t": 6}, session_ms=20_000)
     # A member must return within its session, so its next process is ready before it leaves.
-    spare = {name: group.warm_host(name) for name in (["d", "e"] if client.protocol == "classic" else ["d"])}
+    spare = {name: group.warmed(client.host(), name) for name in (["d", "e"] if client.protocol == "classic" else ["d"])}
     group.start("a", instance=f"{group.name}-1")
     group.start("b", instance=f"{group.name}-2")
     group.start("c", instance=f"{group.name}-3")
