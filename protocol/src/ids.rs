@@ -65,19 +65,11 @@ ids! {
 }
 
 impl FeatureLevel {
-    /// The level of a cluster that has never raised it.
-    pub const FIRST: FeatureLevel = FeatureLevel(1);
-    /// Partitions move, and nodes leave.
-    pub const MOVES: FeatureLevel = FeatureLevel(2);
-    /// Partitions change their slots or are rescued, followers serve reads, and nodes report on moves and disks.
-    pub const SLOTS: FeatureLevel = FeatureLevel(3);
-    /// The metadata has users, ACLs and quotas, and nodes report on their security.
-    pub const SECURITY: FeatureLevel = FeatureLevel(4);
-    /// Partitions have transactions, and nodes call the owners of partitions.
-    pub const TRANSACTIONS: FeatureLevel = FeatureLevel(5);
+    /// The lowest level that this binary supports. The levels below it were never released.
+    pub const OLDEST: FeatureLevel = FeatureLevel(5);
     /// Segments have fillers.
     pub const FILLERS: FeatureLevel = FeatureLevel(6);
-    /// The highest level that this binary supports. It supports all lower ones.
+    /// The highest level that this binary supports.
     pub const NEWEST: FeatureLevel = Self::FILLERS;
 }
 

@@ -11,7 +11,7 @@ use ouzel_broker::handle::{SecurityMode, ShardHandle};
 use ouzel_broker_core::Command;
 use ouzel_broker_core::access::AccessChange;
 use ouzel_protocol::peer::{SecurityReport, Violation};
-use ouzel_protocol::{FeatureLevel, NodeId, ShardIndex};
+use ouzel_protocol::{NodeId, ShardIndex};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -32,7 +32,6 @@ struct Enforcement {
 /// The facts that decide about enforcement.
 struct Status {
     is_enforced: bool,
-    is_level_ok: bool,
     /// `None` for a node that has not reported.
     reports: BTreeMap<NodeId, Option<SecurityReport>>,
 }
@@ -51,7 +50,6 @@ pub(super) async fn status(State(admin): State<Arc<Admin>>) -> HandlerResult {
     };
     Ok(json_of(&json!({
         "is_enforced": status.is_enforced,
-        "feature_level_ok": status.is_level_ok,
         "nodes": Vec::from_iter(status.reports.iter().map(|(node, report)| row(*node, report.as_ref()))),
         "violations": first_rows(status.violations().map(violation)),
         "obstacles": status.obstacles(false),
@@ -95,8 +93,7 @@ impl Status {
     async fn gather(admin: &Admin) -> Result<Self, Refusal> {
         let reports = admin.calls().one_slow(ShardIndex(0), ShardHandle::security_reports).await?;
         let image = admin.calls().view().await?.image;
-        let is_level_ok = image.level() >= FeatureLevel::SECURITY;
-        Ok(Self { is_enforced: image.access().is_enforced(), is_level_ok, reports })
+        Ok(Self { is_enforced: image.access().is_enforced(), reports })
     }
 
     /// Returns the clients that would fail. The client of an admin server gets the token with enforcement.
@@ -116,12 +113,8 @@ impl Status {
         if self.is_enforced {
             return obstacles;
         }
-        if !self.is_level_ok {
-            obstacles
-                .push("the feature level is too low: update all nodes, and run `ouzel cluster upgrade`".to_owned());
-        }
         obstacles.extend(self.reports.iter().filter_map(|(node, report)| match report {
-            None if self.is_level_ok => Some(format!("node {node} does not report: start it, or remove it")),
+            None => Some(format!("node {node} does not report: start it, or remove it")),
             Some(report) if report.tokens.is_empty() => {
                 Some(format!("node {node} has no token: restart it with --token-file and security.mode=permissive"))
             }
@@ -176,7 +169,7 @@ mod tests {
             (violated_by(CLIENT_NAME), [0, 0]),
         ] {
             let reports = [(NodeId(0), Some(with(&["a"]))), (NodeId(1), other.clone())].into();
-            let status = Status { is_enforced: false, is_level_ok: true, reports };
+            let status = Status { is_enforced: false, reports };
             assert_eq!([false, true].map(|force| status.obstacles(force).len()), expected, "{other:?}");
         }
     }

@@ -39,10 +39,11 @@ pub enum MetadataError {
     #[error("node {node} cannot leave: {detail}")]
     NodeNeeded { node: NodeId, detail: String },
     #[error(
-        "this needs feature level {needed}, and the cluster has {level}: give all nodes the new binary, and run `ouzel \
-         cluster upgrade`"
+        "the metadata was written at feature level {level}, and this binary supports {} at least: keep the older ouzel \
+         for this data, and copy its topics into a new cluster",
+        FeatureLevel::OLDEST
     )]
-    LevelTooLow { needed: FeatureLevel, level: FeatureLevel },
+    LevelTooOld { level: FeatureLevel },
     #[error(
         "the cluster has feature level {level}, and this binary supports {} at most: install a newer ouzel",
         FeatureLevel::NEWEST

@@ -19,6 +19,7 @@ mod factor;
 mod footprint;
 mod index;
 pub mod internal;
+pub mod level;
 mod moves;
 mod node_traits;
 mod placement;
@@ -65,7 +66,7 @@ pub use succession::Survivor;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MetadataImage {
     version: MetadataVersion,
-    /// `None` at the first level.
+    /// `None` at the oldest level.
     raised_level: Option<FeatureLevel>,
     cluster_id: Option<ClusterId>,
     next_partition_id: u64,
@@ -176,7 +177,7 @@ impl MetadataImage {
 
     /// Returns the feature level of the cluster.
     pub fn level(&self) -> FeatureLevel {
-        self.raised_level.unwrap_or(FeatureLevel::FIRST)
+        self.raised_level.unwrap_or(FeatureLevel::OLDEST)
     }
 
     /// Returns the users, ACLs and quotas.

@@ -13,7 +13,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ouzel_protocol::{FeatureLevel, NodeId, PartitionId};
+use ouzel_protocol::{NodeId, PartitionId};
 
 use crate::limits::MOVE_COUNT_MAX;
 use crate::metadata::{Groups, rotation};
@@ -54,7 +54,7 @@ pub fn plan(image: &MetadataImage, down: &BTreeSet<NodeId>, drift: Option<f64>) 
     let moves: Vec<_> =
         changed.map(|Entry { id, nodes, cause, .. }| PlannedMove { partition: id, nodes, cause }).collect();
     let is_settled = moves.is_empty() && image.move_count() == 0;
-    if is_settled && drift.is_some() && image.level() >= FeatureLevel::SLOTS { slots::plan(image) } else { moves }
+    if is_settled && drift.is_some() { slots::plan(image) } else { moves }
 }
 
 /// Returns the commands that queue planned moves.

@@ -9,13 +9,6 @@ use ouzel_storage::StorageError;
 
 use crate::wire_protocol::TopicNaming;
 
-/// Refuses requests that need transactions, while the feature level of the cluster is too low for them.
-///
-/// When librdkafka looks for the coordinator of a transaction, it gives up at two codes only: this one and
-/// TRANSACTIONAL_ID_AUTHORIZATION_FAILED. At any other code it asks again for ever. For this code the Java client also
-/// shows the broker's message.
-pub(crate) const WITHOUT_TRANSACTIONS: KafkaError = KafkaError::CLUSTER_AUTHORIZATION_FAILED;
-
 /// Maps an error of a shard's store to the native code.
 pub(crate) fn of_storage(error: &StorageError) -> ErrorCode {
     match error {
@@ -36,6 +29,8 @@ pub(crate) fn of_storage(error: &StorageError) -> ErrorCode {
         StorageError::ProducerFenced { .. } => ErrorCode::InvalidProducerEpoch,
         StorageError::OutsideTransaction { .. } => ErrorCode::InvalidTransactionState,
         StorageError::TooManyTransactions { .. } => ErrorCode::Overloaded,
+        // Only a start reads these formats.
+        StorageError::OlderFormat { .. } => ErrorCode::Unknown,
         StorageError::Closing => ErrorCode::ShuttingDown,
     }
 }
@@ -154,7 +149,7 @@ pub(crate) fn of_metadata(error: &MetadataError) -> ErrorCode {
         | MetadataError::MemoryFull { .. }
         | MetadataError::OnlyReplica { .. }
         | MetadataError::NodeNeeded { .. }
-        | MetadataError::LevelTooLow { .. }
+        | MetadataError::LevelTooOld { .. }
         | MetadataError::LevelTooHigh { .. } => ErrorCode::PolicyViolation,
         MetadataError::NoNode => ErrorCode::LeaderNotAvailable,
         // The next attempt draws another id, or names the present member.
@@ -239,6 +234,7 @@ mod tests {
             }, false;
             E::OutsideTransaction { .. } => E::OutsideTransaction { partition, producer }, false;
             E::TooManyTransactions { .. } => E::TooManyTransactions { partition }, true;
+            E::OlderFormat { .. } => E::OlderFormat { path: path(), version: 1 }, false;
             E::Closing => E::Closing, true;
         }}
     }
@@ -302,7 +298,7 @@ mod tests {
             E::UnknownUser { .. } => E::UnknownUser { user: String::new() }, false;
             E::InvalidAccess { .. } => E::InvalidAccess { detail: String::new() }, false;
             E::NodeNeeded { .. } => E::NodeNeeded { node: NodeId(0), detail: name() }, false;
-            E::LevelTooLow { .. } => E::LevelTooLow { needed: 2.into(), level: 1.into() }, false;
+            E::LevelTooOld { .. } => E::LevelTooOld { level: 1.into() }, false;
             E::LevelTooHigh { .. } => E::LevelTooHigh { level: 9.into() }, false;
             // The next attempt draws another id.
             E::TopicIdTaken { .. } => E::TopicIdTaken { topic_id }, true;

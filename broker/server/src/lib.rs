@@ -85,6 +85,7 @@ pub use error::{MetadataMismatch, StartError, StopError};
 pub use host_size::HostSize;
 pub use log_limit::LogLimit;
 pub use loopback::is_loopback;
+pub use node::older_data::refuse_older_data;
 pub use node::pulse::{NoPulse, Pulse};
 pub use node::recovery::{PreviousShutdown, RecoverySummary};
 #[cfg(feature = "sim")]

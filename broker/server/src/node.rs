@@ -13,6 +13,7 @@ mod declared;
 mod identity;
 pub(crate) mod lifecycle;
 mod metadata_repair;
+pub(crate) mod older_data;
 mod open_files;
 pub(crate) mod pulse;
 pub(crate) mod recovery;
@@ -116,6 +117,7 @@ impl Broker {
     ) -> Result<RunningBroker, StartError> {
         config.check()?;
         let data_dir = DataDir::lock(&config.data_dir)?;
+        older_data::refuse_older_data(data_dir.path())?;
         privacy::enforce(data_dir.path());
         let inodes = ReleasedInodes::release(data_dir.path());
         let report = probe(data_dir.path(), config.executor)?;

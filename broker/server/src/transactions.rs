@@ -8,13 +8,13 @@ mod markers;
 mod service;
 
 use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
-use ouzel_protocol::{ErrorCode, FeatureLevel, ProducerId, ProducerIdentity};
+use ouzel_protocol::{ErrorCode, ProducerId, ProducerIdentity};
 use ouzel_runtime::Instant;
 use ouzel_transactions::{Action, ConnectionTime, Request, Response, TransactionCoordinator};
 
 use crate::coordinators::{CoordinatorRef, Coordinators};
 use crate::shard::hold::Hold;
-use crate::shard::metadata_changes::{catch_up, create_with_defaults, new_producer_id, refresh};
+use crate::shard::metadata_changes::{create_with_defaults, new_producer_id, refresh};
 use crate::shard::state::ShardState;
 
 pub(crate) use machine::SharedByTransactions;
@@ -137,14 +137,10 @@ pub(crate) async fn is_any_id_kept(state: &ShardState) -> bool {
     exists()
 }
 
-/// Creates `__transaction_state` on first use, as Kafka does. Returns false if the feature level is too low for that.
-pub(crate) async fn ensure_topic(state: &ShardState) -> Result<bool, ErrorCode> {
+/// Creates `__transaction_state` on first use, as Kafka does.
+pub(crate) async fn ensure_topic(state: &ShardState) -> Result<(), ErrorCode> {
     if is_any_id_kept(state).await {
-        return Ok(true);
+        return Ok(());
     }
-    let has_level = || state.topics.image().level() >= FeatureLevel::TRANSACTIONS;
-    if !has_level() && catch_up(state).await && !has_level() {
-        return Ok(false);
-    }
-    create_with_defaults(state, TRANSACTIONS_TOPIC, None).await.map(|_| true)
+    create_with_defaults(state, TRANSACTIONS_TOPIC, None).await.map(drop)
 }

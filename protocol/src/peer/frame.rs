@@ -20,7 +20,7 @@ use crate::native::{DecodeError, Field, Reader};
 pub const PEER_HEADER_BYTES: usize = 16;
 /// The version that this code speaks.
 pub const PEER_VERSION: u16 = 3;
-const EXPECTED: &str = "3: nodes from before feature levels cannot run beside this one";
+const EXPECTED: &str = "3: give both nodes the same version of ouzel";
 const MAGIC: u16 = u16::from_le_bytes(*b"OP");
 
 /// The header of a received frame.

@@ -36,9 +36,6 @@
 //!
 //! Per segment, by ascending base offset, 56 bytes: base offset, valid bytes (u32), generation (u32), max timestamp,
 //! record end offset, and the three [`SegmentTimes`].
-//!
-//! Versions 2 and 3 are 4 and 5 without times: a partition takes 56 bytes, and a segment 32. Version 1 has no fields
-//! for compaction either: its partitions take 48 bytes, and the bytes of the generation are 0.
 
 use ouzel_protocol::crc;
 use ouzel_protocol::{Incarnation, LeaderEpoch, Offset, PartitionId, ShardIndex};
@@ -51,31 +48,25 @@ use super::{BLOCK, FormatError, checksum_with_hole, is_blank, padded_to_block};
 
 /// First bytes of every checkpoint slot.
 pub const CHECKPOINT_MAGIC: [u8; 4] = *b"OZCK";
-/// The version this code writes without replica sets. It reads all older ones too.
+/// The version this code writes without replica sets. Older versions are refused.
 pub const CHECKPOINT_VERSION: u16 = 4;
 /// Size of the header of a slot.
 pub const CHECKPOINT_HEADER_BYTES: usize = 72;
 /// Largest padded slot that a reader accepts. This limits the bytes that are read because of a damaged length.
 pub const CHECKPOINT_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
-/// The rule that a sound checkpoint of a newer version breaks.
+/// The rule that a sound checkpoint of an older or a newer version breaks.
 pub(crate) const VERSION_RULE: &str = "version of checkpoint";
 
 const VERSION_WITH_SETS: u16 = 5;
-const OLD_VERSION_WITH_SETS: u16 = 3;
-const TIMES_FROM_VERSION: u16 = 4;
 const CHECKSUM_AT: usize = 64;
-/// A partition in version 1, and the beginning of one in later versions.
-const PARTITION_BYTES_V1: usize = 48;
-const PARTITION_BYTES: usize = PARTITION_BYTES_V1 + size_of::<U64>() + size_of::<I64>();
-/// A segment without its times.
-const SEGMENT_BYTES_V1: usize = 32;
-const SEGMENT_BYTES: usize = SEGMENT_BYTES_V1 + size_of::<[I64; 3]>();
+const PARTITION_BYTES: usize = 64;
+const SEGMENT_BYTES: usize = 56;
 const ALIGN: usize = 8;
 
 const _: () = assert!(size_of::<HeaderBytes>() == CHECKPOINT_HEADER_BYTES);
-const _: () = assert!(size_of::<PartitionBytes>() == PARTITION_BYTES_V1);
-const _: () = assert!(size_of::<SegmentBytes>() == SEGMENT_BYTES_V1);
+const _: () = assert!(size_of::<PartitionBytes>() == PARTITION_BYTES);
+const _: () = assert!(size_of::<SegmentBytes>() == SEGMENT_BYTES);
 const _: () = assert!(std::mem::offset_of!(HeaderBytes, checksum) == CHECKSUM_AT);
 const _: () = assert!(CHECKPOINT_BYTES_MAX < u32::MAX as usize && CHECKPOINT_HEADER_BYTES.is_multiple_of(ALIGN));
 
@@ -219,7 +210,7 @@ impl Checkpoint {
         let computed = checksum_with_hole(slot, CHECKSUM_AT).ok_or_else(short)?;
         FormatError::equal("checksum of checkpoint", computed, raw.checksum.get())?;
         let version = raw.version.get();
-        if !(1..=VERSION_WITH_SETS).contains(&version) {
+        if version != VERSION_WITH_SETS {
             FormatError::equal(VERSION_RULE, CHECKPOINT_VERSION, version)?;
         }
         FormatError::equal("reserved bytes of checkpoint", 0u8, raw.reserved.get())?;
@@ -228,10 +219,10 @@ impl Checkpoint {
 
         let mut reader = Reader { rest: content.get(CHECKPOINT_HEADER_BYTES..).ok_or_else(short)? };
         let count = raw.partition_count.get();
-        reader.can_hold("partitions of checkpoint (at most)", count, PARTITION_BYTES_V1)?;
+        reader.can_hold("partitions of checkpoint (at most)", count, PARTITION_BYTES)?;
         let mut partitions: Vec<PartitionCheckpoint> = Vec::with_capacity(count as usize);
         for _ in 0..count {
-            let partition = PartitionCheckpoint::decode(&mut reader, version)?;
+            let partition = PartitionCheckpoint::decode(&mut reader)?;
             if let Some(last) = partitions.last()
                 && last.partition >= partition.partition
             {
@@ -240,7 +231,7 @@ impl Checkpoint {
             partitions.push(partition);
         }
         let mut sets = StoredSets::new();
-        if matches!(version, VERSION_WITH_SETS | OLD_VERSION_WITH_SETS) {
+        if version == VERSION_WITH_SETS {
             let rest = std::mem::take(&mut reader.rest);
             sets = sets::decode_all(rest)
                 .map_err(|error| FormatError::new("sound bytes of replica sets", rest.len() as u64, error.at as u64))?;
@@ -278,10 +269,10 @@ impl PartitionCheckpoint {
             replay_from: U64::new(self.replay_from),
             segment_count: U32::new(self.segments.len() as u32),
             producer_bytes: U32::new(self.producers.len() as u32),
+            compacted_to: U64::new(self.compacted_to.0),
+            delete_horizon_ms: I64::new(self.delete_horizon_ms.unwrap_or(i64::MAX)),
         };
         out.extend_from_slice(header.as_bytes());
-        out.extend_from_slice(&self.compacted_to.0.to_le_bytes());
-        out.extend_from_slice(&self.delete_horizon_ms.unwrap_or(i64::MAX).to_le_bytes());
         for segment in &self.segments {
             let SegmentTimes { oldest_ms, first_append_ms, last_append_ms } = segment.times;
             let segment = SegmentBytes {
@@ -290,21 +281,18 @@ impl PartitionCheckpoint {
                 generation: U32::new(segment.generation),
                 max_timestamp: I64::new(segment.max_timestamp),
                 record_end_offset: U64::new(segment.record_end_offset.0),
+                times: [oldest_ms, first_append_ms, last_append_ms].map(I64::new),
             };
             out.extend_from_slice(segment.as_bytes());
-            out.extend_from_slice([oldest_ms, first_append_ms, last_append_ms].map(I64::new).as_bytes());
         }
         out.extend_from_slice(&self.producers);
         out.resize(out.len().next_multiple_of(ALIGN), 0);
     }
 
-    fn decode(reader: &mut Reader<'_>, version: u16) -> Result<Self, FormatError> {
+    fn decode(reader: &mut Reader<'_>) -> Result<Self, FormatError> {
         let header: PartitionBytes = reader.take("partition of checkpoint")?;
-        let compacted_to = if version == 1 { U64::ZERO } else { reader.take("partition of checkpoint")? };
-        let has_times = version >= TIMES_FROM_VERSION;
-        let delete_horizon = if has_times { reader.take("partition of checkpoint")? } else { I64::new(i64::MAX) };
         let segment_count = header.segment_count.get();
-        reader.can_hold("segments of checkpoint (at most)", segment_count, SEGMENT_BYTES_V1)?;
+        reader.can_hold("segments of checkpoint (at most)", segment_count, SEGMENT_BYTES)?;
         let mut segments: Vec<SegmentCheckpoint> = Vec::with_capacity(segment_count as usize);
         for _ in 0..segment_count {
             let segment: SegmentBytes = reader.take("segment of checkpoint")?;
@@ -314,13 +302,14 @@ impl PartitionCheckpoint {
             {
                 return Err(FormatError::new("order of segments", last.base_offset.0, base_offset.0));
             }
+            let [oldest_ms, first_append_ms, last_append_ms] = segment.times.map(I64::get);
             segments.push(SegmentCheckpoint {
                 base_offset,
                 generation: segment.generation.get(),
                 bytes: u64::from(segment.bytes.get()),
                 max_timestamp: segment.max_timestamp.get(),
                 record_end_offset: Offset(segment.record_end_offset.get()),
-                times: if has_times { reader.take_times()? } else { SegmentTimes::NONE },
+                times: SegmentTimes { oldest_ms, first_append_ms, last_append_ms },
             });
         }
         let producer_bytes = header.producer_bytes.get() as usize;
@@ -333,8 +322,8 @@ impl PartitionCheckpoint {
             log_start: Offset(header.log_start.get()),
             end_offset: Offset(header.end_offset.get()),
             replay_from: header.replay_from.get(),
-            compacted_to: Offset(compacted_to.get()),
-            delete_horizon_ms: Some(delete_horizon.get()).filter(|ms| *ms < i64::MAX),
+            compacted_to: Offset(header.compacted_to.get()),
+            delete_horizon_ms: Some(header.delete_horizon_ms.get()).filter(|ms| *ms < i64::MAX),
             segments,
             producers,
         })
@@ -372,11 +361,6 @@ impl<'a> Reader<'a> {
         let (value, rest) = T::read_from_prefix(self.rest).map_err(short)?;
         self.rest = rest;
         Ok(value)
-    }
-
-    fn take_times(&mut self) -> Result<SegmentTimes, FormatError> {
-        let [oldest_ms, first_append_ms, last_append_ms] = self.take::<[I64; 3]>("times of segment")?.map(I64::get);
-        Ok(SegmentTimes { oldest_ms, first_append_ms, last_append_ms })
     }
 
     fn take_bytes(&mut self, what: &'static str, count: usize) -> Result<&'a [u8], FormatError> {
@@ -417,6 +401,8 @@ struct PartitionBytes {
     replay_from: U64,
     segment_count: U32,
     producer_bytes: U32,
+    compacted_to: U64,
+    delete_horizon_ms: I64,
 }
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
@@ -427,6 +413,7 @@ struct SegmentBytes {
     generation: U32,
     max_timestamp: I64,
     record_end_offset: U64,
+    times: [I64; 3],
 }
 
 #[cfg(test)]

@@ -43,7 +43,7 @@ use super::FormatError;
 use transactions::take;
 pub use transactions::{ABORTED_BYTES, AbortedTransaction, LastMarker, OpenTransaction, TransactionSnapshot};
 
-/// The version of a partition without transactions, which binaries of all feature levels read.
+/// The version of a partition without transactions.
 pub const PRODUCERS_VERSION: u16 = 1;
 const VERSION_WITH_TRANSACTIONS: u16 = 2;
 /// Batches remembered for each producer: as many as Kafka's clients have in flight.

@@ -11,7 +11,7 @@
 //! u8, length u32, body)).
 //!
 //! A state has its short form (1) unless it has a metadata version or a doubt (2). The short form ends before these two
-//! fields, and older versions wrote no other. Form 0 says that a set has no state.
+//! fields. Form 0 says that a set has no state.
 
 use std::collections::BTreeMap;
 

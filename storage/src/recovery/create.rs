@@ -153,7 +153,7 @@ fn restore(core: &Core, recovered: RecoveredPartition, config: PartitionConfig) 
     for segment in &recovered.segments {
         let start = position;
         position += segment.bytes;
-        // Checkpoints of older versions have no times.
+        // A segment may have no times after a loss, for example if it has only placeholder batches.
         let lacks_times = segment.times == SegmentTimes::NONE && segment.end_offset > segment.base;
         segments.push_back(Segment {
             base: segment.base,

@@ -23,7 +23,6 @@ const DIFFERENT: &str = "the broker has a different version";
 struct Status {
     /// Whether the metadata requires security for good.
     is_enforced: bool,
-    feature_level_ok: bool,
     nodes: Vec<Node>,
     violations: Vec<Violation>,
     /// The reasons for which the broker would refuse to enforce.
@@ -99,8 +98,6 @@ impl Status {
             )
         } else if unknown > 0 {
             format!("the mode of {} is unknown. See `ouzel cluster status`", counted(unknown, "node"))
-        } else if !self.feature_level_ok {
-            "the feature level is too low. Run `ouzel cluster upgrade --token-file FILE`".to_owned()
         } else if !self.violations.is_empty() {
             format!("the clients above would fail. Give them what they lack, then run {ENFORCE}")
         } else if !self.obstacles.is_empty() {
@@ -155,17 +152,15 @@ mod tests {
     #[test]
     fn the_verdict_names_the_state_and_the_next_command() {
         let client = json!([{ "host": "10.0.0.9", "lack": "TLS" }]);
-        for (mode, is_enforced, feature_level_ok, violations, expected) in [
-            ("open", false, true, json!([]), "not secure: no token on 1 node"),
-            ("permissive", false, false, json!([]), "ouzel cluster upgrade"),
-            ("permissive", false, true, client, "10.0.0.9"),
-            ("permissive", false, true, json!([]), "not secure: no client would fail"),
-            ("enforcing", false, true, json!([]), "secure, but not for good"),
-            ("unknown", true, true, json!([]), "secure: every client needs TLS and a login; the mode of 1 node"),
+        for (mode, is_enforced, violations, expected) in [
+            ("open", false, json!([]), "not secure: no token on 1 node"),
+            ("permissive", false, client, "10.0.0.9"),
+            ("permissive", false, json!([]), "not secure: no client would fail"),
+            ("enforcing", false, json!([]), "secure, but not for good"),
+            ("unknown", true, json!([]), "secure: every client needs TLS and a login; the mode of 1 node"),
         ] {
             let status = json!({
                 "is_enforced": is_enforced,
-                "feature_level_ok": feature_level_ok,
                 "nodes": [{ "mode": mode }],
                 "violations": violations,
             });

@@ -1,5 +1,5 @@
 //! The committed corpus: `corpus/<target>/<name>`, with one input in each file. Never changes an input, because the
-//! bytes of old versions must stay readable. Only for tests; runs on any thread.
+//! bytes of supported versions must stay readable. Only for tests; runs on any thread.
 
 use std::fs;
 use std::io;

@@ -1,6 +1,5 @@
 use std::net::IpAddr;
 
-use ouzel_protocol::FeatureLevel;
 use ouzel_protocol::access::Operation::{self, *};
 use ouzel_protocol::access::{PatternType, Permission, ResourceType};
 use rand::rngs::Xoshiro256PlusPlus;
@@ -8,7 +7,7 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::{Command, MetadataError, MetadataImage, Record};
+use crate::{Command, MetadataImage, Record};
 
 const ALICE: Subject<'static> =
     Subject { principal: "User:alice", host: IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1)) };
@@ -158,11 +157,8 @@ fn illegal_changes_are_refused() {
 }
 
 #[test]
-fn access_needs_its_feature_level_and_survives_the_log_and_a_snapshot() {
+fn access_survives_the_log_and_a_snapshot() {
     let mut image = MetadataImage::new();
-    let enforce = Command::AlterAccess { change: AccessChange::Enforce };
-    assert!(matches!(image.propose(enforce), Err(MetadataError::LevelTooLow { .. })));
-    image.apply(&Record::LevelRaised { level: FeatureLevel::SECURITY }).unwrap();
     for change in [
         AccessChange::Enforce,
         password("alice", ScramMechanism::Sha512, 1),

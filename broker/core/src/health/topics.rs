@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ouzel_protocol::native::TopicHealth;
 use ouzel_protocol::peer::Fault;
-use ouzel_protocol::{FeatureLevel, NodeId, PartitionId};
+use ouzel_protocol::{NodeId, PartitionId};
 
 use super::sets::Sets;
 use super::{Findings, Survey, named};
@@ -101,8 +101,8 @@ impl<'a> Facts<'a> {
     }
 
     fn lacks_copies(&self, topic: &Topic, partition: &Partition) -> bool {
-        // A single node cannot have more copies, and the cluster makes none at the first level.
-        let can_grow = !self.image.members().is_empty() && self.image.level() >= FeatureLevel::MOVES;
+        // A single node cannot have more copies.
+        let can_grow = !self.image.members().is_empty();
         let has_too_few = self.image.replicas(partition).len() < self.image.copies_wanted(topic, partition);
         (can_grow && has_too_few) || partition.set.is_some_and(|set| !self.sets.get(set).is_replicated)
     }

@@ -49,9 +49,6 @@ impl MetadataImage {
                 self.apply_start(*node, *incarnation, *shards, moves)?;
                 self.distrust_moves(*node, next_version);
             }
-            Record::TopicCreated { replication_factor: 0, .. } if self.level() < FeatureLevel::MOVES => {
-                return Err(self.does_not_fit("a default factor is above the feature level".to_owned()));
-            }
             Record::TopicCreated { topic_id, name, replication_factor, config, leader_epoch, partitions } => {
                 let partitions = self.new_partitions(partitions, *leader_epoch)?;
                 let name = name.clone();
@@ -87,21 +84,12 @@ impl MetadataImage {
                 self.change_settings(|known| known.founded = Some(settings.clone()));
             }
             Record::NodeRegistered { member } => self.apply_register(member, next_version)?,
+            // A founder of the oldest level begins its log with this record.
+            Record::LevelRaised { level: FeatureLevel::OLDEST } if self.version.0 == 0 => {}
             Record::LevelRaised { level } if *level <= self.level() => {
                 return Err(self.does_not_fit(format!("the level cannot become {level}")));
             }
             Record::LevelRaised { level } => self.raised_level = Some(*level),
-            Record::FactorSet { .. } | Record::NodeAltered { .. } | Record::NodeRemoved { .. }
-                if self.level() < FeatureLevel::MOVES =>
-            {
-                return Err(self.does_not_fit("the record is above the feature level".to_owned()));
-            }
-            Record::Moved(step) if self.level() < step.level() => {
-                return Err(self.does_not_fit("the step of moves is above the feature level".to_owned()));
-            }
-            Record::AccessAltered { .. } if self.level() < FeatureLevel::SECURITY => {
-                return Err(self.does_not_fit("users, ACLs and quotas are above the feature level".to_owned()));
-            }
             Record::AccessAltered { change } => {
                 let applied = Arc::make_mut(&mut self.access).apply(change);
                 applied.map_err(|refusal| self.does_not_fit(refusal.to_string()))?;

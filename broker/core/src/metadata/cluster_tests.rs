@@ -92,7 +92,7 @@ fn the_bytes_of_members_and_sets_are_the_golden_ones() {
     let unset = "00".repeat(48);
     assert_golden(
         &image.encode_snapshot(),
-        &format!("0600 0100000000000000 {unset} 01000000 {member} {sets} 00000000"),
+        &format!("0900 0500 0600 0100000000000000 {unset} 01000000 {member} {sets} {}", "00000000".repeat(7)),
     );
     let created = cluster(3).propose(create(1, 1, 3)).unwrap().encode();
     assert_golden(&created[created.len() - 14..], "0000000000000000 ffff 01000000");

@@ -10,9 +10,7 @@ use super::batch_limits::BatchLimits;
 use super::cluster::Registration;
 use super::{Cause, Departure, Home};
 use crate::access::AccessChange;
-use crate::cluster_settings::ClusterKey;
 use crate::limits::{MOVE_COUNT_MAX, NODE_COUNT_MAX, TOPIC_PARTITION_COUNT_MAX};
-use crate::metadata::internal::TRANSACTIONS_TOPIC;
 
 /// A request to change the metadata. The caller supplies newly drawn ids and facts about its host. In `configs`, `None`
 /// returns a setting to its default.
@@ -88,48 +86,6 @@ pub enum Command {
 }
 
 impl Command {
-    /// Returns the feature level that the command needs.
-    pub(super) fn level(&self) -> FeatureLevel {
-        let is_new_key = |key: &String| key == ClusterKey::TransactionTimeoutMsMax.name();
-        match self {
-            Self::CreateTopic { name, .. } if name == TRANSACTIONS_TOPIC => FeatureLevel::TRANSACTIONS,
-            Self::AlterCluster { configs } if configs.iter().any(|(key, _)| is_new_key(key)) => {
-                FeatureLevel::TRANSACTIONS
-            }
-            Self::FoundSettings { configs, .. } if configs.iter().any(|(key, _)| is_new_key(key)) => {
-                FeatureLevel::TRANSACTIONS
-            }
-            Self::CreateTopic { .. }
-            | Self::DeleteTopic { .. }
-            | Self::DeleteTopicById { .. }
-            | Self::AlterTopic { .. }
-            | Self::AlterCluster { .. }
-            | Self::FoundSettings { .. }
-            | Self::NodeStarted { .. }
-            | Self::NameCluster { .. }
-            | Self::AllocateProducerIds { .. }
-            | Self::RegisterNode { .. }
-            | Self::SetBatchLimits { .. }
-            | Self::RaiseLevel { .. } => FeatureLevel::FIRST,
-            Self::CreateAssigned { .. }
-            | Self::AddAssigned { .. }
-            | Self::SetFactor { .. }
-            | Self::SetDeparture { .. }
-            | Self::SetDiskSize { .. }
-            | Self::SetThrottle { .. }
-            | Self::RemoveNode { .. }
-            | Self::CancelMoves { .. }
-            | Self::BeginMoves { .. }
-            | Self::SealMoves { .. }
-            | Self::ReopenMoves { .. }
-            | Self::EndMoves { .. }
-            | Self::RetireSets { .. } => FeatureLevel::MOVES,
-            Self::QueueMoves { cause, .. } => cause.level(),
-            Self::Rescue { .. } => FeatureLevel::SLOTS,
-            Self::AlterAccess { .. } => FeatureLevel::SECURITY,
-        }
-    }
-
     /// Returns whether the command adds partitions.
     pub fn adds_partitions(&self) -> bool {
         matches!(

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ouzel_protocol::{FeatureLevel, TopicId};
+use ouzel_protocol::TopicId;
 
 use super::{MetadataImage, Partition, Topic, internal};
 use crate::cluster_settings::ClusterKey;
@@ -48,7 +48,7 @@ impl MetadataImage {
     /// Returns whether a new topic with this requested factor gains copies when the cluster grows.
     pub(super) fn is_default_factor(&self, topic: &str, requested: u16) -> bool {
         let is_automatic = internal::is_internal(topic) || self.setting(ClusterKey::ReplicationFactor) == 0;
-        requested == 0 && is_automatic && self.level() >= FeatureLevel::MOVES
+        requested == 0 && is_automatic
     }
 
     /// Returns the number of copies that a partition should have.

@@ -14,7 +14,7 @@ use std::fmt;
 
 use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::units::counted;
-use ouzel_protocol::{FeatureLevel, LeaderEpoch, MetadataVersion, NodeId, PartitionId, SetId};
+use ouzel_protocol::{LeaderEpoch, MetadataVersion, NodeId, PartitionId, SetId};
 use rpds::RedBlackTreeMapSync;
 
 use crate::tagged::{fields, variants};
@@ -127,23 +127,9 @@ impl Cause {
     pub fn is_balancing(self) -> bool {
         matches!(self, Self::Balance | Self::Disks | Self::Cores { .. })
     }
-
-    /// Returns the feature level that a move with this cause needs.
-    pub(super) fn level(self) -> FeatureLevel {
-        if matches!(self, Self::Disks | Self::Cores { .. }) { FeatureLevel::SLOTS } else { FeatureLevel::MOVES }
-    }
 }
 
 impl MoveRecord {
-    /// Returns the feature level that the record needs.
-    pub(super) fn level(&self) -> FeatureLevel {
-        match self {
-            Self::Queued { cause, .. } => cause.level(),
-            Self::Rescued { .. } => FeatureLevel::SLOTS,
-            _ => FeatureLevel::MOVES,
-        }
-    }
-
     /// Returns the number of partitions or sets that the record changes.
     pub fn count(&self) -> usize {
         match self {

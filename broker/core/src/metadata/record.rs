@@ -4,15 +4,14 @@
 //!
 //! | Field | Type | Meaning |
 //! |---|---|---|
-//! | version | u16 | 2; version 1 had no leader epochs: partitions started at 0 |
-//! | kind | u8 | 1 node started, 2 topic created, 3 topic deleted, 4 topic altered, 5 producer ids taken, 6 cluster named, 8 and 13 cluster configured, 9 node registered, 10 replica sets founded, 11 batch limits set, 12 settings founded, 14 level raised; at level 2: 15 factor set, 16 node altered, 17 node removed, 18 moves; at level 4: 19 access altered; 7 is an entry of several records |
+//! | version | u16 | 2 |
+//! | kind | u8 | 1 node started, 2 topic created, 3 topic deleted, 4 topic altered, 5 producer ids taken, 6 cluster named, 9 node registered, 10 replica sets founded, 11 batch limits set, 12 settings founded, 13 cluster configured, 14 level raised, 15 factor set, 16 node altered, 17 node removed, 18 moves, 19 access altered; 7 is an entry of several records, and 8 is unused |
 //! | node, incarnation, shards, moves | u32, u64, u16, u32 x (partition id u64, shard u16) | kind 1 |
 //! | topic id, name, replication factor, configs, leader epoch, partitions | u128, text, u16, configs, u32, placements | kind 2 |
 //! | topic id | u128 | kind 3 |
 //! | topic id, configs, leader epoch, added partitions | u128, configs, u32, placements | kind 4 |
 //! | first, count | u64, u32 | kind 5 |
 //! | cluster id | u128, not 0 | kind 6 |
-//! | topic defaults, partitions of a new topic | configs, u32 with 0 for not set | kind 8, which is only read |
 //! | member | see `cluster.rs` | kind 9 |
 //! | replica sets | u32 x set, see `cluster.rs` | kind 10 |
 //! | node, largest batch of its memory and of its journal | u32, u32, u32 | kind 11 |
@@ -26,9 +25,8 @@
 //!
 //! text = u16 length and UTF-8. configs = u32 x (key text, value text), all overrides of the topic. placements = u32 x
 //! (partition id u64, shard u16, leader u32 with `u32::MAX` for none). In the placement of a replicated partition, the
-//! shard is `u16::MAX`, and the replica set stands in place of the leader. From level 2 on, bit 14 of the shard is
-//! inverted for a pinned partition, and the replication factor 0 stands for the default. Nothing may follow the last
-//! field.
+//! shard is `u16::MAX`, and the replica set stands in place of the leader. Bit 14 of the shard is inverted for a pinned
+//! partition, and the replication factor 0 stands for the default. Nothing may follow the last field.
 
 use ouzel_protocol::native::{Field, Reader, write_text};
 use ouzel_protocol::{
@@ -37,7 +35,7 @@ use ouzel_protocol::{
 
 use super::batch_limits::BatchLimits;
 use super::cluster::{Member, ReplicaSet};
-use super::{MoveRecord, NodeTraits};
+use super::{MoveRecord, NodeTraits, level};
 use crate::access::AccessChange;
 use crate::cluster_settings::{ClusterKey, ClusterSettings};
 use crate::error::{MetadataError, malformed};
@@ -46,7 +44,6 @@ use crate::topic_config::TopicConfig;
 
 /// The version that this code writes.
 pub(super) const VERSION: u16 = 2;
-const VERSION_WITHOUT_EPOCHS: u16 = 1;
 const NODE_STARTED: u8 = 1;
 const TOPIC_CREATED: u8 = 2;
 const TOPIC_DELETED: u8 = 3;
@@ -55,13 +52,12 @@ const PRODUCER_IDS_TAKEN: u8 = 5;
 const CLUSTER_NAMED: u8 = 6;
 /// The kind of an entry of several records (`entry.rs`). No record has it.
 pub(super) const SEVERAL: u8 = 7;
-const TOPIC_DEFAULTS_CONFIGURED: u8 = 8;
 const NODE_REGISTERED: u8 = 9;
 const SETS_FOUNDED: u8 = 10;
 const BATCH_LIMITS_SET: u8 = 11;
 const SETTINGS_FOUNDED: u8 = 12;
 const CLUSTER_CONFIGURED: u8 = 13;
-const LEVEL_RAISED: u8 = 14;
+pub(super) const LEVEL_RAISED: u8 = 14;
 const FACTOR_SET: u8 = 15;
 const NODE_ALTERED: u8 = 16;
 const NODE_REMOVED: u8 = 17;
@@ -263,14 +259,14 @@ impl Record {
         bytes
     }
 
-    /// Decodes a record that [`Self::encode`] or an older version wrote.
+    /// Decodes a record that [`Self::encode`] wrote.
     ///
     /// # Errors
     /// [`MetadataError::Malformed`]: the bytes are damaged, or a newer version wrote them.
     pub fn decode(bytes: &[u8]) -> Result<Self, MetadataError> {
         let mut reader = Reader::new("metadata record", bytes);
         let version: u16 = reader.read("version")?;
-        if !(VERSION_WITHOUT_EPOCHS..=VERSION).contains(&version) {
+        if version != VERSION {
             return Err(malformed(&reader, format!("expected version {VERSION}, got {version}")));
         }
         let record = match reader.read::<u8>("kind")? {
@@ -293,14 +289,14 @@ impl Record {
                 name: read_name(&mut reader)?,
                 replication_factor: reader.read("replication factor")?,
                 config: read_config(&mut reader)?,
-                leader_epoch: read_first_epoch(&mut reader, version)?,
+                leader_epoch: reader.read("leader epoch")?,
                 partitions: read_placements(&mut reader)?,
             },
             TOPIC_DELETED => Self::TopicDeleted { topic_id: reader.read("topic id")? },
             TOPIC_ALTERED => Self::TopicAltered {
                 topic_id: reader.read("topic id")?,
                 config: read_config(&mut reader)?,
-                leader_epoch: read_first_epoch(&mut reader, version)?,
+                leader_epoch: reader.read("leader epoch")?,
                 added: read_placements(&mut reader)?,
             },
             PRODUCER_IDS_TAKEN => {
@@ -310,13 +306,12 @@ impl Record {
                 Some(cluster_id) => Self::ClusterNamed { cluster_id },
                 None => return Err(malformed(&reader, "the cluster id is empty")),
             },
-            TOPIC_DEFAULTS_CONFIGURED => Self::ClusterConfigured { settings: read_topic_defaults(&mut reader)? },
             CLUSTER_CONFIGURED => Self::ClusterConfigured { settings: read_settings(&mut reader)? },
             SETTINGS_FOUNDED => Self::SettingsFounded { settings: read_settings(&mut reader)? },
             NODE_REGISTERED => Self::NodeRegistered { member: reader.read("member")? },
             BATCH_LIMITS_SET => Self::BatchLimitsSet { node: reader.read("node")?, limits: reader.read("limits")? },
             SETS_FOUNDED => Self::SetsFounded { sets: reader.read("replica sets")? },
-            LEVEL_RAISED => Self::LevelRaised { level: read_level(&mut reader)? },
+            LEVEL_RAISED => Self::LevelRaised { level: level::read(&mut reader)? },
             FACTOR_SET => Self::FactorSet { topic_id: reader.read("topic id")?, factor: reader.read("factor")? },
             NODE_ALTERED => Self::NodeAltered { node: reader.read("node")?, traits: reader.read("traits")? },
             NODE_REMOVED => Self::NodeRemoved { node: reader.read("node")? },
@@ -326,15 +321,6 @@ impl Record {
         };
         reader.finish()?;
         Ok(record)
-    }
-}
-
-/// Reads a raised level. A binary that does not support it can read nothing behind it.
-pub(super) fn read_level(reader: &mut Reader<'_>) -> Result<FeatureLevel, MetadataError> {
-    match reader.read("feature level")? {
-        level if level > FeatureLevel::NEWEST => Err(MetadataError::LevelTooHigh { level }),
-        level if level > FeatureLevel::FIRST => Ok(level),
-        level => Err(malformed(reader, format!("no level is raised to {level}"))),
     }
 }
 
@@ -411,10 +397,6 @@ pub(super) fn read_cluster_id(reader: &mut Reader<'_>) -> Result<Option<ClusterI
         0 => None,
         cluster_id => Some(ClusterId(cluster_id)),
     })
-}
-
-fn read_first_epoch(reader: &mut Reader<'_>, version: u16) -> Result<LeaderEpoch, MetadataError> {
-    if version == VERSION_WITHOUT_EPOCHS { Ok(LeaderEpoch(0)) } else { Ok(reader.read("leader epoch")?) }
 }
 
 pub(super) fn write_placement(placement: &Placement, out: &mut Vec<u8>) {
@@ -510,29 +492,6 @@ mod tests {
         for (record, golden) in samples() {
             assert_eq!(record.encode(), unhex(golden), "{record:?}");
             assert_eq!(Record::decode(&unhex(golden)), Ok(record));
-        }
-    }
-
-    #[test]
-    fn records_of_version_1_are_read_and_start_partitions_at_epoch_0() {
-        for (record, _) in samples() {
-            let mut bytes = record.encode();
-            let placements = match &record {
-                Record::TopicCreated { partitions, .. } => Some(partitions.len()),
-                Record::TopicAltered { added, .. } => Some(added.len()),
-                _ => None,
-            };
-            bytes[0] = 1;
-            if let Some(count) = placements {
-                let epoch_at = bytes.len() - count * PLACEMENT_BYTES - 8;
-                bytes.drain(epoch_at..epoch_at + 4);
-            }
-            let mut expected = record;
-            if let Record::TopicCreated { leader_epoch, .. } | Record::TopicAltered { leader_epoch, .. } = &mut expected
-            {
-                *leader_epoch = LeaderEpoch(0);
-            }
-            assert_eq!(Record::decode(&bytes), Ok(expected));
         }
     }
 

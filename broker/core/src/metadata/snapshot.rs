@@ -4,12 +4,12 @@
 //!
 //! | Field | Type |
 //! |---|---|
-//! | 9, feature level | u16, u16; only if the level was raised |
+//! | 9, feature level | u16, u16 |
 //! | 8, batch limits | u16, u32 x (node u32, two limits as in a record); only if a member has reported them |
 //! | version | u16: 7 with the settings of a founder, 6 with members only, otherwise 5 |
-//! | metadata version, next partition id, next producer id | u64, u64, u64; version 1 had no producer ids |
-//! | cluster id | u128, 0 while there is none; versions 1 and 2 had none |
-//! | first leader epoch | u32; versions 1 to 3 had none |
+//! | metadata version, next partition id, next producer id | u64, u64, u64 |
+//! | cluster id | u128, 0 while there is none |
+//! | first leader epoch | u32 |
 //! | topic defaults, partitions of a new topic | configs, u32 with 0 for not set; only in versions 5 and 6 |
 //! | changed settings, settings of the founder | each as in a record; only in version 7 |
 //! | nodes | u32 x (node u32, incarnation u64, shards u16) |
@@ -17,9 +17,9 @@
 //! | topics | u32 x topic, in the order of their ids |
 //! | topic | topic id u128, name text, replication factor u16, configs, partitions u32 x partition |
 //! | partition | partition id u64, shard u16, leader u32, leader epoch u32, ownership epoch u32 |
-//! | topics with the default factor, removed members | u32 x topic id, u32 x replica id; from level 2 on, as all below |
+//! | topics with the default factor, removed members | u32 x topic id, u32 x replica id |
 //! | traits, changes of sets, moves | u32 x (node, traits), u32 x (set, version), u32 x (partition id, move) |
-//! | users, ACLs, quotas | u32 x change (`access/change.rs`); from level 4 on |
+//! | users, ACLs, quotas | u32 x change (`access/change.rs`) |
 //!
 //! `record.rs` describes text, configs and leader. A snapshot that contradicts itself is refused: ids out of order, a
 //! repeated name or partition id, a partition on a shard that does not exist. Nothing may follow the last field.
@@ -28,30 +28,24 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ouzel_protocol::native::{Field, Reader};
-use ouzel_protocol::{FeatureLevel, LeaderEpoch, NodeId, PartitionId, ReplicaId, SetId, TopicId};
+use ouzel_protocol::{FeatureLevel, NodeId, PartitionId, ReplicaId, SetId, TopicId};
 
 use super::batch_limits::BatchLimits;
 use super::cluster::Member;
 use super::record::{
-    Placement, read_cluster_id, read_config, read_level, read_name, read_placement, read_settings, read_topic_defaults,
+    Placement, read_cluster_id, read_config, read_name, read_placement, read_settings, read_topic_defaults,
     write_config, write_placement, write_settings, write_topic_defaults,
 };
-use super::{MetadataImage, NodeState, NodeTraits, Partition, Topic, internal};
+use super::{MetadataImage, NodeState, NodeTraits, Partition, Topic, level};
 use crate::access::Access;
 use crate::error::{MetadataError, malformed};
 use crate::limits;
 
 /// The version of the limits of batches. A snapshot of another version follows them.
 const VERSION_OF_LIMITS: u16 = 8;
-/// The version of the feature level, which comes first.
-const VERSION_OF_LEVEL: u16 = 9;
 const VERSION: u16 = 7;
 const VERSION_WITHOUT_FOUNDER: u16 = 6;
 const VERSION_WITHOUT_MEMBERS: u16 = 5;
-const VERSION_WITHOUT_SETTINGS: u16 = 4;
-const VERSION_WITHOUT_FIRST_EPOCH: u16 = 3;
-const VERSION_WITHOUT_CLUSTER: u16 = 2;
-const VERSION_WITHOUT_PRODUCERS: u16 = 1;
 const NODE_BYTES: usize = 14;
 const TOPIC_BYTES_MIN: usize = 28;
 const PARTITION_BYTES: usize = 22;
@@ -61,9 +55,7 @@ impl MetadataImage {
     pub fn encode_snapshot(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         let out = &mut bytes;
-        if let Some(level) = self.raised_level {
-            (VERSION_OF_LEVEL, level).write(out);
-        }
+        (level::SNAPSHOT_VERSION, self.level()).write(out);
         if !self.batch_limits.of_nodes.is_empty() {
             VERSION_OF_LIMITS.write(out);
             Vec::from_iter(self.batch_limits.of_nodes.clone()).write(out);
@@ -107,58 +99,46 @@ impl MetadataImage {
                 partition.ownership_epoch.write(out);
             }
         }
-        if self.level() >= FeatureLevel::MOVES {
-            write_moves(self, out);
-        }
-        if self.level() >= FeatureLevel::SECURITY {
-            self.access.as_changes().write(out);
-        }
+        write_moves(self, out);
+        self.access.as_changes().write(out);
         bytes
     }
 
-    /// Decodes a snapshot that [`Self::encode_snapshot`] or an older version wrote.
+    /// Decodes a snapshot that [`Self::encode_snapshot`] wrote.
     ///
     /// # Errors
     /// [`MetadataError::Malformed`]: the bytes are damaged, or a newer version wrote them.
+    /// [`MetadataError::LevelTooOld`], [`MetadataError::LevelTooHigh`]: this binary does not support their level.
     pub fn decode_snapshot(bytes: &[u8]) -> Result<Self, MetadataError> {
         let mut reader = Reader::new("metadata snapshot", bytes);
-        let (raised_level, version) = match reader.read("version")? {
-            VERSION_OF_LEVEL => (Some(read_level(&mut reader)?), reader.read("version")?),
-            version => (None, version),
-        };
-        let (batch_limits, version) = match version {
+        let level = level::read_from_snapshot(&mut reader)?;
+        let (batch_limits, version) = match reader.read("version")? {
             VERSION_OF_LIMITS => (reader.read("batch limits")?, reader.read("version")?),
             version => (Vec::new(), version),
         };
-        if !(VERSION_WITHOUT_PRODUCERS..=VERSION).contains(&version) {
+        if !(VERSION_WITHOUT_MEMBERS..=VERSION).contains(&version) {
             return Err(malformed(&reader, format!("expected version {VERSION}, got {version}")));
         }
         let mut image = Self {
             version: reader.read("metadata version")?,
             next_partition_id: reader.read("next partition id")?,
-            raised_level,
+            next_producer_id: reader.read("next producer id")?,
+            cluster_id: read_cluster_id(&mut reader)?,
+            first_leader_epoch: reader.read("first leader epoch")?,
+            raised_level: (level > FeatureLevel::OLDEST).then_some(level),
             ..Self::default()
         };
-        if version >= VERSION_WITHOUT_CLUSTER {
-            image.next_producer_id = reader.read("next producer id")?;
-            if image.next_producer_id > limits::PRODUCER_ID_MAX {
-                return Err(malformed(&reader, format!("next producer id {}", image.next_producer_id)));
-            }
+        if image.next_producer_id > limits::PRODUCER_ID_MAX {
+            return Err(malformed(&reader, format!("next producer id {}", image.next_producer_id)));
         }
-        if version > VERSION_WITHOUT_CLUSTER {
-            image.cluster_id = read_cluster_id(&mut reader)?;
-        }
-        if version > VERSION_WITHOUT_FIRST_EPOCH {
-            image.first_leader_epoch = reader.read("first leader epoch")?;
-            if image.first_leader_epoch > limits::FIRST_LEADER_EPOCH_MAX {
-                return Err(malformed(&reader, format!("first leader epoch {}", image.first_leader_epoch)));
-            }
+        if image.first_leader_epoch > limits::FIRST_LEADER_EPOCH_MAX {
+            return Err(malformed(&reader, format!("first leader epoch {}", image.first_leader_epoch)));
         }
         if version > VERSION_WITHOUT_FOUNDER {
             let changed = read_settings(&mut reader)?;
             let founded = read_settings(&mut reader)?;
             image.change_settings(|sources| (sources.changed, sources.founded) = (changed, Some(founded)));
-        } else if version > VERSION_WITHOUT_SETTINGS {
+        } else {
             let changed = read_topic_defaults(&mut reader)?;
             image.change_settings(|sources| sources.changed = changed);
         }
@@ -167,9 +147,6 @@ impl MetadataImage {
             read_members(&mut reader, &mut image)?;
         }
         set_batch_limits(&reader, &mut image, batch_limits)?;
-        if version <= VERSION_WITHOUT_FIRST_EPOCH {
-            image.first_leader_epoch = first_epoch_by_starts(&image);
-        }
         let count = reader.count("topics", TOPIC_BYTES_MIN, limits::TOPIC_COUNT_MAX)?;
         let mut partition_ids = BTreeSet::new();
         for _ in 0..count {
@@ -187,18 +164,14 @@ impl MetadataImage {
             image.names.insert_mut(Arc::from(&*topic.name), topic.topic_id);
             image.topics.insert_mut(topic.topic_id, Arc::new(topic));
         }
-        if image.level() >= FeatureLevel::MOVES {
-            read_moves(&mut reader, &mut image)?;
-        }
-        if image.level() >= FeatureLevel::SECURITY {
-            image.access = Arc::new(read_access(&mut reader)?);
-        }
+        read_moves(&mut reader, &mut image)?;
+        image.access = Arc::new(read_access(&mut reader)?);
         reader.finish()?;
         Ok(image)
     }
 }
 
-/// Writes the state that level 2 has added.
+/// Writes the moves, and the state from which they are planned.
 fn write_moves(image: &MetadataImage, out: &mut Vec<u8>) {
     let with_default = image.topics.values().filter(|topic| topic.has_default_factor);
     Vec::from_iter(with_default.map(|topic| topic.topic_id)).write(out);
@@ -239,14 +212,6 @@ fn read_access(reader: &mut Reader<'_>) -> Result<Access, MetadataError> {
         access.apply(&change).map_err(|refusal| malformed(reader, refusal.to_string()))?;
     }
     Ok(access)
-}
-
-/// Returns the first leader epoch for a snapshot of an older version, which does not contain it. In these versions
-/// partitions started at epoch 0, and each start of their leader raised it by one. No deleted topic therefore had an
-/// epoch above the newest incarnation.
-fn first_epoch_by_starts(image: &MetadataImage) -> LeaderEpoch {
-    let starts = image.nodes().map(|(_, state)| state.incarnation.0).max().unwrap_or(0);
-    u32::try_from(starts).map_or(limits::FIRST_LEADER_EPOCH_MAX, LeaderEpoch).min(limits::FIRST_LEADER_EPOCH_MAX)
 }
 
 fn set_batch_limits(
@@ -320,8 +285,7 @@ fn read_topic(
         }
         partitions.push(partition);
     }
-    let has_default_factor = image.level() < FeatureLevel::MOVES && internal::is_internal(&name);
-    Ok(Topic { topic_id, name, replication_factor, has_default_factor, config, partitions })
+    Ok(Topic { topic_id, name, replication_factor, has_default_factor: false, config, partitions })
 }
 
 #[cfg(test)]
@@ -357,7 +321,8 @@ mod tests {
         image
     }
 
-    const GOLDEN: &str = "0500 0700000000000000 0300000000000000 e803000000000000 44330000000000000000000000000000 00000000 \
+    const GOLDEN: &str = "0900 0500 \
+        0500 0700000000000000 0300000000000000 e803000000000000 44330000000000000000000000000000 00000000 \
         01000000 0c00 726574656e74696f6e2e6d73 0400 31303030 06000000 \
         01000000 00000000 0200000000000000 0100 \
         02000000 \
@@ -367,7 +332,8 @@ mod tests {
         22110000000000000000000000000000 0100 61 0100 \
         01000000 1000 6f757a656c2e6475726162696c697479 0700 7772697474656e \
         02000000 0100000000000000 0000 00000000 01000000 01000000 \
-                 0200000000000000 0000 00000000 01000000 00000000";
+                 0200000000000000 0000 00000000 01000000 00000000 \
+        00000000 00000000 00000000 00000000 00000000 00000000";
 
     #[test]
     fn a_snapshot_has_the_golden_bytes_and_reads_back() {
@@ -380,26 +346,12 @@ mod tests {
     }
 
     #[test]
-    fn snapshots_of_older_versions_are_read_without_the_newer_fields() {
+    fn a_snapshot_below_the_oldest_level_is_refused_with_its_level() {
+        let too_old = |level| Err(MetadataError::LevelTooOld { level: FeatureLevel(level) });
         let mut bytes = sample().encode_snapshot();
-        bytes[0] = 4;
-        bytes.drain(46..74);
-        let without_settings = MetadataImage::decode_snapshot(&bytes).expect("version 4");
-        assert_eq!((without_settings.changed_settings().entries().len(), without_settings.topics().count()), (0, 2));
-        assert!(without_settings.topics().all(|topic| topic.config.rules().retention_ms == Some(604_800_000)));
-        bytes[0] = 3;
-        bytes.drain(42..46);
-        // After two starts, a deleted topic may have had epoch 1.
-        let without_epoch = MetadataImage { first_leader_epoch: LeaderEpoch(2), ..without_settings };
-        assert_eq!(MetadataImage::decode_snapshot(&bytes), Ok(without_epoch.clone()));
-        bytes[0] = 2;
-        bytes.drain(26..42);
-        let unnamed = MetadataImage { cluster_id: None, ..without_epoch };
-        assert_eq!(MetadataImage::decode_snapshot(&bytes), Ok(unnamed.clone()));
-        bytes[0] = 1;
-        bytes.drain(18..26);
-        let image = MetadataImage { next_producer_id: 0, ..unnamed };
-        assert_eq!(MetadataImage::decode_snapshot(&bytes), Ok(image));
+        bytes[2] = 4;
+        assert_eq!(MetadataImage::decode_snapshot(&bytes), too_old(4));
+        assert_eq!(MetadataImage::decode_snapshot(&bytes[4..]), too_old(1));
     }
 
     #[test]

@@ -171,19 +171,6 @@ fn old_topics_spread_over_added_cores_without_a_copy() {
 }
 
 #[test]
-fn a_cluster_below_level_3_gives_no_partition_another_slot() {
-    let mut image = MetadataImage::new();
-    run(&mut image, Command::RaiseLevel { level: FeatureLevel::MOVES });
-    join(&mut image, 0, 1, None);
-    let (name, topic_id, configs) = ("t".to_owned(), TopicId(1), Vec::new());
-    run(&mut image, Command::CreateTopic { name, topic_id, partitions: 20, replication_factor: 1, configs });
-    join(&mut image, 0, 4, None);
-    assert_eq!(plan(&image, &BTreeSet::new(), Some(DRIFT)), []);
-    let targets = vec![(PartitionId(0), vec![NodeId(0)])];
-    assert!(image.propose(Command::QueueMoves { cause: Cause::Cores { slot: 1 }, targets }).is_err());
-}
-
-#[test]
 fn large_partitions_swap_with_small_ones_until_the_disks_are_even() {
     let mut image = cluster(5, &[60]);
     (0..5).for_each(|node| run(&mut image, Command::SetDiskSize { node: NodeId(node), bytes: 1_000 }));

@@ -92,8 +92,8 @@ pub(crate) async fn greet_as_empty(port: PeerPort<'_>, hello: Hello) -> Infallib
     }
 }
 
-/// Offers this node's configuration as that of the cluster. Another node does so only for a cluster of an older version
-/// whose founder is down.
+/// Offers this node's configuration as that of the cluster. Another node does so only if the founder has gone down
+/// before its own offer.
 pub(super) async fn offer_settings(member: Rc<Member>) {
     let state = &member.state;
     let node = state.node;

@@ -177,6 +177,14 @@ impl Applicant<'_> {
                 let reason = format!("{}; only an empty data directory can join it", refusal.reason);
                 return refused(ErrorCode::InvalidRequest, reason);
             }
+            Message::Hello(Hello { level, .. }) if level < FeatureLevel::OLDEST => {
+                let reason = format!(
+                    "its binary supports feature level {level} at most, and this one needs {}: found a new cluster in \
+                     which every node has a newer ouzel",
+                    FeatureLevel::OLDEST
+                );
+                return refused(ErrorCode::PolicyViolation, reason);
+            }
             Message::Hello(Hello { cluster_id: 0, replica, .. }) => {
                 return Ok(Reception::Empty { founder: replica.map(ReplicaId::node) });
             }

@@ -11,7 +11,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ouzel_broker_core::Command;
-use ouzel_protocol::FeatureLevel;
 
 use super::member::Member;
 use crate::shard::metadata_changes::propose;
@@ -22,10 +21,7 @@ const RETRY: Duration = Duration::from_millis(100);
 pub(super) async fn report_disk(member: Rc<Member>) {
     let state = &member.state;
     let node = state.node;
-    state
-        .topics
-        .until(|| state.topics.leaders().is_started && state.topics.image().level() >= FeatureLevel::MOVES)
-        .await;
+    state.topics.until(|| state.topics.leaders().is_started).await;
     // Without the size, only the cores count.
     let Ok(bytes) = state.shard.fs().total_bytes(state.store.data_dir()).await else { return };
     while state.topics.image().traits(node).disk_bytes != Some(bytes)

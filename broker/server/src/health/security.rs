@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ouzel_protocol::peer::{Call, SecurityReport};
-use ouzel_protocol::{FeatureLevel, NodeId, SetId};
+use ouzel_protocol::{NodeId, SetId};
 use ouzel_runtime::timeout_at;
 
 use crate::peers::link::PeerResponse;
@@ -21,12 +21,12 @@ pub(crate) fn handle(state: &ShardState) -> PeerResponse {
     Ok(encoded.into())
 }
 
-/// Returns the report of each node; `None` for a node that does not respond, or that may not know the request.
+/// Returns the report of each node; `None` for a node that does not respond.
 pub(crate) async fn reports(state: &ShardState) -> BTreeMap<NodeId, Option<SecurityReport>> {
     let image = state.topics.image();
     let links = state.replica(SetId::METADATA).map(|replica| replica.links.borrow().clone()).unwrap_or_default();
     let ask = async |node: &NodeId| {
-        let link = links.get(node).filter(|_| image.level() >= FeatureLevel::SECURITY)?;
+        let link = links.get(node)?;
         let response =
             timeout_at(&state.shard, state.shard.now() + NODE_WAIT, link.call(Call::Security, Vec::new())).await;
         SecurityReport::decode(&response.ok()?.ok()?).ok()

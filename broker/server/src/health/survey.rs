@@ -10,7 +10,7 @@ use ouzel_broker_core::MetadataImage;
 use ouzel_broker_core::health::{Survey, judge};
 use ouzel_protocol::native::{Health, Reader};
 use ouzel_protocol::peer::{Call, MoveOutlook, NodeReport, ReportRequest};
-use ouzel_protocol::{FeatureLevel, MetadataVersion, NodeId, SetId};
+use ouzel_protocol::{MetadataVersion, NodeId, SetId};
 use ouzel_runtime::timeout_at;
 
 use super::node::{self, SHARD_WAIT};
@@ -79,8 +79,7 @@ pub(crate) async fn outlook(state: &ShardState) -> Option<MoveOutlook> {
     if leader == state.node {
         return Some(state.outlook.borrow().clone());
     }
-    let link = state.replica(SetId::METADATA)?.links.borrow().get(&leader).cloned();
-    let link = link.filter(|_| image.level() >= FeatureLevel::SLOTS)?;
+    let link = state.replica(SetId::METADATA)?.links.borrow().get(&leader).cloned()?;
     let response = timeout_at(&state.shard, state.shard.now() + NODE_WAIT, link.call(Call::Outlook, Vec::new())).await;
     Reader::new("outlook of moves", &response.ok()?.ok()?).read("outlook").ok()
 }

@@ -48,10 +48,7 @@ pub(super) async fn init(
         Ok(()) if is_malformed => Err(KafkaError::INVALID_REQUEST),
         Ok(()) => ensure_topic(state).await.map_err(error_map::without_coordinator),
     };
-    let action = ready.and_then(|has_level| {
-        let init = Action::Init { timeout_ms: body.transaction_timeout_ms, known };
-        has_level.then_some(init).ok_or(error_map::WITHOUT_TRANSACTIONS)
-    });
+    let action = ready.map(|()| Action::Init { timeout_ms: body.transaction_timeout_ms, known });
     let result = ask(connection, ticket, id, action, INIT_FENCED_FROM).await?;
     if result == Err(KafkaError::INVALID_TRANSACTION_TIMEOUT) && state.lines.timeout_refused.admits(state.shard.now()) {
         let key = ClusterKey::TransactionTimeoutMsMax;

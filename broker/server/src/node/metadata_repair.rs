@@ -79,6 +79,8 @@ impl MetadataRepair<'_> {
 fn is_damage(error: &OpenError) -> bool {
     match error {
         OpenError::Log(error) => error.is_damage(),
-        OpenError::Records(error) => !matches!(error, MetadataError::LevelTooHigh { .. }),
+        OpenError::Records(error) => {
+            !matches!(error, MetadataError::LevelTooOld { .. } | MetadataError::LevelTooHigh { .. })
+        }
     }
 }

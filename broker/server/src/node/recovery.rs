@@ -236,7 +236,7 @@ pub(crate) async fn name_cluster(
     if controller.image().cluster_id().is_some() {
         return Ok(());
     }
-    // No older binary has seen a new cluster.
+    // No older binary has seen a new cluster. The level must be the first record (`older_data.rs`).
     commit(controller, Command::RaiseLevel { level: FeatureLevel::NEWEST }).await?;
     if security.mode() == SecurityMode::Enforcing {
         commit(controller, Command::AlterAccess { change: AccessChange::Enforce }).await?;

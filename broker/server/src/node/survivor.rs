@@ -18,6 +18,7 @@ use super::recovery;
 use crate::config::BrokerConfig;
 use crate::data_dir::DataDir;
 use crate::error::StartError;
+use crate::node::older_data::refuse_older_data;
 use crate::setup::ShardSetup;
 use crate::shard::controller::Controller;
 use crate::shard::remains::{apply_stored, remove_group_snapshots, stored_bodies};
@@ -70,6 +71,7 @@ pub fn recover_cluster(
         return Err(RecoverError::NoDirectory { path: data_dir.to_owned() });
     }
     let _lock = DataDir::lock(data_dir)?;
+    refuse_older_data(data_dir)?;
     let config = BrokerConfig { shards: 1, accept_loss: true, ..BrokerConfig::new(data_dir) };
     let executor = probe(data_dir, config.executor).map_err(StartError::from)?.executor;
     let setup = config.shard_setups().remove(0);

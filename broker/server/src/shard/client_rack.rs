@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use ouzel_broker_core::replica::Role;
 use ouzel_broker_core::{MetadataImage, Partition};
+use ouzel_protocol::NodeId;
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::{FeatureLevel, NodeId};
 
 use crate::partition_requests::PartitionRef;
 use crate::shard::state::ShardState;
@@ -62,7 +62,7 @@ impl ClientRack {
     pub(crate) fn preferred(self, state: &ShardState, partition: &Partition) -> Option<NodeId> {
         let neighbor = self.0.filter(|node| *node != state.node)?;
         let image = state.topics.image();
-        let rack = rack_of(&image, neighbor).filter(|_| image.level() >= FeatureLevel::SLOTS)?;
+        let rack = rack_of(&image, neighbor)?;
         let leaders = state.topics.leaders();
         let near: Vec<_> =
             leaders.in_sync(&image, partition).filter(|node| rack_of(&image, *node) == Some(rack)).collect();
@@ -75,7 +75,6 @@ impl ClientRack {
         }
         let leaders = state.topics.leaders();
         self.0 == Some(state.node)
-            && image.level() >= FeatureLevel::SLOTS
             && leaders.is_started
             && leaders.is_informed
             && partition.set.and_then(|set| leaders.leader(set)).is_some_and(|leader| leader != state.node)

@@ -1,8 +1,9 @@
 //! Programs that speak the protocol of peers, but are no members (rule G26), or open half a link.
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 
+use ouzel_broker::StartError;
 use ouzel_protocol::peer::{
     Call, Hello, Message, PEER_HEADER_BYTES, Payload, PeerHeader, Request, decode_frame, encode_frame,
 };
@@ -46,6 +47,30 @@ fn a_lane_ends_if_the_other_one_does_not_come() {
         let _ = stream.write_all(&frames([Message::Ping]));
     }
     assert!(pings > 0, "the node took the lane");
+}
+
+#[test]
+fn a_peer_below_the_oldest_level_is_neither_joined_nor_admitted() {
+    let older = Hello { cluster_id: 0, replica: None, shard: ShardIndex(0), level: FeatureLevel(4) };
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let mut nodes = Nodes::unstarted([1; 3]);
+    nodes.configs[0].cluster.join = vec![("127.0.0.1".to_owned(), listener.local_addr().expect("bound").port())];
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            if receive(&mut stream).is_some() {
+                send(&mut stream, [Message::Hello(older)]);
+            }
+        }
+    });
+    let error = nodes.try_start(0).expect_err("the other node is too old");
+    assert!(matches!(&error, StartError::Join(reason) if reason.contains("feature level 4")), "{error}");
+
+    nodes.configs[0].cluster.join.clear();
+    nodes.start(0);
+    let mut stream = support::raw(nodes.broker(0).addresses().peer().expect("a peer port"));
+    send(&mut stream, [Message::Hello(older)]);
+    let Some(Message::Refusal(refusal)) = receive(&mut stream) else { panic!("the node refuses") };
+    assert!(refusal.is_final && refusal.reason.contains("supports 4 at most"), "{refusal:?}");
 }
 
 /// Returns a hello without an id, for the cluster of the node at `address`.

@@ -7,8 +7,6 @@ use super::super::testing::for_every_flipped_bit;
 use super::super::{BLOCK, FormatError};
 use super::*;
 
-const GOLDEN_V1: &[u8] = include_bytes!("../../../tests/golden/checkpoint-v1.bin");
-const GOLDEN_V2: &[u8] = include_bytes!("../../../tests/golden/checkpoint-v2.bin");
 const GOLDEN: &[u8] = include_bytes!("../../../tests/golden/checkpoint-v4.bin");
 
 fn segment(base: u64) -> SegmentCheckpoint {
@@ -62,15 +60,6 @@ fn sample() -> Checkpoint {
     }
 }
 
-fn sample_without_times() -> Checkpoint {
-    let mut checkpoint = sample();
-    for partition in &mut checkpoint.partitions {
-        partition.delete_horizon_ms = None;
-        partition.segments.iter_mut().for_each(|segment| segment.times = SegmentTimes::NONE);
-    }
-    checkpoint
-}
-
 /// Recomputes the checksum, so that the test reaches the rules that are checked after it.
 fn reseal(bytes: &mut [u8]) {
     let checksum = checksum_with_hole(bytes, CHECKSUM_AT).unwrap();
@@ -112,12 +101,7 @@ fn the_bytes_of_version_4_are_the_golden_ones() {
 }
 
 #[test]
-fn version_2_is_read_without_times() {
-    assert_eq!(Checkpoint::decode(GOLDEN_V2).unwrap(), sample_without_times());
-}
-
-#[test]
-fn versions_3_and_5_have_replica_sets_behind_the_partitions() {
+fn version_5_has_replica_sets_behind_the_partitions() {
     let mut checkpoint = Checkpoint { partitions: Vec::new(), ..sample() };
     let members = Members { voters: vec![ReplicaId(9)], learners: Vec::new() };
     let state =
@@ -130,25 +114,13 @@ fn versions_3_and_5_have_replica_sets_behind_the_partitions() {
     );
     let golden = b"\x01\0\0\0\x07\0\0\0\x01\x03\0\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\
         \x01\0\0\0\x09\0\0\0\0\0\0\0\0\0\0\0\x01\0\0\0\x05\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\0\x02\0\0\0ab";
-    let mut bytes = checkpoint.encode().unwrap();
+    let bytes = checkpoint.encode().unwrap();
     assert_eq!((bytes[4], &bytes[CHECKPOINT_HEADER_BYTES..][..golden.len()]), (5, &golden[..]));
-    bytes[4] = 3;
-    reseal(&mut bytes);
     assert_eq!(Checkpoint::decode(&bytes).unwrap(), checkpoint);
     checkpoint.partitions = sample().partitions;
     let state = ReplicaState { doubt: Some(Default::default()), ..Default::default() };
     checkpoint.sets.entry(SetId(0)).or_default().apply(Write::State { state, is_snapshot: false }, 0);
     assert_eq!(Checkpoint::decode(&checkpoint.encode().unwrap()).unwrap(), checkpoint);
-}
-
-#[test]
-fn version_1_is_read_as_a_log_that_was_never_compacted() {
-    let mut expected = sample_without_times();
-    for partition in &mut expected.partitions {
-        partition.compacted_to = Offset(0);
-        partition.segments.iter_mut().for_each(|segment| segment.generation = 0);
-    }
-    assert_eq!(Checkpoint::decode(GOLDEN_V1).unwrap(), expected);
 }
 
 #[test]
@@ -173,6 +145,7 @@ fn every_rule_behind_the_checksum_is_checked() {
     let second = first + PARTITION_BYTES + 2 * SEGMENT_BYTES + 16;
     // (byte, value): each breaks one rule of a checkpoint that is otherwise sealed correctly.
     let broken: &[(usize, u8, &str)] = &[
+        (4, 2, "older version"),
         (4, 6, "unknown version"),
         (4, 5, "missing replica sets"),
         (68, 1, "reserved bytes"),

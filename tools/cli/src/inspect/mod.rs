@@ -68,6 +68,7 @@ pub(crate) fn stored_metadata(data_dir: &Path) -> Option<MetadataImage> {
 pub(crate) fn run(args: &InspectArgs, json: bool) -> Result<()> {
     let path = &args.path;
     let kind = kind_of(path)?;
+    ouzel_broker::refuse_older_data(path)?;
     let mut inspection = inspect_settled(kind, path, args.verify)?;
     for _ in 0..CONFIRMATIONS {
         if inspection.findings.damage.is_empty() {

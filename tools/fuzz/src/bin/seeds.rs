@@ -1,5 +1,5 @@
 //! Writes the seeds that are missing in the corpus, or prints the names of all targets with `--list`. Never changes an
-//! existing file, because inputs of old versions must stay readable.
+//! existing file, because inputs of supported versions must stay readable.
 #![forbid(unsafe_code)]
 
 use std::process::ExitCode;

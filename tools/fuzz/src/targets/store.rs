@@ -52,8 +52,8 @@ pub(super) fn commit(bytes: &[u8]) -> bool {
 
 pub(super) fn checkpoint(bytes: &[u8]) -> bool {
     let needed = bounded(Heap::NONE, bytes.len(), || Checkpoint::padded_bytes(bytes));
-    // In versions 3 and 5, a replica set with one entry takes a whole node of a tree for 30 bytes of input.
-    let heap = if matches!(bytes.get(4), Some(3 | 5)) { Heap { times: 48, ..Heap::SLOTS } } else { Heap::SLOTS };
+    // In version 5, a replica set with one entry takes a whole node of a tree for 30 bytes of input.
+    let heap = if bytes.get(4) == Some(&5) { Heap { times: 48, ..Heap::SLOTS } } else { Heap::SLOTS };
     let Ok(checkpoint) = bounded(heap, bytes.len(), || Checkpoint::decode(bytes)) else { return false };
     let written = checkpoint.encode().expect("what was read is not too large");
     if bytes[4..6] != CHECKPOINT_VERSION.to_le_bytes() {

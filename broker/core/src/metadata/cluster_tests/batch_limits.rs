@@ -34,5 +34,5 @@ fn the_limits_have_their_golden_bytes() {
     assert_golden(&image.propose(report(0, 4, 2)).unwrap().encode(), "0200 0b 00000000 00004000 00002000");
     run(&mut image, report(0, 4, 2));
     let snapshot = image.encode_snapshot();
-    assert_golden(&snapshot[..snapshot.len() - without.len()], "0800 01000000 00000000 00004000 00002000");
+    assert_golden(&snapshot[4..][..snapshot.len() - without.len()], "0800 01000000 00000000 00004000 00002000");
 }

@@ -35,7 +35,7 @@ fn a_change_hides_the_founder_and_the_founder_hides_every_other_node() {
         (image.setting(ClusterKey::GroupSizeMax), image.setting(ClusterKey::Partitions), retention_ms)
     };
     let own = [("num.partitions", "9"), ("log.retention.ms", "1s")];
-    assert_eq!(values(&on_node(&image, &own)), (1_000, 9, Some(1_000)), "a cluster of an older version");
+    assert_eq!(values(&on_node(&image, &own)), (1_000, 9, Some(1_000)), "before the founder's settings");
 
     run(&mut image, found(0, &[("group.max.size", "5"), ("log.retention.ms", "-1")]));
     assert!(!image.is_changed_by(&image.propose(found(1, &own)).unwrap()));
@@ -80,7 +80,7 @@ fn a_change_that_cannot_work_is_refused() {
 }
 
 #[test]
-fn the_bytes_of_settings_are_the_golden_ones_and_older_ones_are_read() {
+fn the_bytes_of_settings_are_the_golden_ones() {
     let mut image = cluster(1);
     let command = found(0, &[("num.partitions", "6")]);
     let pairs = "01000000 0e00 6e756d2e706172746974696f6e73 0100 36";
@@ -88,8 +88,7 @@ fn the_bytes_of_settings_are_the_golden_ones_and_older_ones_are_read() {
     assert_golden(&image.propose(command.clone()).unwrap().encode(), &format!("0200 0c 00000000 {pairs}"));
     let changed = image.propose(alter("num.partitions", Some("6"))).unwrap();
     assert_golden(&changed.encode(), &format!("0200 0d 00000000 {pairs}"));
-    assert_eq!(Record::decode(&[2, 0, 8, 0, 0, 0, 0, 6, 0, 0, 0]), Ok(changed));
     run(&mut image, command);
     let snapshot = image.encode_snapshot();
-    assert_golden(&[&snapshot[..2], &snapshot[46..81]].concat(), &format!("0700 00000000 00000000 00000000 {pairs}"));
+    assert_golden(&[&snapshot[4..6], &snapshot[50..85]].concat(), &format!("0700 00000000 00000000 00000000 {pairs}"));
 }

@@ -16,7 +16,7 @@ use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::peer::{
     ArriveRequest, Call, DiskUse, Extent, MoveProgress, MoveRequest, SealedEnd, SizedExtent, write_fence,
 };
-use ouzel_protocol::{ErrorCode, FeatureLevel, LeaderEpoch, MetadataVersion, NodeId, Offset, PartitionId, SetId};
+use ouzel_protocol::{ErrorCode, LeaderEpoch, MetadataVersion, NodeId, Offset, PartitionId, SetId};
 use ouzel_runtime::timeout_at;
 use ouzel_storage::Store;
 
@@ -84,9 +84,8 @@ pub(crate) async fn progress(state: &ShardState) -> Copies {
 /// Returns the stored bytes of the members that respond in time. Runs on shard 0.
 pub(crate) async fn disk_uses(state: &ShardState) -> BTreeMap<NodeId, DiskUse> {
     let image = state.topics.image();
-    let nodes = image.staying().filter(|_| image.level() >= FeatureLevel::SLOTS);
-    let uses = join_all(nodes.map(async |node| Some((node, ask(state, node, Call::Sizes, Vec::new()).await.ok()?))));
-    uses.await.into_iter().flatten().collect()
+    let of_node = async |node| Some((node, ask(state, node, Call::Sizes, Vec::new()).await.ok()?));
+    join_all(image.staying().map(of_node)).await.into_iter().flatten().collect()
 }
 
 /// Calls a node for a report, and waits a short while for it. Runs on shard 0. Cancel-safe.

@@ -15,7 +15,7 @@ use ouzel_broker_core::planner::{self, DRIFT};
 use ouzel_broker_core::{ClusterKey, Command, MetadataImage};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{ArriveRequest, Call, MoveOutlook, MoveRequest, SealedEnd};
-use ouzel_protocol::{FeatureLevel, LeaderEpoch, MetadataVersion, NodeId, PartitionId, ReplicaId, SetId};
+use ouzel_protocol::{LeaderEpoch, MetadataVersion, NodeId, PartitionId, ReplicaId, SetId};
 use ouzel_runtime::{Instant, timeout_at};
 
 use super::calls::{self, SEAL_TIME_MAX, decoded, encoded};
@@ -77,9 +77,7 @@ pub(in crate::cluster) async fn drive(member: Rc<Member>) {
     let state = &member.state;
     let leads = || {
         let leaders = state.topics.leaders();
-        leaders.is_started
-            && leaders.leader(SetId::METADATA) == Some(state.node)
-            && state.topics.image().level() >= FeatureLevel::MOVES
+        leaders.is_started && leaders.leader(SetId::METADATA) == Some(state.node)
     };
     loop {
         state.topics.until(leads).await;

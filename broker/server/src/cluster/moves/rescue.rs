@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ouzel_broker_core::rescue::Rescue;
-use ouzel_broker_core::{Home, MetadataError, MetadataImage};
+use ouzel_broker_core::{Home, MetadataImage};
 use ouzel_protocol::peer::{Call, Extent, MoveRequest};
-use ouzel_protocol::{ErrorCode, FeatureLevel, NodeId, SetId};
+use ouzel_protocol::{ErrorCode, NodeId, SetId};
 
 use super::calls::{Outcome, ask, encoded};
 use crate::change_log::Requester;
-use crate::error_map;
 use crate::shard::metadata_changes::change_all;
 use crate::shard::state::ShardState;
 
@@ -42,10 +41,6 @@ fn leaderless(state: &ShardState) -> Outcome<BTreeSet<Home>> {
     let leaders = state.topics.leaders();
     if image.members().is_empty() {
         return Ok(BTreeSet::new());
-    }
-    if image.level() < FeatureLevel::SLOTS {
-        let error = MetadataError::LevelTooLow { needed: FeatureLevel::SLOTS, level: image.level() };
-        return Err((error_map::of_metadata(&error), error.to_string()));
     }
     if !leaders.is_started || !leaders.is_informed || leaders.leader(SetId::METADATA).is_none() {
         let remedy = "start a majority of the nodes; if that is lost, run `ouzel cluster recover` on a survivor";

@@ -93,7 +93,7 @@ fn coordinator_response<'a>(
 async fn find(state: &ShardState, kind: i8) -> LookupOutcome {
     let refused = |error, message: String| LookupOutcome { error, message: Some(message) };
     let ensured = match kind {
-        coordinator_type::GROUP => ensure_offsets_topic(state).await.map(|()| true),
+        coordinator_type::GROUP => ensure_offsets_topic(state).await,
         coordinator_type::TRANSACTION => transactions::ensure_topic(state).await,
         coordinator_type::SHARE => {
             return refused(KafkaError::INVALID_REQUEST, "This broker has no share groups.".to_owned());
@@ -102,12 +102,7 @@ async fn find(state: &ShardState, kind: i8) -> LookupOutcome {
     };
     let topic = topic_of(kind);
     match ensured {
-        Ok(true) => LookupOutcome { error: KafkaError::NONE, message: None },
-        Ok(false) => {
-            let message =
-                "Transactions need a higher feature level: update all nodes, then run `ouzel cluster upgrade`.";
-            refused(error_map::WITHOUT_TRANSACTIONS, message.to_owned())
-        }
+        Ok(()) => LookupOutcome { error: KafkaError::NONE, message: None },
         Err(error) => {
             tracing::warn!(shard = state.index.0, ?error, "the topic {topic} could not be created");
             refused(
