@@ -4,15 +4,14 @@
 //! | Build | A mutation is selected by |
 //! |---|---|
 //! | `release`, `dist` | nothing: [`Mutation::is_active`] is the constant `false` |
-//! | with debug assertions | [`select`], which only tests and simulators call |
-//! | with `--cfg ouzel_mutations` | [`select`], or its name in the variable `OUZEL_MUTATION` |
+//! | with debug assertions | [`select`] in tests and simulators, or `ouzel serve --mutation NAME` |
 
 use std::cell::Cell;
 use std::panic::{RefUnwindSafe, catch_unwind};
-use std::sync::LazyLock;
+use std::sync::OnceLock;
 
 /// Whether this build has the mutations.
-pub const IS_AVAILABLE: bool = cfg!(any(debug_assertions, ouzel_mutations));
+pub const IS_AVAILABLE: bool = cfg!(debug_assertions);
 
 /// A deliberate fault. Its name on a command line is in snake case: `ack_at_write`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display, strum::EnumString, strum::VariantArray)]
@@ -192,17 +191,26 @@ thread_local! {
     static OF_THREAD: Cell<Option<Mutation>> = const { Cell::new(None) };
 }
 
-static OF_PROCESS: LazyLock<Option<Mutation>> = LazyLock::new(|| std::env::var("OUZEL_MUTATION").ok()?.parse().ok());
+static OF_PROCESS: OnceLock<Mutation> = OnceLock::new();
 
 /// Selects the fault of the code on this thread.
 pub fn select(mutation: Option<Mutation>) {
     OF_THREAD.set(mutation);
 }
 
+/// Selects a fault for all threads, until the process ends.
+///
+/// # Panics
+/// The process has a fault already.
+pub fn select_for_process(mutation: Mutation) {
+    OF_PROCESS.set(mutation).expect("a process selects one mutation");
+}
+
 impl Mutation {
     /// Returns whether the caller must commit this fault.
+    #[inline]
     pub fn is_active(self) -> bool {
-        (IS_AVAILABLE && OF_THREAD.get() == Some(self)) || (cfg!(ouzel_mutations) && *OF_PROCESS == Some(self))
+        IS_AVAILABLE && (OF_THREAD.get() == Some(self) || OF_PROCESS.get() == Some(&self))
     }
 
     /// Runs a test, and runs it again with this fault if the build has it.

@@ -245,6 +245,10 @@ pub(crate) struct ServeArgs {
     /// Let the kernel kill the broker when this parent process ends, even while the broker starts or is frozen
     #[arg(long, hide = true, value_name = "PID")]
     pub(crate) die_with: Option<u32>,
+    /// Break one rule on purpose, to see a test fail; a release build does not have this flag
+    #[cfg(debug_assertions)]
+    #[arg(long, hide = true, value_name = "NAME")]
+    pub(crate) mutation: Option<ouzel_protocol::mutation::Mutation>,
 }
 
 /// The settings of a broker, as flags.

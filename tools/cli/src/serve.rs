@@ -32,6 +32,12 @@ pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
         set_parent_process_death_signal(Some(Signal::KILL))?;
         ensure!(std::os::unix::process::parent_id() == parent, "the parent process {parent} has ended");
     }
+    #[cfg(debug_assertions)]
+    if let Some(mutation) = args.mutation {
+        tracing::warn!(%mutation, "this broker breaks a rule on purpose, and may lose records");
+        ouzel_protocol::mutation::select_for_process(mutation);
+    }
+
     let effective = EffectiveSettings::load(&args.settings, std::env::vars_os())?;
     effective.remarks.log();
     let mut config = BrokerConfig { accept_loss: args.accept_loss, ..effective.broker_config()? };

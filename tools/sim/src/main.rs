@@ -67,7 +67,7 @@ pub(crate) struct PowerCut {
     /// Seed of the first round. Another seed explores other schedules.
     #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,
-    /// Break one rule on purpose (the dev profile, or a build with RUSTFLAGS="--cfg ouzel_mutations").
+    /// Break one rule on purpose (only in the dev profile).
     #[arg(long, value_name = "NAME", conflicts_with = "mutations")]
     pub(crate) mutation: Option<String>,
     /// Break each rule in turn; passes only if every fault is caught and the unbroken code passes.

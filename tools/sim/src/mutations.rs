@@ -16,7 +16,7 @@ const HUNT_ROUNDS_MIN: u64 = 500;
 /// Length of the shown part of a failure, in characters.
 const SHOWN_CHARS: usize = 140;
 
-const MISSING: &str = "this build has no mutations: use the dev profile, or RUSTFLAGS=\"--cfg ouzel_mutations\"";
+const MISSING: &str = "this build has no mutations: use the dev profile";
 
 /// A simulator that has the option `--mutations`, or the tests of a crate.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -11,6 +11,7 @@ use crate::common::{self, Broker, assert_refused, directory, run, run_with_input
 fn invalid_arguments_are_refused_with_a_hint() {
     for (words, expected) in [
         (&["serve", "--bogus"][..], "--bogus"),
+        (&["serve", "--mutation", "bogus"], "--mutation"),
         (&["nonsense"], "nonsense"),
         (&["topic", "create"], "<TOPIC>"),
         (&["topic", "create", "orders", "--partitions", "0"], "--partitions"),
