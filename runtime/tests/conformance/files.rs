@@ -291,7 +291,7 @@ fn a_file_that_outlives_its_run_returns_an_error() {
 #[test]
 fn this_host_supports_the_runtime() {
     let dir = scratch();
-    let report = probe(dir.path(), crate::EXECUTOR).expect("this host can run the tests");
+    let report = probe(dir.path(), crate::executor()).expect("this host can run the tests");
     assert!(report.direct_io_align <= ALIGN && report.open_files_max > 0 && !report.kernel.is_empty());
     assert_eq!(std::fs::read_dir(dir.path()).expect("listed").count(), 0, "the probe leaves nothing behind");
 }

@@ -550,28 +550,33 @@ fn accepting_goes_on_after_a_shortage_of_descriptors() {
     });
 }
 
-#[test]
-fn data_wakes_a_sleeping_shard_without_a_delay() {
-    const ROUNDS: usize = 40;
-    let mut round_trips = on_shard(|shard| async move {
-        let (socket, mut client) = pair_with_std(&shard).await;
-        let client = thread::spawn(move || {
-            let mut round_trip = || {
-                // The shard falls asleep meanwhile.
-                thread::sleep(Duration::from_millis(5));
-                let sent = std::time::Instant::now();
-                client.write_all(b"x").expect("the shard reads");
-                client.read_exact(&mut [0]).expect("the shard responds");
-                sent.elapsed()
-            };
-            [(); ROUNDS].map(|()| round_trip())
+/// A round trip has 3 ms.
+mod timed {
+    use super::*;
+
+    #[test]
+    fn data_wakes_a_sleeping_shard_without_a_delay() {
+        const ROUNDS: usize = 40;
+        let mut round_trips = on_shard(|shard| async move {
+            let (socket, mut client) = pair_with_std(&shard).await;
+            let client = thread::spawn(move || {
+                let mut round_trip = || {
+                    // The shard falls asleep meanwhile.
+                    thread::sleep(Duration::from_millis(5));
+                    let sent = std::time::Instant::now();
+                    client.write_all(b"x").expect("the shard reads");
+                    client.read_exact(&mut [0]).expect("the shard responds");
+                    sent.elapsed()
+                };
+                [(); ROUNDS].map(|()| round_trip())
+            });
+            while socket.recv().await.expect("no error").is_some() {
+                socket.send(Bytes::from_static(b"x")).await.expect("sent");
+            }
+            client.join().expect("no panic")
         });
-        while socket.recv().await.expect("no error").is_some() {
-            socket.send(Bytes::from_static(b"x")).await.expect("sent");
-        }
-        client.join().expect("no panic")
-    });
-    // A busy machine delays some rounds. A signal that the kernel defers by a grace period delays all.
-    round_trips.sort();
-    assert!(round_trips[ROUNDS / 4] < Duration::from_millis(3), "{round_trips:?}");
+        // A busy machine delays some rounds. A signal that the kernel defers by a grace period delays all.
+        round_trips.sort();
+        assert!(round_trips[ROUNDS / 4] < Duration::from_millis(3), "{round_trips:?}");
+    }
 }

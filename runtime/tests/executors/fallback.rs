@@ -1,19 +1,12 @@
 //! Tests under a seccomp filter that denies io_uring, as a container's does.
 
-use std::process::Command;
-
 use ouzel_runtime::host::choose_executor;
 use ouzel_runtime::{ExecutorKind, RunConfig, probe, run};
 
 #[test]
 fn the_conformance_tests_pass_on_epoll() {
-    assert_eq!(choose_executor(crate::EXECUTOR).0, ExecutorKind::IoUring, "the other tests must run on io_uring");
-    without_io_uring(libc::SECCOMP_RET_ERRNO | libc::EPERM as u32, || {
-        let output = Command::new(std::env::current_exe().expect("own path")).arg("conformance::").output();
-        let output = output.expect("started");
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        assert!(output.status.success() && !text.contains("running 0 tests"), "{text}");
-    });
+    assert_eq!(choose_executor(ExecutorKind::Own).0, ExecutorKind::IoUring, "the other tests must run on io_uring");
+    assert_tests_pass_on_epoll(crate::UNTIMED);
 }
 
 #[test]
@@ -33,6 +26,12 @@ fn a_denied_io_uring_is_a_warning_unless_it_is_required() {
 #[test]
 fn forced_epoll_never_tries_io_uring() {
     without_io_uring(libc::SECCOMP_RET_KILL_PROCESS, || start(choose_executor(ExecutorKind::Epoll).0).expect("ran"));
+}
+
+/// Runs the selected tests in a child process whose executor has to fall back to epoll.
+pub(crate) fn assert_tests_pass_on_epoll(selection: &[&str]) {
+    let denial = libc::SECCOMP_RET_ERRNO | libc::EPERM as u32;
+    without_io_uring(denial, || crate::assert_tests_pass(ExecutorKind::Own, selection));
 }
 
 fn start(executor: ExecutorKind) -> std::io::Result<()> {
