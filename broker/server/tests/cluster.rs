@@ -2,6 +2,8 @@
 
 #[path = "cluster/compacted.rs"]
 mod compacted;
+#[path = "cluster/levels.rs"]
+mod levels;
 #[path = "cluster/nodes.rs"]
 mod nodes;
 #[path = "cluster/recovery.rs"]
@@ -212,51 +214,6 @@ fn a_new_leader_counts_only_the_entries_that_an_absent_replica_has_missed() {
     assert!(matches!(lag, Some(1..10)), "{sets:?}");
 }
 
-#[test]
-fn requests_that_need_more_nodes_get_codes_that_clients_retry() {
-    let mut nodes = Nodes::new([1; 3]);
-    let topic = nodes.create("t", 1, &[("min.insync.replicas", "3")]);
-    let leader = nodes.leader(topic, 0);
-    let mut kafka = nodes.kafka(leader);
-    let mut producer = nodes.kafka(leader);
-    let mut produce =
-        |acks| produce_result(&producer.ask(8, &produce_request("t", 0, &batch(&["a"]), acks))).error_code;
-    let find = FindCoordinatorRequest { key: "g", ..Default::default() };
-    assert_eq!(kafka.ask(3, &find).decode::<FindCoordinatorResponse<'_>>().error_code, KafkaError::NONE);
-    assert_eq!(produce(-1), KafkaError::NONE);
-    nodes.stop((leader + 1) % 3);
-    until("a refusal", || (produce(-1) == KafkaError::NOT_ENOUGH_REPLICAS).then_some(()));
-    assert_eq!(produce(1), KafkaError::NONE);
-
-    nodes.kill((leader + 2) % 3);
-    until("no leader", || (produce(1) == KafkaError::NOT_LEADER_OR_FOLLOWER).then_some(()));
-    let response = kafka.ask(4, &InitProducerIdRequest { transactional_id: None, ..Default::default() });
-    assert_eq!(response.decode::<InitProducerIdResponse>().error_code, KafkaError::COORDINATOR_LOAD_IN_PROGRESS);
-    assert_eq!(
-        kafka.ask(3, &find).decode::<FindCoordinatorResponse<'_>>().error_code,
-        KafkaError::COORDINATOR_NOT_AVAILABLE
-    );
-    assert_eq!(nodes.native(leader).offset("t", 0, OffsetSpec::Latest).error_code, KafkaError::NOT_LEADER_OR_FOLLOWER);
-    let response = kafka.ask(12, &all_topics());
-    let metadata: MetadataResponse<'_> = response.decode();
-    assert_eq!(first(&first(&metadata.topics).partitions).error_code, KafkaError::LEADER_NOT_AVAILABLE);
-    assert_eq!(metadata.brokers.len(), 3, "a node without a majority names all nodes");
-
-    // Each change waits three seconds for a leader. There are more of them than a shard handles at once.
-    let mut admins: Vec<_> = (0..40).map(|_| nodes.kafka(leader)).collect();
-    let topic = CreatableTopic { name: "new", num_partitions: -1, replication_factor: -1, ..Default::default() };
-    let create = CreateTopicsRequest { topics: [topic].into(), timeout_ms: 30_000, ..Default::default() };
-    for admin in &mut admins {
-        admin.ask(0, &ApiVersionsRequest::default());
-        admin.send(7, &create);
-    }
-    let topics = Some([MetadataRequestTopic { name: Some("new"), ..Default::default() }].into());
-    let begun = Instant::now();
-    let response = kafka.ask(12, &MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() });
-    assert!(begun.elapsed() < Duration::from_secs(2), "Metadata has waited for changes");
-    assert_eq!(first(&response.decode::<MetadataResponse<'_>>().topics).error_code, KafkaError::LEADER_NOT_AVAILABLE);
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn the_native_client_follows_leaders_and_coordinators_when_its_bootstrap_node_ends() {
     let mut nodes = Nodes::new([1; 3]);
@@ -293,22 +250,6 @@ async fn the_native_client_follows_leaders_and_coordinators_when_its_bootstrap_n
         assert_eq!(committed.into_values().collect::<Vec<_>>(), [Offset(round + 1); 3]);
         nodes.settle();
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_native_client_leaves_a_leader_that_does_not_respond() {
-    let mut nodes = Nodes::new([1; 3]);
-    let leader = nodes.leader(nodes.create("t", 1, &[]), 0);
-    let client = connect(&nodes, leader).await;
-    in_time(client.admin().partition_count("t")).await;
-    let advertised = nodes.native(leader).metadata(None).nodes.remove(leader);
-    nodes.stop(leader);
-    // The kernel accepts connections and nobody reads them, as with a frozen process.
-    let _mute = [advertised.port, advertised.shard_ports[0]]
-        .map(|port| until("a free port", || TcpListener::bind((&*advertised.host, port)).ok()));
-    let producer = client.producer(ProducerConfig::default()).expect("a producer");
-    let sent = tokio::time::timeout(Duration::from_secs(2), producer.send(Record::to("t").value(b"v"))).await;
-    assert_eq!(sent.expect("within two seconds").expect("acknowledged").offset, Offset(0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -528,4 +469,77 @@ fn all_nodes_have_one_largest_batch_and_a_node_without_the_memory_for_it_cannot_
     nodes.configs[2].memory_bytes_max = 16 * MIB;
     let refusal = nodes.try_start(2).expect_err("the node cannot hold 8 MiB").to_string();
     assert!(refusal.contains("set memory.bytes.max of that node to "), "{refusal}");
+}
+
+/// A response has two seconds.
+mod timed {
+    use super::*;
+
+    #[test]
+    fn requests_that_need_more_nodes_get_codes_that_clients_retry() {
+        let mut nodes = Nodes::new([1; 3]);
+        let topic = nodes.create("t", 1, &[("min.insync.replicas", "3")]);
+        let leader = nodes.leader(topic, 0);
+        let mut kafka = nodes.kafka(leader);
+        let mut producer = nodes.kafka(leader);
+        let mut produce =
+            |acks| produce_result(&producer.ask(8, &produce_request("t", 0, &batch(&["a"]), acks))).error_code;
+        let find = FindCoordinatorRequest { key: "g", ..Default::default() };
+        assert_eq!(kafka.ask(3, &find).decode::<FindCoordinatorResponse<'_>>().error_code, KafkaError::NONE);
+        assert_eq!(produce(-1), KafkaError::NONE);
+        nodes.stop((leader + 1) % 3);
+        until("a refusal", || (produce(-1) == KafkaError::NOT_ENOUGH_REPLICAS).then_some(()));
+        assert_eq!(produce(1), KafkaError::NONE);
+
+        nodes.kill((leader + 2) % 3);
+        until("no leader", || (produce(1) == KafkaError::NOT_LEADER_OR_FOLLOWER).then_some(()));
+        let response = kafka.ask(4, &InitProducerIdRequest { transactional_id: None, ..Default::default() });
+        assert_eq!(response.decode::<InitProducerIdResponse>().error_code, KafkaError::COORDINATOR_LOAD_IN_PROGRESS);
+        assert_eq!(
+            kafka.ask(3, &find).decode::<FindCoordinatorResponse<'_>>().error_code,
+            KafkaError::COORDINATOR_NOT_AVAILABLE
+        );
+        assert_eq!(
+            nodes.native(leader).offset("t", 0, OffsetSpec::Latest).error_code,
+            KafkaError::NOT_LEADER_OR_FOLLOWER
+        );
+        let response = kafka.ask(12, &all_topics());
+        let metadata: MetadataResponse<'_> = response.decode();
+        assert_eq!(first(&first(&metadata.topics).partitions).error_code, KafkaError::LEADER_NOT_AVAILABLE);
+        assert_eq!(metadata.brokers.len(), 3, "a node without a majority names all nodes");
+
+        // Each change waits three seconds for a leader. There are more of them than a shard handles at once.
+        let mut admins: Vec<_> = (0..40).map(|_| nodes.kafka(leader)).collect();
+        let topic = CreatableTopic { name: "new", num_partitions: -1, replication_factor: -1, ..Default::default() };
+        let create = CreateTopicsRequest { topics: [topic].into(), timeout_ms: 30_000, ..Default::default() };
+        for admin in &mut admins {
+            admin.ask(0, &ApiVersionsRequest::default());
+            admin.send(7, &create);
+        }
+        let topics = Some([MetadataRequestTopic { name: Some("new"), ..Default::default() }].into());
+        let begun = Instant::now();
+        let response =
+            kafka.ask(12, &MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() });
+        assert!(begun.elapsed() < Duration::from_secs(2), "Metadata has waited for changes");
+        assert_eq!(
+            first(&response.decode::<MetadataResponse<'_>>().topics).error_code,
+            KafkaError::LEADER_NOT_AVAILABLE
+        );
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_native_client_leaves_a_leader_that_does_not_respond() {
+        let mut nodes = Nodes::new([1; 3]);
+        let leader = nodes.leader(nodes.create("t", 1, &[]), 0);
+        let client = connect(&nodes, leader).await;
+        in_time(client.admin().partition_count("t")).await;
+        let advertised = nodes.native(leader).metadata(None).nodes.remove(leader);
+        nodes.stop(leader);
+        // The kernel accepts connections and nobody reads them, as with a frozen process.
+        let _mute = [advertised.port, advertised.shard_ports[0]]
+            .map(|port| until("a free port", || TcpListener::bind((&*advertised.host, port)).ok()));
+        let producer = client.producer(ProducerConfig::default()).expect("a producer");
+        let sent = tokio::time::timeout(Duration::from_secs(2), producer.send(Record::to("t").value(b"v"))).await;
+        assert_eq!(sent.expect("within two seconds").expect("acknowledged").offset, Offset(0));
+    }
 }

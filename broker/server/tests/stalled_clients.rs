@@ -79,19 +79,24 @@ fn other_clients_are_served_beside_stalled_requests_although_none_of_those_is_cl
     }
 }
 
-#[test]
-fn when_memory_is_short_stalled_requests_are_closed_together_and_the_log_says_so_in_a_few_lines() {
-    let mut scene = Scene::start(ClientLimits { shortage_ms: SOON_MS, ..patient() });
-    let began = Instant::now();
-    let stalled = stalled(&scene, Port::Kafka, 40 * 1024);
-    // Some connections may stay open: once no other client waits for memory, the broker closes no more.
-    while Node::of(&scene.broker).shard_total(counters::CONNECTIONS) > OWN_COUNT + 20 {}
-    // The time that the broker would need if it closed the clients in pairs, one pair after the other.
-    let in_turn = Duration::from_millis(SOON_MS) * u32::try_from(STALLED_COUNT / 2).expect("a few");
-    assert!(began.elapsed() < in_turn, "{:?}", began.elapsed());
-    let warned = log::lines_with("a frame arrives too slowly").iter().filter(|line| line.contains("WARN")).count();
-    assert!((1..=20).contains(&warned), "{warned} warnings about {STALLED_COUNT} connections");
-    drop(stalled);
-    scene.serves();
-    scene.ends();
+/// The broker must be faster than one that closes the clients in pairs.
+mod timed {
+    use super::*;
+
+    #[test]
+    fn when_memory_is_short_stalled_requests_are_closed_together_and_the_log_says_so_in_a_few_lines() {
+        let mut scene = Scene::start(ClientLimits { shortage_ms: SOON_MS, ..patient() });
+        let began = Instant::now();
+        let stalled = stalled(&scene, Port::Kafka, 40 * 1024);
+        // Some connections may stay open: once no other client waits for memory, the broker closes no more.
+        while Node::of(&scene.broker).shard_total(counters::CONNECTIONS) > OWN_COUNT + 20 {}
+        // The time that the broker would need if it closed the clients in pairs, one pair after the other.
+        let in_turn = Duration::from_millis(SOON_MS) * u32::try_from(STALLED_COUNT / 2).expect("a few");
+        assert!(began.elapsed() < in_turn, "{:?}", began.elapsed());
+        let warned = log::lines_with("a frame arrives too slowly").iter().filter(|line| line.contains("WARN")).count();
+        assert!((1..=20).contains(&warned), "{warned} warnings about {STALLED_COUNT} connections");
+        drop(stalled);
+        scene.serves();
+        scene.ends();
+    }
 }

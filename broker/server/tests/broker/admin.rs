@@ -2,10 +2,11 @@
 //! not disturb producers and consumers.
 
 use std::io::{ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 
-use ouzel_broker::{BrokerConfig, ClientLimits, DeclaredTopic, RunningBroker, StartError};
+use ouzel_admin::AdminServer;
+use ouzel_broker::{Broker, BrokerConfig, ClientLimits, DeclaredTopic, RunningBroker};
 use ouzel_protocol::kafka::{
     FindCoordinatorRequest, FindCoordinatorResponse, JoinGroupRequest, JoinGroupResponse, JoinProtocol, KafkaError,
     SyncAssignment, SyncGroupRequest, SyncGroupResponse,
@@ -34,33 +35,18 @@ fn start(data_dir: &Path) -> (RunningBroker, SocketAddr) {
 #[test]
 fn the_broker_is_ready_only_between_its_recovery_and_its_stop() {
     let directory = directory();
-    // The test needs the port before the start returns, so it chooses one that is free now.
-    let (starting, admin) = loop {
-        let free = TcpListener::bind(("127.0.0.1", 0)).and_then(|listener| listener.local_addr()).expect("a free port");
-        let config = BrokerConfig { admin: Some(free), ..with_admin(directory.path()) };
-        let starting = std::thread::spawn(move || support::try_start(config));
-        let mut first = None;
-        while first.is_none() && !starting.is_finished() {
-            first = http::try_request(free, "GET", "/ready");
-        }
-        match first {
-            Some(first) => {
-                assert_eq!(first.status, 503, "the first thing it says is that it starts: {}", first.body);
-                assert!(
-                    first.json()["why"].as_str().is_some_and(|why| why.contains("is recovering")),
-                    "{}",
-                    first.body
-                );
-                break (starting, free);
-            }
-            None => match starting.join().expect("no panic") {
-                Err(StartError::PortInUse { .. }) => {}
-                Err(error) => panic!("{error}"),
-                Ok(_) => panic!("it served before it responded to anybody"),
-            },
-        }
-    };
-    let broker = starting.join().expect("no panic").expect("the broker starts");
+    // Recovery begins after this closure has returned.
+    let started = Broker::start(with_admin(directory.path()), |listener, config, handle| {
+        let admin = listener.local_addr()?;
+        let server = AdminServer::start(listener, config, handle)?;
+        let first = http::get(admin, "/ready");
+        assert_eq!(first.status, 503, "{}", first.body);
+        assert!(first.json()["why"].as_str().is_some_and(|why| why.contains("is recovering")), "{}", first.body);
+        Ok(server)
+    });
+
+    let broker = started.expect("the broker starts");
+    let admin = broker.addresses().admin.expect("it has an admin server");
     assert_eq!(http::get(admin, "/ready").status, 200);
     assert_eq!(http::get(admin, "/health").status, 200);
     assert_eq!(Metrics::scrape(admin).sum("ouzel_ready", &[]), Some(1.0));

@@ -161,26 +161,6 @@ async fn a_new_producer_fences_the_old_one_for_good() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_producer_continues_after_the_timeout_of_its_transaction() {
-    let (_broker, client, _dir) = scene().await;
-    let config = |transaction_timeout| ProducerConfig::default().transaction_timeout(transaction_timeout);
-    let refused = client.transactional_producer(ID, config(Duration::from_secs(3600))).await.expect_err("too long");
-    assert_eq!(refused.code(), Some(ErrorCode::InvalidTransactionTimeout));
-    let mut producer = client.transactional_producer(ID, config(Duration::from_secs(3))).await.expect("a producer");
-    for writes_again in [false, true] {
-        let transaction = written(&mut producer, &[0, 1]).await;
-        assert!(committed(&client).await.is_empty(), "the reader waits for the timeout");
-        if writes_again {
-            add(&transaction, 2).await;
-        }
-        let outcome = transaction.commit().await;
-        assert!(matches!(outcome, Err(CommitError::Aborted(_))), "{outcome:?}");
-    }
-    written(&mut producer, &[4, 5]).await.commit().await.expect("committed");
-    assert_eq!(committed(&client).await, [4, 5]);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_client_commits_a_prepared_transaction_and_the_producer_continues() {
     let (broker, client, _dir) = scene().await;
     let other = connect(&broker).await;
@@ -268,35 +248,6 @@ async fn a_transaction_aborts_if_its_consumer_gives_up_a_partition_or_commits_au
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_survives_restarts_and_a_commit_without_a_broker_is_unknown() {
-    let (broker, client, dir) = scene().await;
-    let native = broker.addresses().native;
-    let hasty = ClientConfig::default().operation_timeout(Duration::from_secs(3));
-    let hasty = Client::connect(native.to_string(), hasty).await.expect("connected");
-    // A restart waits for a minute if another connection has taken the port meanwhile.
-    let patient = ProducerConfig::default().transaction_timeout(5 * PATIENCE);
-    let mut producer = hasty.transactional_producer(ID, patient).await.expect("a producer");
-    let transaction = written(&mut producer, &[0, 1]).await;
-    drop(broker);
-    add(&transaction, 2).await;
-    let broker = start_at(dir.path(), native);
-    transaction.flush().await.expect("acknowledged after the restart");
-    broker.stop().expect("a clean stop");
-    let mut outcome = transaction.commit().await;
-    assert!(matches!(outcome, Err(CommitError::Unknown(_))), "{outcome:?}");
-    let _broker = start_at(dir.path(), native);
-    let resolved = async {
-        while let Err(CommitError::Unknown(pending)) = outcome {
-            outcome = pending.retry().await;
-        }
-        outcome
-    };
-    timeout(PATIENCE, resolved).await.expect("in time").expect("committed");
-    written(&mut producer, &[3]).await.commit().await.expect("committed");
-    assert_eq!(committed(&client).await, [0, 1, 2, 3]);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_lists_describes_and_aborts_a_transaction() {
     let (_broker, client, _dir) = scene().await;
     let admin = client.admin();
@@ -317,4 +268,58 @@ async fn an_operator_lists_describes_and_aborts_a_transaction() {
     assert!(committed(&client).await.is_empty());
     let outcome = transaction.commit().await;
     assert!(matches!(outcome, Err(CommitError::Fenced)), "{outcome:?}");
+}
+
+/// A transaction or an operation has three seconds.
+mod timed {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_producer_continues_after_the_timeout_of_its_transaction() {
+        let (_broker, client, _dir) = scene().await;
+        let config = |transaction_timeout| ProducerConfig::default().transaction_timeout(transaction_timeout);
+        let refused = client.transactional_producer(ID, config(Duration::from_secs(3600))).await.expect_err("too long");
+        assert_eq!(refused.code(), Some(ErrorCode::InvalidTransactionTimeout));
+        let mut producer = client.transactional_producer(ID, config(Duration::from_secs(3))).await.expect("a producer");
+        for writes_again in [false, true] {
+            let transaction = written(&mut producer, &[0, 1]).await;
+            assert!(committed(&client).await.is_empty(), "the reader waits for the timeout");
+            if writes_again {
+                add(&transaction, 2).await;
+            }
+            let outcome = transaction.commit().await;
+            assert!(matches!(outcome, Err(CommitError::Aborted(_))), "{outcome:?}");
+        }
+        written(&mut producer, &[4, 5]).await.commit().await.expect("committed");
+        assert_eq!(committed(&client).await, [4, 5]);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_transaction_survives_restarts_and_a_commit_without_a_broker_is_unknown() {
+        let (broker, client, dir) = scene().await;
+        let native = broker.addresses().native;
+        let hasty = ClientConfig::default().operation_timeout(Duration::from_secs(3));
+        let hasty = Client::connect(native.to_string(), hasty).await.expect("connected");
+        // A restart waits for a minute if another connection has taken the port meanwhile.
+        let patient = ProducerConfig::default().transaction_timeout(5 * PATIENCE);
+        let mut producer = hasty.transactional_producer(ID, patient).await.expect("a producer");
+        let transaction = written(&mut producer, &[0, 1]).await;
+        drop(broker);
+        add(&transaction, 2).await;
+        let broker = start_at(dir.path(), native);
+        transaction.flush().await.expect("acknowledged after the restart");
+        broker.stop().expect("a clean stop");
+        let mut outcome = transaction.commit().await;
+        assert!(matches!(outcome, Err(CommitError::Unknown(_))), "{outcome:?}");
+        let _broker = start_at(dir.path(), native);
+        let resolved = async {
+            while let Err(CommitError::Unknown(pending)) = outcome {
+                outcome = pending.retry().await;
+            }
+            outcome
+        };
+        timeout(PATIENCE, resolved).await.expect("in time").expect("committed");
+        written(&mut producer, &[3]).await.commit().await.expect("committed");
+        assert_eq!(committed(&client).await, [0, 1, 2, 3]);
+    }
 }

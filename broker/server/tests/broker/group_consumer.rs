@@ -38,7 +38,9 @@ pub(crate) fn start_at(data_dir: &Path, native: SocketAddr) -> RunningBroker {
 }
 
 pub(crate) fn start(data_dir: &Path) -> RunningBroker {
-    start_at(data_dir, SocketAddr::from(([127, 0, 0, 1], 0)))
+    // No other process uses this address, so none takes the port during a restart.
+    let [.., high, low] = std::process::id().to_be_bytes();
+    start_at(data_dir, SocketAddr::from(([127, high, low, 1], 0)))
 }
 
 pub(crate) async fn connect(broker: &RunningBroker) -> Client {
@@ -320,29 +322,6 @@ async fn offsets_of_a_deleted_topic_are_not_committed_to_a_new_topic_of_the_same
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_stops_polling_leaves_and_rejoins_on_its_next_poll() {
-    let dir = directory();
-    let broker = start(dir.path());
-    let client = connect(&broker).await;
-    create(&client, "orders", 2).await;
-    produce(&client, "orders", 2, 0..10).await;
-    let listener = RecordingListener::default();
-    let impatient = config("g").poll_interval_max(Duration::from_millis(300));
-    let mut one = client.group_consumer(impatient).expect("a member");
-    one.set_listener(listener.clone());
-    values(&mut one, 10).await;
-    one.commit().await.expect("committed");
-    let mut two = client.group_consumer(config("g")).expect("a member");
-    // The first member does not poll within its `poll_interval_max`, so it loses its partitions.
-    until(&mut [&mut two], |members| numbers(members[0]).len() == 2).await;
-    assert_eq!(listener.take(), [("assigned", vec![0, 1])], "it is told when it asks");
-    two.close().await.expect("it leaves");
-    until(&mut [&mut one], |_| listener.0.lock().expect("a list").len() == 2).await;
-    assert_eq!(listener.take(), [("lost", vec![0, 1]), ("assigned", vec![0, 1])]);
-    broker.stop().expect("a clean stop");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_static_member_that_returns_in_time_keeps_its_partitions() {
     let dir = directory();
     let broker = start(dir.path());
@@ -413,4 +392,32 @@ async fn a_pattern_matches_new_topics_and_an_invalid_pattern_is_an_error() {
     let error = timeout(PATIENCE, wrong.recv()).await.expect("in time").expect_err("no pattern");
     assert_eq!(error.code(), Some(ErrorCode::InvalidRegularExpression));
     broker.stop().expect("a clean stop");
+}
+
+/// A member has 300 ms for its commit.
+mod timed {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_member_that_stops_polling_leaves_and_rejoins_on_its_next_poll() {
+        let dir = directory();
+        let broker = start(dir.path());
+        let client = connect(&broker).await;
+        create(&client, "orders", 2).await;
+        produce(&client, "orders", 2, 0..10).await;
+        let listener = RecordingListener::default();
+        let impatient = config("g").poll_interval_max(Duration::from_millis(300));
+        let mut one = client.group_consumer(impatient).expect("a member");
+        one.set_listener(listener.clone());
+        values(&mut one, 10).await;
+        one.commit().await.expect("committed");
+        let mut two = client.group_consumer(config("g")).expect("a member");
+        // The first member does not poll within its `poll_interval_max`, so it loses its partitions.
+        until(&mut [&mut two], |members| numbers(members[0]).len() == 2).await;
+        assert_eq!(listener.take(), [("assigned", vec![0, 1])], "it is told when it asks");
+        two.close().await.expect("it leaves");
+        until(&mut [&mut one], |_| listener.0.lock().expect("a list").len() == 2).await;
+        assert_eq!(listener.take(), [("lost", vec![0, 1]), ("assigned", vec![0, 1])]);
+        broker.stop().expect("a clean stop");
+    }
 }

@@ -132,18 +132,6 @@ async fn the_least_rights_suffice_and_a_missing_one_is_reported_at_once() {
 }
 
 #[tokio::test]
-async fn no_request_fails_while_sessions_expire() {
-    let dir = directory();
-    let node = Node::start(dir.path(), 3_000).await;
-    node.allow_only(&[(Operation::Write, ResourceType::Topic)]).await;
-    let producer = node.alice().await.producer(ProducerConfig::default().retries(0)).unwrap();
-    let started = std::time::Instant::now();
-    while started.elapsed() < Duration::from_secs(4) {
-        producer.send(Record::to("orders").value(b"tea")).await.unwrap();
-    }
-}
-
-#[tokio::test]
 async fn users_acls_and_quotas_are_listed_as_they_were_set() {
     let dir = directory();
     let node = Node::start(dir.path(), 0).await;
@@ -163,4 +151,21 @@ async fn users_acls_and_quotas_are_listed_as_they_were_set() {
     assert_eq!(admin.quotas().await.unwrap(), [(entity.clone(), [(QuotaKey::ProducerByteRate, 1000)].into())]);
     admin.set_quota(&entity, QuotaKey::ProducerByteRate, None).await.unwrap();
     assert_eq!(admin.quotas().await.unwrap(), []);
+}
+
+/// A client must replace its connection before a session of three seconds expires.
+mod timed {
+    use super::*;
+
+    #[tokio::test]
+    async fn no_request_fails_while_sessions_expire() {
+        let dir = directory();
+        let node = Node::start(dir.path(), 3_000).await;
+        node.allow_only(&[(Operation::Write, ResourceType::Topic)]).await;
+        let producer = node.alice().await.producer(ProducerConfig::default().retries(0)).unwrap();
+        let started = std::time::Instant::now();
+        while started.elapsed() < Duration::from_secs(4) {
+            producer.send(Record::to("orders").value(b"tea")).await.unwrap();
+        }
+    }
 }

@@ -322,38 +322,6 @@ fn frames_that_stop_within_their_body_are_closed_when_others_need_the_memory() {
 }
 
 #[test]
-fn a_client_that_reads_no_responses_is_closed_after_the_timeout_and_a_long_poll_is_not() {
-    let mut scene = Scene::start(ClientLimits { wait_ms: SOON_MS, ..patient() });
-    let value = "x".repeat(500 * 1024);
-    scene.honest.create("large");
-    for offset in 0..20 {
-        assert_eq!(scene.honest.produce("large", 0, &batch(Codec::None, &[&value])).base_offset, offset);
-    }
-    let mut poller = KafkaClient::connect(&scene.broker);
-    poller.send(11, &fetch_request("large", 0, 20, 60_000));
-    let mut greedy = KafkaClient::connect(&scene.broker);
-    let peer = log::name(&greedy.stream);
-    for _ in 0..60 {
-        greedy.send(11, &FetchRequest { max_bytes: 8 << 20, ..fetch_request("large", 0, 0, 0) });
-    }
-    let limit = Instant::now() + PATIENCE;
-    // The broker closes the client when its own timeout ends. If memory is short, it may do so earlier, because others
-    // wait for the memory.
-    while !["does not read its responses", "reads responses too slowly"]
-        .iter()
-        .any(|why| log::lines_about(peer).contains(why))
-    {
-        assert!(Instant::now() < limit, "it keeps its responses waiting: {:?}", log::lines_about(peer));
-        scene.serves();
-    }
-    assert!(ends(&mut greedy.stream));
-    assert_eq!(scene.honest.produce("large", 0, &batch(Codec::None, &["late"])).base_offset, 20);
-    assert!(!fetch_result(&poller.receive(ApiKey::Fetch, 11)).1.is_empty());
-    drop((poller, greedy));
-    scene.ends();
-}
-
-#[test]
 fn clients_that_send_ten_thousand_requests_and_read_nothing_delay_no_other_client() {
     let mut scene = Scene::start(ClientLimits { shortage_ms: SOON_MS, ..patient() });
     let value = "x".repeat(100 * 1024);
@@ -393,4 +361,41 @@ fn clients_that_send_ten_thousand_requests_and_read_nothing_delay_no_other_clien
         scene.recovers();
     }
     scene.ends();
+}
+
+/// An honest client must not pause for `SOON_MS`.
+mod timed {
+    use super::*;
+
+    #[test]
+    fn a_client_that_reads_no_responses_is_closed_after_the_timeout_and_a_long_poll_is_not() {
+        let mut scene = Scene::start(ClientLimits { wait_ms: SOON_MS, ..patient() });
+        let value = "x".repeat(500 * 1024);
+        scene.honest.create("large");
+        for offset in 0..20 {
+            assert_eq!(scene.honest.produce("large", 0, &batch(Codec::None, &[&value])).base_offset, offset);
+        }
+        let mut poller = KafkaClient::connect(&scene.broker);
+        poller.send(11, &fetch_request("large", 0, 20, 60_000));
+        let mut greedy = KafkaClient::connect(&scene.broker);
+        let peer = log::name(&greedy.stream);
+        for _ in 0..60 {
+            greedy.send(11, &FetchRequest { max_bytes: 8 << 20, ..fetch_request("large", 0, 0, 0) });
+        }
+        let limit = Instant::now() + PATIENCE;
+        // The broker closes the client when its own timeout ends. If memory is short, it may do so earlier, because
+        // others wait for the memory.
+        while !["does not read its responses", "reads responses too slowly"]
+            .iter()
+            .any(|why| log::lines_about(peer).contains(why))
+        {
+            assert!(Instant::now() < limit, "it keeps its responses waiting: {:?}", log::lines_about(peer));
+            scene.serves();
+        }
+        assert!(ends(&mut greedy.stream));
+        assert_eq!(scene.honest.produce("large", 0, &batch(Codec::None, &["late"])).base_offset, 20);
+        assert!(!fetch_result(&poller.receive(ApiKey::Fetch, 11)).1.is_empty());
+        drop((poller, greedy));
+        scene.ends();
+    }
 }

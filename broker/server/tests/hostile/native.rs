@@ -64,40 +64,6 @@ fn reads_nothing(address: SocketAddr, topic: TopicId, requests: usize) -> Client
 }
 
 #[test]
-fn an_idle_connection_is_closed_and_a_long_poll_is_not() {
-    let dir = directory();
-    let broker = start(dir.path(), ClientLimits { idle_ms: SOON_MS, ..patient() });
-    let address = broker.addresses().native;
-    let topic = Client::connect(address).created("orders", 1, &[]);
-    let mut poller = Client::connect(address);
-    poller.send_fetch(&FetchRequest { max_wait_ms: 60_000, ..fetch_one(topic, 0, 0, 0, 1) });
-    let mut idle = Client::connect(address);
-    assert!(ends(idle.stream()));
-    assert_eq!(Client::connect(address).produced(topic, 0, &["late"]), 0);
-    assert_eq!(values(&poller.receive_fetch().partitions[0].records, 0), [(0, "late".to_owned())]);
-    broker.stop().expect("a clean stop");
-}
-
-#[test]
-fn a_client_that_stops_before_the_hello_or_within_a_frame_is_closed() {
-    let dir = directory();
-    let broker = start(dir.path(), ClientLimits { hello_ms: SOON_MS, wait_ms: SOON_MS, ..patient() });
-    let address = broker.addresses().native;
-    assert!(ends(&mut raw(address)), "a client that says nothing");
-    for (what, sent) in [
-        ("within a header", 3),
-        ("after a header", FRAME_HEADER_BYTES),
-        ("within the beginning of a body", FRAME_HEADER_BYTES + 1),
-        ("within the rest of a body", FRAME_HEADER_BYTES + 100 * 1024),
-    ] {
-        for mut client in stalled(address, 1, sent) {
-            assert!(ends(client.stream()), "a client that stops {what}");
-        }
-    }
-    broker.stop().expect("a clean stop");
-}
-
-#[test]
 fn frames_that_stop_after_their_header_hold_up_no_honest_producer() {
     let dir = directory();
     let broker = start(dir.path(), patient());
@@ -138,19 +104,6 @@ fn clients_that_read_no_responses_are_closed_and_delay_no_other_reader() {
     // Together the greedy clients ask for more memory than there is. Some of them hold memory that others wait for, so
     // they are closed.
     while connections(&broker) > 20 {}
-    broker.stop().expect("a clean stop");
-}
-
-#[test]
-fn a_client_that_reads_no_responses_is_closed_after_the_timeout() {
-    let dir = directory();
-    let broker = start(dir.path(), ClientLimits { wait_ms: SOON_MS, ..patient() });
-    let address = broker.addresses().native;
-    let topic = filled(&mut Client::connect(address), 100);
-    let mut greedy = reads_nothing(address, topic, 60);
-    while connections(&broker) > 0 {}
-    assert!(ends(greedy.stream()));
-    assert_eq!(Client::connect(address).read_all(topic, 0, 0).len(), 100);
     broker.stop().expect("a clean stop");
 }
 
@@ -202,4 +155,56 @@ fn a_frame_that_arrives_byte_by_byte_is_handled() {
     }
     assert_eq!(client.try_receive_produced(), Some(ErrorCode::None));
     broker.stop().expect("a clean stop");
+}
+
+/// An honest client must not pause for `SOON_MS`.
+mod timed {
+    use super::*;
+
+    #[test]
+    fn an_idle_connection_is_closed_and_a_long_poll_is_not() {
+        let dir = directory();
+        let broker = start(dir.path(), ClientLimits { idle_ms: SOON_MS, ..patient() });
+        let address = broker.addresses().native;
+        let topic = Client::connect(address).created("orders", 1, &[]);
+        let mut poller = Client::connect(address);
+        poller.send_fetch(&FetchRequest { max_wait_ms: 60_000, ..fetch_one(topic, 0, 0, 0, 1) });
+        let mut idle = Client::connect(address);
+        assert!(ends(idle.stream()));
+        assert_eq!(Client::connect(address).produced(topic, 0, &["late"]), 0);
+        assert_eq!(values(&poller.receive_fetch().partitions[0].records, 0), [(0, "late".to_owned())]);
+        broker.stop().expect("a clean stop");
+    }
+
+    #[test]
+    fn a_client_that_stops_before_the_hello_or_within_a_frame_is_closed() {
+        let dir = directory();
+        let broker = start(dir.path(), ClientLimits { hello_ms: SOON_MS, wait_ms: SOON_MS, ..patient() });
+        let address = broker.addresses().native;
+        assert!(ends(&mut raw(address)), "a client that says nothing");
+        for (what, sent) in [
+            ("within a header", 3),
+            ("after a header", FRAME_HEADER_BYTES),
+            ("within the beginning of a body", FRAME_HEADER_BYTES + 1),
+            ("within the rest of a body", FRAME_HEADER_BYTES + 100 * 1024),
+        ] {
+            for mut client in stalled(address, 1, sent) {
+                assert!(ends(client.stream()), "a client that stops {what}");
+            }
+        }
+        broker.stop().expect("a clean stop");
+    }
+
+    #[test]
+    fn a_client_that_reads_no_responses_is_closed_after_the_timeout() {
+        let dir = directory();
+        let broker = start(dir.path(), ClientLimits { wait_ms: SOON_MS, ..patient() });
+        let address = broker.addresses().native;
+        let topic = filled(&mut Client::connect(address), 100);
+        let mut greedy = reads_nothing(address, topic, 60);
+        while connections(&broker) > 0 {}
+        assert!(ends(greedy.stream()));
+        assert_eq!(Client::connect(address).read_all(topic, 0, 0).len(), 100);
+        broker.stop().expect("a clean stop");
+    }
 }

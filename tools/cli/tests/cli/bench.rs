@@ -122,35 +122,6 @@ fn signal(pid: u64, signal: Signal) {
 }
 
 #[test]
-fn targets_take_turns_in_every_workload_and_share_one_page() {
-    let directory = directory();
-    let broker = Broker::start(&directory.path().join("data"), &["--shards", "2"]);
-    let page = directory.path().join("out.html");
-    let targets = format!("--seconds 0.2 --target a={0} --target b={0} --report {1}", broker.kafka, page.display());
-    let report = parsed(&stdout_of(&run(&light_run(&format!("latency --rounds 2 {targets}")))));
-    let turns = report["workloads"][0]["turns"].as_array().expect("turns");
-    assert_eq!(turns.iter().map(|turn| &turn["target"]).collect::<Vec<_>>(), ["a", "b", "b", "a"]);
-    assert_eq!(turns[0]["durability"], "with fsync (ouzel.durability=disk)");
-    let flags = format!("steady partitions backlog throughput max-rate --rounds 1 --rate-max 1000 --p99 1m {targets}");
-    let report = parsed(&stdout_of(&run(&light_run(&format!("{flags} --batch-bytes 1KiB")))));
-    for (workload, subscriptions) in report["workloads"].as_array().expect("workloads").iter().zip([2, 1, 1, 1, 1]) {
-        for turn in workload["turns"].as_array().expect("turns") {
-            let count = |name: &str| turn[name].as_u64().expect("a count");
-            assert_eq!(count("received"), count("acknowledged") * subscriptions, "{turn}");
-            assert!(
-                turn["rate"].as_u64().is_none_or(|rate| rate / 5 == count("acknowledged") + count("unsent")),
-                "{turn}"
-            );
-        }
-    }
-    assert!(report["workloads"][2]["summaries"][1]["catch_up_mb_per_s"]["median"].is_number(), "{report}");
-    assert_eq!(report["workloads"][4]["summaries"][1]["records_per_s"]["median"], 1000.0);
-    assert_eq!(std::fs::read_to_string(page).expect("a page").matches("<h2>").count(), 5);
-    assert!(topics(&broker.native).is_empty());
-    broker.stop();
-}
-
-#[test]
 fn a_failed_or_interrupted_run_says_so_and_leaves_no_topic() {
     let directory = directory();
     let broker = Broker::start(directory.path(), &["--shards", "1"]);
@@ -185,4 +156,40 @@ fn a_run_follows_the_leaders_of_a_killed_node_and_loses_no_record() {
     let turn = &report["workloads"][0]["turns"][0];
     assert_eq!([&report["errors"], &report["targets"][0]["replication_factor"]], [&json!(0), &json!(3)], "{report}");
     assert!(turn["retries"].as_u64() > Some(0) && turn["received"] == turn["acknowledged"], "{turn}");
+}
+
+/// A run of 200 ms must keep up with its rate.
+mod timed {
+    use super::*;
+
+    #[test]
+    fn targets_take_turns_in_every_workload_and_share_one_page() {
+        let directory = directory();
+        let broker = Broker::start(&directory.path().join("data"), &["--shards", "2"]);
+        let page = directory.path().join("out.html");
+        let targets = format!("--seconds 0.2 --target a={0} --target b={0} --report {1}", broker.kafka, page.display());
+        let report = parsed(&stdout_of(&run(&light_run(&format!("latency --rounds 2 {targets}")))));
+        let turns = report["workloads"][0]["turns"].as_array().expect("turns");
+        assert_eq!(turns.iter().map(|turn| &turn["target"]).collect::<Vec<_>>(), ["a", "b", "b", "a"]);
+        assert_eq!(turns[0]["durability"], "with fsync (ouzel.durability=disk)");
+        let flags =
+            format!("steady partitions backlog throughput max-rate --rounds 1 --rate-max 1000 --p99 1m {targets}");
+        let report = parsed(&stdout_of(&run(&light_run(&format!("{flags} --batch-bytes 1KiB")))));
+        for (workload, subscriptions) in report["workloads"].as_array().expect("workloads").iter().zip([2, 1, 1, 1, 1])
+        {
+            for turn in workload["turns"].as_array().expect("turns") {
+                let count = |name: &str| turn[name].as_u64().expect("a count");
+                assert_eq!(count("received"), count("acknowledged") * subscriptions, "{turn}");
+                assert!(
+                    turn["rate"].as_u64().is_none_or(|rate| rate / 5 == count("acknowledged") + count("unsent")),
+                    "{turn}"
+                );
+            }
+        }
+        assert!(report["workloads"][2]["summaries"][1]["catch_up_mb_per_s"]["median"].is_number(), "{report}");
+        assert_eq!(report["workloads"][4]["summaries"][1]["records_per_s"]["median"], 1000.0);
+        assert_eq!(std::fs::read_to_string(page).expect("a page").matches("<h2>").count(), 5);
+        assert!(topics(&broker.native).is_empty());
+        broker.stop();
+    }
 }

@@ -1,7 +1,8 @@
 //! `/ready` and `cluster status --wait` across a restart of all nodes, and the log of administrative changes.
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
+use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
@@ -55,9 +56,19 @@ fn until_ok(admin: &str, request: &str) {
     }
 }
 
+/// Gives a trial ports at the end of its range. Other trials take the lowest free ports, also those of a stopped trial.
+fn assign_high_ports(directory: &Path) {
+    let candidates = (19_090..20_000).step_by(10).rev();
+    let free = candidates.filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok());
+    for (node, port) in free.take(3).enumerate() {
+        std::fs::write(directory.join(format!("node-{node}.port")), port.to_string()).expect("written");
+    }
+}
+
 #[test]
 fn a_node_without_a_majority_has_started_but_is_not_ready() {
     let directory = directory();
+    assign_high_ports(directory.path());
     let path = directory.path().to_str().expect("text");
     let words = ["cluster", "try", "--json", "--restart-seconds", "1000", "--data-dir", path];
     let mut trial = RunningCommand::start(&words);

@@ -1,7 +1,7 @@
 //! `ouzel produce` while its input is open: a refused line stops it, and an unreachable broker makes it wait.
 
 use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, TcpListener};
 use std::process::{Child, ChildStdin, Stdio};
 use std::time::{Duration, Instant};
 
@@ -82,8 +82,11 @@ fn an_unreachable_broker_is_waited_for_and_reported_once() {
 
 /// Returns an address whose port is free. The next port, which the shard uses, is free too.
 fn free_neighbours() -> String {
+    // No other process uses this address, so none takes the ports during a restart.
+    let [.., high, low] = std::process::id().to_be_bytes();
+    let host = Ipv4Addr::new(127, high, low, 1);
     for _ in 0..1000 {
-        let first = TcpListener::bind("127.0.0.1:0").expect("a free port").local_addr().expect("bound");
+        let first = TcpListener::bind((host, 0)).expect("a free port").local_addr().expect("bound");
         if first.port().checked_add(1).is_some_and(|above| TcpListener::bind((first.ip(), above)).is_ok()) {
             return first.to_string();
         }

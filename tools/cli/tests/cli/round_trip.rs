@@ -103,22 +103,6 @@ fn produce_and_consume_support_keys_formats_codecs_and_positions() {
 }
 
 #[test]
-fn a_count_that_is_not_reached_in_time_is_a_failure() {
-    let directory = directory();
-    let broker = Broker::start(directory.path(), &["--shards", "1"]);
-    broker.stdout(&["topic", "create", "t"]);
-    stdout_of(&broker.produce(&["t"], "a\nb\n"));
-    let words = ["consume", "t", "--from", "earliest", "--timeout-ms", "300"];
-    let output = broker.run(&[&words[..], &["--count", "3"]].concat());
-    assert_refused(&output, &["2 of 3"]);
-    assert_eq!(output.status.code(), Some(1));
-    assert_eq!(output.stdout.split(|byte| *byte == b'\n').count(), 3);
-    // Without a count, the timeout is a normal end.
-    assert_eq!(broker.stdout(&words).lines().count(), 2);
-    broker.stop();
-}
-
-#[test]
 fn a_consumer_follows_and_ends_on_ctrl_c() {
     let directory = directory();
     let broker = Broker::start(directory.path(), &["--shards", "1"]);
@@ -173,4 +157,25 @@ fn acknowledged_records_survive_kill_9_with_any_number_of_shards() {
         }
     }
     broker.stop();
+}
+
+/// The first record has 300 ms.
+mod timed {
+    use super::*;
+
+    #[test]
+    fn a_count_that_is_not_reached_in_time_is_a_failure() {
+        let directory = directory();
+        let broker = Broker::start(directory.path(), &["--shards", "1"]);
+        broker.stdout(&["topic", "create", "t"]);
+        stdout_of(&broker.produce(&["t"], "a\nb\n"));
+        let words = ["consume", "t", "--from", "earliest", "--timeout-ms", "300"];
+        let output = broker.run(&[&words[..], &["--count", "3"]].concat());
+        assert_refused(&output, &["2 of 3"]);
+        assert_eq!(output.status.code(), Some(1));
+        assert_eq!(output.stdout.split(|byte| *byte == b'\n').count(), 3);
+        // Without a count, the timeout is a normal end.
+        assert_eq!(broker.stdout(&words).lines().count(), 2);
+        broker.stop();
+    }
 }

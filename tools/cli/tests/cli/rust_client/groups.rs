@@ -68,18 +68,6 @@ async fn streams_whose_futures_are_dropped_return_each_record_once_across_a_reba
 }
 
 #[tokio::test]
-async fn a_stream_that_waits_keeps_its_partitions_and_an_abandoned_one_loses_them() {
-    let (_broker, client) = start(1).await;
-    let mut member = client.group_consumer(config().poll_interval_max(Duration::from_millis(500))).expect("a member");
-    in_time(member.until_assigned()).await.expect("assigned");
-    let describe = async || client.admin().describe_group("g").await.expect("a group");
-    let members = describe().await.members;
-    assert!(timeout(Duration::from_millis(1500), member.next()).await.is_err(), "the topic is empty");
-    assert_eq!(describe().await.members, members, "the member has kept its epoch");
-    in_time(async { while !describe().await.members.is_empty() {} }).await;
-}
-
-#[tokio::test]
 async fn a_commit_ends_before_the_first_record_that_is_not_marked() {
     let (_broker, client) = start(1).await;
     produce(&client, 0, 0..10).await;
@@ -149,4 +137,22 @@ async fn a_stream_ends_after_the_error_that_ends_its_membership() {
     let member = client.group_consumer(config().subscription(Subscription::pattern("("))).expect("a member");
     let items: Vec<_> = in_time(member.collect()).await;
     assert!(matches!(items[..], [Err(ClientError::Group { .. })]), "{items:?}");
+}
+
+/// A member has 500 ms between two polls.
+mod timed {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stream_that_waits_keeps_its_partitions_and_an_abandoned_one_loses_them() {
+        let (_broker, client) = start(1).await;
+        let mut member =
+            client.group_consumer(config().poll_interval_max(Duration::from_millis(500))).expect("a member");
+        in_time(member.until_assigned()).await.expect("assigned");
+        let describe = async || client.admin().describe_group("g").await.expect("a group");
+        let members = describe().await.members;
+        assert!(timeout(Duration::from_millis(1500), member.next()).await.is_err(), "the topic is empty");
+        assert_eq!(describe().await.members, members, "the member has kept its epoch");
+        in_time(async { while !describe().await.members.is_empty() {} }).await;
+    }
 }
