@@ -31,7 +31,7 @@ pub struct HeartbeatOutcome {
     pub interval_ms: u32,
     /// Whether the member waits for partitions that others have.
     pub is_waiting: bool,
-    /// All partitions of the member; `None` if they are the same as in the response before.
+    /// All partitions of the member; `None` if the member knows them already.
     pub assignment: Option<PartitionSet>,
 }
 
@@ -85,7 +85,9 @@ impl ConsumerGroup {
         let is_full = request.rebalance_timeout_ms >= 0
             && (request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some())
             && request.topic_partitions.is_some();
-        let sends_assignment = has_changed || is_full || request.member_epoch != current.epoch.0;
+        // The epoch does not show the loss of a response that revokes partitions, and librdkafka does not report it.
+        let must_revoke = current.state == MemberState::Unrevoked;
+        let sends_assignment = has_changed || is_full || must_revoke || request.member_epoch != current.epoch.0;
         Ok(HeartbeatOutcome {
             epoch: current.epoch,
             interval_ms: ctx.config.heartbeat_interval_ms,

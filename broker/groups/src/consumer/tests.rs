@@ -34,6 +34,19 @@ fn pair() -> Scene {
 }
 
 #[test]
+fn a_member_gets_its_assignment_again_until_it_has_revoked() {
+    let mut scene = Scene::new(&[("orders", 6)]);
+    scene.hear(&join("one", &["orders"])).unwrap();
+    scene.hear(&join("two", &["orders"])).unwrap();
+
+    let lost = scene.hear(&beat("one", 1)).unwrap();
+    assert_eq!(scene.hear(&beat("one", 1)).unwrap(), lost);
+
+    scene.hear(&owning("one", 1, &lost.assignment.unwrap())).unwrap();
+    assert_eq!(scene.hear(&beat("one", 2)).unwrap().assignment, None);
+}
+
+#[test]
 fn partitions_change_their_owner_only_after_they_were_revoked() {
     pair();
 }
