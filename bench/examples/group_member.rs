@@ -1,5 +1,5 @@
 //! Group members that ci/groups starts and checks. Each owns partitions, reads them, commits offsets, and writes all of
-//! this to its ledger. This program translates between that ledger and [`GroupConsumer`]. `ci/suites/hosts/member.py`
+//! this to its ledger. This program translates between that ledger and [`GroupConsumer`]. `ci/harness/hosts/member.py`
 //! defines the lines of the ledger.
 //!
 //! `group_member BOOTSTRAP`: a process runs any number of members, each with its own connection. Each line on stdin is

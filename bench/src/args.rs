@@ -83,6 +83,9 @@ pub struct VerifyArgs {
     /// Inject a failed flush or a full disk instead of a power cut: one scenario per round, in turn
     #[arg(long, requires = "vdisk")]
     pub(crate) faults: bool,
+    /// Start the broker with this mutation, to see the run fail; a release build has no mutations
+    #[arg(long, hide = true, value_name = "NAME")]
+    pub(crate) mutation: Option<String>,
     /// Keep the data and the logs even if the run passes
     #[arg(long)]
     pub(crate) keep: bool,

@@ -66,13 +66,17 @@ impl<'a> Stage<'a> {
         let disk_seed = seed.wrapping_add(u64::from(round));
         let start_disk = |program: &PathBuf| Disk::start(program, &parent, args.sizes().disk, disk_seed);
         let disk = args.vdisk.as_ref().map(start_disk).transpose()?;
+        // The journal is small, so that it wraps.
+        let mut arguments = vec!["--set".into(), "journal.bytes.max=32MiB".into()];
+        if let Some(name) = &args.mutation {
+            arguments.push(format!("--mutation={name}").into());
+        }
         let embedded = Embedded::start(EmbeddedOptions {
             shards: Some(shards),
             data_dir: disk.as_ref().map(|disk| disk.mount().join("data")),
             parent: Some(parent),
             token_file: args.token_file.clone(),
-            // The journal is small, so that it wraps.
-            arguments: vec!["--set".into(), "journal.bytes.max=32MiB".into()],
+            arguments,
             // A program reads the log, so it must have no colours.
             environment: vec![("NO_COLOR".into(), "1".into())],
             ..EmbeddedOptions::new(own_binary()?)
