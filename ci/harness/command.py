@@ -11,9 +11,6 @@ from harness.results import ALLOW_SKIPS
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 TARGET = os.environ.get("CARGO_TARGET_DIR") or os.path.join(ROOT, "target")
 
-# The one dev build. A package that is built alone has other features, and would compile its dependencies again.
-DEV_TARGETS = ("--workspace", "--bins", "--examples", "--tests")
-
 
 class AllowSkips(argparse.Action):
     def __call__(self, *_):

@@ -29,6 +29,8 @@ EXCUSE_LINE = re.compile(r"^  skipped (\d+), for lack of a privilege: ", re.MULT
 # A test that runs its own binary again with a filter prints such a line as well. Those lines have tests that were
 # filtered out.
 CARGO_LINE = re.compile(r"^test result: .*\. (\d+) passed; (\d+) failed; (\d+) ignored; .* 0 filtered out;", re.MULTILINE)
+# The tests that cargo-nextest has selected, and those that have passed. It calls the tests outside its filter skipped.
+NEXTEST_LINE = re.compile(r"^ *Summary \[.*\] (?:\d+/)?(\d+) tests? run: (\d+) passed", re.MULTILINE)
 
 
 class Results:
@@ -68,6 +70,31 @@ class Results:
         print(f"  skipped {count}, for lack of a privilege: {why}")
         self.add(skipped=count, excused=count)
 
+    def add_command(self, title, status, _output):
+        """Adds a command that is one check."""
+        if status:
+            self.fail(f"{title} ended with exit code {status}")
+        else:
+            self.add(passed=1)
+
+    def add_suite(self, title, status, output):
+        self.add(excused=sum(map(int, EXCUSE_LINE.findall(output))))
+        self.add_counts(title, status, LINE.findall(output)[-1:])
+
+    def add_cargo_test(self, title, status, output):
+        self.add_counts(title, status, CARGO_LINE.findall(output))
+
+    def add_nextest(self, title, status, output):
+        self.add_counts(title, status, [(passed, int(selected) - int(passed), 0) for selected, passed in NEXTEST_LINE.findall(output)[-1:]])
+
+    def add_counts(self, title, status, lines):
+        """Adds the passed, failed and skipped checks of a command. A crash, or a run without a check, is a failure."""
+        found = [tuple(map(int, counts)) for counts in lines]
+        for counts in found:
+            self.add(*counts)
+        if (status and not any(failed for _, failed, _ in found)) or not any(map(sum, found)):
+            self.fail(f"{title} ended with exit code {status} and no failed test: a build error, a crash, the time limit, or no test")
+
     def refuse_skips(self):
         """Adds a failure if there is none, and a check was skipped without an excuse."""
         if self.skipped > self.excused and not self.failed and not os.environ.get(ALLOW_SKIPS):
@@ -99,9 +126,9 @@ class Results:
 class Steps(Results):
     """The results of other commands, added up."""
 
-    def __init__(self, started=None):
+    def __init__(self):
         super().__init__()
-        self.started = time.monotonic() if started is None else started
+        self.started = time.monotonic()
 
     def seconds(self):
         return time.monotonic() - self.started
@@ -134,34 +161,24 @@ class Steps(Results):
             print(f"the time limit of {within_s} s is exceeded")
         return child.returncode, "".join(lines)
 
-    def step(self, title, *command, **options):
-        """Runs a command that is one check."""
+    def step(self, title, *command, count=Results.add_command, **options):
+        """Runs a command, adds its results with the method `count`, and prints its times. Returns whether it passes."""
         self.heading(title)
-        status, _ = self.run(command, **options)
-        self.add(status == 0, status != 0)
-        if status:
-            print(f"{title} failed")
+        before = os.times()
+        status, output = self.run(command, **options)
+        after = os.times()
+
+        count(self, title, status, output)
+        cpu_s = after.children_user + after.children_system - before.children_user - before.children_system
+        print(f"{title}: {after.elapsed - before.elapsed:.0f} s, with {cpu_s:.0f} s of CPU")
         return status == 0
 
     def suite(self, title, *command, **options):
-        """Adds the results of a suite. A suite that crashes is one failure."""
-        self.heading(title)
-        status, output = self.run(command, **options)
-        self.add(excused=sum(map(int, EXCUSE_LINE.findall(output))))
-        self.ended(title, status, LINE.findall(output)[-1:])
+        self.step(title, *command, count=Results.add_suite, **options)
 
     def cargo_test(self, title, *command, within_s=TESTS_S_MAX, **options):
-        """Runs `cargo test`, with all of its tests even after a failure, and adds their results."""
-        self.heading(title)
-        status, output = self.run([*command, "--locked", "--no-fail-fast"], within_s=within_s, **options)
-        self.ended(title, status, CARGO_LINE.findall(output))
-
-    def ended(self, title, status, lines):
-        found = [tuple(map(int, counts)) for counts in lines]
-        for counts in found:
-            self.add(*counts)
-        if (status and not any(failed for _, failed, _ in found)) or not any(map(sum, found)):
-            self.fail(f"{title} ended with exit code {status} and no failed test: a build error, a crash, the time limit, or no test")
+        """Runs `cargo test`, with all of its tests even after a failure."""
+        self.step(title, *command, "--locked", "--no-fail-fast", count=Results.add_cargo_test, within_s=within_s, **options)
 
 
 class Cells(Results):

@@ -1,4 +1,4 @@
-"""Runs ci/test and then ci/lint, also if the first one fails. The last line has the results of both."""
+"""Runs ci/lint and then ci/test, also if the first one fails. The last line has the results of both."""
 import os
 
 from harness import command
@@ -9,7 +9,7 @@ def main():
     command.parser(".ci/run", __doc__, keep=False, profile=False).parse_args()
     os.chdir(command.ROOT)
     steps = Steps()
-    for name in ("ci/test", "ci/lint"):
+    for name in ("ci/lint", "ci/test"):
         steps.suite(name, name)
-    steps.heading("ci/test and ci/lint")
+    steps.heading("ci/lint and ci/test")
     return steps.end()

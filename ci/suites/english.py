@@ -115,7 +115,7 @@ def added_lines(since):
     path, number = None, 0
     in_header = False
     prefixes = ["--src-prefix=a/", "--dst-prefix=b/"]
-    diff = git("diff", "--unified=0", "--no-color", "--no-ext-diff", "--no-renames", *prefixes, since)
+    diff = git("diff", "--unified=0", "--no-color", "--no-ext-diff", "--find-renames", *prefixes, since)
     for line in diff.split("\n"):
         if line.startswith("diff --git "):
             in_header = True

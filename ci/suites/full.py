@@ -1,81 +1,125 @@
-"""Runs the checks that ci/test leaves out: ci/lint, the packages, the console, all mutations, and the suites against the
-release binary, also on glommio. Run it after ci/test, whose build it reuses, and before a large change is merged.
+"""Runs the checks that ci/test leaves out: the README's real commands, ci/lint, the packages, the console, all
+mutations, and the suites against the release binary, also on glommio. Run it after ci/test, whose build it reuses, and
+before a large change is merged. `--resume` continues a run that was interrupted or has failed.
 
-Takes about two hours on 2 cores once both builds exist. Installs its tools as ci/test does. The last line is
-`N passed, N failed, N skipped`. The exit code is 0 only if every step ran and passed. See docs/testing.md.
+Installs its tools as ci/test does. The last line is `N passed, N failed, N skipped`. The exit code is 0 only if every
+step ran and passed. See docs/testing.md.
 """
-from suites import test, tier
-from suites.tier import Step, cargo_test, on_dev, on_release, simulator
+import dataclasses
+
+from harness.results import Results
+from suites import ecosystem, security, tier
+from suites.tier.step import BUILD_CLIENTS, BUILD_DEV, BUILD_OLDER, BUILD_RELEASE, Load, Step, cargo_test, nextest, on_dev, on_release, simulator
+
+UNTIMED = "-m 'not timed'"
+NODE_FAULTS = "--rounds 5 --node-faults kill,stop,term,power-cut,blackout"
+# The scenarios of ci/security that judge a rate or a deadline.
+TIMED_SCENARIOS = ("permissions", "impostors", "strangers", "sessions", "quotas")
 
 
-def on_glommio(name, usual_s, words):
-    return on_release(f"glommio-{name}", usual_s, words, OUZEL_EXECUTOR="glommio")
+def on_glommio(name, usual_s, words, load=Load.WAITS):
+    return on_release(f"glommio-{name}", usual_s, words, load, OUZEL_EXECUTOR="glommio")
 
 
+def nemesis(name, usual_s, words, needs=()):
+    return on_release(f"nemesis-{name}", usual_s, f"ci/nemesis {words}", Load.STALLS, needs)
+
+
+def compaction_power_cuts(name, usual_s, seeds):
+    """Returns simulated power cuts during compaction, with new seeds in each run."""
+    line = (f"set -x; OUZEL_COMPACTION_SEED=$SRANDOM OUZEL_COMPACTION_SEEDS={seeds} "
+            "ci/nextest --color never --test store compaction::a_power_cut")
+    return Step(name, usual_s, f"bash -c '{line}'", Load.COMPUTES, Results.add_nextest, needs=(BUILD_DEV.name,))
+
+
+def with_spare_cpu(step):
+    """Returns a step that leaves the cores to the suites beside it, and so takes longer."""
+    return dataclasses.replace(step, command=f"nice {step.command}", usual_s=4 * step.usual_s)
+
+
+BUILDS = [
+    # The README's commands make the release build, as they do for a new user.
+    Step("readme", 800, "ci/readme", Load.COMPUTES, Results.add_command),
+    BUILD_RELEASE,
+    Step("lint", 300, "ci/lint", Load.COMPUTES),
+    BUILD_DEV,
+    BUILD_OLDER,
+    BUILD_CLIENTS,
+]
 MUTATIONS = [
     simulator("sim-mutations-replicas", 60, "replicas --mutations --seeds 10000"),
     simulator("sim-mutations-cluster", 110, "cluster --mutations"),
     # The tests of these state machines plant their own faults.
-    cargo_test("sim-mutations-transactions", 30, "--workspace --test transaction_rules --test store -- transactions:: schedules::"),
-    on_dev("mutations-storage", 450, "ci/power-cut --mutations"),
+    nextest("sim-mutations-transactions", 30, "--test transaction_rules --test store transactions:: schedules::"),
+    on_dev("mutations-storage", 150, f"ci/power-cut --mutations -n 2 {UNTIMED}", Load.COMPUTES),
 ]
-# On one node, these tools have nothing to move.
-MOVING_TOOLS = "--only confluent-kafka --only kafka-tools --feature reassign --feature 'leader election'"
-TRANSACTIONS = "--feature transactions --feature 'transactions tool'"
-# The steps that a change is most likely to break come first.
-STEPS = [
-    # The README's commands make the release build.
-    Step("lint", 900, "ci/lint"),
-    tier.BUILD_DEV,
-    tier.BUILD_RELEASE,
-    on_release("package", 200, "ci/package"),
-    on_release("kafka-images", 40, "ci/kafka-images"),
-    on_glommio("crash", 25, "ci/crash --rounds 6"),
-    on_glommio("power-cut", 20, "ci/power-cut --real-only --rounds 2"),
-    on_glommio("cluster", 25, "ci/cluster --rounds 3 --only confluent-kafka --only native"),
-    on_glommio("clients", 45, "ci/clients --only confluent-kafka --only kafka-python"),
-    on_glommio("groups", 60, f"ci/groups {test.FAST_MEMBERS}"),
-    on_glommio("stall", 5, "ci/stall --short"),
+REAL_MUTATIONS = on_dev("mutations-storage-real", 150, "ci/power-cut --mutations -m timed", Load.TIMED)
+COMPUTING = [
     # ci/test has the first 500 seeds.
     simulator("sim-cluster", 210, "cluster --first 501 --seeds 500"),
     simulator("sim-moves", 100, "cluster --moves --seeds 100"),
     simulator("sim-transactions", 180, "cluster --transactions --first 61 --seeds 200"),
     simulator("sim-transactions-moves", 150, "cluster --transactions --moves --seeds 100"),
     simulator("sim-busy", 120, "cluster --busy 10000 --seeds 1"),
+    compaction_power_cuts("sim-compaction", 30, 50),
     *MUTATIONS,
-    on_release("dependent", 480, "ci/dependent"),
-    on_release("console", 65, "ci/console"),
+    # These two steps compile with other features: that is their check. Every other build has glommio.
+    on_release("dependent", 480, "ci/dependent", Load.COMPUTES),
+    cargo_test("without-glommio", 60, "--package ouzel-runtime --lib"),
+]
+WAITING = [
     on_release("helm", 400, "ci/helm"),
-    on_release("disk-faults", 40, "ci/power-cut --real-only --rounds 2 --faults"),
+    on_release("groups", 300, "ci/groups -k 'not broker_kills'"),
+    on_release("groups-kill", 60, "ci/groups -n 0 -k broker_kills --rounds 3"),
+    on_release("clients", 300, "ci/clients -k 'not shards and not kill'"),
+    on_release("clients-kill", 30, "ci/clients -k kill"),
+    # On one node, these tools have nothing to move.
+    on_release("clients-moves", 40, "ci/clients --nodes 3 -k 'kafka-tools and (reassign or leader_election)'"),
+    on_release("clients-transactions", 150, "ci/clients --long --nodes 3 -k transactions"),
+    on_release("transactions-cluster", 200, f"ci/transactions --nodes 3 {UNTIMED}"),
+    on_release("cluster", 70, f"ci/cluster {NODE_FAULTS} {UNTIMED}"),
+    on_release("log-life", 60, f"ci/log-life {UNTIMED}"),
     on_release("shortage", 150, "ci/shortage"),
-    on_release("security", 400, "ci/security"),
     on_release("crash-secure", 25, "ci/crash --secure --rounds 6"),
-    on_release("compaction", 40, "ci/crash --workload compaction --rounds 5"),
-    on_release("cluster", 70, "ci/cluster --rounds 5 --faults kill,stop,term,power-cut,blackout"),
-    on_release("cluster-growth", 150, "ci/cluster --grow 1,3,5 --shrink 3"),
-    # The first run builds the older binary.
-    on_release("cluster-upgrade", 500, "ci/cluster --upgrade"),
-    on_release("transactions-cluster", 120, "ci/transactions --nodes 3"),
+    on_release("compaction", 40, "ci/pytest ci/tests/compaction --rounds 5"),
+    on_glommio("crash", 25, "ci/crash --rounds 6"),
+    on_glommio("cluster", 25, f"ci/cluster --short {UNTIMED}"),
+    on_glommio("clients", 120, "ci/clients -k '(confluent-kafka or kafka-python or native or largest) and not shards'"),
+    on_glommio("groups", 100, "ci/groups --short"),
+    on_release("kafka-images", 40, "ci/kafka-images"),
+    on_release("console", 100, "ci/console"),
     on_release("runbooks", 150, "ci/runbooks"),
     on_release("moves", 60, "ci/moves --short"),
-    on_release("catch-up", 70, "ci/catch-up"),
-    on_release("nemesis-planted", 70, "ci/nemesis --planted"),
-    on_release("nemesis-faults", 210, "ci/nemesis --seed 1 --minutes 3 --nodes 3 --nodes 5 --jobs 2"),
-    on_release("nemesis-moves", 220, "ci/nemesis --seed 1 --minutes 3 --moves --upgrade"),
-    on_release("nemesis-transactions", 260, "ci/nemesis --seed 1 --minutes 3 --transactions"),
-    on_release("nemesis-secure", 100, "ci/nemesis --seed 2 --minutes 1 --secure"),
-    on_release("nemesis-slow-links", 40, "ci/nemesis --scenario slow-links"),
-    on_release("clients-kill", 30, "ci/clients --kill"),
-    on_release("groups-kill", 60, "ci/groups --kill --rounds 3"),
-    on_release("clients", 160, "ci/clients"),
-    on_release("clients-moves", 40, f"ci/clients --nodes 3 {MOVING_TOOLS}"),
-    on_release("clients-transactions", 100, f"ci/clients --nodes 3 {TRANSACTIONS}"),
-    on_release("groups", 135, "ci/groups"),
-    on_release("log-life", 25, "ci/log-life"),
-    on_release("ecosystem", 700, "ci/ecosystem"),
-    # Every other build has glommio.
-    cargo_test("without-glommio", 30, "--package ouzel-runtime --lib"),
+    on_release("security-migration", 30, "ci/pytest ci/tests/security"),
+    *(on_release(f"security-{name}", 80, f"ci/security --only {name}", Load.TIMED if name in TIMED_SCENARIOS else Load.WAITS)
+      for name in security.SCENARIOS),
+    *(on_release(f"ecosystem-{name}", 120, f"ci/ecosystem --only {name}") for name in ecosystem.TOOLS),
 ]
+STALLING = [
+    nemesis("transactions", 260, "--seed 1 --minutes 3 --transactions"),
+    nemesis("faults-3", 210, "--seed 1 --minutes 3 --nodes 3"),
+    nemesis("planted", 70, "--planted"),
+    nemesis("secure", 100, "--seed 2 --minutes 1 --secure"),
+    nemesis("faults-5", 210, "--seed 1 --minutes 3 --nodes 5"),
+    nemesis("moves", 220, "--seed 1 --minutes 3 --moves --upgrade", [BUILD_OLDER.name]),
+    on_release("cluster-growth", 150, "ci/elastic --grow 1,3,5 --shrink 3", Load.STALLS),
+    on_release("cluster-upgrade", 100, "ci/elastic --upgrade", Load.STALLS, [BUILD_OLDER.name]),
+    nemesis("slow-links", 40, "--scenario slow-links"),
+]
+TIMED = [
+    # It has a short watchdog, and it needs the host's dpkg for itself.
+    on_release("package", 200, "ci/package", Load.TIMED),
+    on_release("catch-up", 70, "ci/catch-up", Load.TIMED),
+    on_release("disk-faults", 40, "ci/power-cut --long -m timed --rounds 10", Load.TIMED),
+    on_release("cluster-timed", 30, f"ci/cluster {NODE_FAULTS} -m timed", Load.TIMED),
+    on_release("transactions-cluster-timed", 20, "ci/transactions --nodes 3 -m timed", Load.TIMED),
+    on_release("log-life-timed", 20, "ci/log-life -m timed", Load.TIMED),
+    on_glommio("power-cut", 20, "ci/power-cut -m timed --rounds 10", Load.TIMED),
+    on_glommio("cluster-timed", 25, "ci/cluster --short -m timed", Load.TIMED),
+    on_glommio("stall", 10, "ci/stall --short", Load.TIMED),
+    REAL_MUTATIONS,
+]
+STEPS = [*BUILDS, *map(with_spare_cpu, COMPUTING), *WAITING, *STALLING, *TIMED]
 
 
 def main():

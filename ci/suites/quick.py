@@ -8,17 +8,14 @@ import os
 import shlex
 import tomllib
 
-from harness import command, install
-from harness.results import Steps
-from suites import english
+from harness import command, dependencies, install
+from harness.results import Results, Steps
+from suites import english, lint
 
 # Slow tests that the short loop leaves out, as `package/test`. Such a test runs anyway when one of its files changed.
 SLOW = {"ouzel-broker/hostile", "ouzel-groups/migration_schedules"}
 # Crates that have further tests in another crate.
 TESTED_IN = {"broker/admin/": "broker/server/tests/broker/main.rs", "protocol/src/kafka/": "tools/fuzz/tests/kafka_codec.rs"}
-# cargo runs each test through this. Tests of unchanged crates are not run: another crate can have a test of the same
-# name, and `--lib` builds the unit tests of all crates.
-RUNNER = 'target."cfg(all())".runner=["sh", "-c", \'case " $QUICK_PACKAGES " in *" $CARGO_PKG_NAME "*) exec "$@" ;; esac\', "sh"]'
 
 
 def targets_of(directory, changed, is_slow_too):
@@ -66,9 +63,9 @@ def main():
     found = [targets_of(member, changed, asked.slow) for member in members if any(path.startswith(member + "/") for path in changed)]
     packages, left_out = " ".join(package for package, _, _ in found), [test for _, _, tests in found for test in tests]
     targets = [word for _, words, _ in found for word in words if word != "--lib"] + ["--lib"] * any("--lib" in words for _, words, _ in found)
-    # `--workspace` selects the same features as ci/test. With `--package` cargo would build the dependencies again.
-    tests = ["--config", RUNNER, *targets]
-    checks = [["cargo", "fmt", "--all", "--check"], ["cargo", "clippy", "--locked", "--workspace", "--all-targets", "--", "-D", "warnings"]]
+    # `--lib` builds the unit tests of all crates, and two crates can have tests of the same name.
+    tests = ["ci/nextest", "--color", "never", *targets, "--filterset", " | ".join(f"package(={package})" for package, _, _ in found)]
+    checks = [("cargo", "fmt", "--all", "--check"), lint.CLIPPY]
 
     print(f"changed since {revision[:9]}: {packages or 'no crate'}")
     if left_out:
@@ -78,13 +75,14 @@ def main():
     if asked.list:
         print(*map(shlex.join, checks), sep="\n")
         if targets:
-            print(f"QUICK_PACKAGES={shlex.quote(packages)} cargo test --workspace --locked --no-fail-fast {shlex.join(tests)}")
+            print(shlex.join(tests))
         return 0
     if not command.prepare_rust():
         return 1
-    for words in checks:
-        steps.step(shlex.join(words), *words)
-    if targets:
-        steps.cargo_test("tests", "cargo", "test", "--workspace", *tests, env={**os.environ, "QUICK_PACKAGES": packages})
+    with dependencies.cached("debug"):
+        for words in checks:
+            steps.step(shlex.join(words), *words)
+        if targets:
+            steps.step("tests", *tests, count=Results.add_nextest)
     steps.heading("done")
     return steps.end()

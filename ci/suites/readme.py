@@ -6,6 +6,7 @@ into a temporary directory. Both use the same release build. If OUZEL_BIN names 
 binary is used. Blocks marked `sh run` are run in order in one shell, in the directory of the broker. Blocks marked only
 `sh` are not run. Uses the default ports if they are free, and other free ports otherwise.
 """
+import contextlib
 import os
 import re
 import shlex
@@ -14,7 +15,7 @@ import socket
 import subprocess
 import tempfile
 
-from harness import command, install
+from harness import command, dependencies, install
 
 READY = re.compile(r"ouzel ready .*native=(\S+) admin=(\S+)")
 ADMIN, NATIVE_PORT = "127.0.0.1:9191", 9192
@@ -37,7 +38,8 @@ def main():
         serve = serve.replace("tools/run", f"{shlex.quote(command.ouzel('release'))} serve")
     # The commands of the tour use curl.
     command.prepared("install_programs", "curl:curl")
-    with tempfile.TemporaryDirectory() as place:
+    cached = contextlib.nullcontext() if os.environ.get("OUZEL_BIN") else dependencies.cached("release")
+    with cached, tempfile.TemporaryDirectory() as place:
         return run(asked.file, serve, installation, commands, place)
 
 

@@ -5,36 +5,38 @@ simulators take turns, with new seeds in each turn.
 The sanitizers and the fuzzer need a nightly toolchain. The last line is `N passed, N failed, N skipped`. The exit code
 is 0 only if every step ran and passed. See docs/testing.md.
 """
+import dataclasses
 import os
 import random
 import shlex
 
 from suites import full, tier
-from suites.tier import Step, cargo_test, on_dev, on_release, simulator
+from suites.tier.step import BUILD_CLIENTS, BUILD_DEV, BUILD_RELEASE, Load, Step, nextest, on_dev, on_release, simulator
 
 TURN_MINUTES = 20
 
 ONCE = [
     Step("sanitize", 600, "ci/sanitize"),
-    tier.BUILD_DEV,
-    tier.BUILD_RELEASE,
+    BUILD_DEV,
+    BUILD_RELEASE,
+    BUILD_CLIENTS,
     on_release("bit-rot", 120, "ci/bit-rot"),
     on_release("stall", 300, "ci/stall"),
-    on_release("clients-on-cluster", 400, "ci/clients --all --nodes 3"),
-    on_release("groups-all", 400, "ci/groups --all"),
-    on_release("groups-on-cluster", 200, "ci/groups --nodes 3"),
-    on_release("groups-kill-on-cluster", 200, "ci/groups --kill --nodes 3"),
-    on_release("transactions-long", 200, "ci/transactions --long"),
-    on_release("transactions-growth", 400, "ci/transactions --growth 1000000"),
+    on_release("clients-on-cluster", 400, "ci/clients --long --nodes 3"),
+    on_release("groups-all", 800, "ci/groups --long -k 'not broker_kills'"),
+    on_release("groups-on-cluster", 1200, "ci/groups -n 0 --nodes 3 -k 'not broker_kills'"),
+    on_release("groups-kill-on-cluster", 200, "ci/groups -n 0 --nodes 3 -k broker_kills --rounds 10"),
+    on_release("transactions-long", 200, "ci/transactions --long -k 'not growth'"),
+    on_release("transactions-growth", 400, "ci/transactions --long -k growth -s"),
     on_release("nemesis-transactions", 720, "ci/nemesis --transactions --minutes 10"),
     # These runs check the expectations of the suites.
-    on_dev("kafka-clients", 200, "ci/clients --broker kafka"),
-    on_dev("kafka-groups", 200, "ci/groups --broker kafka"),
+    on_dev("kafka-clients", 200, "ci/clients --broker kafka -k 'not kill'"),
+    on_dev("kafka-groups", 1200, "ci/groups -n 0 --broker kafka -k 'not broker_kills'"),
     on_dev("kafka-ecosystem", 600, "ci/ecosystem --broker kafka"),
     Step("release-files", 2700, "tools/release --check"),
 ]
 # This build replaces the programs of the dev profile, so it is the last step.
-GLOMMIO = cargo_test("glommio", 600, "--workspace --features ouzel/glommio-default")
+GLOMMIO = nextest("glommio", 600, "--features ouzel/glommio-default")
 
 
 def turn(number, data_dir):
@@ -43,8 +45,9 @@ def turn(number, data_dir):
     place = f" --data-dir {shlex.quote(data_dir)}" if data_dir else ""
     return [
         on_release(f"crash-{number}", 200, f"ci/crash --rounds 50 --seed {seed}{place}"),
-        on_release(f"compaction-{number}", 100, f"ci/crash --workload compaction --rounds 20 --seed {seed}{place}"),
-        on_release(f"power-cut-{number}", 100, f"ci/power-cut --rounds 50 --faults --seed {seed}"),
+        on_release(f"compaction-{number}", 100, f"ci/pytest ci/tests/compaction --rounds 20 --seed {seed}{place}"),
+        full.compaction_power_cuts(f"sim-compaction-{number}", 100, 200),
+        on_release(f"power-cut-{number}", 100, f"ci/power-cut --rounds 50 --long --seed {seed}"),
         on_release(f"nemesis-{number}", 330, f"ci/nemesis --seed {seed} --nodes 3 --nodes 5 --jobs 2"),
         # The first turn builds the fuzzer.
         Step(f"fuzz-{number}", 180 if number > 1 else 900, "ci/fuzz --seconds 180"),
@@ -56,7 +59,8 @@ def turn(number, data_dir):
 def steps(minutes, data_dir=None):
     schedules = simulator("sim-schedules", 600, f"replicas --seed {random.randrange(1 << 40)} --seeds 100000")
     turns = [step for number in range(1, max(1, minutes // TURN_MINUTES) + 1) for step in turn(number, data_dir)]
-    return [*ONCE, schedules, *turns, GLOMMIO]
+    # The long forms mix timed checks with others, so each step runs alone.
+    return [dataclasses.replace(step, load=Load.TIMED) for step in (*ONCE, schedules, *turns, GLOMMIO)]
 
 
 def main():
@@ -65,4 +69,4 @@ def main():
     parser.add_argument("--data-dir", type=os.path.abspath, help="as in ci/crash")
     parser.add_argument("--mutations", action="store_true", help="only break each rule in turn; passes if the simulators catch every fault")
     asked = parser.parse_args()
-    return tier.main(asked, [tier.BUILD_DEV, *full.MUTATIONS] if asked.mutations else steps(asked.minutes, asked.data_dir))
+    return tier.main(asked, [BUILD_DEV, BUILD_CLIENTS, *full.MUTATIONS, full.REAL_MUTATIONS] if asked.mutations else steps(asked.minutes, asked.data_dir))

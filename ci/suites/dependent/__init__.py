@@ -14,7 +14,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from harness import command
+from harness import command, dependencies
 from harness.brokers import Ouzel
 from harness.results import Steps
 from suites import deps
@@ -61,8 +61,9 @@ def main():
     os.chdir(ROOT)
     command.prepare_rust()
     steps = Steps()
-    for name in asked.only or PARTS:
-        PARTS[name](steps, asked.profile)
+    with dependencies.cached("dependent/debug"):
+        for name in asked.only or PARTS:
+            PARTS[name](steps, asked.profile)
     return steps.end()
 
 

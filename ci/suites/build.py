@@ -1,0 +1,43 @@
+"""Makes one of the builds that the tests need. Other people's crates come from the cache if it has them.
+
+dev      all programs, examples and tests, as plain cargo builds them
+release  the binary that people install
+older    the binary of the feature level before, from which the tests upgrade
+clients  Kafka's clients and tools, pytest and cargo-nextest
+"""
+from harness import command, dependencies, install, older
+
+
+def main():
+    parser = command.parser("ci/build", __doc__, keep=False, profile=False, skips=False)
+    parser.add_argument("build", choices=BUILDS)
+    build = BUILDS[parser.parse_args().build]
+    if not command.prepare_rust():
+        return 1
+
+    build()
+    return 0
+
+
+def dev():
+    # A package that is built alone has other features, and would compile its dependencies again.
+    with dependencies.cached("debug"):
+        command.build("the workspace", "dev", "--workspace", "--bins", "--examples", "--tests")
+
+
+def release():
+    with dependencies.cached("release"):
+        command.build("ouzel", "release")
+
+
+def clients():
+    command.prepare_clients()
+    installed = install.Installed()
+    installed.program(*install.NEXTEST)
+    installed.python()
+    installed.java()
+    installed.node()
+    installed.go()
+
+
+BUILDS = {"dev": dev, "release": release, "older": lambda: print(older.binary(None)), "clients": clients}
