@@ -1,0 +1,50 @@
+# Runs one script of the repository for the other workflows, and keeps its logs and packages.
+name: script
+
+on:
+  workflow_call:
+    inputs:
+      name: { type: string, required: true }
+      command: { type: string, required: true }
+      minutes: { type: number, required: true }
+
+permissions:
+  contents: read
+
+jobs:
+  run:
+    runs-on: ubuntu-24.04
+    timeout-minutes: ${{ inputs.minutes }}
+    # Power cuts and the nemesis need root and devices. The package is installed only where no systemd runs.
+    container:
+      image: buildpack-deps:bookworm
+      options: --privileged --init --volume /dev:/dev
+    env:
+      HOME: /root
+      XDG_CACHE_HOME: /var/cache
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # The tests of an upgrade build an older commit.
+          fetch-depth: 0
+          persist-credentials: false
+      # The Go clients need a newer Go than Debian has.
+      - uses: actions/setup-go@v6
+        with:
+          go-version: stable
+          cache: false
+      - uses: actions/cache@v4
+        with:
+          path: /var/cache/ouzel-ci
+          key: ${{ inputs.name }}-${{ hashFiles('rust-toolchain.toml', 'Cargo.*', 'ci/harness/install.py') }}
+      - run: git config --global safe.directory "$GITHUB_WORKSPACE"
+      # Direct I/O needs the file system of the host, and not the overlay of the container.
+      - run: TMPDIR=$RUNNER_TEMP ${{ inputs.command }}
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: ${{ inputs.name }}
+          path: |
+            target/ci
+            target/packages
+          if-no-files-found: ignore
