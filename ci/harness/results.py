@@ -181,32 +181,6 @@ class Steps(Results):
         self.step(title, *command, "--locked", "--no-fail-fast", count=Results.add_cargo_test, within_s=within_s, **options)
 
 
-class Cells(Results):
-    """The results of a table, and the first fault of each failed cell."""
-
-    def __init__(self):
-        super().__init__()
-        self.cells, self.failures = {}, []
-
-    def judge(self, row, column, fault):
-        """Counts one check of a cell. A cell that failed once stays failed."""
-        with self.lock:
-            self.add(not fault, bool(fault))
-            if fault:
-                self.failures.append(f"{row}, {column}: {fault}")
-                self.cells[row, column] = "fails"
-                print(f"FAILED  {self.failures[-1]}")
-            else:
-                self.cells.setdefault((row, column), "yes")
-
-    def check(self, holds, fact):
-        self.judge("run", "run", "" if holds else fact)
-
-    def end(self):
-        print("\n".join(self.failures), end="\n" * bool(self.failures))
-        return super().end()
-
-
 def until(expected, look, within_s=WITHIN_S, every_s=0.2):
     """Returns the first result of `look` that equals `expected`, or the last result before the time limit."""
     end = time.monotonic() + within_s

@@ -7,8 +7,7 @@ timeouts and back-offs, know only the nodes of the start, and must see no error.
   --shrink   `ouzel cluster remove` takes the oldest nodes out. Then new nodes replace those that were there before the
              last growth; the last of these is killed first
   --upgrade  three nodes of an older binary are restarted with this one, one at a time; then `ouzel cluster upgrade`
-             runs, and a new node replaces an old one. A binary from before feature levels cannot run beside this one:
-             all nodes then stop at once, and the rolling restart follows at the old level
+             runs, and a new node replaces an old one
 
 The last line is `N passed, N failed, N skipped`.
 """

@@ -10,18 +10,13 @@ class Upgrade(Operation):
     def operate(self, binary):
         cluster, older = self.cluster, self.cluster.binary
         cluster.binary = binary
-        knows_levels = self.level() is not None
-        if not knows_levels:
-            print(f"{older} is from before feature levels, and cannot run beside this binary. So all nodes stop at "
-                  "once, and neither mixed binaries nor the refusal of a higher level are tested")
-            self.restart("stop all", cluster.nodes)
         level = self.level()
         for node in cluster.nodes:
             with Section(PAGE, "Give each node the new binary") as steps:
                 steps.run(node)
-                self.restart("restart", [node])
+                self.restart(node)
                 steps.run(node)
-            if knows_levels and node is cluster.nodes[0]:
+            if node is cluster.nodes[0]:
                 node.ask("upgrade", within_s=ENDED_WITHIN_S)
                 self.results.equal("the level stays while older nodes run", self.level(), level)
         self.results.equal("the level stays without the command", self.level(), level)
@@ -32,23 +27,20 @@ class Upgrade(Operation):
                     lambda: [node.id for node in cluster.nodes if node.api("cluster")["feature_level"] != raised])
         if raised == level:
             print(f"both binaries have feature level {level}, so no rise of the level is tested")
-        elif knows_levels:
+        else:
             self.expect_refusal(older)
         self.join()
         self.remove(cluster.nodes[0])
         self.expect_copies(3, self.all_topics())
 
     def level(self):
-        """Returns the feature level, or None if the binary has none."""
-        return self.cluster.nodes[0].api("cluster").get("feature_level")
+        return self.cluster.nodes[0].api("cluster")["feature_level"]
 
-    def restart(self, kind, nodes):
-        """Stops nodes with SIGTERM, and starts them with the binary under test."""
-        ids = [node.id for node in nodes]
-        with self.step(kind, ids, away=ids):
-            for node in nodes:
-                self.stop(node)
-                node.binary = self.cluster.binary
+    def restart(self, node):
+        """Stops a node with SIGTERM, and starts it with the binary under test."""
+        with self.step("restart", [node.id], away=[node.id]):
+            self.stop(node)
+            node.binary = self.cluster.binary
             self.cluster.start()
 
     def expect_refusal(self, older):
