@@ -23,7 +23,8 @@ pub fn refuse_older_data(data_dir: &Path) -> Result<(), StartError> {
     let entries = fs::read_dir(metadata_dir(data_dir)).into_iter().flatten().flatten();
     let mut paths: Vec<_> = entries.map(|entry| entry.path()).collect();
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "log" || extension == "copy"));
-    paths.sort();
+    // An interrupted compaction leaves a copy that is newer than the log. Opening ignores that copy.
+    paths.sort_by_key(|path| (path.extension().is_some_and(|extension| extension == "log"), path.clone()));
 
     match paths.into_iter().rev().find_map(|path| Some((first_level(&path)?, path))) {
         Some((Err(source @ MetadataError::LevelTooOld { .. }), path)) => Err(StartError::OlderData { path, source }),

@@ -57,12 +57,16 @@ fn a_checkpoint_below_the_oldest_level_is_refused_and_no_file_changes() {
 
 #[test]
 fn a_node_that_was_founded_at_the_oldest_level_starts_and_keeps_its_level() {
-    let dir = support::directory();
-    write_log(dir.path(), &[Vec::new(), raised(5), named()]);
-    let broker = support::start(dir.path(), 1);
-    let metrics = http::Metrics::scrape(broker.addresses().admin.expect("an admin port"));
-    assert_eq!(metrics.sum("ouzel_cluster_feature_level", &[]), Some(5.0));
-    broker.stop().expect("a clean stop");
+    for (level, upgrade) in [(5.0, None), (6.0, Some(raised(6)))] {
+        let dir = support::directory();
+        let payloads: Vec<_> = [Vec::new(), raised(5), named()].into_iter().chain(upgrade).collect();
+        write_log(dir.path(), &payloads);
+
+        let broker = support::start(dir.path(), 1);
+        let metrics = http::Metrics::scrape(broker.addresses().admin.expect("an admin port"));
+        assert_eq!(metrics.sum("ouzel_cluster_feature_level", &[]), Some(level));
+        broker.stop().expect("a clean stop");
+    }
 }
 
 /// Returns nodes of which the first has founded a cluster, and has records. A member would set damaged files aside.

@@ -68,7 +68,8 @@ pub(crate) fn stored_metadata(data_dir: &Path) -> Option<MetadataImage> {
 pub(crate) fn run(args: &InspectArgs, json: bool) -> Result<()> {
     let path = &args.path;
     let kind = kind_of(path)?;
-    ouzel_broker::refuse_older_data(path)?;
+    // The path may name a part of a data directory.
+    std::path::absolute(path)?.ancestors().try_for_each(ouzel_broker::refuse_older_data)?;
     let mut inspection = inspect_settled(kind, path, args.verify)?;
     for _ in 0..CONFIRMATIONS {
         if inspection.findings.damage.is_empty() {
