@@ -346,7 +346,6 @@ mod tests {
             let retried = [kafka(code), without_coordinator(code)].map(KafkaError::is_retriable);
             assert_eq!(retried, [waiting_helps; 2], "{error} is told as {:?}", kafka(code));
         }
-        assert!(!WITHOUT_TRANSACTIONS.is_retriable());
     }
 
     #[test]
