@@ -1,5 +1,7 @@
 """The versions of the transactional requests, and the error code of each refusal."""
 
+import pytest
+
 from harness import schemas, wire
 from harness.transactions import errors, records
 from harness.transactions.client import fresh
@@ -245,6 +247,19 @@ def test_protocol_2_aborts_without_a_transaction(client, new_producer):
     assert producer.try_end(True) == INVALID_TXN_STATE, "a commit after a commit"
     producer.abort()
     assert (producer.epoch, client.settled(topic)) == (3, ["kept"]), "the epoch and the values"
+
+
+@pytest.mark.timed
+@both_protocols
+def test_a_transaction_fits_into_a_short_timeout(client, new_producer):
+    topic, group = client.create(), fresh("group")
+    client.committed(group, topic)
+
+    producer = new_producer(timeout_ms=2000)
+    producer.send(topic, "kept")
+    producer.send_offset(group, topic, 4)
+    producer.commit()
+    assert client.settled(topic) == ["kept"]
 
 
 @both_protocols
