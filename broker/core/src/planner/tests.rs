@@ -1,7 +1,7 @@
 //! Plans on clusters that grow and shrink. Each plan is carried out with the real records.
 
 use ouzel_protocol::peer::DiskUse;
-use ouzel_protocol::{DirectoryId, LeaderEpoch, Offset, TopicId};
+use ouzel_protocol::{DirectoryId, FeatureLevel, LeaderEpoch, Offset, TopicId};
 
 use super::*;
 use crate::rescue::Rescue;
