@@ -22,7 +22,7 @@ def main():
 def dev():
     # A package that is built alone has other features, and would compile its dependencies again.
     with dependencies.cached("debug"):
-        command.build("the workspace", "dev", "--workspace", "--bins", "--examples", "--tests")
+        command.build("the workspace", "dev", "--workspace", "--bins", "--examples", "--tests", "--keep-going")
 
 
 def release():

@@ -55,8 +55,8 @@ def build(name, usual_s, load=Load.COMPUTES):
     return Step(f"build-{name}", usual_s, f"ci/build {name}", load, Results.add_command)
 
 
-BUILD_DEV = build("dev", 800)
-BUILD_RELEASE = build("release", 800)
+BUILD_DEV = build("dev", 1200)
+BUILD_RELEASE = build("release", 1200)
 BUILD_OLDER = build("older", 400)
 BUILD_CLIENTS = build("clients", 200, Load.WAITS)
 

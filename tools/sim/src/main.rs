@@ -25,6 +25,10 @@ use crate::io_errors::Failure;
 use crate::recorded::Steps;
 use crate::report::{Summary, Totals};
 
+/// Each seed allocates its disks anew. The allocator of glibc would take their pages from the kernel each time.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 #[derive(Parser)]
 #[command(
     name = "ouzel-sim",
