@@ -28,11 +28,6 @@ jobs:
           # The tests of an upgrade build an older commit.
           fetch-depth: 0
           persist-credentials: false
-      # The Go clients need a newer Go than Debian has.
-      - uses: actions/setup-go@v6
-        with:
-          go-version: stable
-          cache: false
       - uses: actions/cache@v4
         with:
           path: /var/cache/ouzel-ci

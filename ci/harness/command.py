@@ -3,6 +3,7 @@ import argparse
 import functools
 import importlib.util
 import os
+import signal
 import subprocess
 import sys
 
@@ -28,6 +29,14 @@ def parser(name, text, keep=True, profile=True, skips=True):
     if skips:
         made.add_argument("--allow-skips", action=AllowSkips, nargs=0, help="pass although checks are skipped")
     return made
+
+
+def interrupt_on_signals():
+    """Raises KeyboardInterrupt for each signal that ends a run, so that the run can end its children. Obeys nohup."""
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:
+        signal.signal(signal.SIGHUP, signal.default_int_handler)
 
 
 def refuse_memory(directory):
@@ -56,7 +65,7 @@ def prepare_python():
 def prepare_clients():
     """Installs the programs that Kafka's clients need. A client whose program stays missing fails."""
     prepare_python()
-    prepared("install_programs", "kcat:kcat", "java:default-jdk-headless", "mvn:maven", "node:nodejs", "npm:npm", "go:golang-go")
+    prepared("install_programs", "kcat:kcat", "java:default-jdk-headless", "mvn:maven", "node:nodejs", "npm:npm")
 
 
 def build(name, profile, *words, **environment):

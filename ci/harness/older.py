@@ -36,5 +36,5 @@ def build(commit, directory):
 def git(*words):
     done = subprocess.run(["git", *words], cwd=command.ROOT, capture_output=True)
     if done.returncode:
-        raise RuntimeError(f"git {' '.join(words)}: {done.stderr.decode().strip()}; --older names a binary instead")
+        raise RuntimeError(f"git {' '.join(words)}: {done.stderr.decode().strip()}; a shallow clone needs `git fetch --unshallow`")
     return done.stdout

@@ -155,6 +155,7 @@ class Steps(Results):
         except KeyboardInterrupt:
             # `timeout` has a process group of its own, which Ctrl-C does not reach.
             child.send_signal(signal.SIGINT)
+            child.wait()
             raise
         reader.join(OUTPUT_S_MAX)
         if within_s and child.returncode == OVERRUN:

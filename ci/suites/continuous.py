@@ -8,6 +8,7 @@ from harness.results import Steps
 def main():
     command.parser(".ci/run", __doc__, keep=False, profile=False).parse_args()
     os.chdir(command.ROOT)
+    command.interrupt_on_signals()
     steps = Steps()
     for name in ("ci/lint", "ci/test"):
         steps.suite(name, name)

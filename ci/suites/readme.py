@@ -91,11 +91,14 @@ def start(serve, commands, options):
             ports = {f"OUZEL_{name}": "127.0.0.1:0" for name in ("NATIVE", "KAFKA", "ADMIN")}
     broker = subprocess.Popen(["bash", "-c", serve], stdout=subprocess.PIPE, text=True, start_new_session=True,
                               **{**options, "env": {**environment, **ports}})
-    line = broker.stdout.readline()
-    ready = READY.match(line)
-    if not ready:
-        broker.kill()
-        raise SystemExit(f"ci/readme: the broker did not become ready, it said: {line or 'nothing'}")
+    try:
+        line = broker.stdout.readline()
+        ready = READY.match(line)
+        if not ready:
+            raise SystemExit(f"ci/readme: the broker did not become ready, it said: {line or 'nothing'}")
+    except BaseException:
+        os.killpg(broker.pid, signal.SIGKILL)
+        raise
     print(line, end="")
     if ports:
         options["env"] |= {"OUZEL_BOOTSTRAP": ready[1], "OUZEL_ADMIN": ready[2]}

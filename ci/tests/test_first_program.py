@@ -57,8 +57,8 @@ def java(example, testbed):
         shutil.copy(os.path.join(testbed.installed.jars(), f"{name}-{version}.jar"), example.path("jars"))
 
 
-def go(example, _):
-    install.need("go")
+def go(example, testbed):
+    example.words[0] = testbed.installed.go_compiler()
     for name in ("go.mod", "go.sum"):
         shutil.copy(os.path.join(install.HOSTS, "franz_transactor", name), example.directory)
     example.expect_version("@" + re.search(r"franz-go (\S+)", install.contents(example.path("go.mod")))[1])

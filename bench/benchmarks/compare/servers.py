@@ -71,8 +71,8 @@ def generator(protocol):
 
 
 def install_nats(directory):
-    command.prepared("install_programs", "go:golang-go")
-    install.Installed().run([install.need("go"), "install", NATS], env={**os.environ, "GOBIN": directory, "CGO_ENABLED": "0"})
+    installed = install.Installed()
+    installed.run([installed.go_compiler(), "install", NATS], env={**os.environ, "GOBIN": directory, "CGO_ENABLED": "0"})
 
 
 class Server:

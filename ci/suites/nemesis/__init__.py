@@ -120,7 +120,6 @@ def prepare(has_transactions):
     installed.use()
     installed.java()
     if has_transactions:
-        command.prepared("install_programs", "go:golang-go")
         transactors.stock(installed)
     if not os.environ.get("OUZEL_BIN") and not os.environ.get("CI_PREBUILT") and not command.prepare_rust():
         raise install.Unavailable("Rust cannot be installed")

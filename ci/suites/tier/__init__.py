@@ -4,6 +4,7 @@ Every step runs, however long the earlier ones took. A step fails if it exceeds 
 no check, or if it skips a check without an excuse.
 """
 import os
+import re
 import signal
 import time
 
@@ -12,8 +13,8 @@ from harness.results import Results, table
 from suites.tier.history import History
 from suites.tier.scheduler import Scheduler
 
-# A tier tests only the programs that it builds, with all of its tests, and retries none.
-IGNORED_VARIABLES = ("OUZEL_BIN", "OUZEL_EXECUTOR", "CI_PREBUILT", "PYTEST_ADDOPTS", "NEXTEST_RETRIES", "NEXTEST_PROFILE")
+# A tier tests only the programs that it builds, with all of its tests and seeds, and retries none.
+IGNORED_VARIABLES = re.compile(r"(OUZEL|NEXTEST|PROPTEST)_.*|CI_PREBUILT|PYTEST_ADDOPTS")
 
 
 def parser(name, text):
@@ -35,15 +36,14 @@ def main(asked, steps):
             print(f"{step.name:28} {step.load.value:9} {step.shown()}")
         return 0
 
-    for name in IGNORED_VARIABLES:
-        os.environ.pop(name, None)
+    for name in list(filter(IGNORED_VARIABLES.fullmatch, os.environ)):
+        del os.environ[name]
     if not command.prepare_rust():
         return 1
     # sudo can ask for a password here, but not within a step.
     command.prepare_clients()
 
-    for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, signal.default_int_handler)
+    command.interrupt_on_signals()
     try:
         return run(steps, History(command.ROOT, os.path.join(command.TARGET, asked.tier)), asked.resume)
     except KeyboardInterrupt:

@@ -1,4 +1,4 @@
-"""The stored outcomes of a tier's steps. Each one counts only for the tree and the command with which it came about."""
+"""The stored outcomes of a tier's steps. Each one counts only for the tree with which it came about."""
 import contextlib
 import hashlib
 import json
@@ -39,24 +39,24 @@ class History:
 
     def outcomes(self, step):
         """Returns the outcomes of a step in earlier runs on this tree, the oldest first."""
-        return [Outcome(**line["outcome"]) for line in self.earlier if line["step"] == [step.name, step.shown()]]
+        return [Outcome(**line["outcome"]) for line in self.earlier if line["step"] == step.name]
 
     def has_passed(self, step):
-        """Returns whether the last run of a step has passed, without the help of --allow-skips."""
-        return any(not last.failed and last.skipped == last.excused for last in self.outcomes(step)[-1:])
+        """Returns whether the last run of a step has passed all of its checks."""
+        return any(not last.failed and not last.skipped for last in self.outcomes(step)[-1:])
 
     def log_of(self, step):
         """Returns the path for the output of a step. The logs of its earlier runs stay."""
         return self.directory / f"{step.name}.{len(self.outcomes(step)) + 1}.log"
 
     def record(self, step, outcome):
-        """Stores an outcome, unless a file has changed since the run began."""
+        """Stores an outcome. Leaves out a pass if a file has changed since the run began."""
         if self.tree and tree_hash(self.root) != self.tree:
-            print("the tree has changed during the run: --resume will not use any further result")
+            print("the tree has changed during the run: --resume will not use any further pass")
             self.tree = None
-        if self.tree:
+        if self.tree or outcome.failed:
             with self.file.open("a") as file:
-                file.write("\n" + json.dumps({"step": [step.name, step.shown()], "outcome": asdict(outcome)}))
+                file.write("\n" + json.dumps({"step": step.name, "outcome": asdict(outcome)}))
 
 
 def tree_hash(root):

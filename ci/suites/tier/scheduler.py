@@ -1,4 +1,5 @@
 """Runs the steps of a tier side by side, as far as their loads allow."""
+import contextlib
 import os
 import shlex
 import signal
@@ -31,6 +32,7 @@ class Scheduler:
                 running.process.send_signal(signal.SIGINT)
             for running in self.running:
                 running.process.wait()
+                running.kill_leftovers()
         return self.outcomes
 
     def run_phase(self, pending, slots):
@@ -58,6 +60,7 @@ class Scheduler:
         while not (ended := next((running for running in self.running if running.has_ended()), None)):
             time.sleep(POLL_S)
         self.running.remove(ended)
+        ended.kill_leftovers()
 
         outcome = self.outcomes[ended.step.name] = ended.outcome()
         self.history.record(ended.step, outcome)
@@ -86,6 +89,11 @@ class RunningStep:
             self.process.returncode = os.waitstatus_to_exitcode(status)
             self.cpu_s = usage.ru_utime + usage.ru_stime
         return pid != 0
+
+    def kill_leftovers(self):
+        """Ends the rest of the step's process group, which would disturb the timed steps."""
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            os.killpg(self.process.pid, signal.SIGKILL)
 
     def outcome(self):
         """Judges the step after its end. Prints its output if a check has failed or was skipped."""

@@ -149,6 +149,18 @@ def test_a_pass_does_not_count_if_the_tree_changed_meanwhile(run):
     assert run(step, resumes=True).trace == ["step"]
 
 
+def test_a_failure_counts_although_the_tree_changed_meanwhile(run):
+    run(traced("step"))
+    run(traced("step", "touch clone/new; false"))
+    Path("clone/new").unlink()
+    assert run(traced("step"), resumes=True).trace == ["step"]
+
+
+def test_no_process_outlives_its_step(run):
+    leaves = script(f"exec 9>lock; flock 9; sleep 600 & {PASSES}")
+    assert run(leaves, traced("next", f"flock --timeout 60 lock {PASSES}", load=Load.TIMED)).passes
+
+
 def test_a_pass_with_allowed_skips_does_not_count(run):
     step = traced("step", "echo 1 passed, 0 failed, 1 skipped")
     with mock.patch.dict(os.environ, {ALLOW_SKIPS: "yes"}):
