@@ -158,6 +158,15 @@ class Client:
         return {f"{p.topic}/{p.partition}": [p.offset, p.metadata] for p in found.topic_partitions}
 
     @of_group
+    def commit_zeros(self, group, topics):
+        """Commits offset 0 for a group without members. `topics` is topic -> number of partitions."""
+        offsets = [TopicPartition(topic, partition, 0) for topic, count in topics.items() for partition in range(count)]
+        request = confluent_kafka.ConsumerGroupTopicPartitions(group, offsets)
+        for done in only(self.admin.alter_consumer_group_offsets([request])).topic_partitions:
+            if done.error:
+                raise confluent_kafka.KafkaException(done.error)
+
+    @of_group
     def commit(self, group, topic, partition, offset, metadata):
         """Commits an offset without a member, as tools do."""
         consumer = self.consumer(group)

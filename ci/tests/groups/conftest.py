@@ -63,5 +63,18 @@ def new_group(client, admin, prefix, testbed):
     def new(topics, name="group", **settings):
         group = Group(client, admin, f"{prefix}-{name}", {f"{prefix}-{topic}": count for topic, count in topics.items()}, **settings)
         testbed.callback(group.end)
+        if can_reset_twice(client, settings):
+            admin.commit_zeros(group.name, group.topics)
         return group
     return new
+
+
+def can_reset_twice(client, settings):
+    """Returns whether members of librdkafka keep partitions through a rebalance.
+
+    If a rebalance overtakes the ListOffsets request of `auto.offset.reset`, `rd_kafka_toppar_handle_Offset` starts a
+    timer of 500 ms, which a later response does not stop. The member then reads the partition from its start again.
+    A committed offset avoids the reset.
+    """
+    is_cooperative = client.name == "confluent-kafka" and settings.get("assignor") == "cooperative"
+    return is_cooperative or client.name in ("confluent-kafka+consumer", MIXED)
