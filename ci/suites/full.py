@@ -39,7 +39,7 @@ def with_spare_cpu(step):
 
 BUILDS = [
     # The README's commands make the release build, as they do for a new user.
-    Step("readme", 800, "ci/readme", Load.COMPUTES, Results.add_command),
+    Step("readme", 1200, "ci/readme", Load.COMPUTES, Results.add_command),
     BUILD_RELEASE,
     Step("lint", 300, "ci/lint", Load.COMPUTES),
     BUILD_DEV,

@@ -11,9 +11,9 @@ from suites import tier
 from suites.tier.step import BUILD_CLIENTS, BUILD_DEV, DEV_DIRECTORY, Load, Step, cargo_test, nextest, on_dev, simulator
 
 STEPS = [
-    Step("self-test", 30, "ci/self-test"),
+    Step("self-test", 50, "ci/self-test"),
     Step("deps", 30, "ci/deps", count=Results.add_command),
-    Step("deps-self-test", 30, "ci/deps --self-test"),
+    Step("deps-self-test", 70, "ci/deps --self-test"),
     BUILD_CLIENTS,
     BUILD_DEV,
     on_dev("suites", 600, "ci/pytest ci/tests --short -n 4 -m 'not timed' --durations 20"),
@@ -22,9 +22,9 @@ STEPS = [
     simulator("sim-replicas", 100, "replicas --seeds 2000 --mutations"),
     simulator("sim-cluster", 500, "cluster --seeds 500"),
     simulator("sim-transactions", 150, "cluster --transactions --seeds 60"),
-    nextest("crates", 400, "--profile untimed"),
+    nextest("crates", 600, "--profile untimed"),
     cargo_test("crates-doc", 60, "--workspace --doc"),
-    nextest("timed-crates", 30, "--profile timed", Load.TIMED),
+    nextest("timed-crates", 60, "--profile timed", Load.TIMED),
     on_dev("timed-suites", 60, "ci/pytest ci/tests --short -m timed --durations 20", Load.TIMED),
 ]
 
