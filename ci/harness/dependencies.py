@@ -17,7 +17,7 @@ PINS = ("rust-toolchain.toml", "Cargo.lock", "Cargo.toml")
 # cargo takes a unit for compiled if it has a fingerprint, so the fingerprints are copied last.
 FOLDERS = ("build", "deps", ".fingerprint")
 UNIT_HASH = re.compile(r"-([0-9a-f]{16})(?:\.|$)")
-# A snapshot takes up to a gigabyte.
+# A snapshot takes one or two gigabytes.
 SNAPSHOTS_MAX = 2
 
 

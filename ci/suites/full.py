@@ -69,15 +69,15 @@ COMPUTING = [
 ]
 WAITING = [
     on_release("helm", 400, "ci/helm"),
-    on_release("groups", 300, "ci/groups -k 'not broker_kills'"),
+    on_release("groups", 400, "ci/groups -k 'not broker_kills'"),
     on_release("groups-kill", 60, "ci/groups -n 0 -k broker_kills --rounds 3"),
     on_release("clients", 300, "ci/clients -k 'not shards and not kill'"),
     on_release("clients-kill", 30, "ci/clients -k kill"),
     # On one node, these tools have nothing to move.
     on_release("clients-moves", 40, "ci/clients --nodes 3 -k 'kafka-tools and (reassign or leader_election)'"),
-    on_release("clients-transactions", 150, "ci/clients --long --nodes 3 -k transactions"),
+    on_release("clients-transactions", 300, "ci/clients --long --nodes 3 -k transactions"),
     on_release("transactions-cluster", 200, f"ci/transactions --nodes 3 {UNTIMED}"),
-    on_release("cluster", 70, f"ci/cluster {NODE_FAULTS} {UNTIMED}"),
+    on_release("cluster", 150, f"ci/cluster {NODE_FAULTS} {UNTIMED}"),
     on_release("log-life", 60, f"ci/log-life {UNTIMED}"),
     on_release("shortage", 150, "ci/shortage"),
     on_release("crash-secure", 25, "ci/crash --secure --rounds 6"),

@@ -305,12 +305,18 @@ async function stream({ topic, partitions, turn_ms, ledger, timeout_ms }) {
   // kafkajs has no queue of records. It keeps their order only if each call waits for the previous one.
   async function produce(partition) {
     const producer = client.producer({ idempotent: true, retry })
-    await persist(() => producer.connect())
+    // If ApiVersions times out, kafkajs keeps the connection and never asks again. The producer keeps its id.
+    const reconnect = async error => {
+      if (error.message !== 'Broker not connected') return
+      await producer.disconnect()
+      await persist(() => producer.connect())
+    }
+    await persist(() => producer.connect(), () => producer.disconnect())
     for (let next = 0; !ending || next < turns; await sleep(2 * turn_ms)) {
       const messages = []
       while (next < turns) messages.push({ partition, value: String(next++) })
       if (messages.length === 0) continue
-      const [placed] = await persist(() => producer.send({ topic, messages }))
+      const [placed] = await persist(() => producer.send({ topic, messages }), reconnect)
       messages.forEach(({ value }, index) => note('acked', partition, value, Number(placed.baseOffset) + index))
     }
   }
@@ -336,16 +342,19 @@ async function stream({ topic, partitions, turn_ms, ledger, timeout_ms }) {
   }
 }
 
+// kafkajs wraps a retriable error once it has used up its own attempts.
+const isRetriable = error => error.name === 'KafkaJSNumberOfRetriesExceeded' ? isRetriable(error.cause) : error.retriable
+
 // Repeats a call until it succeeds, or until the broker responds with an error that is not retriable.
 async function persist(call, repair = async () => {}) {
   for (;;) {
     try {
       return await call()
     } catch (error) {
-      if (codeOf(error) !== null && !error.retriable) throw error
+      if (codeOf(error) !== null && !isRetriable(error)) throw error
       process.stderr.write(`${error}\n`)
       await sleep(100)
-      await repair().catch(error => process.stderr.write(`${error}\n`))
+      await repair(error).catch(error => process.stderr.write(`${error}\n`))
     }
   }
 }
