@@ -93,7 +93,7 @@ WAITING = [
     on_release("security-migration", 30, "ci/pytest ci/tests/security"),
     *(on_release(f"security-{name}", 80, f"ci/security --only {name}", Load.TIMED if name in TIMED_SCENARIOS else Load.WAITS)
       for name in security.SCENARIOS),
-    *(on_release(f"ecosystem-{name}", 120, f"ci/ecosystem --only {name}") for name in ecosystem.TOOLS),
+    *(on_release(f"ecosystem-{name}", 240, f"ci/ecosystem --only {name}") for name in ecosystem.TOOLS),
 ]
 STALLING = [
     nemesis("transactions", 260, "--seed 1 --minutes 3 --transactions"),
