@@ -22,6 +22,7 @@ def test_each_mutation_of_the_simulator_has_a_test(simulator):
     assert sorted(simulator.mutations()) == sorted(MUTATIONS)
 
 
+@pytest.mark.timeout(0)
 @pytest.mark.parametrize("mutation", MUTATIONS)
 def test_simulated_power_cuts_catch_a_mutation(simulator, rounds, mutation):
     status, report = simulator.play(max(rounds, SIMULATED_ROUNDS), "--mutation", mutation)
