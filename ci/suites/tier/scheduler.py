@@ -11,7 +11,7 @@ from suites.tier.history import Outcome
 from suites.tier.step import Load
 
 # The loads that share the machine, each with the number of its steps at a time. A phase begins when the last has ended.
-PHASES = ({Load.COMPUTES: 1, Load.WAITS: 3}, {Load.STALLS: 3}, {Load.TIMED: 1})
+PHASES = ({Load.COMPUTES: 1, Load.WAITS: 3}, {Load.STALLS: 2}, {Load.TIMED: 1})
 POLL_S = 0.02
 
 
