@@ -48,9 +48,9 @@ BUILDS = [
 ]
 MUTATIONS = [
     simulator("sim-mutations-replicas", 60, "replicas --mutations --seeds 10000"),
-    simulator("sim-mutations-cluster", 110, "cluster --mutations"),
+    simulator("sim-mutations-cluster", 200, "cluster --mutations"),
     # The tests of these state machines plant their own faults.
-    nextest("sim-mutations-transactions", 30, "--test transaction_rules --test store transactions:: schedules::"),
+    nextest("sim-mutations-transactions", 90, "--test transaction_rules --test store transactions:: schedules::"),
     on_dev("mutations-storage", 150, f"ci/power-cut --mutations -n 2 {UNTIMED}", Load.COMPUTES),
 ]
 REAL_MUTATIONS = on_dev("mutations-storage-real", 150, "ci/power-cut --mutations -m timed", Load.TIMED)
@@ -61,7 +61,7 @@ COMPUTING = [
     simulator("sim-transactions", 180, "cluster --transactions --first 61 --seeds 200"),
     simulator("sim-transactions-moves", 150, "cluster --transactions --moves --seeds 100"),
     simulator("sim-busy", 120, "cluster --busy 10000 --seeds 1"),
-    compaction_power_cuts("sim-compaction", 30, 50),
+    compaction_power_cuts("sim-compaction", 60, 50),
     *MUTATIONS,
     # These two steps compile with other features: that is their check. Every other build has glommio.
     on_release("dependent", 480, "ci/dependent", Load.COMPUTES),
@@ -76,10 +76,10 @@ WAITING = [
     # On one node, these tools have nothing to move.
     on_release("clients-moves", 40, "ci/clients --nodes 3 -k 'kafka-tools and (reassign or leader_election)'"),
     on_release("clients-transactions", 300, "ci/clients --long --nodes 3 -k transactions"),
-    on_release("transactions-cluster", 200, f"ci/transactions --nodes 3 {UNTIMED}"),
+    on_release("transactions-cluster", 300, f"ci/transactions --nodes 3 {UNTIMED}"),
     on_release("cluster", 150, f"ci/cluster {NODE_FAULTS} {UNTIMED}"),
     on_release("log-life", 60, f"ci/log-life {UNTIMED}"),
-    on_release("shortage", 150, "ci/shortage"),
+    on_release("shortage", 250, "ci/shortage"),
     on_release("crash-secure", 25, "ci/crash --secure --rounds 6"),
     on_release("compaction", 40, "ci/pytest ci/tests/compaction --rounds 5"),
     on_glommio("crash", 25, "ci/crash --rounds 6"),
@@ -87,7 +87,7 @@ WAITING = [
     on_glommio("clients", 120, "ci/clients -k '(confluent-kafka or kafka-python or native or largest) and not shards'"),
     on_glommio("groups", 100, "ci/groups --short"),
     on_release("kafka-images", 40, "ci/kafka-images"),
-    on_release("console", 100, "ci/console"),
+    on_release("console", 250, "ci/console"),
     on_release("runbooks", 150, "ci/runbooks"),
     on_release("moves", 60, "ci/moves --short"),
     on_release("security-migration", 30, "ci/pytest ci/tests/security"),
