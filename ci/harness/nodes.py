@@ -19,7 +19,7 @@ class Node(brokers.Ouzel):
     """A node that joins the `earlier` nodes. If it has a `disk` (vdisk.py), its data is on that disk."""
 
     def __init__(self, binary, directory, earlier, disk=None, **rest):
-        self.id, self.disk = earlier[-1].id + 1 if earlier else 1, disk
+        self.id, self.disk = max((node.id for node in earlier), default=0) + 1, disk
         super().__init__(binary, os.path.join(directory, f"node-{self.id}"), **rest)
         self.peer = f"127.0.0.1:{brokers.free_ports(self.shards)}"
         self.join(earlier)

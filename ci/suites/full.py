@@ -97,10 +97,10 @@ WAITING = [
 ]
 STALLING = [
     nemesis("transactions", 260, "--seed 1 --minutes 3 --transactions"),
-    nemesis("faults-3", 210, "--seed 1 --minutes 3 --nodes 3"),
+    nemesis("faults-3", 210, "--seed 1 --minutes 3 --serial --nodes 3"),
     nemesis("planted", 70, "--planted"),
-    nemesis("secure", 100, "--seed 2 --minutes 1 --secure"),
-    nemesis("faults-5", 210, "--seed 1 --minutes 3 --nodes 5"),
+    nemesis("secure", 100, "--seed 2 --minutes 1 --serial --secure"),
+    nemesis("faults-5", 210, "--seed 1 --minutes 3 --serial --nodes 5"),
     nemesis("moves", 220, "--seed 1 --minutes 3 --moves --upgrade", [BUILD_OLDER.name]),
     on_release("cluster-growth", 150, "ci/elastic --grow 1,3,5 --shrink 3", Load.STALLS),
     on_release("cluster-upgrade", 100, "ci/elastic --upgrade", Load.STALLS, [BUILD_OLDER.name]),
@@ -109,6 +109,8 @@ STALLING = [
 TIMED = [
     # It has a short watchdog, and it needs the host's dpkg for itself.
     on_release("package", 200, "ci/package", Load.TIMED),
+    # Its clients leave no CPU for a second nemesis.
+    on_release("nemesis-aged", 200, "ci/nemesis --seed 7 --minutes 2 --aged", Load.TIMED),
     on_release("catch-up", 70, "ci/catch-up", Load.TIMED),
     on_release("disk-faults", 40, "ci/power-cut --long -m timed --rounds 10", Load.TIMED),
     on_release("cluster-timed", 30, f"ci/cluster {NODE_FAULTS} -m timed", Load.TIMED),

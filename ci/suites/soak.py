@@ -13,7 +13,7 @@ import shlex
 from suites import full, tier
 from suites.tier.step import BUILD_CLIENTS, BUILD_DEV, BUILD_RELEASE, Load, Step, nextest, on_dev, on_release, simulator
 
-TURN_MINUTES = 20
+TURN_MINUTES = 25
 
 ONCE = [
     Step("sanitize", 600, "ci/sanitize"),
@@ -48,7 +48,8 @@ def turn(number, data_dir):
         on_release(f"compaction-{number}", 100, f"ci/pytest ci/tests/compaction --rounds 20 --seed {seed}{place}"),
         full.compaction_power_cuts(f"sim-compaction-{number}", 100, 200),
         on_release(f"power-cut-{number}", 100, f"ci/power-cut --rounds 50 --long --seed {seed}"),
-        on_release(f"nemesis-{number}", 330, f"ci/nemesis --seed {seed} --nodes 3 --nodes 5 --jobs 2"),
+        on_release(f"nemesis-{number}", 330, f"ci/nemesis --seed {seed} --serial --nodes 3 --nodes 5 --jobs 2"),
+        on_release(f"nemesis-overlaps-{number}", 390, f"ci/nemesis --seed {seed}{' --aged' * (number % 2)}"),
         # The first turn builds the fuzzer.
         Step(f"fuzz-{number}", 180 if number > 1 else 900, "ci/fuzz --seconds 180"),
         simulator(f"sim-replicas-{number}", 150, f"replicas --seed {seed} --seconds 150"),
@@ -65,7 +66,7 @@ def steps(minutes, data_dir=None):
 
 def main():
     parser = tier.parser("ci/soak", __doc__)
-    parser.add_argument("--minutes", type=int, default=60, help=f"usual time of the turns, each of which takes {TURN_MINUTES} (default: 60)")
+    parser.add_argument("--minutes", type=int, default=75, help=f"usual time of the turns, each of which takes {TURN_MINUTES} (default: 75)")
     parser.add_argument("--data-dir", type=os.path.abspath, help="as in ci/crash")
     parser.add_argument("--mutations", action="store_true", help="only break each rule in turn; passes if the simulators catch every fault")
     asked = parser.parse_args()

@@ -20,6 +20,7 @@ import org.apache.kafka.common.serialization.StringSerializer;
 
 public class JavaTransactor {
     static final int REQUEST_TIMEOUT_MS = 3000, COPY_TIMEOUT_MS = 10_000, COPY_TURN_MS = 500, COPY_ABORTS_EVERY = 5;
+    static final int LAG_MS = 3000;
     static final Map<String, Object> common = new HashMap<>();
     static final List<Future<?>> sent = new ArrayList<>();
     static KafkaProducer<String, String> producer;
@@ -31,7 +32,8 @@ public class JavaTransactor {
             .forEach(line -> common.put(line.split("=", 2)[0], line.split("=", 2)[1]));
         try {
             switch (arguments[1]) {
-                case "read" -> read(List.of(arguments).subList(2, arguments.length));
+                case "read" -> read(consumer(Map.of()), List.of(arguments).subList(2, arguments.length), 0);
+                case "lag" -> read(consumerWithDefaults(), List.of(arguments).subList(2, arguments.length), LAG_MS);
                 case "copy" -> copy(arguments[2], arguments[3], arguments[4], arguments[5]);
                 default -> new BufferedReader(new InputStreamReader(System.in)).lines()
                     .forEach(line -> System.out.println(respond(line.split(" "))));
@@ -100,11 +102,17 @@ public class JavaTransactor {
         return new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
     }
 
-    static void read(List<String> topics) {
-        var consumer = consumer(Map.of());
+    static KafkaConsumer<String, String> consumerWithDefaults() {
+        var settings = new HashMap<>(common);
+        settings.remove("request.timeout.ms");
+        return new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
+    }
+
+    static void read(KafkaConsumer<String, String> consumer, List<String> topics, int pauseMs) throws InterruptedException {
         consumer.assign(topics.stream().flatMap(topic -> consumer.partitionsFor(topic).stream())
             .map(found -> new TopicPartition(found.topic(), found.partition())).toList());
-        while (true)
+        consumer.seekToBeginning(consumer.assignment());
+        for (; ; Thread.sleep(pauseMs))
             for (var record : consumer.poll(Duration.ofSeconds(1)))
                 System.out.println(record.topic() + " " + record.partition() + " " + record.offset() + " " + record.value());
     }

@@ -1,5 +1,6 @@
 """The transactor of librdkafka, which uses protocol 1. transactors.py defines the modes."""
 import itertools
+import signal
 import sys
 import time
 
@@ -9,6 +10,7 @@ from harness import logins
 
 REQUEST_TIMEOUT_MS, CONNECT_TIMEOUT_MS, COMMAND_S_MAX = 3000, 10_000, 60
 COPY_TIMEOUT_MS, COPY_TURN_S, COPY_ABORTS_EVERY = 10_000, 0.5, 5
+LAG_S = 3
 
 
 def main():
@@ -16,7 +18,7 @@ def main():
     settings = {"bootstrap.servers": bootstrap, "socket.timeout.ms": REQUEST_TIMEOUT_MS, "reconnect.backoff.max.ms": 500,
                 "socket.connection.setup.timeout.ms": CONNECT_TIMEOUT_MS, **logins.librdkafka()}
     try:
-        {"drive": drive, "read": read, "copy": copy}[mode](settings, *words)
+        {"drive": drive, "read": read, "lag": lag, "copy": copy}[mode](settings, *words)
     except KafkaException as error:
         print(response("error", error), flush=True)
         return 1
@@ -80,14 +82,30 @@ def consumer_of(settings, group):
 
 def read(settings, *topics):
     consumer = consumer_of(settings, "unused")
+    assign_all(consumer, topics)
+    while True:
+        show(consumer.poll())
+
+
+def lag(settings, *topics):
+    consumer = Consumer({"bootstrap.servers": settings["bootstrap.servers"], "group.id": "lagging", **logins.librdkafka()})
+    assign_all(consumer, topics)
+    while True:
+        time.sleep(LAG_S)
+        while (message := consumer.poll(0)) is not None:
+            show(message)
+
+
+def assign_all(consumer, topics):
     consumer.assign([TopicPartition(topic, index, OFFSET_BEGINNING) for topic in topics
                      for index in consumer.list_topics(topic, COMMAND_S_MAX).topics[topic].partitions])
-    while True:
-        message = consumer.poll()
-        if message.error():
-            print(message.error(), file=sys.stderr)
-        else:
-            print(message.topic(), message.partition(), message.offset(), message.value().decode(), flush=True)
+
+
+def show(message):
+    if message.error():
+        print(message.error(), file=sys.stderr)
+    else:
+        print(message.topic(), message.partition(), message.offset(), message.value().decode(), flush=True)
 
 
 def copy(settings, transactional_id, group, source, target):
@@ -110,8 +128,11 @@ def copy(settings, transactional_id, group, source, target):
         for message in messages:
             driver.send(target, message.partition(), message.key(), message.value())
         ends = {message.partition(): message.offset() + 1 for message in messages}
+        # This call can hang beyond its timeout (docs/guarantees.md). The alarm then ends the process.
+        signal.alarm(2 * COPY_TIMEOUT_MS // 1000)
         driver.producer.send_offsets_to_transaction([TopicPartition(source, *end) for end in ends.items()],
                                                     consumer.consumer_group_metadata(), COMMAND_S_MAX)
+        signal.alarm(0)
         if count % COPY_ABORTS_EVERY:
             driver.producer.commit_transaction(COMMAND_S_MAX)
             print("committed", len(messages), flush=True)

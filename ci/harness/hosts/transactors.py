@@ -7,6 +7,8 @@
                                    an error. franz-go lacks this mode.
   BOOTSTRAP read TOPIC...          Prints `TOPIC PARTITION OFFSET VALUE` for each record, with `read_committed`. For
                                    the native client, `ouzel consume` does this.
+  BOOTSTRAP lag TOPIC...           Prints the same lines. The consumer has the default settings of its library, and
+                                   takes its records only every three seconds. The native client lacks this mode.
 """
 import os
 import queue

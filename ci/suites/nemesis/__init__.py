@@ -1,8 +1,9 @@
 """Runs real nodes with unequal sizes, each with a network, a disk and a clock of its own, under the load of stock clients:
-producers, consumers, groups, and a compacted topic. One seed draws the faults, one at a time:
+producers, consumers, groups, and a compacted topic. One seed draws the faults:
 
   kill, restart, kill-all   SIGKILL of a minority; SIGTERM, and another number of shards; SIGKILL of all nodes
   pause, hiccups            SIGSTOP for ten seconds; for about a second, five times
+  pause-most                SIGSTOP of all nodes but one, for seven seconds; with --serial only on request
   cut, one-way, link, port  nodes are cut off, with or without resets; in one direction; from one node; at one peer port
   slow                      links of 10 to 50 Mbit/s
   full, frozen, wipe        a disk is full; hangs; is replaced
@@ -10,12 +11,17 @@ producers, consumers, groups, and a compacted topic. One seed draws the faults, 
   index, metadata
   clock                     the time of day jumps by up to six hours, and back
 
+By default, faults overlap each other and the actions of an operator, on 3 to 5 nodes. The load has the clients of
+--transactions, producers that abort after errors, and slow consumers with default settings.
+With --aged, short-lived clients first fill the tables of producers, transactional ids, groups and fetch sessions.
+With --secure, all nodes have a token, and all clients and probes use TLS and log in with SCRAM as a user with ACLs. The
+native client is left out.
+
+With --serial, one fault follows the other, so progress is judged during each. The next three options imply it.
 With --moves, partitions move during each fault: a node joins, is drained or is removed, or a topic is reassigned.
 With --upgrade, the nodes begin with an older binary. Before each fault one gets this binary, and at last the level rises.
-With --secure, all nodes have a token, and all clients and probes use TLS and log in with SCRAM as a user with ACLs.
 With --transactions, Java, librdkafka, franz-go and the native client also commit and abort, read with read_committed,
 and copy a topic exactly once. Their processes are killed, or paused and replaced. Partitions move as with --moves.
-With --secure as well, the native client is left out.
 
 A seed repeats the faults, but not the timing. Needs root and loop devices. The disks are in memory: a run of five minutes
 takes about 1.5 GiB. The last line is `N passed, N failed, N skipped`. See docs/testing.md.
@@ -39,41 +45,52 @@ from harness.results import Results, table
 from suites.nemesis import faults, machines, page
 
 JOB, OUTCOME = "job.pickle", "outcome.pickle"
-SCENARIOS = {"faults": "the faults above (default)",
+SCENARIOS = {"overlaps": "the faults above, several at a time (default)",
+             "serial": "the faults above, one at a time",
              "slow-links": "links of 100 Mbit/s, and producers that offer twice that",
              "silent-leader": "measures how long clients wait for a leader that is cut off; takes 7 minutes",
              "planted": "breaks each rule on purpose, and passes if the checks notice"}
+WITH_FAULTS = ("overlaps", "serial")
 PROGRAMS = ["nft:nftables", "ip:iproute2", "tc:iproute2", "setpriv:util-linux", "faketime:faketime", "java:default-jdk-headless", "mvn:maven"]
 UNSHARE = ["unshare", "--net", "--mount"]
 
-Job = collections.namedtuple("Job", "binary scenario seed nodes minutes faults moves older secure transactor keep")
+Job = collections.namedtuple("Job", "binary scenario seed nodes minutes faults moves older secure transactor stream aged keep")
 
 
 def arguments():
     parser = command.parser("ci/nemesis", __doc__)
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 30), help="the first seed (default: a new one)")
     parser.add_argument("--seeds", type=int, default=1, help="the number of seeds in a row (default: 1)")
-    parser.add_argument("--nodes", type=int, action="append", choices=[3, 5], help="default: 3; if both are given, each seed runs with each")
+    parser.add_argument("--nodes", type=int, action="append", choices=[3, 4, 5],
+                        help="nodes at the start; if several are given, each seed runs with each (default: by the seed if faults overlap, else 3)")
     parser.add_argument("--minutes", type=float, default=5, help="time in which a run begins new faults (default: 5)")
-    parser.add_argument("--jobs", type=int, default=1, help="runs at a time; two for each core at most (default: 1)")
-    parser.add_argument("--faults", type=lambda text: text.split(","), default=list(faults.FAULTS), metavar="LIST", help="only these faults")
+    parser.add_argument("--jobs", type=int, default=1, help="runs at a time; one for each two cores, or with --serial two for each core (default: 1)")
+    parser.add_argument("--faults", type=lambda text: text.split(","), metavar="LIST", help="only these faults")
+    parser.add_argument("--aged", action="store_true", help="fill the tables of the nodes before the first fault")
     parser.add_argument("--moves", action="store_true", help="begin a move of partitions before each fault")
     parser.add_argument("--upgrade", action="store_true", help="begin with an older binary, and upgrade between faults")
     parser.add_argument("--older", metavar="BINARY|REVISION", help="that binary, as for ci/elastic")
     parser.add_argument("--secure", action="store_true", help="give the nodes a token; clients use TLS and log in")
     parser.add_argument("--transactions", action="store_true", help="add clients with transactions, and their checks; implies --moves")
-    parser.add_argument("--scenario", choices=SCENARIOS, default="faults", help="; ".join(f"{name}: {text}" for name, text in SCENARIOS.items()))
+    parser.add_argument("--scenario", choices=SCENARIOS, help="; ".join(f"{name}: {text}" for name, text in SCENARIOS.items()))
+    parser.add_argument("--serial", action="store_const", dest="scenario", const="serial", help="the same as --scenario serial")
     parser.add_argument("--planted", action="store_const", dest="scenario", const="planted", help="the same as --scenario planted")
     parser.add_argument("--report", type=os.path.abspath, metavar="FILE", help="write a page with a timeline of each run")
     asked = parser.parse_args()
+    asked.scenario = asked.scenario or ("serial" if asked.moves or asked.upgrade or asked.transactions else "overlaps")
+    asked.transactions |= asked.scenario == "overlaps"
+    if asked.scenario != "overlaps" and (asked.aged or 4 in (asked.nodes or [])):
+        parser.error("--aged and --nodes 4 need the scenario overlaps")
+    # Without a majority, a serial run has no progress to judge.
+    asked.faults = asked.faults or [kind for kind in faults.FAULTS if kind != "pause-most" or asked.scenario == "overlaps"]
     if unknown := set(asked.faults) - set(faults.FAULTS):
         parser.error(f"{', '.join(unknown)}: there are only {', '.join(faults.FAULTS)}")
     if asked.secure and asked.upgrade:
         parser.error("--secure does not work with --upgrade, because the older binary knows no token")
-    if asked.transactions and (asked.upgrade or asked.scenario not in ("faults", "planted")):
-        parser.error("--transactions works neither with --upgrade nor with a scenario that measures")
+    if asked.transactions and (asked.upgrade or asked.scenario not in (*WITH_FAULTS, "planted")):
+        parser.error("transactions work neither with --upgrade nor with a scenario that measures")
     # The scenario `planted` always has its histories of transactions, and needs no such clients.
-    asked.transactions &= asked.scenario == "faults"
+    asked.transactions &= asked.scenario in WITH_FAULTS
     asked.moves |= asked.transactions
     if asked.scenario == "planted" and asked.nodes not in (None, [3]):
         parser.error("the planted faults need three nodes")
@@ -92,9 +109,11 @@ def main():
         return results.end()
     binary, first_binary = command.ouzel(asked.profile), asked.upgrade and older.binary(asked.older)
     transactor = asked.transactions and command.built("ouzel-bench", "transactor", asked.profile, "example")
-    jobs = [Job(binary, asked.scenario, asked.seed + number, nodes, asked.minutes, asked.faults, asked.moves,
-                first_binary, asked.secure, transactor, asked.keep)
-            for number in range(asked.seeds) for nodes in asked.nodes or [3]]
+    has_overlaps = asked.scenario == "overlaps"
+    stream = has_overlaps and command.built("ouzel-bench", "stream", asked.profile, "example")
+    jobs = [Job(binary, asked.scenario, seed, nodes, asked.minutes, asked.faults, asked.moves,
+                first_binary, asked.secure, transactor, stream, asked.aged, asked.keep)
+            for seed in range(asked.seed, asked.seed + asked.seeds) for nodes in asked.nodes or [3 + seed % 3 if has_overlaps else 3]]
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with results.directory("nemesis", asked.keep) as directory:
         print(f"seed {asked.seed}, {len(jobs)} run(s); logs: {directory}")

@@ -1,5 +1,6 @@
 """The faults of ci/nemesis. Each is a context that takes the cluster and the chance, and yields a `Fault`. The fault
-holds during the block. Afterwards the nodes that are down can be started.
+holds during the block. Afterwards the nodes that are down can be started. A fault draws its nodes from
+`cluster.targets`.
 """
 import contextlib
 import functools
@@ -19,7 +20,7 @@ SLOW_MEGABITS = (10, 20, 50)
 
 def minority(cluster, chance):
     """Returns one node, or up to two of five or six."""
-    return chance.sample(cluster.nodes, chance.randint(1, (len(cluster.nodes) - 1) // 2))
+    return chance.sample(cluster.targets, chance.randint(1, max(1, (len(cluster.targets) - 1) // 2)))
 
 
 def ids(nodes):
@@ -40,9 +41,9 @@ def kill(cluster, chance):
 
 @contextlib.contextmanager
 def restart(cluster, chance):
-    node = chance.choice(cluster.nodes)
+    node = chance.choice(cluster.targets)
     node.end(is_clean=True)
-    shards, node.shards = node.shards, chance.choice(machines.SHARDS)
+    shards, node.shards = node.shards, chance.choice(node.shard_counts)
     yield Fault(f"SIGTERM, and from {shards} to {node.shards} shards", [node.id])
 
 
@@ -55,7 +56,7 @@ def kill_all(cluster, chance):
 
 @contextlib.contextmanager
 def wipe(cluster, chance):
-    node = chance.choice(cluster.nodes)
+    node = chance.choice(cluster.targets)
     node.wipe()
     yield Fault("an empty disk", [node.id], hold_s=1, needs_copy=True)
 
@@ -65,6 +66,14 @@ def pause(cluster, chance):
     victims = minority(cluster, chance)
     with paused(victims):
         yield Fault("SIGSTOP", ids(victims))
+
+
+@contextlib.contextmanager
+def pause_most(cluster, chance):
+    """Pauses all nodes but one. Its leaders refuse their last batches, which the others store when they go on."""
+    victims = chance.sample(cluster.targets, max(1, len(cluster.targets) - 1))
+    with paused(victims):
+        yield Fault("SIGSTOP", ids(victims), hold_s=7)
 
 
 @contextlib.contextmanager
@@ -81,7 +90,7 @@ def paused(nodes):
 @contextlib.contextmanager
 def hiccups(cluster, chance):
     """Pauses nodes for about the time of a lease, one after the other."""
-    victims = [chance.choice(cluster.nodes) for _ in range(5)]
+    victims = [chance.choice(cluster.targets) for _ in range(5)]
     for node in victims:
         with paused([node]):
             time.sleep(chance.uniform(0.3, 1.2))
@@ -90,39 +99,24 @@ def hiccups(cluster, chance):
 
 
 @contextlib.contextmanager
-def blocking(cluster):
-    try:
-        yield
-    finally:
-        for node in cluster.nodes:
-            node.interface.unblock()
-
-
-def separate(some, others, resets=False):
-    for nodes, sources in ((some, others), (others, some)):
-        for node in nodes:
-            node.interface.block(ips(sources), resets=resets)
-
-
-@contextlib.contextmanager
 def cut(cluster, chance):
     victims, resets, has_clients = minority(cluster, chance), chance.random() < 0.3, chance.random() < 0.5
-    with blocking(cluster):
-        separate(victims, cluster.others(*victims), resets)
+    with network.Firewall() as firewall:
+        firewall.separate(victims, cluster.others(*victims), resets)
         # A node that is being removed would give a victim a majority, and the clients could not reach that leader.
         for node in victims if cluster.leaving else ():
-            node.interface.block(ips(cluster.leaving))
+            firewall.block(node, ips(cluster.leaving))
         for node in () if has_clients else victims:
-            node.interface.block([network.CLIENTS_IP])
+            firewall.block(node, [network.CLIENTS_IP])
         yield Fault(f"from the other nodes{'' if has_clients else ' and the clients'}{', with resets' * resets}", ids(victims))
 
 
 @contextlib.contextmanager
 def one_way(cluster, chance):
-    node, is_deaf = chance.choice(cluster.nodes), chance.random() < 0.5
-    with blocking(cluster):
+    node, is_deaf = chance.choice(cluster.targets), chance.random() < 0.5
+    with network.Firewall() as firewall:
         for receiver in [node] if is_deaf else cluster.others(node):
-            receiver.interface.block(ips(cluster.others(node) if is_deaf else [node]))
+            firewall.block(receiver, ips(cluster.others(node) if is_deaf else [node]))
         yield Fault("receives nothing from the others" if is_deaf else "reaches none of the others", [node.id])
 
 
@@ -130,25 +124,25 @@ def one_way(cluster, chance):
 def link(cluster, chance):
     """Cuts the link between two nodes. Every other time, one of them leads the metadata."""
     first, second = chance.sample(cluster.nodes, 2)
-    if chance.random() < 0.5 and (leader := cluster.nodes[0].replica_sets()[0]["leader"]) in ids(cluster.others(second)):
+    if chance.random() < 0.5 and (leader := cluster.targets[0].replica_sets()[0]["leader"]) in ids(cluster.others(second)):
         first = cluster.node(leader)
-    with blocking(cluster):
-        separate([first], [second])
+    with network.Firewall() as firewall:
+        firewall.separate([first], [second])
         yield Fault("the link between the two", ids([first, second]), away=[])
 
 
 @contextlib.contextmanager
 def port(cluster, chance):
-    node = chance.choice(cluster.nodes)
+    node = chance.choice(cluster.targets)
     number = machines.PEER_PORT + chance.randrange(node.shards)
-    with blocking(cluster):
-        node.interface.block(ips(cluster.others(node)), number)
+    with network.Firewall() as firewall:
+        firewall.block(node, ips(cluster.others(node)), number)
         yield Fault(f"the peer port {number}", [node.id])
 
 
 @contextlib.contextmanager
 def slow(cluster, chance):
-    victims, megabits = chance.choice([cluster.nodes, minority(cluster, chance)]), chance.choice(SLOW_MEGABITS)
+    victims, megabits = chance.choice([cluster.targets, minority(cluster, chance)]), chance.choice(SLOW_MEGABITS)
     for node in victims:
         node.interface.limit(megabits)
     yield Fault(f"{megabits} Mbit/s to the other nodes", ids(victims), away=[], is_visible=False)
@@ -158,9 +152,10 @@ def slow(cluster, chance):
 
 @contextlib.contextmanager
 def full(cluster, chance):
-    node = chance.choice(cluster.nodes)
+    node = chance.choice(cluster.targets)
     filler = os.path.join(node.mount, "filler")
-    has_copies = any(one["copies"] for one in node.api("cluster/moves")["nodes"] if one["id"] == node.id)
+    # Beside another fault, a node may not know the moves.
+    has_copies = not cluster.spared and any(one["copies"] for one in node.api("cluster/moves")["nodes"] if one["id"] == node.id)
     fill(filler)
     # A node that is empty, or is being emptied, writes nothing that could fail.
     yield Fault("another program fills the disk", [node.id], is_visible=has_copies and not cluster.moving())
@@ -169,7 +164,7 @@ def full(cluster, chance):
 
 @contextlib.contextmanager
 def frozen(cluster, chance):
-    node = chance.choice(cluster.nodes)
+    node = chance.choice(cluster.targets)
     # No signal ends a process that waits for a frozen file system. This shell thaws it even if the suite is killed.
     script = 'fsfreeze --freeze "$0" || exit; echo frozen; read -r _; fsfreeze --unfreeze "$0"'
     with subprocess.Popen(["sh", "-c", script, node.mount], stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True) as shell:
@@ -180,7 +175,7 @@ def frozen(cluster, chance):
 
 @contextlib.contextmanager
 def clock(cluster, chance):
-    node, jump_s = chance.choice(cluster.nodes), chance.choice((-1, 1)) * chance.choice(JUMPS_S)
+    node, jump_s = chance.choice(cluster.targets), chance.choice((-1, 1)) * chance.choice(JUMPS_S)
     with open(f"/proc/{node.process.pid}/maps") as libraries:
         if "libfaketime" not in libraries.read():
             raise RuntimeError("the clock of a static binary cannot jump: leave `clock` out of --faults")
@@ -192,13 +187,13 @@ def clock(cluster, chance):
 @contextlib.contextmanager
 def damaged(part, cluster, chance):
     """Damages a file of a node. The node gets no flag and no help."""
-    node, state = chance.choice(cluster.nodes), chance.choice(damage.PARTS[part].states)
+    node, state = chance.choice(cluster.targets), chance.choice(damage.PARTS[part].states)
     if state != damage.RUNNING:
         node.end(is_clean=state == damage.STOPPED)
     text = damage.strike(cluster, node, part, chance)
     yield Fault(f"{text}, while {state}", [node.id], hold_s=1, is_visible=False, needs_copy=True)
 
 
-FAULTS = {"kill": kill, "restart": restart, "kill-all": kill_all, "wipe": wipe, "pause": pause, "hiccups": hiccups, "cut": cut, "one-way": one_way,
-          "link": link, "port": port, "slow": slow, "full": full, "frozen": frozen, "clock": clock,
+FAULTS = {"kill": kill, "restart": restart, "kill-all": kill_all, "wipe": wipe, "pause": pause, "pause-most": pause_most, "hiccups": hiccups,
+          "cut": cut, "one-way": one_way, "link": link, "port": port, "slow": slow, "full": full, "frozen": frozen, "clock": clock,
           **{part: functools.partial(damaged, part) for part in damage.PARTS}}

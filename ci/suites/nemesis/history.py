@@ -30,6 +30,8 @@ CHECKS = {
     "progress": f"with a majority, no partition or group stalls for {STALL_S_MAX} s",
     "healing": "the cluster is whole after each fault, and its moves end, without help",
 }
+# The checks that a host without spare CPU can fail by itself. All others judge safety.
+TIMED_CHECKS = ("failed", "status", "progress", "healing", "coverage", "catching up", "saturated", "elections", "lag")
 
 Violation = collections.namedtuple("Violation", "check text at", defaults=[None])
 # A request to a node, with the number that it has read or written. `ended` is infinite if the outcome is unknown.
@@ -56,22 +58,29 @@ class Fault:
     healed: float = math.inf
     # Whether partitions move during the fault. Any three nodes may then have a partition.
     has_moves: bool = False
+    # Whether the cluster was not whole when the fault began. Any majority may then be missing.
+    overlaps: bool = False
+
+    @property
+    def absent(self):
+        return self.nodes if self.away is None else self.away
 
     def takes_majority(self, replicas):
-        away = self.nodes if self.away is None else self.away
-        if self.has_moves and len(away) > 1 and len(replicas) > 1:
+        if self.overlaps or (self.has_moves and len(self.absent) > 1 and len(replicas) > 1):
             return True
-        return 2 * len(set(replicas) & set(away)) > len(replicas)
+        return 2 * len(set(replicas) & set(self.absent)) > len(replicas)
 
 
 @dataclass
 class Service:
-    """A partition or a group that the probes use from `began` to `ended`, and the times at which it has served them."""
+    """A partition or a coordinator that the probes use from `began` to `ended`, and the times at which it has served."""
 
     replicas: list
     began: float
     ended: float = math.inf
     served: list = field(default_factory=list)
+    # Pairs of a time and an error code. They only explain a stall.
+    refusals: list = field(default_factory=list)
 
     def stalls(self, faults, end):
         """Yields the start and the end of each time without service, except while a fault has taken the majority."""
@@ -101,6 +110,8 @@ class History:
     committed: dict = lists()
     # The calls of `ouzel cluster status`. The value says whether all was well.
     statuses: list = field(default_factory=list)
+    # Samples of the number of tasks that want each core of the host.
+    host_loads: list = field(default_factory=list)
     # The violations that the run has noted itself.
     noted: list = field(default_factory=list)
 
@@ -114,7 +125,9 @@ class History:
         for name, service in self.services.items():
             for first, last in service.stalls(self.faults, end):
                 if last - first > STALL_S_MAX:
-                    yield Violation("progress", f"{name} stalled for {last - first:.1f} s", first + PAUSE_S)
+                    errors = collections.Counter(error for at, error in service.refusals if first < at < last)
+                    refusals = "".join(f", error {error} came {count} times" for error, count in errors.most_common())
+                    yield Violation("progress", f"{name} stalled for {last - first:.1f} s{refusals}", first + PAUSE_S)
 
     def watermarks_back(self):
         for (topic, partition), calls in self.watermarks.items():

@@ -8,7 +8,8 @@ import signal
 import sys
 
 from harness import install, logins
-from suites.nemesis import JOB, OUTCOME, machines, planted, run, silent_leader, slow_links
+from suites.nemesis import JOB, OUTCOME, WITH_FAULTS, machines, planted, run, silent_leader, slow_links
+from suites.nemesis.overlaps import run as overlaps
 from suites.nemesis.transactions import run as transactions
 
 # The disks are sparse. They take only the memory of their files.
@@ -25,10 +26,10 @@ def main():
     cluster = machines.Cluster(job.older or job.binary, directory, job.nodes,
                                memory=machines.isolate(directory), chance=random.Random(job.seed),
                                disk_bytes=DISK_BYTES + int(job.minutes * DISK_BYTES_PER_MINUTE),
-                               sizes=machines.SMALL_SIZES if job.scenario in ("faults", "planted") else machines.DEFAULT_SIZES,
-                               has_false_clock=job.scenario == "faults" and "clock" in job.faults,
-                               # Without --moves, the checks rely on the first replicas of each partition.
-                               balances=job.moves)
+                               sizes=machines.SMALL_SIZES if job.scenario in (*WITH_FAULTS, "planted") else machines.DEFAULT_SIZES,
+                               has_false_clock=job.scenario in WITH_FAULTS and "clock" in job.faults,
+                               # Without moves, the checks rely on the first replicas of each partition.
+                               balances=job.moves, is_aged=job.aged)
     shards = [node.shards for node in cluster.nodes]
     try:
         with cluster, cluster.keeping_data(job.keep):
@@ -51,7 +52,10 @@ def play(job, cluster, directory):
     if job.scenario == "silent-leader":
         return silent_leader.play(cluster, install.Installed(), directory)
     parts = cluster, install.Installed(), directory, job.seed
-    one = transactions.Run(*parts, job.transactor) if job.transactor else run.Run(*parts)
+    if job.scenario == "overlaps":
+        one = overlaps.Run(*parts, job.transactor, job.stream, job.aged)
+    else:
+        one = transactions.Run(*parts, job.transactor) if job.transactor else run.Run(*parts)
     # The nodes that join have the new binary at once.
     cluster.binary = job.binary
     return planted.play(one) if job.scenario == "planted" else one.play(job.faults, 60 * job.minutes, job.moves)

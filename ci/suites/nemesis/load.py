@@ -20,6 +20,8 @@ from harness.streams import Stream
 # The JVM starts first, while nothing else needs the CPU.
 JAVA, LIBRDKAFKA = CLIENTS = "kafka-clients", "confluent-kafka"
 BULK, KEYS = "bulk", "keys"
+# Each group has the name of its protocol.
+GROUPS = ("classic", "consumer")
 PARTITIONS = 3
 TURN_MS = 250
 # A short timeout makes the producers send batches again that may be stored already.
@@ -48,7 +50,7 @@ class Groups:
     def __init__(self, installed, bootstrap, directory, has_defaults):
         _, words, environment = hosts.kinds(installed)[LIBRDKAFKA]()
         self.host, self.members = GroupHost([*words, bootstrap], environment, os.path.join(directory, "members")), {}
-        for protocol in ("classic", "consumer"):
+        for protocol in GROUPS:
             self.members[protocol] = [group_ledger.Member(f"{protocol}-{number}") for number in (1, 2)]
             for member in self.members[protocol]:
                 self.host.tell(member, do="start", name=member.name, group=protocol, protocol=protocol, topics=[LIBRDKAFKA],

@@ -13,6 +13,8 @@ KAFKA_PORT, ADMIN_PORT, NATIVE_PORT, PEER_PORT = 9092, 9191, 9192, 9492
 SHARDS = (1, 2, 3, 4)
 # MiB of memory and of journal for each shard. Small sizes reach their limits under a light load.
 SMALL_SIZES, DEFAULT_SIZES = [(32, 8), (64, 12), (128, 8)], [(256, 64)]
+# The tables of an aged node are small, so they fill quickly. They keep their size when the number of shards changes.
+AGED_SHARDS, AGED_MEMORY_MIB = (1, 2), 32
 SETTINGS = {"log.retention.check.interval.ms": 1000, "auto.create.topics.enable": "false", "group.initial.rebalance.delay.ms": 0}
 FAKETIME = "/usr/lib/*/faketime/libfaketimeMT.so.1"
 
@@ -39,9 +41,11 @@ def knows_security(binary):
 class Node(nodes.Node):
     """A node with ext4 on a loop device in memory. `chance` draws its shards, and one of the `sizes`."""
 
-    def __init__(self, binary, directory, earlier, memory, disk_bytes, sizes, has_false_clock, balances, chance):
-        # Three nodes in a row have different numbers of shards.
-        super().__init__(binary, directory, earlier, shards=chance.choice(sorted(set(SHARDS) - {node.shards for node in earlier[-2:]})))
+    def __init__(self, binary, directory, earlier, memory, disk_bytes, sizes, has_false_clock, balances, is_aged, chance):
+        self.is_aged, self.shard_counts = is_aged, AGED_SHARDS if is_aged else SHARDS
+        # Three nodes in a row have different numbers of shards, if there are so many.
+        unused = sorted(set(self.shard_counts) - {node.shards for node in earlier[-2:]})
+        super().__init__(binary, directory, earlier, shards=chance.choice(unused or self.shard_counts))
         self.interface = network.Interface(self.id, memory)
         self.ip, self.port = self.interface.ip, KAFKA_PORT
         self.admin, self.native, self.peer = (f"{self.ip}:{port}" for port in (ADMIN_PORT, NATIVE_PORT, PEER_PORT))
@@ -61,7 +65,8 @@ class Node(nodes.Node):
         return f"{self.ip}:{self.port}"
 
     def command(self):
-        self.settings = {**SETTINGS, "memory.bytes.max": f"{self.shards * self.memory_mib_per_shard}MiB",
+        memory_mib = AGED_MEMORY_MIB if self.is_aged else self.shards * self.memory_mib_per_shard
+        self.settings = {**SETTINGS, "memory.bytes.max": f"{memory_mib}MiB",
                          "journal.bytes.max": f"{self.shards * self.journal_mib_per_shard}MiB",
                          "balance.enable": str(self.balances).lower()}
         clock = ["env", f"LD_PRELOAD={glob.glob(FAKETIME)[0]}", f"FAKETIME_TIMESTAMP_FILE={self.clock}", "FAKETIME_CACHE_DURATION=1",
@@ -92,6 +97,12 @@ class Cluster(nodes.Cluster):
         super().__init__(binary, directory, count, **machine)
         for node in self.nodes:
             node.join(self.nodes)
+        # The nodes that the next fault must not hit, because another fault has them.
+        self.spared = []
+
+    @property
+    def targets(self):
+        return self.others(*self.spared)
 
     @contextlib.contextmanager
     def keeping_data(self, keep):

@@ -1,4 +1,4 @@
-"""The changes of `ci/nemesis --moves`. One begins just before each fault, so that partitions move during the fault. It
+"""The changes of an operator. One begins just before each fault, so that partitions move during the fault. It
 must end without help once the fault is over.
 
 Each change is a context that takes the cluster and the chance, and yields its description and a function. That function
@@ -14,10 +14,11 @@ from suites.nemesis import load, probes
 TOPICS = [probes.TOPIC, probes.OFFSETS_TOPIC, load.BULK, load.KEYS, load.LIBRDKAFKA]
 
 
-def draw(cluster, count, topics, chance):
-    """Returns a change for a cluster that began with `count` nodes. It never has fewer, and at most one more."""
-    reassign_one = functools.partial(reassign, topics)
-    return chance.choice([join, join, reassign_one] if len(cluster.nodes) == count else [drain, remove, reassign_one])
+def draw(cluster, counts, topics, chance):
+    """Returns a change after which the number of nodes is among `counts`."""
+    growing = [join, join] if len(cluster.nodes) + 1 in counts else []
+    shrinking = [drain, remove] if len(cluster.nodes) - 1 in counts else []
+    return chance.choice([*growing, *shrinking, functools.partial(reassign, topics)])
 
 
 @contextlib.contextmanager

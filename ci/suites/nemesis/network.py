@@ -1,4 +1,5 @@
 """The network of a run: a bridge in the namespace of the clients, and a namespace for each node."""
+import itertools
 import os
 import subprocess
 
@@ -29,17 +30,6 @@ class Interface:
         run("ip", "-batch", "-", script=f"link add name port{number} type veth peer name eth0 netns {path}\nlink set port{number} master hub up\n")
         run(*self.enter, "ip", "-batch", "-", script=f"link set lo up\naddress add {self.ip}/24 dev eth0\nlink set eth0 up\n")
 
-    def block(self, sources, port=None, resets=False):
-        """Drops the TCP packets that arrive from these addresses, or only those for one port. With `resets`, the sender
-        gets a reset, as from some firewalls.
-        """
-        match = f"ip saddr {{ {', '.join(sources)} }} {f'tcp dport {port}' if port else 'meta l4proto tcp'}"
-        rule = f"{match} {'reject with tcp reset' if resets else 'drop'}"
-        run(*self.enter, "nft", "-f", "-", script=f"table ip cut {{\nchain arriving {{\ntype filter hook input priority 0;\n{rule}\n}}\n}}\n")
-
-    def unblock(self):
-        run(*self.enter, "nft", "flush", "ruleset")
-
     def limit(self, megabits):
         """Limits the rate at which the node sends to all other nodes. The queue holds 40 ms, as that of a switch may."""
         run(*self.enter, "tc", "-batch", "-", script=f"""qdisc add dev eth0 root handle 1: htb default 2
@@ -54,3 +44,34 @@ class Interface:
     def close_connections(self, port):
         """Resets the connections that a port has accepted."""
         run(*self.enter, "ss", "--kill", "--tcp", "state", "established", f"sport = :{port}")
+
+
+class Firewall:
+    """Rules that hold during a `with` block. They have a table of their own, so that two cuts can overlap."""
+
+    numbers = itertools.count()
+
+    def __init__(self):
+        self.table, self.interfaces = f"cut{next(self.numbers)}", set()
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        for interface in self.interfaces:
+            run(*interface.enter, "nft", "delete", "table", "ip", self.table)
+
+    def block(self, node, sources, port=None, resets=False):
+        """Drops the TCP packets that a node gets from these addresses, or only those for one port. With `resets`, the
+        sender gets a reset, as from some firewalls.
+        """
+        match = f"ip saddr {{ {', '.join(sources)} }} {f'tcp dport {port}' if port else 'meta l4proto tcp'}"
+        rule = f"{match} {'reject with tcp reset' if resets else 'drop'}"
+        script = f"table ip {self.table} {{\nchain arriving {{\ntype filter hook input priority 0;\n{rule}\n}}\n}}\n"
+        run(*node.interface.enter, "nft", "-f", "-", script=script)
+        self.interfaces.add(node.interface)
+
+    def separate(self, some, others, resets=False):
+        for nodes, sources in ((some, others), (others, some)):
+            for node in nodes:
+                self.block(node, [source.ip for source in sources], resets=resets)

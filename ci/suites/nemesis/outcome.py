@@ -1,5 +1,6 @@
 """The outcome of a run, which the process of the run hands to the suite. Its times count from the start of the load."""
 import itertools
+import statistics
 from dataclasses import dataclass, field, replace
 
 from harness.results import some
@@ -23,6 +24,8 @@ class Outcome:
     figures: list = field(default_factory=list)
     # A table with the numbers of transactions of each client.
     transactions: list = field(default_factory=list)
+    # The mean number of tasks that wanted each core of the host.
+    host_load: float = 0
 
     @classmethod
     def of(cls, history, checks, began, ended, streams=(), acked=0):
@@ -35,7 +38,8 @@ class Outcome:
                    [replace(fault, **{name: min(getattr(fault, name), ended) - began for name in ("began", "held", "ended", "healed")})
                     for fault in history.faults],
                    [call._replace(began=call.began - began, ended=call.ended - began) for call in history.statuses],
-                   {row: [(first - began, last - began, name) for first, last, name in found if last - first >= PAUSE_S] for row, found in pauses.items()})
+                   {row: [(first - began, last - began, name) for first, last, name in found if last - first >= PAUSE_S] for row, found in pauses.items()},
+                   host_load=statistics.fmean(history.host_loads or [0]))
 
     def fault_at(self, at):
         """Returns the last fault that has begun before a time, or None."""

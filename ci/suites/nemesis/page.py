@@ -2,7 +2,7 @@
 from html import escape
 
 from harness.results import table
-from suites.nemesis.history import PAUSE_S, STALL_S_MAX
+from suites.nemesis.history import PAUSE_S, STALL_S_MAX, TIMED_CHECKS
 
 # The sizes of a timeline, in pixels.
 WIDTH, LABELS, ROW = 1280, 230, 26
@@ -31,6 +31,11 @@ def judge(title, outcome, results):
             print(f"{table(outcome.transactions)}\n")
         for check, fact in outcome.checks.items():
             results.check(not outcome.texts(check), f"{check}: {outcome.verdict(check) or fact}")
+        if violated := [check for check in outcome.checks if outcome.texts(check)]:
+            print(f"\nviolations of safety: {', '.join(check for check in violated if check not in TIMED_CHECKS) or 'none'}")
+            print(f"violations that a busy host can cause: {', '.join(check for check in violated if check in TIMED_CHECKS) or 'none'}")
+            if outcome.host_load:
+                print(f"load average for each core: {outcome.host_load:.1f}")
 
 
 def summary(outcomes):
@@ -49,7 +54,7 @@ def fault_rows(outcome):
         def longest(row):
             found = [last - first for first, last, _ in outcome.pauses[row] if outcome.fault_at(first + PAUSE_S) is fault]
             return f"{max(found):.1f}" if found else f"< {PAUSE_S}"
-        rows.append([f"{fault.began:.0f}", fault.kind, " ".join(map(str, fault.nodes)), f"{fault.ended - fault.began:.0f}",
+        rows.append([f"{fault.began:.0f}", "+ " * fault.overlaps + fault.kind, " ".join(map(str, fault.nodes)), f"{fault.ended - fault.began:.0f}",
                      f"{fault.healed - fault.ended:.1f}", *map(longest, ["probes", *producers]),
                      ", ".join(sorted({found.check for found in outcome.violations if outcome.fault_at(found.at) is fault}))])
     return rows
@@ -85,7 +90,8 @@ class Timeline:
 
     def __init__(self, outcome):
         self.outcome = outcome
-        self.rows = ["", "", *(f"node {number + 1}" for number in range(len(outcome.shards))), *outcome.pauses, "violations"]
+        nodes = {*range(1, len(outcome.shards) + 1), *(call.node for call in outcome.statuses), *(node for fault in outcome.faults for node in fault.nodes)}
+        self.rows = ["", "", *(f"node {node}" for node in sorted(nodes)), *outcome.pauses, "violations"]
 
     def x(self, at):
         return round(LABELS + (WIDTH - LABELS - 30) * min(max(at / self.outcome.seconds, 0), 1), 1)

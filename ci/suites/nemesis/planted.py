@@ -7,8 +7,9 @@ import time
 
 from harness import wire
 from harness.results import until
-from suites.nemesis import damage, faults, load, probes, records, slow_links
+from suites.nemesis import damage, faults, load, network, probes, records, slow_links
 from suites.nemesis.history import CHECKS, NOTICED_WITHIN_S, STALL_S_MAX, Fault, Violation
+from suites.nemesis.overlaps import planted as overlaps
 from suites.nemesis.transactions import planted as transactions
 
 DELETE_RECORDS = 21
@@ -109,8 +110,8 @@ def plant_in_nodes(run):
     with faults.paused([first, second]):
         time.sleep(STALL_S_MAX + 1)
     run.heal()
-    with faults.blocking(cluster):
-        faults.separate([first], cluster.others(first))
+    with network.Firewall() as firewall:
+        firewall.separate([first], cluster.others(first))
         until(True, lambda: bool(cluster.lack()))
         run.heal(within_s=0)
     run.heal()
@@ -131,7 +132,7 @@ def judged(outcome):
         checks[f"slow-links, {check}"] = "caught"
         if [found for found, _ in slow_links.violations(*measurements)] != [check]:
             missed.append(Violation(f"slow-links, {check}", "not caught"))
-    for check, fact, reason in transactions.verdicts():
+    for check, fact, reason in [*transactions.verdicts(), *overlaps.verdicts()]:
         checks[check] = fact
         if reason:
             missed.append(Violation(check, reason))

@@ -7,6 +7,7 @@ import contextlib
 import functools
 import itertools
 import math
+import os
 import threading
 import time
 
@@ -67,6 +68,7 @@ class Probes:
                     self.turn(node, client)
 
     def turn(self, node, client):
+        self.history.host_loads.append(os.getloadavg()[0] / os.cpu_count())
         leaders = client.leaders()
         self.views[node.id] = time.monotonic(), leaders
         led = [place for place, leader in leaders.items() if leader == node.id]
@@ -147,6 +149,6 @@ class Probes:
             service.ended = min(service.ended, ended)
 
 
-def partition_of(group):
-    """Returns the partition of `__consumer_offsets` that has a group, from Java's hash of a name of up to five letters."""
-    return functools.reduce(lambda hashed, letter: 31 * hashed + ord(letter), group, 0) % OFFSETS_PARTITIONS
+def partition_of(key):
+    """Returns the partition of an internal topic that has a group or a transactional id, from Java's hash."""
+    return functools.reduce(lambda hashed, letter: (31 * hashed + ord(letter)) & 0x7FFF_FFFF, key, 0) % OFFSETS_PARTITIONS

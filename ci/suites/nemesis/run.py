@@ -1,12 +1,12 @@
 """One run with faults: the load, the faults that a seed draws, and the judgement."""
 import concurrent.futures
 import contextlib
-import functools
 import itertools
 import random
 import time
+import traceback
 
-from harness import admin_wire, kafka
+from harness import admin_wire, kafka, wire
 from harness.results import until
 from suites.nemesis import faults, load, moves, probes, records
 from suites.nemesis.history import CHECKS, NOTICED_WITHIN_S, STALL_S_MAX, Call, Fault, History
@@ -45,6 +45,8 @@ class Run:
         self.records = load.Records(cluster.bootstrap, directory, random.Random(seed), self.has_defaults)
         self.streams = [load.stream(installed, client, client, cluster.bootstrap, directory) for client in load.CLIENTS]
         self.is_old, self.reassigned = False, moves.TOPICS
+        # The numbers of nodes that the changes of `moves` may lead to.
+        self.node_counts = range(len(cluster.nodes), len(cluster.nodes) + 2)
         self.read_copy, self.settled_within_s = records.copy_of, SETTLED_WITHIN_S
 
     @property
@@ -56,16 +58,30 @@ class Run:
 
     def play(self, kinds, seconds, has_moves):
         """Returns the outcome of a run with faults of these kinds."""
-        play_round = functools.partial(self.moving_round, len(self.cluster.nodes)) if has_moves else self.round
+        play_round = self.moving_round if has_moves else self.round
         self.is_old = self.cluster.nodes[0].binary != self.cluster.binary
-        with self.loaded():
-            for number, kind in enumerate(plan(kinds, random.Random(self.seed))):
+        with self.loaded(), self.judging_anyway():
+            for number, kind in enumerate(self.rounds(plan(kinds, random.Random(self.seed)))):
                 # Each fault has its own chance, so that the files which a fault finds do not change the later faults.
                 if time.monotonic() > self.began + seconds or not play_round(number, kind, random.Random(f"{self.seed} {number}")):
                     break
         self.judge_records()
         self.judge_files()
         return self.outcome()
+
+    @contextlib.contextmanager
+    def judging_anyway(self):
+        """Notes a failed command of the block as a violation, so that the records of the run are still judged."""
+        try:
+            yield
+        except (RuntimeError, OSError, wire.Refused) as error:
+            traceback.print_exc()
+            self.history.note("failed", f"the faults end early: {error}", time.monotonic())
+            self.heal()
+
+    def rounds(self, kinds):
+        """Returns the argument of `strike` for each round."""
+        return kinds
 
     @contextlib.contextmanager
     def loaded(self):
@@ -103,15 +119,15 @@ class Run:
 
     def round(self, number, kind, chance):
         """Plays one fault. Returns whether the cluster is whole afterwards."""
-        time.sleep(chance.uniform(*CALM_S))
+        self.rest(chance)
         return self.heal() and self.upgrade(chance) and self.strike(number, kind, chance)
 
-    def moving_round(self, count, number, kind, chance):
+    def moving_round(self, number, kind, chance):
         """Plays one fault during a change of `moves`. Returns whether both have come to a good end."""
-        time.sleep(chance.uniform(*CALM_S))
+        self.rest(chance)
         if not (self.heal() and self.upgrade(chance)):
             return False
-        with moves.draw(self.cluster, count, self.reassigned, chance)(self.cluster, chance) as (text, lack):
+        with moves.draw(self.cluster, self.node_counts, self.reassigned, chance)(self.cluster, chance) as (text, lack):
             print(f"{time.monotonic() - self.began:4.0f} s  {text}")
             self.probes.watch_new_nodes()
             time.sleep(chance.uniform(0, HEAD_START_S_MAX))
@@ -120,6 +136,9 @@ class Run:
             if reason := self.outlast(lack):
                 self.history.note("healing", f"{text}, with no end in {MOVED_WITHIN_S} s: {reason}", time.monotonic())
         return not reason
+
+    def rest(self, chance):
+        time.sleep(chance.uniform(*CALM_S))
 
     def upgrade(self, chance):
         """Takes the next step of an upgrade, if there is one. Returns whether the cluster is whole afterwards."""
@@ -150,21 +169,33 @@ class Run:
 
     def strike(self, number, kind, chance, has_moves=False):
         """Makes a fault in a whole cluster, and ends it. Returns whether the cluster is whole afterwards."""
-        began, hold_s = time.monotonic(), chance.uniform(*HOLD_S)
-        with faults.FAULTS[kind](self.cluster, chance) as fault:
-            fault.kind, fault.began, fault.held, fault.has_moves = kind, began, time.monotonic(), has_moves
-            self.history.faults.append(fault)
-            print(f"{began - self.began:4.0f} s  {kind} of {fault.nodes}: {fault.text}")
-            self.records.wants_burst.set()
+        hold_s = chance.uniform(*HOLD_S)
+        with self.fault(kind, chance, has_moves) as fault:
             if fault.hold_s is None:
                 self.hold(fault, hold_s, f"new-{number}", chance)
             else:
                 time.sleep(fault.hold_s)
+        return self.recover([fault])
+
+    @contextlib.contextmanager
+    def fault(self, kind, chance, has_moves, overlaps=False):
+        """Holds a fault during the block, and notes it in the history."""
+        began = time.monotonic()
+        with faults.FAULTS[kind](self.cluster, chance) as fault:
+            fault.kind, fault.began, fault.held, fault.has_moves, fault.overlaps = kind, began, time.monotonic(), has_moves, overlaps
+            self.history.faults.append(fault)
+            print(f"{began - self.began:4.0f} s  {'+ ' * overlaps}{kind} of {fault.nodes}: {fault.text}")
+            self.records.wants_burst.set()
+            yield fault
             fault.ended = time.monotonic()
+
+    def recover(self, ended):
+        """Heals the cluster after these faults. Returns whether it is whole."""
         is_whole = self.heal()
-        fault.healed = time.monotonic()
-        if is_whole and fault.needs_copy:
-            self.note(records.bulk_faults(self.reader, self.records.ledgers[load.BULK]), fault.ended)
+        for fault in ended:
+            fault.healed = time.monotonic()
+        if is_whole and any(fault.needs_copy for fault in ended):
+            self.note(records.bulk_faults(self.reader, self.records.ledgers[load.BULK]), ended[-1].ended)
         return is_whole
 
     def hold(self, fault, hold_s, topic, chance):

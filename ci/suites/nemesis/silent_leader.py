@@ -11,7 +11,7 @@ import time
 
 from harness import admin_wire
 from harness.results import until
-from suites.nemesis import faults, load, machines, network, probes
+from suites.nemesis import load, machines, network, probes
 from suites.nemesis.history import Fault, History
 from suites.nemesis.outcome import Outcome
 
@@ -69,9 +69,9 @@ def play(cluster, installed, directory):
 
 def silence(cluster, node, cut_s, closes):
     fault = Fault("from the other nodes and the clients", [node.id], kind="cut", began=time.monotonic(), held=time.monotonic())
-    with faults.blocking(cluster):
-        node.interface.block([network.CLIENTS_IP])
-        faults.separate([node], cluster.others(node))
+    with network.Firewall() as firewall:
+        firewall.block(node, [network.CLIENTS_IP])
+        firewall.separate([node], cluster.others(node))
         time.sleep(CLOSED_AFTER_S)
         for other in cluster.others(node) if closes else ():
             other.interface.close_connections(machines.KAFKA_PORT)

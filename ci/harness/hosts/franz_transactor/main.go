@@ -1,4 +1,4 @@
-// The transactor of franz-go, which uses protocol 2. transactors.py defines the modes `drive` and `read`.
+// The transactor of franz-go, which uses protocol 2. transactors.py defines the modes `drive`, `read` and `lag`.
 package main
 
 import (
@@ -24,11 +24,16 @@ import (
 const (
 	requestTimeout = 3 * time.Second
 	commandTimeout = time.Minute
+	lag            = 3 * time.Second
 )
 
 func main() {
-	if os.Args[2] == "read" {
-		read(os.Args[3:])
+	switch os.Args[2] {
+	case "read":
+		read(connectHasty(kgo.ConsumeTopics(os.Args[3:]...), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+			kgo.FetchMaxWait(500*time.Millisecond)), 0)
+	case "lag":
+		read(connect(kgo.ConsumeTopics(os.Args[3:]...)), lag)
 	}
 	var d driver
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
@@ -39,10 +44,14 @@ func main() {
 	}
 }
 
+// Returns a client with short timeouts.
+func connectHasty(options ...kgo.Opt) *kgo.Client {
+	return connect(append(options, kgo.RequestTimeoutOverhead(requestTimeout), kgo.MetadataMinAge(500*time.Millisecond))...)
+}
+
 func connect(options ...kgo.Opt) *kgo.Client {
 	logger := kgo.BasicLogger(os.Stderr, kgo.LogLevelInfo, func() string { return time.Now().Format("15:04:05.000 ") })
-	options = append(options, kgo.SeedBrokers(strings.Split(os.Args[1], ",")...), kgo.WithLogger(logger),
-		kgo.RequestTimeoutOverhead(requestTimeout), kgo.MetadataMinAge(500*time.Millisecond))
+	options = append(options, kgo.SeedBrokers(strings.Split(os.Args[1], ",")...), kgo.WithLogger(logger))
 	if text := os.Getenv("CI_LOGIN"); text != "" {
 		var login struct{ Authority, User, Password string }
 		check(json.Unmarshal([]byte(text), &login))
@@ -58,10 +67,8 @@ func connect(options ...kgo.Opt) *kgo.Client {
 	return client
 }
 
-func read(topics []string) {
-	client := connect(kgo.ConsumeTopics(topics...), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
-		kgo.FetchMaxWait(500*time.Millisecond))
-	for {
+func read(client *kgo.Client, pause time.Duration) {
+	for ; ; time.Sleep(pause) {
 		fetches := client.PollFetches(context.Background())
 		fetches.EachError(func(topic string, partition int32, err error) { log.Println(topic, partition, err) })
 		fetches.EachRecord(func(r *kgo.Record) { fmt.Println(r.Topic, r.Partition, r.Offset, string(r.Value)) })
@@ -105,7 +112,7 @@ func (d *driver) init(ctx context.Context, id string, timeout time.Duration) err
 	if d.client != nil {
 		d.client.Close()
 	}
-	d.client = connect(kgo.TransactionalID(id), kgo.TransactionTimeout(timeout), kgo.ProduceRequestTimeout(requestTimeout),
+	d.client = connectHasty(kgo.TransactionalID(id), kgo.TransactionTimeout(timeout), kgo.ProduceRequestTimeout(requestTimeout),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	_, _, err := d.client.ProducerID(ctx)
 	return err

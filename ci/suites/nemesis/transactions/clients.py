@@ -25,8 +25,6 @@ ABORT_SHARE, FLUSH_SHARE = 0.25, 0.8
 # Longest pause after a write and before the end of a transaction. The pauses limit the load, and make transactions
 # interleave.
 PAUSE_S_MAX = 0.25
-# Time for which a process works before it is killed or replaced.
-LIFE_S = (8, 24)
 LOOK_S = 0.5
 
 
@@ -35,7 +33,7 @@ class Client:
 
     def __init__(self, client, command, run, chance):
         self.client, self.command, self.ledger, self.history, self.chance = client, command, run.ledger, run.history, chance
-        self.name = f"{self.role}-{client}"
+        self.name, self.life_s = f"{self.role}-{client}", run.life_s
         self.log = os.path.join(run.directory, f"{self.name}.log")
         self.ending, self.thread = threading.Event(), threading.Thread(target=self.live, daemon=True)
 
@@ -70,7 +68,10 @@ class Consumer(Client):
                     if not (words := line.split())[1].isdigit():
                         raise RuntimeError(line)
                     topic, index, offset, value = words
-                    self.ledger.reads[self.client].append(Read((topic, int(index)), int(offset), value, time.monotonic()))
+                    self.note(Read((topic, int(index)), int(offset), value, time.monotonic()))
+
+    def note(self, read):
+        self.ledger.reads[self.client].append(read)
 
 
 class Loop(Client):
@@ -93,11 +94,11 @@ class Loop(Client):
                         pass
                     if zombie:
                         zombie.resume()
-                    end = time.monotonic() + self.chance.uniform(*LIFE_S)
+                    end = time.monotonic() + self.chance.uniform(*self.life_s)
                     while not self.ending.is_set() and (self.calm.is_set() or time.monotonic() < end):
                         host.line(self.chance.uniform(0, LOOK_S))
                         # A zombie that stays in the group may keep partitions from its successor.
-                        if zombie and time.monotonic() > end - LIFE_S[0] / 2:
+                        if zombie and time.monotonic() > end - self.life_s[0] / 2:
                             zombies.close()
                     zombies.close()
                     if zombie := self.chance.random() < 0.5 and host:
@@ -112,7 +113,7 @@ class Producer(Client):
 
     def __init__(self, *arguments):
         super().__init__(*arguments)
-        self.numbers = itertools.count(1)
+        self.numbers, self.abandoned = itertools.count(1), itertools.count()
         self.last_commit = self.contested_until = -math.inf
 
     def work(self):
@@ -120,7 +121,7 @@ class Producer(Client):
         while not self.ending.is_set():
             with self.start() as host:
                 self.init(host)
-                end = time.monotonic() + self.chance.uniform(*LIFE_S)
+                end = time.monotonic() + self.chance.uniform(*self.life_s)
                 while time.monotonic() < end and not self.ending.is_set():
                     if not self.transact(host):
                         self.init(host)
@@ -172,8 +173,8 @@ class Producer(Client):
         self.pause()
         return one.is_flushed
 
-    def write(self, host, one):
-        write = Write(self.chance.choice(PLACES), f"{one.name}.{len(one.writes)}", time.monotonic())
+    def write(self, host, one, place=None):
+        write = Write(place or self.chance.choice(PLACES), f"{one.name}.{len(one.writes)}", time.monotonic())
         one.writes.append(write)
         one.is_flushed = False
         return self.ask(host, "send", *write.place, write.value, write.value) == "ok"
@@ -201,9 +202,12 @@ class Producer(Client):
 
     def abandon(self, host):
         """Leaves a transaction open, under a transactional id that no process takes again."""
-        transactional_id = f"abandoned-{self.client}-{next(self.numbers)}"
+        transactional_id = self.abandoned_id(next(self.abandoned))
         if self.ask(host, "init", transactional_id, 1000 * SHORT_TIMEOUT_S) == "ok":
             self.fill(host, self.begin(transactional_id, SHORT_TIMEOUT_S), flush_share=1)
+
+    def abandoned_id(self, number):
+        return f"abandoned-{self.client}-{number}"
 
     def replace(self, zombie):
         """Pauses a process in a transaction. It goes on to commit while its successor has a transaction open."""

@@ -20,6 +20,9 @@ LOOK_S = 1
 
 class Run(run.Run):
     checks = history.CHECKS | checker.CHECKS
+    producer_kind = clients.Producer
+    # Time for which the process of a producer or a loop works before it is killed or replaced.
+    life_s = (8, 24)
 
     def __init__(self, cluster, installed, directory, seed, native):
         """`native` is the path of the example `transactor`."""
@@ -36,7 +39,7 @@ class Run(run.Run):
 
         def made(kind, name, command):
             return kind(name, command, self, random.Random(f"{seed} {kind.role} {name}"))
-        self.producers = [made(clients.Producer, name, [*command, "drive"]) for name, command in commands.items()]
+        self.producers = [made(self.producer_kind, name, [*command, "drive"]) for name, command in commands.items()]
         self.consumers = [made(clients.Consumer, name, command) for name, command in readers.items()]
         self.loops = [made(clients.Loop, name, command) for name, command in commands.items() if name != transactors.FRANZ]
         self.own_topics = clients.TOPICS | {loop.target: load.COMMON for loop in self.loops}
