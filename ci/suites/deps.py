@@ -1,6 +1,7 @@
 """Checks the structure of the workspace: the dependencies between our crates, the imports between the folders and files
 of a crate (ci/suites/circles.py), that `unsafe` is forbidden in every crate except runtime, the features that the client
-turns on in its users' programs, and that every path in docs/architecture.md exists. Needs cargo.
+turns on in its users' programs, that every path in docs/architecture.md exists, and the documents of guarantees and limits
+(ci/suites/documents.py). Needs cargo.
 """
 import json
 import re
@@ -10,7 +11,7 @@ from pathlib import Path
 
 from harness import command
 from harness.results import Results
-from suites import circles
+from suites import circles, documents
 
 # The allowed dependencies, from docs/architecture.md. A crate that is not in this table is refused, so that a new crate
 # is a decision.
@@ -68,6 +69,9 @@ HARMLESS_FEATURES = {
     "zerocopy": "default derive",
 }
 UNSAFE_CRATE = "ouzel-runtime"
+# The modules of the server that reach a log only through partitions/, and the parts of a shard that they must not name.
+HANDLERS = ("kafka", "native", "coordinators", "groups", "transactions")
+LOG_ACCESS = re.compile(r"\.store\b(?!\()|\.replica\(|\.replicas\s*\.borrow")
 # A word in back quotes that looks like a path of this repository. It may be a glob.
 PATH = re.compile(r"(\.ci|bench|broker|ci|client|docs|protocol|runtime|security|storage|tools)/"
                   r"|[A-Za-z.-]+\.(md|toml|lock)$")
@@ -84,7 +88,8 @@ def main():
     root = asked.root.resolve()
     faults = list(circles.faults(root, asked.circles))
     if not asked.circles:
-        faults += [*crate_faults(root), *path_faults(root)]
+        faults += [*crate_faults(root), *handler_faults(root), *path_faults(root)]
+        faults += [*documents.guarantee_faults(root), *documents.limit_faults(root)]
     for line in [*faults, f"{len(faults)} fault(s)"]:
         print(f"ci/deps: {line}")
     return int(bool(faults))
@@ -113,6 +118,15 @@ def crate_faults(root):
             source = Path(package["manifest_path"]).parent / file
             if source.exists() and not re.search(r"(?m)^#!\[forbid\(unsafe_code\)\]", source.read_text()):
                 yield f"{source.relative_to(root)} lacks #![forbid(unsafe_code)]"
+
+
+def handler_faults(root):
+    """Yields the handlers and coordinators that use the store or a replica themselves."""
+    server = root / "broker/server/src"
+    for name in HANDLERS:
+        for source in [server / f"{name}.rs", *sorted((server / name).rglob("*.rs"))]:
+            if LOG_ACCESS.search(source.read_text()):
+                yield f"{source.relative_to(root)} must reach a log through PartitionLeader or PartitionLog"
 
 
 def feature_faults(package):
@@ -168,8 +182,16 @@ CASES = [
      edge("client", "dependencies", "ouzel-security")),
     ("a path that is gone", "names storage/src/no_such_file.rs",
      "echo 'See `storage/src/no_such_file.rs`.' >> docs/architecture.md"),
+    ("a guarantee without a test", "names no test for this guarantee: - No disk fails",
+     "sed -i '/^## Erasure/i - No disk fails.' docs/guarantees.md"),
+    ("a guarantee whose test is gone", "which ci/tests/test_crash.py does not have",
+     "sed -i 's/^def test_/def /' ci/tests/test_crash.py"),
+    ("a limit that differs from its document", "says that ACL_COUNT_MAX is",
+     "sed -i '/const ACL_COUNT_MAX/s/= /= 1/' broker/core/src/limits.rs"),
     ("a lower folder that uses a higher one", "shard/state must not import from partitions/owner",
      "echo 'use crate::partitions::owner::Dispatched;' >> broker/server/src/shard/state.rs"),
+    ("a handler that uses the store", "kafka/produce.rs must reach a log through",
+     "echo 'state.store.flush()' >> broker/server/src/kafka/produce.rs"),
     ("a larger circle of imports", "client may have a circle of at most",
      "echo 'use crate::producer::Producer;' >> client/src/error.rs;"
      "echo 'use crate::error::ClientError;' >> client/src/accumulator.rs"),

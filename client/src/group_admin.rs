@@ -143,7 +143,8 @@ impl Admin {
         check_group(group, result.error_code, None)
     }
 
-    /// Returns the committed offsets of a group. There are none if the group does not exist. Cancel-safe.
+    /// Returns the committed offsets of a group. There are none if the group does not exist. A negative number that
+    /// another client has committed is left out, as in Java. Cancel-safe.
     ///
     /// # Errors
     /// If no broker responded within the operation timeout.

@@ -27,7 +27,7 @@ pub struct Reassignment {
 impl Admin {
     /// Moves a partition to 1, 3 or 5 nodes, of which the first is the preferred leader. Returns once the move is
     /// queued; [`reassignments`](Self::reassignments) lists it until it has ended. Balancing then leaves the partition
-    /// where it is.
+    /// where it is. The cluster adds one node to a list of 2 or 4.
     ///
     /// # Errors
     /// If the partition does not exist, the nodes are no valid list, or the broker cannot be reached.

@@ -54,15 +54,25 @@ impl Admin {
     /// # Errors
     /// If a node did not respond within the operation timeout.
     pub async fn transactions(&self) -> Result<Vec<TransactionListing>, ClientError> {
-        let mut listings = self.cluster().retried(|| self.ask_for_transactions()).await?;
+        self.transactions_in(&[]).await
+    }
+
+    /// Returns the transactional ids in one of these phases, sorted; all ids if no phase is given. The nodes select
+    /// them, which is much faster if there are many idle ids. Cancel-safe.
+    ///
+    /// # Errors
+    /// As for [`transactions`](Self::transactions).
+    pub async fn transactions_in(&self, phases: &[TransactionPhase]) -> Result<Vec<TransactionListing>, ClientError> {
+        let mut listings = self.cluster().retried(|| self.ask_for_transactions(phases)).await?;
         listings.sort_by(|a, b| a.id.cmp(&b.id));
         // An id whose coordinator has just moved may be in two lists.
         listings.dedup_by(|a, b| a.id == b.id);
         Ok(listings)
     }
 
-    async fn ask_for_transactions(&self) -> Result<Vec<TransactionListing>, ClientError> {
-        let request = ListTransactionsRequest::default();
+    async fn ask_for_transactions(&self, phases: &[TransactionPhase]) -> Result<Vec<TransactionListing>, ClientError> {
+        let state_filters = phases.iter().map(|phase| <&str>::from(*phase)).collect();
+        let request = ListTransactionsRequest { state_filters, ..ListTransactionsRequest::default() };
         let mut listings = Vec::new();
         for connection in self.cluster().connections_to_all_nodes().await? {
             let response = self.cluster().ask_at(&connection, version::LIST_TRANSACTIONS, &request).await?;

@@ -147,13 +147,25 @@ groups:
         annotations:
           summary: '{{ $value }} partitions on {{ $labels.instance }} differ from their other replicas'
           description: Consumers may get wrong records. `ouzel cluster verify` names the offsets and the remedy.
-      - alert: OuzelStateMemoryNearlyUsedUp
-        expr: ouzel_state_memory_bytes / ouzel_state_memory_limit_bytes > 0.7
+      - alert: OuzelTableNearlyFull
+        expr: ouzel_table_used / ouzel_table_limit >= 0.7
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: '{{ $labels.instance }} uses over 70% of its memory for {{ $labels.kind }}'
-          description: New groups and members are refused at 75%. Delete unused ones, or raise memory.bytes.max.
+          summary: '{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the limit for {{ $labels.table }}'
+          description: Newcomers are refused at the limit. `ouzel cluster status` names the remedy; see docs/limits.md.
+      - alert: OuzelTableRefuses
+        expr: increase(ouzel_table_refusals_total{table!="connections"}[10m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: '{{ $labels.instance }} refuses clients at its limit for {{ $labels.table }}'
+          description: See "A full table" in docs/operations.md.
+      - alert: OuzelProducersForgotten
+        expr: increase(ouzel_idempotent_producers_forgotten_early_total[10m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: Shard {{ $labels.shard }} of {{ $labels.instance }} has forgotten producers that may still retry
+          description: A retry may be stored twice. Raise memory.bytes.max; see "A full table" in docs/operations.md.
       - alert: OuzelCertificateExpires
         expr: ouzel_certificate_expiry_time_seconds - time() < 14 * 24 * 3600
         for: 10m

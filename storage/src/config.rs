@@ -60,6 +60,9 @@ pub const INDEX_INTERVAL_BYTES: u64 = 32 * 1024;
 /// Largest value of [`StoreConfig::producers_max`].
 pub const PRODUCERS_LIMIT: usize = 1024 * 1024;
 
+/// Producers that a partition remembers without the pool of its shard. The smallest hash table has room for as many.
+pub(crate) const OWN_PRODUCER_COUNT: usize = 3;
+
 /// Entries that an aborted list keeps even if those of its shard are full. Consumers at the tail need these.
 pub(crate) const ABORTED_COUNT_MIN: usize = 8;
 
@@ -67,8 +70,8 @@ pub(crate) const ABORTED_COUNT_MIN: usize = 8;
 /// half empty just after they have grown.
 const PRODUCER_MEMORY_BYTES: usize = 512;
 
-// The other half of a checkpoint holds the rest of the state, and one producer for each partition beyond the limit.
-const _: () = assert!(PRODUCERS_LIMIT * (PRODUCER_BYTES_MAX + ABORTED_BYTES) <= CHECKPOINT_BYTES_MAX / 2);
+// The other half of a checkpoint holds the rest of the state, and the producers that are not in the pool.
+const _: () = assert!(PRODUCERS_LIMIT * (2 * PRODUCER_BYTES_MAX + ABORTED_BYTES) <= CHECKPOINT_BYTES_MAX / 2);
 const _: () = assert!(CARRY_BYTES_MAX.is_multiple_of(BLOCK) && WRITE_BACK_BYTES_TARGET > CARRY_BYTES_MAX);
 const _: () = assert!(CHUNK_BYTES_MAX.is_multiple_of(BLOCK) && CHUNK_BYTES_MAX <= SEGMENT_WRITE_BYTES_MAX);
 const _: () = assert!(SEGMENT_BYTES_LIMIT + ouzel_protocol::limits::BATCH_BYTES_MAX as u64 <= u32::MAX as u64);
@@ -109,8 +112,8 @@ pub struct StoreConfig {
     pub syncs_apart_max: usize,
     /// How long the journal must be quiet before a seal is written (rule J4), in milliseconds.
     pub seal_after_ms: u64,
-    /// Limit of idempotent producers that all partitions together remember. Beyond it, a partition forgets one of its
-    /// own producers for each new one, unless the new one is its first. The aborted lists have as many entries.
+    /// Size of the pool of idempotent producers that all partitions share (rule J18). While all of its producers may
+    /// retry, it can grow to about twice this size. The aborted lists have as many entries.
     pub producers_max: usize,
     /// Limits for the producers that one partition remembers.
     pub producers: ProducerLimits,
@@ -125,16 +128,19 @@ impl Default for StoreConfig {
 /// Limits for the number of remembered producers and for their age.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerLimits {
-    /// Producers of one partition. Beyond it, the producer whose last batch is oldest is forgotten.
+    /// Producers of one partition.
     pub partition_producers_max: usize,
+    /// Time after its last batch in which a producer may retry, in milliseconds. No new producer displaces it then.
+    pub retry_ms: u64,
     /// A producer that appended nothing for this long is treated as unknown, in milliseconds.
     pub expiration_ms: u64,
 }
 
 impl Default for ProducerLimits {
-    /// Returns Kafka's day, and more producers than any partition is likely to have.
+    /// Returns Kafka's day, and more producers than any partition is likely to have. The time for retries exceeds the
+    /// request timeouts of Kafka's clients, and a refused producer gets its turn within its delivery timeout.
     fn default() -> Self {
-        Self { partition_producers_max: 32 * 1024, expiration_ms: 24 * 60 * 60 * 1000 }
+        Self { partition_producers_max: 32 * 1024, retry_ms: 90_000, expiration_ms: 24 * 60 * 60 * 1000 }
     }
 }
 

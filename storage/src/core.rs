@@ -5,6 +5,7 @@ mod damage;
 pub(crate) mod full_disk;
 pub(crate) mod journal_files;
 pub(crate) mod permits;
+pub(crate) mod producer_pool;
 
 use std::cell::Cell;
 use std::path::PathBuf;
@@ -127,7 +128,15 @@ impl Core {
         change: impl FnOnce(&mut ProducerState) -> T,
     ) -> T {
         let aborted_count = self.partitions.sizes().aborted;
+        let producer_count = partition.producers.len();
         let changed = self.change(partition, |partition| change(&mut partition.producers));
+        if partition.producers.len() != producer_count {
+            self.rank_producers(partition);
+        }
+        if let count @ 1.. = partition.producers.take_forgotten_early() {
+            self.metrics.count(|stats| stats.producers_forgotten_early += count);
+        }
+
         self.partitions.note(Condition::Transacting, partition);
         let Some(listed) = partition.producers.transactions() else { return changed };
         if self.partitions.sizes().aborted > aborted_count.max(self.config.producers_max)
@@ -350,6 +359,8 @@ impl Core {
             dirty_bytes: sizes.dirty_bytes,
             cache_bytes: (sizes.cached_bytes + self.reads.bytes()) as u64,
             producers: sizes.producers as u64,
+            producers_pooled: sizes.pooled_producers as u64,
+            producers_max: self.config.producers_max.min(self.config.producers.partition_producers_max) as u64,
             partitions: self.partitions.count() as u64,
             journal_occupancy: self.journal.occupancy(&self.config),
             journal_files: journal_files as u64,

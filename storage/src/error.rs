@@ -49,21 +49,29 @@ pub enum StorageError {
     /// Nothing was written to the metadata log.
     #[error("metadata generation of {bytes} bytes has no room below the limit of {limit} bytes: compact first")]
     Full { bytes: u64, limit: u64 },
-    /// The producer made an error, or its earlier batches are lost.
-    #[error("producer {producer} of partition {partition}: expected sequence {expected}, got {got}")]
-    OutOfOrderSequence { partition: PartitionId, producer: ProducerId, expected: Sequence, got: Sequence },
-    /// The batch is in the log, but so old that its offset is not remembered.
-    #[error("producer {producer} of partition {partition} is past sequence {got}, expected {expected}")]
-    DuplicateSequence { partition: PartitionId, producer: ProducerId, expected: Sequence, got: Sequence },
-    /// The producer has appended with a higher epoch.
-    #[error("epoch {got} of producer {producer} of partition {partition} was replaced by epoch {current}")]
-    ProducerFenced { partition: PartitionId, producer: ProducerId, current: ProducerEpoch, got: ProducerEpoch },
-    #[error("producer {producer} has an open transaction in partition {partition}, and sent a batch outside of it")]
-    OutsideTransaction { partition: PartitionId, producer: ProducerId },
-    #[error("partition {partition} has as many open transactions as there is memory for")]
-    TooManyTransactions { partition: PartitionId },
+    /// The batch of an idempotent producer was refused.
+    #[error("sequence {sequence} of producer {producer} in partition {partition}: {reason}")]
+    Producer { partition: PartitionId, producer: ProducerId, sequence: Sequence, reason: ProducerError },
     #[error("storage is closing")]
     Closing,
+}
+
+/// The reason why the batch of an idempotent producer must not be appended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the variants")]
+pub enum ProducerError {
+    #[error("the next sequence is {expected}")]
+    OutOfOrder { expected: Sequence },
+    #[error("an earlier batch may have been refused, and must be sent again first")]
+    Overtakes,
+    #[error("an aborted transaction has used this sequence")]
+    ReusedSequence,
+    #[error("the producer has appended with the higher epoch {current}")]
+    Fenced { current: ProducerEpoch },
+    #[error("the producer has an open transaction, and the batch is not part of it")]
+    OutsideTransaction,
+    #[error("there is no memory for a new producer, because all known ones are in use")]
+    NoRoom,
 }
 
 impl StorageError {

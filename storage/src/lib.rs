@@ -59,7 +59,7 @@ pub use background::BackgroundTurn;
 pub use cleanup::compaction::{Compaction, CompactionProgress, CompactionResult};
 pub use cleanup::retention::Retention;
 pub use config::{PartitionConfig, ProducerLimits, StoreConfig};
-pub use error::StorageError;
+pub use error::{ProducerError, StorageError};
 pub use format::sets::{BatchOrigin, StoredSet, StoredSets};
 pub use log_offsets::LogOffsets;
 pub use metrics::{PartitionSegments, PartitionTraffic, StoreMeasures, StoreStats};

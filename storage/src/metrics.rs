@@ -142,7 +142,13 @@ pub struct StoreStats {
     /// The reason why the log is poisoned, if it is.
     pub poisoned: Option<String>,
     pub producers: u64,
-    /// Idempotent producers that were forgotten for want of memory, before they expired.
+    /// The part of the idempotent producers that is in the pool of the shard (rule J18).
+    pub producers_pooled: u64,
+    /// Live producers in that pool from which new ones may be refused. One partition can reach its own limit first.
+    pub producers_max: u64,
+    /// Batches of new producers that were refused for want of memory.
+    pub producers_refused: u64,
+    /// Idempotent producers that were forgotten for want of memory, although they may retry.
     pub producers_forgotten_early: u64,
     /// Bytes that were read to find aborted transactions that the lists in memory had forgotten.
     pub aborted_scan_bytes: u64,

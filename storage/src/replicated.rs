@@ -24,6 +24,7 @@ use crate::cleanup::compaction::{self, CompactionProgress};
 use crate::cleanup::delete::raise_log_start;
 use crate::cleanup::retention::{self, Retention};
 use crate::core::Core;
+use crate::core::producer_pool::RoomRequest;
 use crate::error::StorageError;
 use crate::format::commit::EntryKind;
 use crate::format::producers::LastMarker;
@@ -33,6 +34,7 @@ use crate::read::digests::digests;
 use crate::space::admission::Reservation;
 use crate::state::entry::QueuedEntry;
 use crate::state::partition::{Partition, Phase, Slices};
+use crate::state::producers::LeaderState;
 use crate::store::Store;
 use crate::write::ack::Ack;
 use crate::write::append::{PartitionHandle, admit_producer, append_to_tail, check_batch};
@@ -104,6 +106,7 @@ impl Store {
         set: SetId,
         partition: &PartitionHandle,
         epoch: LeaderEpoch,
+        leader: &LeaderState,
         header: &BatchHeader,
     ) -> Result<StagedBatch, StorageError> {
         let mut partition = partition.0.borrow_mut();
@@ -112,18 +115,7 @@ impl Store {
         // Another home may have appended batches since (rule V8).
         let is_current = |end: &Offset| *end > partition.end_offset || Mutation::StagedIsTrusted.is_active();
         let next = partition.staged.map(|(_, end)| end).filter(is_current).unwrap_or(partition.end_offset);
-        let first = admit_producer(&self.0, &mut partition, header, next).map_err(|error| match error {
-            // This error says that the batch is stored, but it may be only staged (rule G15).
-            StorageError::DuplicateSequence { partition: id, producer, expected, got }
-                if partition
-                    .producers
-                    .producer(producer)
-                    .is_some_and(|known| known.batches()[0].base_offset > partition.end_offset) =>
-            {
-                StorageError::OutOfOrderSequence { partition: id, producer, expected, got }
-            }
-            error => error,
-        })?;
+        let first = admit_producer(&self.0, &mut partition, leader, header, next)?;
         let (base_offset, max_timestamp) =
             first.map_or((next, header.max_timestamp), |first| (first.base_offset, first.max_timestamp));
         let header = BatchHeader { base_offset, max_timestamp, leader_epoch: epoch, ..*header };
@@ -383,8 +375,10 @@ fn follow_producer(core: &Core, partition: &mut Partition, header: &BatchHeader,
     };
     if is_needed {
         let used_ms = core.shard.wall_ms().saturating_sub_unsigned(idle_ms.unwrap_or(limits.expiration_ms));
-        let may_grow = core.partitions.sizes().producers < core.config.producers_max;
-        core.change_producers(partition, |producers| producers.follow(header, used_ms, may_grow, limits));
+        if let Some(producer) = header.identity() {
+            core.make_room(partition, producer.id, RoomRequest::Mandatory);
+        }
+        core.change_producers(partition, |producers| producers.follow(header, used_ms, limits));
     }
 }
 

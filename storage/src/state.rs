@@ -4,6 +4,7 @@ pub(crate) mod block_checksums;
 pub(crate) mod cache;
 pub(crate) mod damage;
 pub(crate) mod entry;
+pub(crate) mod eviction_order;
 pub(crate) mod excess;
 pub(crate) mod partition;
 pub(crate) mod partitions;

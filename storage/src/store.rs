@@ -33,6 +33,7 @@ use crate::recovery::create::create;
 use crate::space::admission::Reservation;
 use crate::state::excess::ExcessLines;
 use crate::state::partition::Partition;
+use crate::state::producers::LeaderState;
 use crate::state::recovered::RecoveredShard;
 use crate::write::ack::AppendResult;
 use crate::write::append::{PartitionHandle, append};
@@ -145,7 +146,7 @@ impl Store {
         header: &BatchHeader,
         batch: &[u8],
     ) -> Result<AppendResult, StorageError> {
-        self.append_to(reservation, &self.find(id)?, epoch, header, batch)
+        self.append_to(reservation, &self.find(id)?, epoch, &LeaderState::default(), header, batch)
     }
 
     /// Returns the open partition `id`, and prefetches its memory. A caller with several partitions looks all of them
@@ -159,7 +160,8 @@ impl Store {
         Ok(PartitionHandle(handle))
     }
 
-    /// Does the same as [`append`](Self::append), for a partition that has been looked up.
+    /// Does the same as [`append`](Self::append), for a partition that has been looked up, and with the facts that only
+    /// its `leader` has.
     ///
     /// # Errors
     /// The errors of [`append`](Self::append).
@@ -168,10 +170,16 @@ impl Store {
         reservation: Reservation,
         partition: &PartitionHandle,
         epoch: LeaderEpoch,
+        leader: &LeaderState,
         header: &BatchHeader,
         batch: &[u8],
     ) -> Result<AppendResult, StorageError> {
-        append(&self.0, reservation, &partition.0, epoch, header, batch)
+        append(&self.0, reservation, &partition.0, epoch, leader, header, batch)
+    }
+
+    /// Estimates the number of producers in the shard's pool that cannot be forgotten (rule J18).
+    pub fn live_producer_count(&self) -> u64 {
+        self.0.live_producer_count() as u64
     }
 
     /// Returns the data directory, which contains all durable files.

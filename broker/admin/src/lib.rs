@@ -59,7 +59,7 @@ pub use presets::preset;
 pub use remote::token_security;
 pub use schemas::{DecodedPayload, Registry as SchemaRegistry, SCHEMA_DECODER_COMMAND, run_schema_decoder};
 use shards::ShardCalls;
-pub use transactions::{is_unfinished, transaction_json};
+pub use transactions::{UNFINISHED_PHASES, is_unfinished, transaction_json};
 
 /// State that all request handlers share.
 #[derive(Debug)]

@@ -9,6 +9,7 @@
 //! Counters that are summed over shards must not fall because a shard did not respond. Its last response is used
 //! instead.
 
+mod bounded_tables;
 mod cluster;
 #[cfg(test)]
 mod documents;
@@ -79,6 +80,7 @@ async fn of_node(admin: &Admin, client: &HttpClient, mut calls: ShardCalls<'_>, 
     let known = noted(&admin.snapshot_cache.shards, &responses);
     shards::write(&mut text, &responses, admin.broker.shards());
     requests::write(&mut text, &known);
+    bounded_tables::write(&mut text, &known, view);
     if let Some(shard) = known.first() {
         state_memory(&mut text, &shard.state_memory);
     }

@@ -13,7 +13,9 @@ use std::time::{Duration, Instant};
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use ouzel_broker::handle::{PartitionRef, ReadPart, ReadStart, View};
+use ouzel_broker_core::access::Resource;
 use ouzel_broker_core::{ListenerProtocol, Topic};
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::{
     BatchError, BatchFilter, DecodeLimits, DecodedBatch, ErrorCode, IsolationLevel, Offset, PartitionIndex, Record,
     batches,
@@ -76,6 +78,8 @@ pub(super) async fn list(
         let is_end = gathered.next >= last_stable.unwrap_or(part.high_watermark) || gathered.next == part.from;
         if is_end || gathered.is_full() {
             if gathered.scanned > 0 {
+                // The scan may have waited for a leader or a schema registry (rule Q3).
+                client.authorizer.renewed().check(Operation::Read, Resource::topic(&name))?;
                 client.authorizer.audit_read(&name);
             }
             return Ok(json_of(&json!({

@@ -16,10 +16,14 @@ use super::remote::{LOOK_MS_MAX, RemoteClient};
 use super::responses::{HandlerResult, PathParams, Refusal, age_ms, first_rows, json_of};
 use crate::limits::{ADMIN_TASK_MS_MAX, TRANSACTION_COUNT_MAX, TRANSACTION_REQUEST_COUNT_MAX};
 
+/// The phases in which a transaction may hold back consumers.
+pub const UNFINISHED_PHASES: &[TransactionPhase] =
+    &[TransactionPhase::Ongoing, TransactionPhase::PrepareCommit, TransactionPhase::PrepareAbort];
+
 /// Returns whether a transaction in this phase may hold back consumers.
 #[must_use]
 pub fn is_unfinished(phase: TransactionPhase) -> bool {
-    matches!(phase, TransactionPhase::Ongoing | TransactionPhase::PrepareCommit | TransactionPhase::PrepareAbort)
+    UNFINISHED_PHASES.contains(&phase)
 }
 
 /// Returns the JSON of a transaction, for the admin port and for `ouzel transaction describe`.
@@ -41,9 +45,11 @@ pub fn transaction_json(described: &TransactionDescription) -> Value {
 /// Lists the unfinished transactions whose ids the client may describe, the oldest first.
 pub(super) async fn list(State(admin): State<Arc<Admin>>, client: HttpClient) -> HandlerResult {
     let remote = &RemoteClient::new(&admin, LOOK_MS_MAX);
-    let listings = remote.look("the transactions", |client| async { client.admin().transactions().await }).await?;
+    let listings = remote
+        .look("the transactions", |client| async { client.admin().transactions_in(UNFINISHED_PHASES).await })
+        .await?;
     let sees = |id: &str| client.authorizer.allows(Operation::Describe, Resource(ResourceType::TransactionalId, id));
-    let listings = listings.into_iter().filter(|listing| is_unfinished(listing.phase) && sees(&listing.id));
+    let listings = listings.into_iter().filter(|listing| sees(&listing.id));
     let mut ids: Vec<String> = listings.map(|listing| listing.id).collect();
     let excess_count = ids.len().saturating_sub(TRANSACTION_COUNT_MAX);
     ids.truncate(TRANSACTION_COUNT_MAX);

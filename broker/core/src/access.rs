@@ -59,6 +59,11 @@ impl Access {
         self.acls.iter()
     }
 
+    /// Returns the number of ACLs.
+    pub fn acl_count(&self) -> usize {
+        self.acls.count
+    }
+
     /// Returns the stored ACL that equals this one.
     pub fn acl(&self, acl: &AclBinding) -> Option<&AclBinding> {
         self.acls.get(acl)

@@ -31,6 +31,7 @@ pub enum ClusterKey {
     SessionMsMax,
     SessionMsMin,
     TransactionTimeoutMsMax,
+    TransactionalIdExpirationMs,
 }
 
 impl ClusterKey {
@@ -98,6 +99,7 @@ impl ClusterKey {
             Self::SessionMsMax => ("group.max.session.timeout.ms", 1_800_000, time),
             Self::SessionMsMin => ("group.min.session.timeout.ms", 6_000, time),
             Self::TransactionTimeoutMsMax => ("transaction.max.timeout.ms", 900_000, time),
+            Self::TransactionalIdExpirationMs => ("transactional.id.expiration.ms", 604_800_000, time),
         }
     }
 }

@@ -19,6 +19,7 @@ use ouzel_protocol::peer::{Fault, MoveOutlook, NodeReport, SetStatus};
 use ouzel_protocol::{NodeId, SetId};
 
 use crate::MetadataImage;
+use crate::tables::TableUsage;
 use sets::Sets;
 
 /// Most items that one finding names.
@@ -37,6 +38,8 @@ pub struct Survey<'a> {
     pub heard: &'a BTreeMap<SetId, SetStatus>,
     /// The responses to this survey, including that of the node that has asked.
     pub reports: &'a BTreeMap<NodeId, NodeReport>,
+    /// The warnings of those nodes about their tables.
+    pub table_warnings: &'a [Finding],
     /// The progress of the moves, if the leader of the metadata has reported it.
     pub outlook: Option<&'a MoveOutlook>,
 }
@@ -56,6 +59,8 @@ pub fn judge(survey: Survey<'_>) -> Health {
     let topics = topics::judge(survey, &sets, &mut findings);
     sets.judge(&mut findings);
     moves::judge(survey, &mut findings);
+    findings.warnings.extend_from_slice(survey.table_warnings);
+    findings.warnings.extend(TableUsage::of_metadata(survey.image).iter().filter_map(|usage| usage.warning(None)));
     let Findings { problems, warnings } = findings;
     let health = Health { verdict: String::new(), problems, warnings, nodes, topics };
     Health { verdict: verdict(survey, &health), ..health }

@@ -9,6 +9,7 @@
 //! | `metadata` | Checks commands, turns them into records and applies the records: topics, partitions, nodes. |
 //! | `access` | Holds users, ACLs and quotas, and decides who may do what. |
 //! | `replica` | Replicates the log of a replica set, elects its leader and changes its members. |
+//! | `balance` | Measures the loads of nodes and shards, and places new partitions by that measure. |
 //! | `planner` | Chooses the partitions that move, and their targets. |
 //! | `driver` | Chooses the next step of each move. |
 //! | `outlook` | Estimates the time that the moves still take. |
@@ -20,10 +21,12 @@
 //! | `cluster_settings` | Defines the settings on which the nodes of a cluster agree. |
 //! | `endpoint` | Describes the addresses of a node. |
 //! | `state_kind` | Names the kinds of state whose memory is limited. |
+//! | `tables` | Names the bounded tables, and warns of those that are nearly full. |
 //! | `limits`, `error` | List the limits and errors of the metadata. |
 #![forbid(unsafe_code)]
 
 pub mod access;
+mod balance;
 mod cluster_settings;
 pub mod comparison;
 pub mod coordination;
@@ -38,6 +41,7 @@ pub mod planner;
 pub mod replica;
 pub mod rescue;
 mod state_kind;
+pub mod tables;
 mod tagged;
 mod topic_config;
 

@@ -1,29 +1,25 @@
 //! Chooses the partitions that move, and their targets, as a pure function of the metadata.
 //!
-//! Missing copies, drains and racks come first. Then the copies are spread, and then the leaders: within each topic,
-//! because its partitions are alike in size and traffic, and over all topics. Each step of that lowers the sum of the
-//! squared loads, so no plan undoes an earlier one. Once the nodes are even, `slots.rs` spreads the partitions over
-//! their shards, and `disks.rs` evens out their bytes. Neither changes a count of the steps before.
+//! Missing copies, drains and racks come first. Then the copies are spread, and then the leaders. Each step of that
+//! lowers the measure of `balance.rs`, so no plan undoes an earlier one. Once the nodes are even, `slots.rs` spreads the
+//! partitions over their shards, and `disks.rs` evens out their bytes. Neither changes a count of the steps before.
 
 pub mod disks;
-mod load;
 mod slots;
 #[cfg(test)]
 mod tests;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ouzel_protocol::{NodeId, PartitionId};
 
+use crate::balance::{Aspect, Load, Scope, Weights};
 use crate::limits::MOVE_COUNT_MAX;
 use crate::metadata::{Groups, rotation};
-use crate::{Cause, Command, MetadataImage};
-use load::{Load, Weights};
+use crate::{Cause, ClusterKey, Command, MetadataImage, Topic};
 
-/// The deviation from a node's share at which balancing begins by itself.
-pub const DRIFT: f64 = 0.10;
-/// The deviation at which it ends.
-pub const EVEN: f64 = 0.05;
+pub use crate::balance::{DRIFT, EVEN};
 
 /// A move that the planner wants.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +31,29 @@ pub struct PlannedMove {
     pub cause: Cause,
 }
 
+/// The planner of the moves that begin by themselves. It remembers the last balanced image, because a creation must
+/// never move a partition (decision 53).
+#[derive(Debug, Default)]
+pub struct Balancer {
+    balanced: Option<MetadataImage>,
+}
+
+impl Balancer {
+    /// Returns the moves that are due. Balancing waits until the cluster `is_calm`, and has no other moves.
+    pub fn plan(&mut self, image: &MetadataImage, down: &BTreeSet<NodeId>, is_calm: bool) -> Vec<PlannedMove> {
+        let balanced = self.balanced.take();
+        let is_any_down = image.staying().any(|node| down.contains(&node));
+        if is_any_down || image.move_count() > 0 || image.setting(ClusterKey::Balance) == 0 {
+            return plan(image, down, None);
+        }
+
+        let stays_balanced = balanced.is_some_and(|before| has_only_grown(&before, image));
+        let moves = plan(image, down, (!stays_balanced).then_some(DRIFT));
+        self.balanced = moves.is_empty().then(|| image.clone());
+        if is_calm || moves.is_empty() { moves } else { plan(image, down, None) }
+    }
+}
+
 /// Returns the moves that are due. They avoid the nodes in `down`. If no node is down, they also spread each load that
 /// deviates by more than `drift`. Partitions that move already count at their targets.
 pub fn plan(image: &MetadataImage, down: &BTreeSet<NodeId>, drift: Option<f64>) -> Vec<PlannedMove> {
@@ -43,7 +62,7 @@ pub fn plan(image: &MetadataImage, down: &BTreeSet<NodeId>, drift: Option<f64>) 
     topics.iter_mut().for_each(|topic| planner.mend(topic));
     let drift = drift.filter(|_| image.staying().all(|node| !down.contains(&node)));
     if let Some(drift) = drift {
-        for aspect in [Aspect::Copies, Aspect::Leaders] {
+        for aspect in Aspect::ALL {
             for topic in &mut topics {
                 planner.spread(std::slice::from_mut(topic), aspect, Scope::Topic, drift);
             }
@@ -68,18 +87,21 @@ pub fn commands(mut moves: Vec<PlannedMove>) -> Vec<Command> {
     chunks.map(command).collect()
 }
 
-/// The kinds of load.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Aspect {
-    Copies,
-    Leaders,
-}
-
-/// The partitions whose load is spread.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Scope {
-    Topic,
-    Cluster,
+/// Returns whether new partitions are the only change of the nodes and their loads.
+fn has_only_grown(before: &MetadataImage, image: &MetadataImage) -> bool {
+    let deleted_count = |image: &MetadataImage| image.next_partition_id().0 - image.partition_count() as u64;
+    let none = BTreeSet::new();
+    let mut planner = Planner::new(image, &none);
+    before.members() == image.members()
+        && before.nodes().eq(image.nodes())
+        && before.staying().eq(image.staying())
+        && before.weights() == image.weights()
+        && deleted_count(before) == deleted_count(image)
+        && image.topics().all(|topic| match before.topic(topic.topic_id) {
+            Some(old) => topic.partitions.starts_with(&old.partitions),
+            // A client may have placed the topic, and then removed its pins.
+            None => planner.is_even(topic),
+        })
 }
 
 /// One partition in the plan.
@@ -110,22 +132,24 @@ struct Planner<'a> {
     loads: [Load; 2],
 }
 
-impl Aspect {
-    /// Returns the nodes of a home that have this load.
-    fn of(self, nodes: &[NodeId]) -> &[NodeId] {
-        if self == Self::Leaders { &nodes[..nodes.len().min(1)] } else { nodes }
-    }
-}
-
 impl<'a> Planner<'a> {
     fn new(image: &'a MetadataImage, down: &'a BTreeSet<NodeId>) -> Self {
         let is_up = |group: &Vec<NodeId>| group.iter().all(|node| !down.contains(node));
         let groups =
             [1, 3, 5].map(|size| (size, Groups::of(image, size, down).groups.into_iter().filter(is_up).collect()));
-        Self { image, down, weights: Weights::of(image), groups: groups.into(), loads: Default::default() }
+        Self { image, down, weights: image.staying_weights(), groups: groups.into(), loads: Default::default() }
     }
 
-    fn enter(&mut self, topic: &'a crate::Topic) -> TopicPlan<'a> {
+    /// Returns whether a topic needs no move for its own sake.
+    fn is_even(&mut self, topic: &'a Topic) -> bool {
+        let mut plan = self.enter(topic);
+        for aspect in Aspect::ALL {
+            self.spread(std::slice::from_mut(&mut plan), aspect, Scope::Topic, DRIFT);
+        }
+        plan.entries.iter().all(|entry| entry.nodes == entry.present)
+    }
+
+    fn enter(&mut self, topic: &'a Topic) -> TopicPlan<'a> {
         let mut plan = TopicPlan { entries: Vec::new(), loads: Default::default() };
         for partition in &topic.partitions {
             let target = self.image.move_of(partition.partition_id).map(|moving| &moving.nodes[..]);
@@ -146,7 +170,7 @@ impl<'a> Planner<'a> {
     }
 
     fn assign(&mut self, of_topic: &mut [Load; 2], entry: &mut Entry<'_>, nodes: Vec<NodeId>) {
-        for aspect in [Aspect::Copies, Aspect::Leaders] {
+        for aspect in Aspect::ALL {
             for loads in [&mut *of_topic, &mut self.loads] {
                 loads[aspect as usize].shift(aspect.of(&entry.nodes), aspect.of(&nodes));
             }
@@ -161,8 +185,9 @@ impl<'a> Planner<'a> {
             let ring = self.groups.get(&entry.copies_wanted).filter(|_| !entry.is_pinned).into_iter().flatten();
             let candidates = ring.map(|group| (group.clone(), false)).chain(self.replacements(entry));
             let rank = |(group, is_off_ring): &(Vec<NodeId>, bool)| {
-                let cost = |load: &[Load; 2]| -load[Aspect::Copies as usize].gain(&self.weights, &entry.nodes, group);
-                (self.rack_repeats(group), new_count(entry, group), *is_off_ring, cost(&topic.loads), cost(&self.loads))
+                let at = Aspect::Copies as usize;
+                let gains = self.weights.gains(&topic.loads[at], &self.loads[at], &entry.nodes, group);
+                (self.rack_repeats(group), new_count(entry, group), *is_off_ring, Reverse(gains))
             };
             let Some((group, _)) = candidates.min_by_key(rank) else { continue };
             let stays = Some(entry.present[0]).filter(|leader| cause != Cause::Factor && group.contains(leader));
@@ -210,9 +235,9 @@ impl<'a> Planner<'a> {
         group: &[NodeId],
         leader: Option<NodeId>,
     ) -> Vec<NodeId> {
-        let gain =
-            |loads: &[Load; 2], node| loads[Aspect::Leaders as usize].gain(&self.weights, &entry.nodes[..1], &[node]);
-        let best = || group.iter().copied().max_by_key(|node| (gain(of_topic, *node), gain(&self.loads, *node)));
+        let at = Aspect::Leaders as usize;
+        let gains = |node: &NodeId| self.weights.gains(&of_topic[at], &self.loads[at], &entry.nodes[..1], &[*node]);
+        let best = || group.iter().copied().max_by_key(gains);
         let is_only_group = self.groups.get(&group.len()).is_some_and(|groups| groups.len() == 1);
         rotation(group, leader.or_else(best).expect("a group has nodes"), is_only_group && entry.id.0 % 2 == 1)
     }
@@ -253,11 +278,9 @@ impl<'a> Planner<'a> {
         let of_topic = &loads[step.aspect as usize];
         let of_cluster = &self.loads[step.aspect as usize];
         let gains = |to: &[NodeId]| {
-            let gains = (of_topic.gain(&self.weights, from, to), of_cluster.gain(&self.weights, from, to));
-            let (load, is_better) = match step.scope {
-                Scope::Topic => (of_topic, gains.0 > 0),
-                Scope::Cluster => (of_cluster, gains.0 >= 0 && gains.1 > 0),
-            };
+            let gains = self.weights.gains(of_topic, of_cluster, from, to);
+            let load = if step.scope == Scope::Topic { of_topic } else { of_cluster };
+            let is_better = step.scope.is_improved_by(gains);
             (is_better && (!step.is_straight || load.is_downhill(&self.weights, from, to))).then_some(gains)
         };
         let candidates: Vec<&[NodeId]> = match step.aspect {

@@ -34,7 +34,7 @@ impl StateKind {
             Self::Groups => "delete unused groups, lower offsets.retention.minutes, or raise memory.bytes.max",
             Self::Members => "stop unused consumers, or raise memory.bytes.max",
             Self::Topics => "delete unused topics, or raise memory.bytes.max",
-            Self::Transactions => "let producers keep their transactional ids, or raise memory.bytes.max",
+            Self::Transactions => "lower transactional.id.expiration.ms, or raise memory.bytes.max",
         }
     }
 }

@@ -91,6 +91,19 @@ impl TopicRules {
         self.compaction_rules
     }
 
+    /// Returns whether one of these rules may remove a record that `other` keeps. Each rule counts by itself, because a
+    /// topic can override the others.
+    pub(crate) fn keeps_less_than(&self, other: &Self) -> bool {
+        let is_lower = |own: Option<u64>, other: Option<u64>| own.unwrap_or(u64::MAX) < other.unwrap_or(u64::MAX);
+        is_lower(self.retention_ms, other.retention_ms)
+            || is_lower(self.retention_bytes, other.retention_bytes)
+            || self.is_log_append_time != other.is_log_append_time
+            || (self.is_deleting && !other.is_deleting)
+            || (self.compaction.is_some() && other.compaction.is_none())
+            || self.compaction_rules.lag_ms_min < other.compaction_rules.lag_ms_min
+            || self.compaction_rules.tombstone_ms < other.compaction_rules.tombstone_ms
+    }
+
     /// Changes the rules for compaction, also if the topic is not compacted.
     fn change_compaction(&mut self, change: impl FnOnce(&mut CompactionRules)) {
         change(&mut self.compaction_rules);

@@ -7,7 +7,7 @@
 
 use ouzel_broker_core::coordination::WallMs;
 use ouzel_broker_core::heap_bytes;
-use ouzel_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use ouzel_protocol::{LeaderEpoch, PartitionIndex, TopicId};
 
 use super::ids::TopicName;
 use super::record::CommittedOffset;
@@ -35,7 +35,7 @@ struct Entry {
     partition: PartitionIndex,
     /// [`LeaderEpoch::NONE`] if unknown.
     leader_epoch: LeaderEpoch,
-    offset: Offset,
+    offset: i64,
     committed_at: WallMs,
     rare: Option<Box<RareFields>>,
 }

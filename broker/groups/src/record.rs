@@ -27,19 +27,6 @@ pub enum GroupRecord {
 }
 
 impl GroupRecord {
-    /// Returns the record that sets an offset, or removes it.
-    pub(crate) fn of_offset(
-        group_id: GroupId,
-        topic: TopicName,
-        partition: PartitionIndex,
-        commit: Option<CommittedOffset>,
-    ) -> Self {
-        match commit {
-            Some(commit) => Self::OffsetCommit { group_id, topic, partition, commit },
-            None => Self::OffsetTombstone { group_id, topic, partition },
-        }
-    }
-
     /// Returns the id of the group.
     pub fn group_id(&self) -> &GroupId {
         match self {
@@ -55,8 +42,8 @@ impl GroupRecord {
 /// An offset that a group has committed for a partition (Kafka's `OffsetCommitValue`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedOffset {
-    /// Offset of the next record to read.
-    pub offset: Offset,
+    /// The client's number: the offset of the next record to read, or a negative one with a meaning for that client.
+    pub offset: i64,
     /// Leader epoch of the last record that was read, if the client knew it.
     pub leader_epoch: Option<LeaderEpoch>,
     /// Text that the client stores with the offset; often empty.
@@ -68,6 +55,13 @@ pub struct CommittedOffset {
     /// Id of the topic at the commit, if it was known. A topic that is created again under the same name has another
     /// id.
     pub topic_id: Option<TopicId>,
+}
+
+impl CommittedOffset {
+    /// Returns the offset of the next record to read; `None` if the client has committed a negative number.
+    pub fn position(&self) -> Option<Offset> {
+        u64::try_from(self.offset).ok().map(Offset)
+    }
 }
 
 /// A classic group between two rebalances (Kafka's `GroupMetadataValue`).

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ouzel_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use ouzel_protocol::{LeaderEpoch, PartitionIndex, TopicId};
 
 use super::ids::Generation;
 
@@ -101,8 +101,8 @@ pub struct CommitTopic<'a> {
 pub struct CommitPartition<'a> {
     /// Index of the partition.
     pub partition: PartitionIndex,
-    /// Offset of the next record to read; `None` removes the partition's committed offset.
-    pub offset: Option<Offset>,
+    /// The client's number, which may be negative.
+    pub offset: i64,
     /// Leader epoch of the last record that was read, if the client knows it.
     pub leader_epoch: Option<LeaderEpoch>,
     /// Text to store with the offset.

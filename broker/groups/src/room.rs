@@ -50,6 +50,8 @@ pub(crate) enum Claimant {
 pub struct Room {
     groups: Account,
     members: Account,
+    /// Memory that pending offsets may add although the groups have none left.
+    pending_bytes: Cell<usize>,
     refused: Cell<Option<StateKind>>,
 }
 
@@ -65,8 +67,15 @@ impl Room {
         Self {
             groups: Account { used_bytes: Cell::new(used.group_bytes), bytes_max: limit.group_bytes },
             members: Account { used_bytes: Cell::new(used.member_bytes), bytes_max: limit.member_bytes },
+            pending_bytes: Cell::new(0),
             refused: Cell::new(None),
         }
+    }
+
+    /// Lets transactions replace offsets with this much memory, however much the groups take (rule X12).
+    #[must_use]
+    pub fn with_pending_bytes(self, bytes: usize) -> Self {
+        Self { pending_bytes: Cell::new(bytes), ..self }
     }
 
     /// Returns the kind of state whose growth was refused, if there is one.
@@ -77,6 +86,16 @@ impl Room {
     /// Grants more memory for a group or its offsets.
     pub(crate) fn grow_group(&self, claimant: Claimant, bytes: usize) -> Result<(), GroupError> {
         self.grant(&self.groups, StateKind::Groups, claimant, bytes)
+    }
+
+    /// Grants memory for a pending offset that leaves nothing more behind when its transaction ends.
+    pub(crate) fn grow_pending(&self, bytes: usize) -> Result<(), GroupError> {
+        let Some(left) = self.pending_bytes.get().checked_sub(bytes) else {
+            return self.grow_group(Claimant::Resident, bytes);
+        };
+        self.pending_bytes.set(left);
+        self.groups.used_bytes.update(|used| used + bytes);
+        Ok(())
     }
 
     /// Grants more memory for members.

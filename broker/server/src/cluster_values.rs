@@ -32,6 +32,7 @@ pub(crate) fn of_node(
             ClusterKey::SessionMsMax => groups.session_timeout_ms_max.into(),
             ClusterKey::SessionMsMin => groups.session_timeout_ms_min.into(),
             ClusterKey::TransactionTimeoutMsMax => transactions.timeout_ms_max.into(),
+            ClusterKey::TransactionalIdExpirationMs => transactions.id_expiration_ms.into(),
         };
         if value != key.default_value() {
             settings.set(key.name(), Some(&key.text(value))).map_err(|error| (key.name(), error.to_string()))?;
@@ -56,9 +57,10 @@ pub(crate) fn of_groups(image: &MetadataImage, mut groups: GroupConfig) -> Group
 
 /// Returns the settings of transactions that are in force. Those without a key come from `transactions`.
 pub(crate) fn of_transactions(image: &MetadataImage, transactions: TransactionConfig) -> TransactionConfig {
-    let timeout_ms_max = image.setting(ClusterKey::TransactionTimeoutMsMax);
+    let number = |key| u32::try_from(image.setting(key)).expect("the legal values have 31 bits");
     TransactionConfig {
-        timeout_ms_max: timeout_ms_max.try_into().expect("the legal values have 31 bits"),
+        timeout_ms_max: number(ClusterKey::TransactionTimeoutMsMax),
+        id_expiration_ms: number(ClusterKey::TransactionalIdExpirationMs),
         ..transactions
     }
 }

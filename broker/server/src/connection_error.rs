@@ -37,7 +37,7 @@ pub(crate) enum ConnectionError {
     #[error("the password of the client's user was changed or deleted")]
     Revoked,
     /// The request may be a delayed one, which must not end the next transaction (rule X8).
-    #[error("EndTxn came on an older connection than the producer's last request: the producer will send it again")]
+    #[error("EndTxn came on a connection that its producer may have abandoned: a live producer will send it again")]
     Superseded,
     /// The client sent no request for too long.
     #[error("idle for too long")]

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use ouzel_broker_core::Topic;
 use ouzel_broker_core::coordination::{MonotonicMs, partition_for};
-use ouzel_protocol::{MetadataVersion, Offset, PartitionIndex, ShardIndex};
+use ouzel_protocol::{ErrorCode, MetadataVersion, Offset, PartitionIndex, ShardIndex};
 use ouzel_runtime::sync::{Notify, Semaphore};
 use ouzel_runtime::{Mailbox, Shard};
 
@@ -162,12 +162,18 @@ impl<M: StateMachine> Coordinators<M> {
         self.coordinators.borrow().values().map(|coordinator| CoordinatorRef::to(self, coordinator)).collect()
     }
 
-    /// Returns the offset up to which a snapshot covers the log of a coordinator, 0 without a snapshot. The next load
-    /// reads the log from there on, so later tombstones must stay. `None` if the coordinator is not loaded here.
-    pub(crate) fn snapshot_offset(&self, index: PartitionIndex) -> Option<Offset> {
-        let coordinators = self.coordinators.borrow();
-        let coordinator = coordinators.get(&index).filter(|coordinator| coordinator.is_serving())?;
-        Some(Offset(coordinator.stored.snapshot_offset.get()))
+    /// Returns the offset from which the tombstones of a partition must stay, because a load continues there behind a
+    /// snapshot. [`Offset::MAX`] says that no snapshot is in use: the caller must remove an old one first. Returns
+    /// `None` while that is not known.
+    pub(crate) fn tombstones_end(&self, partition: PartitionIndex) -> Option<Offset> {
+        let at = PartitionRef { topic_id: self.topic()?.topic_id, partition };
+        let snapshot_offset = match self.coordinators.borrow().get(&partition) {
+            Some(coordinator) if coordinator.is_serving() => coordinator.stored.snapshot_offset.get(),
+            None if self.state.topics.route(at).is_err_and(|error| error == ErrorCode::NotLeader) => 0,
+            _ => return None,
+        };
+        let may_have_snapshot = snapshot_offset > 0 || self.snapshots.is_under_way.get();
+        Some(if may_have_snapshot { Offset(snapshot_offset) } else { Offset::MAX })
     }
 
     /// Ends the requests that wait for other clients, because the broker stops.

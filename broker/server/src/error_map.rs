@@ -4,8 +4,8 @@
 use ouzel_broker_core::MetadataError;
 use ouzel_protocol::kafka::{KafkaError, RecordsError};
 use ouzel_protocol::records::RecordFault;
-use ouzel_protocol::{BatchError, CodecError, ErrorCode};
-use ouzel_storage::StorageError;
+use ouzel_protocol::{BatchError, CodecError, ErrorCode, LeaderEpoch};
+use ouzel_storage::{ProducerError, StorageError};
 
 use crate::wire_protocol::TopicNaming;
 
@@ -24,14 +24,23 @@ pub(crate) fn of_storage(error: &StorageError) -> ErrorCode {
         StorageError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
         StorageError::BatchTooLarge { .. } => ErrorCode::MessageTooLarge,
         StorageError::Full { .. } => ErrorCode::PolicyViolation,
-        StorageError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequence,
-        StorageError::DuplicateSequence { .. } => ErrorCode::DuplicateSequence,
-        StorageError::ProducerFenced { .. } => ErrorCode::InvalidProducerEpoch,
-        StorageError::OutsideTransaction { .. } => ErrorCode::InvalidTransactionState,
-        StorageError::TooManyTransactions { .. } => ErrorCode::Overloaded,
+        StorageError::Producer { reason, .. } => of_producer(*reason),
         // Only a start reads these formats.
         StorageError::OlderFormat { .. } => ErrorCode::Unknown,
         StorageError::Closing => ErrorCode::ShuttingDown,
+    }
+}
+
+fn of_producer(error: ProducerError) -> ErrorCode {
+    match error {
+        ProducerError::OutOfOrder { .. } => ErrorCode::OutOfOrderSequence,
+        // At this code, every client sends its batches again in order, to the same leader and in the same epoch.
+        ProducerError::Overtakes => ErrorCode::NotEnoughReplicas,
+        // At this code, a transaction aborts and the next one has a new epoch. The code for a gap would end librdkafka.
+        ProducerError::ReusedSequence => ErrorCode::UnknownProducerId,
+        ProducerError::Fenced { .. } => ErrorCode::InvalidProducerEpoch,
+        ProducerError::OutsideTransaction => ErrorCode::InvalidTransactionState,
+        ProducerError::NoRoom => ErrorCode::Overloaded,
     }
 }
 
@@ -84,6 +93,12 @@ pub(crate) fn kafka(code: ErrorCode) -> KafkaError {
 /// LEADER_NOT_AVAILABLE there, so not every client retries at that code.
 pub(crate) fn of_partition(code: ErrorCode) -> KafkaError {
     if kafka(code) == KafkaError::LEADER_NOT_AVAILABLE { KafkaError::NOT_LEADER_OR_FOLLOWER } else { kafka(code) }
+}
+
+/// Returns the error for a request that names another leader epoch than the current one (KIP-320).
+pub(crate) fn of_epoch(named: Option<LeaderEpoch>, current: LeaderEpoch) -> Option<KafkaError> {
+    let other = named.filter(|named| *named != current)?;
+    Some(if other < current { KafkaError::FENCED_LEADER_EPOCH } else { KafkaError::UNKNOWN_LEADER_EPOCH })
 }
 
 /// Maps the error of a partition in a produce response.
@@ -209,7 +224,7 @@ mod tests {
         let partition = PartitionId(1);
         let producer = ProducerId(1);
         let expected = Sequence(1);
-        let got = Sequence(2);
+        let rejected = |reason| E::Producer { partition, producer, sequence: Sequence(2), reason };
         refusals! { StorageError {
             E::Poisoned { .. } => E::Poisoned { stage, path: path(), source: os_error(5) }, true;
             E::Io { .. } => E::Io { stage, path: path(), source: os_error(24) }, true;
@@ -227,13 +242,12 @@ mod tests {
             }, false;
             E::BatchTooLarge { .. } => E::BatchTooLarge { bytes: 2, limit: 1 }, false;
             E::Full { .. } => E::Full { bytes: 2, limit: 1 }, false;
-            E::OutOfOrderSequence { .. } => E::OutOfOrderSequence { partition, producer, expected, got }, false;
-            E::DuplicateSequence { .. } => E::DuplicateSequence { partition, producer, expected, got }, false;
-            E::ProducerFenced { .. } => E::ProducerFenced {
-                partition, producer, current: ProducerEpoch(1), got: ProducerEpoch(0),
-            }, false;
-            E::OutsideTransaction { .. } => E::OutsideTransaction { partition, producer }, false;
-            E::TooManyTransactions { .. } => E::TooManyTransactions { partition }, true;
+            E::Producer { .. } => rejected(ProducerError::OutOfOrder { expected }), false;
+            E::Producer { .. } => rejected(ProducerError::Overtakes), true;
+            E::Producer { .. } => rejected(ProducerError::ReusedSequence), false;
+            E::Producer { .. } => rejected(ProducerError::Fenced { current: ProducerEpoch(1) }), false;
+            E::Producer { .. } => rejected(ProducerError::OutsideTransaction), false;
+            E::Producer { .. } => rejected(ProducerError::NoRoom), true;
             E::OlderFormat { .. } => E::OlderFormat { path: path(), version: 1 }, false;
             E::Closing => E::Closing, true;
         }}

@@ -7,3 +7,4 @@ pub(crate) mod node;
 pub(crate) mod security;
 pub(crate) mod shard;
 pub(crate) mod survey;
+pub(crate) mod tables;

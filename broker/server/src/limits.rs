@@ -181,8 +181,6 @@ pub(crate) const CHANGE_COUNT_MAX: usize = 128;
 pub(crate) const DROP_COUNT_MAX: usize = 64;
 /// Producer ids that a shard takes at once. The metadata changes once for this many producers.
 pub(crate) const PRODUCER_ID_BLOCK: u32 = 1000;
-/// Time after a refusal, an election or a move in which a producer usually sends its unacknowledged batches again.
-pub(crate) const PRODUCER_RETRY: Duration = Duration::from_secs(10);
 /// Pause between two searches of retention or compaction, unless there are many partitions.
 pub(crate) const CLEANUP_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// Pause for each topic and partition that a search has visited. A visit takes less than a hundredth of it.

@@ -11,6 +11,7 @@ use ouzel_protocol::{
 };
 use ouzel_runtime::Instant;
 use ouzel_storage::PartitionSegments;
+use ouzel_storage::producers::RefusedBatches;
 
 /// Names a partition across shards. The owner looks it up in its own metadata, at this version or a newer one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +24,9 @@ pub struct PartitionRef {
 
 /// The id that stands for a name which the client may not use, whether a topic has that name or not.
 pub(crate) const DENIED_TOPIC: TopicId = TopicId(u128::MAX);
+
+/// The id that stands for a name which no topic has.
+pub(crate) const UNKNOWN_TOPIC: TopicId = TopicId(0);
 
 impl PartitionRef {
     /// Returns the error for a partition whose topic is not in the metadata.
@@ -74,6 +78,31 @@ pub(crate) struct AppendRequest {
     pub(crate) log_append_ms: i64,
     /// The protocol of a client's request. `None` for a batch of the broker itself, which needs no enrolment.
     pub(crate) protocol: Option<TransactionProtocol>,
+    /// The earlier batches of the producer that the connection's shard has refused, if that is not the owner.
+    pub(crate) refused_before: Option<RefusedBatches>,
+}
+
+/// A checked batch at its owner, with borrowed bytes. [`AppendRequest`] explains the fields.
+#[derive(Clone, Copy)]
+pub(crate) struct CheckedBatch<'a> {
+    pub(crate) header: &'a BatchHeader,
+    pub(crate) bytes: &'a [u8],
+    pub(crate) copies_min: usize,
+    pub(crate) log_append_ms: i64,
+    pub(crate) protocol: Option<TransactionProtocol>,
+}
+
+impl AppendRequest {
+    /// Returns the request for a batch of the broker itself.
+    pub(crate) fn internal(at: PartitionRef, header: BatchHeader, batch: Vec<u8>) -> Self {
+        let batch = Bytes::from(batch);
+        Self { at, header, batch, copies_min: 1, log_append_ms: NO_STAMP, protocol: None, refused_before: None }
+    }
+
+    pub(crate) fn checked(&self) -> CheckedBatch<'_> {
+        let Self { copies_min, log_append_ms, protocol, .. } = *self;
+        CheckedBatch { header: &self.header, bytes: &self.batch, copies_min, log_append_ms, protocol }
+    }
 }
 
 /// The result of one appended or refused batch.
@@ -126,6 +155,8 @@ pub(crate) struct ReadRequest {
     pub(crate) at: PartitionRef,
     pub(crate) offset: Offset,
     pub(crate) bytes_max: usize,
+    /// The leader epoch that the client names. The owner reads only in that epoch (rule Q3).
+    pub(crate) leader_epoch: Option<LeaderEpoch>,
 }
 
 impl AsRef<ReadRequest> for ReadRequest {

@@ -2,9 +2,12 @@
 
 pub(crate) mod committed;
 pub(crate) mod compacting;
+pub(crate) mod dispatched_batch;
 pub(crate) mod epoch_ends;
 pub(crate) mod fetch;
+pub(crate) mod leader;
 pub(crate) mod local_fetch;
+pub(crate) mod log;
 pub(crate) mod owner;
 pub(crate) mod owner_reads;
 pub(crate) mod owners;

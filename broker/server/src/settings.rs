@@ -204,6 +204,9 @@ const OF_BROKERS: &[Setting] = &[
     Setting::of_cluster("transaction.max.timeout.ms", number("ms", 1, KAFKA_INT_MAX), "900000")
         .explain("Longest transaction timeout that a producer may ask for; an open transaction holds readers back")
         .why("Kafka's default, 15 minutes; Flink asks for one hour unless its job sets transaction.timeout.ms"),
+    Setting::of_cluster("transactional.id.expiration.ms", number("ms", 1, KAFKA_INT_MAX), "604800000")
+        .explain("How long a transactional id stays without a transaction; its producer must then start again")
+        .why("Kafka's default, seven days: a job that was stopped over a weekend can still repeat its last commit"),
     Setting::of_node("data_dir", Kind::Path, "./ouzel-data")
         .explain("Directory of journals, segments and metadata; one broker at a time")
         .why("in the working directory, so that a first try needs no privileges; the package sets /var/lib/ouzel"),

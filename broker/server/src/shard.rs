@@ -20,6 +20,7 @@ pub(crate) mod participants;
 pub(crate) mod probes;
 pub(crate) mod producer_ids;
 pub(crate) mod queues;
+pub(crate) mod refusals;
 pub(crate) mod remains;
 pub(crate) mod spare_bodies;
 pub(crate) mod state;

@@ -38,8 +38,6 @@ pub struct TransactionStats {
     pub aborted: u64,
     /// Transactions that were aborted because their timeout had passed.
     pub timed_out: u64,
-    /// Transactional ids that were removed for want of memory, before they expired.
-    pub evicted: u64,
     /// Open ranges that the shard's partitions have aborted, because no transaction claimed them.
     pub orphans: u64,
 }
@@ -84,7 +82,6 @@ impl Transactions {
             committed: counts.committed.get(),
             aborted: counts.aborted.get(),
             timed_out: counts.timed_out.get(),
-            evicted: counts.evicted.get(),
             orphans: self.state.participants.orphan_count.get(),
         }
     }

@@ -1,13 +1,19 @@
 //! Tests of three nodes with real sockets: clients are told the leaders and follow them, and nodes leave and return.
 
+#[path = "cluster/assignments.rs"]
+mod assignments;
 #[path = "cluster/compacted.rs"]
 mod compacted;
+#[path = "cluster/idle_ids.rs"]
+mod idle_ids;
 #[path = "cluster/levels.rs"]
 mod levels;
 #[path = "cluster/nodes.rs"]
 mod nodes;
 #[path = "cluster/recovery.rs"]
 mod recovery;
+#[path = "cluster/refusals.rs"]
+mod refusals;
 #[path = "cluster/repair.rs"]
 mod repair;
 #[path = "cluster/settings.rs"]
@@ -17,8 +23,12 @@ mod starting;
 #[path = "cluster/strangers.rs"]
 mod strangers;
 mod support;
+#[path = "cluster/tables.rs"]
+mod tables;
 #[path = "cluster/verify.rs"]
 mod verify;
+#[path = "cluster/waits.rs"]
+mod waits;
 
 use std::io::Write;
 use std::net::TcpListener;
@@ -74,7 +84,7 @@ fn every_node_describes_the_whole_cluster() {
     let creatable = CreatableTopic { name: "t", num_partitions: -1, replication_factor: -1, ..Default::default() };
     assert_eq!(create(creatable.clone(), true), (KafkaError::NONE, 3));
     let assignments = [CreatableAssignment { partition_index: 0, broker_ids: [1, 2].into() }].into();
-    assert_eq!(create(CreatableTopic { assignments, ..creatable }, false).0, KafkaError::INVALID_REPLICA_ASSIGNMENT);
+    assert_eq!(create(CreatableTopic { assignments, ..creatable }, true), (KafkaError::NONE, 3));
     let topic = nodes.create("t", 6, &[]);
     let expected = [0, 1, 2].map(|node| format!("{node} {} rack-{node}", support::kafka::address(nodes.broker(node))));
     for mut kafka in (0..3).map(|node| nodes.kafka(node)) {
@@ -542,4 +552,18 @@ mod timed {
         let sent = tokio::time::timeout(Duration::from_secs(2), producer.send(Record::to("t").value(b"v"))).await;
         assert_eq!(sent.expect("within two seconds").expect("acknowledged").offset, Offset(0));
     }
+}
+
+#[test]
+fn a_replicated_topic_at_level_written_acknowledges_only_committed_batches() {
+    let nodes = Nodes::new([1; 3]);
+    let topic = nodes.create("quick", 1, &[("ouzel.durability", "written"), ("ouzel.flush.interval.ms", "10000")]);
+    let (result, high_watermark) = until("an append and a read at one leader", || {
+        let mut client = nodes.native(nodes.leader(topic, 0));
+        let result = client.produce(1, &[(topic, 0, &batch(&["x"]))]).remove(0);
+        let read = client.fetch(&support::fetch_one(topic, 0, 0, 0, 0)).partitions.remove(0);
+        (result.error.is_none() && read.error.is_none()).then_some((result, read.high_watermark))
+    });
+    assert_eq!(result.durability, ouzel_protocol::Durability::Disk);
+    assert!(high_watermark > result.base_offset);
 }

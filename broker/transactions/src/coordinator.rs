@@ -1,6 +1,12 @@
-//! All transactional ids of one partition of `__transaction_state`. Owns their order by deadline and by age, and their
-//! memory. `coordinator/producer.rs` decides about one id. Lives on the shard that owns the partition.
+//! All transactional ids of one partition of `__transaction_state`. Owns their deadlines, expiry and memory.
+//! `coordinator/producer.rs` decides about one id. Lives on the shard that owns the partition.
+//!
+//! Every id is in a packed table. An id with a transaction or a deadline is *busy*: it also has an unpacked state,
+//! which hides its entry in the table.
 
+mod connections;
+mod id_table;
+mod pages;
 mod producer;
 
 use std::cell::Cell;
@@ -8,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::rc::Rc;
 
-use ouzel_broker_core::coordination::{MonotonicMs, Now, Waiter, WallMs};
+use ouzel_broker_core::coordination::{MonotonicMs, Now, Waiter};
 use ouzel_broker_core::heap_bytes;
 use ouzel_protocol::peer::{EnrolRequest, Enrolment, ResolveRequest};
 use ouzel_protocol::{ErrorCode, Marker, ProducerId, ProducerIdentity};
@@ -16,33 +22,69 @@ use ouzel_protocol::{ErrorCode, Marker, ProducerId, ProducerIdentity};
 use crate::limits::{self, TransactionConfig};
 use crate::request::{Action, ConnectionTime, Effects, Request, Response};
 use crate::state::{TransactionRecord, TransactionState, TransactionalId};
+use id_table::{IdTable, PACKED_BYTES};
 use producer::{Context, PARTICIPANT_BYTES, Producer};
 
 pub use producer::TransactionCounts;
 
-/// Memory of an id without its name and its participants. It is in four trees, whose nodes may be half empty.
-const ID_BYTES: usize = 2 * (size_of::<Producer>() + 4 * size_of::<(TransactionalId, u64)>());
+/// Memory of a busy id without its name and its participants. It is in three trees, whose nodes may be half empty.
+const BUSY_BYTES: usize = 2 * (size_of::<Producer>() + 4 * size_of::<(TransactionalId, u64)>());
+/// Bytes of packed ids after which a slice ends. The work on a slice may grow with each byte of a name.
+const SLICE_BYTES: usize = 8_192;
+
+/// The memory that the next event may add, in bytes (rule X12).
+#[derive(Clone, Copy, Debug)]
+pub struct Room {
+    /// Memory for a new id.
+    pub id_bytes: usize,
+    /// Memory for the transaction of an id that exists.
+    pub transaction_bytes: usize,
+}
+
+/// The position of a walk through the ids of a coordinator.
+#[derive(Clone, Debug)]
+pub struct IdCursor(Option<Position>);
+
+#[derive(Clone, Debug)]
+enum Position {
+    Table(u32),
+    Busy(Bound<TransactionalId>),
+}
+
+impl IdCursor {
+    /// Returns the start of a walk that may skip the ids without a transaction.
+    pub fn of_transactions() -> Self {
+        Self(Some(Position::Busy(Bound::Unbounded)))
+    }
+}
+
+impl Default for IdCursor {
+    /// Returns the start of a walk through all ids.
+    fn default() -> Self {
+        Self(Some(Position::Table(0)))
+    }
+}
 
 /// The transactional ids of one partition.
 #[derive(Clone, Debug)]
 pub struct TransactionCoordinator {
     config: TransactionConfig,
     counts: Rc<TransactionCounts>,
-    producers: BTreeMap<TransactionalId, Producer>,
-    ids: BTreeMap<ProducerId, TransactionalId>,
+    table: IdTable,
+    busy: BTreeMap<TransactionalId, Producer>,
+    busy_ids: BTreeMap<ProducerId, TransactionalId>,
     /// The ids that have a deadline.
     alarms: BTreeSet<(MonotonicMs, TransactionalId)>,
-    /// The ids without a transaction, by the time of their last record.
-    idle: BTreeSet<(WallMs, TransactionalId)>,
     open_count: usize,
     ending_count: usize,
-    bytes: usize,
-    /// The memory that the node uses for transactions, and its limit.
-    room: (usize, usize),
-    /// Set if the last event was refused for want of memory, or has removed an id for that reason.
+    busy_bytes: usize,
+    room: Room,
+    /// Set if the last event was refused for want of memory.
     is_short: Cell<bool>,
     expiry_at: MonotonicMs,
-    /// No older connection is known to be its producer's newest one (rule X8).
+    /// The position in the table at which the search for expired ids continues.
+    expiry_from: u32,
+    /// Its producer may have abandoned any older connection (rule X8).
     loaded_at: ConnectionTime,
     is_postponed: bool,
 }
@@ -54,16 +96,17 @@ impl TransactionCoordinator {
         Self {
             config,
             counts,
-            producers: BTreeMap::new(),
-            ids: BTreeMap::new(),
+            table: IdTable::default(),
+            busy: BTreeMap::new(),
+            busy_ids: BTreeMap::new(),
             alarms: BTreeSet::new(),
-            idle: BTreeSet::new(),
             open_count: 0,
             ending_count: 0,
-            bytes: 0,
-            room: (0, usize::MAX),
+            busy_bytes: 0,
+            room: Room { id_bytes: usize::MAX, transaction_bytes: usize::MAX },
             is_short: Cell::new(false),
             expiry_at: MonotonicMs::NEVER,
+            expiry_from: 0,
             loaded_at: ConnectionTime::default(),
             is_postponed: false,
         }
@@ -71,27 +114,34 @@ impl TransactionCoordinator {
 
     /// Applies a record of the log, before the start.
     pub fn apply(&mut self, TransactionRecord { id, state }: TransactionRecord) {
-        self.take(&id);
-        if let Some(state) = state {
-            self.put(Producer::new(id, state));
+        let was_busy = self.take_busy(&id).is_some();
+        let Some(state) = state else { return self.table.remove(&id) };
+        let producer = Producer::new(id, state);
+        if !was_busy && !producer.is_idle() {
+            self.table.set(&producer);
         }
+        self.put(producer);
     }
 
     /// Ends the replay. An open transaction keeps the rest of its timeout, and the markers of a decided one are due.
     pub fn start(&mut self, now: Now) -> Effects {
-        self.loaded_at = ConnectionTime(now.monotonic.0.saturating_mul(1_000));
-        self.expiry_at = if self.idle.is_empty() { MonotonicMs::NEVER } else { now.monotonic };
+        self.loaded_at = ConnectionTime::of(now);
+        self.expiry_at = if self.table.count() == 0 { MonotonicMs::NEVER } else { now.monotonic };
         self.change_busy(now, Producer::start)
     }
 
     /// Replaces the settings for all later events.
     pub fn set_config(&mut self, config: TransactionConfig) {
+        if config.id_expiration_ms < self.config.id_expiration_ms {
+            self.expiry_at = MonotonicMs::default();
+            self.expiry_from = 0;
+        }
         self.config = config;
     }
 
-    /// Sets the memory that the node's transactions take and may take, for the next event.
-    pub fn set_room(&mut self, used_bytes: usize, bytes_max: usize) {
-        self.room = (used_bytes, bytes_max);
+    /// Sets the memory that the next event may add. Without a call, there is no limit.
+    pub fn set_room(&mut self, room: Room) {
+        self.room = room;
         self.is_short.set(false);
     }
 
@@ -109,18 +159,19 @@ impl TransactionCoordinator {
         };
         let response = match (refusal, &request.action) {
             (Some(error), _) => Response::Refused(error),
-            _ if self.producers.contains_key(id) => {
+            _ if self.busy.contains_key(id) || self.table.get(id).is_some() => {
                 self.change(now, id, &mut effects, |producer, ctx| producer.handle(ctx, waiter, request));
                 return effects;
             }
             (_, Action::Init { timeout_ms, known }) => match request.fresh_id {
-                None => Response::NeedsProducerId,
-                Some(_) if !self.make_room(now, ID_BYTES + heap_bytes(id.len()), &mut effects) => {
+                _ if PACKED_BYTES + id.len() > self.room.id_bytes => {
+                    self.is_short.set(true);
                     Response::Refused(ErrorCode::CoordinatorNotAvailable)
                 }
+                None => Response::NeedsProducerId,
                 Some(fresh) => {
                     self.put(Producer::first(id.into(), fresh, timeout_ms.unsigned_abs(), *known));
-                    let first = self.change(now, id, &mut effects, |one, ctx| one.welcome(ctx, request.connection));
+                    let first = self.change(now, id, &mut effects, Producer::welcome);
                     Response::Done(first.expect("it was added"))
                 }
             },
@@ -177,42 +228,65 @@ impl TransactionCoordinator {
             self.change(now, &id, &mut effects, Producer::tick);
         }
         if self.expiry_at <= now.monotonic {
-            let remove = |_: &usize| self.remove_oldest(now, limits::ID_EXPIRATION_MS, &mut effects).is_some();
-            let is_done = (0..limits::EXPIRY_COUNT_MAX).take_while(remove).count() < limits::EXPIRY_COUNT_MAX;
-            self.expiry_at = now.monotonic.after(if is_done { limits::EXPIRY_PAUSE_MS } else { 0 });
+            self.expire_page(now, &mut effects);
         }
         effects
     }
 
     /// Returns the requests that wait for markers.
     pub fn parked(&self) -> impl Iterator<Item = Waiter> {
-        self.alarms.iter().flat_map(|(_, id)| self.producers[id].parked())
+        self.alarms.iter().flat_map(|(_, id)| self.busy[id].parked())
     }
 
     /// Returns the state of an id. It may not be durable yet.
-    pub fn state(&self, id: &str) -> Option<&TransactionState> {
-        self.producers.get(id).map(|producer| &producer.state)
+    pub fn state(&self, id: &str) -> Option<TransactionState> {
+        self.busy.get(id).map(|busy| busy.state.clone()).or_else(|| Some(self.table.get(id)?.state))
     }
 
-    /// Returns the ids behind `after` with their states, in order.
-    pub fn states(&self, after: Option<&str>) -> impl Iterator<Item = (&TransactionalId, &TransactionState)> {
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        self.producers.range::<str, _>((from, Bound::Unbounded)).map(|(id, producer)| (id, &producer.state))
+    /// Returns about a hundred further ids with their states, in no order; `None` after the last ones. Events may come
+    /// between two slices. A walk finds each id once that exists all the time.
+    pub fn slice(&self, cursor: &mut IdCursor) -> Option<Vec<(TransactionalId, TransactionState)>> {
+        let mut slice = Vec::new();
+        let mut bytes = 0;
+        while let Some(position) = cursor.0.take_if(|_| bytes < SLICE_BYTES) {
+            let mut add = |producer: &Producer| {
+                bytes += PACKED_BYTES + producer.id.len();
+                slice.push((producer.id.clone(), producer.state.clone()));
+            };
+            cursor.0 = match position {
+                Position::Table(from) => {
+                    let (page, next) = self.table.page(from);
+                    page.for_each(|packed| add(self.busy.get(&packed.id).unwrap_or(&packed)));
+                    next.map(Position::Table)
+                }
+                Position::Busy(from) => self.busy.range((from, Bound::Unbounded)).next().map(|(id, busy)| {
+                    add(busy);
+                    Position::Busy(Bound::Excluded(id.clone()))
+                }),
+            };
+        }
+        (!slice.is_empty()).then_some(slice)
     }
 
     /// Returns the transactional id of a producer.
-    pub fn id_of(&self, producer: ProducerId) -> Option<&TransactionalId> {
-        self.ids.get(&producer)
+    pub fn id_of(&self, producer: ProducerId) -> Option<TransactionalId> {
+        let packed = || self.table.of_producer(producer).map(|one| one.id).filter(|id| !self.busy.contains_key(id));
+        self.busy_ids.get(&producer).cloned().or_else(packed)
     }
 
     /// Returns the number of ids, of open transactions, and of those whose markers are being written.
     pub fn sizes(&self) -> [usize; 3] {
-        [self.producers.len(), self.open_count, self.ending_count]
+        [self.table.count(), self.open_count, self.ending_count]
     }
 
     /// Returns the memory of the ids, in bytes.
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.table.bytes() + self.busy_bytes
+    }
+
+    /// Returns the part of that memory that is freed when all transactions have ended.
+    pub fn transaction_bytes(&self) -> usize {
+        self.busy_bytes
     }
 
     /// Returns whether the last event has met the limit of memory.
@@ -220,32 +294,29 @@ impl TransactionCoordinator {
         self.is_short.get()
     }
 
-    /// Removes idle ids until a new one fits. New ids may fill three quarters of the limit. The rest is for the
-    /// transactions of those that exist.
-    fn make_room(&mut self, now: Now, bytes: usize, effects: &mut Effects) -> bool {
-        let (used_bytes, bytes_max) = self.room;
-        let mut missing = (used_bytes + bytes).saturating_sub(bytes_max / 4 * 3).min(bytes);
-        while missing > 0 {
-            self.is_short.set(true);
-            let Some(freed) = self.remove_oldest(now, limits::ID_IDLE_MS_MIN, effects) else { return false };
-            self.counts.evicted.update(|count| count + 1);
-            missing = missing.saturating_sub(freed);
-        }
-        true
-    }
+    /// Removes the expired ids of the next page of the table.
+    fn expire_page(&mut self, now: Now, effects: &mut Effects) {
+        let expired_at = now.wall.0.saturating_sub(self.config.id_expiration_ms.into());
+        let is_expired = |one: &Producer| one.state.changed_at.0 <= expired_at && !self.busy.contains_key(&one.id);
+        let (page, next) = self.table.page(self.expiry_from);
+        let expired: Vec<_> = page.filter(is_expired).map(|one| one.id).collect();
 
-    /// Removes the id that has been idle for the longest time, if that is `idle_ms` or more. Returns its memory.
-    fn remove_oldest(&mut self, now: Now, idle_ms: i64, effects: &mut Effects) -> Option<usize> {
-        let (_, id) = self.idle.first().filter(|(since, _)| now.wall.0.saturating_sub(since.0) >= idle_ms)?.clone();
-        let removed = self.take(&id)?;
-        effects.record(TransactionRecord { id, state: None });
-        Some(bytes_of(&removed))
+        self.expiry_from = next.unwrap_or(0);
+        self.expiry_at = now.monotonic.after(match next {
+            None => self.config.expiry_pause_ms(),
+            Some(_) if expired.is_empty() => 0,
+            Some(_) => limits::REMOVAL_PAUSE_MS,
+        });
+        for id in expired {
+            self.table.remove(&id);
+            effects.record(TransactionRecord { id, state: None });
+        }
     }
 
     /// Changes every id that has a transaction.
     fn change_busy(&mut self, now: Now, change: fn(&mut Producer, &mut Context<'_>)) -> Effects {
         let mut effects = Effects::new();
-        let busy: Vec<_> = self.producers.values().filter(|one| !one.is_idle()).map(|one| one.id.clone()).collect();
+        let busy: Vec<_> = self.busy.values().filter(|one| !one.is_idle()).map(|one| one.id.clone()).collect();
         busy.iter().for_each(|id| _ = self.change(now, id, &mut effects, change));
         effects
     }
@@ -257,7 +328,7 @@ impl TransactionCoordinator {
         change: impl FnOnce(&mut Producer, &mut Context<'_>) -> R,
     ) -> (Option<R>, Effects) {
         let mut effects = Effects::new();
-        let id = self.ids.get(&producer).cloned();
+        let id = self.id_of(producer);
         (id.and_then(|id| self.change(now, &id, &mut effects, change)), effects)
     }
 
@@ -269,40 +340,42 @@ impl TransactionCoordinator {
         effects: &mut Effects,
         change: impl FnOnce(&mut Producer, &mut Context<'_>) -> R,
     ) -> Option<R> {
-        let mut producer = self.take(id)?;
-        let Self { config, counts, room: (used_bytes, bytes_max), is_short, loaded_at, .. } = &*self;
-        let room_bytes = bytes_max.saturating_sub(*used_bytes);
+        let mut producer = self.take_busy(id).or_else(|| self.table.get(id))?;
+        let Self { config, counts, room, is_short, loaded_at, .. } = &*self;
+        let room_bytes = room.transaction_bytes;
         let mut ctx = Context { now, config, counts, room_bytes, is_short, loaded_at: *loaded_at, effects };
         let result = change(&mut producer, &mut ctx);
         self.put(producer);
-        self.expiry_at = self.expiry_at.min(now.monotonic.after(limits::EXPIRY_PAUSE_MS));
+        self.expiry_at = self.expiry_at.min(now.monotonic.after(self.config.expiry_pause_ms()));
         Some(result)
     }
 
-    fn take(&mut self, id: &str) -> Option<Producer> {
-        let producer = self.producers.remove(id)?;
-        producer.state.producer_ids().for_each(|producer_id| _ = self.ids.remove(&producer_id));
+    fn take_busy(&mut self, id: &str) -> Option<Producer> {
+        let producer = self.busy.remove(id)?;
+        producer.state.producer_ids().for_each(|producer_id| _ = self.busy_ids.remove(&producer_id));
         self.alarms.remove(&(producer.deadline(), producer.id.clone()));
-        self.idle.remove(&(producer.state.changed_at, producer.id.clone()));
         self.open_count -= usize::from(producer.state.open.is_some());
         self.ending_count -= usize::from(producer.state.ending.is_some());
-        self.bytes -= bytes_of(&producer);
+        self.busy_bytes -= bytes_of(&producer);
         Some(producer)
     }
 
     fn put(&mut self, producer: Producer) {
+        if producer.is_idle() && producer.deadline() == MonotonicMs::NEVER {
+            return self.table.set(&producer);
+        }
+
         let id = &producer.id;
-        self.ids.extend(producer.state.producer_ids().map(|producer_id| (producer_id, id.clone())));
+        self.busy_ids.extend(producer.state.producer_ids().map(|producer_id| (producer_id, id.clone())));
         self.alarms.extend(Some(producer.deadline()).filter(|at| *at != MonotonicMs::NEVER).map(|at| (at, id.clone())));
-        self.idle.extend(producer.is_idle().then(|| (producer.state.changed_at, id.clone())));
         self.open_count += usize::from(producer.state.open.is_some());
         self.ending_count += usize::from(producer.state.ending.is_some());
-        self.bytes += bytes_of(&producer);
-        self.producers.insert(id.clone(), producer);
+        self.busy_bytes += bytes_of(&producer);
+        self.busy.insert(id.clone(), producer);
     }
 }
 
 fn bytes_of(producer: &Producer) -> usize {
     let participant_count: usize = producer.state.transactions().map(|one| one.participants.size()).sum();
-    ID_BYTES + heap_bytes(producer.id.len()) + participant_count * PARTICIPANT_BYTES
+    BUSY_BYTES + heap_bytes(producer.id.len()) + participant_count * PARTICIPANT_BYTES
 }

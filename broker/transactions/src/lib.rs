@@ -1,5 +1,5 @@
 //! Transactions as pure state machines: the coordinator of transactional ids, and the part of a partition's leader.
-//! `docs/rules/transactions.md` has their rules, X1 to X8.
+//! `docs/rules/transactions.md` has their rules, X1 to X8 and X12.
 //!
 //! An event and its time go in. Records and responses come out. Never does I/O, awaits or reads a clock.
 //!
@@ -18,7 +18,7 @@ mod participation;
 mod request;
 mod state;
 
-pub use coordinator::{TransactionCoordinator, TransactionCounts};
+pub use coordinator::{IdCursor, Room, TransactionCoordinator, TransactionCounts};
 pub use limits::TransactionConfig;
 pub use participation::{BatchStep, MarkerStep, Participation, ProducerView};
 pub use request::{Action, ConnectionTime, Effects, Request, Response};

@@ -10,26 +10,37 @@ pub const PARTICIPANT_COUNT_MAX: usize = 65_536;
 pub const MARKER_WAIT_MS_MAX: u32 = 5_000;
 /// Time for which the end of a transaction may stay unrecorded, in milliseconds. The id's next record usually has it.
 pub(crate) const RECORD_DELAY_MS: u32 = 1_000;
-/// Time after which an id without a transaction is removed, in milliseconds: Kafka's seven days.
-pub const ID_EXPIRATION_MS: i64 = 7 * 24 * 60 * 60 * 1_000;
-/// Time for which an idle id stays although the memory for ids is used up, in milliseconds.
-pub(crate) const ID_IDLE_MS_MIN: i64 = 60_000;
-/// Time between two searches for expired ids, in milliseconds.
-pub(crate) const EXPIRY_PAUSE_MS: u32 = 10 * 60 * 1_000;
-/// Ids that one tick removes.
-pub(crate) const EXPIRY_COUNT_MAX: usize = 1_024;
+/// Shortest time between two searches for expired ids, in milliseconds.
+const EXPIRY_PAUSE_MS_MIN: u32 = 1_000;
+/// Longest time between two searches for expired ids, in milliseconds.
+const EXPIRY_PAUSE_MS_MAX: u32 = 10 * 60 * 1_000;
+/// Pause of such a search after it has removed ids, in milliseconds. The log takes their tombstones meanwhile.
+pub(crate) const REMOVAL_PAUSE_MS: u32 = 10;
 
 /// The settings of a coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionConfig {
     /// Longest timeout that a producer may ask for, in milliseconds.
     pub timeout_ms_max: u32,
+    /// Time after which an id without a transaction is removed, in milliseconds.
+    pub id_expiration_ms: u32,
     /// The last epoch that a producer gets. The next one only fences. Only tests lower it.
     pub epoch_max: ProducerEpoch,
 }
 
+impl TransactionConfig {
+    /// Returns the time between two searches for expired ids, in milliseconds.
+    pub(crate) fn expiry_pause_ms(&self) -> u32 {
+        (self.id_expiration_ms / 10).clamp(EXPIRY_PAUSE_MS_MIN, EXPIRY_PAUSE_MS_MAX)
+    }
+}
+
 impl Default for TransactionConfig {
     fn default() -> Self {
-        Self { timeout_ms_max: 15 * 60 * 1_000, epoch_max: ProducerEpoch(ProducerEpoch::MAX.0 - 1) }
+        Self {
+            timeout_ms_max: 15 * 60 * 1_000,
+            id_expiration_ms: 7 * 24 * 60 * 60 * 1_000,
+            epoch_max: ProducerEpoch(ProducerEpoch::MAX.0 - 1),
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! The requests of producers to their coordinator, and the responses. Plain values, any core.
 
-use ouzel_broker_core::coordination;
+use ouzel_broker_core::coordination::{self, Now};
 use ouzel_protocol::{ErrorCode, Outcome, PartitionId, ProducerId, ProducerIdentity};
 
 use crate::state::{Ending, TransactionRecord, TransactionalId};
@@ -11,6 +11,13 @@ pub type Effects = coordination::Effects<TransactionRecord, Response>;
 /// The time at which a connection was accepted, in microseconds of the coordinator's monotonic clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ConnectionTime(pub u64);
+
+impl ConnectionTime {
+    /// Returns a time that no connection from now on is older than.
+    pub(crate) fn of(now: Now) -> Self {
+        Self(now.monotonic.0.saturating_mul(1_000))
+    }
+}
 
 /// A request of a producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +51,7 @@ pub enum Response {
     Refused(ErrorCode),
     /// The request must be repeated with [`Request::fresh_id`].
     NeedsProducerId,
-    /// The producer has used a newer connection since, so this one must close (rule X8).
+    /// The producer may have abandoned this connection, so it must close (rule X8).
     OldConnection,
     /// For the shard itself: a decision is durable, and its markers are due (rule X3).
     MarkersDue(TransactionalId, Ending),

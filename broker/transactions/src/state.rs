@@ -161,7 +161,8 @@ fn decode_state(value: &[u8]) -> Result<TransactionState, DecodeError> {
 }
 
 impl Succession {
-    const ALL: [Self; 4] = [Self::Initialized, Self::Fenced, Self::Ended(Outcome::Abort), Self::Ended(Outcome::Commit)];
+    pub(crate) const ALL: [Self; 4] =
+        [Self::Initialized, Self::Fenced, Self::Ended(Outcome::Abort), Self::Ended(Outcome::Commit)];
 }
 
 impl Field for Succession {

@@ -127,7 +127,7 @@ def of_topic(_):
 
 
 def of_broker(_):
-    return settings(OF_BROKER, NODE, "log.retention.ms", "86400000")
+    return settings(OF_BROKER, NODE, "log.retention.ms", "604800000")
 
 
 def of_group(_):

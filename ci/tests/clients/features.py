@@ -324,10 +324,6 @@ def delete(s):
         s.outcomes["is gone"] = gone(s.helper, s.topic())
     s.step("a topic that is not there", "delete", done, topic=s.topic("-absent"))
     if s.can:
-        # In ouzel, the new topic has a higher leader epoch. The admin client of librdkafka keeps the epoch of the
-        # deleted topic, and does not refresh its metadata after FENCED_LEADER_EPOCH.
-        s.helper.stop()
-        s.helper.start()
         s.made(s.topic())
         s.step("made again, it is empty", "offset", until=0, topic=s.topic(), partition=0, at="latest")
 

@@ -2,8 +2,10 @@
 import json
 import os
 import shutil
+import struct
 import subprocess
 import tempfile
+import time
 
 from harness import vdisk, verdict, wire
 from harness.full_disk import fill, until_full
@@ -13,6 +15,8 @@ from .node import Node
 from .shards import with_shards
 
 RECORD_BYTES = 200_000
+JOIN_GROUP, HEARTBEAT, LEAVE_GROUP, SYNC_GROUP = 11, 12, 13, 14
+SESSION_MS = 6_000
 
 
 @with_shards(short=[2], full=[1, 8])
@@ -100,6 +104,48 @@ def test_a_topic_can_be_deleted_while_the_metadata_log_is_full(testbed, shards):
     node.run("topic", "delete", "large")
     assert until(True, lambda: node.errors("t0", 1) == {0})
     node.create("later", 1)
+
+
+@with_shards(full=[1])
+def test_a_member_outlives_a_full_disk_and_a_kill(testbed, shards):
+    """The member cannot commit or leave, and is silent for longer than its session. Its group does not rebalance."""
+    disk = Disk(testbed, shards)
+    node = disk.node
+    node.create("t", 1)
+    group = wire.text("g")
+    with wire.Client(node.bootstrap) as client:
+        assert until(0, lambda: client.find_coordinator("g") or client.commit("g", "t", 0, "")) == 0
+        generation, member = join_alone(client, "g")
+        disk.fill()
+        heartbeat = group + struct.pack(">i", generation) + member
+        while node.errors("t", 1, RECORD_BYTES) == {0}:
+            assert client.call(HEARTBEAT, 0, heartbeat).take("h") == 0
+
+        assert client.commit("other", "t", 1, "") in wire.NO_COORDINATOR_HERE
+        assert client.call(LEAVE_GROUP, 0, group + member).take("h") in wire.NO_COORDINATOR_HERE
+        time.sleep(SESSION_MS / 1000 + 1)
+        shutil.rmtree(disk.other)
+        assert node.takes_records("t", 1)
+        # The coordinator checks its deadlines once a second.
+        time.sleep(1.5)
+        assert client.call(HEARTBEAT, 0, heartbeat).take("h") == 0
+
+    node.kill()
+    node.start()
+    with wire.Client(node.bootstrap) as client:
+        assert until(0, lambda: client.call(HEARTBEAT, 0, heartbeat).take("h")) == 0
+
+
+def join_alone(client, group):
+    """Forms a stable group with one member. Returns the generation and the encoded id of the member."""
+    protocols = wire.text("other") + wire.array([wire.text("any") + struct.pack(">i", 0)])
+    reader = client.call(JOIN_GROUP, 0, wire.text(group) + struct.pack(">i", SESSION_MS) + wire.text("") + protocols)
+    error, generation = reader.take("hi")
+    assert error == 0
+    reader.text()
+    leader = wire.text(reader.text())
+    assert client.call(SYNC_GROUP, 0, wire.text(group) + struct.pack(">i", generation) + leader + wire.array([])).take("h") == 0
+    return generation, leader
 
 
 class Disk:

@@ -196,6 +196,24 @@ def test_the_topic_of_the_coordinator_takes_no_records(client, new_producer):
     assert schemas.values(response, "IsInternal") == [True], "the topic is internal"
 
 
+@ouzel_only
+def test_a_sequence_of_an_aborted_transaction_is_never_acknowledged(client):
+    """librdkafka sends such a batch if the application aborts before a stored batch has its response."""
+    topic, producer = client.create(), Producer(client, 1).init()
+    producer.send(topic, "aborted")
+    producer.abort()
+
+    producer.add((topic, 0))
+    for values in (["as many records"], ["more", "records"]):
+        assert producer.try_send(topic, *values, sequence=0) == errors.UNKNOWN_PRODUCER_ID
+    producer.abort()
+
+    producer = producer.successor()
+    producer.send(topic, "committed")
+    producer.commit()
+    assert client.settled(topic) == ["committed"]
+
+
 @both_protocols
 def test_sequences_follow_the_protocol(client, new_producer, protocol, is_ouzel):
     topic, producer = client.create(2), new_producer()
@@ -263,7 +281,7 @@ def test_a_transaction_fits_into_a_short_timeout(client, new_producer):
 
 
 @both_protocols
-def test_a_timeout_aborts_and_the_producer_recovers(client, new_producer, protocol):
+def test_a_timeout_aborts_and_the_producer_recovers(client, new_producer, protocol, is_ouzel):
     topic, group = client.create(2), fresh("group")
     # The first request of a group may have to wait for its coordinator, which must not count towards the timeout.
     client.committed(group, topic)
@@ -275,7 +293,10 @@ def test_a_timeout_aborts_and_the_producer_recovers(client, new_producer, protoc
     assert (client.settled(topic), client.stable_offset(group, topic)) == ([], -1)
     found = [producer.try_send(topic, "late", partition=partition) for partition in (0, 1)]
     assert found == [INVALID_PRODUCER_EPOCH] * 2, "batches after the timeout"
-    assert producer.try_end(True) == (PRODUCER_FENCED if protocol == 1 else INVALID_TXN_STATE), "a commit"
+    # Before KAFKA-20785, Kafka had another error in protocol 2.
+    right = [PRODUCER_FENCED] if is_ouzel or protocol == 1 else [PRODUCER_FENCED, INVALID_TXN_STATE]
+    assert producer.try_end(True) in right, "a commit"
+    assert producer.but(EndTxn=1).try_end(True) == INVALID_PRODUCER_EPOCH, "a commit of an old client"
     late = producer.but(timeout_ms=60_000)
     producer = late.but()
     if protocol == 1:

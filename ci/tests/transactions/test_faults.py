@@ -146,6 +146,21 @@ def test_an_old_connection_cannot_end_a_transaction(client, new_client):
     assert client.settled(topic) == ["first True", "second False"]
 
 
+def test_a_producer_may_use_several_connections_by_turns(client, new_client):
+    """Rule X8 closes none of them. aiokafka has two connections, and kafka-go a pool."""
+    topic, producer = client.create(), Producer(client, 1).init()
+    pool = [client, new_client(), new_client()]
+    for one in pool:
+        producer = producer.but(client=one).init()
+    turns = [(0, 0), (2, 0), (0, 1), (1, 2), (2, 1)]
+    for adds_on, ends_on in turns:
+        producer = producer.but(client=pool[adds_on])
+        producer.send(topic, "kept")
+        producer = producer.but(client=pool[ends_on])
+        producer.commit()
+    assert client.settled(topic) == ["kept"] * len(turns)
+
+
 @both_protocols
 def test_onlookers_do_not_displace_a_connection(client, new_client, new_producer):
     """Rule X8 counts neither the requests of tools nor those of a fenced producer."""

@@ -18,6 +18,14 @@ def complete(producer, commit=True):
 
 
 @both_protocols
+def test_a_negative_offset_is_committed_as_it_was_sent(client, new_producer):
+    topic, group, producer = client.create(), fresh("group"), new_producer()
+    producer.send_offset(group, topic, -2)
+    producer.commit()
+    assert client.stable_offset(group, topic, 0) == -2
+
+
+@both_protocols
 def test_a_pending_offset_is_unstable(client, new_producer):
     topic, group, producer = client.create(3), fresh("group"), new_producer()
     client.commit(group, topic, 1)

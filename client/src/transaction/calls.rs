@@ -64,22 +64,32 @@ impl Cluster {
         .map_err(|error| name_denial(error, id, Operation::Write))
     }
 
-    /// Ends a transaction, or repeats its end. Returns the identity for the next transaction.
+    /// Ends a transaction, or repeats its end. Returns the identity for the next transaction. The commit of an aborted
+    /// transaction fails with `InvalidTransactionState`, unless its producer is fenced for good.
     pub(super) async fn end_transaction(
         &self,
         stamp: &TransactionStamp,
         outcome: Outcome,
     ) -> Result<ProducerIdentity, ClientError> {
+        let ended = self.ask_to_end(stamp, outcome).await;
+        match (outcome, ended.as_ref().err().and_then(ClientError::code)) {
+            // A timeout has the same code as a new producer. Only after a timeout does an abort succeed.
+            (Outcome::Commit, Some(ErrorCode::ProducerFenced)) => _ = self.ask_to_end(stamp, Outcome::Abort).await?,
+            (Outcome::Commit, Some(ErrorCode::InvalidTransactionState)) => {}
+            _ => return ended,
+        }
+        let message = "the transaction was aborted before its commit; its timeout may be too short".to_owned();
+        Err(ClientError::Transaction { id: stamp.id.to_string(), code: ErrorCode::InvalidTransactionState, message })
+    }
+
+    async fn ask_to_end(&self, stamp: &TransactionStamp, outcome: Outcome) -> Result<ProducerIdentity, ClientError> {
         let (producer_id, producer_epoch) = stamp.producer.to_wire();
         let committed = outcome == Outcome::Commit;
         let request = EndTxnRequest { transactional_id: &stamp.id, producer_id, producer_epoch, committed };
         self.retried(|| async {
             let response = self.ask_coordinator(&stamp.id, version::END_TXN, &request).await?;
             let ended: EndTxnResponse = response.decode()?;
-            let is_late = committed && ended.error_code == KafkaError::INVALID_TXN_STATE;
-            let message =
-                is_late.then_some("the transaction was aborted before its commit; its timeout may be too short");
-            check_transaction(&stamp.id, ended.error_code, message)?;
+            check_transaction(&stamp.id, ended.error_code, None)?;
             response.identity(ended.producer_id, ended.producer_epoch)
         })
         .await

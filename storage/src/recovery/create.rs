@@ -80,6 +80,7 @@ pub(crate) fn add_recovered(core: &Core, recovered: RecoveredPartition, config: 
     core.write_back.note_grown(&mut partition);
     let segments = partition.segments.iter().zip(is_damaged).filter(|(_, is_damaged)| *is_damaged);
     let damaged: Vec<_> = segments.map(|(segment, _)| segment.id(partition.id)).collect();
+    core.rank_producers(&mut partition);
     core.partitions.add(partition);
     core.cache.note_sizes(core.partitions.sizes());
     damaged.into_iter().for_each(|segment| core.suspect(segment, "a file was missing or damaged before it was opened"));

@@ -11,6 +11,7 @@ use ouzel_protocol::PartitionId;
 
 use crate::config::{BLOCK, ProducerLimits};
 use crate::error::StorageError;
+use crate::state::eviction_order::EvictionOrder;
 use crate::state::partition::{Partition, SharedPartition};
 
 /// See [`Partitions::forget_expired_producers`].
@@ -34,6 +35,8 @@ pub(crate) struct Sizes {
     pub(crate) cached: usize,
     /// Number of idempotent producers that are remembered.
     pub(crate) producers: usize,
+    /// The part of them in the pool of the shard.
+    pub(crate) pooled_producers: usize,
     /// Number of entries in aborted lists.
     pub(crate) aborted: usize,
 }
@@ -48,6 +51,7 @@ impl Sizes {
             list_bytes: partition.tail.list_bytes() + if cached_bytes > 0 { BOOKKEEPING_BYTES } else { 0 },
             cached: usize::from(cached_bytes > 0),
             producers: partition.producers.len(),
+            pooled_producers: partition.producers.pooled_count(),
             aborted: partition.producers.transactions().map_or(0, |listed| listed.aborted_count()),
         }
     }
@@ -89,6 +93,7 @@ pub(crate) struct Partitions {
     /// For each condition, the partitions that are in it, and some that have been.
     lists: [RefCell<BTreeSet<PartitionId>>; Condition::ALL.len()],
     sizes: Cell<Sizes>,
+    pub(crate) eviction_order: RefCell<EvictionOrder>,
     /// Time of the next search for expired producers, in milliseconds since 1970.
     producers_expire_at_ms: Cell<i64>,
 }
@@ -150,6 +155,7 @@ impl Partitions {
     /// Removes a partition. Its sizes still count.
     pub(crate) fn remove(&self, id: PartitionId) {
         self.open.borrow_mut().remove(&id);
+        self.eviction_order.borrow_mut().remove(id);
         self.lists.iter().for_each(|list| _ = list.borrow_mut().remove(&id));
     }
 
@@ -168,12 +174,13 @@ impl Partitions {
             list_bytes: sum.list_bytes + after.list_bytes - before.list_bytes,
             cached: sum.cached + after.cached - before.cached,
             producers: sum.producers + after.producers - before.producers,
+            pooled_producers: sum.pooled_producers + after.pooled_producers - before.pooled_producers,
             aborted: sum.aborted + after.aborted - before.aborted,
         });
     }
 
-    /// Forgets expired producers of all partitions, because the shard remembers as many as it may. Otherwise producers
-    /// that are still active would be forgotten. Looks at every partition, so it runs at most once a minute.
+    /// Forgets expired producers of all partitions, also those that are not in the pool and so are never evicted.
+    /// Looks at every partition, so it runs at most once a minute.
     pub(crate) fn forget_expired_producers(&self, now_ms: i64, limits: ProducerLimits) {
         let due = self.producers_expire_at_ms.get();
         // A clock that was set back must not delay the search.

@@ -1,11 +1,11 @@
-//! The idempotent producers that one partition remembers, and the verdict about each of their batches (rule J11).
+//! The idempotent producers that one partition remembers (rule J11). `producers/admission.rs` judges their batches.
 //!
 //! Pure: no I/O, no clock, no runtime; `now` is an argument. Lives on the owner shard, inside the partition. A batch of
 //! a known producer costs one lookup and no allocation. A new producer costs the logarithm of the number of known ones.
 //!
-//! A producer that appended nothing for a day is forgotten. Memory sets a second limit, for the partition and for the
-//! shard. If that limit is reached first, the oldest producer is forgotten early. This is counted, because a batch that
-//! the producer sends again would be stored twice.
+//! A producer that appended nothing for a day is forgotten. Memory sets a second limit for the partition, and
+//! `core/producer_pool.rs` has that of the shard. At either limit, the oldest producer is forgotten if it cannot retry
+//! any more. Otherwise the new one is refused (rule J18).
 //!
 //! A producer with an open range is never forgotten. `producers/transactions.rs` orders the ranges by their offsets.
 //!
@@ -14,6 +14,7 @@
 //! state before it is kept, and [`ProducerState::snapshot`] restores it. The effect of a batch depends only on the
 //! batches before it, never on the clock, so replay arrives at the same state.
 
+mod admission;
 mod transactions;
 
 use std::cmp::Reverse;
@@ -24,9 +25,11 @@ use ouzel_protocol::batch::BatchHeader;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{Marker, Offset, ProducerEpoch, ProducerId, ProducerIdentity, ProducerStamp, Sequence};
 
-use crate::config::ProducerLimits;
+use crate::config::{OWN_PRODUCER_COUNT, ProducerLimits};
 use crate::format::producers::{LastMarker, OpenTransaction, Producer, ProducerSnapshot, RememberedBatch};
 
+use admission::ProducerEntry;
+pub use admission::{Admission, LeaderState, MISSING_BATCH_WAIT_MS, RefusedBatches};
 pub use transactions::Transactions;
 
 /// Time and position of a batch that is about to be appended.
@@ -38,35 +41,8 @@ pub struct AppendContext {
     pub journal_index: u64,
     /// Milliseconds since 1970.
     pub now_ms: i64,
-    /// Whether the shard may remember one more producer. If not, the partition forgets another one.
+    /// Whether the shard may remember one more producer. Only [`ProducerState::admit`] can refuse one.
     pub may_grow: bool,
-}
-
-/// The decision about a batch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    /// The batch is new and now remembered. The caller must append it.
-    Append,
-    /// The batch is in the log already.
-    Duplicate(RememberedBatch),
-    /// The batch must not be appended.
-    Refused(Refusal),
-}
-
-/// Why a batch must not be appended. `expected` is the sequence that is due.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the comments of the variants name the fields")]
-pub enum Refusal {
-    /// The batch does not follow the last one of its producer.
-    OutOfOrder { expected: Sequence },
-    /// The batch is in the log, but older than the remembered batches.
-    TooOld { expected: Sequence },
-    /// The producer has appended with the higher epoch `current`.
-    Fenced { current: ProducerEpoch },
-    /// The batch is not transactional, and its producer has an open range.
-    OutsideTransaction,
-    /// The producer is new, and all producers that there is memory for have open ranges.
-    Crowded,
 }
 
 /// See the module.
@@ -78,7 +54,7 @@ pub struct ProducerState {
     by_age: BinaryHeap<Reverse<(Offset, ProducerId)>>,
     /// The changes of batches that are not durable yet, oldest first.
     undo: VecDeque<Undo>,
-    /// Producers that were forgotten before they expired, since the last [`ProducerState::take_forgotten_early`].
+    /// Producers that were forgotten although they may retry, since the last [`ProducerState::take_forgotten_early`].
     forgotten_early: u64,
     /// `None` until the first transactional batch or marker.
     transactions: Option<Box<Transactions>>,
@@ -145,6 +121,19 @@ impl ProducerState {
         self.producers.len()
     }
 
+    /// Returns the number of producers that take memory from the pool of the shard.
+    pub(crate) fn pooled_count(&self) -> usize {
+        self.producers.len().saturating_sub(OWN_PRODUCER_COUNT)
+    }
+
+    /// Estimates the number of producers that may retry or have an open range, from every `step`th one.
+    pub(crate) fn live_count(&self, step: usize, now_ms: i64, limits: ProducerLimits) -> usize {
+        let sample = self.producers.values().step_by(step);
+        let sample_count = sample.len().max(1);
+        let live = sample.filter(|producer| producer.open.is_some() || now_ms < retry_end_ms(producer, limits));
+        live.count() * self.len() / sample_count
+    }
+
     /// Returns whether no producer is known.
     pub fn is_empty(&self) -> bool {
         self.producers.is_empty()
@@ -155,8 +144,7 @@ impl ProducerState {
         self.producers.get(&id)
     }
 
-    /// Returns the number of producers that were forgotten for want of memory and not for their age, since the last
-    /// call.
+    /// Returns the number of producers that were forgotten although they may retry, since the last call.
     pub fn take_forgotten_early(&mut self) -> u64 {
         std::mem::take(&mut self.forgotten_early)
     }
@@ -165,7 +153,25 @@ impl ProducerState {
     /// need them.
     pub fn forget_expired(&mut self, now_ms: i64, limits: ProducerLimits) {
         while self.undo.is_empty() && self.remove_oldest_if(|oldest| is_expired(oldest, now_ms, limits)).is_some() {}
-        // Other partitions take the room of forgotten producers, so this one must not keep their memory.
+        self.shrink();
+    }
+
+    /// Returns the time from which the oldest producer cannot retry, in milliseconds since 1970. Returns `None` if all
+    /// producers have open ranges, or if the last batch of the oldest one is not durable yet.
+    pub(crate) fn evictable_from_ms(&mut self, limits: ProducerLimits) -> Option<i64> {
+        let oldest = self.oldest()?;
+        let is_durable = self.undo.front().is_none_or(|undo| oldest.last_offset().next() < undo.end_offset);
+        is_durable.then(|| retry_end_ms(&oldest, limits))
+    }
+
+    /// Forgets the oldest producer. Call it only if [`Self::evictable_from_ms`] has just returned a time.
+    pub(crate) fn evict_oldest(&mut self) {
+        self.remove_oldest_if(|_| true);
+        self.shrink();
+    }
+
+    /// Frees the memory of forgotten producers, because other partitions take their room.
+    fn shrink(&mut self) {
         if self.by_age.capacity() > 4 * self.by_age.len() {
             self.producers.shrink_to_fit();
             self.by_age.shrink_to_fit();
@@ -173,50 +179,50 @@ impl ProducerState {
         }
     }
 
-    /// Judges a batch. If the verdict is [`Verdict::Append`], the batch is remembered, and the caller must append it
-    /// before anything else.
+    /// Judges a batch. After [`Admission::Append`], the batch is remembered, and the caller must append it before
+    /// anything else.
     pub fn admit(
         &mut self,
+        leader: &LeaderState,
         stamp: ProducerStamp,
         header: &BatchHeader,
         context: AppendContext,
         limits: ProducerLimits,
-    ) -> Verdict {
+    ) -> Admission {
         let identity = ProducerIdentity { id: stamp.id, epoch: stamp.epoch };
+        let now_ms = context.now_ms;
         let Some(producer) = self.producers.get_mut(&stamp.id) else {
-            // Open ranges may exceed the limit of the shard. The memory of their coordinators limits them.
-            let open_count = self.transactions().map_or(0, |listed| listed.open.len());
-            if header.is_transactional() && open_count >= limits.partition_producers_max {
-                return Verdict::Refused(Refusal::Crowded);
+            let has_room = context.may_grow && self.has_room(now_ms, limits);
+            let entry = if has_room { ProducerEntry::Vacant } else { ProducerEntry::NoRoom };
+            let admission = admission::admit(leader, entry, stamp, header, now_ms);
+            if admission == Admission::Append {
+                self.insert(identity, Some(stamp), header, context, limits);
             }
-            self.insert(identity, Some(stamp), header, context, limits);
-            return Verdict::Append;
+            return admission;
         };
-        match judge(producer, stamp, header) {
-            Verdict::Refused(_) if is_expired(producer, context.now_ms, limits) => {}
-            Verdict::Append => {}
-            verdict => return verdict,
+
+        let is_expired = is_expired(producer, now_ms, limits);
+        let entry = if is_expired { ProducerEntry::Expired(producer) } else { ProducerEntry::Live(producer) };
+        let admission = admission::admit(leader, entry, stamp, header, now_ms);
+        if admission == Admission::Append {
+            let before = remember(producer, &mut self.transactions, identity, Some(stamp), header, context);
+            self.undo.push_back(Undo { end_offset: end_offset(header, context), id: stamp.id, before });
         }
-        let before = remember(producer, &mut self.transactions, identity, Some(stamp), header, context);
-        self.undo.push_back(Undo { end_offset: end_offset(header, context), id: stamp.id, before });
-        Verdict::Append
+        admission
     }
 
     /// Remembers a batch that is in the log. Called during replay.
     pub fn replay(&mut self, header: &BatchHeader, now_ms: i64, limits: ProducerLimits) {
-        self.follow(header, now_ms, true, limits);
+        self.follow(header, now_ms, limits);
         self.settle(header.end_offset());
         // They were counted when the batch was appended.
         self.forgotten_early = 0;
     }
 
     /// Remembers a batch that a leader has judged.
-    pub fn follow(&mut self, header: &BatchHeader, now_ms: i64, may_grow: bool, limits: ProducerLimits) {
-        self.accept(
-            header,
-            AppendContext { base_offset: header.base_offset, journal_index: 0, now_ms, may_grow },
-            limits,
-        );
+    pub fn follow(&mut self, header: &BatchHeader, now_ms: i64, limits: ProducerLimits) {
+        let context = AppendContext { base_offset: header.base_offset, journal_index: 0, now_ms, may_grow: true };
+        self.accept(header, context, limits);
     }
 
     /// Remembers any batch without a verdict. Markers and the offsets of a transaction need none: they have no
@@ -288,8 +294,10 @@ impl ProducerState {
         self.producers.values().map(Producer::last_offset).chain(last_abort).max().map_or(Offset::ZERO, Offset::next)
     }
 
-    fn is_full(&self, context: AppendContext, limits: ProducerLimits) -> bool {
-        self.producers.len() >= limits.partition_producers_max || !context.may_grow
+    /// Returns whether the limit of the partition allows a new producer.
+    fn has_room(&mut self, now_ms: i64, limits: ProducerLimits) -> bool {
+        self.producers.len() < limits.partition_producers_max
+            || self.oldest().is_some_and(|oldest| retry_end_ms(&oldest, limits) <= now_ms)
     }
 
     fn insert(
@@ -301,10 +309,10 @@ impl ProducerState {
         limits: ProducerLimits,
     ) {
         let end_offset = end_offset(header, context);
-        if self.is_full(context, limits)
+        if self.producers.len() >= limits.partition_producers_max
             && let Some((id, oldest)) = self.remove_oldest_if(|_| true)
         {
-            self.forgotten_early += u64::from(!is_expired(&oldest, context.now_ms, limits));
+            self.forgotten_early += u64::from(context.now_ms < retry_end_ms(&oldest, limits));
             self.undo.push_back(Undo { end_offset, id, before: PreviousState::Was(Box::new(oldest)) });
         }
         let mut producer = Producer::without_batches(identity.epoch, context.now_ms);
@@ -315,6 +323,16 @@ impl ProducerState {
         self.by_age.push(Reverse((producer.last_offset(), identity.id)));
         self.producers.insert(identity.id, producer);
         self.undo.push_back(Undo { end_offset, id: identity.id, before: PreviousState::Unknown });
+    }
+
+    /// Returns the producer that [`Self::remove_oldest_if`] finds.
+    fn oldest(&mut self) -> Option<Producer> {
+        let mut oldest = None;
+        self.remove_oldest_if(|producer| {
+            oldest = Some(*producer);
+            false
+        });
+        oldest
     }
 
     /// Finds the producer without an open range whose last batch is the oldest, and removes it if it `is_due`. Replay
@@ -395,39 +413,10 @@ fn is_expired(producer: &Producer, now_ms: i64, limits: ProducerLimits) -> bool 
     producer.open.is_none() && u64::try_from(idle_ms).is_ok_and(|idle_ms| idle_ms >= limits.expiration_ms)
 }
 
-fn judge(producer: &Producer, stamp: ProducerStamp, header: &BatchHeader) -> Verdict {
-    let last_offset_delta = header.last_offset_delta;
-    if stamp.epoch < producer.epoch {
-        return Verdict::Refused(Refusal::Fenced { current: producer.epoch });
-    }
-    if producer.open.is_some() && !header.is_transactional() {
-        return Verdict::Refused(Refusal::OutsideTransaction);
-    }
-    if stamp.epoch > producer.epoch {
-        let begins = stamp.base_sequence == Sequence::ZERO;
-        return if begins {
-            Verdict::Append
-        } else {
-            Verdict::Refused(Refusal::OutOfOrder { expected: Sequence::ZERO })
-        };
-    }
-    let Some(expected) = producer.next_sequence().filter(|expected| *expected != stamp.base_sequence) else {
-        return Verdict::Append;
-    };
-    let is_same = |batch: &&RememberedBatch| {
-        batch.base_sequence == stamp.base_sequence && batch.last_offset_delta == last_offset_delta
-    };
-    if let Some(batch) = producer.batches().iter().rev().find(is_same) {
-        return Verdict::Duplicate(*batch);
-    }
-    let end = stamp.base_sequence.after(last_offset_delta).after(1);
-    let is_older = producer.batches().first().is_some_and(|oldest| end.is_at_most(oldest.base_sequence));
-    // If a producer was first seen in the middle of its sequence, nobody knows whether the log has its earlier batches.
-    Verdict::Refused(if is_older && producer.complete {
-        Refusal::TooOld { expected }
-    } else {
-        Refusal::OutOfOrder { expected }
-    })
+/// Returns the time from which a producer sends none of its batches again. A marker ends the retries of its batches.
+fn retry_end_ms(producer: &Producer, limits: ProducerLimits) -> i64 {
+    let is_marked = producer.marker.is_some_and(|marker| marker.offset == producer.last_offset());
+    producer.last_used_ms.saturating_add_unsigned(if is_marked { 0 } else { limits.retry_ms })
 }
 
 /// Remembers an appended batch or marker of a producer. Returns the producer's state before it.

@@ -134,7 +134,8 @@ fn a_follower_remembers_only_the_producers_that_its_source_remembers() {
     for live in [vec![3], vec![]] {
         let disk = SimDisk::new(1);
         // Each new producer would displace the last one.
-        let config = StoreConfig { producers_max: 1, ..config() };
+        let mut config = config();
+        config.producers.partition_producers_max = 1;
         with_store(&disk, 1, config.clone(), async |store| {
             for producer in 0..10 {
                 let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);

@@ -4,16 +4,17 @@ use std::rc::Rc;
 
 use ouzel_protocol::batch::BatchHeader;
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::{Durability, LeaderEpoch, Offset, ProducerId};
+use ouzel_protocol::{Durability, LeaderEpoch, Offset};
 
 use crate::core::Core;
-use crate::error::StorageError;
+use crate::core::producer_pool::RoomRequest;
+use crate::error::{ProducerError, StorageError};
 use crate::format::commit::EntryKind;
 use crate::format::producers::RememberedBatch;
 use crate::space::admission::Reservation;
 use crate::state::entry::QueuedEntry;
 use crate::state::partition::{Partition, Phase, SharedPartition};
-use crate::state::producers::{AppendContext, Refusal, Verdict};
+use crate::state::producers::{Admission, AppendContext, LeaderState};
 use crate::write::ack::{Ack, AppendResult};
 
 /// An open partition, looked up once for several steps. A handle does not keep the partition open.
@@ -21,11 +22,6 @@ use crate::write::ack::{Ack, AppendResult};
 pub struct PartitionHandle(pub(crate) SharedPartition);
 
 impl PartitionHandle {
-    /// Returns whether the partition remembers a producer.
-    pub fn knows(&self, producer: ProducerId) -> bool {
-        self.0.borrow().producers.producer(producer).is_some()
-    }
-
     /// Prefetches the memory that an append of `bytes` will touch. [`Store::find`](crate::Store::find) has prefetched
     /// the partition itself. Do other work between the two calls, and before the append.
     pub fn expect_append(&self, bytes: usize) {
@@ -47,6 +43,7 @@ pub(crate) fn append(
     reservation: Reservation,
     handle: &SharedPartition,
     epoch: LeaderEpoch,
+    leader: &LeaderState,
     header: &BatchHeader,
     batch: &[u8],
 ) -> Result<AppendResult, StorageError> {
@@ -61,7 +58,7 @@ pub(crate) fn append(
     let log_start = partition.log_start;
     let base_offset = partition.end_offset;
     let ack = |index| Ack { core: core.clone(), index, durability };
-    if let Some(first) = admit_producer(core, &mut partition, header, base_offset)? {
+    if let Some(first) = admit_producer(core, &mut partition, leader, header, base_offset)? {
         let base_offset = first.base_offset;
         let last_offset = first.last_offset();
         let max_timestamp = first.max_timestamp;
@@ -126,44 +123,32 @@ pub(crate) fn append_to_tail(
 pub(crate) fn admit_producer(
     core: &Core,
     partition: &mut Partition,
+    leader: &LeaderState,
     header: &BatchHeader,
     base_offset: Offset,
 ) -> Result<Option<RememberedBatch>, StorageError> {
-    if header.producer_id < 0 {
-        return Ok(None);
-    }
+    let Some(producer) = header.identity().map(|identity| identity.id) else { return Ok(None) };
+    let request = match header.producer() {
+        None => RoomRequest::Mandatory,
+        Some(_) if header.is_transactional() => RoomRequest::Transactional,
+        Some(_) => RoomRequest::Idempotent,
+    };
+    let may_grow = core.make_room(partition, producer, request);
+
     let now_ms = core.shard.wall_ms();
-    let may_grow = || core.partitions.sizes().producers < core.config.producers_max;
-    if !may_grow() {
-        core.partitions.forget_expired_producers(now_ms, core.config.producers);
-    }
-    let context = AppendContext { base_offset, journal_index: core.journal.next_index(), now_ms, may_grow: may_grow() };
+    let context = AppendContext { base_offset, journal_index: core.journal.next_index(), now_ms, may_grow };
     let limits = core.config.producers;
     let Some(stamp) = header.producer() else {
         core.change_producers(partition, |producers| producers.accept(header, context, limits));
         return Ok(None);
     };
-    let verdict = core.change_producers(partition, |producers| producers.admit(stamp, header, context, limits));
-    match partition.producers.take_forgotten_early() {
-        0 => {}
-        count => core.metrics.count(|stats| stats.producers_forgotten_early += count),
-    }
-    let partition = partition.id;
-    let producer = stamp.id;
-    let got = stamp.base_sequence;
-    match verdict {
-        Verdict::Append => Ok(None),
-        Verdict::Duplicate(batch) => Ok(Some(batch)),
-        Verdict::Refused(Refusal::OutOfOrder { expected }) => {
-            Err(StorageError::OutOfOrderSequence { partition, producer, expected, got })
+
+    match core.change_producers(partition, |producers| producers.admit(leader, stamp, header, context, limits)) {
+        Admission::Append => Ok(None),
+        Admission::Duplicate(batch) => Ok(Some(batch)),
+        Admission::Reject(reason) => {
+            core.metrics.count(|stats| stats.producers_refused += u64::from(reason == ProducerError::NoRoom));
+            Err(StorageError::Producer { partition: partition.id, producer, sequence: stamp.base_sequence, reason })
         }
-        Verdict::Refused(Refusal::TooOld { expected }) => {
-            Err(StorageError::DuplicateSequence { partition, producer, expected, got })
-        }
-        Verdict::Refused(Refusal::Fenced { current }) => {
-            Err(StorageError::ProducerFenced { partition, producer, current, got: stamp.epoch })
-        }
-        Verdict::Refused(Refusal::OutsideTransaction) => Err(StorageError::OutsideTransaction { partition, producer }),
-        Verdict::Refused(Refusal::Crowded) => Err(StorageError::TooManyTransactions { partition }),
     }
 }

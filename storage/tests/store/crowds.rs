@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ouzel_protocol::records::{BatchBuilder, Dialect};
-use ouzel_protocol::{Codec, Incarnation, LeaderEpoch, Offset, PartitionId, ShardIndex, batches, parse_header};
+use ouzel_protocol::{
+    Codec, Durability, Incarnation, LeaderEpoch, Offset, PartitionId, ShardIndex, batches, parse_header,
+};
 use ouzel_runtime::Shard;
 use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
 use ouzel_storage::config::BLOCK;
@@ -16,7 +18,7 @@ const KIB: usize = 1024;
 const FIRST_SEGMENT: &str = "/data/partitions/0000000000000000/0000000000000000.segment";
 
 /// Runs the `number`th start of a store with `count` partitions, and cuts the power afterwards.
-fn live<T>(
+pub(crate) fn live<T>(
     disk: &SimDisk,
     number: u64,
     config: &StoreConfig,
@@ -42,14 +44,19 @@ fn live<T>(
 }
 
 /// Appends one record, whose size and time follow from its place, and waits until it is durable.
-async fn append(store: &Store, id: PartitionId) {
+pub(crate) async fn append(store: &Store, id: PartitionId) {
+    try_append(store, id).await.expect("durable");
+}
+
+/// Appends as [`append`] does. Returns the acknowledgement.
+pub(crate) async fn try_append(store: &Store, id: PartitionId) -> Result<Durability, StorageError> {
     let offset = store.end_offset(id).expect("open").0;
     let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
     builder.push(1_000 + offset as i64, None, Some(&vec![7; (100 + (id.0 + offset) * 131 % 700) as usize]), &[]);
     let batch = builder.build().expect("a small batch");
-    let reservation = store.reserve(batch.len()).await.expect("reserved");
+    let reservation = store.reserve(batch.len()).await?;
     let appended = store.append(reservation, id, LeaderEpoch(1), &parse_header(&batch).expect("own"), &batch);
-    appended.expect("appended").ack.await.expect("durable");
+    appended?.ack.await
 }
 
 /// Reads a partition as a consumer does. Returns the offsets that are damaged.

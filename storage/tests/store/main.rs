@@ -1,6 +1,7 @@
 //! Tests of the whole store. They are modules of one program, because each program compiles the store's `async`
 //! functions again.
 
+mod acknowledgements;
 mod capacity;
 mod compaction;
 mod crowds;
@@ -8,6 +9,7 @@ mod damage;
 mod handovers;
 mod model;
 mod page_cache;
+mod producer_table;
 mod repair;
 mod returns;
 mod transactions;

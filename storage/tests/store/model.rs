@@ -17,8 +17,8 @@ use ouzel_runtime::{RunConfig, Shard};
 use ouzel_storage::format::producers::{ProducerSnapshot, RememberedBatch};
 use ouzel_storage::producers::ProducerState;
 use ouzel_storage::{
-    AssignedIds, CommittedStart, PartitionConfig, ProducerLimits, Retention, StorageError, Store, StoreConfig, recover,
-    retire_old,
+    AssignedIds, CommittedStart, PartitionConfig, ProducerError, ProducerLimits, Retention, StorageError, Store,
+    StoreConfig, recover, retire_old,
 };
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -42,7 +42,7 @@ fn small_config() -> StoreConfig {
         seal_after_ms: 20,
         segment_bytes_max: 1 << 31,
         producers_max: 1024,
-        producers: ProducerLimits { partition_producers_max: 6, ..ProducerLimits::default() },
+        producers: ProducerLimits { partition_producers_max: 6, retry_ms: 0, ..ProducerLimits::default() },
     }
 }
 
@@ -212,10 +212,12 @@ impl Node {
             }
             // The tests of the pure state check which error it must be. Here it is enough that the store does not
             // remember the batch.
-            Err(StorageError::OutOfOrderSequence { .. } | StorageError::DuplicateSequence { .. }) => {
+            Err(StorageError::Producer { reason: ProducerError::OutOfOrder { .. }, .. }) => {
                 assert!(leaves_gap || first.is_none(), "{stamp:?} in {known:?}");
             }
-            Err(StorageError::ProducerFenced { .. }) => assert!(stamp.epoch < known.epoch),
+            Err(StorageError::Producer { reason: ProducerError::Fenced { .. }, .. }) => {
+                assert!(stamp.epoch < known.epoch)
+            }
             Err(other) => panic!("{other}"),
         }
     }

@@ -22,7 +22,7 @@ const SEED_COUNT: u64 = 12;
 const LIFE_COUNT: usize = 5;
 const STEP_COUNT: usize = 100;
 /// A limit at which the partitions forget producers and the entries of their aborted lists.
-const FEW_PRODUCERS: usize = 10;
+const FEW_PRODUCERS: usize = 1;
 const MANY_PRODUCERS: usize = 10_000;
 
 /// Starts the stores, changes them at random, and ends without closing them.

@@ -2,7 +2,7 @@
 //! Runs on the CLI's main thread.
 
 use anyhow::{Result, anyhow, ensure};
-use ouzel_admin::{is_unfinished, transaction_json};
+use ouzel_admin::{UNFINISHED_PHASES, is_unfinished, transaction_json};
 use ouzel_client::{Admin, ClientError, ErrorCode, TransactionDescription, TransactionListing, TransactionPhase};
 use serde_json::{Value, json};
 
@@ -27,10 +27,8 @@ pub(crate) fn run(command: TransactionCommand, broker: &BrokerArgs, json: bool) 
 
 async fn list(admin: &Admin, args: &TransactionListArgs, json: bool) -> Result<()> {
     let mut found = Vec::new();
-    for listing in admin.transactions().await.map_err(incomplete)? {
-        if !args.phases.is_empty() && !args.phases.contains(&listing.phase) {
-            continue;
-        }
+    let phases = if args.phases.is_empty() && args.age_ms_min.is_some() { UNFINISHED_PHASES } else { &args.phases };
+    for listing in admin.transactions_in(phases).await.map_err(incomplete)? {
         let started_ms = started_ms(admin, &listing).await?;
         if started_ms.map(age_ms) >= args.age_ms_min {
             found.push((listing, started_ms));

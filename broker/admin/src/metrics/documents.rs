@@ -7,7 +7,9 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::PathBuf;
 
+use ouzel_broker_core::tables::{Table, WARNING_PERCENT};
 use serde_json::Value;
+use strum::VariantArray;
 
 use super::table::{ALL, Kind, Metric};
 
@@ -201,4 +203,19 @@ fn the_alerts_query_only_existing_series_and_labels() {
         assert!(!named.is_empty(), "{name} names a label in its texts");
         queries::check_names(named, &labels).unwrap_or_else(|error| panic!("the texts of {name}: {error}"));
     }
+}
+
+#[test]
+fn the_page_of_limits_has_every_table_and_names_only_existing_metrics_and_alerts() {
+    let page = read("limits.md");
+    let rules = read("grafana/alerts.yml");
+    let listed: Vec<&str> = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
+    assert_eq!(listed, Table::VARIANTS.iter().map(|table| table.name()).collect::<Vec<_>>());
+
+    for name in page.split('`').skip(1).step_by(2) {
+        assert!(!name.starts_with("ouzel_") || metric_of(name).is_some(), "no metric {name}");
+        assert!(!name.starts_with("Ouzel") || rules.contains(&format!("- alert: {name}\n")), "no alert {name}");
+    }
+    assert!(page.contains(&format!("{WARNING_PERCENT} %")));
+    assert!(rules.contains(&format!("ouzel_table_used / ouzel_table_limit >= {}\n", WARNING_PERCENT as f64 / 100.0)));
 }

@@ -54,7 +54,6 @@ static VALUES: &[(&Metric, Value)] = &[
     (&table::RESERVE_BYTES, |shard| shard.stats.reserve_bytes.to_string()),
     (&table::LAST_STABLE_AGE, |shard| (shard.last_stable_age_ms as f64 / 1e3).to_string()),
     (&table::TRANSACTIONAL_IDS, |shard| shard.transactions.id_count.to_string()),
-    (&table::TRANSACTIONAL_IDS_EVICTED, |shard| shard.transactions.evicted.to_string()),
     (&table::TRANSACTIONS_OPEN, |shard| shard.transactions.open_count.to_string()),
     (&table::TRANSACTIONS_ENDING, |shard| shard.transactions.ending_count.to_string()),
     (&table::TRANSACTIONS_COMMITTED, |shard| shard.transactions.committed.to_string()),

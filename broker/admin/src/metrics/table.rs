@@ -101,6 +101,10 @@ metrics! {
     STATE_MEMORY_LIMIT = Gauge "ouzel_state_memory_limit_bytes" ["kind"] "Limit of that memory. New groups and new members are refused at three quarters of it.";
     STATE_REFUSALS = Counter "ouzel_state_refusals_total" ["kind"] "Requests and assignments that were refused because that memory is used up.";
 
+    TABLE_USED = Gauge "ouzel_table_used" ["table"] "Use of a bounded table of docs/limits.md, without dead entries that make room on demand. In bytes for a memory, else in entries.";
+    TABLE_LIMIT = Gauge "ouzel_table_limit" ["table"] "Use at which the table refuses newcomers.";
+    TABLE_REFUSALS = Counter "ouzel_table_refusals_total" ["table"] "Refusals because the table was full. Absent for the tables of the whole cluster.";
+
     SHARD_UP = Gauge "ouzel_shard_up" ["shard"] "Whether the shard responded to this scrape in time: 1 or 0. If it \
          did not, its own series are missing, and sums over shards use its last response.";
     SHARD_UPTIME = Gauge "ouzel_shard_uptime_seconds" ["shard"] "Time since the shard started serving.";
@@ -159,7 +163,7 @@ metrics! {
     CACHE_MISSES = Counter "ouzel_cache_misses_total" ["shard"] "Partition reads served from disk or page cache.";
     PRODUCERS = Gauge "ouzel_idempotent_producers" ["shard"] "Idempotent producers with state, counted once for each partition.";
     PRODUCERS_FORGOTTEN = Counter "ouzel_idempotent_producers_forgotten_early_total" ["shard"] "Idempotent producers \
-         whose state was evicted for lack of memory before they were idle for a day. If such a producer resends a \
+         whose state was evicted for lack of memory although they might still retry. If such a producer resends a \
          batch, the batch is stored twice.";
     RESERVE_BYTES = Gauge "ouzel_reserve_bytes" ["shard"] "Disk space reserved so that the shard can finish its work on a full disk.";
 
@@ -184,8 +188,6 @@ metrics! {
         "Time for which the oldest open transaction in a partition of the shard has held back consumers; 0 without one.";
     TRANSACTIONAL_IDS = Gauge "ouzel_transactional_ids" ["shard"]
         "Transactional ids that the shard coordinates.";
-    TRANSACTIONAL_IDS_EVICTED = Counter "ouzel_transactional_ids_evicted_total" ["shard"]
-        "Idle transactional ids that were removed early for lack of memory.";
     TRANSACTIONS_OPEN = Gauge "ouzel_transactions_open" ["shard"]
         "Open transactions that the shard coordinates.";
     TRANSACTIONS_ENDING = Gauge "ouzel_transactions_ending" ["shard"]

@@ -1,10 +1,12 @@
 //! Each flaw of a cluster spoils the verdict, on whichever node it is and whichever node is asked.
 
+use ouzel_protocol::access::{QuotaEntity, QuotaKey, QuotaName};
 use ouzel_protocol::native::DiskSpace;
 use ouzel_protocol::peer::Reason;
 use ouzel_protocol::{DirectoryId, Incarnation, MetadataVersion, ShardIndex, TopicId};
 
 use super::*;
+use crate::access::AccessChange;
 use crate::{Command, Endpoint, ListenerProtocol, Registration};
 
 const WELL: &str = "all replicas are in sync";
@@ -65,7 +67,7 @@ impl Cluster {
 
     fn asked_at(&self, node: NodeId) -> Health {
         let Self { image, linked, heard, reports } = self;
-        let health = judge(Survey { node, image, linked, heard, reports, outlook: None });
+        let health = judge(Survey { node, image, linked, heard, reports, table_warnings: &[], outlook: None });
         assert_eq!(format!("{health:?}").contains(WELL), health.is_well(), "{health:?}");
         assert_eq!(health.verdict.ends_with(WELL), health.is_well(), "{health:?}");
         health
@@ -114,6 +116,20 @@ fn one_copy_little_space_and_a_differing_setting_are_named_but_leave_all_well() 
         assert_eq!(health.warnings[2].what, "topics with one copy: one");
         assert_eq!(health.topics.iter().map(|topic| topic.state()).collect::<Vec<_>>(), ["one copy", "in sync"]);
     });
+}
+
+#[test]
+fn a_nearly_full_table_of_the_metadata_is_named_once_and_leaves_all_well() {
+    let mut cluster = Cluster::whole(3);
+    for number in 0..7_000 {
+        let entity = QuotaEntity { user: Some(QuotaName::Named(number.to_string())), client_id: None };
+        let change = AccessChange::SetQuotas { entity, rates: vec![(QuotaKey::ProducerByteRate, Some(1_000))] };
+        run(&mut cluster.image, Command::AlterAccess { change });
+    }
+    let health = cluster.asked_at(NodeId(1));
+    let warnings: Vec<_> = health.warnings.iter().map(|warning| &warning.what).collect();
+    assert_eq!(warnings, ["topics with one copy: one", "the cluster uses 70 % of its limit for quotas"]);
+    assert!(health.is_well());
 }
 
 #[test]

@@ -1,10 +1,11 @@
 //! Lists of nodes that somebody names for a partition: their checks, and the sets that they need.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ouzel_protocol::{NodeId, PartitionId, SetId, ShardIndex};
 
-use super::{MetadataImage, Placement, Record, ReplicaSet};
+use super::{MetadataImage, Placement, Record, ReplicaSet, Topic, placement};
 use crate::error::MetadataError;
 use crate::limits;
 
@@ -12,6 +13,23 @@ use crate::limits;
 pub(super) type Place<'a> = (&'a [NodeId], u16);
 
 impl MetadataImage {
+    /// Appends a node to a list of two or four, as an even factor is rounded up. Leaves an invalid list to the checks.
+    ///
+    /// Prefers a node that is up, then one in another rack, then the last of the partition's `present` nodes, which
+    /// needs no copy. Otherwise takes the next node by id, so that even lists stay even.
+    pub fn round_up_assignment(&self, nodes: &mut Vec<NodeId>, present: &[NodeId], down: &BTreeSet<NodeId>) {
+        if !matches!(nodes.len(), 2 | 4) || !nodes.iter().all(|node| self.members.contains_key(node)) {
+            return;
+        }
+        let rank = |node: &NodeId| {
+            let position = present.iter().position(|holder| holder == node);
+            (down.contains(node), self.rack_mates(*node, nodes), Reverse(position), Some(node) < nodes.last())
+        };
+        let spare = self.staying().filter(|node| self.nodes.contains_key(node) && !nodes.contains(node));
+        let added = spare.min_by_key(rank);
+        nodes.extend(added);
+    }
+
     /// Checks that a partition can get these nodes.
     pub fn check_new_assignment(&self, nodes: &[NodeId]) -> Result<(), MetadataError> {
         self.check_assignment(nodes)?;
@@ -28,7 +46,9 @@ impl MetadataImage {
         } else if nodes.iter().collect::<BTreeSet<_>>().len() < nodes.len() {
             "a broker appears more than once".to_owned()
         } else if !matches!(nodes.len(), 1 | 3 | 5) {
-            "it needs 1, 3 or 5, because a majority of them must have each record".to_owned()
+            "it needs 1, 3 or 5, because a majority of them must have each record; a list of 2 or 4 needs one more \
+             node in the cluster"
+                .to_owned()
         } else {
             return Ok(());
         };
@@ -36,7 +56,11 @@ impl MetadataImage {
     }
 
     /// Places the next partitions on these nodes. The caller has founded the sets of [`Self::sets_of_assigned`].
-    pub(super) fn place_assigned(&self, replicas: &[Vec<NodeId>]) -> Result<Vec<Placement>, MetadataError> {
+    pub(super) fn place_assigned(
+        &self,
+        topic: Option<&Topic>,
+        replicas: &[Vec<NodeId>],
+    ) -> Result<Vec<Placement>, MetadataError> {
         for nodes in replicas {
             self.check_new_assignment(nodes)?;
             if nodes.len() != replicas[0].len() {
@@ -50,23 +74,18 @@ impl MetadataImage {
             let (leader, slot) = if set.is_some() { (None, 0) } else { (Some(nodes[0]), slot) };
             Placement { partition_id: PartitionId(id), shard: ShardIndex(slot), leader, set, is_pinned: true }
         };
-        Ok((self.next_partition_id..).zip(self.places(replicas)).map(place).collect())
+        Ok((self.next_partition_id..).zip(self.places(topic, replicas)).map(place).collect())
     }
 
     /// Returns the sets that the next partitions lack for these nodes.
-    pub(super) fn sets_of_assigned(&self, replicas: &[Vec<NodeId>]) -> Option<Record> {
+    pub(super) fn sets_of_assigned(&self, topic: Option<&Topic>, replicas: &[Vec<NodeId>]) -> Option<Record> {
         replicas.iter().try_for_each(|nodes| self.check_assignment(nodes)).ok()?;
-        self.found(self.places(replicas))
+        self.found(self.places(topic, replicas))
     }
 
-    /// Gives the next partitions their slots. Those of each leader take turns.
-    fn places<'a>(&self, replicas: &'a [Vec<NodeId>]) -> impl Iterator<Item = Place<'a>> {
-        let mut turns = BTreeMap::new();
-        replicas.iter().map(move |nodes| {
-            let turn = turns.entry(nodes[0]).or_insert(self.next_partition_id);
-            *turn = turn.wrapping_add(1);
-            (&nodes[..], (*turn % u64::from(self.slot_count(nodes))) as u16)
-        })
+    /// Gives the next partitions of a topic their slots.
+    fn places<'a>(&self, topic: Option<&Topic>, replicas: &'a [Vec<NodeId>]) -> impl Iterator<Item = Place<'a>> {
+        replicas.iter().map(Vec::as_slice).zip(placement::slots(self, topic, replicas))
     }
 
     /// Returns the shards of the largest of these members.

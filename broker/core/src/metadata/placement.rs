@@ -8,9 +8,10 @@ use ouzel_protocol::{NodeId, PartitionId, SetId, ShardIndex, TopicId};
 
 use super::record::{Placement, ShardMove};
 use super::sets::Groups;
-use super::{MetadataImage, ReplicaSet, Topic};
+use super::{MetadataImage, Topic};
+use crate::balance::{Loads, Placer, ShardCounts};
 
-/// Places `count` new partitions of a topic. First spreads the topic's own partitions, then those of the whole cluster.
+/// Places `count` new partitions of a topic, with one copy each.
 ///
 /// The nodes in `down` get none, nor do those that leave. The caller has checked that another node has started.
 pub(super) fn place(
@@ -19,92 +20,71 @@ pub(super) fn place(
     count: u32,
     down: &BTreeSet<NodeId>,
 ) -> Vec<Placement> {
-    // For each shard: partitions of this topic, and partitions of all topics. The lowest node and shard wins a tie.
-    let mut load: BTreeMap<(NodeId, ShardIndex), (usize, usize)> = image
-        .nodes()
-        .filter(|(node, _)| !down.contains(node) && image.traits(*node).departure.is_none())
-        .flat_map(|(node, state)| (0..state.shards).map(move |shard| (node, ShardIndex(shard))))
-        .map(|(node, shard)| ((node, shard), (0, image.partition_count_on(node, shard))))
-        .collect();
-    assert!(!load.is_empty(), "proposals without a node are refused before placement");
-    for partition in topic.map_or(&[][..], |topic| &topic.partitions) {
-        if let Some((of_topic, _)) = image.shard_of(partition).and_then(|shard| load.get_mut(&shard)) {
-            *of_topic += 1;
-        }
-    }
-    let mut placements = Vec::with_capacity(count as usize);
-    for partition_id in (image.next_partition_id().0..).map(PartitionId).take(count as usize) {
-        let (place, counts) =
-            load.iter_mut().min_by_key(|(place, counts)| (**counts, **place)).expect("there is a place");
-        counts.0 += 1;
-        counts.1 += 1;
-        placements.push(Placement { partition_id, shard: place.1, leader: Some(place.0), set: None, is_pinned: false });
-    }
-    placements
+    let usable = image.nodes().filter(|(node, _)| !down.contains(node) && image.traits(*node).departure.is_none());
+    let groups: Vec<_> = usable.map(|(node, _)| vec![node]).collect();
+    let place = |(partition_id, (nodes, slot)): (_, (Vec<NodeId>, u16))| Placement {
+        partition_id,
+        shard: ShardIndex(slot),
+        leader: Some(nodes[0]),
+        set: None,
+        is_pinned: false,
+    };
+    (image.next_partition_id().0..).map(PartitionId).zip(choose(image, topic, count, &groups)).map(place).collect()
 }
 
-/// Places partitions as [`place`] does, in the usable sets of `groups`. The caller has founded them.
+/// Places new partitions in the usable sets of `groups`. The caller has founded them.
 pub(super) fn place_in_sets(
     image: &MetadataImage,
     topic: Option<&Topic>,
     count: u32,
     groups: &Groups<'_>,
 ) -> Vec<Placement> {
-    let mut loads = SetLoads { weights: image.weights(), ..SetLoads::default() };
-    image.sets().skip(1).for_each(|(id, set)| loads.add(id, set, (0, image.set_size(id))));
-    for id in topic.iter().flat_map(|topic| &topic.partitions).filter_map(|partition| partition.set) {
-        loads.add(id, &image.sets[id.0 as usize], (1, 0));
+    // The sets of one leader, group and slot differ in the leader's successor. The smallest one takes the partition.
+    let mut alike = BTreeMap::<(Vec<NodeId>, u16), Vec<(usize, SetId)>>::new();
+    for id in groups.usable() {
+        let set = &image.sets[id.0 as usize];
+        let mut nodes = set.nodes.clone();
+        nodes[1..].sort_unstable();
+        alike.entry((nodes, set.slot)).or_default().push((image.set_size(id), id));
     }
-    let mut led: BTreeMap<NodeId, Vec<(SetId, &ReplicaSet)>> = BTreeMap::new();
-    for (id, set) in groups.usable().into_iter().map(|id| (id, &image.sets[id.0 as usize])) {
-        led.entry(set.nodes[0]).or_default().push((id, set));
-    }
-    let place = |partition_id| {
-        let (_, own) = led.iter().min_by_key(|(node, _)| loads.share(&loads.led, **node)).expect("there is a set");
-        let (id, set) = *own.iter().min_by_key(|(id, set)| loads.rank(*id, set)).expect("the node leads a set");
-        loads.add(id, set, (1, 1));
-        Placement { partition_id, shard: ShardIndex(0), leader: None, set: Some(id), is_pinned: false }
+    let place = |(partition_id, home): (_, (Vec<NodeId>, u16))| {
+        let (size, id) = alike.get_mut(&home).into_iter().flatten().min().expect("each node leads in each slot");
+        *size += 1;
+        Placement { partition_id, shard: ShardIndex(0), leader: None, set: Some(*id), is_pinned: false }
     };
-    (image.next_partition_id().0..).map(PartitionId).take(count as usize).map(place).collect()
+    let groups: Vec<_> = groups.groups.iter().cloned().collect();
+    (image.next_partition_id().0..).map(PartitionId).zip(choose(image, topic, count, &groups)).map(place).collect()
 }
 
-/// Partitions of one topic, and partitions of all topics.
-type Load = (usize, usize);
-
-/// The loads that decide on the set of a new partition.
-#[derive(Default)]
-struct SetLoads {
-    weights: BTreeMap<NodeId, u64>,
-    led: BTreeMap<NodeId, Load>,
-    copies: BTreeMap<NodeId, Load>,
-    led_in_slot: BTreeMap<(NodeId, u16), Load>,
-    slots: BTreeMap<u16, Load>,
-    sets: BTreeMap<SetId, Load>,
+/// Returns the slots of new partitions whose nodes a client has named.
+pub(super) fn slots(image: &MetadataImage, topic: Option<&Topic>, replicas: &[Vec<NodeId>]) -> Vec<u16> {
+    placer(image, topic, &image.shard_counts()).choose_slots(replicas)
 }
 
-impl SetLoads {
-    fn add(&mut self, id: SetId, set: &ReplicaSet, added: Load) {
-        let raise = |load: &mut Load| *load = (load.0 + added.0, load.1 + added.1);
-        raise(self.led.entry(set.nodes[0]).or_default());
-        raise(self.led_in_slot.entry((set.nodes[0], set.slot)).or_default());
-        raise(self.slots.entry(set.slot).or_default());
-        raise(self.sets.entry(id).or_default());
-        set.nodes.iter().for_each(|node| raise(self.copies.entry(*node).or_default()));
+/// Returns nodes and slot of each new partition. The other nodes of its group follow the leader, in their order.
+fn choose(image: &MetadataImage, topic: Option<&Topic>, count: u32, groups: &[Vec<NodeId>]) -> Vec<(Vec<NodeId>, u16)> {
+    let counts = image.shard_counts();
+    let mut placer = placer(image, topic, &counts);
+    let homes = placer.choose_nodes(groups, count as usize);
+    let slots = placer.choose_slots(&homes);
+    homes.into_iter().zip(slots).collect()
+}
+
+/// Gathers the present loads. Reads only counters for the other topics, so their number costs nothing.
+fn placer<'a>(image: &MetadataImage, topic: Option<&Topic>, counts: &'a ShardCounts) -> Placer<'a> {
+    let mut of_topic = Loads::new(counts);
+    for partition in topic.iter().flat_map(|topic| &topic.partitions) {
+        of_topic.add(image.replicas(partition), image.slot(partition), 1);
     }
 
-    /// Returns the load of a node in relation to its weight.
-    fn share(&self, loads: &BTreeMap<NodeId, Load>, node: NodeId) -> Load {
-        let scaled = |count: usize| count * 10_000 / self.weights[&node] as usize;
-        (scaled(loads[&node].0), scaled(loads[&node].1))
+    let mut of_cluster = Loads::new(counts);
+    image.sets().skip(1).for_each(|(id, set)| of_cluster.add(&set.nodes, set.slot, image.set_size(id)));
+    for (node, state) in image.nodes() {
+        for shard in 0..state.shards {
+            of_cluster.add(&[node], shard, image.partition_count_on(node, ShardIndex(shard)));
+        }
     }
-
-    /// Returns a key that orders the sets of one leader: by the copies of their nodes, then by the use of their slot.
-    fn rank(&self, id: SetId, set: &ReplicaSet) -> impl Ord + use<> {
-        let shares = set.nodes.iter().map(|node| self.share(&self.copies, *node));
-        let copies = shares.fold((0, 0), |sum, share| (sum.0 + share.0, sum.1 + share.1));
-        let of_leader = self.led_in_slot[&(set.nodes[0], set.slot)];
-        (copies, of_leader.0, self.slots[&set.slot].0, of_leader.1, self.sets[&id], id)
-    }
+    Placer { weights: image.staying_weights(), of_topic, of_cluster }
 }
 
 /// Returns the moves that spread the partitions of `node` evenly over `shards`, topic by topic. Returns none if the

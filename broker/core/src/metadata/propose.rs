@@ -47,8 +47,8 @@ impl MetadataImage {
             Command::AlterTopic { name, partitions: Some(_), .. } => {
                 self.replication_factor(name, self.topic_named(name)?.replication_factor)
             }
-            Command::CreateAssigned { replicas, .. } | Command::AddAssigned { replicas, .. } => {
-                return self.sets_of_assigned(replicas);
+            Command::CreateAssigned { name, replicas, .. } | Command::AddAssigned { name, replicas, .. } => {
+                return self.sets_of_assigned(self.topic_named(name).map(|topic| &**topic), replicas);
             }
             Command::BeginMoves { seen, partitions } => return self.sets_for(*seen, partitions),
             _ => return None,
@@ -283,7 +283,7 @@ impl MetadataImage {
         }
         let down = match choice {
             Choice::Avoiding(down) => down,
-            Choice::Assigned(lists) if lists.len() == missing as usize => return self.place_assigned(lists),
+            Choice::Assigned(lists) if lists.len() == missing as usize => return self.place_assigned(topic, lists),
             Choice::Assigned(lists) => {
                 let fitting = present + lists.len() as u32;
                 return Err(MetadataError::InvalidPartitions { got: requested, min: fitting, max: fitting });

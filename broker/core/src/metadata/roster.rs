@@ -7,6 +7,7 @@ use ouzel_protocol::peer::Members;
 use ouzel_protocol::{NodeId, ReplicaId, SetId};
 
 use super::{Departure, MetadataImage, NodeTraits, Record};
+use crate::balance::{ShardCounts, Weights};
 use crate::error::MetadataError;
 
 /// Most voters of the metadata.
@@ -47,6 +48,20 @@ impl MetadataImage {
             (shards(node) * WEIGHT_MAX).div_ceil(shards_max).min(of_disk).min(WEIGHT_MAX)
         };
         self.members.keys().map(|node| (*node, weight(*node))).collect()
+    }
+
+    /// Returns the weights of the members that stay.
+    pub(crate) fn staying_weights(&self) -> Weights {
+        let mut of_nodes = self.weights();
+        of_nodes.retain(|node, _| self.traits(*node).departure.is_none());
+        Weights::new(of_nodes)
+    }
+
+    /// Returns the shards of each node. A member registers them before it starts.
+    pub(crate) fn shard_counts(&self) -> ShardCounts {
+        let mut counts: ShardCounts = self.nodes().map(|(node, state)| (node, state.shards)).collect();
+        counts.extend(self.members.iter().map(|(node, member)| (*node, member.registration.shards())));
+        counts
     }
 
     /// Returns the members that a replica set of this image should have. The first voter is the preferred leader.

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use ouzel_protocol::NodeId;
+use ouzel_protocol::{FeatureLevel, NodeId};
 
 use super::MetadataImage;
 use super::record::Record;
@@ -83,7 +83,21 @@ impl MetadataImage {
 
     /// Returns whether a setting can be changed at run time. A single node reads most of them from its configuration.
     pub fn is_changeable(&self, key: ClusterKey) -> bool {
-        self.shares_settings() || matches!(key, ClusterKey::Partitions | ClusterKey::TransactionTimeoutMsMax)
+        use ClusterKey::{Partitions, TransactionTimeoutMsMax, TransactionalIdExpirationMs};
+        self.shares_settings() || matches!(key, Partitions | TransactionTimeoutMsMax | TransactionalIdExpirationMs)
+    }
+
+    /// Returns whether a new value of a setting lets the cluster remove records, committed offsets or transactional ids
+    /// sooner. An illegal value does not, because it is refused.
+    pub fn shortens_retention(&self, name: &str, text: &str) -> bool {
+        if let Some(key) = ClusterKey::named(name) {
+            let is_retention =
+                matches!(key, ClusterKey::OffsetsRetentionMinutes | ClusterKey::TransactionalIdExpirationMs);
+            return is_retention && key.parse(text).is_ok_and(|value| value < self.setting(key));
+        }
+        let mut next = TopicConfig::clone(&self.topic_defaults);
+        TopicConfig::setting_of_broker(name).is_some_and(|setting| next.set(setting.name, Some(text)).is_ok())
+            && next.rules().keeps_less_than(self.topic_defaults.rules())
     }
 
     /// Returns whether the configuration of `node` would become that of the cluster. The first one stays, unless its
@@ -143,6 +157,7 @@ impl MetadataImage {
         }
         if next.changed.numbers != self.settings.changed.numbers {
             check_group_times(&next)?;
+            check_level(&next.changed, self.level())?;
         }
         Ok(Record::ClusterConfigured { settings: next.changed })
     }
@@ -157,6 +172,14 @@ impl MetadataImage {
         configs.iter().try_for_each(|(name, text)| settings.set(name, Some(text)))?;
         Ok(Record::SettingsFounded { settings })
     }
+}
+
+/// Refuses a setting that the binaries of a feature level could not read.
+fn check_level(settings: &ClusterSettings, level: FeatureLevel) -> Result<(), MetadataError> {
+    let key = ClusterKey::TransactionalIdExpirationMs;
+    let Some(value) = settings.get(key).filter(|_| level < FeatureLevel::FILLERS) else { return Ok(()) };
+    let expected = format!("no value at feature level {level}: run `ouzel cluster upgrade` first");
+    Err(MetadataError::InvalidConfig { key: key.name(), value: value.to_string(), expected })
 }
 
 /// Refuses times with which no member could stay in a group.

@@ -77,17 +77,15 @@ impl ConsumerGroup {
         let member_id = self.seat(sender, before, after, effects);
         self.refresh(ctx, is_changed, effects);
         self.assign(ctx, effects);
-        let has_changed = self.reconcile(ctx, &member_id, request.topic_partitions.as_ref(), effects);
+        let has_changed = self.reconcile(ctx, &member_id, request, effects);
         self.renew(&member_id, ctx.now.monotonic.after(ctx.config.session_timeout_ms));
 
         let current = &self.members[member_id.as_str()].current;
-        // A member that sends all fields has lost its state. A member with the epoch before has lost a response.
-        let is_full = request.rebalance_timeout_ms >= 0
-            && (request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some())
-            && request.topic_partitions.is_some();
         // The epoch does not show the loss of a response that revokes partitions, and librdkafka does not report it.
         let must_revoke = current.state == MemberState::Unrevoked;
-        let sends_assignment = has_changed || is_full || must_revoke || request.member_epoch != current.epoch.0;
+        // A member with the epoch before has lost a response.
+        let sends_assignment =
+            has_changed || is_full(request) || must_revoke || request.member_epoch != current.epoch.0;
         Ok(HeartbeatOutcome {
             epoch: current.epoch,
             interval_ms: ctx.config.heartbeat_interval_ms,
@@ -256,18 +254,35 @@ impl ConsumerGroup {
     }
 
     /// Brings a member one step closer to its target assignment. Returns whether its partitions have changed.
-    pub(super) fn reconcile(
+    fn reconcile(
         &mut self,
         ctx: ConsumerContext<'_>,
         member_id: &MemberId,
-        owned: Option<&ouzel_protocol::kafka::Array<'_, MemberTopic<'_>>>,
+        request: &ConsumerGroupHeartbeatRequest<'_>,
         effects: &mut Effects,
     ) -> bool {
-        let member = &self.members[member_id.as_str()];
+        let member = self.members.get_mut(member_id.as_str()).expect("it is a member");
         if member.current.is_reconciled_to(self.assignment_epoch) {
             return false;
         }
-        let owned: Option<PartitionSet> = owned.map(|topics| topics.iter().flat_map(partitions_of).collect());
+        let owned: Option<PartitionSet> =
+            request.topic_partitions.as_ref().map(|topics| topics.iter().flat_map(partitions_of).collect());
+
+        // A full heartbeat lacks the partitions that the member is still taking. The step would free them (rule Q4).
+        let target = self.targets.get(member_id.as_str());
+        let would_free = |partition: TopicPartition| {
+            owned.as_ref().is_some_and(|owned| !owned.contains(partition))
+                && target.is_none_or(|target| !target.contains(partition))
+                && ctx.topics.name(partition.topic_id).is_some()
+        };
+        let is_late = is_full(request)
+            && request.member_epoch > 0
+            && member.current.state != MemberState::Unrevoked
+            && member.current.assigned.iter().any(would_free);
+        member.is_reminded = is_late && !member.is_reminded;
+        if member.is_reminded {
+            return false;
+        }
         self.step(ctx.now.monotonic, member_id, owned.as_ref(), effects)
     }
 
@@ -309,6 +324,13 @@ pub(super) fn reads_other(before: Option<&Subscription>, after: &Subscription) -
             || before.pattern != after.pattern
             || before.server_assignor != after.server_assignor
     })
+}
+
+/// Returns whether a heartbeat has all fields. A member sends them after an error, and until its first assignment.
+fn is_full(request: &ConsumerGroupHeartbeatRequest<'_>) -> bool {
+    request.rebalance_timeout_ms >= 0
+        && (request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some())
+        && request.topic_partitions.is_some()
 }
 
 /// Returns the partitions of a topic in a request. Skips negative indexes.

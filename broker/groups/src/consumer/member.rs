@@ -24,12 +24,21 @@ pub(super) struct Member {
     /// Time at which a classic member must have rejoined or fetched its assignment; [`MonotonicMs::NEVER`] if it need
     /// not.
     pub(super) classic_ends: MonotonicMs,
+    /// Whether the last heartbeat had a late report, and only got the assignment again (rule Q4).
+    pub(super) is_reminded: bool,
 }
 
 impl Member {
     pub(super) fn new(subscription: Arc<Subscription>, current: CurrentAssignment) -> Member {
         let never = MonotonicMs::NEVER;
-        Member { subscription, current, session_ends: never, revocation_ends: never, classic_ends: never }
+        Member {
+            subscription,
+            current,
+            session_ends: never,
+            revocation_ends: never,
+            classic_ends: never,
+            is_reminded: false,
+        }
     }
 
     /// Returns the first of the deadlines.

@@ -405,7 +405,7 @@ fn commit(scene: &Scene, member_id: &str, epoch: i32, partitions: &PartitionSet)
     let of_partition = |at: TopicPartition| CommitTopic {
         topic: "orders",
         topic_id: Some(at.topic_id),
-        partitions: vec![CommitPartition { partition: at.partition, offset: None, leader_epoch: None, metadata: "" }],
+        partitions: vec![CommitPartition { partition: at.partition, offset: 0, leader_epoch: None, metadata: "" }],
     };
     scene.group.check_commit(member_id, Generation(epoch), &partitions.iter().map(of_partition).collect::<Vec<_>>())
 }

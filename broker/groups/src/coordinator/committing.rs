@@ -51,27 +51,30 @@ impl GroupCoordinator {
             let name = self.names.get(topic.topic).cloned().unwrap_or_else(|| topic.topic.into());
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for requested in &topic.partitions {
-                let commit = requested.offset.map(|offset| CommittedOffset {
-                    offset,
+                let commit = CommittedOffset {
+                    offset: requested.offset,
                     leader_epoch: requested.leader_epoch,
                     metadata: requested.metadata.into(),
                     committed_at: now.wall,
                     expires_at,
                     topic_id: topic.topic_id,
-                });
+                };
                 let partition = requested.partition;
-                let outcome = check_metadata(commit.as_ref()).and_then(|()| match (producer, commit) {
-                    (Some(producer), commit) => {
-                        self.room.grow_group(claimant, PendingOffsets::growth(&key, &name, commit.as_ref()))?;
-                        self.pending.add(producer, &key, (name.clone(), partition), commit.clone());
-                        effects.record(GroupRecord::of_offset(key.clone(), name.clone(), partition, commit));
+                let outcome = check_metadata(&commit).and_then(|()| match producer {
+                    Some(producer) => {
+                        let bytes = PendingOffsets::growth(&key, &name, Some(&commit));
+                        let offsets = &self.groups[&key].offsets;
+                        if Some(&commit).is_some_and(|commit| offsets.growth(&name, partition, commit) > 0) {
+                            self.room.grow_group(claimant, bytes)?;
+                        } else {
+                            self.room.grow_pending(bytes)?;
+                        }
+                        self.pending.add(producer, &key, (name.clone(), partition), Some(commit.clone()));
+                        let topic = name.clone();
+                        effects.record(GroupRecord::OffsetCommit { group_id: key.clone(), topic, partition, commit });
                         Ok(())
                     }
-                    (None, Some(commit)) => self.commit_one(&key, claimant, &name, partition, commit, &mut effects),
-                    (None, None) => {
-                        self.uncommit_one(&key, &name, partition, &mut effects);
-                        Ok(())
-                    }
+                    None => self.commit_one(&key, claimant, &name, partition, commit, &mut effects),
                 });
                 partitions.push(PartitionOutcome { partition, outcome });
             }
@@ -141,7 +144,11 @@ impl GroupCoordinator {
         let was_committed = offsets.remove(topic.as_str(), partition);
         self.offset_count -= usize::from(was_committed);
         if self.pending.remove(group_id, topic, partition) || was_committed {
-            effects.record(GroupRecord::of_offset(group_id.clone(), topic.clone(), partition, None));
+            effects.record(GroupRecord::OffsetTombstone {
+                group_id: group_id.clone(),
+                topic: topic.clone(),
+                partition,
+            });
         }
     }
 
@@ -215,16 +222,14 @@ impl GroupCoordinator {
     }
 }
 
-fn check_metadata(commit: Option<&CommittedOffset>) -> Result<(), GroupError> {
-    let got = commit.map_or(0, |commit| commit.metadata.len());
+fn check_metadata(commit: &CommittedOffset) -> Result<(), GroupError> {
+    let got = commit.metadata.len();
     let max = OFFSET_METADATA_BYTES_MAX;
     if got > max { Err(GroupError::OffsetMetadataTooLarge { got, max }) } else { Ok(()) }
 }
 
 #[cfg(test)]
 mod tests {
-    use ouzel_protocol::Offset;
-
     use super::*;
     use crate::config::GroupConfig;
     use crate::ids::Generation;
@@ -233,31 +238,27 @@ mod tests {
     #[test]
     fn at_the_limit_of_offsets_existing_offsets_can_still_be_committed() {
         let mut groups = GroupCoordinator::new(GroupConfig::default());
-        let mut commit = |offset_count: usize, partition: u32, offset: Option<u64>| {
+        let mut commit = |offset_count: usize, partition: u32, offset: i64| {
             groups.offset_count = offset_count;
             let partition = PartitionIndex(partition);
-            let commit_partition =
-                CommitPartition { partition, offset: offset.map(Offset), leader_epoch: None, metadata: "" };
+            let commit_partition = CommitPartition { partition, offset, leader_epoch: None, metadata: "" };
             let topics = vec![CommitTopic { topic: "orders", topic_id: None, partitions: vec![commit_partition] }];
             let caller = Caller { member_id: "", instance_id: None, generation: Generation::NONE };
             let request = OffsetCommitRequest { caller, retention_ms: None, topics };
             let mut effects = groups.commit_offsets(Now::default(), Waiter(0), "g", request);
             let found = groups.group("g").and_then(|group| group.offsets().get("orders", partition));
             match effects.responses.pop() {
-                Some((_, Response::OffsetCommit(Ok(results)))) => (
-                    results[0].partitions[0].outcome.clone(),
-                    found.map(|commit| commit.offset.0),
-                    effects.records.len(),
-                ),
+                Some((_, Response::OffsetCommit(Ok(results)))) => {
+                    (results[0].partitions[0].outcome.clone(), found.map(|commit| commit.offset), effects.records.len())
+                }
                 other => panic!("{other:?}"),
             }
         };
-        assert_eq!(commit(0, 0, Some(7)), (Ok(()), Some(7), 1));
+        assert_eq!(commit(0, 0, 7), (Ok(()), Some(7), 1));
         let limit = GroupError::LimitReached { what: "committed offsets", limit: OFFSET_COUNT_MAX };
-        assert_eq!(commit(OFFSET_COUNT_MAX, 1, Some(8)), (Err(limit), None, 0));
-        assert_eq!(commit(OFFSET_COUNT_MAX, 0, Some(9)), (Ok(()), Some(9), 1));
-        assert_eq!(commit(OFFSET_COUNT_MAX, 1, None), (Ok(()), None, 0), "nothing to remove");
-        assert_eq!(commit(OFFSET_COUNT_MAX, 0, None), (Ok(()), None, 1), "a tombstone");
-        assert_eq!(groups.offset_count, OFFSET_COUNT_MAX - 1);
+        assert_eq!(commit(OFFSET_COUNT_MAX, 1, 8), (Err(limit), None, 0));
+        assert_eq!(commit(OFFSET_COUNT_MAX, 0, 9), (Ok(()), Some(9), 1));
+        assert_eq!(commit(OFFSET_COUNT_MAX, 0, -2), (Ok(()), Some(-2), 1));
+        assert_eq!(groups.offset_count, OFFSET_COUNT_MAX);
     }
 }

@@ -14,6 +14,11 @@ impl GroupCoordinator {
         self.footprint + Footprint { group_bytes: self.name_bytes + self.pending.bytes(), member_bytes: 0 }
     }
 
+    /// Returns the part of the groups' memory that pending offsets take.
+    pub fn pending_bytes(&self) -> usize {
+        self.pending.bytes()
+    }
+
     /// Sets the memory that the next events may add. Without a call, there is no limit.
     pub fn set_room(&mut self, room: Room) {
         self.room = room;

@@ -24,7 +24,7 @@ type Writes = Vec<Write>;
 #[derive(Clone, Debug)]
 struct Write {
     producer: ProducerId,
-    /// `None` deletes the committed offset.
+    /// `None` deletes the committed offset. Only logs of earlier versions have that in a transaction.
     commit: Option<CommittedOffset>,
     /// Set if a later offset is committed.
     is_replaced: bool,

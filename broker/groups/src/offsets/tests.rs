@@ -2,9 +2,9 @@
 
 use super::*;
 
-fn commit(offset: u64, topic_id: Option<u128>) -> CommittedOffset {
+fn commit(offset: i64, topic_id: Option<u128>) -> CommittedOffset {
     CommittedOffset {
-        offset: Offset(offset),
+        offset,
         leader_epoch: None,
         metadata: Box::default(),
         committed_at: WallMs(0),
@@ -18,7 +18,7 @@ fn a_commit_is_found_with_all_of_its_fields() {
     let mut offsets = GroupOffsets::default();
     let topic = TopicName::from("orders");
     let full = CommittedOffset {
-        offset: Offset(7),
+        offset: 7,
         leader_epoch: Some(LeaderEpoch(3)),
         metadata: "note".into(),
         committed_at: WallMs(11),
@@ -47,7 +47,7 @@ fn a_commit_for_an_earlier_topic_of_the_same_name_is_not_returned() {
     }
     offsets.set(&topic, PartitionIndex(1), commit(20, Some(2)));
     let fetch = |offsets: &GroupOffsets, present_id: Option<u128>, partition| {
-        offsets.fetch("orders", present_id.map(TopicId), PartitionIndex(partition)).map(|commit| commit.offset.0)
+        offsets.fetch("orders", present_id.map(TopicId), PartitionIndex(partition)).map(|commit| commit.offset)
     };
     assert_eq!([0, 1, 2].map(|at| fetch(&offsets, Some(2), at)), [None, Some(20), None]);
     assert_eq!([0, 1, 2].map(|at| fetch(&offsets, Some(1), at)), [Some(10), None, Some(10)]);

@@ -2,7 +2,7 @@
 //! expire.
 
 use ouzel_groups::{GroupConfig, GroupError, GroupRecord, WallMs};
-use ouzel_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use ouzel_protocol::{LeaderEpoch, PartitionIndex, TopicId};
 
 use crate::support::{GROUP, JoinFields, Scene, WALL_START, again, caller, hasty, subscription};
 
@@ -73,7 +73,7 @@ fn each_partition_of_a_commit_has_its_own_outcome_and_keeps_all_fields() {
         }
         let offsets = scene.coordinator.group(GROUP).expect("it is there").offsets();
         let kept = offsets.get("orders", PartitionIndex(2)).expect("it was committed");
-        assert_eq!((kept.offset, kept.leader_epoch, &*kept.metadata), (Offset(3), None, fits.as_str()));
+        assert_eq!((kept.offset, kept.leader_epoch, &*kept.metadata), (3, None, fits.as_str()));
         assert_eq!((kept.committed_at, kept.topic_id), (WallMs(WALL_START), Some(TopicId(9))));
         assert_eq!(kept.expires_at, Some(WallMs(WALL_START + 500)));
         assert_eq!(offsets.get("orders", PartitionIndex(1)), None);

@@ -11,7 +11,7 @@ use ouzel_groups::{
     SnapshotCursor, StoredConsumerGroup, Subscription, TopicPartition, Waiter, WallMs,
 };
 use ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest;
-use ouzel_protocol::{MetadataVersion, Offset, PartitionIndex, TopicId};
+use ouzel_protocol::{MetadataVersion, PartitionIndex, TopicId};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
@@ -137,7 +137,7 @@ impl Generator {
             1 => GroupRecord::ClassicGroupTombstone { group_id },
             2 => {
                 let commit = CommittedOffset {
-                    offset: Offset(self.of(&[0, u64::MAX])),
+                    offset: self.of(&[i64::MIN, 0, i64::MAX]),
                     leader_epoch: None,
                     metadata: "".into(),
                     committed_at: WallMs(self.of(&[i64::MIN, 0, i64::MAX])),

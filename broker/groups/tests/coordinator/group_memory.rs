@@ -10,7 +10,7 @@ use ouzel_groups::{
     SyncRequest, TopicView, Topics, Waiter,
 };
 use ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest;
-use ouzel_protocol::{MetadataVersion, Offset, PartitionIndex, TopicId};
+use ouzel_protocol::{MetadataVersion, PartitionIndex, ProducerId, TopicId};
 
 use crate::support::consumer::{beat, first};
 use crate::support::{at, caller, hasty, subscription};
@@ -53,6 +53,8 @@ impl Topics for Numbered {
 struct Node {
     groups: GroupCoordinator,
     limit: Footprint,
+    /// The producer in whose transaction offsets are committed.
+    producer: Option<ProducerId>,
     /// Number of events so far. Each takes 10 ms, so that patterns never wait.
     event_count: u64,
 }
@@ -65,13 +67,14 @@ impl Node {
         config.consumer.member_count_max = 10_000;
         let mut groups = GroupCoordinator::new(config);
         groups.set_topics(Numbered::shared(20));
-        Self { groups, limit: LIMIT, event_count: 0 }
+        Self { groups, limit: LIMIT, producer: None, event_count: 0 }
     }
 
     /// Handles an event as a shard does. Returns its response, unless it waits for other members.
     fn ask(&mut self, event: impl FnOnce(&mut GroupCoordinator, Now, Waiter) -> Effects) -> Option<Response> {
         self.event_count += 1;
-        self.groups.set_room(Room::new(self.groups.footprint(), self.limit));
+        let pending_bytes = (self.limit.group_bytes / 4).saturating_sub(self.groups.pending_bytes());
+        self.groups.set_room(Room::new(self.groups.footprint(), self.limit).with_pending_bytes(pending_bytes));
         let waiter = Waiter(self.event_count);
         let effects = event(&mut self.groups, at(10 * self.event_count), waiter);
         effects.responses.into_iter().find(|(to, _)| *to == waiter).map(|(_, response)| response)
@@ -79,13 +82,14 @@ impl Node {
 
     fn commit(&mut self, group_id: &str, topic: &str, partition: u32, metadata: &str) -> Outcome {
         let partition = PartitionIndex(partition);
-        let partitions = vec![CommitPartition { partition, offset: Some(Offset(7)), leader_epoch: None, metadata }];
+        let partitions = vec![CommitPartition { partition, offset: 7, leader_epoch: None, metadata }];
         self.commit_topic(group_id, CommitTopic { topic, topic_id: None, partitions })
     }
 
     fn commit_topic(&mut self, group_id: &str, topic: CommitTopic<'_>) -> Outcome {
         let request = OffsetCommitRequest { caller: caller("", -1), retention_ms: None, topics: vec![topic] };
-        match self.ask(|groups, now, waiter| groups.commit_offsets(now, waiter, group_id, request)) {
+        let producer = self.producer;
+        match self.ask(|groups, now, waiter| groups.commit_as(producer, now, waiter, group_id, request)) {
             Some(Response::OffsetCommit(topics)) => {
                 topics?.remove(0).partitions.pop().map_or(Ok(()), |one| one.outcome)
             }
@@ -320,6 +324,18 @@ fn groups_that_exist_work_at_and_beyond_the_limit() {
     node.limit.member_bytes = 0;
     let again = JoinRequest { member_id: &member_id, ..joining(&[1; 1_000]) };
     assert_eq!(node.lead("old", again, &[1; 1_000]), Ok(member_id.clone()), "a rebalance adds nothing");
+}
+
+#[test]
+fn beyond_the_limit_transactions_replace_offsets_within_their_reserve() {
+    let mut node = Node::new();
+    (0..1_000).for_each(|partition| node.commit("old", "t0", partition, "").expect("there is room"));
+    node.limit.group_bytes = node.counted_bytes() / 2;
+    node.producer = Some(ProducerId(1));
+    assert_eq!(node.commit("old", "t1", 0, ""), Err(GroupError::MemoryFull { kind: StateKind::Groups }));
+
+    let count = (0..1_000).take_while(|partition| node.commit("old", "t0", *partition, "").is_ok()).count();
+    assert!(count > 0 && node.groups.pending_bytes() <= node.limit.group_bytes / 4, "{count} pending offsets");
 }
 
 #[test]

@@ -8,7 +8,7 @@ use ouzel_groups::{
     HeartbeatCaller, LeavingMember, OffsetCommitRequest, Response, SnapshotCursor, SyncRequest, TopicView, Topics,
 };
 use ouzel_protocol::kafka::{Array, ConsumerGroupHeartbeatRequest, MemberTopic};
-use ouzel_protocol::{MetadataVersion, Offset, PartitionIndex, TopicId};
+use ouzel_protocol::{MetadataVersion, PartitionIndex, TopicId};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
@@ -108,7 +108,7 @@ impl Schedule {
         };
         let partition = CommitPartition {
             partition: PartitionIndex(self.rng.random_range(0..4)),
-            offset: self.rng.random_ratio(9, 10).then(|| Offset(self.rng.random_range(0..1_000))),
+            offset: self.rng.random_range(-100..1_000),
             leader_epoch: None,
             metadata: if self.rng.random_ratio(1, 4) { "note" } else { "" },
         };

@@ -14,5 +14,6 @@ mod group_memory;
 mod group_migration;
 mod group_schedules;
 mod group_snapshots;
+mod late_reports;
 mod static_members;
 mod transactional_offsets;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use ouzel_groups::{
     Caller, CommitPartition, CommitTopic, GroupConfig, GroupCoordinator, GroupError, GroupRecord, OffsetCommitRequest,
 };
-use ouzel_protocol::{Offset, Outcome, PartitionIndex, ProducerId};
+use ouzel_protocol::{Outcome, PartitionIndex, ProducerId};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
@@ -28,10 +28,10 @@ fn commit_as(
     producer: ProducerId,
     caller: Caller<'_>,
     partition: u32,
-    offset: Option<u64>,
+    offset: i64,
 ) -> Result<(), GroupError> {
     let partition = PartitionIndex(partition);
-    let partitions = vec![CommitPartition { partition, offset: offset.map(Offset), leader_epoch: None, metadata: "" }];
+    let partitions = vec![CommitPartition { partition, offset, leader_epoch: None, metadata: "" }];
     let topics = vec![CommitTopic { topic: TOPIC, topic_id: None, partitions }];
     let (waiter, request) = (scene.waiter(), OffsetCommitRequest { caller, retention_ms: None, topics });
     let effects = scene.coordinator.commit_as(Some(producer), scene.now, waiter, GROUP, request);
@@ -40,14 +40,14 @@ fn commit_as(
 }
 
 /// Returns the committed offset of each partition, and whether an offset is pending.
-fn offsets_of(coordinator: &GroupCoordinator) -> Vec<(Option<Offset>, bool)> {
+fn offsets_of(coordinator: &GroupCoordinator) -> Vec<(Option<i64>, bool)> {
     let committed = |partition| Some(coordinator.group(GROUP)?.offsets().get(TOPIC, partition)?.offset);
     let partitions = (0..PARTITION_COUNT).map(PartitionIndex);
     partitions.map(|partition| (committed(partition), coordinator.is_pending(GROUP, TOPIC, partition))).collect()
 }
 
 /// Returns the same as [`offsets_of`], by a search from the end of the log.
-fn expected(log: &[Entry]) -> Vec<(Option<Offset>, bool)> {
+fn expected(log: &[Entry]) -> Vec<(Option<i64>, bool)> {
     let of_partition = |wanted| {
         let (mut outcomes, mut latest, mut is_pending) = (BTreeMap::new(), None, false);
         for entry in log.iter().rev() {
@@ -99,12 +99,12 @@ fn the_offset_that_was_written_last_wins_in_any_schedule() {
         // The first entry of each open transaction.
         let mut open = BTreeMap::new();
         let (mut snapshot, mut snapshot_from) = (Vec::new(), 0);
-        for step in 0..60 {
+        for step in 0..60u64 {
             let (producer, partition) = (ProducerId(rng.random_range(0..3)), rng.random_range(0..PARTITION_COUNT));
             let mut writer = None;
             match rng.random_range(0..20) {
                 0..8 => {
-                    let offset = rng.random_ratio(7, 8).then_some(step);
+                    let offset = if rng.random_ratio(7, 8) { step.cast_signed() } else { -2 };
                     assert_eq!(commit_as(&mut scene, producer, caller("", -1), partition, offset), Ok(()));
                     open.entry(producer).or_insert(log.len());
                     writer = Some(producer);
@@ -136,13 +136,13 @@ fn the_offset_that_was_written_last_wins_in_any_schedule() {
 fn a_transaction_commits_without_a_member_and_before_the_sync_but_not_with_an_old_generation() {
     let mut scene = Scene::new(hasty());
     let ids = scene.stable(&[JoinFields::default()]);
-    assert_eq!(commit_as(&mut scene, PRODUCER, caller("", -1), 0, Some(1)), Ok(()));
-    assert_eq!(commit_as(&mut scene, PRODUCER, caller("stranger", 1), 0, Some(2)), Err(GroupError::UnknownMember));
+    assert_eq!(commit_as(&mut scene, PRODUCER, caller("", -1), 0, 1), Ok(()));
+    assert_eq!(commit_as(&mut scene, PRODUCER, caller("stranger", 1), 0, 2), Err(GroupError::UnknownMember));
     let waiter = scene.ask_join(&again(&ids[0], &JoinFields::default()));
     assert!(scene.joined(waiter).is_ok());
     assert_eq!(scene.commit(caller(&ids[0], 2), TOPIC, 1, 3), Err(GroupError::RebalanceInProgress));
-    assert_eq!(commit_as(&mut scene, PRODUCER, caller(&ids[0], 2), 1, Some(3)), Ok(()));
-    let refused = commit_as(&mut scene, PRODUCER, caller(&ids[0], 1), 2, Some(4));
+    assert_eq!(commit_as(&mut scene, PRODUCER, caller(&ids[0], 2), 1, 3), Ok(()));
+    let refused = commit_as(&mut scene, PRODUCER, caller(&ids[0], 1), 2, 4);
     assert!(matches!(refused, Err(GroupError::IllegalGeneration { .. })), "{refused:?}");
     scene.coordinator.end_transaction(PRODUCER, Outcome::Commit);
     assert_eq!([0, 1, 2].map(|partition| scene.offset(TOPIC, partition)), [Some(1), Some(3), None]);
@@ -153,11 +153,11 @@ fn an_offset_does_not_expire_while_the_next_one_is_pending() {
     let limits = GroupConfig { offsets_retention_ms: 10_000, offsets_retention_check_interval_ms: 1_000, ..hasty() };
     let mut scene = Scene::new(limits);
     assert_eq!(scene.commit(caller("", -1), TOPIC, 0, 1), Ok(()));
-    assert_eq!(commit_as(&mut scene, PRODUCER, caller("", -1), 0, Some(2)), Ok(()));
+    assert_eq!(commit_as(&mut scene, PRODUCER, caller("", -1), 0, 2), Ok(()));
     scene.pass(20_000);
-    assert_eq!(offsets_of(&scene.coordinator)[0], (Some(Offset(1)), true));
+    assert_eq!(offsets_of(&scene.coordinator)[0], (Some(1), true));
     scene.coordinator.end_transaction(PRODUCER, Outcome::Commit);
-    assert_eq!(offsets_of(&scene.coordinator)[0], (Some(Offset(2)), false));
+    assert_eq!(offsets_of(&scene.coordinator)[0], (Some(2), false));
     scene.pass(20_000);
     assert_eq!(scene.coordinator.group_count(), 0);
 }
@@ -167,7 +167,7 @@ fn an_abort_returns_the_memory_of_its_offsets() {
     let mut scene = Scene::new(hasty());
     let empty = scene.coordinator.footprint();
     let footprints = [1, 2].map(|offset| {
-        assert_eq!(commit_as(&mut scene, PRODUCER, caller("", -1), 0, Some(offset)), Ok(()));
+        assert_eq!(commit_as(&mut scene, PRODUCER, caller("", -1), 0, offset), Ok(()));
         scene.coordinator.footprint()
     });
     assert!(footprints[0] != empty && footprints[0] == footprints[1], "{footprints:?}");

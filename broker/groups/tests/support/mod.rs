@@ -16,7 +16,7 @@ use ouzel_groups::{
     GroupCoordinator, GroupError, GroupRecord, JoinOutcome, JoinRefusal, JoinRequest, LeavingMember, LeftMember,
     MonotonicMs, Now, OffsetCommitRequest, Response, SyncOutcome, SyncRequest, TopicOutcomes, Waiter, WallMs,
 };
-use ouzel_protocol::{Offset, PartitionIndex, TopicId};
+use ouzel_protocol::{PartitionIndex, TopicId};
 
 /// Wall clock time at which the monotonic clock shows 0.
 pub const WALL_START: i64 = 1_700_000_000_000;
@@ -269,7 +269,7 @@ impl Scene {
                 .iter()
                 .map(|(partition, offset, metadata)| CommitPartition {
                     partition: PartitionIndex(*partition),
-                    offset: Some(Offset(*offset)),
+                    offset: offset.cast_signed(),
                     leader_epoch: None,
                     metadata,
                 })
@@ -298,7 +298,7 @@ impl Scene {
     /// Returns the committed offset.
     pub fn offset(&self, topic: &str, partition: u32) -> Option<u64> {
         let commit = self.coordinator.group(GROUP)?.offsets().get(topic, PartitionIndex(partition))?;
-        Some(commit.offset.0)
+        Some(commit.position()?.0)
     }
 
     pub fn delete_offsets(&mut self, topic: &str, partitions: &[u32]) -> Result<Vec<TopicOutcomes>, GroupError> {

@@ -9,7 +9,7 @@ use ouzel_groups::{
     GroupError, GroupKind, GroupRecord, JoinRequest, LeavingMember, Now, OffsetCommitRequest, Response, SyncRequest,
     Waiter,
 };
-use ouzel_protocol::{Offset, PartitionIndex};
+use ouzel_protocol::PartitionIndex;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 
@@ -501,7 +501,7 @@ impl Shard {
         for (partition, offset) in &self.acknowledged {
             let group = self.coordinator.group(GROUP).expect("a group with offsets stays");
             let commit = group.offsets().get(TOPIC, PartitionIndex(u32::from(*partition)));
-            let found = commit.map_or(0, |commit| commit.offset.0);
+            let found = commit.and_then(|commit| commit.position()).map_or(0, |offset| offset.0);
             assert!(found >= *offset, "partition {partition}: {offset} was acknowledged, {found} is there");
         }
     }
@@ -577,7 +577,7 @@ fn send_commit(
 ) -> Effects {
     let partition = CommitPartition {
         partition: PartitionIndex(u32::from(partition)),
-        offset: Some(Offset(offset)),
+        offset: offset.cast_signed(),
         leader_epoch: None,
         metadata: "",
     };

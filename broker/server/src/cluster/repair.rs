@@ -24,6 +24,7 @@ use ouzel_storage::{DamagedRange, ProvenRange, RepairOutcome, StorageError};
 
 use crate::cluster::member::Member;
 use crate::cluster::moves::copier;
+use crate::shard::remains::remove_group_snapshots;
 use crate::shard::state::ShardState;
 
 use others::Found;
@@ -121,7 +122,13 @@ async fn repair(member: &Rc<Member>, patient: &Patient, damage: &DamagedRange, r
     let copy = async |Range { start: from, end }: Range<Offset>| {
         let request = RepairRequest { bytes_max: COPY_BYTES, extent: Extent { partition: id, from, end } };
         match ask(member, &patient.partition, request).await {
-            Found::Proven(proven) => Some(proven),
+            Found::Proven(proven) => {
+                // The other replica may have removed tombstones that a snapshot of this node needs.
+                let image = state.topics.image();
+                let removed =
+                    remove_group_snapshots(&state.shard.fs(), &state.store, &image, std::iter::once(id)).await;
+                removed.inspect_err(|error| tracing::warn!(%error, "a snapshot was not removed")).ok().map(|()| proven)
+            }
             Found::Nowhere { end } => {
                 lost.borrow_mut().insert(from, end);
                 patient.topic.config.rules().accepts_loss.then(|| ProvenRange { batches: Bytes::new(), end })

@@ -7,7 +7,6 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use futures_util::future::select_all;
@@ -34,11 +33,11 @@ pub(crate) struct Connections {
 }
 
 impl Connections {
-    /// Creates an empty list. `of_node` counts the connections of all shards.
-    pub(crate) fn new(state: &Rc<ShardState>, of_node: Arc<AtomicUsize>) -> Self {
+    /// Creates an empty list.
+    pub(crate) fn new(state: &Rc<ShardState>) -> Self {
         Self {
             state: Rc::clone(state),
-            count: ConnectionCount::new(of_node, state.limits),
+            count: ConnectionCount::new(Arc::clone(&state.node_connection_count), state.limits),
             open: RefCell::default(),
             next_id: Cell::new(0),
             changed: Notify::new(),

@@ -1,8 +1,8 @@
 //! The gate of one connection. Every request of both protocols passes it: the gate knows who the client is, whether its
 //! login still holds, what it may do, and how long its quotas make it wait. Lives on the connection's shard.
 //!
-//! All of that follows the newest metadata of the shard, so a change applies to the next request, and to a long poll
-//! when it wakes.
+//! All of that follows the newest metadata of the shard, so a change applies to the next request, and to a request
+//! that waits (rule Q3).
 
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::collections::BTreeMap;
@@ -228,7 +228,8 @@ impl Gate {
         Some(pause)
     }
 
-    fn is_expired(&self) -> bool {
+    /// Returns whether the client must log in again.
+    pub(crate) fn is_expired(&self) -> bool {
         self.expires.get().is_some_and(|expires| self.state.shard.now() > expires)
     }
 

@@ -28,6 +28,7 @@ use super::snapshot::{self, StoredSizes};
 use super::{Coordinators, clock, writer};
 use crate::limits;
 use crate::partition_requests::PartitionRef;
+use crate::partitions::leader::PartitionLeader;
 use crate::shard::hold::Hold;
 use crate::shard::metadata_changes::catch_up;
 use crate::shard::state::ShardState;
@@ -159,12 +160,8 @@ impl<M: StateMachine> CoordinatorRef<M> {
 
     async fn read_log(self) {
         // An append of the previous coordinator may have timed out, and may still be committed.
-        let set = self.state().topics.owned(self.coordinator.at).ok().and_then(|partition| partition.set);
-        if let Some(replica) = set.and_then(|set| self.state().replica(set)) {
-            replica.drained().await;
-        } else if !self.state().topics.image().members().is_empty() {
-            // A seal may have ended that coordinator. If the log is poisoned, the first append fails.
-            let _ = self.state().store.flush().await;
+        if let Ok(leader) = PartitionLeader::find(self.state(), self.coordinator.at) {
+            leader.drain(self.state()).await;
         }
         let loaded = {
             let _turn = self.host.loading.acquire(1).await;
@@ -325,10 +322,7 @@ impl<M: StateMachine> CoordinatorRef<M> {
 
     /// Returns whether the log accepts no appends, because this disk or too many disks of its replica set are full.
     fn refuses_appends(&self) -> bool {
-        let state = self.state();
-        let set = state.topics.owned(self.partition()).ok().and_then(|partition| partition.set);
-        let replica = set.and_then(|set| state.replica(set));
-        state.store.refuses_appends() || replica.is_some_and(|replica| replica.state().is_full())
+        PartitionLeader::find(self.state(), self.partition()).is_ok_and(|leader| leader.refuses_appends(self.state()))
     }
 
     /// Notes that the log accepts no appends, so that requests are refused and deadlines are postponed.

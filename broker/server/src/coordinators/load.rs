@@ -15,6 +15,7 @@ use super::snapshot::{self, SnapshotError, SnapshotReader};
 use crate::cluster::repair::others::{FailedRead, read_instead};
 use crate::limits;
 use crate::partition_requests::PartitionRef;
+use crate::partitions::log::PartitionLog;
 use crate::shard::state::ShardState;
 
 /// The reason why a coordinator could not be loaded.
@@ -52,6 +53,8 @@ pub(super) struct LoadedState<M> {
     skipped_count: u64,
     /// Damaged parts of the log that were skipped.
     damaged_count: u64,
+    /// Set if a part of the log was read from another replica.
+    has_copied: bool,
 }
 
 /// Loads the state from the snapshot and the log after it, or from the whole log. Skips records that have no meaning
@@ -63,7 +66,8 @@ pub(super) async fn from_disk<M: StateMachine>(
     shared: &M::Shared,
 ) -> Result<LoadedState<M>, LoadError> {
     let Partition { partition_id, set, .. } = state.topics.owned(at).map_err(LoadError::NotHere)?;
-    let LogOffsets { log_start: start, high_watermark: end, .. } = state.store.offsets(partition_id)?;
+    let log = PartitionLog::of(state, partition_id);
+    let LogOffsets { log_start: start, high_watermark: end, .. } = log.offsets()?;
     let empty = || LoadedState::new(M::empty(shared, &state.topics.image()));
     let (mut loaded, from) = match from_snapshot(state, partition_id, (start, end), empty()).await {
         Ok(Some(from_snapshot)) => from_snapshot,
@@ -77,11 +81,16 @@ pub(super) async fn from_disk<M: StateMachine>(
             (empty(), start)
         }
     };
-    let snapshot_records = loaded.record_count;
+    let mut snapshot_records = loaded.record_count;
     loaded.read_log(state, (partition_id, set), from, end).await?;
+    if loaded.has_copied && loaded.snapshot_bytes > 0 {
+        // The other replica may have removed tombstones that the snapshot needs.
+        loaded = empty();
+        snapshot_records = 0;
+        loaded.read_log(state, (partition_id, set), start, end).await?;
+    }
     // Only damage takes a marker from the log. Its transaction would stay pending for ever.
-    let is_closed =
-        |id: &ProducerId| state.store.producer(partition_id, *id).ok().flatten().is_none_or(|it| it.open.is_none());
+    let is_closed = |id: &ProducerId| !log.has_open_range(*id);
     for producer in std::mem::take(&mut loaded.unmarked).into_iter().filter(is_closed) {
         loaded.machine.replay_marker(producer, Outcome::Abort);
     }
@@ -108,7 +117,7 @@ async fn from_snapshot<M: StateMachine>(
     (start, end): (Offset, Offset),
     mut loaded: LoadedState<M>,
 ) -> Result<Option<(LoadedState<M>, Offset)>, SnapshotError> {
-    let opened = SnapshotReader::open(&state.shard.fs(), state.store.data_dir(), partition_id).await?;
+    let opened = SnapshotReader::open(&state.shard.fs(), state.data_dir(), partition_id).await?;
     let Some(mut reader) = opened else { return Ok(None) };
     let offset = reader.offset();
     if offset > end {
@@ -147,6 +156,7 @@ impl<M: StateMachine> LoadedState<M> {
             record_count: 0,
             skipped_count: 0,
             damaged_count: 0,
+            has_copied: false,
         }
     }
 
@@ -157,13 +167,15 @@ impl<M: StateMachine> LoadedState<M> {
         from: Offset,
         end: Offset,
     ) -> Result<(), LoadError> {
+        let log = PartitionLog::of(state, partition_id);
         let mut offset = from;
         while offset < end {
             let bytes_max = limits::COORDINATOR_LOAD_BYTES;
-            let plan = state.store.plan_read(partition_id, offset, bytes_max, true)?;
-            let pieces = match state.store.read(plan).await {
+            let plan = log.plan_read(offset, bytes_max)?;
+            let pieces = match log.read(plan).await {
                 Ok(pieces) => pieces,
                 Err(error) if set.is_some() => {
+                    self.has_copied = true;
                     let read = FailedRead { id: partition_id, set, from: offset, bytes_max, at_least_one: true };
                     read_instead(state, read, error).await?
                 }

@@ -26,6 +26,7 @@ use super::coordinator::{Coordinator, CoordinatorRef};
 use super::machine::StateMachine;
 use super::{Coordinators, batches, clock};
 use crate::limits;
+use crate::partitions::log::PartitionLog;
 use crate::shard::state::ShardState;
 use file::SnapshotWriter;
 
@@ -45,7 +46,7 @@ pub(super) struct StoredSizes {
 /// The progress of snapshots on one shard.
 #[derive(Default)]
 pub(super) struct Snapshots {
-    is_under_way: Cell<bool>,
+    pub(super) is_under_way: Cell<bool>,
     /// After a failure: the log bytes that a start would have to read before the next attempt.
     retry_at: Cell<u64>,
     /// Whether a warning about the full disk was already logged.
@@ -117,9 +118,9 @@ async fn take<M: StateMachine>(at: &CoordinatorRef<M>) -> Result<u64, SnapshotEr
     let state = at.state();
     let partition_id = owned(at)?;
     let included_bytes = at.stored().tail_bytes.get();
-    let offsets = state.store.offsets(partition_id).map_err(|_| SnapshotError::Gone)?;
+    let offsets = PartitionLog::of(state, partition_id).offsets().map_err(|_| SnapshotError::Gone)?;
     let offset = if Mutation::SnapshotSkipsPending.is_active() { offsets.high_watermark } else { offsets.last_stable };
-    let mut writer = SnapshotWriter::create(&state.shard.fs(), state.store.data_dir(), partition_id).await?;
+    let mut writer = SnapshotWriter::create(&state.shard.fs(), state.data_dir(), partition_id).await?;
     let taken = async {
         write_state(at, &mut writer).await?;
         // A snapshot must not contain anything that the log could still lose.
@@ -179,7 +180,7 @@ pub(super) fn topic_gone(state: &Rc<ShardState>, topic: &Topic) {
 /// partition leaves behind does no harm, because no other partition ever gets its id.
 pub(super) async fn remove(state: &ShardState, partitions: Vec<PartitionId>) {
     let fs = state.shard.fs();
-    let data_dir = state.store.data_dir();
+    let data_dir = state.data_dir();
     for partition_id in partitions {
         for path in [file::path(data_dir, partition_id), file::unfinished_path(data_dir, partition_id)] {
             if let Err(error) = file::remove(&fs, &path).await {
@@ -192,7 +193,7 @@ pub(super) async fn remove(state: &ShardState, partitions: Vec<PartitionId>) {
 /// Removes snapshots that earlier starts left behind for partitions that are deleted or have moved. One shard does
 /// this for the whole node.
 pub(crate) async fn remove_strays(state: &ShardState) {
-    let directory = file::directory(state.store.data_dir());
+    let directory = file::directory(state.data_dir());
     let Ok(entries) = state.shard.fs().read_dir(&directory).await else { return };
     // The metadata has a partition before its snapshot exists. So the directory is read first, and the metadata after
     // it.

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use bytes::Bytes;
 use ouzel_broker_core::coordination::WallMs;
 use ouzel_protocol::batch::check_batch;
 use ouzel_protocol::{ErrorCode, LeaderEpoch};
 
 use super::batches::{self, Framing};
 use super::machine::StateMachine;
-use crate::partition_requests::{AppendRequest, NO_STAMP, PartitionRef};
-use crate::partitions::owner::{self, DispatchedBatch};
+use crate::partition_requests::{AppendRequest, PartitionRef};
+use crate::partitions::dispatched_batch::{DispatchedBatch, produced};
+use crate::partitions::owner;
 use crate::shard::state::ShardState;
 
 /// Appends the records of events in order, in the leader epoch of their coordinator. Neighbours with the same framing
@@ -38,7 +38,7 @@ pub(super) async fn append<M: StateMachine>(
             dispatched.push(dispatch(state, to, batch).await?);
         }
     }
-    owner::produced(state, &mut dispatched).await;
+    produced(state, &mut dispatched).await;
     dispatched.iter().map(|batch| batch.outcome.error).find(|error| !error.is_none()).map_or(Ok(bytes), Err)
 }
 
@@ -62,8 +62,7 @@ async fn dispatch(
         return Err(ErrorCode::NotLeader);
     }
     let header = check_batch(&batch).expect("what was built is a batch");
-    let request =
-        AppendRequest { at, header, batch: Bytes::from(batch), copies_min: 1, log_append_ms: NO_STAMP, protocol: None };
+    let request = AppendRequest::internal(at, header, batch);
     let dispatched = owner::append(state, vec![request]).await.pop().expect("each batch has an outcome");
     if dispatched.outcome.error.is_none() { Ok(dispatched) } else { Err(dispatched.outcome.error) }
 }

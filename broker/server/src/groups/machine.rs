@@ -107,8 +107,8 @@ impl StateMachine for GroupCoordinator {
 
     fn charge(&self, charge: &mut Charge) -> Option<StateKind> {
         let footprint = self.footprint();
-        charge.set(StateKind::Groups, footprint.group_bytes);
-        charge.set(StateKind::Members, footprint.member_bytes);
+        charge.set(StateKind::Groups, footprint.group_bytes, self.pending_bytes());
+        charge.set(StateKind::Members, footprint.member_bytes, 0);
         self.room().refused()
     }
 }

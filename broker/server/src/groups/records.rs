@@ -12,7 +12,7 @@ use ouzel_groups::{
 use ouzel_protocol::kafka::{
     GroupMetadataKey, GroupMetadataMember, GroupMetadataValue, OffsetCommitKey, OffsetCommitValue, StoredGroupRecord,
 };
-use ouzel_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use ouzel_protocol::{LeaderEpoch, PartitionIndex, TopicId};
 
 pub(crate) use consumer::numbers;
 
@@ -25,7 +25,7 @@ pub(super) fn meaning(stored: StoredGroupRecord<'_>) -> Option<GroupRecord> {
             let partition = PartitionIndex(u32::try_from(key.partition).ok()?);
             match value {
                 None => GroupRecord::OffsetTombstone { group_id, topic, partition },
-                Some(value) => GroupRecord::OffsetCommit { group_id, topic, partition, commit: committed(&value)? },
+                Some(value) => GroupRecord::OffsetCommit { group_id, topic, partition, commit: committed(&value) },
             }
         }
         StoredGroupRecord::GroupMetadata(key, value) => {
@@ -64,7 +64,7 @@ fn offset_key<'a>(group_id: &'a GroupId, topic: &'a TopicName, partition: Partit
 
 fn offset_value(commit: &CommittedOffset) -> OffsetCommitValue<'_> {
     OffsetCommitValue {
-        offset: i64::try_from(commit.offset.0).unwrap_or(i64::MAX),
+        offset: commit.offset,
         leader_epoch: commit.leader_epoch.and_then(|epoch| i32::try_from(epoch.0).ok()).unwrap_or(-1),
         metadata: &commit.metadata,
         commit_timestamp: commit.committed_at.0,
@@ -73,15 +73,15 @@ fn offset_value(commit: &CommittedOffset) -> OffsetCommitValue<'_> {
     }
 }
 
-fn committed(value: &OffsetCommitValue<'_>) -> Option<CommittedOffset> {
-    Some(CommittedOffset {
-        offset: Offset(u64::try_from(value.offset).ok()?),
+fn committed(value: &OffsetCommitValue<'_>) -> CommittedOffset {
+    CommittedOffset {
+        offset: value.offset,
         leader_epoch: u32::try_from(value.leader_epoch).ok().map(LeaderEpoch),
         metadata: value.metadata.into(),
         committed_at: WallMs(value.commit_timestamp),
         expires_at: (value.expire_timestamp >= 0).then_some(WallMs(value.expire_timestamp)),
         topic_id: Some(value.topic_id).filter(|id| *id != TopicId(0)),
-    })
+    }
 }
 
 fn classic_value(state: &ClassicGroupState) -> GroupMetadataValue<'_> {

@@ -19,6 +19,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ouzel_broker_core::tables::TableUsage;
 use ouzel_broker_core::{MetadataImage, StateKind};
 use ouzel_groups::{GroupCoordinator, GroupKind, GroupListing, TopicName};
 use ouzel_protocol::{GroupDescription, MetadataVersion, Offset, PartitionIndex, TopicId};
@@ -31,6 +32,7 @@ use crate::coordinators::CoordinatorError;
 use crate::groups;
 use crate::groups::Groups;
 use crate::handle::verifications::Verifications;
+use crate::health::tables;
 use crate::limits;
 use crate::partition_requests::{PartitionRef, PartitionStatus};
 use crate::partitions::owner;
@@ -88,6 +90,8 @@ pub struct ShardSnapshot {
     pub transactions: TransactionStats,
     /// The age of the oldest open range in the shard's partitions, also in the copies of followers; 0 without one.
     pub last_stable_age_ms: u64,
+    /// The shard's part for [`TableUsage::of_node`].
+    pub tables: Vec<TableUsage>,
     /// The memory of the whole node's state, by kind.
     pub state_memory: [StateUsage; StateKind::ALL.len()],
 }
@@ -264,6 +268,7 @@ pub(crate) async fn shard(here: Rc<ShardParts>) -> Box<ShardSnapshot> {
         connection_bytes: state.connection_bytes() as u64,
         transactions: here.transactions.stats(),
         last_stable_age_ms: u64::try_from(age_ms).unwrap_or(0),
+        tables: tables::of_shard(state),
         state_memory: StateKind::ALL.map(|kind| state.state_memory.usage(kind)),
     })
 }
@@ -370,8 +375,8 @@ impl GroupsSnapshot {
     fn note(&mut self, groups: &GroupCoordinator, listing: &GroupListing, offsets_left: &mut usize) {
         let Some(group) = groups.group(listing.group_id.as_str()) else { return };
         let committed = committed(groups, listing.group_id.as_str(), *offsets_left);
-        *offsets_left -= committed.len();
-        self.offsets_left_out += group.offsets().count() - committed.len();
+        self.offsets_left_out += group.offsets().count().saturating_sub(*offsets_left);
+        *offsets_left = offsets_left.saturating_sub(group.offsets().count());
         self.groups.push(GroupSnapshot {
             group_id: listing.group_id.to_string(),
             kind: listing.kind,
@@ -386,14 +391,13 @@ impl GroupsSnapshot {
     }
 }
 
+/// Leaves out negative commits, which have no position and no lag.
 fn committed(groups: &GroupCoordinator, group_id: &str, count_max: usize) -> Vec<PartitionCommit> {
     let Some(group) = groups.group(group_id) else { return Vec::new() };
     let commits = group.offsets().iter().take(count_max);
     commits
-        .map(|(topic, partition, committed)| PartitionCommit {
-            topic: topic.clone(),
-            partition,
-            offset: committed.offset,
+        .filter_map(|(topic, partition, commit)| {
+            Some(PartitionCommit { topic: topic.clone(), partition, offset: commit.position()? })
         })
         .collect()
 }
@@ -413,9 +417,9 @@ pub(crate) async fn group(
 
 fn detail(groups: &GroupCoordinator, group_id: &str) -> Option<Box<GroupDetail>> {
     let describe = Box::new(groups::described(groups, group_id)?);
-    let committed_count = groups.group(group_id)?.offsets().count();
+    let left_out = groups.group(group_id)?.offsets().count().saturating_sub(limits::ADMIN_ROW_COUNT_MAX);
     let committed = committed(groups, group_id, limits::ADMIN_ROW_COUNT_MAX);
-    Some(Box::new(GroupDetail { describe, committed, committed_count }))
+    Some(Box::new(GroupDetail { describe, committed_count: committed.len() + left_out, committed }))
 }
 
 pub(crate) async fn some_connections(here: Rc<ShardParts>, count_max: usize) -> ConnectionsSnapshot {

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
-use ouzel_protocol::native::DecodeError;
+use ouzel_broker_core::tables::TableUsage;
 use ouzel_protocol::native::limits::PARTITIONS_MAX;
+use ouzel_protocol::native::{DecodeError, Field, Finding, Reader};
 use ouzel_protocol::peer::{Fault, NodeReport, ReportRequest};
 use ouzel_protocol::{MetadataVersion, ShardIndex};
 use ouzel_runtime::timeout_at;
@@ -18,15 +19,30 @@ use crate::shard::state::ShardState;
 /// Time in which a shard must report.
 pub(super) const SHARD_WAIT: Duration = PROBE_WAIT.saturating_add(Duration::from_millis(250));
 
+/// The byte behind a request that asks for a [`FullReport`]. Older binaries neither send nor accept it (decision 55).
+pub(super) const WITH_WARNINGS: u8 = 1;
+
+/// The report of a node, and its warnings about its tables.
+pub(super) type FullReport = (NodeReport, Vec<Finding>);
+
 /// Handles the request of another node.
 pub(crate) async fn handle(state: &ShardState, body: &[u8]) -> Result<PeerResponse, DecodeError> {
+    let mut reader = Reader::new("report request", body);
+    let request = reader.read("request")?;
+    let wants_warnings = reader.read::<u8>("form").is_ok_and(|form| form == WITH_WARNINGS);
+    reader.finish()?;
+
+    let (report, warnings) = report(state, request).await;
     let mut encoded = Vec::new();
-    report(state, ReportRequest::decode(body)?).await.encode(&mut encoded);
+    report.encode(&mut encoded);
+    if wants_warnings {
+        warnings.write(&mut encoded);
+    }
     Ok(Ok(Bytes::from(encoded)))
 }
 
 /// Returns the report of this node, within [`SHARD_WAIT`].
-pub(super) async fn report(state: &ShardState, request: ReportRequest) -> NodeReport {
+pub(super) async fn report(state: &ShardState, request: ReportRequest) -> FullReport {
     // The number may come from the network.
     let request = ReportRequest { probe_age_ms_max: request.probe_age_ms_max.min(u32::MAX.into()), ..request };
     let deadline = state.shard.now() + SHARD_WAIT;
@@ -40,11 +56,13 @@ pub(super) async fn report(state: &ShardState, request: ReportRequest) -> NodeRe
     let (of_shards, (disk, disk_fault)) = join(of_shards, state.probes.disk(state.store.data_dir(), age_max)).await;
 
     let mut report = NodeReport { version: state.topics.version(), disk, ..NodeReport::default() };
+    let mut tables = Vec::new();
     let mut has_synced = false;
     for (index, of_shard) in (0..).map(ShardIndex).zip(of_shards) {
         if let Ok(Ok(of_shard)) = of_shard {
             report.led.extend(of_shard.led);
             report.faults.extend(of_shard.faults);
+            tables.extend(of_shard.tables);
             has_synced |= of_shard.has_synced;
         } else {
             report.faults.push(Fault::ShardSilent(index));
@@ -54,5 +72,6 @@ pub(super) async fn report(state: &ShardState, request: ReportRequest) -> NodeRe
     report.faults.extend(disk_fault.filter(|fault| !(has_synced && *fault == Fault::DiskHangs)));
     report.faults.sort_by_key(|fault| matches!(fault, Fault::Damaged(_) | Fault::Differs(_)));
     report.faults.truncate(PARTITIONS_MAX);
-    report
+    let warnings = TableUsage::of_node(tables).iter().filter_map(|usage| usage.warning(Some(state.node))).collect();
+    (report, warnings)
 }

@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use ouzel_broker_core::replica::Role;
+use ouzel_broker_core::tables::TableUsage;
 use ouzel_broker_core::{MetadataImage, ReplicaSet};
 use ouzel_protocol::peer::{Fault, Reason, ReportRequest, SetStatus};
 use ouzel_protocol::units::counted;
 use ouzel_protocol::{NodeId, SetId, ShardIndex};
 use ouzel_runtime::timeout_at;
 
+use super::tables;
 use crate::shard::forming;
 use crate::shard::probes::PROBE_WAIT;
 use crate::shard::state::ShardState;
@@ -20,6 +22,7 @@ use crate::shard::state::ShardState;
 pub(super) struct ShardReport {
     pub(super) led: Vec<SetStatus>,
     pub(super) faults: Vec<Fault>,
+    pub(super) tables: Vec<TableUsage>,
     /// Whether an fsync of the journal has just ended.
     pub(super) has_synced: bool,
 }
@@ -30,7 +33,7 @@ pub(super) async fn report(state: Rc<ShardState>, request: ReportRequest) -> Sha
     let (reached, closed) = join(reached, closed_ports(&state, Duration::from_millis(request.probe_age_ms_max))).await;
     let behind = reached.is_err().then_some(Fault::MetadataBehind);
     let faults = behind.into_iter().chain(closed).chain(faults(&state)).collect();
-    ShardReport { led: led(&state), faults, has_synced: has_synced(&state) }
+    ShardReport { led: led(&state), faults, tables: tables::of_shard(&state), has_synced: has_synced(&state) }
 }
 
 /// Returns whether an fsync of this shard's journal has just ended. The disk works then.

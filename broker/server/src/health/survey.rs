@@ -8,12 +8,12 @@ use std::time::Duration;
 use futures_util::future::{join_all, join3};
 use ouzel_broker_core::MetadataImage;
 use ouzel_broker_core::health::{Survey, judge};
-use ouzel_protocol::native::{Health, Reader};
+use ouzel_protocol::native::{Field, Finding, Health, Reader};
 use ouzel_protocol::peer::{Call, MoveOutlook, NodeReport, ReportRequest};
-use ouzel_protocol::{MetadataVersion, NodeId, SetId};
+use ouzel_protocol::{ErrorCode, MetadataVersion, NodeId, SetId};
 use ouzel_runtime::timeout_at;
 
-use super::node::{self, SHARD_WAIT};
+use super::node::{self, FullReport, SHARD_WAIT, WITH_WARNINGS};
 use crate::peers::link::Link;
 use crate::shard::leaders::Leaders;
 use crate::shard::state::ShardState;
@@ -37,6 +37,7 @@ pub struct Reports {
     /// The nodes that had a link at the start or at the end of the survey. That of a frozen node ends meanwhile.
     linked: BTreeSet<NodeId>,
     reports: BTreeMap<NodeId, NodeReport>,
+    table_warnings: Vec<Finding>,
     /// The progress of the moves, if there are any and the leader of the metadata has reported it.
     pub outlook: Option<MoveOutlook>,
 }
@@ -44,8 +45,9 @@ pub struct Reports {
 impl Reports {
     /// Returns the health of the cluster. The work grows with the partitions, so any thread can do it.
     pub fn judge(&self) -> Health {
-        let Self { node, image, leaders, linked, reports, outlook } = self;
-        judge(Survey { node: *node, image, linked, heard: &leaders.statuses, reports, outlook: outlook.as_ref() })
+        let Self { node, image, leaders, linked, reports, table_warnings, outlook } = self;
+        let outlook = outlook.as_ref();
+        judge(Survey { node: *node, image, linked, heard: &leaders.statuses, reports, table_warnings, outlook })
     }
 }
 
@@ -63,10 +65,14 @@ pub(crate) async fn survey(state: &ShardState, is_thorough: bool) -> Reports {
 async fn gather(state: Rc<ShardState>, request: ReportRequest) -> Reports {
     let linked = state.topics.leaders().linked.clone();
     let links = state.replica(SetId::METADATA).map(|replica| replica.links.borrow().clone()).unwrap_or_default();
-    let others = join_all(links.iter().map(async |(node, link)| Some((*node, ask(&state, link, request).await?))));
+    let deadline = state.shard.now() + NODE_WAIT;
+    let others = join_all(links.iter().map(async |(node, link)| {
+        let report = timeout_at(&state.shard, deadline, ask(link, request)).await;
+        Some((*node, report.ok()??))
+    }));
     let (own, others, outlook) = join3(node::report(&state, request), others, outlook(&state)).await;
     let reports: BTreeMap<_, _> = others.into_iter().flatten().chain([(state.node, own)]).collect();
-    let newest = reports.values().map(|report| report.version).max().unwrap_or_default();
+    let newest = reports.values().map(|(report, _)| report.version).max().unwrap_or_default();
     // The verdict notices if the metadata does not arrive.
     let _ = timeout_at(&state.shard, state.shard.now() + METADATA_WAIT, state.topics.reached(newest)).await;
     Reports { outlook, ..with_knowledge(&state, linked, reports) }
@@ -84,15 +90,26 @@ pub(crate) async fn outlook(state: &ShardState) -> Option<MoveOutlook> {
     Reader::new("outlook of moves", &response.ok()?.ok()?).read("outlook").ok()
 }
 
-async fn ask(state: &ShardState, link: &Link, request: ReportRequest) -> Option<NodeReport> {
+async fn ask(link: &Link, request: ReportRequest) -> Option<FullReport> {
     let mut body = Vec::new();
-    request.encode(&mut body);
-    let response = timeout_at(&state.shard, state.shard.now() + NODE_WAIT, link.call(Call::Report, body)).await;
-    NodeReport::decode(&response.ok()?.ok()?).ok()
+    (request, WITH_WARNINGS).write(&mut body);
+    match link.call(Call::Report, body).await {
+        Ok(response) => Reader::new("report of a node", &response).read("report").ok(),
+        Err((ErrorCode::InvalidRequest, _)) => Some((ask_older_binary(link, request).await?, Vec::new())),
+        Err(_) => None,
+    }
 }
 
-fn with_knowledge(state: &ShardState, mut linked: BTreeSet<NodeId>, reports: BTreeMap<NodeId, NodeReport>) -> Reports {
+async fn ask_older_binary(link: &Link, request: ReportRequest) -> Option<NodeReport> {
+    let mut body = Vec::new();
+    request.encode(&mut body);
+    NodeReport::decode(&link.call(Call::Report, body).await.ok()?).ok()
+}
+
+fn with_knowledge(state: &ShardState, mut linked: BTreeSet<NodeId>, reports: BTreeMap<NodeId, FullReport>) -> Reports {
     let leaders = state.topics.leaders();
     linked.extend(&leaders.linked);
-    Reports { node: state.node, image: state.topics.image(), leaders, linked, reports, outlook: None }
+    let table_warnings = reports.values().flat_map(|(_, warnings)| warnings).cloned().collect();
+    let reports = reports.into_iter().map(|(node, (report, _))| (node, report)).collect();
+    Reports { node: state.node, image: state.topics.image(), leaders, linked, reports, table_warnings, outlook: None }
 }

@@ -21,6 +21,9 @@ use crate::shard::state::ShardState;
 
 /// The key that changes the replication factor of a topic, as in Redpanda. It must be the only one.
 const FACTOR: &str = "replication.factor";
+/// The throttles of moves, which belong to one broker.
+const SENDING_RATE: &str = "leader.replication.throttled.rate";
+const RECEIVING_RATE: &str = "follower.replication.throttled.rate";
 
 /// Keys with their new values. `None` returns a key to its default.
 type Changes = Vec<(String, Option<String>)>;
@@ -78,12 +81,20 @@ fn responses<'a>(outcomes: &'a [AlterResult<'a>]) -> Array<'a, AlteredResource<'
     results.collect()
 }
 
-/// The settings that a request changes: those of a topic, or the cluster-wide defaults.
+/// The settings that a request changes: those of a topic or of one broker, or the cluster-wide defaults.
 struct Subject {
     config: TopicConfig,
     /// Finds a setting by its name for this kind of resource.
     find: fn(&str) -> Option<&'static TopicSetting>,
+    /// The settings that the resource can override.
     names: Vec<&'static str>,
+}
+
+impl Subject {
+    fn of_brokers(state: &ShardState, names: Vec<&'static str>) -> Self {
+        let config = TopicConfig::clone(state.topics.image().topic_defaults());
+        Self { config, find: TopicConfig::setting_of_broker, names }
+    }
 }
 
 fn to_alter(
@@ -110,13 +121,12 @@ fn to_alter(
                 _ => Ok(Command::AlterTopic { name: name.to_owned(), partitions: None, configs }),
             }
         }
-        // These settings are the same on all brokers, so a change for one broker changes all.
-        resource_type::BROKER if name.is_empty() || name.parse() == Ok(metadata::node(state.node)) => {
-            let config = TopicConfig::clone(state.topics.image().topic_defaults());
+        resource_type::BROKER if name.is_empty() => {
             let names = ClusterSettings::defaults().map(|(name, _)| name).collect();
-            let configs = changes(&Subject { config, find: TopicConfig::setting_of_broker, names })?;
-            let of_throttle = if name.is_empty() { None } else { throttle(state, &configs)? };
-            Ok(of_throttle.unwrap_or(Command::AlterCluster { configs }))
+            Ok(Command::AlterCluster { configs: changes(&Subject::of_brokers(state, names))? })
+        }
+        resource_type::BROKER if name.parse() == Ok(metadata::node(state.node)) => {
+            of_this_broker(state, changes(&Subject::of_brokers(state, vec![SENDING_RATE, RECEIVING_RATE]))?)
         }
         resource_type::BROKER => {
             let this_node = metadata::node(state.node);
@@ -127,25 +137,48 @@ fn to_alter(
     }
 }
 
-/// Returns the command for changes of this node's throttles, if they change nothing else.
-fn throttle(state: &ShardState, changes: &Changes) -> Result<Option<Command>, Refusal> {
+/// Returns the command for changes that name this broker. Only the throttles are its own. Any other value becomes that
+/// of the cluster, unless that could cost data (decision 54).
+fn of_this_broker(state: &ShardState, changes: Changes) -> Result<Command, Refusal> {
     let image = state.topics.image();
     let before = image.traits(state.node);
     let (mut sending, mut receiving) = (before.sending_rate, before.receiving_rate);
+    let defaults = image.changed_settings().entries();
+    let mut configs = Changes::new();
     for (key, text) in changes {
-        let rate = || text.as_deref().map(|text| positive(key, text)).transpose();
-        match key.as_str() {
-            "leader.replication.throttled.rate" => sending = rate()?,
-            "follower.replication.throttled.rate" => receiving = rate()?,
-            // A node has one data directory.
-            "replica.alter.log.dirs.io.max.bytes.per.second" => {}
-            _ => return Ok(None),
+        let rate = || text.as_deref().map(|text| positive(&key, text)).transpose();
+        match (key.as_str(), text.as_deref()) {
+            (SENDING_RATE, _) => sending = rate()?,
+            (RECEIVING_RATE, _) => receiving = rate()?,
+            (_, None) if defaults.contains_key(key.as_str()) => {
+                let message = format!(
+                    "All brokers share {key}. Remove it for the cluster: with --entity-default, or with `ouzel cluster \
+                     config {key}=`."
+                );
+                return Err(Refusal::new(KafkaError::INVALID_CONFIG, message));
+            }
+            // A node has one data directory, and no other override to remove.
+            ("replica.alter.log.dirs.io.max.bytes.per.second", _) | (_, None) => {}
+            (_, Some(value)) if image.shortens_retention(&key, value) => {
+                let message = format!(
+                    "All brokers share {key}, and this value could delete data on all of them. Set it for the cluster: \
+                     with --entity-default, or with `ouzel cluster config`."
+                );
+                return Err(Refusal::new(KafkaError::INVALID_CONFIG, message));
+            }
+            _ => configs.push((key, text)),
         }
     }
+
     // A single node moves nothing.
-    let changes = (sending, receiving) != (before.sending_rate, before.receiving_rate) && !image.members().is_empty();
-    let nothing = Command::AlterCluster { configs: Vec::new() };
-    Ok(Some(if changes { Command::SetThrottle { node: state.node, sending, receiving } } else { nothing }))
+    if (sending, receiving) == (before.sending_rate, before.receiving_rate) || image.members().is_empty() {
+        return Ok(Command::AlterCluster { configs });
+    }
+    if !configs.is_empty() {
+        let message = "A request that sets or removes a throttle of a broker cannot change other settings.";
+        return Err(Refusal::new(KafkaError::INVALID_CONFIG, message));
+    }
+    Ok(Command::SetThrottle { node: state.node, sending, receiving })
 }
 
 fn positive<T: TryFrom<u64>>(key: &str, text: &str) -> Result<T, Refusal> {
@@ -157,6 +190,7 @@ fn positive<T: TryFrom<u64>>(key: &str, text: &str) -> Result<T, Refusal> {
 
 /// Returns the changes of AlterConfigs: it removes every override that the request does not contain.
 fn whole(subject: &Subject, resource: &AlterConfigsResource<'_>) -> Result<Changes, Refusal> {
+    check_distinct(resource.configs.iter().map(|config| config.name))?;
     let mut changes: Changes = subject.names.iter().map(|name| ((*name).to_owned(), None)).collect();
     for config in &resource.configs {
         let Some(value) = config.value else { return Err(null_value(config.name)) };
@@ -165,15 +199,20 @@ fn whole(subject: &Subject, resource: &AlterConfigsResource<'_>) -> Result<Chang
     Ok(changes)
 }
 
+fn check_distinct<'a>(keys: impl Iterator<Item = &'a str>) -> Result<(), Refusal> {
+    if !repeated(keys).is_empty() {
+        return Err(Refusal::new(KafkaError::INVALID_REQUEST, "Error due to duplicate config keys"));
+    }
+    Ok(())
+}
+
 fn null_value(key: &str) -> Refusal {
     Refusal::new(KafkaError::INVALID_REQUEST, format!("Null value not supported for : {key}"))
 }
 
 /// Returns the changes of IncrementalAlterConfigs.
 fn one_by_one(subject: &Subject, requested: &Array<'_, IncrementalConfig<'_>>) -> Result<Changes, Refusal> {
-    if !repeated(requested.iter().map(|config| config.name)).is_empty() {
-        return Err(Refusal::new(KafkaError::INVALID_REQUEST, "Error due to duplicate config keys"));
-    }
+    check_distinct(requested.iter().map(|config| config.name))?;
     requested.iter().map(|config| Ok((config.name.to_owned(), operation(subject, &config)?))).collect()
 }
 

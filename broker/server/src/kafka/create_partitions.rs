@@ -70,7 +70,7 @@ fn to_add(state: &ShardState, topic_request: &CreatePartitionsTopic<'_>) -> Resu
             );
             return refused(KafkaError::INVALID_REPLICA_ASSIGNMENT, message);
         }
-        let replicas = assignments.iter().map(|assignment| replicas::check(state, &assignment.broker_ids));
+        let replicas = assignments.iter().map(|assignment| replicas::check(state, &assignment.broker_ids, &[]));
         let replicas: Vec<_> = replicas.collect::<Result<_, _>>()?;
         if replicas.iter().any(|nodes| nodes.len() != usize::from(topic.replication_factor)) {
             let message =

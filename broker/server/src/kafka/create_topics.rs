@@ -85,9 +85,10 @@ async fn once_formed(
 fn warn_of_surprises(state: &ShardState, request: &CreateTopicsRequest<'_>, outcomes: &[Result<NewTopic, Refusal>]) {
     let mut has_warned = false;
     for (topic, outcome) in request.topics.iter().zip(outcomes) {
+        let listed = topic.assignments.iter().next().and_then(|first| i16::try_from(first.broker_ids.len()).ok());
+        let requested = listed.unwrap_or(topic.replication_factor);
         match outcome {
-            Ok(created) if (1..created.replication_factor.cast_signed()).contains(&topic.replication_factor) => {
-                let requested = topic.replication_factor;
+            Ok(created) if (1..created.replication_factor.cast_signed()).contains(&requested) => {
                 let replicas = created.replication_factor;
                 tracing::warn!(topic = %topic.name, requested, replicas, "an even replication factor is rounded up");
             }
@@ -196,7 +197,7 @@ fn assigned(state: &ShardState, topic_request: &CreatableTopic<'_>) -> Result<Ve
     }
     let mut indices = BTreeMap::new();
     for assignment in &topic_request.assignments {
-        if indices.insert(assignment.partition_index, replicas::check(state, &assignment.broker_ids)?).is_some() {
+        if indices.insert(assignment.partition_index, replicas::check(state, &assignment.broker_ids, &[])?).is_some() {
             let index = assignment.partition_index;
             let message = format!("Found multiple manual partition assignments for partition {index}");
             return refused(KafkaError::INVALID_REPLICA_ASSIGNMENT, message);

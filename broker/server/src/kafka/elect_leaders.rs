@@ -1,9 +1,12 @@
 //! ElectLeaders. A set hands its leadership to the preferred node by itself, once that has been in sync for five
 //! seconds. So this handler only waits for that. No replica that lacks records ever leads.
+//!
+//! The preferred node is the first replica that Metadata names. During a move, that is the first node of the target.
 
 use std::time::Duration;
 
 use ouzel_broker_core::{MetadataImage, Partition};
+use ouzel_protocol::PartitionId;
 use ouzel_protocol::kafka::{ElectLeadersRequest, ElectLeadersResponse, ElectionResult, ElectionResults, KafkaError};
 use ouzel_runtime::timeout_at;
 
@@ -11,6 +14,7 @@ use super::reassignments::find;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::shard::leaders::Leaders;
+use crate::shard::topic_table::TopicTable;
 
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
@@ -45,10 +49,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         }
     };
     let outcome = |name: &str, index| match (first(name, index), find(&image, name, index)) {
-        (Ok(KafkaError::NONE), Ok(partition)) if is_preferred(&image, &state.topics.leaders(), partition) => {
-            KafkaError::NONE
-        }
-        (Ok(KafkaError::NONE), _) => KafkaError::REQUEST_TIMED_OUT,
+        (Ok(KafkaError::NONE), Ok(partition)) => progress(&state.topics, partition.partition_id),
         (first, _) => first.unwrap_or_else(|refusal| refusal.error),
     };
     let waits = |(name, indexes): &(&str, Vec<i32>)| {
@@ -75,17 +76,29 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
 /// Returns the reason why an election cannot or need not happen, or no error.
 fn judge(image: &MetadataImage, leaders: &Leaders, partition: &Partition, election_type: i8) -> KafkaError {
     let has_leader = leaders.resolve(image, partition).leader.is_some();
+    let is_sealed = image.seal(partition.partition_id).is_some();
+    let preferred = image.assigned(partition).next();
     match election_type {
         UNCLEAN if has_leader => KafkaError::ELECTION_NOT_NEEDED,
         UNCLEAN => KafkaError::ELIGIBLE_LEADERS_NOT_AVAILABLE,
         _ if is_preferred(image, leaders, partition) => KafkaError::ELECTION_NOT_NEEDED,
-        _ if has_leader && leaders.in_sync(image, partition).next() == image.replicas(partition).first().copied() => {
+        _ if (has_leader || is_sealed) && leaders.in_sync(image, partition).any(|node| Some(node) == preferred) => {
             KafkaError::NONE
         }
         _ => KafkaError::PREFERRED_LEADER_NOT_AVAILABLE,
     }
 }
 
+/// Returns the result of a possible election so far. The partition may move or be deleted during the wait (rule Q3).
+fn progress(topics: &TopicTable, id: PartitionId) -> KafkaError {
+    let image = topics.image();
+    match image.locate(id) {
+        Some((.., partition)) if is_preferred(&image, &topics.leaders(), partition) => KafkaError::NONE,
+        Some(_) => KafkaError::REQUEST_TIMED_OUT,
+        None => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
+    }
+}
+
 fn is_preferred(image: &MetadataImage, leaders: &Leaders, partition: &Partition) -> bool {
-    leaders.resolve(image, partition).leader == image.replicas(partition).first().copied()
+    leaders.resolve(image, partition).leader == image.assigned(partition).next()
 }

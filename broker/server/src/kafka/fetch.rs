@@ -7,7 +7,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::IsolationLevel;
 use ouzel_protocol::access::{Operation, QuotaKey};
 use ouzel_protocol::kafka::{FetchRequest, FetchResponse, FetchTopicResponse, KafkaError};
@@ -26,7 +25,7 @@ use crate::connection_error::ConnectionError;
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::limits;
-use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
+use crate::partition_requests::{ReadOutcome, ReadRequest};
 use crate::partitions::fetch::{FetchLimits, collect, trim};
 use crate::partitions::local_fetch::{FetchResults, FetchResultsGuard, LocalResult, gather, next_of};
 use crate::partitions::owner_reads::Viewer;
@@ -207,14 +206,13 @@ async fn handle_outside(
     if topics_by == TopicNaming::Name {
         names::look_up(state, fetch.topics.iter().map(|topic| topic.topic)).await;
     }
-    let (reads, epochs) = read_requests(connection, &fetch, topics_by);
-    let refused = epoch_errors(connection, reads.iter().map(|read| read.at).zip(epochs));
-    let (outcomes, permits) = read(connection, &reads, &refused, fetch_limits).await?;
+    let reads = read_requests(connection, &fetch, topics_by);
+    let (outcomes, permits) = collect(connection, &reads, fetch_limits).await?;
     let mut records = Vec::new();
     let mut partition_results = Vec::with_capacity(outcomes.len());
-    for (outcome, refused) in outcomes.into_iter().zip(refused) {
+    for (read, outcome) in reads.iter().zip(outcomes) {
         partition_results
-            .push(found(state, outcome, refused, (topics_by, fetch_limits.viewer.isolation), &mut records).await);
+            .push(found(state, read, outcome, (topics_by, fetch_limits.viewer.isolation), &mut records).await);
     }
     ticket.resources.records =
         Some(trim(permits, partition_results.iter().map(|partition_result| partition_result.records_bytes).sum()));
@@ -230,10 +228,9 @@ fn gather_outside(
     request: ReceivedRequest<Option<Header>>,
 ) -> Result<Option<ReceivedRequest<Option<Header>>>, ConnectionError> {
     let topics_by = TopicNaming::of(header.version, IDS_FROM);
-    let (reads, epochs) = read_requests(connection, fetch, topics_by);
+    let reads = read_requests(connection, fetch, topics_by);
     let fetch_limits = fetch_limits(&connection.state, fetch, request.received);
-    let Some((mut fetched, permits)) = gather_for_kafka(connection, reads.iter().copied(), epochs, &fetch_limits)
-    else {
+    let Some((mut fetched, permits)) = gather_for_kafka(connection, reads.iter().copied(), &fetch_limits) else {
         return Ok(Some(request));
     };
     let mut ticket = Ticket::new(header, request.resources);
@@ -244,25 +241,21 @@ fn gather_outside(
         .map(|()| None)
 }
 
-/// Returns the partitions that a request names, and the leader epochs that the client knows of them.
+/// Returns the partitions that a request names.
 fn read_requests(
     connection: &KafkaConnection,
     fetch: &FetchRequest<'_>,
     topics_by: TopicNaming,
-) -> (PartitionList<ReadRequest>, PartitionList<i32>) {
+) -> PartitionList<ReadRequest> {
     let reads = fetch.topics.iter().flat_map(|topic| {
         let topic_id = if topics_by == TopicNaming::Id {
             topic.topic_id
         } else {
             names::topic_id(connection, Operation::Read, topic.topic)
         };
-        topic
-            .partitions
-            .iter()
-            .map(|request| (read_request(topic_id, &request), request.current_leader_epoch))
-            .collect::<PartitionList<_>>()
+        topic.partitions.iter().map(|request| read_request(topic_id, &request)).collect::<PartitionList<_>>()
     });
-    reads.unzip()
+    reads.collect()
 }
 
 /// Sends one result for each partition of the request.
@@ -302,17 +295,12 @@ fn respond_outside(
     ticket.respond_with_records(connection, &response, records)
 }
 
-/// Reads as [`gather`] does, unless the client has a wrong leader epoch or a batch must be converted.
+/// Reads as [`gather`] does, unless a batch must be converted.
 fn gather_for_kafka<'c>(
     connection: &'c KafkaConnection,
     reads: impl Iterator<Item = ReadRequest> + Clone,
-    epochs: impl IntoIterator<Item = i32>,
     fetch_limits: &FetchLimits,
 ) -> Option<(FetchResultsGuard<'c>, (Permit, Permit))> {
-    let image = connection.state.topics.image();
-    if reads.clone().zip(epochs).any(|(read, epoch)| epoch_error(connection, &image, (read.at, epoch)).is_some()) {
-        return None;
-    }
     gather(connection, &connection.scratch.fetch_results, reads, fetch_limits, |pieces| !convert::is_needed(pieces))
 }
 
@@ -336,14 +324,13 @@ async fn handle_within(
         names::look_up(state, session.names()).await;
         session.find(state.topics.version(), |name| names::topic_id(connection, Operation::Read, name));
     }
-    let refused =
-        epoch_errors(connection, session.partitions().iter().map(|cached| (cached.at(), cached.leader_epoch())));
-    let (outcomes, permits) = read(connection, session.partitions(), &refused, fetch_limits).await?;
+    let (outcomes, permits) = collect(connection, session.partitions(), fetch_limits).await?;
     let mut records = Vec::new();
     let mut news = ChangedResults::new();
-    for (position, (outcome, refused)) in outcomes.into_iter().zip(refused).enumerate() {
+    for (position, outcome) in outcomes.into_iter().enumerate() {
+        let read = session.partitions()[position].as_ref();
         let partition_result =
-            found(state, outcome, refused, (session.topics_by(), fetch_limits.viewer.isolation), &mut records).await;
+            found(state, read, outcome, (session.topics_by(), fetch_limits.viewer.isolation), &mut records).await;
         if session.note(position, &partition_result) {
             news.push((position, partition_result));
         }
@@ -368,8 +355,7 @@ fn respond_gathered(
         return Ok(Some((session, ticket)));
     };
     let reads = session.partitions().iter().map(|cached| *cached.as_ref());
-    let epochs = session.partitions().iter().map(|cached| cached.leader_epoch());
-    let Some((mut fetched, permits)) = gather_for_kafka(connection, reads, epochs, fetch_limits) else {
+    let Some((mut fetched, permits)) = gather_for_kafka(connection, reads, fetch_limits) else {
         return Ok(Some((session, ticket)));
     };
     let mut news = ChangedResults::new();
@@ -423,38 +409,26 @@ fn respond_news(
     responded
 }
 
-/// Reads partitions as the native protocol does. If a partition is already refused, does not wait for more records.
-async fn read<Read: AsRef<ReadRequest>>(
-    connection: &Rc<KafkaConnection>,
-    reads: &[Read],
-    refused: &[Option<KafkaError>],
-    mut fetch_limits: FetchLimits,
-) -> Result<(Vec<ReadOutcome>, (Permit, Permit)), ConnectionError> {
-    if refused.iter().any(Option::is_some) {
-        fetch_limits.deadline = connection.state.shard.now();
-    }
-    collect(connection, reads, fetch_limits).await
-}
-
 /// Returns the result for a partition. Appends its records in Kafka's dialect to `records`.
 async fn found(
     state: &ShardState,
+    read: &ReadRequest,
     outcome: ReadOutcome,
-    refused: Option<KafkaError>,
     (topics_by, isolation): (TopicNaming, IsolationLevel),
     records: &mut Vec<Bytes>,
 ) -> PartitionResult {
     let ReadOutcome { error, high_watermark, last_stable, log_start, records: stored, aborted, preferred, .. } =
         outcome;
-    let (error, pieces) = match refused {
-        Some(error) => (error, Vec::new()),
-        None => match convert::for_kafka(&state.shard, stored).await {
-            Ok(pieces) => (error_map::of_fetch(error, topics_by), pieces),
-            Err(error) => {
-                tracing::error!(shard = state.index.0, %error, "a stored batch cannot be converted");
-                (KafkaError::CORRUPT_MESSAGE, Vec::new())
-            }
-        },
+    let error = match error_map::of_fetch(error, topics_by) {
+        error @ KafkaError::NOT_LEADER_OR_FOLLOWER => epoch_error(state, read).unwrap_or(error),
+        error => error,
+    };
+    let (error, pieces) = match convert::for_kafka(&state.shard, stored).await {
+        Ok(pieces) => (error, pieces),
+        Err(error) => {
+            tracing::error!(shard = state.index.0, %error, "a stored batch cannot be converted");
+            (KafkaError::CORRUPT_MESSAGE, Vec::new())
+        }
     };
     let records_bytes = pieces.iter().map(Bytes::len).sum();
     records.extend(pieces);
@@ -464,32 +438,10 @@ async fn found(
     PartitionResult { preferred, aborted: result.aborted.is_some().then_some(aborted), ..result }
 }
 
-/// Compares the leader epochs that a client knows with the current ones. Returns an error for each one that differs.
-fn epoch_errors(
-    connection: &KafkaConnection,
-    requested: impl Iterator<Item = (PartitionRef, i32)>,
-) -> Vec<Option<KafkaError>> {
-    let image = connection.state.topics.image();
-    requested.map(|requested| epoch_error(connection, &image, requested)).collect()
-}
-
-fn epoch_error(
-    connection: &KafkaConnection,
-    image: &MetadataImage,
-    (at, epoch): (PartitionRef, i32),
-) -> Option<KafkaError> {
-    let partition = image.partition(at.topic_id, at.partition)?;
-    let error = check_epoch(epoch, names::epoch(&connection.state.topics.resolve(partition))).err()?;
-    // The read reports a denial, and the client learns nothing else.
-    connection.gate.check_topic(Operation::Read, at.topic_id).ok().map(|()| error)
-}
-
-/// Compares the leader epoch that a client knows, -1 for none, with the current one (KIP-320).
-pub(crate) fn check_epoch(requested: i32, current: i32) -> Result<(), KafkaError> {
-    match requested {
-        ..0 => Ok(()),
-        _ if requested < current => Err(KafkaError::FENCED_LEADER_EPOCH),
-        _ if requested > current => Err(KafkaError::UNKNOWN_LEADER_EPOCH),
-        _ => Ok(()),
-    }
+/// Returns Kafka's more exact code for a refused read that names another leader epoch. A sealed partition has no epoch.
+fn epoch_error(state: &ShardState, read: &ReadRequest) -> Option<KafkaError> {
+    let image = state.topics.image();
+    let partition =
+        image.partition(read.at.topic_id, read.at.partition).filter(|_| !state.topics.is_sealed(read.at))?;
+    error_map::of_epoch(read.leader_epoch, state.topics.resolve(partition).leader_epoch)
 }

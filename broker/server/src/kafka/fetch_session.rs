@@ -91,7 +91,6 @@ pub(crate) struct CachedPartition {
     name: Option<Rc<str>>,
     /// The partition index as the client sent it.
     partition: i32,
-    leader_epoch: i32,
     key: u32,
     had_records: bool,
     /// The offsets that the client was told last.
@@ -192,11 +191,6 @@ impl CachedPartition {
         self.read.at
     }
 
-    /// Returns the leader epoch that the client knows, -1 for none.
-    pub(crate) fn leader_epoch(&self) -> i32 {
-        self.leader_epoch
-    }
-
     fn topic(&self) -> NamedTopic<'_> {
         NamedTopic { name: self.name.as_deref().unwrap_or_default(), topic_id: self.read.at.topic_id }
     }
@@ -215,7 +209,11 @@ impl PartitionResult {
         let LogOffsets { log_start, last_stable, high_watermark } = offsets;
         let is_known = !matches!(
             error,
-            KafkaError::UNKNOWN_TOPIC_OR_PARTITION | KafkaError::UNKNOWN_TOPIC_ID | KafkaError::NOT_LEADER_OR_FOLLOWER
+            KafkaError::UNKNOWN_TOPIC_OR_PARTITION
+                | KafkaError::UNKNOWN_TOPIC_ID
+                | KafkaError::NOT_LEADER_OR_FOLLOWER
+                | KafkaError::FENCED_LEADER_EPOCH
+                | KafkaError::UNKNOWN_LEADER_EPOCH
         );
         let signed = |offset: Offset| if is_known { i64::try_from(offset.0).unwrap_or(i64::MAX) } else { -1 };
         Self {
@@ -254,6 +252,7 @@ pub(crate) fn read_request(topic_id: TopicId, partition_request: &FetchPartition
         // A negative offset is invalid. It becomes the largest number, which is after the end of every log.
         offset: Offset(u64::try_from(partition_request.fetch_offset).unwrap_or(u64::MAX)),
         bytes_max: usize::try_from(partition_request.partition_max_bytes).unwrap_or(0),
+        leader_epoch: names::named_epoch(partition_request.current_leader_epoch),
     }
 }
 
@@ -352,7 +351,6 @@ impl FetchSession {
         let cached = self.positions.get(key as usize).and_then(|position| self.partitions.get_mut(*position as usize));
         let cached = cached.expect("every key leads to a partition");
         cached.read = read_request(cached.read.at.topic_id, partition_request);
-        cached.leader_epoch = partition_request.current_leader_epoch;
     }
 
     fn insert(
@@ -384,7 +382,6 @@ impl FetchSession {
             read: read_request(topic.topic_id, partition_request),
             name,
             partition: partition_request.partition,
-            leader_epoch: partition_request.current_leader_epoch,
             key,
             had_records: false,
             high_watermark: UNKNOWN_OFFSET,

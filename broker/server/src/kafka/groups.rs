@@ -14,7 +14,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ouzel_broker_core::MetadataImage;
+use ouzel_broker_core::access::Resource;
 use ouzel_groups::GroupCoordinator;
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{
     ApiKey, ConsumerGroupHeartbeatRequest, HeartbeatRequest, JoinGroupRequest, KafkaError, LeaveGroupRequest, Message,
     OffsetCommitRequest, OffsetDeleteRequest, RequestHeader, SyncGroupRequest, append_response,
@@ -110,7 +112,7 @@ async fn at_group<R: Into<GroupResponse> + Send + 'static, F: Future<Output = Re
     group_id: &str,
     may_create: bool,
     work: impl FnOnce(CoordinatorRef, Arc<Frame>) -> F + Send + 'static,
-    refused: impl FnOnce(&Frame, KafkaError) -> EncodeResult,
+    refused: impl Fn(&Frame, KafkaError) -> EncodeResult,
 ) -> HandlerResult {
     let frame = Arc::new(Frame::of(connection, request)?);
     let ready = if may_create { ensure_offsets_topic(&connection.state).await } else { Ok(()) };
@@ -125,10 +127,17 @@ async fn at_group<R: Into<GroupResponse> + Send + 'static, F: Future<Output = Re
     };
     let encoded = match responded.unwrap_or_else(|error| refused(&frame, error).map(GroupResponse::Encoded))? {
         GroupResponse::Encoded(encoded) => encoded,
-        GroupResponse::Deferred(bytes, encode) => match ticket.claim(connection, bytes).await {
-            Ok(()) => encode(&frame)?,
-            Err(error) => return refuse(connection, request, ticket, error).await,
-        },
+        GroupResponse::Deferred(bytes, encode) => {
+            if let Err(error) = ticket.claim(connection, bytes).await {
+                return refuse(connection, request, ticket, error).await;
+            }
+            // The response has data of the other members, and may have waited minutes for them (rule Q3).
+            connection.gate.check_login()?;
+            match connection.gate.authorizer().check(Operation::Read, Resource::group(group_id)) {
+                Ok(()) => encode(&frame)?,
+                Err(denial) => refused(&frame, error_map::kafka(denial.code))?,
+            }
+        }
     };
     ticket.respond_bytes(connection, encoded);
     Ok(())

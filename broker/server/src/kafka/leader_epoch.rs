@@ -10,7 +10,6 @@ use ouzel_protocol::{ErrorCode, LeaderEpoch};
 
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::fetch;
 use crate::kafka::names;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::partition_requests::EpochEnd;
@@ -49,7 +48,7 @@ fn partition_response(partition_request: &LeaderEpochPartition, found: &EpochEnd
     let EpochEnd { error, current, end } = *found;
     let signed = |epoch: LeaderEpoch| i32::try_from(epoch.0).unwrap_or(i32::MAX);
     let error_code = match error {
-        ErrorCode::None => fetch::check_epoch(partition_request.current_leader_epoch, signed(current)).err(),
+        ErrorCode::None => error_map::of_epoch(names::named_epoch(partition_request.current_leader_epoch), current),
         error => Some(error_map::of_partition(error)),
     };
     let known = end.filter(|_| error_code.is_none());

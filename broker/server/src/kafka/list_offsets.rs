@@ -14,6 +14,7 @@ use crate::kafka::names;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::partition_requests::OffsetOutcome;
 use crate::partitions::owners;
+use crate::shard::topic_table::TopicTable;
 
 const LATEST: i64 = OffsetSpec::Latest.to_kafka();
 const EARLIEST: i64 = OffsetSpec::Earliest.to_kafka();
@@ -53,7 +54,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
             .partitions
             .iter()
             .zip(&mut outcomes)
-            .map(|(partition, outcome)| partition_response(&partition, &outcome, request.version))
+            .map(|(partition, outcome)| partition_response(&state.topics, &partition, &outcome, request.version))
             .collect(),
     });
     let response = ListOffsetsResponse { topics: topics.collect(), ..ListOffsetsResponse::default() };
@@ -95,6 +96,7 @@ impl Point {
 }
 
 fn partition_response(
+    topics: &TopicTable,
     partition: &ListOffsetsPartition,
     outcome: &OffsetOutcome,
     version: i16,
@@ -109,9 +111,12 @@ fn partition_response(
         return refused(error_map::of_partition(outcome.error));
     }
     let signed = |epoch: LeaderEpoch| i32::try_from(epoch.0).unwrap_or(i32::MAX);
-    if let Err(error) = crate::kafka::fetch::check_epoch(partition.current_leader_epoch, signed(outcome.current_epoch))
-    {
-        return refused(error);
+    let named = names::named_epoch(partition.current_leader_epoch);
+    if let Some(error) = error_map::of_epoch(named, outcome.current_epoch) {
+        // librdkafka's admin client forgets the epoch of a deleted topic only at this code (decision 51).
+        let is_outlived =
+            named.is_some_and(|named| named < outcome.current_epoch && may_be_of_deleted_topic(topics, named));
+        return refused(if is_outlived { KafkaError::NOT_LEADER_OR_FOLLOWER } else { error });
     }
     // No record matches, so there is no offset. The owner returns the end of the log in this case.
     let is_none = match point {
@@ -126,4 +131,10 @@ fn partition_response(
         offset: if is_none { -1 } else { i64::try_from(outcome.offset.0).unwrap_or(i64::MAX) },
         leader_epoch: if is_none || version < EPOCH_FROM { -1 } else { outcome.offset_epoch.map_or(-1, signed) },
     }
+}
+
+/// Returns whether a deleted topic may have had this leader epoch. New topics begin above all such epochs (rule G10).
+fn may_be_of_deleted_topic(topics: &TopicTable, epoch: LeaderEpoch) -> bool {
+    let first = u64::from(topics.image().first_leader_epoch().0);
+    first > 0 && u64::from(epoch.0) < first.saturating_add(topics.leaders().term_max())
 }

@@ -74,7 +74,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let (total_bytes, usable_bytes) = match request.version {
         WITH_VOLUME.. => {
             let fs = state.shard.fs();
-            let data_dir = state.store.data_dir();
+            let data_dir = state.data_dir();
             (fs.total_bytes(data_dir).await.ok(), fs.free_bytes(data_dir).await.ok())
         }
         _ => (None, None),
@@ -83,7 +83,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let signed = |bytes: Option<u64>| bytes.map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
     let log_dir = state.log_dir();
     let directory = LogDir {
-        error_code: if state.store.poisoned().is_some() { KafkaError::KAFKA_STORAGE_ERROR } else { KafkaError::NONE },
+        error_code: if state.is_poisoned() { KafkaError::KAFKA_STORAGE_ERROR } else { KafkaError::NONE },
         log_dir: &log_dir,
         topics: topics.into(),
         total_bytes: signed(total_bytes),

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use ouzel_broker_core::access::Resource;
 use ouzel_broker_core::{Partition, Topic};
 use ouzel_protocol::access::Operation;
-use ouzel_protocol::{PartitionIndex, TopicId, check_topic_name};
+use ouzel_protocol::{LeaderEpoch, PartitionIndex, TopicId, check_topic_name};
 
 use crate::connection::Connection;
-use crate::partition_requests::{DENIED_TOPIC, PartitionRef};
+use crate::partition_requests::{DENIED_TOPIC, PartitionRef, UNKNOWN_TOPIC};
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
@@ -30,14 +30,14 @@ pub(crate) fn topic(state: &ShardState, name: &str) -> Option<Arc<Topic>> {
 }
 
 /// Returns the id of the topic with this name, on which the client wants to do `operation`. Returns [`DENIED_TOPIC`] if
-/// it may not, and otherwise 0 if there is no such topic. No topic has these ids.
+/// it may not, and otherwise [`UNKNOWN_TOPIC`] if there is no such topic. No topic has these ids.
 pub(crate) fn topic_id(connection: &Connection, operation: Operation, name: &str) -> TopicId {
     let topic_id = connection.state.topics.image().topic_named(name).map(|topic| topic.topic_id);
     let is_allowed = match topic_id {
         Some(topic_id) => connection.gate.check_topic(operation, topic_id).is_ok(),
         None => connection.gate.authorizer().check(operation, Resource::topic(name)).is_ok(),
     };
-    if is_allowed { topic_id.unwrap_or(TopicId(0)) } else { DENIED_TOPIC }
+    if is_allowed { topic_id.unwrap_or(UNKNOWN_TOPIC) } else { DENIED_TOPIC }
 }
 
 /// Returns the partition with this index in a message. A negative index becomes one that no partition has.
@@ -48,4 +48,9 @@ pub(crate) fn partition_ref(topic_id: TopicId, number: i32) -> PartitionRef {
 /// Returns the leader epoch of a resolved partition in the type that Kafka's messages use.
 pub(crate) fn epoch(partition: &Partition) -> i32 {
     i32::try_from(partition.leader_epoch.0).unwrap_or(i32::MAX)
+}
+
+/// Returns the leader epoch that a request names. A negative number stands for none.
+pub(crate) fn named_epoch(number: i32) -> Option<LeaderEpoch> {
+    u32::try_from(number).ok().map(LeaderEpoch)
 }

@@ -24,11 +24,12 @@ use crate::connection_error::ConnectionError;
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::limits::WORK_FREE_BYTES;
-use crate::partition_requests::TransactionProtocol;
+use crate::partition_requests::{DENIED_TOPIC, TransactionProtocol, UNKNOWN_TOPIC};
 use crate::partitions::produce::{self, Batch, Targets};
 use crate::partitions::produce_queues::{
     PartitionAppend, PendingProduce, ProduceConnection, ProduceQueues, may_keep_spare,
 };
+use crate::shard::refusals;
 use crate::shard::work_memory::Growth;
 use crate::wire_protocol::TopicNaming;
 
@@ -220,10 +221,18 @@ pub(crate) async fn dispatch(
     Ok(())
 }
 
+/// Returns the id of a topic. Batches that come before their topic must not be overtaken either (rule J17).
 fn topic_id(connection: &KafkaConnection, topic: &ProduceTopic<'_>, version: i16) -> TopicId {
-    match TopicNaming::of(version, IDS_FROM) {
-        TopicNaming::Name => names::topic_id(connection, Operation::Write, topic.name),
-        TopicNaming::Id => topic.topic_id,
+    if TopicNaming::of(version, IDS_FROM) == TopicNaming::Id {
+        return topic.topic_id;
+    }
+    match names::topic_id(connection, Operation::Write, topic.name) {
+        DENIED_TOPIC => DENIED_TOPIC,
+        UNKNOWN_TOPIC => refusals::placeholder_id(topic.name),
+        topic_id => {
+            connection.state.refusals.borrow_mut().adopt(topic.name, topic_id);
+            topic_id
+        }
     }
 }
 

@@ -22,10 +22,9 @@ const ADDRESSES_FROM: i16 = 2;
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let body: DescribeQuorumRequest<'_> = request.message()?;
     let state = &connection.state;
-    let members =
-        async |there: Rc<ShardState>| there.replica(SetId::METADATA).map(|replica| replica.state().members().clone());
-    let voters = match state.metadata_link().requests.call(state.topics.version(), members).await {
-        Ok(Some(members)) => members.voters.iter().map(|id| id.node()).collect(),
+    let voters = async |there: Rc<ShardState>| there.metadata_voters();
+    let voters = match state.metadata_link().requests.call(state.topics.version(), voters).await {
+        Ok(Some(voters)) => voters,
         _ => vec![state.node],
     };
     // The quorum is described once, however often the request names it.

@@ -11,7 +11,7 @@ use ouzel_protocol::kafka::{
 };
 use ouzel_protocol::{NodeId, PartitionId, PartitionIndex};
 
-use super::refusal::{Refusal, change_all, error_code, error_message};
+use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
 use super::{metadata, replicas};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
@@ -31,6 +31,11 @@ pub(super) async fn alter(connection: &KafkaConnection, request: &KafkaRequest, 
     for topic in &body.topics {
         let rows = topic.partitions.iter();
         wishes.extend(rows.map(|row| wish(state, topic.name, &row, allow_replication_factor_change)));
+    }
+    // Only one wish for a partition could come true.
+    let repeated = repeated(wishes.iter().flatten().map(|(id, _)| *id));
+    for wish in wishes.iter_mut().filter(|wish| wish.as_ref().is_ok_and(|(id, _)| repeated.contains(id))) {
+        *wish = Err(Refusal::new(KafkaError::INVALID_REQUEST, "Duplicate partition."));
     }
     // A single node has only the assignment that it has.
     let valid: Vec<_> = wishes.iter().flatten().filter(|_| !image.members().is_empty()).collect();
@@ -86,10 +91,10 @@ fn wish(
             || Refusal::new(KafkaError::NO_REASSIGNMENT_IN_PROGRESS, "No partition reassignment is in progress.");
         return image.move_of(id).map(|_| (id, None)).ok_or_else(idle);
     };
-    let nodes = replicas::check(state, nodes)?;
-    let present = image.move_of(id).map_or(image.replicas(partition), |moving| &moving.nodes).len();
-    if !may_change_factor && nodes.len() != present {
-        let message = format!("The replication factor is changed from {present} to {}.", nodes.len());
+    let present = image.move_of(id).map_or(image.replicas(partition), |moving| &moving.nodes);
+    let nodes = replicas::check(state, nodes, present)?;
+    if !may_change_factor && nodes.len() != present.len() {
+        let message = format!("The replication factor is changed from {} to {}.", present.len(), nodes.len());
         return Err(Refusal::new(KafkaError::INVALID_REPLICATION_FACTOR, message));
     }
     Ok((id, Some(nodes)))

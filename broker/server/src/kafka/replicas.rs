@@ -10,13 +10,15 @@ use crate::shard::state::ShardState;
 /// Nodes of a list that are looked at. No partition has that many.
 const NODE_COUNT_MAX: usize = 6;
 
-/// Checks the nodes that a client has chosen for a partition, and returns them.
-pub(super) fn check(state: &ShardState, nodes: &Array<'_, i32>) -> Result<Vec<NodeId>, Refusal> {
+/// Checks the nodes that a client has chosen for a partition, and returns them. Rounds an even list up, if possible
+/// with one of the partition's `present` nodes.
+pub(super) fn check(state: &ShardState, nodes: &Array<'_, i32>, present: &[NodeId]) -> Result<Vec<NodeId>, Refusal> {
     let image = state.topics.image();
     if image.members().is_empty() {
         return check_single(metadata::node(state.node), nodes).map(|()| vec![state.node]);
     }
-    let nodes: Vec<_> = nodes.iter().take(NODE_COUNT_MAX).map(|node| NodeId(node.cast_unsigned())).collect();
+    let mut nodes: Vec<_> = nodes.iter().take(NODE_COUNT_MAX).map(|node| NodeId(node.cast_unsigned())).collect();
+    image.round_up_assignment(&mut nodes, present, &state.topics.nodes_down());
     image.check_new_assignment(&nodes).map(|()| nodes).map_err(|error| Refusal::of_metadata(&error))
 }
 

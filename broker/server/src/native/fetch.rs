@@ -7,7 +7,8 @@ use std::time::Duration;
 use ouzel_protocol::IsolationLevel;
 use ouzel_protocol::access::QuotaKey;
 use ouzel_protocol::native::{
-    FetchRequest, FetchResultHeader, FetchView, FrameHeader, append_fetch_response, append_fetch_trailer,
+    FetchPartition, FetchRequest, FetchResultHeader, FetchView, FrameHeader, append_fetch_response,
+    append_fetch_trailer,
 };
 use ouzel_runtime::{Instant, Outgoing};
 
@@ -30,11 +31,7 @@ pub(crate) fn try_handle(
 ) -> Result<Option<ReceivedRequest<FrameHeader>>, ConnectionError> {
     let fetch = FetchView::parse(body)?;
     let Some(work) = connection.state.work.try_grant(work_bytes(&fetch)) else { return Ok(Some(request)) };
-    let reads = fetch.partitions().map(|partition_request| ReadRequest {
-        at: PartitionRef { topic_id: partition_request.topic_id, partition: partition_request.partition },
-        offset: partition_request.offset,
-        bytes_max: partition_request.max_bytes as usize,
-    });
+    let reads = fetch.partitions().map(|partition_request| read_request(&partition_request));
     let fetch_limits = fetch_limits(
         connection,
         (fetch.min_bytes, fetch.max_bytes),
@@ -78,15 +75,7 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
     drop(body);
     // A long poll must not keep the memory of its request.
     resources.body = None;
-    let reads: Vec<ReadRequest> = fetch
-        .partitions
-        .iter()
-        .map(|partition_request| ReadRequest {
-            at: PartitionRef { topic_id: partition_request.topic_id, partition: partition_request.partition },
-            offset: partition_request.offset,
-            bytes_max: partition_request.max_bytes as usize,
-        })
-        .collect();
+    let reads: Vec<ReadRequest> = fetch.partitions.iter().map(read_request).collect();
     let fetch_limits =
         fetch_limits(connection, (fetch.min_bytes, fetch.max_bytes), (fetch.max_wait_ms, received), fetch.isolation);
     let (outcomes, permits) = collect(connection, &reads, fetch_limits).await?;
@@ -112,6 +101,16 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
         outcomes.iter().flat_map(|outcome| &outcome.records).for_each(|piece| out.push(piece.clone()));
     });
     Ok(())
+}
+
+/// Returns the read of one partition. A native client names no leader epoch, because it never looks for a truncation.
+fn read_request(partition_request: &FetchPartition) -> ReadRequest {
+    ReadRequest {
+        at: PartitionRef { topic_id: partition_request.topic_id, partition: partition_request.partition },
+        offset: partition_request.offset,
+        bytes_max: partition_request.max_bytes as usize,
+        leader_epoch: None,
+    }
 }
 
 fn work_bytes(fetch: &FetchView<'_>) -> usize {

@@ -314,20 +314,20 @@ impl Lifecycle {
         });
         state.owner_service.get_or_init(|| Rc::downgrade(&coordinators) as Weak<dyn OwnerService>);
         let ShardCoordinators { groups, transactions } = &*coordinators;
-        let connections = Rc::new(Connections::new(&state, Arc::clone(&self.setup.connections)));
+        let connections = Rc::new(Connections::new(&state));
         state.follow_image();
         state.store.begin();
         if let Some(needs) = self.setup.descriptors {
             self.spawn_vital(&state, "limit of open files", open_files::follow_limit(Rc::clone(&state), needs));
         }
         let ShardInboxes { produce, requests, parked, markers, enrolments, publish, controller } = inboxes.queues;
-        let snapshot_offset = {
+        let tombstones_end = {
             let of = Rc::clone(&coordinators);
             move |topic: &str, index| {
                 if topic == OFFSETS_TOPIC {
-                    of.groups.snapshot_offset(index)
+                    of.groups.tombstones_end(index)
                 } else {
-                    of.transactions.snapshot_offset(index)
+                    of.transactions.tombstones_end(index)
                 }
             }
         };
@@ -336,7 +336,7 @@ impl Lifecycle {
         self.spawn_vital(&state, "queue of long polls", calls::serve(Rc::clone(&state), parked));
         self.spawn_vital(&state, "watch", connections::watchman(Rc::clone(&connections)));
         self.spawn_vital(&state, "retention", retention::keeper(Rc::clone(&state)));
-        self.spawn_vital(&state, "compaction", compacting::compactor(Rc::clone(&state), snapshot_offset));
+        self.spawn_vital(&state, "compaction", compacting::compactor(Rc::clone(&state), tombstones_end));
         self.spawn_vital(&state, "scrub", scrubbing::scrubber(Rc::clone(&state)));
         self.spawn_vital(&state, "queue of markers", calls::serve(Rc::clone(&state), markers));
         self.spawn_vital(&state, "queue of enrolments", calls::serve(Rc::clone(&state), enrolments));

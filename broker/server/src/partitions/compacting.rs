@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ouzel_broker_core::metadata::internal::is_internal;
 use ouzel_broker_core::{CompactionRules, Topic};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{Offset, PartitionId, PartitionIndex, SetId};
@@ -15,6 +16,7 @@ use ouzel_storage::{Compaction, CompactionResult, StorageError};
 use crate::cluster::tombstones::TombstoneWaits;
 use crate::limits;
 use crate::partitions::retention::cleanup_pause;
+use crate::shard::remains::remove_group_snapshots;
 use crate::shard::state::ShardState;
 
 /// A partition that is worth compacting.
@@ -67,9 +69,9 @@ impl Erasures {
     }
 }
 
-/// Compacts partitions until the broker stops. `snapshot_offset` returns the offset up to which a snapshot covers a
-/// partition of an internal topic; `None` if that is not known now. Later tombstones must stay.
-pub(crate) async fn compactor(state: Rc<ShardState>, snapshot_offset: impl Fn(&str, PartitionIndex) -> Option<Offset>) {
+/// Compacts partitions until the broker stops. `internal_end` returns the offset from which the tombstones of an
+/// internal topic's partition must stay, as `Coordinators::tombstones_end` does.
+pub(crate) async fn compactor(state: Rc<ShardState>, internal_end: impl Fn(&str, PartitionIndex) -> Option<Offset>) {
     let mut visited_count = 0;
     let mut erasures = Erasures::default();
     let mut waits = TombstoneWaits::default();
@@ -86,14 +88,18 @@ pub(crate) async fn compactor(state: Rc<ShardState>, snapshot_offset: impl Fn(&s
             damaged.clear();
         }
         let candidates;
-        (candidates, visited_count) = look(&state, &snapshot_offset).await;
-        for due in agree_with_replicas(&state, &mut waits, candidates).await {
+        (candidates, visited_count) = look(&state, &internal_end).await;
+        for mut due in agree_with_replicas(&state, &mut waits, candidates).await {
             if damaged.contains_key(&due.id) {
                 continue;
             }
             // Compaction needs space before it frees any. On a full disk, retention has to free some first.
             if state.stopping.is_set() || state.store.stats().disk_full {
                 break;
+            }
+            if is_internal(&due.name.0) && due.rules.tombstones_end > Offset::ZERO {
+                let end = release_tombstones(&state, &due, &internal_end).await;
+                due.rules.tombstones_end = due.rules.tombstones_end.min(end);
             }
             let begun = state.shard.now();
             let outcome = state.store.compact(due.id, due.rules).await;
@@ -122,7 +128,7 @@ pub(crate) async fn compactor(state: Rc<ShardState>, snapshot_offset: impl Fn(&s
 /// returns the number of topics and partitions that it has visited.
 async fn look(
     state: &ShardState,
-    snapshot_offset: &impl Fn(&str, PartitionIndex) -> Option<Offset>,
+    internal_end: &impl Fn(&str, PartitionIndex) -> Option<Offset>,
 ) -> (Vec<CompactionCandidate>, usize) {
     let image = state.topics.image();
     let mut found = Vec::new();
@@ -139,7 +145,7 @@ async fn look(
                 state.shard.yield_now().await;
             }
             let tombstones_end = match topic.is_internal() {
-                true => snapshot_offset(&topic.name, PartitionIndex(index)).or(partition.set.map(|_| Offset::ZERO)),
+                true => internal_end(&topic.name, PartitionIndex(index)).or(partition.set.map(|_| Offset::ZERO)),
                 false => Some(Offset(u64::MAX)),
             };
             let Some(tombstones_end) = tombstones_end else { continue };
@@ -185,6 +191,29 @@ async fn agree_with_replicas(
         matches!(state.store.compaction_due(due.id, due.rules), Ok(Some(_)))
     });
     candidates
+}
+
+/// Returns the offset from which the tombstones of an internal topic must stay in the next run. Removes the snapshot
+/// that a follower has from its time as the leader: without the tombstones behind it, deleted state would come back.
+async fn release_tombstones(
+    state: &ShardState,
+    due: &CompactionCandidate,
+    internal_end: &impl Fn(&str, PartitionIndex) -> Option<Offset>,
+) -> Offset {
+    let (topic, partition) = &due.name;
+    let end = || internal_end(topic, PartitionIndex(*partition)).unwrap_or(Offset::ZERO);
+    if !state.store.compaction_progress(due.id).has_tombstones {
+        return Offset::ZERO;
+    }
+    if end() == Offset::MAX {
+        let ids = std::iter::once(due.id);
+        if let Err(error) = remove_group_snapshots(&state.shard.fs(), &state.store, &state.topics.image(), ids).await {
+            tracing::warn!(shard = state.index.0, %topic, partition, %error, "a snapshot was not removed");
+            return Offset::ZERO;
+        }
+    }
+    // A new coordinator may have opened the snapshot meanwhile.
+    end()
 }
 
 /// Returns the rules of a compacted topic. The broker's own topics are always compacted.

@@ -46,7 +46,9 @@ async fn end(state: &ShardState, hold: Hold, at: PartitionRef, epoch: LeaderEpoc
     } else {
         let mut search = Search::new(epoch, log_start, log_end);
         while let Some(offset) = search.next() {
-            match state.store.header_at(id, offset).await {
+            let header = state.store.header_at(id, offset).await;
+            state.topics.check_still_owned(at, partition)?;
+            match header {
                 Ok(Some(header)) => search.saw(offset, &header),
                 Ok(None) => {
                     tracing::error!(

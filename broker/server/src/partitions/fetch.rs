@@ -70,7 +70,7 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
         } else {
             None
         };
-        let (outcomes, permits, is_small) =
+        let (mut outcomes, permits, is_small) =
             read_within_memory(connection, (&routes, viewer), requests, bytes_max, quota_bytes > 0).await?;
         drop(among_few);
         connection.reads_disk.set(outcomes.iter().any(|outcome| outcome.is_from_disk));
@@ -82,6 +82,7 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
         // There is only memory for a small response. Waiting would not make it larger.
         let bytes_min = if is_small { bytes_min.min(1) } else { bytes_min };
         if is_over || is_futile || is_enough(requests, &outcomes, bytes_min) {
+            withhold_denied(connection, requests, &mut outcomes)?;
             let read = requests.iter().map(|request| request.as_ref().at.topic_id).zip(&outcomes);
             read.for_each(|(topic_id, outcome)| state.metrics.read(topic_id, outcome.bytes()));
             return Ok((outcomes, permits));
@@ -90,6 +91,25 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
         park(connection, (&routes, viewer), requests, &marks, deadline).await;
         seen = marks;
     }
+}
+
+/// Drops the records to which the client has lost the right while the read waited for memory, a majority or the disk.
+fn withhold_denied<Read: AsRef<ReadRequest>>(
+    connection: &Connection,
+    requests: &[Read],
+    outcomes: &mut [ReadOutcome],
+) -> Result<(), ConnectionError> {
+    connection.gate.check_login()?;
+    let is_expired = connection.gate.is_expired();
+    for (request, outcome) in requests.iter().zip(outcomes) {
+        if let Err(denial) = connection.gate.check_topic(Operation::Read, request.as_ref().at.topic_id) {
+            *outcome = ReadOutcome::refused(denial);
+        } else if is_expired {
+            outcome.records.clear();
+            outcome.aborted.clear();
+        }
+    }
+    Ok(())
 }
 
 /// Returns the record bytes that one response may hold: the client's limit, but at most a quarter of this shard's

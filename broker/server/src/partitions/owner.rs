@@ -1,5 +1,5 @@
-//! The work of a partition's owner: appends, looks up offsets, deletes records. Only here and in `owner_reads.rs` do
-//! requests reach the store. Local connections call these functions, and other shards reach them through the queues.
+//! The work of a partition's owner: appends, looks up offsets, deletes records. Local connections call these
+//! functions, and other shards reach them through the queues.
 //!
 //! Owns only the order of the appends of each queue. Never parses a client's bytes. Lives on every shard, for the
 //! partitions it owns. A partition request names the topic and the partition index, and the owner looks them up in its
@@ -12,230 +12,48 @@ use std::rc::Rc;
 
 use futures_util::future::join_all;
 use ouzel_broker_core::Partition;
-use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::{write_batch, write_deletion};
-use ouzel_protocol::{
-    BatchHeader, Durability, ErrorCode, IsolationLevel, LeaderEpoch, Offset, OffsetSpec, PartitionId, ProducerId, SetId,
-};
-use ouzel_runtime::sync::oneshot;
+use ouzel_protocol::peer::write_deletion;
+use ouzel_protocol::{ErrorCode, IsolationLevel, Offset, OffsetSpec, PartitionId, SetId};
 use ouzel_runtime::{Inbox, Instant};
-use ouzel_storage::{Ack, PartitionHandle, Reservation, StorageError};
+use ouzel_storage::StorageError;
 
 use crate::error_map;
 use crate::limits;
-use crate::partition_requests::{
-    AppendOutcome, AppendRequest, AppendTimes, KnownProducer, NO_STAMP, OffsetOutcome, PartitionRef, PartitionStatus,
-};
-use crate::replication::local::PendingProposal;
+use crate::partition_requests::{AppendRequest, KnownProducer, OffsetOutcome, PartitionRef, PartitionStatus};
+use crate::partitions::dispatched_batch::{DispatchedBatch, produced};
+use crate::partitions::leader::PartitionLeader;
 use crate::shard::hold::Hold;
 use crate::shard::queues::ProduceMessage;
 use crate::shard::state::ShardState;
 use crate::shard::status;
-
-/// A batch that is dispatched, or was refused. Without an `ack`, its outcome is final.
-#[derive(Debug)]
-pub(crate) struct DispatchedBatch {
-    /// The result as far as it is known.
-    pub(crate) outcome: AppendOutcome,
-    pub(crate) ack: Option<PendingAck>,
-}
-
-/// The event that acknowledges a batch.
-#[derive(Debug)]
-pub(crate) enum PendingAck {
-    Journal(Ack),
-    Majority(PendingProposal),
-    /// The batch was refused in this epoch. The refusal holds once a majority confirms the leader.
-    Confirmation(PartitionRef, LeaderEpoch),
-    /// The batch is part of a transaction, and a task of its own sends the outcome.
-    Parked(oneshot::Receiver<AppendOutcome>),
-}
-
-/// The capacity that is reserved for a batch, in the journal or in a replica set.
-pub(crate) enum AppendReservation {
-    Journal(Reservation),
-    Set(SetId),
-}
-
-/// The partition of a batch, and the rules that apply to the batch.
-pub(crate) struct Destination<'a> {
-    pub(crate) partition: Partition,
-    pub(crate) handle: &'a PartitionHandle,
-    /// As [`AppendRequest::copies_min`].
-    pub(crate) copies_min: usize,
-}
-
-impl DispatchedBatch {
-    pub(crate) fn refused(error: ErrorCode, now: Instant) -> Self {
-        Self { outcome: AppendOutcome::refused(error, now), ack: None }
-    }
-
-    /// Returns a batch that the owner of its partition has refused. The error for a wrong sequence makes a producer
-    /// reset its sequences, and a successor may have the missing batches. So that error waits (rule G22).
-    pub(crate) fn refused_by_owner(state: &ShardState, at: PartitionRef, error: ErrorCode, now: Instant) -> Self {
-        let judged = state.topics.owned(at).ok().filter(|partition| partition.set.is_some());
-        let judged = judged.filter(|_| error == ErrorCode::OutOfOrderSequence);
-        let ack = judged.map(|partition| PendingAck::Confirmation(at, partition.leader_epoch));
-        Self { ack, ..Self::refused(error, now) }
-    }
-}
-
-impl AsMut<DispatchedBatch> for DispatchedBatch {
-    fn as_mut(&mut self) -> &mut DispatchedBatch {
-        self
-    }
-}
 
 /// Appends batches in order. When this returns, their positions in the log are fixed (dispatched). Waits only for
 /// capacity in the journal and in memory. A transactional batch of a client has only its position among the batches of
 /// its producer then, and keeps its bytes until it is produced.
 pub(crate) async fn append(state: &Rc<ShardState>, requests: Vec<AppendRequest>) -> Vec<DispatchedBatch> {
     let mut dispatched = Vec::with_capacity(requests.len());
-    let mut refused = Vec::new();
     for request in requests {
         let taken = state.shard.now();
         let AppendRequest { at, header, .. } = request;
-        let appended = if let Some(transaction) = header.transaction().zip(request.protocol) {
-            append_in_order(&mut refused, at, &header, || parked::park(state, request, transaction, taken))
-        } else {
-            let reservation = reserve(state, &request).await;
-            append_in_order(&mut refused, at, &header, || append_reserved(state, reservation?, &request, taken))
+        if let Some((refused, stamp)) = request.refused_before.zip(header.producer()) {
+            state.refusals.borrow_mut().merge(at, stamp, refused, state.shard.wall_ms());
+        }
+
+        let appended = match header.transaction().zip(request.protocol) {
+            Some(transaction) => parked::park(state, request, transaction, taken),
+            None => append_one(state, &request, taken).await,
         };
         dispatched.push(match appended {
             Ok(batch) => DispatchedBatch { outcome: batch.outcome.appended_at(state.shard.now()), ..batch },
-            Err(error) => DispatchedBatch::refused_by_owner(state, at, error, taken),
+            Err(error) => DispatchedBatch::refused_by_owner(state, at, &header, error, taken),
         });
     }
     dispatched
 }
 
-/// Appends a batch unless an earlier batch of the same producer and request was refused. Later batches must not
-/// overtake the refused one.
-pub(crate) fn append_in_order<T>(
-    refused: &mut Vec<(PartitionRef, ProducerId)>,
-    at: PartitionRef,
-    header: &BatchHeader,
-    append: impl FnOnce() -> Result<T, ErrorCode>,
-) -> Result<T, ErrorCode> {
-    let Some(producer) = header.producer().map(|stamp| (at, stamp.id)) else { return append() };
-    if refused.contains(&producer) {
-        return Err(ErrorCode::OutOfOrderSequence);
-    }
-    append().inspect_err(|_| refused.push(producer))
-}
-
-async fn reserve(state: &ShardState, request: &AppendRequest) -> Result<AppendReservation, ErrorCode> {
-    if let Some(set) = state.topics.owned(request.at)?.set {
-        state.replica(set).ok_or(ErrorCode::NotLeader)?.wait_for_capacity().await?;
-        return Ok(AppendReservation::Set(set));
-    }
-    state
-        .store
-        .reserve(request.batch.len())
-        .await
-        .map(AppendReservation::Journal)
-        .map_err(|error| refused(state, &error))
-}
-
-/// Appends a batch for which there is capacity. The wait for capacity may have taken long, so the owner of the
-/// partition is checked here again.
-fn append_reserved(
-    state: &ShardState,
-    reservation: AppendReservation,
-    request: &AppendRequest,
-    taken: Instant,
-) -> Result<DispatchedBatch, ErrorCode> {
-    let partition = state.topics.owned(request.at)?;
-    // The partition may have moved during the wait (rule V8).
-    let reserved = if let AppendReservation::Set(set) = reservation { Some(set) } else { None };
-    if reserved != partition.set && !Mutation::RoomNotChecked.is_active() {
-        return Err(ErrorCode::NotLeader);
-    }
-    let handle = state.store.find(partition.partition_id).map_err(|error| refused(state, &error))?;
-    let to = Destination { partition, handle: &handle, copies_min: request.copies_min };
-    append_to(state, reservation, to, (&request.header, &request.batch), request.log_append_ms, taken)
-}
-
-/// Appends a batch for which there is capacity to a partition of this shard, in its current leader epoch. When this
-/// returns, the batch has its position in the log. The caller notes the time of that.
-pub(crate) fn append_to(
-    state: &ShardState,
-    reservation: AppendReservation,
-    to: Destination<'_>,
-    (header, batch): (&BatchHeader, &[u8]),
-    log_append_ms: i64,
-    taken: Instant,
-) -> Result<DispatchedBatch, ErrorCode> {
-    let epoch = to.partition.leader_epoch;
-    // A partition takes any sequence from a producer that it does not know, so it would not notice the gap.
-    let has_just_refused = || {
-        state.topics.was_just_sealed(to.partition.partition_id, taken)
-            || to.partition.set.and_then(|set| state.replica(set)).is_some_and(|replica| replica.has_just_refused())
-    };
-    if header.base_sequence > 0
-        && header.producer().is_some_and(|stamp| !to.handle.knows(stamp.id))
-        && has_just_refused()
-    {
-        return Err(ErrorCode::NotEnoughReplicas);
-    }
-    let (base_offset, max_timestamp, log_start, ack) = match reservation {
-        AppendReservation::Set(set) => propose(state, set, &to, header, batch)?,
-        AppendReservation::Journal(reservation) => {
-            let appended = state
-                .store
-                .append_to(reservation, to.handle, epoch, header, batch)
-                .map_err(|error| refused(state, &error))?;
-            (appended.base_offset, appended.max_timestamp, appended.log_start, PendingAck::Journal(appended.ack))
-        }
-    };
-    let outcome = AppendOutcome {
-        error: ErrorCode::None,
-        base_offset,
-        leader_epoch: epoch,
-        durability: Durability::Disk,
-        log_start,
-        times: AppendTimes { taken, appended: taken, committed: taken },
-        // A batch that was sent again has the append time of its first copy.
-        log_append_ms: if log_append_ms == NO_STAMP { NO_STAMP } else { max_timestamp },
-    };
-    Ok(DispatchedBatch { outcome, ack: Some(ack) })
-}
-
-/// Adds a batch to the open entry of its replica set. Returns its offset, its newest timestamp and the log start.
-fn propose(
-    state: &ShardState,
-    set: SetId,
-    to: &Destination<'_>,
-    header: &BatchHeader,
-    batch: &[u8],
-) -> Result<(Offset, i64, Offset, PendingAck), ErrorCode> {
-    let replica = state.replica(set).ok_or(ErrorCode::NotLeader)?;
-    replica.check_space()?;
-    // As in Kafka, no more replicas are needed than the partition has.
-    let copies_min = to.copies_min.min(replica.state().planned_count());
-    if copies_min > 1 && replica.state().keeping_up_count() < copies_min {
-        return Err(replica.refuse());
-    }
-    let expects_retry = |id, producer| {
-        let since_seal = state.topics.since_seal(id, state.shard.now());
-        state.store.producer_idle_ms(id, producer).is_some_and(|ms| replica.expects_retry(ms, since_seal))
-    };
-    let (staged, mut proposed) = replica.propose(batch.len(), |body| {
-        let staged = state.store.stage(set, to.handle, to.partition.leader_epoch, header);
-        let staged = staged.map_err(|error| match error {
-            StorageError::OutOfOrderSequence { partition, producer, .. } if expects_retry(partition, producer) => {
-                // At the proper error, librdkafka would begin a new epoch, and repeat batches in it.
-                ErrorCode::NotEnoughReplicas
-            }
-            error => refused(state, &error),
-        })?;
-        if !staged.is_duplicate {
-            write_batch(to.partition.partition_id, &staged.header, batch, body);
-        }
-        Ok(staged)
-    })?;
-    proposed.copies_min = copies_min;
-    Ok((staged.header.base_offset, staged.header.max_timestamp, staged.log_start, PendingAck::Majority(proposed)))
+async fn append_one(state: &ShardState, request: &AppendRequest, taken: Instant) -> Result<DispatchedBatch, ErrorCode> {
+    let reservation = PartitionLeader::find(state, request.at)?.reserve(state, request.batch.len()).await?;
+    PartitionLeader::find(state, request.at)?.try_append(state, reservation, request.checked(), taken)
 }
 
 /// Raises the log start on all replicas of a partition that this shard leads.
@@ -253,50 +71,6 @@ pub(crate) async fn propose_log_start(
         Ok(())
     })?;
     proposed.committed().await
-}
-
-fn refused(state: &ShardState, error: &StorageError) -> ErrorCode {
-    if !matches!(
-        error,
-        StorageError::UnknownPartition { .. } | StorageError::BatchTooLarge { .. } | StorageError::Closing
-    ) {
-        tracing::debug!(shard = state.index.0, %error, "a batch was refused");
-    }
-    error_map::of_storage(error)
-}
-
-/// Waits until each batch has reached its durability level (produced) or failed. Then every outcome is final.
-pub(crate) async fn produced(state: &ShardState, batches: &mut [impl AsMut<DispatchedBatch>]) {
-    let mut has_waited = false;
-    let mut hold = None;
-    for batch in batches.iter_mut().map(AsMut::as_mut) {
-        let Some(ack) = batch.ack.take() else { continue };
-        has_waited = true;
-        let outcome = match ack {
-            PendingAck::Journal(ack) => ack.await.map_err(|error| error_map::of_storage(&error)),
-            PendingAck::Majority(proposed) => proposed.committed().await.map(|()| Durability::Disk),
-            PendingAck::Confirmation(at, epoch) => {
-                let confirmed = hold.get_or_insert_with(|| Hold::begin(state)).confirmed(state, at).await;
-                let is_judge = confirmed.is_ok_and(|partition| partition.leader_epoch == epoch);
-                Err(if is_judge { batch.outcome.error } else { ErrorCode::NotLeader })
-            }
-            PendingAck::Parked(outcome) => outcome.await.map_err(|_| ErrorCode::ShuttingDown).map(|outcome| {
-                batch.outcome = outcome;
-                outcome.durability
-            }),
-        };
-        match outcome {
-            Ok(durability) => batch.outcome.durability = durability,
-            Err(error) => {
-                tracing::debug!(shard = state.index.0, %error, "an appended batch was not acknowledged");
-                batch.outcome = AppendOutcome::refused(error, batch.outcome.times.taken);
-            }
-        }
-    }
-    if has_waited {
-        let now = state.shard.now();
-        batches.iter_mut().for_each(|batch| batch.as_mut().outcome.times.committed = now);
-    }
 }
 
 /// Looks up offsets: the earliest, the latest, that of the newest timestamp, or the first at or after a time.
@@ -322,10 +96,13 @@ async fn offset_one(
     spec: OffsetSpec,
 ) -> Result<OffsetOutcome, ErrorCode> {
     let partition = hold.confirmed(state, at).await?;
-    let (offset, timestamp) = offset_in(state, partition, spec, isolation).await?;
+    let found = offset_in(state, partition, spec, isolation).await;
+    state.topics.check_still_owned(at, partition)?;
+    let (offset, timestamp) = found?;
     let current_epoch = partition.leader_epoch;
     // The offset is right even if its batch is damaged or was just deleted. A fetch reports that.
     let written = state.store.epoch_at(partition.partition_id, offset).await.ok();
+    state.topics.check_still_owned(at, partition)?;
     let offset_epoch = written.map(|written| written.unwrap_or(current_epoch));
     Ok(OffsetOutcome { error: ErrorCode::None, offset, timestamp, offset_epoch, current_epoch })
 }
@@ -380,7 +157,9 @@ async fn delete_records_of(
     at: PartitionRef,
     to: Option<Offset>,
 ) -> Result<Offset, ErrorCode> {
-    let (_, topic) = state.topics.owned_with_topic(at)?;
+    // Without a confirmation, the high watermark may be an old one.
+    hold.confirmed(state, at).await?;
+    let (partition, topic) = state.topics.owned_with_topic(at)?;
     if topic.is_internal() {
         return Err(ErrorCode::InvalidTopic);
     }
@@ -389,8 +168,6 @@ async fn delete_records_of(
     if rules.compaction.is_some() && !rules.is_deleting {
         return Err(ErrorCode::PolicyViolation);
     }
-    // Without a confirmation, the high watermark may be an old one.
-    let partition = hold.confirmed(state, at).await?;
     let id = partition.partition_id;
     let code = |error: StorageError| error_map::of_storage(&error);
     let high_watermark = state.store.offsets(id).map_err(code)?.high_watermark;

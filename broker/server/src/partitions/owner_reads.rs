@@ -1,5 +1,7 @@
 //! The reads of a partition's owner: from memory, from the disk, and the wait of a long poll. Local connections call
 //! these functions, and other shards reach them through the queues. Lives on every shard, for the partitions it owns.
+//!
+//! Each read checks the leader epoch that its client names. In any other epoch, this shard is not the leader (rule Q3).
 
 use std::future::Future;
 use std::pin::Pin;
@@ -12,6 +14,7 @@ use ouzel_protocol::{AbortedRange, BatchHeader, ErrorCode, IsolationLevel, Offse
 use ouzel_runtime::{Instant, SharedSlice};
 use ouzel_storage::{LogOffsets, StorageError};
 
+use crate::batch_walk::Walk;
 use crate::cluster::repair::others::{FailedRead, read_instead};
 use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::partitions::committed::StableRead;
@@ -79,7 +82,8 @@ fn prefetch(state: &ShardState, requests: &[ReadRequest], mut bytes_max: usize) 
 }
 
 /// Appends the records of a partition to `pieces` if they are in memory. The returned outcome has no records. If the
-/// disk, a majority or another node is needed, or transactions must be hidden, returns `None` and appends nothing.
+/// disk, a majority or another node is needed, the leader epoch is wrong, or transactions must be hidden, returns
+/// `None`. The caller then discards `pieces`.
 pub(crate) fn try_read(
     state: &ShardState,
     Viewer { rack, isolation }: Viewer,
@@ -87,11 +91,12 @@ pub(crate) fn try_read(
     at_least_one: bool,
     pieces: &mut Vec<SharedSlice>,
 ) -> Option<ReadOutcome> {
-    let id = match state.readable(request.at) {
+    let (partition, is_follower) = match state.readable(request.at) {
         Ok(led) if rack.preferred(state, &led).is_some() => return None,
-        Ok(led) => led.partition_id,
-        Err(_) => rack.followed(state, request.at)?.partition_id,
+        Ok(led) => (led, false),
+        Err(_) => (rack.followed(state, request.at)?, true),
     };
+    let id = in_epoch(request, partition).ok()?.partition_id;
     let hides = |outcome: &ReadOutcome| {
         isolation == IsolationLevel::ReadCommitted
             && (outcome.last_stable < outcome.high_watermark || state.store.may_have_aborted(id, request.offset))
@@ -103,7 +108,9 @@ pub(crate) fn try_read(
         Ok((None, outcome)) => return Some(outcome),
         Err(error) => return Some(ReadOutcome::refused(error)),
     };
+    let first = pieces.len();
     match state.store.read_cached(id, request.offset, request.bytes_max, at_least_one, pieces) {
+        Ok(true) if is_follower && has_later_epoch(request, &pieces[first..]) => None,
         Ok(true) => Some(outcome),
         Ok(false) => None,
         Err(error) => Some(ReadOutcome { error: error_map::of_storage(&error), ..outcome }),
@@ -129,18 +136,66 @@ fn outcome_without_records(
     Ok((Some(id), outcome))
 }
 
+/// Reads one partition as its leader or as a follower. Checks that role and the leader epoch after each wait.
 async fn read_one(
     state: &ShardState,
-    (hold, Viewer { rack, isolation }): (Hold, Viewer),
+    (hold, viewer): (Hold, Viewer),
     request: &ReadRequest,
     bytes_max: usize,
     at_least_one: bool,
 ) -> Result<ReadOutcome, ErrorCode> {
-    let followed = rack.followed(state, request.at);
-    let partition = match followed {
-        Some(partition) => hold.caught_up(state, partition.partition_id, request.offset).await.map(|()| partition)?,
+    let partition = match viewer.rack.followed(state, request.at) {
+        Some(followed) => {
+            hold.caught_up(state, followed.partition_id, request.offset).await?;
+            served(state, viewer.rack, request.at)?
+        }
         None => led(state, hold, request).await?,
     };
+    let outcome = read_in(state, (in_epoch(request, partition)?, viewer), request, bytes_max, at_least_one).await?;
+
+    // A read from disk finds its batches after a wait. A read also fails if the partition has left meanwhile.
+    if outcome.is_from_disk || !outcome.error.is_none() {
+        in_epoch(request, served(state, viewer.rack, request.at)?)?;
+    }
+    if partition.leader != Some(state.node) && has_later_epoch(request, &outcome.records) {
+        return Err(ErrorCode::NotLeader);
+    }
+    Ok(outcome)
+}
+
+/// Returns a partition that this shard leads, or serves as a follower.
+fn served(state: &ShardState, rack: ClientRack, at: PartitionRef) -> Result<Partition, ErrorCode> {
+    state.topics.owned(at).or_else(|error| rack.followed(state, at).ok_or(error))
+}
+
+/// Returns the partition, unless the request names another leader epoch.
+fn in_epoch(request: &ReadRequest, partition: Partition) -> Result<Partition, ErrorCode> {
+    let is_current = request.leader_epoch.is_none_or(|named| named == partition.leader_epoch);
+    if is_current { Ok(partition) } else { Err(ErrorCode::NotLeader) }
+}
+
+/// Returns whether a batch has a later leader epoch than the request names. A follower may get the batches of a new
+/// leader before the news of its election.
+fn has_later_epoch(request: &ReadRequest, pieces: &[impl AsRef<[u8]>]) -> bool {
+    let Some(named) = request.leader_epoch else { return false };
+    let mut walk = Walk::new(pieces);
+    while let Some(header) = walk.header() {
+        if header.leader_epoch > named {
+            return true;
+        }
+        walk.advance(header.total_bytes());
+    }
+    false
+}
+
+/// Reads this shard's copy of a partition.
+async fn read_in(
+    state: &ShardState,
+    (partition, Viewer { rack, isolation }): (Partition, Viewer),
+    request: &ReadRequest,
+    bytes_max: usize,
+    at_least_one: bool,
+) -> Result<ReadOutcome, ErrorCode> {
     let (id, mut outcome) =
         outcome_without_records(state, partition.partition_id, (request, isolation), bytes_max, at_least_one)?;
     if (outcome.log_start..=outcome.high_watermark).contains(&request.offset) {
@@ -173,7 +228,7 @@ async fn read_one(
             Ok(records) => Ok(records),
             Err(error) => {
                 is_borrowed = true;
-                let set = followed.map_or_else(|| state.topics.owned(request.at), Ok)?.set;
+                let set = served(state, rack, request.at)?.set;
                 read_instead(state, FailedRead { id, set, from, bytes_max, at_least_one }, error).await
             }
         };
@@ -261,12 +316,8 @@ pub(crate) async fn park(
     waiting.push(Box::pin(state.stopping.wait()));
     waiting.push(Box::pin(state.shard.sleep_until(deadline)));
     for (at, beyond) in partitions {
-        match state.topics.owned(*at).ok().or_else(|| rack.followed(state, *at)) {
-            Some(partition) => {
-                waiting.push(Box::pin(state.store.wait_visible(partition.partition_id, *beyond, isolation)))
-            }
-            None => return,
-        }
+        let Ok(partition) = served(state, rack, *at) else { return };
+        waiting.push(Box::pin(state.store.wait_visible(partition.partition_id, *beyond, isolation)));
     }
     select_all(waiting).await;
 }

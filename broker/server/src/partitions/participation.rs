@@ -16,6 +16,7 @@ use ouzel_transactions::{BatchStep, MarkerStep, Participation, ProducerView};
 
 use crate::error_map;
 use crate::partition_requests::TransactionProtocol;
+use crate::partitions::leader::PartitionLeader;
 use crate::shard::owner_calls::call_coordinator;
 use crate::shard::participants::Participant;
 use crate::shard::state::ShardState;
@@ -134,7 +135,7 @@ impl<L: MarkerLog> Leader<'_, L> {
             MarkerStep::Resolve => return Err(ErrorCode::ConcurrentTransactions),
         }
         drop(lock);
-        self.settle().await
+        PartitionLeader::of(self.state, participant.at, self.check_leader()?)?.flush(self.state).await
     }
 
     /// Asks the coordinator for the transaction of the open range, and aborts the range if there is none.
@@ -208,15 +209,6 @@ impl<L: MarkerLog> Leader<'_, L> {
             participant.heard_at.set(state.shard.now());
         }
         Ok(enrolled)
-    }
-
-    /// Waits until everything that the partition has staged or appended is durable.
-    async fn settle(&self) -> Result<(), ErrorCode> {
-        let Some(set) = self.check_leader()?.set else {
-            return self.state.store.flush().await.map_err(|error| error_map::of_storage(&error));
-        };
-        let ((), earlier) = self.state.replica(set).ok_or(ErrorCode::NotLeader)?.propose(0, |_| Ok(()))?;
-        earlier.committed().await
     }
 
     fn view(&self) -> Result<ProducerView, ErrorCode> {

@@ -14,19 +14,21 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ouzel_broker_core::{Partition, Topic};
+use ouzel_broker_core::Topic;
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::batch::{Magic, parse_header, with_append_time, with_max_timestamp};
 use ouzel_protocol::kafka::range_in;
 use ouzel_protocol::records::{Inspection, InvalidRecord, RecordFault, RecordRules, recompressed};
-use ouzel_protocol::{BatchError, BatchHeader, Codec, ErrorCode, ProducerId};
+use ouzel_protocol::{BatchError, BatchHeader, Codec, ErrorCode, ProducerId, ShardIndex};
 use ouzel_runtime::remote_oneshot;
-use ouzel_storage::PartitionHandle;
 
 use crate::connection::Connection;
+use crate::connection_error::ConnectionError;
 use crate::error_map;
-use crate::partition_requests::{AppendRequest, NO_STAMP, PartitionRef};
-use crate::partitions::owner::{self, AppendReservation, Destination, DispatchedBatch};
+use crate::partition_requests::{AppendOutcome, AppendRequest, CheckedBatch, NO_STAMP, PartitionRef};
+use crate::partitions::dispatched_batch::DispatchedBatch;
+use crate::partitions::leader::PartitionLeader;
+use crate::partitions::owner;
 use crate::partitions::owners::{by_shard, routes};
 use crate::partitions::produce_queues::{
     DispatchedProduce, PartitionAppend, PendingProduce, ProduceConnection, RemoteAppend, respond_when_produced,
@@ -45,12 +47,10 @@ const INVALID_RECORD_COUNT_MAX: usize = 16_384;
 
 /// A batch of a request that is read in the receive buffer.
 struct Target {
-    at: PartitionRef,
     /// The position of the batch in the request's body.
     batch: Range<usize>,
     topic: Arc<Topic>,
-    partition: PartitionHandle,
-    owned: Partition,
+    partition: PartitionLeader,
     inspected: Inspection,
 }
 
@@ -84,16 +84,12 @@ impl<'s> Targets<'s> {
             return false;
         }
         let Ok((owned, topic)) = state.topics.owned_with_topic(at) else { return false };
-        let (Ok(partition), Some(range)) = (state.store.find(owned.partition_id), range_in(body, batch)) else {
-            return false;
-        };
-        match owned.set {
-            None => self.bytes += batch.len(),
-            Some(set) if state.replica(set).is_some_and(|replica| replica.has_capacity()) => {}
-            Some(_) => return false,
-        }
-        let inspected = Inspection::default();
-        self.list.push(Target { at, batch: range, topic, partition, owned, inspected });
+        let Ok(partition) = PartitionLeader::of(state, at, owned) else { return false };
+        let Some(journal_bytes) = partition.journal_bytes(batch.len()) else { return false };
+        let Some(range) = range_in(body, batch) else { return false };
+
+        self.bytes += journal_bytes;
+        self.list.push(Target { batch: range, topic, partition, inspected: Inspection::default() });
         true
     }
 
@@ -141,34 +137,28 @@ pub(crate) fn try_dispatch<C: ProduceConnection>(
         return Some(pending);
     }
     let mut appends = connection.producing().appends();
-    let mut refused: Vec<(PartitionRef, ProducerId)> = Vec::new();
     // The clocks are read once for all batches, because reading them costs as much as a small append.
     let taken = state.shard.now();
     let mut coming = targets.list.iter();
     coming.by_ref().take(LOOK_AHEAD).for_each(|target| target.partition.expect_append(target.batch.len()));
-    for Target { at, batch, topic, partition, owned, inspected } in &*targets.list {
+    for Target { batch, topic, partition, inspected } in &*targets.list {
         if let Some(target) = coming.next() {
             target.partition.expect_append(target.batch.len());
         }
-        let batch = &body[batch.clone()];
-        let reserved = owned
-            .set
-            .map_or_else(|| AppendReservation::Journal(reservation.split(batch.len())), AppendReservation::Set);
-        let to = Destination { partition: *owned, handle: partition, copies_min: copies_min(topic, pending.acks) };
-        let admitted = check(state, topic, batch, &parse)
-            .map(|header| stamp(topic, header, batch, inspected, now_ms))
-            .and_then(|(header, log_append_ms)| {
-                owner::append_in_order(&mut refused, *at, &header, || {
-                    owner::append_to(state, reserved, to, (&header, batch), log_append_ms, taken)
-                })
-            });
-        let dispatched = admitted.unwrap_or_else(|error| DispatchedBatch::refused_by_owner(state, *at, error, taken));
-        appends.push(PartitionAppend {
-            at: *at,
-            bytes: batch.len(),
-            batch: dispatched,
-            invalid_records: Box::default(),
-        });
+        let at = partition.at;
+        let bytes = &body[batch.clone()];
+        let reserved = partition.reserve_from(&mut reservation, bytes.len());
+        let batch = match check(state, topic, bytes, &parse) {
+            Ok(header) => {
+                let (header, log_append_ms) = stamp(topic, header, bytes, inspected, now_ms);
+                let copies_min = copies_min(topic, pending.acks);
+                let checked = CheckedBatch { header: &header, bytes, copies_min, log_append_ms, protocol: None };
+                let appended = partition.try_append(state, reserved, checked, taken);
+                appended.unwrap_or_else(|error| DispatchedBatch::refused_by_owner(state, at, &header, error, taken))
+            }
+            Err(error) => DispatchedBatch::refused(error, taken),
+        };
+        appends.push(PartitionAppend { at, bytes: bytes.len(), batch, invalid_records: Box::default() });
     }
     drop(targets);
     let appended = state.shard.now();
@@ -216,6 +206,7 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
     let mut is_any_parked = false;
     for (Batch { at, bytes, refused }, route) in batches.into_iter().zip(&routes) {
         let length = bytes.len();
+        let header = parse_header(&bytes);
         let request = match refused.map_or(route.as_ref().map_err(|error| *error), Err) {
             Ok(route) => check_whole(state, (&route.topic, pending.acks), at, bytes, &mut checks, &parse).await,
             Err(error) => Err(error),
@@ -228,10 +219,16 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
             }
             None => request,
         };
+        if let (Err(error), Ok(header)) = (&request, &header) {
+            state.refusals.borrow_mut().note_refused(at, header, *error, state.shard.wall_ms());
+        }
         let error = request.as_ref().err().copied().unwrap_or(ErrorCode::Unknown);
         let batch = DispatchedBatch::refused(error, state.shard.now());
         appends.push(PartitionAppend { at, bytes: length, batch, invalid_records: checks.take_invalid() });
         checked.push(request.ok());
+    }
+    if let Err(error) = refuse_denied(connection, &mut appends, &mut checked) {
+        return connection.fail(&error);
     }
     let mut local = (Vec::new(), Vec::new());
     let mut remote = Vec::new();
@@ -244,10 +241,7 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
         if shard == state.index {
             local = (indices, batches);
         } else {
-            let (response, outcomes) = remote_oneshot::channel();
-            state.metrics.hopped();
-            state.link(shard).dispatch(ProducePart { appends: batches, response });
-            remote.push(RemoteAppend { indices, outcomes });
+            remote.push(RemoteAppend { indices, outcomes: send_to_owner(state, shard, batches) });
         }
     }
     // This is the last step, because waiting for capacity on this shard must not hold up batches for other shards.
@@ -262,6 +256,39 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
         checks.compressed.clear();
     }
     respond_when_produced(connection, DispatchedProduce { pending, appends, remote, _compressed: checks.compressed });
+}
+
+/// Queues batches for the shard that owns their partitions, with the refusals that their producers have had here.
+fn send_to_owner(
+    state: &ShardState,
+    owner: ShardIndex,
+    mut appends: Vec<AppendRequest>,
+) -> remote_oneshot::Receiver<Vec<AppendOutcome>> {
+    for request in &mut appends {
+        let stamp = request.header.producer();
+        request.refused_before = stamp.and_then(|stamp| state.refusals.borrow_mut().take(request.at, stamp));
+    }
+
+    let (response, outcomes) = remote_oneshot::channel();
+    state.metrics.hopped();
+    state.link(owner).dispatch(ProducePart { appends, response });
+    outcomes
+}
+
+/// Refuses the batches whose client has lost its rights while it waited for its quota or for the checks (rule Q3).
+fn refuse_denied(
+    connection: &Connection,
+    appends: &mut [PartitionAppend],
+    checked: &mut [Option<AppendRequest>],
+) -> Result<(), ConnectionError> {
+    connection.gate.check_login()?;
+    for (append, request) in appends.iter_mut().zip(checked).filter(|(_, request)| request.is_some()) {
+        if let Err(denial) = connection.gate.check_topic(Operation::Write, append.at.topic_id) {
+            append.batch = DispatchedBatch::refused(denial, connection.state.shard.now());
+            *request = None;
+        }
+    }
+    Ok(())
 }
 
 /// The state that the checks of one request's batches share.
@@ -353,7 +380,8 @@ async fn check_whole(
         batch = made.into();
     }
     let (header, log_append_ms) = stamp(topic, header, &batch, &inspected, state.shard.wall_ms());
-    Ok(AppendRequest { at, header, batch, copies_min: copies_min(topic, acks), log_append_ms, protocol: None })
+    let copies_min = copies_min(topic, acks);
+    Ok(AppendRequest { at, header, batch, copies_min, log_append_ms, protocol: None, refused_before: None })
 }
 
 /// Returns the replicas that must have a batch. Its owner asks for no more than the partition has.

@@ -22,7 +22,7 @@ use crate::connection::work_queue::WorkQueue;
 use crate::connection_error::ConnectionError;
 use crate::limits::WORK_FREE_BYTES;
 use crate::partition_requests::{AppendOutcome, PartitionRef, TransactionProtocol};
-use crate::partitions::owner::{self, DispatchedBatch, PendingAck};
+use crate::partitions::dispatched_batch::{DispatchedBatch, PendingAck, produced};
 use crate::shard::memory::BodyGrant;
 use crate::shard::state::ShardState;
 
@@ -213,7 +213,7 @@ async fn serve<C: ProduceConnection>(connection: &C, queue: usize) {
         let DispatchedProduce { mut pending, mut appends, remote, _compressed } = request;
         connection.rank_task();
         let state = &connection.state;
-        owner::produced(state, &mut appends).await;
+        produced(state, &mut appends).await;
         let has_hopped = !remote.is_empty();
         for RemoteAppend { indices, outcomes } in remote {
             let gone = || vec![AppendOutcome::refused(ErrorCode::ShardUnavailable, state.shard.now()); indices.len()];

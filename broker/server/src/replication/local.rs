@@ -4,7 +4,6 @@
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
-use std::time::Duration;
 
 use ouzel_broker_core::replica::{ENTRY_BYTES_TARGET, Replica, ReplicaConfig, Role, first_state};
 use ouzel_protocol::mutation::Mutation;
@@ -16,7 +15,6 @@ use ouzel_runtime::Shard;
 use ouzel_runtime::sync::Notify;
 use ouzel_storage::Store;
 
-use crate::limits;
 use crate::peers::link::Link;
 use crate::replication::machine::Machine;
 use crate::replication::pool::PoolShare;
@@ -25,8 +23,6 @@ use crate::replication::readers::Readers;
 
 /// Time between two announcements that differ only in the lag.
 const LAG_NEWS_MS: u64 = 1_000;
-/// Time after a refusal in which requests may arrive that the producer sent before it learned of the refusal.
-const PIPELINE_MS: u64 = 1_000;
 
 pub(crate) struct LocalReplica {
     pub(super) config: ReplicaConfig,
@@ -46,10 +42,7 @@ pub(crate) struct LocalReplica {
     is_braking: Cell<bool>,
     /// Whether the replica was in doubt at the last tick, and whether it had found a majority in doubt.
     doubt: Cell<(bool, bool)>,
-    /// The last time at which this replica may have refused a batch for a reason that passes, in milliseconds.
-    refused_ms: Cell<u64>,
-    /// The last time at which it has refused a batch because it expected an earlier one, in milliseconds.
-    gap_ms: Cell<Option<u64>>,
+    leading_since_ms: Cell<i64>,
     /// The last announcement, and its time in milliseconds.
     announced: RefCell<Option<(SetStatus, u64)>>,
     /// Empty between two events.
@@ -92,8 +85,7 @@ impl LocalReplica {
             is_ended: Cell::new(false),
             is_braking: Cell::new(false),
             doubt: Cell::default(),
-            refused_ms: Cell::new(0),
-            gap_ms: Cell::new(None),
+            leading_since_ms: Cell::new(0),
             announced: RefCell::default(),
             outbox: Cell::default(),
             has_writes: Notify::new(),
@@ -277,7 +269,7 @@ impl LocalReplica {
         }
         match role {
             Role::Leading => {
-                self.refused_ms.set(self.now_ms());
+                self.leading_since_ms.set(self.shard.wall_ms());
                 tracing::info!(set, term, "leading a replica set");
                 self.announce();
             }
@@ -320,38 +312,14 @@ impl LocalReplica {
         }
     }
 
-    /// Notes that a batch is refused because too few replicas keep up. Returns the error.
-    pub(crate) fn refuse(&self) -> ErrorCode {
-        self.refused_ms.set(self.now_ms());
-        ErrorCode::NotEnoughReplicas
+    /// Returns the time at which this replica has last become the leader, in milliseconds since 1970.
+    pub(crate) fn leading_since_ms(&self) -> i64 {
+        self.leading_since_ms.get()
     }
 
     /// Refuses a batch if too many disks of the set are full.
     pub(crate) fn check_space(&self) -> Result<(), ErrorCode> {
-        if self.state().is_full() {
-            self.refused_ms.set(self.now_ms());
-            return Err(ErrorCode::DiskFull);
-        }
-        Ok(())
-    }
-
-    /// Returns whether a batch may be overtaking one that was just refused.
-    pub(crate) fn has_just_refused(&self) -> bool {
-        self.now_ms() < self.refused_ms.get() + PIPELINE_MS
-    }
-
-    /// Returns whether a gap in the sequences of a producer may still close: a batch may have been refused since the
-    /// last one that was stored, `idle_ms` ago. A seal refuses batches too, and the partition had one `since_seal` ago.
-    /// The batch behind such a gap is refused as well, so later gaps also count until the time for retries is over.
-    pub(crate) fn expects_retry(&self, idle_ms: u64, since_seal: Duration) -> bool {
-        let now_ms = self.now_ms();
-        let since = Duration::from_millis(now_ms - self.refused_ms.get()).min(since_seal);
-        let had_gap = self.gap_ms.get().is_some_and(|at_ms| Duration::from_millis(now_ms - at_ms) <= since);
-        let is_expected = since < limits::PRODUCER_RETRY && (since <= Duration::from_millis(idle_ms) || had_gap);
-        if is_expected {
-            self.gap_ms.set(Some(now_ms));
-        }
-        is_expected
+        if self.state().is_full() { Err(ErrorCode::DiskFull) } else { Ok(()) }
     }
 
     /// Returns whether the leader takes more operations now (rule G12).
@@ -369,7 +337,7 @@ impl LocalReplica {
             if self.state().keeping_up_count() <= self.state().members().voters.len() / 2
                 || self.proposals.borrow().is_stuck()
             {
-                return Err(self.refuse());
+                return Err(ErrorCode::NotEnoughReplicas);
             }
             self.moved.notified().await;
         }

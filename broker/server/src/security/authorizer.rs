@@ -62,6 +62,16 @@ impl Authorizer {
         }
     }
 
+    /// Returns the same client with the newest users and ACLs of the node. A revoked password counts as no login.
+    #[must_use]
+    pub fn renewed(&self) -> Self {
+        let newest = Self { access: self.security.access().unwrap_or_default(), ..self.clone() };
+        if newest.is_revoked() {
+            return Self::new(&self.security, newest.access, self.address, None, newest.client_id);
+        }
+        newest
+    }
+
     /// Returns the result of the client's login.
     pub fn identity(&self) -> Option<&Identity> {
         self.identity.as_ref()

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ouzel_broker_core::access::Quota;
+use ouzel_broker_core::tables::{Table, TableUsage};
 use ouzel_protocol::access::{QuotaEntity, QuotaKey};
 use ouzel_runtime::Instant;
 use parking_lot::Mutex;
@@ -41,21 +42,40 @@ impl Bucket {
 
 /// The accounts of a node. A changed quota has a new account, without the debt of the old one.
 #[derive(Debug, Default)]
-pub(crate) struct Buckets(Mutex<BTreeMap<(QuotaKey, u64, QuotaEntity), Arc<Bucket>>>);
+pub(crate) struct Buckets {
+    accounts: Mutex<BTreeMap<(QuotaKey, u64, QuotaEntity), Arc<Bucket>>>,
+    /// The times that a client got the shared account instead of its own.
+    refusals: AtomicU64,
+}
 
 impl Buckets {
     pub(crate) fn of(&self, key: QuotaKey, Quota { bytes_per_second, sharers }: Quota, now: Instant) -> Arc<Bucket> {
-        let mut buckets = self.0.lock();
+        let mut buckets = self.accounts.lock();
         let mut name = (key, bytes_per_second, sharers);
         if buckets.len() >= BUCKET_COUNT_MAX && !buckets.contains_key(&name) {
-            buckets.retain(|_, bucket| Arc::strong_count(bucket) > 1 || !bucket.debt(now).is_zero());
+            buckets.retain(|_, bucket| is_live(bucket, now));
             if buckets.len() >= BUCKET_COUNT_MAX {
+                self.refusals.fetch_add(1, Ordering::Relaxed);
                 name.2 = QuotaEntity::default();
             }
         }
         let new = || Arc::new(Bucket { bytes_per_second, paid_until_ns: AtomicU64::new(0) });
         Arc::clone(buckets.entry(name).or_insert_with(new))
     }
+
+    pub(crate) fn usage(&self, now: Instant) -> TableUsage {
+        TableUsage {
+            table: Table::QuotaAccounts,
+            used: self.accounts.lock().values().filter(|bucket| is_live(bucket, now)).count() as u64,
+            limit: BUCKET_COUNT_MAX as u64,
+            refusals: Some(self.refusals.load(Ordering::Relaxed)),
+        }
+    }
+}
+
+/// Returns whether an account has a connection or a debt.
+fn is_live(bucket: &Arc<Bucket>, now: Instant) -> bool {
+    Arc::strong_count(bucket) > 1 || !bucket.debt(now).is_zero()
 }
 
 #[cfg(test)]
@@ -76,6 +96,8 @@ mod tests {
         assert_eq!(of(0).debt(now), Duration::from_secs(2));
         assert_eq!(of(0).debt(now + Duration::from_secs(2)), Duration::ZERO);
         assert_eq!(of(usize::MAX).debt(now), Duration::from_secs(2));
-        assert_eq!(buckets.0.lock().len(), BUCKET_COUNT_MAX + 1);
+        assert_eq!(buckets.accounts.lock().len(), BUCKET_COUNT_MAX + 1);
+        assert_eq!((buckets.usage(now).used, buckets.usage(now).refusals), (BUCKET_COUNT_MAX as u64 + 1, Some(2)));
+        assert_eq!(buckets.usage(now + Duration::from_secs(2)).used, 0, "dead accounts do not count");
     }
 }

@@ -55,7 +55,7 @@ impl ClientRack {
             }
             replica.note_reader(state.topics.leaders().leader(set)?);
         }
-        Some(partition)
+        Some(state.topics.resolve(&partition))
     }
 
     /// Returns the follower to which the leader of a partition sends the consumer.

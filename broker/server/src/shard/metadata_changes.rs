@@ -12,6 +12,7 @@ use crate::error_map;
 use crate::limits;
 use crate::shard::controller_messages::{AppliedChange, ControllerMessage, ProposeError};
 use crate::shard::forming;
+use crate::shard::producer_ids;
 use crate::shard::state::ShardState;
 
 /// The change, or the reason why it was not made, as a code and as a message.
@@ -144,7 +145,9 @@ pub(crate) async fn new_producer_id(state: &ShardState) -> Result<ProducerId, (E
         let command = Command::AllocateProducerIds { count: limits::PRODUCER_ID_BLOCK };
         let changed = propose_all(state, vec![command]).await.pop().expect("each command has an outcome")?;
         match changed.record {
-            Record::ProducerIdBlock { first, count } => Ok((first, count)),
+            Record::ProducerIdBlock { first, count } => {
+                Ok((producer_ids::in_cluster(state.cluster_id(), first), count))
+            }
             other => unreachable!("ids were asked for, not {other:?}"),
         }
     };

@@ -217,6 +217,10 @@ impl Metrics {
         add(&self.connections_refused, 1);
     }
 
+    pub(crate) fn refused_connection_count(&self) -> u64 {
+        self.connections_refused.get()
+    }
+
     fn by_api(&self) -> impl Iterator<Item = (RequestKind, &ApiMetrics)> {
         let native = Api::ALL.iter().map(|api| RequestKind::Native(*api)).zip(&self.native);
         native.chain(ApiKey::ALL.iter().map(|key| RequestKind::Kafka(*key)).zip(&self.kafka))

@@ -29,8 +29,6 @@ pub(crate) struct Participant {
     last_batch: RefCell<Option<Rc<Event>>>,
     /// The last time at which the coordinator has named the transaction.
     pub(crate) heard_at: Cell<Instant>,
-    /// The last time at which a batch was refused for a reason that passes.
-    pub(crate) refused_at: Cell<Option<Instant>>,
 }
 
 /// The place of a batch among those of its participant. Dropping it lets the next batch go.
@@ -95,7 +93,6 @@ impl Participants {
             closed: Notify::new(),
             last_batch: RefCell::default(),
             heard_at: Cell::new(now),
-            refused_at: Cell::new(None),
         });
         all.insert((id, producer), Rc::clone(&participant));
         participant

@@ -5,8 +5,17 @@
 use std::cell::RefCell;
 use std::ops::Range;
 
-use ouzel_protocol::ProducerId;
+use ouzel_protocol::{ClusterId, ProducerId};
 use ouzel_runtime::sync::Semaphore;
+
+/// A quarter of the ids that fit into the id of a transactional producer.
+const QUARTER: u64 = 1 << 44;
+
+/// Returns the id with this number in the metadata. Each cluster begins at a large random id, because a producer keeps
+/// its id if its address leads to another cluster. There, its batches would pass for those of another producer.
+pub(crate) fn in_cluster(cluster: ClusterId, number: ProducerId) -> ProducerId {
+    ProducerId(QUARTER + cluster.0 as u64 % (2 * QUARTER) + number.0)
+}
 
 /// The unused rest of the shard's block of ids.
 pub(crate) struct ProducerIds {

@@ -51,7 +51,7 @@ pub(crate) async fn apply_stored(
     store.flush().await
 }
 
-/// Removes the snapshots of groups from an earlier stay of partitions. The tombstones after them may be gone.
+/// Removes the snapshots of coordinators durably, for partitions that may lose the tombstones behind them.
 pub(crate) async fn remove_group_snapshots(
     fs: &Fs,
     store: &Store,

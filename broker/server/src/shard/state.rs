@@ -3,10 +3,11 @@
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::pin::pin;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use futures_util::future::select;
@@ -40,6 +41,7 @@ use crate::shard::participants::Participants;
 use crate::shard::probes::Probes;
 use crate::shard::producer_ids::ProducerIds;
 use crate::shard::queues::{ShardAddress, ShardLink};
+use crate::shard::refusals::Refusals;
 use crate::shard::spare_bodies::SpareBodies;
 use crate::shard::topic_table::TopicTable;
 use crate::shard::work_memory::WorkMemory;
@@ -82,12 +84,15 @@ pub(crate) struct ShardState {
     pub(crate) budget: ConnectionBudget,
     pub(crate) size_limits: SizeLimits,
     pub(crate) producer_ids: ProducerIds,
+    pub(crate) refusals: RefCell<Refusals>,
     /// The partitions of this shard in transactions.
     pub(crate) participants: Participants,
     /// The handler of calls to the owners on this shard. It needs the coordinators, which are created after this state.
     pub(crate) owner_service: OnceCell<Weak<dyn OwnerService>>,
     /// Limits after which connections are refused or closed.
     pub(crate) limits: ClientLimits,
+    /// The client connections of all shards.
+    pub(crate) node_connection_count: Arc<AtomicUsize>,
     /// The present division of the limit of open files.
     pub(crate) descriptors: Cell<DescriptorBudget>,
     /// The number of nodes that `--join` promises, this one included.
@@ -158,9 +163,11 @@ impl ShardState {
             budget,
             size_limits: setup.size_limits,
             producer_ids: ProducerIds::new(),
+            refusals: RefCell::new(Refusals::new(setup.store.producers_max / 2)),
             participants: Participants::default(),
             owner_service: OnceCell::new(),
             limits: setup.limits,
+            node_connection_count: Arc::clone(&setup.connections),
             descriptors: Cell::new(DescriptorBudget::UNLIMITED),
             memory: ConnectionMemory::new(budget, setup.pools.clone()),
             work: WorkMemory::new(shard, setup.work_budget, &setup.work_excess),
@@ -212,6 +219,20 @@ impl ShardState {
         self.topics.largest_batch().map_or(self.size_limits.batch_bytes_max, |largest| largest.bytes)
     }
 
+    /// Returns the voters of the metadata, if this shard has a replica of it.
+    pub(crate) fn metadata_voters(&self) -> Option<Vec<NodeId>> {
+        Some(self.replica(SetId::METADATA)?.state().members().voters.iter().map(|id| id.node()).collect())
+    }
+
+    /// Returns whether a write or an fsync of this shard has failed.
+    pub(crate) fn is_poisoned(&self) -> bool {
+        self.store.poisoned().is_some()
+    }
+
+    pub(crate) fn data_dir(&self) -> &Path {
+        self.store.data_dir()
+    }
+
     /// Returns the absolute path of the data directory.
     pub(crate) fn log_dir(&self) -> String {
         let path = self.store.data_dir();
@@ -252,7 +273,7 @@ impl ShardState {
             self.store.allow_fillers();
         }
         if self.index == ShardIndex(0) {
-            self.state_memory.set_topic_bytes(self.topics.image().memory_bytes(self.node));
+            self.state_memory.follow(&self.topics.image(), self.node);
         }
     }
 

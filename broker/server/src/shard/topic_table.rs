@@ -7,14 +7,14 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::join_all;
 use ouzel_broker_core::{ClusterKey, LargestBatch, MetadataImage, Partition, Topic};
 use ouzel_protocol::peer::SetStatus;
 use ouzel_protocol::{ErrorCode, Incarnation, MetadataVersion, NodeId, PartitionId, ShardIndex, TopicId};
+use ouzel_runtime::Shard;
 use ouzel_runtime::sync::Notify;
-use ouzel_runtime::{Instant, Shard};
+use ouzel_storage::producers::MISSING_BATCH_WAIT_MS;
 use ouzel_storage::{PartitionConfig, Store};
 
 use crate::limits;
@@ -23,9 +23,6 @@ use crate::setup::ShardSetup;
 use crate::shard::controller_messages::Shortfall;
 use crate::shard::leaders::Leaders;
 use crate::shard::remains;
-
-/// Time after a refusal in which requests may arrive that the producer sent before it learned of the refusal.
-const PIPELINE: Duration = Duration::from_secs(1);
 
 /// The image that this shard serves from.
 #[derive(Debug)]
@@ -37,8 +34,8 @@ pub(crate) struct TopicTable {
     /// This start of the node.
     pub(crate) incarnation: Incarnation,
     leaders: RefCell<Arc<Leaders>>,
-    /// The time at which each partition here has lost its seal, as long as producers may retry.
-    unsealed: RefCell<BTreeMap<PartitionId, Instant>>,
+    /// The time at which each partition here has lost its seal, as long as that can matter for a batch.
+    unsealed: RefCell<BTreeMap<PartitionId, i64>>,
     /// Signals a new image or new leaders.
     pub(crate) changed: Notify,
     /// Signals that this node has lost a leadership, or that a partition was sealed.
@@ -103,14 +100,9 @@ impl TopicTable {
             && image.partition(at.topic_id, at.partition).is_some_and(|one| image.seal(one.partition_id).is_some())
     }
 
-    /// Returns whether a batch may be overtaking one that a seal has refused.
-    pub(crate) fn was_just_sealed(&self, id: PartitionId, now: Instant) -> bool {
-        self.since_seal(id, now) < PIPELINE
-    }
-
-    /// Returns the time since a partition has lost its seal, or a very long time.
-    pub(crate) fn since_seal(&self, id: PartitionId, now: Instant) -> Duration {
-        self.unsealed.borrow().get(&id).map_or(Duration::MAX, |at| now.saturating_duration_since(*at))
+    /// Returns the time at which a partition has lost its seal, in milliseconds since 1970, unless that is long ago.
+    pub(crate) fn unsealed_ms(&self, id: PartitionId) -> Option<i64> {
+        self.unsealed.borrow().get(&id).copied()
     }
 
     /// Waits until a condition on the image or the leaders holds. Cancel-safe.
@@ -188,6 +180,11 @@ impl TopicTable {
         Ok((self.owned_of(topic, at)?, Arc::clone(topic)))
     }
 
+    /// Checks after a wait that this shard still owns a partition, in the same leader epoch (rule Q3).
+    pub(crate) fn check_still_owned(&self, at: PartitionRef, before: Partition) -> Result<(), ErrorCode> {
+        if self.owned(at)? == before { Ok(()) } else { Err(ErrorCode::NotLeader) }
+    }
+
     fn owned_of(&self, topic: &Topic, at: PartitionRef) -> Result<Partition, ErrorCode> {
         let partition = self.resolve(topic.partition(at.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?);
         let is_ours = partition.leader == Some(self.node) && partition.shard == self.shard;
@@ -217,11 +214,11 @@ impl TopicTable {
         if !plan.rescued.is_empty() {
             self.complete_rescued(&old, &plan.rescued, (shard, store)).await;
         }
-        let now = shard.now();
+        let now_ms = shard.wall_ms();
         let unsealed =
             old.begun_moves().map(|(id, _)| id).filter(|id| old.seal(*id).is_some() && store.has_partition(*id));
-        self.unsealed.borrow_mut().retain(|_, at| now < *at + limits::PRODUCER_RETRY);
-        self.unsealed.borrow_mut().extend(unsealed.map(|id| (id, now)));
+        self.unsealed.borrow_mut().retain(|_, at_ms| now_ms < *at_ms + MISSING_BATCH_WAIT_MS);
+        self.unsealed.borrow_mut().extend(unsealed.map(|id| (id, now_ms)));
         if image.begun_moves().any(|(id, _)| image.seal(id) > old.seal(id) && store.has_partition(id)) {
             self.resigned.notify_all();
         }

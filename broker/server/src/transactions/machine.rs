@@ -8,7 +8,7 @@ use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
 use ouzel_broker_core::{MetadataImage, StateKind, Topic};
 use ouzel_protocol::kafka::EncodeError;
 use ouzel_transactions::{
-    Response, TransactionConfig, TransactionCoordinator, TransactionCounts, TransactionRecord, TransactionalId,
+    IdCursor, Response, TransactionConfig, TransactionCoordinator, TransactionCounts, TransactionRecord,
 };
 
 use crate::cluster_values;
@@ -35,8 +35,7 @@ impl StateMachine for TransactionCoordinator {
     type Record = TransactionRecord;
     type Response = Response;
     type Shared = SharedByTransactions;
-    /// The last id that the snapshot has.
-    type SnapshotCursor = Option<TransactionalId>;
+    type SnapshotCursor = IdCursor;
 
     fn empty(shared: &SharedByTransactions, image: &MetadataImage) -> Self {
         Self::new(cluster_values::of_transactions(image, shared.node_config), Rc::clone(&shared.counts))
@@ -58,12 +57,9 @@ impl StateMachine for TransactionCoordinator {
         TransactionCoordinator::start(self, now)
     }
 
-    fn next_slice(&self, cursor: &mut Option<TransactionalId>, count_max: usize) -> Option<Vec<TransactionRecord>> {
-        let states = self.states(cursor.as_deref()).take(count_max);
-        let slice: Vec<_> =
-            states.map(|(id, state)| TransactionRecord { id: id.clone(), state: Some(state.clone()) }).collect();
-        *cursor = Some(slice.last()?.id.clone());
-        Some(slice)
+    /// The slices of the coordinator are smaller than any that a snapshot asks for.
+    fn next_slice(&self, cursor: &mut IdCursor, _: usize) -> Option<Vec<TransactionRecord>> {
+        Some(self.slice(cursor)?.into_iter().map(|(id, state)| TransactionRecord { id, state: Some(state) }).collect())
     }
 
     fn next_deadline(&self) -> MonotonicMs {
@@ -96,12 +92,11 @@ impl StateMachine for TransactionCoordinator {
     fn forget_unknown_topics(&mut self) {}
 
     fn limit_growth(&mut self, memory: &StateMemory) {
-        let usage = memory.usage(StateKind::Transactions);
-        self.set_room(usage.used_bytes, usage.bytes_max);
+        self.set_room(memory.room_of_transactions());
     }
 
     fn charge(&self, charge: &mut Charge) -> Option<StateKind> {
-        charge.set(StateKind::Transactions, self.bytes());
+        charge.set(StateKind::Transactions, self.bytes(), self.transaction_bytes());
         self.is_short().then_some(StateKind::Transactions)
     }
 }

@@ -16,6 +16,7 @@ use super::group_log::GroupLog;
 use crate::coordinators::{CoordinatorRef, Coordinators};
 use crate::groups::Groups;
 use crate::partition_requests::{OwnerResult, OwnerService};
+use crate::partitions::log::open_ranges;
 use crate::partitions::owner::parked::RecordLog;
 use crate::shard::hold::Hold;
 use crate::shard::owner_calls::locate;
@@ -95,7 +96,7 @@ impl ShardCoordinators {
                 coordinator.read(|_| OwnerResponse::Resolved(enrolment)).await.map_err(ErrorCode::from)
             }
             OwnerRequest::Name(producer) => {
-                let id = coordinator.look(|ids| ids.id_of(producer).map(ToString::to_string))?;
+                let id = coordinator.look(|ids| ids.id_of(producer).as_ref().map(ToString::to_string))?;
                 id.map(OwnerResponse::Named).ok_or(ErrorCode::InvalidProducerIdMapping)
             }
             OwnerRequest::Abort(producer) => {
@@ -128,13 +129,13 @@ async fn enrol(coordinator: &CoordinatorRef<TransactionCoordinator>, request: En
 }
 
 /// Lets every open range that this shard leads ask its coordinator: at once under a new leader, and then every
-/// [`ASK_PAUSE`]. So no transaction can hang. Also forgets the participants that have nothing to remember.
+/// [`ASK_PAUSE`]. So no transaction can hang. Also forgets idle participants and old refusals.
 pub(crate) async fn watch_open_ranges(coordinators: Rc<ShardCoordinators>) {
     let state = coordinators.state();
     while !state.stops_within(WATCH_PAUSE).await {
         let now = state.shard.now();
         let mut open = BTreeSet::new();
-        for range in state.store.open_ranges() {
+        for range in open_ranges(state) {
             let led = locate(state, range.partition).and_then(|(at, _)| Ok((at, state.topics.owned(at)?)));
             let Ok((at, partition)) = led else { continue };
             open.insert((range.partition, range.producer));
@@ -149,10 +150,9 @@ pub(crate) async fn watch_open_ranges(coordinators: Rc<ShardCoordinators>) {
                 });
             }
         }
+        state.refusals.borrow_mut().expire(state.shard.wall_ms());
         state.participants.sweep(|one| {
-            let is_recent = |at| now < at + WATCH_PAUSE;
             open.contains(&(one.id, one.producer))
-                || one.refused_at.get().is_some_and(is_recent)
                 || (Mutation::EnrolmentSurvivesTerm.is_active() && one.participation.borrow().is_enrolled())
         });
     }

@@ -4,24 +4,16 @@
 use std::collections::BTreeSet;
 
 use ouzel_protocol::kafka::{InitProducerIdRequest, InitProducerIdResponse, KafkaError};
-use ouzel_protocol::producer::restamp;
-use ouzel_protocol::{ErrorCode, ProducerEpoch, ProducerId, ProducerStamp, Sequence, TopicId};
+use ouzel_protocol::{ErrorCode, TopicId};
 
-use crate::support::{Client, batch, directory, fetch_one, numbered, start};
+use crate::support::kafka::{KafkaClient, produce_request, produce_result};
+use crate::support::{Client, directory, fetch_one, numbered, stamped, start};
 
 fn producer_id(client: &mut Client) -> u64 {
     let request = InitProducerIdRequest { transactional_id: None, ..InitProducerIdRequest::default() };
     let response: InitProducerIdResponse = client.control(4, &request).decode();
     assert_eq!((response.error_code, response.producer_epoch), (KafkaError::NONE, 0));
     response.producer_id.cast_unsigned()
-}
-
-/// Returns a batch with these values and the stamp of a producer.
-fn stamped(id: u64, epoch: u16, sequence: u32, values: &[&str]) -> Vec<u8> {
-    let mut batch = batch(values);
-    let base_sequence = Sequence(sequence);
-    restamp(&mut batch, ProducerStamp { id: ProducerId(id), epoch: ProducerEpoch(epoch), base_sequence });
-    batch
 }
 
 /// Sends one batch to partition 0. Returns the error code and the base offset.
@@ -48,7 +40,7 @@ fn a_repeated_batch_gets_its_first_offset_before_and_after_restarts() {
             assert_eq!(sent(&mut client, topic, &batch), (ErrorCode::None, u64::from(2 * at)), "batch {at}");
         }
         let refused = [
-            (stamped(id, 0, 0, &["", ""]), ErrorCode::DuplicateSequence),
+            (stamped(id, 0, 0, &["", ""]), ErrorCode::OutOfOrderSequence),
             (stamped(id, 0, 15, &[""]), ErrorCode::OutOfOrderSequence),
             (stamped(id, 0, 12, &[""]), ErrorCode::OutOfOrderSequence),
             (stamped(id, 1, 1, &[""]), ErrorCode::OutOfOrderSequence),
@@ -107,7 +99,7 @@ fn repeated_batches_in_flight_are_appended_once_and_wait_for_the_first() {
 }
 
 #[test]
-fn after_a_refused_batch_the_next_ones_of_its_producer_are_refused_too() {
+fn a_true_gap_holds_no_other_batch_of_its_request_back() {
     let dir = directory();
     let broker = start(dir.path(), 1);
     let mut client = Client::connect(broker.addresses().native);
@@ -118,9 +110,43 @@ fn after_a_refused_batch_the_next_ones_of_its_producer_are_refused_too() {
     let partitions = [stamped(first, 0, 5, &["gap"]), stamped(first, 0, 1, &["next"]), stamped(other, 0, 0, &["b"])];
     let partitions: Vec<_> = partitions.iter().map(|batch| (topic, 0, batch.as_slice())).collect();
     let codes: Vec<ErrorCode> = client.produce(-1, &partitions).iter().map(|result| result.error).collect();
-    assert_eq!(codes, [ErrorCode::OutOfOrderSequence, ErrorCode::OutOfOrderSequence, ErrorCode::None]);
-    assert_eq!(client.read_all(topic, 0, 0), numbered(0, &["a", "b"]));
+    assert_eq!(codes, [ErrorCode::OutOfOrderSequence, ErrorCode::None, ErrorCode::None]);
+    assert_eq!(client.read_all(topic, 0, 0), numbered(0, &["a", "next", "b"]));
     broker.stop().expect("a clean stop");
+}
+
+#[test]
+fn no_batch_overtakes_one_that_came_before_its_topic_on_any_shard() {
+    let dir = directory();
+    let broker = start(dir.path(), 2);
+    let mut client = Client::connect(broker.addresses().native);
+    let mut kafka = KafkaClient::connect(&broker);
+    let id = producer_id(&mut client);
+    let mut send = |partition, sequence: u32| {
+        let batch = stamped(id, 0, sequence, &[&sequence.to_string()]);
+        produce_result(&kafka.ask(8, &produce_request("late", partition, &batch, -1))).error_code
+    };
+    assert_eq!([send(0, 0), send(1, 0)], [KafkaError::UNKNOWN_TOPIC_OR_PARTITION; 2]);
+
+    let topic = client.created("late", 2, &[]);
+    let (ok, wait) = (KafkaError::NONE, KafkaError::NOT_ENOUGH_REPLICAS);
+    for partition in 0..2 {
+        let errors = [1, 2, 0, 2, 1, 2, 4].map(|sequence| send(partition, sequence));
+        assert_eq!(errors, [wait, wait, ok, wait, ok, ok, KafkaError::OUT_OF_ORDER_SEQUENCE_NUMBER]);
+        assert_eq!(client.read_all(topic, partition.cast_unsigned(), 0), numbered(0, &["0", "1", "2"]));
+    }
+    broker.stop().expect("a clean stop");
+}
+
+#[test]
+fn two_clusters_hand_out_producer_ids_that_are_far_apart() {
+    let [one, other] = [directory(), directory()].map(|dir| {
+        let broker = start(dir.path(), 1);
+        let id = producer_id(&mut Client::connect(broker.addresses().native));
+        broker.stop().expect("a clean stop");
+        id
+    });
+    assert!(one.abs_diff(other) > 1 << 16 && one.min(other) > 1 << 40, "{one} and {other}");
 }
 
 #[test]

@@ -351,9 +351,47 @@ fn topics_follow_the_cluster_defaults_before_and_after_a_restart() {
     let mut client = KafkaClient::connect(&broker);
     check(&mut client);
     let back = [("log.retention.ms", delete, None), ("num.partitions", delete, None)];
-    assert_eq!(change_of(&mut client, (resource_type::BROKER, "0"), &back, false), KafkaError::NONE);
+    assert_eq!(change_of(&mut client, all_brokers, &back, false), KafkaError::NONE);
     assert_eq!(setting(&mut client, "follows", "retention.ms"), ("604800000".to_owned(), config_source::DEFAULT));
     broker.stop().expect("a clean stop");
+}
+
+#[test]
+fn a_request_for_one_broker_removes_no_default_and_shortens_no_retention() {
+    let dir = directory();
+    let broker = start(dir.path(), 1);
+    let mut client = KafkaClient::connect(&broker);
+    let kind = resource_type::BROKER;
+    let defaults = [
+        ("log.retention.ms", Some("-1")),
+        ("log.cleanup.policy", Some("")),
+        ("log.cleaner.min.compaction.lag.ms", Some("1000")),
+    ];
+    assert_eq!(replace(&mut client, &[(kind, "", &defaults)], false), [KafkaError::NONE]);
+    let before = describe(&mut client, kind, "");
+
+    let removal = [("log.retention.ms", config_operation::DELETE, None)];
+    assert_eq!(change_of(&mut client, (kind, "0"), &removal, false), KafkaError::INVALID_CONFIG);
+    for (key, value) in [
+        ("log.retention.ms", "9999999999"),
+        ("log.retention.bytes", "1000000"),
+        ("log.message.timestamp.type", "LogAppendTime"),
+        ("log.cleanup.policy", "delete"),
+        ("log.cleanup.policy", "compact"),
+        ("log.cleaner.min.compaction.lag.ms", "0"),
+        ("log.cleaner.delete.retention.ms", "1"),
+    ] {
+        let set = [(key, config_operation::SET, Some(value))];
+        assert_eq!(change_of(&mut client, (kind, "0"), &set, false), KafkaError::INVALID_CONFIG, "{key}");
+        assert_eq!(replace(&mut client, &[(kind, "0", &[(key, Some(value))])], false), [KafkaError::INVALID_CONFIG]);
+    }
+
+    let larger = ("message.max.bytes", Some("2000000"));
+    assert_eq!(replace(&mut client, &[(kind, "0", &[larger, larger])], false), [KafkaError::INVALID_REQUEST]);
+    assert_eq!(replace(&mut client, &[(kind, "0", &[larger])], false), [KafkaError::NONE]);
+    let mut after = describe(&mut client, kind, "").expect("all brokers");
+    assert_eq!(after.remove(larger.0).expect("it was set").value, "2000000");
+    assert_eq!(Ok(after), before);
 }
 
 /// Creates a topic with the default counts of the broker. Returns its number of partitions.

@@ -245,7 +245,7 @@ fn groups_with_members_and_offsets_survive_a_restart() {
 }
 
 #[test]
-fn a_commit_below_zero_removes_the_committed_offset() {
+fn a_commit_below_zero_is_returned_as_it_was_sent() {
     let dir = directory();
     {
         let broker = start(dir.path(), 2);
@@ -253,18 +253,17 @@ fn a_commit_below_zero_removes_the_committed_offset() {
         client.create("orders");
         for (group, below_zero) in [("latest", -1), ("earliest", -2)] {
             find(&mut client, &[group]);
-            for (offset, expected) in [(5, 5), (below_zero, -1), (6, 6), (below_zero, -1)] {
+            for offset in [5, i64::MIN, i64::MAX, below_zero] {
                 assert_eq!(commit(&mut client, group, None, "orders", &[(0, offset, "")]), [KafkaError::NONE]);
                 let found = fetch(&mut client, group, Some(("orders", &[0])));
-                assert_eq!(found.iter().map(|partition| partition.1).collect::<Vec<_>>(), [expected]);
+                assert_eq!(found.iter().map(|partition| partition.1).collect::<Vec<_>>(), [offset]);
             }
-            assert_eq!(fetch(&mut client, group, None), []);
         }
         broker.stop().expect("a clean stop");
     }
     let broker = start(dir.path(), 1);
     let mut client = KafkaClient::connect(&broker);
-    assert_eq!(fetch(&mut client, "latest", None), [], "also after a restart");
+    assert_eq!(fetch(&mut client, "earliest", None)[0].1, -2, "also after a restart");
 }
 
 #[test]
@@ -308,6 +307,8 @@ fn offsets_are_committed_and_fetched_by_topic_id() {
     assert_eq!(commit(&mut client, old, 8), KafkaError::UNKNOWN_TOPIC_ID);
     assert_eq!(fetch(&mut client, Some(old)), [(old, -1, KafkaError::UNKNOWN_TOPIC_ID)]);
     assert_eq!(fetch(&mut client, Some(new)), [(new, -1, KafkaError::NONE)]);
+    assert_eq!(commit_in(8, &mut client, "by-id", None, "orders", &[(0, 9, "")]), [KafkaError::NONE]);
+    assert_eq!(fetch(&mut client, Some(new)), [(new, 9, KafkaError::NONE)], "a commit by name is for the new topic");
 }
 
 #[test]

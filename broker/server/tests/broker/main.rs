@@ -10,6 +10,7 @@ mod cluster_id;
 mod console;
 mod faults;
 mod group_consumer;
+mod guarantees;
 mod idempotence;
 mod identity;
 mod internal_topics;

@@ -181,6 +181,62 @@ fn large_batches_pass_through_tls_and_a_waiting_fetch_loses_a_revoked_right() {
 }
 
 #[test]
+fn a_waiting_join_loses_a_revoked_right() {
+    let directory = directory();
+    let node = Node::start(directory.path());
+    let mut admin = node.admin();
+    let acl = AclBinding::allow("User:alice", Operation::Read, ResourceType::Group, "g");
+    admin.ask(3, &CreateAclsRequest { creations: [(&acl).into()].into() });
+    admin.ask(2, &FindCoordinatorRequest { key: "g", ..Default::default() });
+    let join = JoinGroupRequest {
+        group_id: "g",
+        session_timeout_ms: 30_000,
+        rebalance_timeout_ms: 30_000,
+        protocol_type: "test",
+        protocols: [JoinProtocol { name: "any", metadata: b"" }].into(),
+        ..Default::default()
+    };
+    let joined = admin.ask(3, &join);
+    let JoinGroupResponse { member_id, generation_id, .. } = joined.decode();
+    admin.ask(2, &SyncGroupRequest { group_id: "g", member_id, generation_id, ..Default::default() });
+
+    let mut alice = node.alice();
+    alice.send(3, &join);
+    let heartbeat = HeartbeatRequest { group_id: "g", member_id, generation_id, ..Default::default() };
+    let mut errors = (0..100_000).map(|_| admin.ask(2, &heartbeat).decode::<HeartbeatResponse>().error_code);
+    assert_eq!(errors.find(|error| !error.is_none()), Some(KafkaError::REBALANCE_IN_PROGRESS));
+    admin.ask(3, &DeleteAclsRequest { filters: [(&AclBindingFilter::default()).into()].into() });
+    admin.ask(2, &LeaveGroupRequest { group_id: "g", member_id, ..Default::default() });
+
+    let response = alice.receive(ApiKey::JoinGroup, 3).expect("a response");
+    assert_eq!(response.decode::<JoinGroupResponse<'_>>().error_code, KafkaError::GROUP_AUTHORIZATION_FAILED);
+}
+
+#[test]
+fn a_waiting_batch_is_dropped_when_its_password_is_revoked() {
+    let directory = directory();
+    let node = Node::start(directory.path());
+    node.allow(Operation::Write);
+    let limit = QuotaChange { key: "producer_byte_rate", value: Float64(10_000.0), remove: false };
+    let entity = [EntityPart { entity_type: "user", entity_name: Some("alice") }].into();
+    let entries = [QuotaAlteration { entity, ops: [limit].into() }].into();
+    node.admin().ask(1, &AlterClientQuotasRequest { entries, validate_only: false });
+    let small = batch(Codec::None, &["x"]);
+    let request = produce_request("orders", 0, &small, -1);
+
+    // The first batch of each other connection waits until this debt is paid.
+    let mut revoked = node.alice();
+    node.alice().ask(8, &produce_request("orders", 0, &batch(Codec::None, &[&"x".repeat(60_000)]), -1));
+    revoked.send(8, &request);
+    node.set_password("another");
+
+    let mut alice = node.stranger().logged_in("alice", &"another".into());
+    for offset in 1..3 {
+        assert_eq!(produce_result(&alice.ask(8, &request)).base_offset, offset);
+    }
+}
+
+#[test]
 fn a_new_password_closes_the_connections_of_the_old_one() {
     let directory = directory();
     let node = Node::start(directory.path());

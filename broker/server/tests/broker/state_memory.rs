@@ -6,11 +6,13 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use ouzel_broker::{BrokerConfig, RunningBroker};
+use ouzel_broker_core::tables::Table;
 use ouzel_protocol::kafka::{
     CreatableTopic, CreateTopicsRequest, CreateTopicsResponse, DeleteGroupsRequest, DeleteTopicsRequest,
     FindCoordinatorRequest, JoinGroupRequest, JoinGroupResponse, JoinProtocol, KafkaError, ListGroupsRequest,
     ListGroupsResponse, OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
 };
+use strum::VariantArray;
 
 use crate::support::http::{self, Metrics};
 use crate::support::kafka::KafkaClient;
@@ -175,5 +177,31 @@ fn an_unknown_group_is_not_found_before_its_coordinator_was_used() {
     let dir = directory();
     let node = Node::start(dir.path(), 2, 32);
     assert_eq!(http::get(node.admin(), "/api/v1/groups/nobody").status, 404);
+    node.broker.stop().expect("a clean stop");
+}
+
+#[test]
+fn a_single_node_warns_of_a_table_before_its_first_refusal() {
+    let dir = directory();
+    let mut node = Node::start(dir.path(), 2, 32);
+    assert_eq!(node.create("orders", PARTITIONS, false).0, KafkaError::NONE);
+    assert_eq!(node.group_count(), 0);
+    let mut names = (0..100).map(|number| format!("g{number}"));
+    while http::table_warnings(node.admin()).is_empty() {
+        assert_eq!(node.commit(&names.next().expect("a warning")), KafkaError::NONE);
+    }
+    let warnings = http::table_warnings(node.admin());
+    assert!(
+        matches!(&warnings[..], [only] if only.contains("uses 7") && only.ends_with("group_memory")),
+        "{warnings:?}"
+    );
+
+    assert!(names.any(|name| node.commit(&name) != KafkaError::NONE));
+    let metrics = Metrics::scrape(node.admin());
+    let metric = |name, table: Table| metrics.sum(name, &[("table", table.name())]).expect(name) as u64;
+    assert_eq!(metric("ouzel_table_refusals_total", Table::GroupMemory), 1);
+    assert_eq!(metric("ouzel_table_limit", Table::GroupMemory), 6 * MIB);
+    assert_eq!(metric("ouzel_table_used", Table::Partitions), 150);
+    assert!(Table::VARIANTS.iter().all(|table| metric("ouzel_table_limit", *table) > 0));
     node.broker.stop().expect("a clean stop");
 }

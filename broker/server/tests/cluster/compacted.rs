@@ -47,3 +47,20 @@ fn replaced_values_leave_all_replicas_and_a_new_disk_shows_no_empty_batches() {
         assert_eq!(bases, expected, "{bytes_max} bytes from offset {offset}");
     }
 }
+
+#[test]
+fn replaced_and_deleted_values_do_not_wait_for_a_node_that_is_down() {
+    let mut nodes = Nodes::new([1, 1, 1]);
+    let topic = nodes.create("people", 1, &[("cleanup.policy", "compact"), ("max.compaction.lag.ms", "300")]);
+    let absent = (nodes.leader(topic, 0) + 1) % 3;
+    nodes.stop(absent);
+    for (key, value) in [("a", Some("the secret")), ("b", Some("the secret")), ("a", None), ("b", Some("public"))] {
+        until("an append", || {
+            let response = nodes.kafka(nodes.leader(topic, 0)).produce("people", 0, &keyed(-1, key, value));
+            (response.error_code == KafkaError::NONE).then_some(())
+        });
+    }
+    for config in &nodes.configs {
+        until("no file has the value", || files::containing(&config.data_dir, "the secret").is_empty().then_some(()));
+    }
+}

@@ -174,3 +174,11 @@ impl Metrics {
         buckets.last().filter(|last| last.less_than.is_infinite()).expect("the last bucket has everything").count
     }
 }
+
+/// Returns the warnings of `ouzel cluster status` about bounded tables.
+pub fn table_warnings(address: SocketAddr) -> Vec<String> {
+    let cluster = json(address, "/api/v1/cluster");
+    let warnings = cluster["health"]["warnings"].as_array().expect("a list");
+    let texts = warnings.iter().filter_map(|warning| warning["what"].as_str());
+    texts.filter(|text| text.contains("of its limit for")).map(str::to_owned).collect()
+}

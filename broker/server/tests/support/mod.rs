@@ -371,3 +371,13 @@ pub fn values(records: &[Bytes], from: u64) -> Vec<(u64, String)> {
 pub fn numbered(from: u64, values: &[&str]) -> Vec<(u64, String)> {
     (from..).zip(values.iter().map(|value| (*value).to_owned())).collect()
 }
+
+/// Returns a batch with these values and the stamp of a producer.
+pub fn stamped(id: u64, epoch: u16, sequence: u32, values: &[&str]) -> Vec<u8> {
+    use ouzel_protocol::{ProducerEpoch, ProducerId, ProducerStamp, Sequence};
+
+    let mut batch = batch(values);
+    let stamp = ProducerStamp { id: ProducerId(id), epoch: ProducerEpoch(epoch), base_sequence: Sequence(sequence) };
+    ouzel_protocol::producer::restamp(&mut batch, stamp);
+    batch
+}

@@ -13,6 +13,7 @@ use ouzel_protocol::{
     ErrorCode, Marker, Outcome, PartitionId, ProducerEpoch, ProducerId, ProducerIdentity, TransactionNumber,
 };
 
+use super::connections::Connections;
 use crate::limits::{self, TransactionConfig};
 use crate::request::{Action, ConnectionTime, Effects, Request, Response};
 use crate::state::{Ending, Succession, Transaction, TransactionRecord, TransactionState, TransactionalId};
@@ -29,8 +30,6 @@ pub struct TransactionCounts {
     pub aborted: Cell<u64>,
     /// Transactions that were aborted because their timeout had passed.
     pub timed_out: Cell<u64>,
-    /// Ids that were removed for want of memory, before they expired.
-    pub evicted: Cell<u64>,
 }
 
 /// The surroundings of one event.
@@ -54,7 +53,8 @@ pub(super) struct Producer {
     times_out_at: MonotonicMs,
     /// The time by which the log must learn that the last transaction has ended.
     record_by: MonotonicMs,
-    newest_connection: Option<ConnectionTime>,
+    /// `None` if the producer has sent nothing since the load.
+    pub(super) connections: Option<Connections>,
     /// The requests that wait for the markers of the ending transaction, with their deadlines, oldest first.
     parked: Vec<(MonotonicMs, Waiter, Step)>,
 }
@@ -72,7 +72,7 @@ enum Step {
 impl Producer {
     pub(super) fn new(id: TransactionalId, state: TransactionState) -> Self {
         let never = MonotonicMs::NEVER;
-        Self { id, state, times_out_at: never, record_by: never, newest_connection: None, parked: Vec::new() }
+        Self { id, state, times_out_at: never, record_by: never, connections: None, parked: Vec::new() }
     }
 
     /// Returns a new id. Its producer may be `known` from a time before the id expired.
@@ -96,8 +96,8 @@ impl Producer {
     }
 
     /// Records a producer that has just got its epoch, and returns it.
-    pub(super) fn welcome(&mut self, ctx: &mut Context<'_>, connection: ConnectionTime) -> ProducerIdentity {
-        self.newest_connection = Some(connection);
+    pub(super) fn welcome(&mut self, ctx: &mut Context<'_>) -> ProducerIdentity {
+        self.connections = Some(Connections::default());
         self.record(ctx);
         self.state.producer
     }
@@ -172,7 +172,7 @@ impl Producer {
             Action::Add { producer, partitions } => {
                 self.check(ctx, producer)?;
                 self.check_room(ctx, &partitions)?;
-                self.note_connection(ctx, request.connection);
+                self.connections(ctx).note_add(request.connection, ConnectionTime::of(ctx.now));
                 let is_changed =
                     partitions.iter().fold(false, |is_changed, id| self.join(ctx, *id, false) | is_changed);
                 if is_changed {
@@ -214,7 +214,7 @@ impl Producer {
         let previous = known.map(|known| (known, Succession::Initialized));
         self.state =
             TransactionState { producer: next, previous, timeout_ms, last_outcome: None, ..self.state.clone() };
-        Ok(Step::Respond(Response::Done(self.welcome(ctx, request.connection))))
+        Ok(Step::Respond(Response::Done(self.welcome(ctx))))
     }
 
     fn end(
@@ -230,15 +230,15 @@ impl Producer {
         }
         let is_open = self.state.open.is_some();
         if !is_open && !raises && self.state.last_outcome == Some(outcome) {
-            self.note_connection(ctx, request.connection);
+            self.connections(ctx).note_end(request.connection);
             self.record_again(ctx);
             return Ok(self.ended());
         }
         if !(is_open || (raises && outcome == Outcome::Abort)) {
             return Err(ErrorCode::InvalidTransactionState);
         }
-        let is_old = request.connection < self.newest_connection.unwrap_or(ctx.loaded_at);
-        if is_old && !raises && !Mutation::OldConnectionAccepted.is_active() {
+        let is_old = !raises && self.connections(ctx).may_be_abandoned(request.connection);
+        if is_old && !Mutation::OldConnectionAccepted.is_active() {
             return Ok(Step::Respond(Response::OldConnection));
         }
         if is_open && self.state.ending.is_some() && !Mutation::DecisionDoesNotWait.is_active() {
@@ -247,9 +247,10 @@ impl Producer {
         let raises = raises && !Mutation::EndKeepsEpoch.is_active();
         let marked = if raises { raised(producer) } else { producer };
         let Some(next) = usable(ctx, marked, &request) else { return Ok(NEEDS_ID) };
-        self.note_connection(ctx, request.connection);
         if raises {
             self.state.previous = Some((producer, Succession::Ended(outcome)));
+        } else {
+            self.connections(ctx).note_end(request.connection);
         }
         self.close(ctx, outcome, marked, next);
         Ok(self.ended())
@@ -268,11 +269,9 @@ impl Producer {
         match self.succession_of(producer)? {
             Succession::Ended(decided) if decided == outcome => self.record_again(ctx),
             Succession::Ended(_) if !is_open => return Some(Err(ErrorCode::InvalidTransactionState)),
-            Succession::Fenced if raises && outcome == Outcome::Commit => {
-                return Some(Err(ErrorCode::InvalidTransactionState));
-            }
-            // The producer learns the epoch with which the coordinator has aborted its transaction.
-            Succession::Fenced if raises && !is_open => {
+            // An abort learns the epoch with which the coordinator has aborted the transaction. A commit is fenced:
+            // Kafka Streams recovers from that error, and not from an invalid state (KAFKA-20785).
+            Succession::Fenced if raises && !is_open && outcome == Outcome::Abort => {
                 let Some(next) = usable(ctx, self.state.producer, request) else { return Some(Ok(NEEDS_ID)) };
                 self.state.producer = next;
                 self.record(ctx);
@@ -425,9 +424,8 @@ impl Producer {
         Ok(())
     }
 
-    /// Raises the bound for EndTxn (rule X8). A delayed request must not lower it below the time of the load.
-    fn note_connection(&mut self, ctx: &Context<'_>, connection: ConnectionTime) {
-        self.newest_connection = Some(self.newest_connection.unwrap_or(ctx.loaded_at).max(connection));
+    fn connections(&mut self, ctx: &Context<'_>) -> &mut Connections {
+        self.connections.get_or_insert_with(|| Connections::unknown_before(ctx.loaded_at))
     }
 
     fn succession_of(&self, producer: ProducerIdentity) -> Option<Succession> {

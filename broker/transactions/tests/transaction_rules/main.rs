@@ -1,6 +1,7 @@
 //! Tests of transactions without a broker. They are modules of one program, because each program takes seconds to
 //! build.
 
+mod memory;
 mod records;
 mod requests;
 mod schedules;

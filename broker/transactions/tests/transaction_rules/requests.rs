@@ -12,8 +12,11 @@ use ouzel_protocol::Outcome::{self, Abort, Commit};
 use ouzel_protocol::peer::{EnrolRequest, Enrolment, ResolveRequest};
 use ouzel_protocol::{PartitionId, ProducerEpoch, ProducerId, ProducerIdentity, TransactionNumber, TransactionPhase};
 use ouzel_transactions::Response::{self, Done, OldConnection, Refused};
-use ouzel_transactions::limits::{ID_BYTES_MAX, ID_EXPIRATION_MS, MARKER_WAIT_MS_MAX, PARTICIPANT_COUNT_MAX};
-use ouzel_transactions::{Action, ConnectionTime, Effects, Ending, Request, TransactionCoordinator, TransactionRecord};
+use ouzel_transactions::limits::{ID_BYTES_MAX, MARKER_WAIT_MS_MAX, PARTICIPANT_COUNT_MAX};
+use ouzel_transactions::{
+    Action, ConnectionTime, Effects, Ending, Request, Room, TransactionConfig, TransactionCoordinator,
+    TransactionRecord,
+};
 
 use crate::{EPOCH_MAX, ID, at, load};
 
@@ -115,11 +118,11 @@ impl Scene {
     /// Checks a response. A success needs a record (rule X7), and a refusal must change nothing.
     #[track_caller]
     fn expect(&mut self, action: Action, expected: Response) {
-        let (record_count, before) = (self.log.len(), self.coordinator.state(&self.id).cloned());
+        let (record_count, before) = (self.log.len(), self.coordinator.state(&self.id));
         assert_eq!(self.ask(action.clone()).as_ref(), Some(&expected), "{action:?}");
         let is_done = matches!(expected, Done(_));
         assert_eq!(self.log.len() > record_count, is_done, "records of {action:?}");
-        assert!(is_done || self.coordinator.state(&self.id) == before.as_ref(), "{action:?} has changed the state");
+        assert!(is_done || self.coordinator.state(&self.id) == before, "{action:?} has changed the state");
     }
 
     fn enrol(&mut self, producer: ProducerIdentity, joins: bool) -> Result<u32, ErrorCode> {
@@ -326,7 +329,9 @@ fn a_timeout_survives_a_restart_and_its_producer_can_recover() {
         scene.pass(1);
         assert_eq!(scene.mark(), (producer(1, 1), Abort));
         scene.expect(end_4(producer(1, 0), Commit), Refused(ProducerFenced));
-        scene.expect(end_5(producer(1, 0), Commit), Refused(InvalidTransactionState));
+        scene.expect(end_5(producer(1, 0), Commit), Refused(ProducerFenced));
+        scene.expect(add(producer(1, 0)), Refused(ProducerFenced));
+        assert_eq!(scene.enrol(producer(1, 0), true), Err(InvalidProducerEpoch));
         scene.expect(recovery, Done(next));
         scene.expect(add(next), Done(next));
     }
@@ -377,17 +382,42 @@ fn an_open_range_belongs_to_the_ending_transaction_or_joins_the_open_one() {
 }
 
 #[test]
-fn an_end_of_protocol_1_needs_the_newest_connection() {
+fn a_producer_may_use_several_connections_by_turns() {
     let (mut scene, first) = (Scene::at_epoch(0), producer(1, 0));
-    scene.connection = ConnectionTime(3);
+    for (adds_on, ends_on) in [(2, 2), (2, 3), (3, 2), (0, 5), (5, 0), (4, 3)] {
+        scene.pass(10_000);
+        scene.connection = ConnectionTime(adds_on);
+        scene.expect(add(first), Done(first));
+        scene.connection = ConnectionTime(ends_on);
+        scene.expect(end_4(first, Commit), Done(first));
+        scene.mark();
+    }
+
+    // The connection that has added a partition is in use, also if it is older than the coordinator.
+    scene.restart();
+    scene.mark();
     scene.expect(add(first), Done(first));
-    scene.connection = ConnectionTime(2);
-    scene.expect(end_4(first, Abort), OldConnection);
+    scene.expect(end_4(first, Commit), Done(first));
+}
+
+#[test]
+fn an_end_of_protocol_1_is_refused_on_a_connection_that_may_be_abandoned() {
+    let (mut scene, first) = (Scene::at_epoch(0), producer(1, 0));
+    scene.expect(add(first), Done(first));
+    scene.connection = ConnectionTime(3);
+    scene.expect(end_4(first, Abort), Done(first));
+    scene.mark();
+    scene.expect(add(first), Done(first));
+    for abandoned in [1, 2] {
+        scene.connection = ConnectionTime(abandoned);
+        scene.expect(end_4(first, Abort), OldConnection);
+    }
     scene.pass(1);
     scene.restart();
     scene.expect(end_4(first, Abort), OldConnection);
-    // A delayed request says nothing about the connections that the last coordinator has seen.
+    // A delayed request says nothing about the other connections that the last coordinator has seen.
     scene.expect(add(first), Done(first));
+    scene.connection = ConnectionTime(3);
     scene.expect(end_4(first, Abort), OldConnection);
     scene.connection = ConnectionTime(1_000);
     scene.expect(end_4(first, Commit), Done(first));
@@ -395,7 +425,7 @@ fn an_end_of_protocol_1_needs_the_newest_connection() {
     // A repetition counts too, because a producer that adds no partitions sends nothing else.
     scene.connection = ConnectionTime(1_002);
     scene.expect(end_4(first, Commit), Done(first));
-    assert_eq!(scene.enrol(first, true), Ok(1));
+    assert_eq!(scene.enrol(first, true), Ok(2));
     scene.connection = ConnectionTime(1_001);
     scene.expect(end_4(first, Commit), OldConnection);
     scene.expect(end_5(first, Commit), Done(producer(1, 1)));
@@ -420,7 +450,7 @@ fn an_idle_id_expires_and_an_id_with_due_markers_does_not() {
     let mut scene = Scene::open_at_epoch(0);
     scene.id = "idle".to_owned();
     scene.expect(init(None), Done(producer(2, 0)));
-    scene.pass(ID_EXPIRATION_MS.cast_unsigned() - 1);
+    scene.pass(u64::from(TransactionConfig::default().id_expiration_ms) - 1);
     assert_eq!(scene.coordinator.sizes(), [2, 0, 1]);
     scene.pass(3_600_000);
     assert_eq!((scene.coordinator.sizes(), scene.phase()), ([1, 0, 1], None));
@@ -432,21 +462,42 @@ fn an_idle_id_expires_and_an_id_with_due_markers_does_not() {
 }
 
 #[test]
-fn at_the_limit_of_memory_a_new_id_replaces_the_oldest_idle_one() {
+fn a_lower_expiration_applies_at_once_and_counts_from_the_last_transaction() {
     let mut scene = Scene::at_epoch(0);
-    scene.pass(1_000);
-    scene.id = "younger".to_owned();
+    scene.id = "used".to_owned();
     scene.expect(init(None), Done(producer(2, 0)));
-    let bytes = scene.coordinator.bytes();
-    scene.coordinator.set_room(bytes, bytes);
-    scene.expect(add(producer(2, 0)), Refused(CoordinatorNotAvailable));
-    scene.id = "newest".to_owned();
+    scene.expect(add(producer(2, 0)), Done(producer(2, 0)));
+    scene.pass(20_000);
+    scene.coordinator.set_config(TransactionConfig { id_expiration_ms: 10_000, ..TransactionConfig::default() });
+    scene.pass(1);
+    assert_eq!(scene.coordinator.sizes(), [1, 1, 0]);
+
+    scene.expect(end_4(producer(2, 0), Commit), Done(producer(2, 0)));
+    scene.mark();
+    scene.pass(10_000);
+    assert_eq!(scene.phase(), Some(TransactionPhase::CompleteCommit));
+    scene.pass(2_000);
+    assert_eq!((scene.phase(), scene.coordinator.bytes()), (None, 0));
+}
+
+#[test]
+fn at_the_limit_of_memory_a_new_id_waits_and_a_quiet_producer_goes_on() {
+    let mut scene = Scene::at_epoch(0);
+    scene.pass(24 * 3_600_000);
+    scene.coordinator.set_room(Room { id_bytes: 0, transaction_bytes: 0 });
+    scene.expect(add(producer(1, 0)), Refused(CoordinatorNotAvailable));
+
+    scene.coordinator.set_room(Room { id_bytes: 0, transaction_bytes: 1_000 });
+    scene.id = "new".to_owned();
     scene.expect(init(None), Refused(CoordinatorNotAvailable));
     assert!(scene.coordinator.is_short());
-    scene.pass(61_000);
-    assert!(matches!(scene.ask(init(None)), Some(Done(_))));
-    scene.restart();
-    assert_eq!(Vec::from_iter(scene.coordinator.states(None).map(|(id, _)| &**id)), ["newest", "younger"]);
+    assert_eq!(scene.last_fresh_id, 1, "a refusal takes no producer id");
+
+    scene.id = ID.to_owned();
+    assert_eq!(scene.enrol(producer(1, 0), true), Ok(0));
+    scene.expect(end_5(producer(1, 0), Commit), Done(producer(1, 1)));
+    scene.mark();
+    scene.expect(init(None), Done(producer(1, 2)));
 }
 
 #[test]

@@ -9,9 +9,11 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
+use crate::error::ProducerError;
 use crate::format::producers::REMEMBERED_BATCHES;
 
-const LIMITS: ProducerLimits = ProducerLimits { partition_producers_max: 4, expiration_ms: 1000 };
+const LIMITS: ProducerLimits = ProducerLimits { partition_producers_max: 4, retry_ms: 0, expiration_ms: 1000 };
+const LEADER: LeaderState = LeaderState { since_ms: None, refused: None, starts_at_zero: false };
 const NEVER: ProducerLimits = ProducerLimits { expiration_ms: u64::MAX, ..LIMITS };
 
 struct SeedOnPanic(u64);
@@ -143,11 +145,7 @@ impl Model {
         if window.iter().any(|entry| entry.stamp.base_sequence == stamp.base_sequence && entry.delta == delta) {
             return "duplicate";
         }
-        let circle = i64::from(i32::MAX) + 1;
-        let end = (i64::from(stamp.base_sequence.0) + i64::from(delta) + 1) % circle;
-        let before = (i64::from(window[0].stamp.base_sequence.0) - end).rem_euclid(circle);
-        let complete = run[0].stamp.base_sequence.0 == 0;
-        refused(if complete && before < circle / 2 { "too old" } else { "out of order" })
+        refused("out of order")
     }
 
     /// Forgets everything before `end_offset` that a restart could not restore from the snapshot.
@@ -162,15 +160,14 @@ impl Model {
     }
 }
 
-fn word(verdict: Verdict) -> &'static str {
-    match verdict {
-        Verdict::Append => "append",
-        Verdict::Duplicate(_) => "duplicate",
-        Verdict::Refused(Refusal::OutOfOrder { .. }) => "out of order",
-        Verdict::Refused(Refusal::TooOld { .. }) => "too old",
-        Verdict::Refused(Refusal::Fenced { .. }) => "fenced",
-        Verdict::Refused(Refusal::OutsideTransaction) => "outside of its transaction",
-        Verdict::Refused(Refusal::Crowded) => "crowded",
+fn word(admission: Admission) -> &'static str {
+    match admission {
+        Admission::Append => "append",
+        Admission::Duplicate(_) => "duplicate",
+        Admission::Reject(ProducerError::OutOfOrder { .. }) => "out of order",
+        Admission::Reject(ProducerError::Fenced { .. }) => "fenced",
+        Admission::Reject(ProducerError::NoRoom) => "no room",
+        Admission::Reject(error) => panic!("{error}"),
     }
 }
 
@@ -220,18 +217,18 @@ fn the_verdicts_on_any_schedule_equal_those_of_a_model_that_remembers_every_batc
             let (stamp, delta) = random_batch(&mut rng, &model);
             let context = AppendContext { base_offset: last, journal_index: step, now_ms, may_grow: true };
             let expected = model.verdict(stamp, delta, now_ms);
-            let verdict = state.admit(stamp, &header(stamp, Offset::ZERO, delta), context, LIMITS);
+            let verdict = state.admit(&LEADER, stamp, &header(stamp, Offset::ZERO, delta), context, LIMITS);
             assert_eq!(word(verdict), expected, "step {step}: {stamp:?} of {delta} more");
             *seen.entry(expected).or_default() += 1;
             match verdict {
-                Verdict::Append => model.0.push(Entry { stamp, base_offset: last, delta, now_ms }),
-                Verdict::Duplicate(first) => {
+                Admission::Append => model.0.push(Entry { stamp, base_offset: last, delta, now_ms }),
+                Admission::Duplicate(first) => {
                     let is_it = |entry: &&Entry| entry.base_offset == first.base_offset;
                     let entry = model.0.iter().find(is_it).expect("it was appended");
                     assert_eq!((entry.stamp, entry.delta), (stamp, delta), "the first place of that very batch");
                     assert!(first.journal_index < step);
                 }
-                Verdict::Refused(_) => {}
+                Admission::Reject(_) => {}
             }
             last = last.max(model.end());
             if rng.random_ratio(1, 4) {
@@ -269,22 +266,26 @@ fn the_verdicts_on_any_schedule_equal_those_of_a_model_that_remembers_every_batc
         }
     }
     println!("{seen:?}");
-    for verdict in ["append", "duplicate", "out of order", "too old", "fenced"] {
+    for verdict in ["append", "duplicate", "out of order", "fenced"] {
         assert!(seen.get(verdict).copied().unwrap_or(0) > 20 || seeds().len() == 1, "{verdict}: {seen:?}");
     }
 }
 
 #[test]
-fn a_partition_on_a_full_shard_evicts_its_own_producer_but_always_admits_one() {
+fn the_eviction_for_a_batch_that_is_not_durable_is_not_in_the_snapshot() {
+    let limits = ProducerLimits { partition_producers_max: 1, ..LIMITS };
     let mut state = ProducerState::default();
     for id in 0..3 {
         let stamp = ProducerStamp { id: ProducerId(id), epoch: ProducerEpoch(0), base_sequence: Sequence(0) };
-        let context = AppendContext { base_offset: Offset(id), journal_index: 1, now_ms: 0, may_grow: false };
-        assert_eq!(state.admit(stamp, &header(stamp, Offset::ZERO, 0), context, LIMITS), Verdict::Append);
+        state.follow(&header(stamp, Offset(id), 0), 0, limits);
         assert_eq!(state.len(), 1);
     }
     assert!(state.producer(ProducerId(2)).is_some());
-    assert_eq!(state.snapshot(Offset(2), 0, LIMITS).producers[0].0, ProducerId(1), "and takes even that back");
+    assert_eq!(state.snapshot(Offset(2), 0, limits).producers[0].0, ProducerId(1));
+
+    assert_eq!(state.evictable_from_ms(limits), None, "another partition cannot take its eviction back");
+    state.settle(Offset(3));
+    assert_eq!(state.evictable_from_ms(limits), Some(0));
 }
 
 #[test]
@@ -294,7 +295,10 @@ fn a_retried_batch_is_recognized_after_as_many_other_producers_as_memory_allows(
     let mut admit = |id, offset, now_ms| {
         let stamp = ProducerStamp { id: ProducerId(id), epoch: ProducerEpoch(0), base_sequence: Sequence::ZERO };
         let context = AppendContext { base_offset: Offset(offset), journal_index: 1, now_ms, may_grow: true };
-        (word(state.admit(stamp, &header(stamp, Offset::ZERO, 0), context, limits)), state.take_forgotten_early())
+        (
+            word(state.admit(&LEADER, stamp, &header(stamp, Offset::ZERO, 0), context, limits)),
+            state.take_forgotten_early(),
+        )
     };
     assert_eq!(admit(0, 0, 0), ("append", 0));
     let others = limits.partition_producers_max as u64 - 1;
@@ -303,10 +307,11 @@ fn a_retried_batch_is_recognized_after_as_many_other_producers_as_memory_allows(
         assert_eq!(admit(other, other, 1), ("append", 0));
     }
     assert_eq!(admit(0, others + 1, 2), ("duplicate", 0));
-    assert_eq!(admit(others + 1, others + 1, 2), ("append", 1), "one more than memory allows, and it is counted");
-    assert_eq!(admit(0, others + 2, 2), ("append", 1), "the oldest went");
-    let day_ms = limits.expiration_ms as i64;
-    assert_eq!(admit(others + 2, others + 3, day_ms + 1), ("append", 0), "one that is expired goes without a count");
+    assert_eq!(admit(others + 1, others + 1, 2), ("no room", 0), "one more than memory allows");
+    assert_eq!(admit(0, others + 1, 2), ("duplicate", 0));
+    let retry_ms = limits.retry_ms as i64;
+    assert_eq!(admit(others + 1, others + 1, retry_ms), ("append", 0), "the oldest cannot retry any more");
+    assert_eq!(admit(others + 2, others + 2, retry_ms), ("no room", 0), "the others can");
 }
 
 #[test]
@@ -317,7 +322,7 @@ fn the_producer_that_appended_least_recently_is_forgotten_first() {
     for (offset, (id, sequence)) in (0..).zip(batches) {
         let stamp = ProducerStamp { id: ProducerId(id), epoch: ProducerEpoch(0), base_sequence: Sequence(sequence) };
         let context = AppendContext { base_offset: Offset(offset), journal_index: 1, now_ms: 0, may_grow: true };
-        assert_eq!(state.admit(stamp, &header(stamp, Offset::ZERO, 0), context, limits), Verdict::Append);
+        assert_eq!(state.admit(&LEADER, stamp, &header(stamp, Offset::ZERO, 0), context, limits), Admission::Append);
     }
     let known: Vec<u64> = (1..6).filter(|id| state.producer(ProducerId(*id)).is_some()).collect();
     assert_eq!(known, [1, 4, 5], "3 went for 4, and 2 for 5");
@@ -341,7 +346,7 @@ fn a_batch_that_is_not_durable_is_not_in_the_snapshot() {
             now_ms: 0,
             may_grow: true,
         };
-        state.admit(stamp, &header(stamp, Offset::ZERO, 0), context, LIMITS);
+        state.admit(&LEADER, stamp, &header(stamp, Offset::ZERO, 0), context, LIMITS);
     }
     state.settle(Offset(1));
     for end in 1..=4 {

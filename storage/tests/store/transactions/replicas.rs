@@ -11,7 +11,11 @@ use ouzel_protocol::peer::Digest;
 use ouzel_protocol::records::{BatchBuilder, Dialect};
 use ouzel_protocol::*;
 use ouzel_runtime::Shard;
-use ouzel_storage::{AssignedIds, CommittedStart, Compaction, StorageError, Store, StoreConfig, recover, retire_old};
+use ouzel_storage::producers::LeaderState;
+use ouzel_storage::{
+    AssignedIds, CommittedStart, Compaction, ProducerError, ProducerLimits, StorageError, Store, StoreConfig, recover,
+    retire_old,
+};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
@@ -66,8 +70,9 @@ impl Replicas {
     pub(super) async fn start(shard: &Shard, world: Rc<RefCell<World>>) -> Self {
         world.borrow_mut().incarnation += 1;
         let World { incarnation: number, committed, owner, copy_id, producers_max, .. } = *world.borrow();
+        let producers = ProducerLimits { retry_ms: 0, ..ProducerLimits::default() };
         let (data, incarnation, config) =
-            (Path::new("/data"), Incarnation(number), StoreConfig { producers_max, ..config() });
+            (Path::new("/data"), Incarnation(number), StoreConfig { producers_max, producers, ..config() });
         let live = BTreeMap::from([LEADER, UNCOMPACTED, copy_id].map(|id| (id, partition_config())));
         let assigned = AssignedIds { next: PartitionId(copy_id.0 + 1) };
         let mut found = recover(shard, data, &config, committed, &live, assigned).await.expect("recovered").partitions;
@@ -139,9 +144,15 @@ impl Replicas {
     }
 
     fn stage(&mut self, header: BatchHeader, batch: Vec<u8>, keys: Vec<u8>) {
-        match self.store().stage(SET, &self.store().find(LEADER).expect("open"), EPOCH, &header) {
+        match self.store().stage(
+            SET,
+            &self.store().find(LEADER).expect("open"),
+            EPOCH,
+            &LeaderState::default(),
+            &header,
+        ) {
             Ok(staged) => self.staged.push_back((staged.header, batch, keys)),
-            Err(StorageError::TooManyTransactions { .. }) => {
+            Err(StorageError::Producer { reason: ProducerError::NoRoom, .. }) => {
                 assert!(self.world.borrow().producers_max < MANY_PRODUCERS)
             }
             Err(error) => panic!("{error}"),

@@ -59,6 +59,7 @@ impl EffectiveSettings {
             groups.offsets_retention_ms = minutes * 60_000;
         }
         self.set_number("transaction.max.timeout.ms", &mut config.transactions.timeout_ms_max);
+        self.set_number("transactional.id.expiration.ms", &mut config.transactions.id_expiration_ms);
         config.settings = self.shown(&config);
         config.check().map_err(|refusal| {
             let source = &self.value(refusal.key).source;

@@ -44,7 +44,10 @@ const NOT_NEEDED: &[(&[&str], &str)] = &[
     (&[".threads", ".fetchers"], "`shards` is the number of threads"),
     (&["share."], "this version has no share groups"),
     (&["replication.factor"], "internal topics get three replicas from three nodes on"),
-    (&["transaction.", "transactional.id."], "`transaction.max.timeout.ms` is the only setting of transactions"),
+    (
+        &["transaction.", "transactional.id."],
+        "transactions have only `transaction.max.timeout.ms` and `transactional.id.expiration.ms`",
+    ),
     (&["ssl.keystore.", "ssl.truststore.", "ssl.key."], "certificates and keys are files in PEM, without a password"),
     (&["kerberos", "delegation.token."], "this version has neither Kerberos nor delegation tokens"),
     (&["jaas."], "users are created with `ouzel user create`"),

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::process::{Child, ChildStdin, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::common::{Broker, assert_refused, directory, ouzel};
+use crate::common::{Broker, assert_refused, directory, ouzel, run, stdout_of};
 
 /// Longest wait, enough for any machine. A test that reaches it has failed.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -92,4 +92,21 @@ fn free_neighbours() -> String {
         }
     }
     panic!("no two free ports stand beside each other");
+}
+
+#[test]
+fn the_command_is_idempotent_unless_a_flag_turns_that_off() {
+    let directory = directory();
+    let broker = Broker::start(directory.path(), &["--shards", "1"]);
+    broker.stdout(&["topic", "create", "orders", "--partitions", "1"]);
+    for words in [&["orders"][..], &["orders", "--no-idempotence"]] {
+        assert!(broker.produce(words, "line\n").status.success());
+    }
+    broker.stop();
+
+    let inspected = stdout_of(&run(&["inspect", &directory.path().display().to_string(), "--json"]));
+    let inspected: serde_json::Value = serde_json::from_str(&inspected).expect("JSON");
+    let producers = inspected["partitions"][0]["producers"]["producers"].as_array().expect("producers");
+    assert_eq!(producers.len(), 1);
+    assert_eq!(producers[0]["last_offset"], 0);
 }

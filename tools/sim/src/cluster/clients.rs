@@ -32,8 +32,6 @@ pub(super) struct Clients {
     pub(super) ledgers: RefCell<Vec<SharedLedger>>,
     /// Set when each producer should send one last batch.
     pub(super) is_ending: Cell<bool>,
-    /// Set if partitions move at random.
-    pub(super) has_mover: Cell<bool>,
     /// Tasks that have not ended.
     pub(super) busy: Cell<usize>,
     /// Produce requests with new batches so far, and the node that gets the last one.
@@ -56,7 +54,7 @@ impl Clients {
         let busy = Default::default();
         let sent = Default::default();
         let deceived_until = Cell::new(shard.now());
-        Rc::new(Self { shard, node_count, ledgers, is_ending, has_mover: Cell::new(false), busy, sent, deceived_until })
+        Rc::new(Self { shard, node_count, ledgers, is_ending, busy, sent, deceived_until })
     }
 
     /// Starts a task that must end once the cluster is whole and `is_ending` is set.
@@ -81,9 +79,7 @@ impl Clients {
     pub(super) async fn produce(&self, ledger: &SharedLedger, producer: u32, load: Load) {
         let mut connection = Connection::new(&self.shard, self.node_count);
         let mut due = self.shard.now();
-        // A partition without replicas takes any sequence from a new producer, so its first batch travels alone.
-        let is_replicated = !ledger.borrow().may_be_single && !self.has_mover.get();
-        let mut burst = if is_replicated && matches!(load, Load::Random { .. }) { 3 } else { 1 };
+        let mut burst = if matches!(load, Load::Random { .. }) { 3 } else { 1 };
         loop {
             let is_last = self.is_ending.get();
             let pending = (0..burst).map(|_| self.next_batch(&mut ledger.borrow_mut(), producer, load)).collect();

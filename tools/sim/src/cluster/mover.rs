@@ -14,7 +14,6 @@ use super::rot::ROTTING_NODE;
 /// Starts a mover. It runs until the clients end, and leaves no node drained.
 pub(super) fn start(cluster: &Cluster, pause_ms_max: u64) {
     let nodes = Rc::clone(&cluster.nodes);
-    cluster.clients.has_mover.set(true);
     cluster.clients.spawn(async move |clients| run(&clients, &nodes, pause_ms_max).await);
 }
 

@@ -54,7 +54,13 @@ fn a_rack_that_is_down_keeps_its_replicas_unless_they_would_be_the_majority() {
 fn new_partitions_use_every_shard_that_the_nodes_have_now() {
     let mut image = cluster(3);
     run(&mut image, create(0, 6, 3));
-    for (name, command, shards) in [("t1", create(1, 48, 3), 4), ("t0", grow(0, 96), 8), ("t2", create(2, 36, 3), 3)] {
+    for (name, command, expected) in [
+        ("t1", create(1, 48, 3), &[12; 4][..]),
+        ("t0", grow(0, 96), &[12; 8]),
+        // The slots 0 and 2 share a shard on the other nodes.
+        ("t2", create(2, 36, 3), &[10, 16, 10]),
+    ] {
+        let shards = expected.len() as u16;
         let Command::RegisterNode { node, mut registration, .. } = register(1, 7, None, None) else { unreachable!() };
         registration.endpoints[0].shard_ports = (0..shards).collect();
         run(&mut image, Command::RegisterNode { node, registration, replaces: None, may_lose: false });
@@ -63,7 +69,7 @@ fn new_partitions_use_every_shard_that_the_nodes_have_now() {
         for partition in &image.topic_named(name).unwrap().partitions {
             counts[usize::from(image.shard_on(partition, node, shards).unwrap().0)] += 1;
         }
-        assert_eq!(counts, vec![12; shards.into()]);
+        assert_eq!(counts, expected);
     }
 }
 
@@ -94,4 +100,26 @@ fn a_topic_waits_for_the_nodes_that_its_copies_need_if_they_are_due() {
         assert_eq!(image.nodes_awaited(topic, requested, due), awaited, "{joined} of {count}: {topic} {requested}");
     }
     assert_eq!(cluster(4).nodes_awaited("t", 0, NodesDue { count: 5, waits_for_all: true }), Some(5));
+}
+
+#[test]
+fn a_list_of_two_or_four_replicas_gets_one_more_node() {
+    let ids = |nodes: &[u32]| nodes.iter().copied().map(NodeId).collect::<Vec<_>>();
+    for (racks, named, present, down, added) in [
+        ("aaaaa", &[1, 2][..], &[][..], &[][..], Some(3)),
+        ("aaaaa", &[0, 4], &[], &[], Some(1)),
+        ("aaaaa", &[1, 2], &[], &[3], Some(4)),
+        ("aaaaa", &[1, 2], &[1, 3, 0], &[], Some(0)),
+        ("ababc", &[0, 1], &[0, 1, 2], &[], Some(4)),
+        ("aaaaa", &[4, 3, 1, 0], &[], &[2], Some(2)),
+        ("aaaaa", &[0, 1, 2], &[], &[], None),
+        ("aaaaa", &[0, 9], &[], &[], None),
+        ("aa", &[0, 1], &[], &[], None),
+    ] {
+        let mut image = MetadataImage::new();
+        (0..racks.len()).for_each(|node| join(&mut image, node as u32, Some(&racks[node..=node])));
+        let mut nodes = ids(named);
+        image.round_up_assignment(&mut nodes, &ids(present), &ids(down).into_iter().collect());
+        assert_eq!(nodes, [ids(named), ids(added.as_slice())].concat());
+    }
 }

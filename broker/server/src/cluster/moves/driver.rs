@@ -1,5 +1,5 @@
 //! The driver: plans moves and takes their steps while this node leads the metadata. `ouzel_broker_core` decides each
-//! step. The driver keeps only timers, so its successor continues where it has stopped. Lives on shard 0.
+//! step. The driver keeps no state that its successor needs. Lives on shard 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -11,7 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryStreamExt};
 use ouzel_broker_core::driver::Situation;
 use ouzel_broker_core::outlook::{Copies, Pace};
-use ouzel_broker_core::planner::{self, DRIFT};
+use ouzel_broker_core::planner::{self, Balancer, DRIFT};
 use ouzel_broker_core::{ClusterKey, Command, MetadataImage};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{ArriveRequest, Call, MoveOutlook, MoveRequest, SealedEnd};
@@ -48,6 +48,7 @@ struct Driver {
     /// The next time to plan, and the inputs of the last plan.
     plans_at: Instant,
     planned: Option<(MetadataVersion, Instant, bool, bool)>,
+    balancer: Balancer,
     compares_disks_at: Instant,
     /// The moves whose seal was lifted.
     setbacks: BTreeMap<PartitionId, Setback>,
@@ -87,6 +88,7 @@ pub(in crate::cluster) async fn drive(member: Rc<Member>) {
             nodes_changed_at: now,
             plans_at: now,
             planned: None,
+            balancer: Balancer::default(),
             compares_disks_at: now + DISKS_PAUSE,
             setbacks: BTreeMap::new(),
             pace: Pace::default(),
@@ -112,6 +114,8 @@ impl Driver {
         let nodes = (known.image.members().keys().copied().collect(), known.down.clone());
         if std::mem::replace(&mut self.nodes, nodes) != self.nodes {
             self.nodes_changed_at = now;
+            // New partitions may have avoided a node that was down between two plans.
+            self.balancer = Balancer::default();
         }
         if now < self.plans_at {
             return;
@@ -128,7 +132,7 @@ impl Driver {
             let lost = if are_lost { known.down.clone() } else { BTreeSet::new() };
             commands.extend(known.situation().cancel(&lost));
             commands.extend(known.situation().retire());
-            commands.extend(planner::commands(planner::plan(&known.image, &known.down, may_balance.then_some(DRIFT))));
+            commands.extend(planner::commands(self.balancer.plan(&known.image, &known.down, is_calm)));
         } else if may_balance && now >= self.compares_disks_at && known.image.staying().count() > 1 {
             self.compares_disks_at = now + DISKS_PAUSE;
             let uses = calls::disk_uses(state).await;

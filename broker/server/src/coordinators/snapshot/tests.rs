@@ -27,7 +27,7 @@ fn a_few() -> Vec<Vec<u8>> {
         topic: "orders".into(),
         partition: PartitionIndex(partition),
         commit: CommittedOffset {
-            offset: Offset(100 + u64::from(partition)),
+            offset: 100 + i64::from(partition),
             leader_epoch: Some(LeaderEpoch(3)),
             metadata: metadata.into(),
             committed_at: WallMs(1_700_000_000_000),

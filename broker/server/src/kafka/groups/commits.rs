@@ -17,7 +17,7 @@ use ouzel_protocol::kafka::{
     OffsetCommitTopic, OffsetCommitTopicResponse, OffsetDeletePartitionResponse, OffsetDeleteRequest,
     OffsetDeleteResponse, OffsetDeleteTopicResponse,
 };
-use ouzel_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use ouzel_protocol::{LeaderEpoch, PartitionIndex, TopicId};
 use ouzel_runtime::remote_oneshot;
 
 use super::{EncodeResult, Frame, at_group};
@@ -50,18 +50,28 @@ pub(super) fn topic_of<'i>(
     topic.map(|topic| &**topic)
 }
 
-/// The topics of a request that its client may not read, as the request names them.
-pub(super) struct DeniedTopics(BTreeSet<(String, TopicId)>);
+/// The topics of a request, as they were checked before its wait for the coordinator.
+pub(super) struct CheckedTopics {
+    image: Arc<MetadataImage>,
+    /// The topics that the client may not read, as the request names them.
+    denied: BTreeSet<(String, TopicId)>,
+}
 
-impl DeniedTopics {
-    pub(super) fn among<'a>(connection: &KafkaConnection, topics: impl Iterator<Item = (&'a str, TopicId)>) -> Self {
+impl CheckedTopics {
+    pub(super) fn of<'a>(connection: &KafkaConnection, topics: impl Iterator<Item = (&'a str, TopicId)>) -> Self {
         let denied = topics.filter(|(name, topic_id)| is_denied(connection, Operation::Read, name, *topic_id));
-        Self(denied.map(|(name, topic_id)| (name.to_owned(), topic_id)).collect())
+        let denied = denied.map(|(name, topic_id)| (name.to_owned(), topic_id)).collect();
+        Self { image: connection.state.topics.image(), denied }
     }
 
-    pub(super) fn error(&self, name: &str, topic_id: TopicId) -> Option<KafkaError> {
-        (!self.0.is_empty() && self.0.contains(&(name.to_owned(), topic_id)))
+    pub(super) fn denial(&self, name: &str, topic_id: TopicId) -> Option<KafkaError> {
+        (!self.denied.is_empty() && self.denied.contains(&(name.to_owned(), topic_id)))
             .then_some(KafkaError::TOPIC_AUTHORIZATION_FAILED)
+    }
+
+    /// Returns whether a topic existed at the check. A newer topic must not get the offsets of its namesake (rule Q3).
+    pub(super) fn existed(&self, topic: &Topic) -> bool {
+        self.image.topic(topic.topic_id).is_some()
     }
 }
 
@@ -87,10 +97,10 @@ pub(in crate::kafka) async fn commit(
 ) -> HandlerResult {
     let body: OffsetCommitRequest<'_> = request.message()?;
     let refused = |frame: &Frame, error| commit_response(frame, |_, _| Some(error), &[]);
-    let denied = DeniedTopics::among(connection, body.topics.iter().map(|topic| (topic.name, topic.topic_id)));
+    let checked = CheckedTopics::of(connection, body.topics.iter().map(|topic| (topic.name, topic.topic_id)));
     let checksum = crc32c(body.group_id.as_bytes());
     if !body.member_id.is_empty() || connection.reset_groups.borrow().contains(&checksum) {
-        let work = |coordinator, frame| commit_here(coordinator, frame, denied, |_| {});
+        let work = |coordinator, frame| commit_here(coordinator, frame, checked, |_| {});
         return at_group(connection, request, ticket, body.group_id, true, work, refused).await;
     }
     // A commit from outside of a group is a reset. Consumers that assign partitions to themselves send the same request
@@ -105,7 +115,7 @@ pub(in crate::kafka) async fn commit(
             let _ = logged.send(());
         }
     };
-    let work = |coordinator, frame| commit_here(coordinator, frame, denied, log);
+    let work = |coordinator, frame| commit_here(coordinator, frame, checked, log);
     at_group(connection, request, ticket, body.group_id, true, work, refused).await?;
     if is_logged.now_or_never().is_some_and(|sent| sent.is_ok()) {
         let mut groups = connection.reset_groups.borrow_mut();
@@ -126,15 +136,15 @@ fn changed_topics(outcomes: &[TopicOutcomes]) -> Option<String> {
 async fn commit_here(
     coordinator: CoordinatorRef,
     frame: Arc<Frame>,
-    denied: DeniedTopics,
+    checked: CheckedTopics,
     committed: impl FnOnce(&[TopicOutcomes]),
 ) -> EncodeResult {
     let request: OffsetCommitRequest<'_> = frame.message()?;
     let image = coordinator.state().topics.image();
     let topics_by = TopicNaming::of(frame.version, IDS_FROM);
     let error_of = |topic: &OffsetCommitTopic<'_>, partition: &OffsetCommitPartition<'_>| {
-        let known = topic_of(&image, topics_by, topic.name, topic.topic_id);
-        denied.error(topic.name, topic.topic_id).or_else(|| commit_error(known, topics_by, partition))
+        let known = topic_of(&image, topics_by, topic.name, topic.topic_id).filter(|known| checked.existed(known));
+        checked.denial(topic.name, topic.topic_id).or_else(|| commit_error(known, topics_by, partition))
     };
     let topics = request.topics.iter().map(|topic| {
         let known = topic_of(&image, topics_by, topic.name, topic.topic_id);
@@ -173,7 +183,7 @@ async fn commit_here(
         Ok(other) => unreachable!("a commit got the response {other:?}"),
         Err(error) => errors::of_unavailable(error),
     };
-    commit_response(&frame, |topic, _| denied.error(topic.name, topic.topic_id).or(Some(error)), &[])
+    commit_response(&frame, |topic, _| checked.denial(topic.name, topic.topic_id).or(Some(error)), &[])
 }
 
 /// Returns the error of a partition that is refused before the group sees it.
@@ -191,8 +201,7 @@ pub(super) fn commit_error(
 pub(super) fn commit_partition<'a>(partition: &OffsetCommitPartition<'a>) -> Option<CommitPartition<'a>> {
     Some(CommitPartition {
         partition: PartitionIndex(u32::try_from(partition.partition_index).ok()?),
-        // Clients reset a group by committing -1 (latest) or -2 (earliest). The group then has no offset.
-        offset: u64::try_from(partition.committed_offset).ok().map(Offset),
+        offset: partition.committed_offset,
         leader_epoch: u32::try_from(partition.committed_leader_epoch).ok().map(LeaderEpoch),
         metadata: partition.committed_metadata.unwrap_or_default(),
     })
@@ -235,21 +244,21 @@ pub(in crate::kafka) async fn delete(
         return ticket.respond(connection, &OffsetDeleteResponse { error_code, ..OffsetDeleteResponse::default() });
     }
     let requester = request.requester(connection);
-    let denied = DeniedTopics::among(connection, body.topics.iter().map(|topic| (topic.name, TopicId(0))));
-    let work = |coordinator, frame| delete_here(coordinator, frame, denied, requester);
+    let checked = CheckedTopics::of(connection, body.topics.iter().map(|topic| (topic.name, TopicId(0))));
+    let work = |coordinator, frame| delete_here(coordinator, frame, checked, requester);
     at_group(connection, request, ticket, body.group_id, false, work, delete_refused).await
 }
 
 async fn delete_here(
     coordinator: CoordinatorRef,
     frame: Arc<Frame>,
-    denied: DeniedTopics,
+    checked: CheckedTopics,
     requester: Requester,
 ) -> EncodeResult {
     let request: OffsetDeleteRequest<'_> = frame.message()?;
     // A negative index is invalid. It becomes the largest index, which has no offset.
     let number = |index: i32| PartitionIndex(u32::try_from(index).unwrap_or(u32::MAX));
-    let is_allowed = |name| denied.error(name, TopicId(0)).is_none();
+    let is_allowed = |name| checked.denial(name, TopicId(0)).is_none();
     let topics: Vec<DeleteTopicOffsets<'_>> = request
         .topics
         .iter()

@@ -303,7 +303,7 @@ fn partition_response(
     let epoch = commit.and_then(|commit| commit.leader_epoch).and_then(|epoch| i32::try_from(epoch.0).ok());
     OffsetFetchPartitionResponse {
         partition_index: index,
-        committed_offset: commit.map_or(-1, |commit| i64::try_from(commit.offset.0).unwrap_or(i64::MAX)),
+        committed_offset: commit.map_or(-1, |commit| commit.offset),
         committed_leader_epoch: epoch.unwrap_or(-1),
         metadata: Some(commit.map_or("", |commit| &commit.metadata)),
         error_code,

@@ -13,7 +13,7 @@ use ouzel_protocol::kafka::{
 };
 use ouzel_protocol::{ErrorCode, ProducerIdentity};
 
-use super::commits::{DeniedTopics, code, commit_error, commit_partition, topic_of};
+use super::commits::{CheckedTopics, code, commit_error, commit_partition, topic_of};
 use super::{EncodeResult, Frame, at_group};
 use crate::coordinators::Framing;
 use crate::error_map;
@@ -52,10 +52,10 @@ pub(in crate::kafka) async fn commit(
         Ok(producer) => producer,
         Err(error) => return refuse_with(connection, request, ticket, error, error.sentence()).await,
     };
-    let denied = DeniedTopics::among(connection, body.topics.iter().map(|topic| (topic.name, topic.topic_id)));
+    let checked = CheckedTopics::of(connection, body.topics.iter().map(|topic| (topic.name, topic.topic_id)));
     let work = async move |coordinator: CoordinatorRef, frame| {
         let state = Rc::clone(coordinator.state());
-        let committed = state.to_the_end(commit_here(coordinator, frame, producer, denied)).await;
+        let committed = state.to_the_end(commit_here(coordinator, frame, producer, checked)).await;
         committed.unwrap_or(Err(crate::connection_error::ConnectionError::Protocol("the broker stops")))
     };
     let refused = |frame: &Frame, error| response(frame, |_, _| Some(error), &[]);
@@ -66,14 +66,14 @@ async fn commit_here(
     coordinator: CoordinatorRef,
     frame: Arc<Frame>,
     producer: ProducerIdentity,
-    denied: DeniedTopics,
+    checked: CheckedTopics,
 ) -> EncodeResult {
     let request: TxnOffsetCommitRequest<'_> = frame.message()?;
     let image = coordinator.state().topics.image();
     let topics_by = TopicNaming::of(frame.version, IDS_FROM);
     let error_of = |topic: &TxnOffsetCommitTopic<'_>, partition: &TxnOffsetCommitPartition<'_>| {
-        let known = topic_of(&image, topics_by, topic.name, topic.topic_id);
-        denied.error(topic.name, topic.topic_id).or_else(|| commit_error(known, topics_by, &plain(partition)))
+        let known = topic_of(&image, topics_by, topic.name, topic.topic_id).filter(|known| checked.existed(known));
+        checked.denial(topic.name, topic.topic_id).or_else(|| commit_error(known, topics_by, &plain(partition)))
     };
     let topics = request.topics.iter().map(|topic| {
         let known = topic_of(&image, topics_by, topic.name, topic.topic_id);

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use ouzel_broker_core::Topic;
 use ouzel_broker_core::access::Resource;
 use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
+use ouzel_broker_core::{Topic, heap_bytes};
 use ouzel_groups::SubscriptionPattern;
 use ouzel_protocol::access::{Operation, ResourceType};
 use ouzel_protocol::kafka::{
@@ -16,7 +16,7 @@ use ouzel_protocol::kafka::{
 };
 use ouzel_protocol::peer::{OwnerRequest, OwnerResponse};
 use ouzel_protocol::{ErrorCode, ProducerId, ShardIndex, TransactionPhase};
-use ouzel_transactions::{TransactionCoordinator, TransactionState, TransactionalId};
+use ouzel_transactions::{IdCursor, TransactionCoordinator, TransactionState, TransactionalId};
 
 use super::{check_id, code, identity, topic_responses};
 use crate::coordinators::{CoordinatorError, CoordinatorRef};
@@ -24,16 +24,14 @@ use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
-use crate::limits::TEXT_COPY_COUNT;
+use crate::kafka::row_response::RowResponse;
+use crate::partition_requests::PartitionRef;
 use crate::shard::owner_calls::call_coordinator;
+use crate::shard::work_memory::OverBudget;
 use crate::transactions::{Transactions, is_any_id_kept};
 
-/// Work memory of a listed id without its text, in bytes.
-const LISTED_BYTES: usize = 160;
 /// Work memory of a described participant, in bytes. It may be the only one of its topic.
 const PARTICIPANT_BYTES: usize = 1024;
-/// Bytes of ids that a list looks at before other tasks run. A pattern may be slow on each byte.
-const LIST_SLICE_BYTES: usize = 4096;
 /// Phases that Kafka has, and no id here.
 const FOREIGN_PHASES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
@@ -93,7 +91,7 @@ async fn state_of(connection: &KafkaConnection, ticket: &Ticket, id: &str) -> Re
     let owned_id = id.to_owned();
     let read = async move |coordinator: CoordinatorRef<TransactionCoordinator>| {
         coordinator.confirm(hold).await?;
-        coordinator.read(|ids| ids.state(&owned_id).cloned()).await
+        coordinator.read(|ids| ids.state(&owned_id)).await
     };
     let found = connection.transactions.at_coordinator(hold, id, read).await.flatten();
     found.map_err(|error| error_map::kafka(error.into()))?.ok_or(KafkaError::TRANSACTIONAL_ID_NOT_FOUND)
@@ -110,7 +108,25 @@ struct Filter {
 
 type Listed = (TransactionalId, ProducerId, TransactionPhase);
 
+/// The reason why a list is not complete.
+enum ListError {
+    Coordinator(CoordinatorError),
+    TooLarge(OverBudget),
+}
+
 impl Filter {
+    /// Returns the start of the shortest walk that finds all wanted ids.
+    fn start(&self) -> IdCursor {
+        use TransactionPhase::{Ongoing, PrepareAbort, PrepareCommit};
+        let is_unfinished = |phase: &TransactionPhase| matches!(phase, Ongoing | PrepareAbort | PrepareCommit);
+        let wants_unfinished = self.phases.as_ref().is_some_and(|phases| phases.iter().all(is_unfinished));
+        if wants_unfinished || self.started_before_ms.is_some() {
+            IdCursor::of_transactions()
+        } else {
+            IdCursor::default()
+        }
+    }
+
     fn admits(&self, id: &str, state: &TransactionState) -> bool {
         self.phases.as_ref().is_none_or(|phases| phases.contains(&state.phase()))
             && self.producers.as_ref().is_none_or(|producers| producers.contains(&state.producer.to_wire().0))
@@ -141,42 +157,67 @@ pub(in crate::kafka) async fn list(
             .then(|| state.shard.wall_ms().saturating_sub(body.duration_filter)),
         pattern,
     });
-    let mut listed = Vec::new();
-    for shard in (0..).take(state.links.len()).map(ShardIndex) {
-        let filter = Arc::clone(&filter);
-        let found = connection.transactions.at_shard(shard, async move |here| list_here(&here, &filter).await).await;
-        let mut found = match found.flatten() {
-            Ok(found) => found,
-            Err(CoordinatorError::Loading) => {
-                return ticket.respond(connection, &refused(KafkaError::COORDINATOR_LOAD_IN_PROGRESS));
-            }
-            Err(_) => return ticket.respond(connection, &refused(KafkaError::COORDINATOR_NOT_AVAILABLE)),
-        };
-        found.retain(|(id, ..)| {
-            connection.gate.authorizer().allows(Operation::Describe, Resource(ResourceType::TransactionalId, id))
-        });
-        let bytes = found.iter().map(|(id, ..)| LISTED_BYTES + id.len() * TEXT_COPY_COUNT).sum();
-        if let Err(error) = ticket.claim(connection, bytes).await {
-            return refuse(connection, request, ticket, error).await;
+    let slices = match collect(connection, &mut ticket, &filter).await {
+        Ok(slices) => slices,
+        Err(ListError::TooLarge(error)) => return refuse(connection, request, ticket, error).await,
+        Err(ListError::Coordinator(CoordinatorError::Loading)) => {
+            return ticket.respond(connection, &refused(KafkaError::COORDINATOR_LOAD_IN_PROGRESS));
         }
-        listed.append(&mut found);
-    }
+        Err(_) => return ticket.respond(connection, &refused(KafkaError::COORDINATOR_NOT_AVAILABLE)),
+    };
+
     let is_unknown = |name: &&str| name.parse::<TransactionPhase>().is_err() && !FOREIGN_PHASES.contains(name);
-    let rows = listed.iter().map(|(id, producer, phase)| ListedTransaction {
-        transactional_id: id,
-        producer_id: producer.0.cast_signed(),
-        state: phase.into(),
-    });
-    let response = ListTransactionsResponse {
+    let response = |transactions| ListTransactionsResponse {
         unknown_state_filters: body.state_filters.iter().filter(is_unknown).collect(),
-        transactions: rows.collect(),
+        transactions,
         ..ListTransactionsResponse::default()
     };
-    ticket.respond(connection, &response)
+    let mut rows = RowResponse::begin(connection, request, ticket, slices.iter().map(Vec::len).sum(), response)?;
+    for slice in slices {
+        for (id, producer, phase) in &slice {
+            let producer_id = producer.0.cast_signed();
+            rows.push(ListedTransaction { transactional_id: id, producer_id, state: phase.into() }).await?;
+        }
+        state.shard.yield_now().await;
+    }
+    rows.send().await
 }
 
-/// Lists the ids of this shard's coordinators.
-async fn list_here(transactions: &Rc<Transactions>, filter: &Filter) -> Result<Vec<Listed>, CoordinatorError> {
+/// Returns the wanted ids of this node that the client may see. Each slice claims its memory before the next is read,
+/// and other tasks run in between.
+async fn collect(
+    connection: &KafkaConnection,
+    ticket: &mut Ticket,
+    filter: &Arc<Filter>,
+) -> Result<Vec<Vec<Listed>>, ListError> {
+    let transactions = &connection.transactions;
+    let mut walks = Vec::new();
+    for shard in (0..).take(connection.state.links.len()).map(ShardIndex) {
+        let led = transactions.at_shard(shard, async |here| partitions_here(&here).await).await;
+        walks.extend(led.flatten().map_err(ListError::Coordinator)?.into_iter().map(|at| (shard, at, filter.start())));
+    }
+
+    let mut slices = Vec::new();
+    while let Some((shard, at, cursor)) = walks.pop() {
+        let filter = Arc::clone(filter);
+        let found = transactions.at_shard(shard, async move |here| slice_here(&here, at, cursor, &filter)).await;
+        let Some((mut slice, cursor)) = found.flatten().map_err(ListError::Coordinator)? else { continue };
+        walks.push((shard, at, cursor));
+
+        slice.retain(|(id, ..)| {
+            connection.gate.authorizer().allows(Operation::Describe, Resource(ResourceType::TransactionalId, id))
+        });
+        slice.shrink_to_fit();
+        let bytes = slice.iter().map(|(id, ..)| size_of::<Listed>() + heap_bytes(id.len())).sum();
+        ticket.claim(connection, bytes).await.map_err(ListError::TooLarge)?;
+        slices.extend((!slice.is_empty()).then_some(slice));
+        connection.state.shard.yield_now().await;
+    }
+    Ok(slices)
+}
+
+/// Returns the partitions of this shard's coordinators, once these are loaded.
+async fn partitions_here(transactions: &Rc<Transactions>) -> Result<Vec<PartitionRef>, CoordinatorError> {
     let topics = &transactions.state.topics;
     let is_leaderless =
         |topic: &Topic| topic.indexed().any(|(_, partition)| topics.resolve(partition).leader.is_none());
@@ -184,27 +225,22 @@ async fn list_here(transactions: &Rc<Transactions>, filter: &Filter) -> Result<V
     if topics.image().topic_named(TRANSACTIONS_TOPIC).is_some_and(|topic| is_leaderless(topic)) {
         return Err(CoordinatorError::Loading);
     }
-    let mut listed = Vec::new();
-    for coordinator in transactions.serving().await? {
-        let mut after: Option<TransactionalId> = None;
-        loop {
-            let last = coordinator.look(|ids| {
-                let mut bytes = 0;
-                for (id, state) in ids.states(after.as_deref()) {
-                    listed.extend(filter.admits(id, state).then(|| (Arc::clone(id), state.producer.id, state.phase())));
-                    bytes += id.len();
-                    if bytes >= LIST_SLICE_BYTES {
-                        return Some(Arc::clone(id));
-                    }
-                }
-                None
-            })?;
-            transactions.state.shard.yield_now().await;
-            let Some(last) = last else { break };
-            after = Some(last);
-        }
-    }
-    Ok(listed)
+    Ok(transactions.serving().await?.iter().map(CoordinatorRef::partition).collect())
+}
+
+/// Returns the wanted ids in the next slice of a coordinator, and the position behind it; `None` after the last slice.
+fn slice_here(
+    transactions: &Rc<Transactions>,
+    at: PartitionRef,
+    mut cursor: IdCursor,
+    filter: &Filter,
+) -> Result<Option<(Vec<Listed>, IdCursor)>, CoordinatorError> {
+    let coordinator = transactions.existing().into_iter().find(|one| one.partition() == at);
+    let slice = coordinator.ok_or(CoordinatorError::NotHere)?.look(|ids| ids.slice(&mut cursor))?;
+    Ok(slice.map(|slice| {
+        let wanted = slice.iter().filter(|(id, state)| filter.admits(id, state));
+        (wanted.map(|(id, state)| (Arc::clone(id), state.producer.id, state.phase())).collect(), cursor)
+    }))
 }
 
 /// Handles WriteTxnMarkers. One marker alone would tear its transaction, so the coordinator aborts all of it.

@@ -2,21 +2,17 @@
 //! enrolment (rule X1). It keeps its order among the batches of its producer, and holds no other batch up.
 
 use std::rc::Rc;
-use std::time::Duration;
 
-use bytes::Bytes;
 use ouzel_protocol::{ErrorCode, LeaderEpoch, Marker, ProducerIdentity};
 use ouzel_runtime::Instant;
 use ouzel_runtime::sync::oneshot;
 
-use super::{DispatchedBatch, PendingAck, append_reserved, produced, reserve};
-use crate::partition_requests::{AppendOutcome, AppendRequest, NO_STAMP, TransactionProtocol};
+use crate::partition_requests::{AppendOutcome, AppendRequest, TransactionProtocol};
+use crate::partitions::dispatched_batch::{DispatchedBatch, PendingAck, produced};
+use crate::partitions::leader::PartitionLeader;
 use crate::partitions::participation::{BatchTerms, ENROLMENT_WAIT, Leader, MarkerLog};
 use crate::shard::participants::{Participant, Turn};
 use crate::shard::state::ShardState;
-
-/// Time after a refusal in which batches may arrive that the producer sent before it learned of the refusal.
-const PIPELINE: Duration = Duration::from_secs(1);
 
 /// The log of a participant that has records of clients.
 pub(crate) struct RecordLog<'a> {
@@ -30,47 +26,17 @@ impl RecordLog<'_> {
     }
 
     async fn append(&self, request: &AppendRequest, taken: Instant) -> Result<DispatchedBatch, ErrorCode> {
-        let reservation = reserve(self.state, request).await?;
-        self.leader().check_leader()?;
-        append_reserved(self.state, reservation, request, taken)
-    }
-
-    /// Appends a batch that has an enrolment, unless it leaves a gap in its producer's sequences.
-    async fn append_enrolled(
-        &self,
-        request: &AppendRequest,
-        protocol: TransactionProtocol,
-        taken: Instant,
-    ) -> Result<DispatchedBatch, ErrorCode> {
-        let Self { state, participant } = *self;
-        let known = state.store.producer(participant.id, participant.producer).ok().flatten();
-        let may_leave_gap =
-            request.header.base_sequence > 0 && known.is_none_or(|known| known.next_sequence().is_none());
-        let has_just_refused = participant.refused_at.get().is_some_and(|at| state.shard.now() < at + PIPELINE);
-        // In this protocol, the first batch of a transaction has sequence 0.
-        let appended = if may_leave_gap && (has_just_refused || protocol == TransactionProtocol::Implicit) {
-            Err(ErrorCode::OutOfOrderSequence)
-        } else {
-            self.append(request, taken).await
-        };
-        // The producer will send the missing batch again, and must not reset its sequences.
-        let is_early = |error| error == ErrorCode::OutOfOrderSequence && has_just_refused;
-        appended.map_err(|error| if is_early(error) { ErrorCode::ConcurrentTransactions } else { error })
+        let state = self.state;
+        let reservation = PartitionLeader::find(state, request.at)?.reserve(state, request.batch.len()).await?;
+        let partition = self.leader().check_leader()?;
+        PartitionLeader::of(state, request.at, partition)?.try_append(state, reservation, request.checked(), taken)
     }
 }
 
 impl MarkerLog for RecordLog<'_> {
     async fn append_marker(&self, marker: Marker, coordinator_epoch: LeaderEpoch) -> Result<(), ErrorCode> {
         let (header, batch) = marker.to_batch(coordinator_epoch, self.state.shard.wall_ms());
-        let at = self.participant.at;
-        let request = AppendRequest {
-            at,
-            header,
-            batch: Bytes::from(batch),
-            copies_min: 1,
-            log_append_ms: NO_STAMP,
-            protocol: None,
-        };
+        let request = AppendRequest::internal(self.participant.at, header, batch);
         self.append(&request, self.state.shard.now()).await.map(drop)
     }
 }
@@ -106,21 +72,26 @@ async fn produce(
     terms: BatchTerms,
     taken: Instant,
 ) -> AppendOutcome {
-    let RecordLog { state, participant } = *log;
+    let state = log.state;
     let leader = log.leader();
     turn.wait().await;
-    let admitted = leader.admit(terms, async || log.append_enrolled(&request, terms.protocol, taken).await).await;
-    if admitted.as_ref().is_err_and(|error| error.is_retriable() && *error != ErrorCode::ConcurrentTransactions) {
-        participant.refused_at.set(Some(state.shard.now()));
-    }
+    let admitted = leader.admit(terms, async || log.append(&request, taken).await).await;
+    // The next batch must find a refusal when it gets its turn.
+    let refuse =
+        |error| DispatchedBatch::refused_by_owner(state, request.at, &request.header, for_producer(error), taken);
+    let admitted = admitted.map_err(refuse);
     drop(turn);
-    let confirmed = async {
-        let (batch, enrolment) = admitted?;
-        let batch = DispatchedBatch { outcome: batch.outcome.appended_at(state.shard.now()), ..batch };
-        leader.confirm(terms, enrolment).await.map(|()| batch)
-    };
-    let refuse = |error| DispatchedBatch::refused_by_owner(state, request.at, for_producer(error), taken);
-    let mut batch = [confirmed.await.unwrap_or_else(refuse)];
+
+    let mut batch = [match admitted {
+        Ok((batch, enrolment)) => {
+            let batch = DispatchedBatch { outcome: batch.outcome.appended_at(state.shard.now()), ..batch };
+            match leader.confirm(terms, enrolment).await {
+                Ok(()) => batch,
+                Err(error) => DispatchedBatch::refused(for_producer(error), taken),
+            }
+        }
+        Err(refused) => refused,
+    }];
     produced(state, &mut batch).await;
     batch[0].outcome
 }

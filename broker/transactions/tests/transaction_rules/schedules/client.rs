@@ -26,6 +26,8 @@ enum Step {
     Add(usize),
     Produce(usize, u64),
     End(Outcome),
+    /// An abort after a fenced commit. Its success proves that the transaction was aborted.
+    Probe,
 }
 
 pub(super) struct Client {
@@ -78,6 +80,10 @@ impl Client {
             (Response::Refused(ErrorCode::ConcurrentTransactions), _) => {}
             (Response::Refused(_), Step::Restart | Step::Recover) => self.steps = [Step::Restart].into(),
             (Response::Refused(_), Step::Add(_) | Step::Produce(..)) => self.abort(),
+            (Response::Refused(ErrorCode::ProducerFenced), Step::End(Outcome::Commit)) if self.is_protocol_2 => {
+                self.steps = [Step::Probe].into();
+            }
+            (Response::Refused(_), Step::Probe) => self.steps = [Step::Recover].into(),
             (Response::Refused(error), Step::End(_)) => {
                 if *error == ErrorCode::InvalidTransactionState && self.is_protocol_2 {
                     self.set_fate(Fate::Aborted);
@@ -93,6 +99,7 @@ impl Client {
         match step {
             Step::Produce(index, _) => self.sequences[index] += 1,
             Step::End(Outcome::Commit) => self.set_fate(Fate::Committed),
+            Step::Probe => self.set_fate(Fate::Aborted),
             Step::Restart => self.is_protocol_2 ^= network.happens(0.2),
             _ => {}
         }
@@ -136,6 +143,7 @@ impl Client {
             Step::Restart => Action::Init { timeout_ms, known: None },
             Step::Recover => Action::Init { timeout_ms, known: Some(producer) },
             Step::Add(index) => Action::Add { producer, partitions: vec![PartitionId(index as u64)] },
+            Step::Probe => Action::End { producer, outcome: Outcome::Abort, raises: true },
             Step::End(outcome) => {
                 self.set_fate(if outcome == Outcome::Commit { Fate::Unknown } else { Fate::Aborted });
                 Action::End { producer, outcome, raises: is_protocol_2 }

@@ -40,7 +40,7 @@ impl Host {
         Self::start(&self.log[kept_count.saturating_sub(1)..kept_count], network)
     }
 
-    pub(super) fn state(&self) -> Option<&TransactionState> {
+    pub(super) fn state(&self) -> Option<TransactionState> {
         self.coordinator.state(ID)
     }
 

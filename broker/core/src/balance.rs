@@ -1,0 +1,14 @@
+//! The one measure of balance. The placement of new partitions and the planner of moves both use it, so the planner has
+//! nothing to correct in a new topic. Knows only numbers for nodes and shards, and never the metadata.
+//!
+//! The measure is the sum of the squared loads: first of the copies, then of the leaders, then of the shards. Each
+//! counts first within a topic, because its partitions are alike in size and traffic, and then over all topics.
+
+mod load;
+mod placer;
+mod shards;
+
+pub(crate) use load::{Aspect, Load, Scope, Weights};
+pub use load::{DRIFT, EVEN};
+pub(crate) use placer::{Loads, Placer};
+pub(crate) use shards::{ShardCounts, ShardLoads};

@@ -1,0 +1,99 @@
+//! A batch between its two moments: it is *dispatched*, and waits until it is *produced*. Lives on the owner shard.
+
+use ouzel_protocol::{BatchHeader, Durability, ErrorCode, LeaderEpoch};
+use ouzel_runtime::Instant;
+use ouzel_runtime::sync::oneshot;
+use ouzel_storage::Ack;
+
+use crate::error_map;
+use crate::partition_requests::{AppendOutcome, PartitionRef};
+use crate::replication::local::PendingProposal;
+use crate::shard::hold::Hold;
+use crate::shard::state::ShardState;
+
+/// A batch that is dispatched, or was refused. Without an `ack`, its outcome is final.
+#[derive(Debug)]
+pub(crate) struct DispatchedBatch {
+    /// The result as far as it is known.
+    pub(crate) outcome: AppendOutcome,
+    pub(crate) ack: Option<PendingAck>,
+}
+
+/// The event that acknowledges a batch.
+#[derive(Debug)]
+pub(crate) enum PendingAck {
+    Journal(Ack),
+    Majority(PendingProposal),
+    /// The batch was refused in this epoch. The refusal holds once a majority confirms the leader.
+    Confirmation(PartitionRef, LeaderEpoch),
+    /// The batch is part of a transaction, and a task of its own sends the outcome.
+    Parked(oneshot::Receiver<AppendOutcome>),
+}
+
+impl DispatchedBatch {
+    pub(crate) fn refused(error: ErrorCode, now: Instant) -> Self {
+        Self { outcome: AppendOutcome::refused(error, now), ack: None }
+    }
+
+    /// Returns a batch that the owner of its partition has not appended, and notes that for the producer's next batches
+    /// (rule J17). The error for a wrong sequence makes a producer reset its sequences, and a successor may have the
+    /// missing batches. So that error waits (rule G22).
+    pub(crate) fn refused_by_owner(
+        state: &ShardState,
+        at: PartitionRef,
+        header: &BatchHeader,
+        error: ErrorCode,
+        now: Instant,
+    ) -> Self {
+        state.refusals.borrow_mut().note_refused(at, header, error, state.shard.wall_ms());
+
+        let mut batch = Self::refused(error, now);
+        if matches!(error, ErrorCode::OutOfOrderSequence | ErrorCode::UnknownProducerId)
+            && let Ok(partition) = state.topics.owned(at)
+            && partition.set.is_some()
+        {
+            batch.ack = Some(PendingAck::Confirmation(at, partition.leader_epoch));
+        }
+        batch
+    }
+}
+
+impl AsMut<DispatchedBatch> for DispatchedBatch {
+    fn as_mut(&mut self) -> &mut DispatchedBatch {
+        self
+    }
+}
+
+/// Waits until each batch has reached its durability level (produced) or failed. Then every outcome is final.
+pub(crate) async fn produced(state: &ShardState, batches: &mut [impl AsMut<DispatchedBatch>]) {
+    let mut has_waited = false;
+    let mut hold = None;
+    for batch in batches.iter_mut().map(AsMut::as_mut) {
+        let Some(ack) = batch.ack.take() else { continue };
+        has_waited = true;
+        let outcome = match ack {
+            PendingAck::Journal(ack) => ack.await.map_err(|error| error_map::of_storage(&error)),
+            PendingAck::Majority(proposed) => proposed.committed().await.map(|()| Durability::Disk),
+            PendingAck::Confirmation(at, epoch) => {
+                let confirmed = hold.get_or_insert_with(|| Hold::begin(state)).confirmed(state, at).await;
+                let is_judge = confirmed.is_ok_and(|partition| partition.leader_epoch == epoch);
+                Err(if is_judge { batch.outcome.error } else { ErrorCode::NotLeader })
+            }
+            PendingAck::Parked(outcome) => outcome.await.map_err(|_| ErrorCode::ShuttingDown).map(|outcome| {
+                batch.outcome = outcome;
+                outcome.durability
+            }),
+        };
+        match outcome {
+            Ok(durability) => batch.outcome.durability = durability,
+            Err(error) => {
+                tracing::debug!(shard = state.index.0, %error, "an appended batch was not acknowledged");
+                batch.outcome = AppendOutcome::refused(error, batch.outcome.times.taken);
+            }
+        }
+    }
+    if has_waited {
+        let now = state.shard.now();
+        batches.iter_mut().for_each(|batch| batch.as_mut().outcome.times.committed = now);
+    }
+}

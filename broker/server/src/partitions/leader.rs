@@ -1,0 +1,239 @@
+//! A partition that this shard leads: the one door to its log for appends. Only this module knows whether that log is
+//! local or replicated. Lives on the owner shard.
+//!
+//! A [`PartitionLeader`] allocates nothing, and is true only until the next `await`. So its functions that wait take it
+//! by value, and their callers look the partition up again.
+
+use std::rc::Rc;
+
+use ouzel_broker_core::Partition;
+use ouzel_protocol::mutation::Mutation;
+use ouzel_protocol::peer::write_batch;
+use ouzel_protocol::{BatchHeader, Durability, ErrorCode, Offset, SetId};
+use ouzel_runtime::Instant;
+use ouzel_storage::producers::LeaderState;
+use ouzel_storage::{PartitionHandle, ProducerError, Reservation, StorageError};
+
+use crate::error_map;
+use crate::partition_requests::{
+    AppendOutcome, AppendTimes, CheckedBatch, NO_STAMP, PartitionRef, TransactionProtocol,
+};
+use crate::partitions::dispatched_batch::{DispatchedBatch, PendingAck};
+use crate::replication::local::LocalReplica;
+use crate::shard::state::ShardState;
+
+/// See the module.
+pub(crate) struct PartitionLeader {
+    pub(crate) at: PartitionRef,
+    partition: Partition,
+    log: PartitionHandle,
+    /// `None` if the partition has one copy.
+    replica: Option<Rc<LocalReplica>>,
+}
+
+/// The capacity that is reserved for a batch, in the journal or in a replica set.
+pub(crate) enum AppendReservation {
+    Journal(Reservation),
+    Set(SetId),
+}
+
+/// The position of a batch in the log, and the event that acknowledges it.
+struct Placement {
+    base_offset: Offset,
+    max_timestamp: i64,
+    log_start: Offset,
+    ack: PendingAck,
+}
+
+impl PartitionLeader {
+    /// Returns the partition if this shard leads it.
+    pub(crate) fn find(state: &ShardState, at: PartitionRef) -> Result<Self, ErrorCode> {
+        Self::of(state, at, state.topics.owned(at)?)
+    }
+
+    /// Returns the leader of a partition that the metadata has just given to this shard.
+    pub(crate) fn of(state: &ShardState, at: PartitionRef, partition: Partition) -> Result<Self, ErrorCode> {
+        let log = state.store.find(partition.partition_id).map_err(|error| error_map::of_storage(&error))?;
+        let replica = partition.set.map(|set| state.replica(set).ok_or(ErrorCode::NotLeader)).transpose()?;
+        Ok(Self { at, partition, log, replica })
+    }
+
+    /// Returns whether this disk, or too many disks of the replica set, accept no appends.
+    pub(crate) fn refuses_appends(&self, state: &ShardState) -> bool {
+        state.store.refuses_appends() || self.replica.as_ref().is_some_and(|replica| replica.state().is_full())
+    }
+
+    /// Returns the bytes of the journal that a batch needs if it is appended at once; `None` if it has to wait.
+    pub(crate) fn journal_bytes(&self, batch_bytes: usize) -> Option<usize> {
+        match &self.replica {
+            Some(replica) => replica.has_capacity().then_some(0),
+            None => Some(batch_bytes),
+        }
+    }
+
+    /// Takes the capacity for a batch out of a reservation that includes its [`Self::journal_bytes`].
+    pub(crate) fn reserve_from(&self, journal: &mut Reservation, batch_bytes: usize) -> AppendReservation {
+        match self.partition.set {
+            Some(set) => AppendReservation::Set(set),
+            None => AppendReservation::Journal(journal.split(batch_bytes)),
+        }
+    }
+
+    /// Waits for the capacity for a batch. Cancel-safe.
+    pub(crate) async fn reserve(self, state: &ShardState, batch_bytes: usize) -> Result<AppendReservation, ErrorCode> {
+        if let Some((set, replica)) = self.partition.set.zip(self.into_replica()) {
+            return replica.wait_for_capacity().await.map(|()| AppendReservation::Set(set));
+        }
+        state.store.reserve(batch_bytes).await.map(AppendReservation::Journal).map_err(|error| refused(state, &error))
+    }
+
+    /// Prefetches the memory that the append of a batch will touch.
+    pub(crate) fn expect_append(&self, batch_bytes: usize) {
+        self.log.expect_append(batch_bytes);
+    }
+
+    /// Gives a batch its position in the log, in the present leader epoch. `taken` is the time of its arrival here.
+    ///
+    /// # Errors
+    /// The batch is not in the log. Pass the error to [`DispatchedBatch::refused_by_owner`].
+    pub(crate) fn try_append(
+        &self,
+        state: &ShardState,
+        reservation: AppendReservation,
+        batch: CheckedBatch<'_>,
+        taken: Instant,
+    ) -> Result<DispatchedBatch, ErrorCode> {
+        // The partition may have moved during the wait for its capacity (rule V8).
+        let reserved = if let AppendReservation::Set(set) = reservation { Some(set) } else { None };
+        if reserved != self.partition.set && !Mutation::RoomNotChecked.is_active() {
+            return Err(ErrorCode::NotLeader);
+        }
+
+        let leader = self.leader_state(state, batch);
+        let placed = match reservation {
+            AppendReservation::Journal(reservation) => self.append_locally(state, reservation, &leader, batch)?,
+            AppendReservation::Set(set) => self.propose(state, set, &leader, batch)?,
+        };
+        if let Some(stamp) = leader.refused.and(batch.header.producer()) {
+            state.refusals.borrow_mut().note_appended(self.at, stamp, batch.header, state.shard.wall_ms());
+        }
+
+        let outcome = AppendOutcome {
+            error: ErrorCode::None,
+            base_offset: placed.base_offset,
+            leader_epoch: self.partition.leader_epoch,
+            durability: Durability::Disk,
+            log_start: placed.log_start,
+            times: AppendTimes { taken, appended: taken, committed: taken },
+            // A batch that was sent again has the append time of its first copy.
+            log_append_ms: if batch.log_append_ms == NO_STAMP { NO_STAMP } else { placed.max_timestamp },
+        };
+        Ok(DispatchedBatch { outcome, ack: Some(placed.ack) })
+    }
+
+    /// Waits until all batches so far are durable. Cancel-safe.
+    pub(crate) async fn flush(self, state: &ShardState) -> Result<(), ErrorCode> {
+        let Some(replica) = self.into_replica() else {
+            return state.store.flush().await.map_err(|error| error_map::of_storage(&error));
+        };
+        let ((), earlier) = replica.propose(0, |_| Ok(()))?;
+        earlier.committed().await
+    }
+
+    /// Waits until no batch so far can become visible later, not even one whose request has timed out. Cancel-safe.
+    pub(crate) async fn drain(self, state: &ShardState) {
+        if let Some(replica) = self.into_replica() {
+            replica.drained().await;
+        } else if !state.topics.image().members().is_empty() {
+            // A seal may have ended an earlier leadership. If the log is poisoned, the next append fails.
+            let _ = state.store.flush().await;
+        }
+    }
+
+    /// Releases the log before a wait. If the partition is dropped meanwhile, its handle would keep the awaited memory.
+    fn into_replica(self) -> Option<Rc<LocalReplica>> {
+        self.replica
+    }
+
+    /// Collects the facts for the decision about a batch (rule J17).
+    fn leader_state(&self, state: &ShardState, batch: CheckedBatch<'_>) -> LeaderState {
+        let Some(stamp) = batch.header.producer() else { return LeaderState::default() };
+        let elected_ms = self.replica.as_ref().map(|replica| replica.leading_since_ms());
+        LeaderState {
+            since_ms: elected_ms.max(state.topics.unsealed_ms(self.partition.partition_id)),
+            refused: state.refusals.borrow().find(self.at, stamp),
+            starts_at_zero: batch.header.is_transactional() && batch.protocol == Some(TransactionProtocol::Implicit),
+        }
+    }
+
+    fn append_locally(
+        &self,
+        state: &ShardState,
+        reservation: Reservation,
+        leader: &LeaderState,
+        batch: CheckedBatch<'_>,
+    ) -> Result<Placement, ErrorCode> {
+        let epoch = self.partition.leader_epoch;
+        let appended = state.store.append_to(reservation, &self.log, epoch, leader, batch.header, batch.bytes);
+        let appended = appended.map_err(|error| self.rejected(state, batch.header, &error))?;
+        Ok(Placement {
+            base_offset: appended.base_offset,
+            max_timestamp: appended.max_timestamp,
+            log_start: appended.log_start,
+            ack: PendingAck::Journal(appended.ack),
+        })
+    }
+
+    /// Adds a batch to the open entry of a replica set.
+    fn propose(
+        &self,
+        state: &ShardState,
+        set: SetId,
+        leader: &LeaderState,
+        batch: CheckedBatch<'_>,
+    ) -> Result<Placement, ErrorCode> {
+        let replica = state.replica(set).ok_or(ErrorCode::NotLeader)?;
+        replica.check_space()?;
+        // As in Kafka, no more replicas are needed than the partition has.
+        let copies_min = batch.copies_min.min(replica.state().planned_count());
+        if copies_min > 1 && replica.state().keeping_up_count() < copies_min {
+            return Err(ErrorCode::NotEnoughReplicas);
+        }
+
+        let (staged, mut proposed) = replica.propose(batch.bytes.len(), |body| {
+            let staged = state.store.stage(set, &self.log, self.partition.leader_epoch, leader, batch.header);
+            let staged = staged.map_err(|error| self.rejected(state, batch.header, &error))?;
+            if !staged.is_duplicate {
+                write_batch(self.partition.partition_id, &staged.header, batch.bytes, body);
+            }
+            Ok(staged)
+        })?;
+        proposed.copies_min = copies_min;
+        Ok(Placement {
+            base_offset: staged.header.base_offset,
+            max_timestamp: staged.header.max_timestamp,
+            log_start: staged.log_start,
+            ack: PendingAck::Majority(proposed),
+        })
+    }
+
+    /// Returns the code for a batch that the log has not admitted, and notes an attempt to overtake.
+    fn rejected(&self, state: &ShardState, header: &BatchHeader, error: &StorageError) -> ErrorCode {
+        if let StorageError::Producer { reason: ProducerError::Overtakes, .. } = error
+            && let Some(stamp) = header.producer()
+        {
+            state.refusals.borrow_mut().note_overtaken(self.at, stamp, state.shard.wall_ms());
+        }
+        refused(state, error)
+    }
+}
+
+fn refused(state: &ShardState, error: &StorageError) -> ErrorCode {
+    if !matches!(
+        error,
+        StorageError::UnknownPartition { .. } | StorageError::BatchTooLarge { .. } | StorageError::Closing
+    ) {
+        tracing::debug!(shard = state.index.0, %error, "a batch was refused");
+    }
+    error_map::of_storage(error)
+}

@@ -1,0 +1,44 @@
+//! This shard's copy of one partition, for the coordinators that read their own logs. Lives on the owner shard.
+
+use bytes::Bytes;
+use ouzel_protocol::{Offset, PartitionId, ProducerId};
+use ouzel_storage::{LogOffsets, OpenRange, ReadPlan, StorageError, Store};
+
+use crate::shard::state::ShardState;
+
+/// A view that stays valid across an `await`. Each function fails if the partition has left the shard.
+#[derive(Clone, Copy)]
+pub(crate) struct PartitionLog<'a> {
+    store: &'a Store,
+    id: PartitionId,
+}
+
+impl<'a> PartitionLog<'a> {
+    pub(crate) fn of(state: &'a ShardState, id: PartitionId) -> Self {
+        Self { store: &state.store, id }
+    }
+
+    pub(crate) fn offsets(self) -> Result<LogOffsets, StorageError> {
+        self.store.offsets(self.id)
+    }
+
+    /// Returns whether a producer has batches without a marker.
+    pub(crate) fn has_open_range(self, producer: ProducerId) -> bool {
+        self.store.producer(self.id, producer).ok().flatten().is_some_and(|known| known.open.is_some())
+    }
+
+    /// Plans a read of at least one batch.
+    pub(crate) fn plan_read(self, from: Offset, bytes_max: usize) -> Result<ReadPlan, StorageError> {
+        self.store.plan_read(self.id, from, bytes_max, true)
+    }
+
+    /// Returns the batches of a plan, in pieces. Cancel-safe.
+    pub(crate) async fn read(self, plan: ReadPlan) -> Result<Vec<Bytes>, StorageError> {
+        self.store.read(plan).await
+    }
+}
+
+/// Returns the open ranges of all partitions that this shard stores.
+pub(crate) fn open_ranges(state: &ShardState) -> Vec<OpenRange> {
+    state.store.open_ranges()
+}

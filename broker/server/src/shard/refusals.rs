@@ -1,0 +1,190 @@
+//! The batches that this shard has refused with a retriable error, until their producers have sent them again (rule
+//! J17). Pure: times are arguments, in milliseconds since 1970. Lives on every shard, and is usually empty.
+//!
+//! The owner of a partition needs these facts. If the shard of a connection refuses a batch, the fact travels to the
+//! owner with the producer's next batch.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hasher};
+
+use ouzel_protocol::{BatchHeader, ErrorCode, PartitionIndex, ProducerId, ProducerStamp, Sequence, TopicId};
+use ouzel_storage::producers::RefusedBatches;
+
+use crate::partition_requests::PartitionRef;
+
+/// Time for which a refusal is at least kept if there is room: the longest delivery timeout of the clients' defaults.
+const GENERATION_MS: u64 = 300_000;
+
+type Key = (TopicId, PartitionIndex, ProducerId);
+
+/// The refusals in two generations. If the newer one is full or old, the older one is forgotten.
+pub(crate) struct Refusals {
+    newer: BTreeMap<Key, RefusedBatches>,
+    older: BTreeMap<Key, RefusedBatches>,
+    newer_since_ms: i64,
+    count_max: usize,
+}
+
+impl Refusals {
+    pub(crate) fn new(count_max: usize) -> Self {
+        Self { newer: BTreeMap::new(), older: BTreeMap::new(), newer_since_ms: 0, count_max }
+    }
+
+    /// Returns the refusals that the producer of a batch has had in the batch's partition.
+    pub(crate) fn find(&self, at: PartitionRef, stamp: ProducerStamp) -> Option<RefusedBatches> {
+        let key = key(at, stamp);
+        self.newer.get(&key).or_else(|| self.older.get(&key)).copied()
+    }
+
+    /// Gives a topic the refusals that were noted under the [`placeholder_id`] of its name.
+    pub(crate) fn adopt(&mut self, name: &str, topic_id: TopicId) {
+        for generation in [&mut self.newer, &mut self.older].into_iter().filter(|generation| !generation.is_empty()) {
+            let id = placeholder_id(name);
+            let keys = (id, PartitionIndex(0), ProducerId(0))..=(id, PartitionIndex(u32::MAX), ProducerId(u64::MAX));
+            let early: Vec<_> = generation.extract_if(keys, |_, _| true).collect();
+            for ((_, partition, producer), refused) in early {
+                generation.insert((topic_id, partition, producer), refused);
+            }
+        }
+    }
+
+    /// Removes and returns the result of [`Self::find`].
+    pub(crate) fn take(&mut self, at: PartitionRef, stamp: ProducerStamp) -> Option<RefusedBatches> {
+        let found = self.find(at, stamp)?;
+        self.newer.remove(&key(at, stamp));
+        self.older.remove(&key(at, stamp));
+        Some(found)
+    }
+
+    /// Notes a batch that was not appended, if its producer is idempotent and sends it again after this error. A batch
+    /// that must abort its transaction counts too, because its response may be lost.
+    pub(crate) fn note_refused(&mut self, at: PartitionRef, header: &BatchHeader, error: ErrorCode, now_ms: i64) {
+        let Some(stamp) = header.producer() else { return };
+        if (error.is_retriable() && error != ErrorCode::CorruptMessage) || error == ErrorCode::UnknownProducerId {
+            let ProducerStamp { epoch, base_sequence: first, .. } = stamp;
+            let end = end_of(stamp, header);
+            self.merge(at, stamp, RefusedBatches { epoch, first, end, refused_ms: now_ms, overtaken_ms: None }, now_ms);
+        }
+    }
+
+    /// Adds refusals of the producer of `stamp`.
+    pub(crate) fn merge(&mut self, at: PartitionRef, stamp: ProducerStamp, new: RefusedBatches, now_ms: i64) {
+        let merged = match self.take(at, stamp) {
+            Some(old) if old.epoch > new.epoch => old,
+            Some(old) if old.epoch == new.epoch => {
+                let lowest = if new.first.is_at_most(old.first) { new } else { old };
+                RefusedBatches { end: if old.end.is_at_most(new.end) { new.end } else { old.end }, ..lowest }
+            }
+            _ => new,
+        };
+        self.insert(key(at, stamp), merged, now_ms);
+    }
+
+    /// Notes that a batch has tried to overtake the refused ones. The wait for them is bounded from then on.
+    pub(crate) fn note_overtaken(&mut self, at: PartitionRef, stamp: ProducerStamp, now_ms: i64) {
+        if let Some(mut refused) = self.take(at, stamp) {
+            refused.overtaken_ms.get_or_insert(now_ms);
+            self.insert(key(at, stamp), refused, now_ms);
+        }
+    }
+
+    /// Notes that the log has a batch. Only the refusals of later batches remain.
+    pub(crate) fn note_appended(&mut self, at: PartitionRef, stamp: ProducerStamp, header: &BatchHeader, now_ms: i64) {
+        let Some(refused) = self.take(at, stamp) else { return };
+        let next = end_of(stamp, header);
+        if stamp.epoch < refused.epoch || (stamp.epoch == refused.epoch && next.is_at_most(refused.first)) {
+            self.insert(key(at, stamp), refused, now_ms);
+        } else if stamp.epoch == refused.epoch && refused.contains(next) {
+            self.insert(key(at, stamp), RefusedBatches { first: next, overtaken_ms: None, ..refused }, now_ms);
+        }
+    }
+
+    /// Forgets the older generation if its time has come.
+    pub(crate) fn expire(&mut self, now_ms: i64) {
+        if self.newer.len() >= self.count_max / 2 || now_ms.abs_diff(self.newer_since_ms) >= GENERATION_MS {
+            self.older = std::mem::take(&mut self.newer);
+            self.newer_since_ms = now_ms;
+        }
+    }
+
+    fn insert(&mut self, key: Key, refused: RefusedBatches, now_ms: i64) {
+        self.expire(now_ms);
+        self.newer.insert(key, refused);
+    }
+}
+
+/// Returns the id for the batches of a topic that this node does not know yet. The ids of topics have 128 random bits.
+pub(crate) fn placeholder_id(name: &str) -> TopicId {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(name.as_bytes());
+    TopicId(hasher.finish().into())
+}
+
+fn key(at: PartitionRef, stamp: ProducerStamp) -> Key {
+    (at.topic_id, at.partition, stamp.id)
+}
+
+fn end_of(stamp: ProducerStamp, header: &BatchHeader) -> Sequence {
+    stamp.base_sequence.after(header.last_offset_delta).after(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use ouzel_protocol::{LeaderEpoch, Offset};
+
+    use super::*;
+
+    const AT: PartitionRef = PartitionRef { topic_id: TopicId(7), partition: PartitionIndex(0) };
+
+    /// Returns a batch of two records.
+    fn batch(producer_id: i64, base_sequence: i32) -> (ProducerStamp, BatchHeader) {
+        let plain = BatchHeader::placeholder(Offset(0), Offset(2), LeaderEpoch(0));
+        let header = BatchHeader { producer_id, producer_epoch: 0, base_sequence, ..plain };
+        (header.producer().expect("a stamp"), header)
+    }
+
+    fn found(refusals: &Refusals, producer_id: i64) -> Option<(u32, u32, Option<i64>)> {
+        refusals.find(AT, batch(producer_id, 0).0).map(|one| (one.first.0, one.end.0, one.overtaken_ms))
+    }
+
+    #[test]
+    fn refused_batches_are_remembered_until_the_last_one_has_returned() {
+        let mut refusals = Refusals::new(8);
+        refusals.note_refused(AT, &batch(1, 2).1, ErrorCode::MessageTooLarge, 0);
+        refusals.note_refused(AT, &batch(1, 4).1, ErrorCode::NotLeader, 0);
+        for now_ms in [5, 6] {
+            refusals.note_overtaken(AT, batch(1, 6).0, now_ms);
+            refusals.note_refused(AT, &batch(1, 6).1, ErrorCode::NotEnoughReplicas, now_ms);
+        }
+        assert_eq!(found(&refusals, 2), None, "another producer");
+
+        for (sequence, left) in [(2, Some((4, 8, Some(5)))), (4, Some((6, 8, None))), (6, None)] {
+            let (stamp, header) = batch(1, sequence);
+            refusals.note_appended(AT, stamp, &header, 7);
+            assert_eq!(found(&refusals, 1), left, "after sequence {sequence}");
+        }
+    }
+
+    #[test]
+    fn a_topic_adopts_the_refusals_of_its_name_once() {
+        let mut refusals = Refusals::new(8);
+        for (name, sequence) in [("late", 0), ("other", 2)] {
+            let unknown = PartitionRef { topic_id: placeholder_id(name), ..AT };
+            refusals.note_refused(unknown, &batch(1, sequence).1, ErrorCode::UnknownTopicId, 0);
+        }
+        for end in [Some(Sequence(2)), None] {
+            refusals.adopt("late", AT.topic_id);
+            assert_eq!(refusals.take(AT, batch(1, 2).0).map(|refused| refused.end), end);
+        }
+    }
+
+    #[test]
+    fn the_oldest_refusals_are_forgotten() {
+        let mut refusals = Refusals::new(8);
+        (0..12).for_each(|producer| refusals.note_refused(AT, &batch(producer, 0).1, ErrorCode::DiskFull, 0));
+        for (generation, first_known) in [(0, 8), (1, 12)] {
+            refusals.expire(generation * GENERATION_MS as i64);
+            assert!((0..12).filter(|producer| found(&refusals, *producer).is_some()).eq(first_known..12));
+        }
+    }
+}
