@@ -58,7 +58,7 @@ fn a_rescue_gives_a_lost_only_copy_an_empty_home_and_its_old_node_gives_way() {
         stage.kill(3);
         // A node that has just been heard on a detour counts as live a little longer than its link.
         stage.run_ms(500);
-        assert_eq!(rescue(&mut stage), 3);
+        assert_eq!(rescue(&mut stage), 4);
         stage.first.ledger.borrow_mut().is_void = true;
         stage.cluster.start(3);
         stage.cluster.settle();

@@ -37,7 +37,7 @@ pub(super) struct Actor {
 }
 
 impl Stage {
-    /// Starts nodes, and creates a topic on the nodes of `home`. Its first partition gets one batch.
+    /// Starts nodes, and creates a topic on the nodes of `home`. The partition `first` gets one batch.
     pub(super) fn new(node_count: usize, home: &[usize]) -> Self {
         Self::with_topic(node_count, home, Kind::Plain, admin::configs(Kind::Plain))
     }
@@ -53,13 +53,13 @@ impl Stage {
             cluster.clients.ledgers.borrow_mut().push(Rc::clone(&ledger));
             Actor { id: PartitionId(index.into()), ledger }
         };
-        let mut stage = Self { first: actor(0), second: actor(2), cluster };
+        let mut stage = Self { first: actor(1), second: actor(3), cluster };
         stage.cluster.settle();
-        // The slots of these partitions alternate.
+        // The slots of these partitions alternate, from slot 0.
         stage.change(Command::CreateAssigned {
             name: format!("{kind:?}"),
             topic_id,
-            replicas: vec![ids(home); 3],
+            replicas: vec![ids(home); 4],
             configs,
         });
         // This topic founds the sets of the ring, whose links then exist.
