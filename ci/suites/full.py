@@ -68,7 +68,6 @@ COMPUTING = [
     cargo_test("without-glommio", 60, "--package ouzel-runtime --lib"),
 ]
 WAITING = [
-    on_release("helm", 400, "ci/helm"),
     on_release("groups", 400, "ci/groups -k 'not broker_kills'"),
     on_release("groups-kill", 60, "ci/groups -n 0 -k broker_kills --rounds 3"),
     on_release("clients", 300, "ci/clients -k 'not shards and not kill'"),
@@ -96,6 +95,8 @@ WAITING = [
     *(on_release(f"ecosystem-{name}", 240, f"ci/ecosystem --only {name}") for name in ecosystem.TOOLS),
 ]
 STALLING = [
+    # A pod waits 15 s for a healthy cluster, in which each name must resolve within a second.
+    on_release("helm", 400, "ci/helm", Load.STALLS),
     nemesis("transactions", 260, "--seed 1 --minutes 3 --transactions"),
     nemesis("faults-3", 210, "--seed 1 --minutes 3 --serial --nodes 3"),
     nemesis("planted", 70, "--planted"),
