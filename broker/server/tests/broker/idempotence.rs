@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use ouzel_protocol::kafka::{InitProducerIdRequest, InitProducerIdResponse, KafkaError};
 use ouzel_protocol::{ErrorCode, TopicId};
 
-use crate::support::kafka::{KafkaClient, produce_request, produce_result};
+use crate::support::kafka::{self, KafkaClient, produce_request, produce_result};
 use crate::support::{Client, directory, fetch_one, numbered, stamped, start};
 
 fn producer_id(client: &mut Client) -> u64 {
@@ -118,7 +118,7 @@ fn a_true_gap_holds_no_other_batch_of_its_request_back() {
 #[test]
 fn no_batch_overtakes_one_that_came_before_its_topic_on_any_shard() {
     let dir = directory();
-    let broker = start(dir.path(), 2);
+    let broker = kafka::start(dir.path(), 2);
     let mut client = Client::connect(broker.addresses().native);
     let mut kafka = KafkaClient::connect(&broker);
     let id = producer_id(&mut client);
