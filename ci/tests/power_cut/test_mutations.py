@@ -14,8 +14,9 @@ MUTATIONS = [*REAL_MUTATIONS, "no_chain_check", "recycle_before_checkpoint", "la
 # The first round that fails ends a search. A real round notices an early acknowledgement only if the power cut falls
 # between it and the sync. That happens in about one of eight rounds.
 SIMULATED_ROUNDS, REAL_ROUNDS = 500, 100
-# The words of bench/src/verify/ledger.rs for a lost record.
-LOSS = re.compile(r"is LOST|was read before and is gone")
+# The words of bench/src/verify/ledger.rs for a lost record. If a later commit has survived, the broker finds the loss
+# first, and does not start.
+LOSS = re.compile(r"is LOST|was read before and is gone|is damaged or missing, but the journal proves")
 
 
 def test_each_mutation_of_the_simulator_has_a_test(simulator):
