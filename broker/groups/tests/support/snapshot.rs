@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ouzel_groups::{GroupConfig, GroupCoordinator, GroupRecord, Now, SnapshotCursor, Topics};
+use ouzel_groups::{Effects, GroupConfig, GroupCoordinator, GroupRecord, Now, SnapshotCursor, Topics};
 use rand::RngExt;
 use rand::rngs::SmallRng;
 
@@ -55,11 +55,10 @@ impl Snapshots {
 
     /// Compares the last three snapshots with the whole log.
     pub fn check(&mut self, log: &[GroupRecord], now: Now) {
+        let whole = LoadedState::of(self.load(&[log]), now);
         for snapshot in self.taken.iter().rev().take(3) {
             let tail = &log[snapshot.start..];
-            let ours = self.load(&[&snapshot.records, tail]);
-            let whole = self.load(&[log]);
-            assert_same(ours, whole, now);
+            assert_eq!(LoadedState::of(self.load(&[&snapshot.records, tail]), now), whole);
             self.compared += 1;
         }
     }
@@ -74,19 +73,35 @@ impl Snapshots {
     }
 }
 
-fn assert_same(mut ours: GroupCoordinator, mut whole: GroupCoordinator, now: Now) {
-    assert_eq!(all(&ours), all(&whole));
-    assert_eq!(ours.start(now), whole.start(now), "a start leads to the same");
-    ours.assert_invariants();
-    whole.assert_invariants();
-    assert_eq!(all(&ours), all(&whole), "after the start");
-    assert_eq!((ours.group_count(), ours.offset_count()), (whole.group_count(), whole.offset_count()));
-    for listed in whole.list(&[], &[]) {
-        let group = |coordinator: &GroupCoordinator| {
-            let group = coordinator.group(listed.group_id.as_str()).expect("both have it");
-            format!("{:?}", group.kind())
-        };
-        assert_eq!(group(&ours), group(&whole));
+/// The visible state of a loaded coordinator, before and after its start.
+#[derive(Debug, PartialEq)]
+struct LoadedState {
+    loaded: Vec<GroupRecord>,
+    effects: Effects,
+    started: Vec<GroupRecord>,
+    group_count: usize,
+    offset_count: usize,
+    groups: Vec<String>,
+}
+
+impl LoadedState {
+    fn of(mut coordinator: GroupCoordinator, now: Now) -> Self {
+        let loaded = all(&coordinator);
+        let effects = coordinator.start(now);
+        coordinator.assert_invariants();
+
+        let groups = coordinator.list(&[], &[]).into_iter().map(|listed| {
+            let group = coordinator.group(listed.group_id.as_str()).expect("the group is listed");
+            format!("{:?}: {:?}", listed.group_id, group.kind())
+        });
+        Self {
+            loaded,
+            effects,
+            started: all(&coordinator),
+            group_count: coordinator.group_count(),
+            offset_count: coordinator.offset_count(),
+            groups: groups.collect(),
+        }
     }
 }
 
