@@ -52,6 +52,8 @@ struct Driver {
     compares_disks_at: Instant,
     /// The moves whose seal was lifted.
     setbacks: BTreeMap<PartitionId, Setback>,
+    /// The version of the metadata after the last lifted seal. A node that lacks it would hold up the next seal too.
+    lifted_version: MetadataVersion,
     pace: Pace,
     /// The next time to renew the outlook.
     observes_at: Instant,
@@ -91,6 +93,7 @@ pub(in crate::cluster) async fn drive(member: Rc<Member>) {
             balancer: Balancer::default(),
             compares_disks_at: now + DISKS_PAUSE,
             setbacks: BTreeMap::new(),
+            lifted_version: state.topics.version(),
             pace: Pace::default(),
             observes_at: now,
         };
@@ -167,6 +170,7 @@ impl Driver {
                 Some(setback) => (setback.rests_until <= state.shard.now()).then_some(setback.count),
                 None => Some(0),
             };
+            let known = known.without_nodes_before(self.lifted_version);
             let Some(command) = known.situation().seal(failures, is_ready) else { return };
             carry_out(state, command).await;
         }
@@ -174,6 +178,7 @@ impl Driver {
         let seals = known.situation().sealed().into_iter();
         let outcomes = join_all(seals.map(|((seal, _), ids)| switch(state, &known, seal, ids))).await;
         for (ids, reason) in outcomes.into_iter().filter_map(Result::err) {
+            self.lifted_version = state.topics.version();
             for id in ids {
                 let count = self.setbacks.get(&id).map_or(0, |setback| setback.count).saturating_add(1);
                 let rests_until = state.shard.now() + if count > SHORT_REST_COUNT { LONG_REST_TIME } else { REST_TIME };
@@ -215,6 +220,12 @@ impl Knowledge {
             down: state.topics.nodes_down(),
             published,
         }
+    }
+
+    /// Counts the nodes that have not acted on a version as down. A node whose disk hangs keeps its links.
+    fn without_nodes_before(mut self, version: MetadataVersion) -> Self {
+        self.down.extend(self.image.members().keys().filter(|node| self.published.get(node) < Some(&version)));
+        self
     }
 
     fn situation(&self) -> Situation<'_> {

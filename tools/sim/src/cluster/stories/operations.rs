@@ -1,6 +1,7 @@
-//! Stories without a mutation: rescues, handovers on a full disk, and the balancing of disks.
+//! Stories without a mutation: rescues, handovers on a full disk, a disk that hangs, and the balancing of disks.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use ouzel_broker_core::{Cause, Command};
 use ouzel_protocol::NodeId;
@@ -8,7 +9,7 @@ use ouzel_protocol::NodeId;
 use super::stage::{SLOT, Stage, shard};
 use crate::cluster::events;
 use crate::cluster::ledger::Kind;
-use crate::cluster::nodes::PATIENCE;
+use crate::cluster::nodes::{PATIENCE, Processes};
 use crate::cluster::{admin, connection::Connection};
 
 fn play(story: impl FnOnce()) {
@@ -112,6 +113,26 @@ fn large_partitions_leave_a_full_node_by_themselves() {
             let stored: u64 = shards[0].image().partitions().map(|(.., one)| bytes(one.partition_id)).sum();
             assert!((50_000..150_000).contains(&stored), "node {node} has {stored} bytes");
         }
+        stage.finish();
+    });
+}
+
+#[test]
+fn a_source_whose_disk_hangs_costs_only_one_seal() {
+    play(|| {
+        let mut stage = Stage::new(4, &[1]);
+        let first = stage.first.clone();
+        let is_sealed = |nodes: &Processes| shard(nodes, 0, 0).image().seal(first.id).is_some();
+        stage.copy_without_seal(&[(&first, &[3])]);
+        stage.cluster.world.stall_disk(stage.cluster.machines[1], Duration::from_secs(12));
+        stage.cluster.world.thaw(stage.cluster.machines[0]);
+        stage.until("the seal", is_sealed);
+        stage.until("the end of the seal", |nodes| !is_sealed(nodes));
+
+        let cluster = &mut stage.cluster;
+        assert!(!cluster.world.run_until(Duration::from_secs(8), || is_sealed(&cluster.nodes)), "a second seal");
+
+        stage.until_switched();
         stage.finish();
     });
 }
