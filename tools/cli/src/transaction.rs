@@ -67,6 +67,9 @@ async fn started_ms(admin: &Admin, listing: &TransactionListing) -> Result<Optio
 
 /// Words the failure of a list. The client's own error may name an address that the user never gave.
 fn incomplete(error: ClientError) -> anyhow::Error {
+    if error.code() == Some(ErrorCode::PolicyViolation) {
+        return anyhow!("the list is too large for one response; select a part with --state or --older-than");
+    }
     if !error.is_retriable() {
         return error.into();
     }
