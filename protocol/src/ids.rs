@@ -69,8 +69,10 @@ impl FeatureLevel {
     pub const OLDEST: FeatureLevel = FeatureLevel(5);
     /// Segments have fillers.
     pub const FILLERS: FeatureLevel = FeatureLevel(6);
+    /// The stays of partitions and the starts of nodes have names that never return.
+    pub const HISTORY: FeatureLevel = FeatureLevel(7);
     /// The highest level that this binary supports.
-    pub const NEWEST: FeatureLevel = Self::FILLERS;
+    pub const NEWEST: FeatureLevel = Self::HISTORY;
 }
 
 impl SetId {

@@ -49,6 +49,11 @@ pub enum MetadataError {
         FeatureLevel::NEWEST
     )]
     LevelTooHigh { level: FeatureLevel },
+    #[error(
+        "this needs feature level {needed}, and the cluster has {level}: give all nodes the new binary, and run `ouzel \
+         cluster upgrade`"
+    )]
+    LevelTooLow { needed: FeatureLevel, level: FeatureLevel },
     /// There is no such topic setting. `known` has the settings that share a word with the requested name, or all
     /// settings if none does.
     #[error("unknown topic config {key:?}: known keys are {known}")]

@@ -165,6 +165,7 @@ pub(crate) fn of_metadata(error: &MetadataError) -> ErrorCode {
         | MetadataError::OnlyReplica { .. }
         | MetadataError::NodeNeeded { .. }
         | MetadataError::LevelTooOld { .. }
+        | MetadataError::LevelTooLow { .. }
         | MetadataError::LevelTooHigh { .. } => ErrorCode::PolicyViolation,
         MetadataError::NoNode => ErrorCode::LeaderNotAvailable,
         // The next attempt draws another id, or names the present member.
@@ -313,6 +314,7 @@ mod tests {
             E::InvalidAccess { .. } => E::InvalidAccess { detail: String::new() }, false;
             E::NodeNeeded { .. } => E::NodeNeeded { node: NodeId(0), detail: name() }, false;
             E::LevelTooOld { .. } => E::LevelTooOld { level: 1.into() }, false;
+            E::LevelTooLow { .. } => E::LevelTooLow { needed: 7.into(), level: 6.into() }, false;
             E::LevelTooHigh { .. } => E::LevelTooHigh { level: 9.into() }, false;
             // The next attempt draws another id.
             E::TopicIdTaken { .. } => E::TopicIdTaken { topic_id }, true;

@@ -8,6 +8,7 @@ use ouzel_protocol::{
 
 use super::batch_limits::BatchLimits;
 use super::cluster::Registration;
+use super::settings::level_of_setting;
 use super::{Cause, Departure, Home};
 use crate::access::AccessChange;
 use crate::limits::{MOVE_COUNT_MAX, NODE_COUNT_MAX, TOPIC_PARTITION_COUNT_MAX};
@@ -95,6 +96,17 @@ impl Command {
                 | Self::CreateAssigned { .. }
                 | Self::AddAssigned { .. }
         )
+    }
+
+    /// Returns the lowest feature level whose binaries can read the record of the command.
+    pub(super) fn level(&self) -> FeatureLevel {
+        match self {
+            Self::AlterCluster { configs } => {
+                let names = configs.iter().filter(|(_, text)| text.is_some()).map(|(name, _)| name);
+                names.map(|name| level_of_setting(name)).fold(FeatureLevel::OLDEST, FeatureLevel::max)
+            }
+            _ => FeatureLevel::OLDEST,
+        }
     }
 
     /// Returns the number of moves or sets that the command names.

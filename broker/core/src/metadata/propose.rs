@@ -60,6 +60,9 @@ impl MetadataImage {
         if self.version.0 == u64::MAX {
             return Err(MetadataError::LimitReached { what: "metadata versions", limit: usize::MAX });
         }
+        if command.level() > self.level() {
+            return Err(MetadataError::LevelTooLow { needed: command.level(), level: self.level() });
+        }
         if command.move_count() > limits::MOVE_COUNT_MAX {
             return Err(MetadataError::LimitReached { what: "moves in one change", limit: limits::MOVE_COUNT_MAX });
         }

@@ -157,7 +157,6 @@ impl MetadataImage {
         }
         if next.changed.numbers != self.settings.changed.numbers {
             check_group_times(&next)?;
-            check_level(&next.changed, self.level())?;
         }
         Ok(Record::ClusterConfigured { settings: next.changed })
     }
@@ -169,17 +168,18 @@ impl MetadataImage {
             return Ok(Record::SettingsFounded { settings });
         }
         let mut settings = ClusterSettings::default();
-        configs.iter().try_for_each(|(name, text)| settings.set(name, Some(text)))?;
+        let mut readable = configs.iter().filter(|(name, _)| level_of_setting(name) <= self.level());
+        readable.try_for_each(|(name, text)| settings.set(name, Some(text)))?;
         Ok(Record::SettingsFounded { settings })
     }
 }
 
-/// Refuses a setting that the binaries of a feature level could not read.
-fn check_level(settings: &ClusterSettings, level: FeatureLevel) -> Result<(), MetadataError> {
-    let key = ClusterKey::TransactionalIdExpirationMs;
-    let Some(value) = settings.get(key).filter(|_| level < FeatureLevel::FILLERS) else { return Ok(()) };
-    let expected = format!("no value at feature level {level}: run `ouzel cluster upgrade` first");
-    Err(MetadataError::InvalidConfig { key: key.name(), value: value.to_string(), expected })
+/// Returns the lowest feature level whose binaries know a setting of the cluster.
+pub(super) fn level_of_setting(name: &str) -> FeatureLevel {
+    match ClusterKey::named(name) {
+        Some(ClusterKey::TransactionalIdExpirationMs) => FeatureLevel::HISTORY,
+        _ => FeatureLevel::OLDEST,
+    }
 }
 
 /// Refuses times with which no member could stay in a group.
