@@ -1,7 +1,6 @@
-"""Checks two documents against the code: the map of guarantees to tests in docs/testing.md, and docs/limits.md."""
+"""Checks two documents against the code: docs/guarantee-tests.md and docs/limits.md."""
 import re
 
-MAP_HEADING = "## Which test keeps which guarantee"
 # The limits of state machines. Each count in them bounds a table, unless it is in NO_TABLES.
 LIMIT_FILES = ("broker/core/src/limits.rs", "broker/groups/src/limits.rs", "broker/transactions/src/limits.rs")
 # These bound one request, one record or one slice of work.
@@ -11,22 +10,21 @@ NO_TABLES = {"CONFIG_ENTRY_COUNT_MAX", "ENTRY_RECORD_COUNT_MAX", "MOVE_COUNT_MAX
 def guarantee_faults(root):
     """Yields the promises without a row in the map, and the rows whose promise or test does not exist."""
     promises = paragraphs((root / "docs/guarantees.md").read_text().partition("## Known faults")[0].partition("\n## ")[2])
-    section = (root / "docs/testing.md").read_text().partition(MAP_HEADING)[2].partition("\n## ")[0]
-    rows = re.findall(r'(?m)^\| (".*") \|(.*)\|$', section)
+    rows = re.findall(r'(?m)^\| (".*") \|(.*)\|$', (root / "docs/guarantee-tests.md").read_text())
     quotes = [quote for quoted, _ in rows for quote in re.findall(r'"(.*?)"', quoted)]
     for promise in promises:
         if not any(quote in promise for quote in quotes):
-            yield f"docs/testing.md names no test for this guarantee: {promise[:80]}"
+            yield f"docs/guarantee-tests.md names no test for this guarantee: {promise[:80]}"
     for quote in quotes:
         if not any(quote in promise for promise in promises):
-            yield f'docs/testing.md quotes "{quote}", which docs/guarantees.md does not say'
+            yield f'docs/guarantee-tests.md quotes "{quote}", which docs/guarantees.md does not say'
     for quoted, cell in rows:
         tests = re.findall(r"\[(\w+)\]\(\.\./(\S+?)\)", cell)
         if not tests and cell.strip() != "no promise":
-            yield f"docs/testing.md names no test for {quoted}"
+            yield f"docs/guarantee-tests.md names no test for {quoted}"
         for name, path in tests:
             if not has_test(root / path, name):
-                yield f"docs/testing.md names the test {name}, which {path} does not have"
+                yield f"docs/guarantee-tests.md names the test {name}, which {path} does not have"
 
 
 def paragraphs(text):
