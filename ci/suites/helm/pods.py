@@ -28,6 +28,20 @@ def selects(selector, labels):
     return selector.items() <= labels.items()
 
 
+def create_network(podman):
+    """Creates the network of the pods, on a bridge with a fixed MAC address.
+
+    The bridge of an older netavark takes the lowest address of its ports. After a pod has come or gone, the others may
+    then not reach the DNS until their ARP entries expire.
+    """
+    podman.podman("network", "create", "--subnet=10.99.0.0/24", "pods")
+    bridge = podman.podman("network", "inspect", "--format={{.NetworkInterface}}", "pods").split()[-1]
+    podman.says("ip", "link", "add", bridge, "address", "02:00:0a:63:00:01", "up", "type", "bridge")
+    podman.says("ip", "address", "add", "10.99.0.1/24", "dev", bridge)
+    # netavark removes a bridge with its last port.
+    podman.says("ip", "link", "add", "unused", "master", bridge, "type", "veth")
+
+
 class Hosts(threading.Thread):
     """Starts a thread for each new pod."""
 
@@ -40,7 +54,7 @@ class Hosts(threading.Thread):
         self.down, self.absent = set(), set()
         self.absent_count_max, self.has_zones, self.is_ending = 0, True, False
         self.addresses = (f"10.99.0.{last}" for last in itertools.count(2))
-        podman.podman("network", "create", "--subnet=10.99.0.0/24", "pods")
+        create_network(podman)
         for address in (NODE_PORTS, *(f"192.0.2.{last}" for last in range(10, 14))):
             podman.says("ip", "address", "add", address, "dev", "lo")
 

@@ -15,7 +15,9 @@ def run(*words, script=None):
 
 
 def create_bridge():
-    run("ip", "-batch", "-", script=f"link set lo up\nlink add name hub type bridge\naddress add {CLIENTS_IP}/24 dev hub\nlink set hub up\n")
+    # Without a MAC address of its own, a bridge takes the lowest one of its ports, which changes when a node joins.
+    run("ip", "-batch", "-", script="link set lo up\nlink add name hub address 02:00:00:00:00:01 type bridge\n"
+                                    f"address add {CLIENTS_IP}/24 dev hub\nlink set hub up\n")
 
 
 class Interface:

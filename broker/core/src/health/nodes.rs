@@ -164,8 +164,8 @@ fn ports(survey: Survey<'_>, node: NodeId, findings: &mut Findings) {
         let is_down = survey.image.members().contains_key(&other) && !is_reached(survey, other);
         let ports = named(shards.into_iter().map(|shard| address(survey, (other, shard))));
         if let Some(ports) = ports.filter(|_| !is_down) {
-            let advice =
-                "a peer port seems closed; each shard has one, and a firewall must admit all nodes to all of them";
+            let advice = "the name does not resolve there, or a peer port seems closed; each shard has one, and a \
+                          firewall must admit all nodes to all of them";
             findings.problem(format!("node {node} cannot reach node {other} at {ports}"), advice);
         }
     }
