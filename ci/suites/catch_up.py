@@ -1,6 +1,6 @@
 """Lets a node of three return while producers write, with the smallest memory, and so the smallest window, of a shard.
 
-  busy     all of 10,000 partitions get records. The node must get in sync and stay so, and then lead its partitions
+  busy     all of 10,000 partitions get records. The node must get in sync, lead its partitions, and stay in sync
   unequal  one node has 64 shards, and another one has a single shard. The small node gets large batches in entries and
            in a copy. All nodes must refuse the same batches
 
@@ -110,6 +110,8 @@ def busy(cluster, results, partitions):
             results.equal("idle partitions during the outage", load.wait_for_all(), 0)
             begun, before = time.monotonic(), sum(load.ends)
             whole_s = cluster.start()
+            # During a handover the nodes name different leaders, although all replicas are in sync.
+            cluster.wait_for_preferred_leaders()
             looks, deadline = [], time.monotonic() + STEADY_S
             while time.monotonic() < deadline:
                 looks.append(cluster.lack() is None)
@@ -117,7 +119,6 @@ def busy(cluster, results, partitions):
             rate = (sum(load.ends) - before) / (time.monotonic() - begun)
             results.check(sum(looks) >= IN_SYNC_MIN * len(looks),
                           f"in sync after {whole_s:.1f} s, and then in {sum(looks)} of {len(looks)} looks, at {rate:.0f} batches a second")
-            cluster.wait_for_preferred_leaders()
             results.equal("idle partitions when the node leads again", load.wait_for_all(), 0)
         results.check(not load.faults, some(load.faults) or "no offset was given twice")
 
