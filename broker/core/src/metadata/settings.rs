@@ -88,12 +88,13 @@ impl MetadataImage {
     }
 
     /// Returns whether a new value of a setting lets the cluster remove records, committed offsets or transactional ids
-    /// sooner. An illegal value does not, because it is refused.
+    /// sooner. An illegal change does not, because it is refused.
     pub fn shortens_retention(&self, name: &str, text: &str) -> bool {
         if let Some(key) = ClusterKey::named(name) {
             let is_retention =
                 matches!(key, ClusterKey::OffsetsRetentionMinutes | ClusterKey::TransactionalIdExpirationMs);
-            return is_retention && key.parse(text).is_ok_and(|value| value < self.setting(key));
+            let is_lower = key.parse(text).is_ok_and(|value| value < self.setting(key));
+            return is_retention && is_lower && self.is_changeable(key);
         }
         let mut next = TopicConfig::clone(&self.topic_defaults);
         TopicConfig::setting_of_broker(name).is_some_and(|setting| next.set(setting.name, Some(text)).is_ok())
