@@ -1,8 +1,8 @@
 //! Chooses the partitions that move, and their targets, as a pure function of the metadata.
 //!
 //! Missing copies, drains and racks come first. Then the copies are spread, and then the leaders. Each step of that
-//! lowers the measure of `balance.rs`, so no plan undoes an earlier one. Once the nodes are even, `slots.rs` spreads the
-//! partitions over their shards, and `disks.rs` evens out their bytes. Neither changes a count of the steps before.
+//! lowers the measure of `balance.rs`, so no plan undoes an earlier one. Once the nodes are even, `slots.rs` spreads
+//! the partitions over their shards, and `disks.rs` evens out their bytes. Neither changes a count of the steps before.
 
 pub mod disks;
 mod slots;

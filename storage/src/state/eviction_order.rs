@@ -1,5 +1,5 @@
-//! The partitions that have producers in the pool of their shard, by the time from which each can forget its oldest one.
-//! An append does not update that time. The search in `core/producer_pool.rs` corrects it.
+//! The partitions that have producers in the pool of their shard, by the time from which each can forget its oldest
+//! one. An append does not update that time. The search in `core/producer_pool.rs` corrects it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -120,7 +120,7 @@ impl Placer<'_> {
         has_moved
     }
 
-    /// Makes the leaders of the topic more even, also between nodes that share no partition. Returns false if it cannot.
+    /// Makes the topic's leaders more even, also between nodes that share no partition. Returns false if it cannot.
     fn relay_leadership(&mut self, homes: &mut [Vec<NodeId>]) -> bool {
         let nodes: BTreeSet<_> = homes.iter().flatten().copied().collect();
         nodes.iter().any(|&from| {

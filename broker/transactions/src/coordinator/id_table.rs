@@ -44,7 +44,7 @@ impl IdTable {
     }
 
     /// Returns a few ids from a position on, and the next position. The first one is 0. The position of an id never
-    /// changes, so a walk finds each id once, whatever happens to the others.
+    /// changes, so a walk finds each id once, also while others come and go.
     pub(super) fn page(&self, from: u32) -> (impl Iterator<Item = Producer>, Option<u32>) {
         let (entries, next) = self.entries.rest_of_page(from);
         (entries.map(unpack), next)
