@@ -80,6 +80,9 @@ pub struct VerifyArgs {
     /// The ouzel-vdisk program: put the data on its disk and cut the power; needs root
     #[arg(long, value_name = "PROGRAM")]
     pub(crate) vdisk: Option<PathBuf>,
+    /// File system on that disk
+    #[arg(long, value_name = "KIND", default_value = "ext4", value_parser = ["ext4", "xfs"], requires = "vdisk")]
+    pub(crate) file_system: String,
     /// Inject a failed flush or a full disk instead of a power cut: one scenario per round, in turn
     #[arg(long, requires = "vdisk")]
     pub(crate) faults: bool,

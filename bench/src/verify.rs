@@ -44,8 +44,8 @@ const MIB: u64 = 1024 * 1024;
 const KILLS: Sizes = Sizes { disk: 0, round_max: 160 * MIB, stored_max: 512 * MIB };
 /// A disk, and limits that keep it from getting full.
 const POWER_CUTS: Sizes = Sizes { disk: 1024 * MIB, round_max: 48 * MIB, stored_max: 256 * MIB };
-/// A disk that gets full on purpose, and a load that lasts until then and beyond.
-const FAULTS: Sizes = Sizes { disk: 256 * MIB, round_max: 64 * 1024 * MIB, stored_max: 512 * MIB };
+/// A disk that gets full on purpose, and a load that lasts until then and beyond. XFS needs 300 MiB.
+const FAULTS: Sizes = Sizes { disk: 300 * MIB, round_max: 64 * 1024 * MIB, stored_max: 512 * MIB };
 
 impl VerifyArgs {
     fn sizes(&self) -> &'static Sizes {
@@ -180,7 +180,7 @@ impl VerifyReport {
         ));
         lines.push(format!(
             "kills: {}; recoveries: {}; crashes with a commit in flight: {}; torn tails: {}; journal wraps: {}; commits replayed: {}",
-            self.kills, found.count, found.unsealed, found.torn_tails, found.wraps, found.commits
+            self.kills, found.count, found.unproven, found.torn_tails, found.wraps, found.commits
         ));
         if self.cuts > 0 {
             let CutWrites { kept, torn, lost } = self.cut_writes;

@@ -215,6 +215,11 @@ class Cluster:
             raise RuntimeError(f"ouzel cluster {' '.join(map(str, words))} ended with {status}: {output[-1000:]}")
         return output
 
+    def rescue(self, *lost):
+        """Asks the first node for the plan of a rescue from the nodes with these ids, and accepts it. Returns the output."""
+        shown = self.nodes[0].ask("rescue", *map(str, lost), within_s=brokers.COMMAND_WITHIN_S)[1]
+        return self.order("rescue", *lost, "--accept-loss", "--plan", shown.partition("--plan ")[2][:8] or "none")
+
     def stop(self):
         """Stops one node after the other. Returns whether all end with status 0."""
         return all([node.stop() for node in self.nodes])

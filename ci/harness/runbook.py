@@ -28,9 +28,11 @@ class Section:
         if self.lines and not error:
             raise RuntimeError(f"{self.name}: nothing has run `{shlex.join(self.lines[0])}`")
 
-    def run(self, node, status=0, backup=BACKUP):
-        """Runs the next line on the host of a node, and expects this exit code. Returns the output."""
-        words, real = self.lines.pop(0), {"ouzel": node.binary, DATA: node.data, BACKUP: backup}
+    def run(self, node, status=0, backup=BACKUP, replaced=None):
+        """Runs the next line on the host of a node, and expects this exit code. `replaced` has the real values of further
+        words. Returns the output.
+        """
+        words, real = self.lines.pop(0), {"ouzel": node.binary, DATA: node.data, BACKUP: backup, **(replaced or {})}
         print(f"  $ {shlex.join(words)}")
         done = subprocess.run([real.get(word, word) for word in words], text=True, timeout=COMMAND_WITHIN_S,
                               env={**os.environ, "OUZEL_ADMIN": node.admin, "OUZEL_BOOTSTRAP": node.native},

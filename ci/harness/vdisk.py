@@ -8,6 +8,8 @@ from harness.program import Child
 
 # Settings with which a broker fits on such a disk.
 SETTINGS = {"journal.bytes.max": "64MiB"}
+# The package with the `mkfs` of each file system.
+PACKAGES = {"ext4": "e2fsprogs", "xfs": "xfsprogs"}
 
 
 class Disk(Child):
@@ -41,15 +43,17 @@ class Disk(Child):
         return rest
 
 
-def missing():
+def missing(file_system="ext4"):
     """Returns the privilege that this machine lacks for such a disk, or None. Installs the programs for the disk."""
     if os.geteuid() != 0:
         return "this needs root, to mount file systems"
     if not os.path.exists("/dev/fuse") or not os.path.exists("/dev/loop-control"):
         return "this machine has no /dev/fuse or no loop devices"
+    # A kernel lists a module only after it has loaded it.
+    subprocess.run(f"modprobe {file_system}", shell=True, capture_output=True)
     with open("/proc/filesystems") as known:
-        if "ext4" not in known.read().split():
-            return "this kernel has no ext4"
+        if file_system not in known.read().split():
+            return f"this kernel has no {file_system}"
     # If one of them stays missing, the disk fails to start.
-    command.prepared("install_programs", "mkfs.ext4:e2fsprogs", "losetup:mount")
+    command.prepared("install_programs", f"mkfs.{file_system}:{PACKAGES[file_system]}", "losetup:mount")
     return None

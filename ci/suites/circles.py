@@ -16,7 +16,7 @@ LAYERS = {
     "protocol": ["codec", "records", "kafka", "native", "peer", "security"],
     "runtime": ["sync", "tail", "ring", "executor", "socket", "host", "sim"],
     "storage": ["format", "*", "metadata_log", "state", "space", "segment", "journal", "core", "read", "write", "cleanup",
-                "recovery", "store", "transactions", "replicated", "repair", "handover"],
+                "recovery", "store", "transactions", "replicated", "repair", "handover", "copy"],
 }
 
 COMMENTS_AND_STRINGS = re.compile(r'//[^\n]*|/\*.*?\*/|"(?:[^"\\]|\\.)*"|r#".*?"#', re.DOTALL)

@@ -1,10 +1,11 @@
-"""Checks two documents against the code: docs/guarantee-tests.md and docs/limits.md."""
+"""Checks documents against the code: docs/guarantee-tests.md, docs/cluster-waits.md and docs/limits.md."""
 import re
 
 # The limits of state machines. Each count in them bounds a table, unless it is in NO_TABLES.
 LIMIT_FILES = ("broker/core/src/limits.rs", "broker/groups/src/limits.rs", "broker/transactions/src/limits.rs")
 # These bound one request, one record or one slice of work.
 NO_TABLES = {"CONFIG_ENTRY_COUNT_MAX", "ENTRY_RECORD_COUNT_MAX", "MOVE_COUNT_MAX", "PROTOCOL_COUNT_MAX"}
+TEST_LINK = r"\[(\w+)\]\(\.\./(\S+?)\)"
 
 
 def guarantee_faults(root):
@@ -19,12 +20,12 @@ def guarantee_faults(root):
         if not any(quote in promise for promise in promises):
             yield f'docs/guarantee-tests.md quotes "{quote}", which docs/guarantees.md does not say'
     for quoted, cell in rows:
-        tests = re.findall(r"\[(\w+)\]\(\.\./(\S+?)\)", cell)
-        if not tests and cell.strip() != "no promise":
+        if not re.search(TEST_LINK, cell) and cell.strip() != "no promise":
             yield f"docs/guarantee-tests.md names no test for {quoted}"
-        for name, path in tests:
+    for page in ("docs/guarantee-tests.md", "docs/cluster-waits.md"):
+        for name, path in re.findall(TEST_LINK, (root / page).read_text()):
             if not has_test(root / path, name):
-                yield f"docs/guarantee-tests.md names the test {name}, which {path} does not have"
+                yield f"{page} names the test {name}, which {path} does not have"
 
 
 def paragraphs(text):

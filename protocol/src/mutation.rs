@@ -37,6 +37,10 @@ pub enum Mutation {
     DirectWriteWithoutName,
     /// The start of a node leaves the leader epochs as they are (rule J10).
     EpochNotRaised,
+    /// Recovery does not ask the witness of a journal (rule J4).
+    WitnessIgnored,
+    /// The witness names a commit that is not durable yet (rule J4).
+    WitnessAhead,
     /// A follower responds before its writes are durable (rule G1).
     ResponseBeforeFlush,
     /// An emptied data directory keeps its replica id (rule G2).
@@ -89,6 +93,8 @@ pub enum Mutation {
     MessagesNotScreened,
     /// A node founds a cluster although the members of its old one call it (rule G25).
     SecondCluster,
+    /// A node takes part although a peer has heard of a later state of its data directory (rule G27).
+    HistoryNotChecked,
     /// A set commits no fence before it names the end of a sealed partition (rule V1).
     NoFence,
     /// A replica applies a fence before its metadata has the seal (rule V1).
@@ -131,6 +137,8 @@ pub enum Mutation {
     AppliedBeforeHandover,
     /// Replay applies the entries of a dropped partition to the copy that has returned (rule J6).
     DropIsReplayed,
+    /// A node deletes its copy of a partition that a rescue has taken from it (rule V10).
+    RescueIsProof,
     /// A tombstone is removed while a new copy may have the older value (rule G21).
     TombstoneLeavesDuringMove,
     /// A new copy does not remember the producers of its batches.
@@ -173,6 +181,12 @@ pub enum Mutation {
     OpenRangeEvicted,
     /// A copy lacks a producer's last marker if retention has removed it.
     MarkerStaysBehind,
+    /// A checkpoint lacks the producers that a copy has got from its source (rule G30).
+    AwaitedStateNotSaved,
+    /// A copied batch gets the highest leader epoch that its partition has seen (rule G31).
+    CopyRestampsEpoch,
+    /// A replica leads although its records differ from those of the others (rule G32).
+    DifferingReplicaLeads,
     /// Compaction goes beyond the last stable offset.
     CompactionPassesStable,
     /// An aborted record replaces the earlier records of its key.

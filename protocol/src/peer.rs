@@ -14,12 +14,13 @@ mod report;
 mod security;
 
 pub use compacted::{CompactedPartition, CompactedRequest, CompactedResponse};
-pub use copy::{CopyRequest, CopyResponse, ListRequest, LiveProducer};
+pub use copy::{CopyRequest, CopyResponse, ListRequest, LiveProducer, ProducersRequest};
 pub use digests::{Difference, Digest, DigestRequest, DigestResponse, Verdict};
 pub use frame::{PEER_HEADER_BYTES, PEER_VERSION, PeerHeader, decode_frame, encode_frame};
 pub use message::{
-    Call, Extent, Gossip, Hello, LogEntry, LogPosition, LogStartsRequest, Manifest, Members, Message, Payload,
-    RaftKind, RaftMessage, Refusal, Relay, ReplicaState, Request, Response, SetStatus, Snapshot, Write,
+    Call, Extent, Gossip, Hello, HistoryMark, LogEntry, LogPosition, LogStartsRequest, Manifest, Members, Message,
+    Payload, RaftKind, RaftMessage, Refusal, Relay, ReplicaState, Request, Response, SetStatus, Sighting, Snapshot,
+    Standing, Testimony, Write,
 };
 pub use moves::{ArriveRequest, DiskUse, MoveOutlook, MoveProgress, MoveRequest, SealedEnd, SizedExtent};
 pub use operations::{Operation, operations, write_batch, write_deletion, write_fence, write_log_start};

@@ -146,6 +146,8 @@ pub(crate) trait SimDriver {
     fn network(&self) -> Option<Rc<dyn SimNetwork>>;
     /// Draws a number from the seed.
     fn random(&self) -> u128;
+    /// Returns the birth time of all files of the disk.
+    fn birth_ns(&self) -> u64;
     /// Starts an operation on an open file.
     fn file(&self, file: SimFile, op: FileOp, done: oneshot::Sender<FileCompletion>);
     /// Starts an operation on paths.

@@ -128,12 +128,15 @@ impl Fs {
     }
 
     /// Returns the inode number of `path` and its birth time in nanoseconds since 1970. The time is 0 if the file
-    /// system keeps none. The simulator returns `(1, 1)` for every path.
+    /// system keeps none. All files of a simulated disk have the same values, and a copy of them has others.
     ///
     /// # Errors
     /// Those of the file system.
     pub async fn birth(&self, path: &Path) -> io::Result<(u64, u64)> {
-        let Driver::Ring(ring) = &self.core.driver else { return Ok((1, 1)) };
+        let ring = match &self.core.driver {
+            Driver::Ring(ring) => ring,
+            Driver::Sim(sim) => return Ok((1, sim.birth_ns())),
+        };
         let path = path.to_owned();
         let metadata = self.on_helper(ring, move || std::fs::metadata(path)).await?;
         let birth = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());

@@ -110,8 +110,9 @@ pub struct StoreConfig {
     pub segments_open_max: usize,
     /// Largest number of segments that are synced one by one. More are synced by one call for their file system.
     pub syncs_apart_max: usize,
-    /// How long the journal must be quiet before a seal is written (rule J4), in milliseconds.
-    pub seal_after_ms: u64,
+    /// How long the journal must be quiet before its witness is written (rule J4), in milliseconds. Under load, the
+    /// witness waits ten times as long.
+    pub witness_after_ms: u64,
     /// Size of the pool of idempotent producers that all partitions share (rule J18). While all of its producers may
     /// retry, it can grow to about twice this size. The aborted lists have as many entries.
     pub producers_max: usize,
@@ -168,7 +169,7 @@ impl StoreConfig {
             segment_bytes_max: SEGMENT_BYTES_LIMIT,
             segments_open_max: SEGMENTS_OPEN_DEFAULT,
             syncs_apart_max: 32,
-            seal_after_ms: 100,
+            witness_after_ms: 100,
             producers_max,
             producers: ProducerLimits { partition_producers_max, ..ProducerLimits::default() },
         }
@@ -203,9 +204,9 @@ impl StoreConfig {
     }
 
     /// Returns the number of descriptors that a store needs besides those of segments: the files of the journal, a
-    /// checkpoint, the reserve and the data directory.
+    /// checkpoint, the witness, the reserve and the data directory.
     pub fn descriptors_fixed(&self) -> usize {
-        self.journal_files_max() + 3
+        self.journal_files_max() + 4
     }
 
     /// Returns how many segments may stay open if all segments have this many descriptors. An eighth of them is left
@@ -253,8 +254,8 @@ pub struct PartitionConfig {
     pub segment_bytes: u64,
     /// Largest batch that is accepted, in bytes.
     pub batch_bytes_max: u32,
-    /// Whether other nodes have copies, so that damaged segments can be repaired.
-    pub is_replicated: bool,
+    /// Whether damaged segments can be repaired: other nodes have copies, or the operator gives damaged records up.
+    pub is_repairable: bool,
 }
 
 impl Default for PartitionConfig {
@@ -264,7 +265,7 @@ impl Default for PartitionConfig {
             flush_interval_ms: 10,
             segment_bytes: 1024 * 1024 * 1024,
             batch_bytes_max: 1_048_588,
-            is_replicated: false,
+            is_repairable: false,
         }
     }
 }

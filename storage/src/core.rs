@@ -21,6 +21,7 @@ use crate::error::StorageError;
 use crate::format::check::SegmentId;
 use crate::journal::Journal;
 use crate::journal::set_logs::SetLogs;
+use crate::journal::witness::WitnessState;
 use crate::lifecycle::{Lifecycle, Stage};
 use crate::metrics::{Metrics, StoreStats};
 use crate::segment::freeing::FreeQueue;
@@ -59,6 +60,7 @@ pub(crate) struct Core {
     pub(crate) partitions: Partitions,
     pub(crate) permits: Permits,
     pub(crate) journal: Journal,
+    pub(crate) witness: WitnessState,
     pub(crate) sets: SetLogs,
     pub(crate) write_back: WriteBackQueue,
     pub(crate) segments: SegmentFiles,
@@ -92,6 +94,7 @@ impl Core {
             partitions: Partitions::default(),
             permits: Permits::new(),
             journal,
+            witness: WitnessState::new(),
             sets: SetLogs::default(),
             write_back: WriteBackQueue::default(),
             segments: SegmentFiles::new(shard, &data_dir, config.segments_open_max),
@@ -171,7 +174,7 @@ impl Core {
             Ok(SegmentExtent {
                 valid_bytes: partition.written.clamp(segment.start, align_up(segment.end)) - segment.start,
                 max_timestamp: segment.max_timestamp,
-                is_replicated: partition.config.is_replicated,
+                is_repairable: partition.config.is_repairable,
             })
         };
         let segment = self.with_space(async || self.segments.get(id, extent).await).await?;
@@ -249,6 +252,7 @@ impl Core {
         self.cache.work.notify_all();
         self.space.work.notify_all();
         self.freeing.work.notify_all();
+        self.witness.work.notify_all();
         for partition in self.partitions.all() {
             partition.borrow().moved.notify_all();
         }

@@ -4,9 +4,10 @@
 //! | Step | Shard | Afterwards, recovery finds the partition |
 //! |---|---|---|
 //! | [`Store::release`] | old | in the old journal, whose replay writes nothing for it |
-//! | [`Store::adopt`] | new | in both journals, and prefers the new one |
+//! | [`Store::adopt`] | new | in both journals, and prefers the higher stay |
 //! | [`Store::forget`] | old | in the new journal |
 
+use std::path::PathBuf;
 use std::rc::Rc;
 
 use futures_util::future::try_join_all;
@@ -70,7 +71,7 @@ impl Store {
         let handles = find_all(core, ids)?;
         for handle in &handles {
             let mut partition = handle.borrow_mut();
-            partition.phase = Phase::Dropped;
+            partition.phase = Phase::Closed;
             partition.moved.notify_all();
         }
         // Log starts and replicated direct writes may still be queued.
@@ -85,10 +86,11 @@ impl Store {
         let state = |handle: &SharedPartition| {
             let checkpoint = partition_checkpoint(core, &handle.borrow());
             let mut state = without_entries(&checkpoint).expect("the checkpoint was made here");
-            state.ownership_epoch = state.ownership_epoch.saturating_add(1);
+            state.stay = state.stay.handed_over();
             for segment in &mut state.segments {
                 let place = (state.id, segment.base);
-                segment.is_damaged = damaged.iter().any(|range| (range.partition, range.segment.base) == place);
+                let known = damaged.iter().find(|range| (range.partition, range.segment.base) == place);
+                segment.known_damage = known.map(|range| range.offsets.clone());
             }
             state
         };
@@ -117,6 +119,18 @@ impl Store {
             core.segments.forget_directory(*id);
         }
         Ok(())
+    }
+
+    /// Closes partitions, and returns their directories, which then have all of their records.
+    ///
+    /// # Errors
+    /// [`StorageError::UnknownPartition`], or the error of the disk.
+    pub async fn close_whole(&self, ids: &[PartitionId]) -> Result<Vec<PathBuf>, StorageError> {
+        let directory = |handle: SharedPartition| handle.borrow().directory(self.data_dir());
+        let directories = find_all(&self.0, ids)?.into_iter().map(directory).collect();
+        self.prepare_handover(ids).await?;
+        self.forget(ids).await?;
+        Ok(directories)
     }
 }
 

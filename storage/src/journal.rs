@@ -12,6 +12,7 @@ mod erasure;
 pub(crate) mod overlap;
 pub(crate) mod replicated_direct_writes;
 pub(crate) mod set_logs;
+pub(crate) mod witness;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -141,7 +142,7 @@ pub(crate) struct Journal {
     pub(crate) id: u64,
     pub(crate) incarnation: Incarnation,
     state: RefCell<JournalState>,
-    /// Signals that an entry was queued, that a file was released, or that the store stops.
+    /// Signals that an entry was queued, that a file was ended, or that the store stops.
     pub(crate) work: Notify,
     /// Wakes the recycler, so that it looks at the used files again.
     pub(crate) recycle_work: Notify,
@@ -371,9 +372,6 @@ impl Journal {
                 state.free.push(used.journal_file);
             }
         }
-        drop(state);
-        // The commit loop may wait for capacity for a seal.
-        self.work.notify_all();
     }
 
     /// Returns the number of files, including the one that is being created.

@@ -9,7 +9,8 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `handover` | Offers the API that gives a partition to another shard. |
+//! | `copy` | Offers the API that gives a copy of a partition the producers of its source. |
+//! | `handover` | Offers the API that closes a partition and keeps its files, as for another shard. |
 //! | `repair` | Offers the API for damage: list it, and rewrite its segments with the batches of other replicas. |
 //! | `replicated` | Offers the API for replica sets: store their logs, and apply their committed batches. |
 //! | `transactions` | Offers the API for transactions: open ranges and aborted lists. |
@@ -24,7 +25,7 @@
 //! | `space/` | Computes the space that entries take, queues their permits, and holds disk space back. |
 //! | `state/` | Holds partitions, tails, producers and caches in memory. Does no I/O. |
 //! | `metadata_log/` | Stores the metadata log, without knowing its records. |
-//! | the other files | Settings, errors, metrics, the lifecycle, the limit for background I/O, helpers. |
+//! | the other files | Settings, errors, metrics, the lifecycle, background I/O, the deletion of copies, helpers. |
 //! | `format/` | Defines the files, one module for each format. |
 
 #![forbid(unsafe_code)]
@@ -33,6 +34,8 @@ mod background;
 mod both;
 mod cleanup;
 pub mod config;
+mod copies;
+mod copy;
 mod core;
 mod error;
 pub mod format;
@@ -59,13 +62,18 @@ pub use background::BackgroundTurn;
 pub use cleanup::compaction::{Compaction, CompactionProgress, CompactionResult};
 pub use cleanup::retention::Retention;
 pub use config::{PartitionConfig, ProducerLimits, StoreConfig};
+pub use copies::{Proof, delete_copy, list_copies};
+pub use copy::CopiedStates;
 pub use error::{ProducerError, StorageError};
 pub use format::sets::{BatchOrigin, StoredSet, StoredSets};
+pub use format::stay::Stay;
 pub use log_offsets::LogOffsets;
 pub use metrics::{PartitionSegments, PartitionTraffic, StoreMeasures, StoreStats};
 pub use outsized::Outsized;
 pub use read::ReadPlan;
+pub use read::digests::DigestScope;
 pub use read::proven::ProvenRange;
+pub use recovery::history::HistoryFile;
 pub use recovery::metadata::open_metadata_log;
 pub use recovery::node_state::NodeStateFile;
 pub use recovery::recover::{recover, recover_watched, retire_old};

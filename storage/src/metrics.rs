@@ -38,7 +38,7 @@ impl Metrics {
     }
 
     /// Logs damaged records, but only once for each position.
-    pub(crate) fn log_damage(&self, shard: u16, error: &StorageError, is_replicated: bool) {
+    pub(crate) fn log_damage(&self, shard: u16, error: &StorageError, is_repairable: bool) {
         let StorageError::DamagedRecords { partition, from, end, path, position, detail } = error else { return };
         let mut logged = self.damage_logged.borrow_mut();
         if logged.len() >= DAMAGE_LOGGED_MAX {
@@ -49,8 +49,8 @@ impl Metrics {
             let partition = partition.0;
             let from = from.0;
             let end = end.0;
-            let effect = if is_replicated {
-                "they will be copied from another replica"
+            let effect = if is_repairable {
+                "their segment will be repaired"
             } else {
                 "consumers get an error and can continue from `end`"
             };
@@ -89,7 +89,7 @@ impl Metrics {
 #[derive(Clone, Debug, Default)]
 #[expect(missing_docs, reason = "the other names say it")]
 pub struct StoreStats {
-    /// Commits written, seals included.
+    /// Commits written.
     pub journal_commits: u64,
     /// Bytes written into the journal, padding included.
     pub journal_bytes: u64,

@@ -329,7 +329,7 @@ fn read_straddle(plan: &ReadRequest, head: &[u8]) -> Result<Vec<Bytes>, StorageE
 
 /// Returns the error for a lookup that has met damage at an offset. The lookup can be repeated after a repair.
 fn unless_repairable(partition: &Partition, offset: Offset, error: StorageError) -> StorageError {
-    if error.is_damage() && partition.config.is_replicated {
+    if error.is_damage() && partition.config.is_repairable {
         StorageError::AwaitsRepair { partition: partition.id, offset }
     } else {
         error

@@ -2,6 +2,7 @@
 
 mod agreement;
 pub(crate) mod create;
+pub(crate) mod history;
 pub(crate) mod metadata;
 pub(crate) mod node_state;
 pub(crate) mod recover;

@@ -19,7 +19,7 @@ use crate::read::epochs::epoch_at;
 use crate::read::large::scan_turn_at;
 use crate::read::proven::{ProvenRange, read_proven};
 use crate::read::scrub::check_files;
-use crate::segment::partition_dir;
+use crate::segment::segment_dir;
 use crate::state::damage::DamagedRange;
 use crate::state::partition::{Phase, Segment, SharedPartition};
 use crate::store::Store;
@@ -266,7 +266,7 @@ impl<'a, C: AsyncFn(Range<Offset>) -> Option<ProvenRange>> Repair<'a, C> {
         }
         let written = rewritten.output.finish().await?;
         // The directory of the partition may be new too.
-        for directory in partition_dir(&self.core.data_dir, new.partition).ancestors().take(2) {
+        for directory in segment_dir(&self.core.data_dir, new).ancestors().take(2) {
             self.core.shard.fs().sync_dir(directory).await.during("sync directory", directory)?;
         }
         Ok(written)
@@ -316,8 +316,9 @@ impl<'a, C: AsyncFn(Range<Offset>) -> Option<ProvenRange>> Repair<'a, C> {
     fn replace(&self, old: &Segment, new: SegmentId, written: OutputSize) -> Result<(), Halt> {
         self.check_running()?;
         let OutputSize { bytes, end_offset, max_timestamp } = written;
-        let SegmentId { base, generation, .. } = new;
-        let segment = Segment { base, start: 0, end: bytes, end_offset, max_timestamp, times: old.times, generation };
+        let SegmentId { base, generation, arrival, .. } = new;
+        let segment =
+            Segment { base, start: 0, end: bytes, end_offset, max_timestamp, times: old.times, generation, arrival };
         let mut partition = self.handle.borrow_mut();
         if !self.core.change(&mut partition, |partition| partition.replace_segments(&[self.old], Some(segment))) {
             return Err(Halt::Overtaken);

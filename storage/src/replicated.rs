@@ -14,11 +14,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{DigestResponse, Write};
-use ouzel_protocol::producer::restamp;
-use ouzel_protocol::{
-    BatchHeader, Durability, LeaderEpoch, Marker, Offset, PartitionId, ProducerId, ProducerIdentity, ProducerStamp,
-    SetId, parse_header,
-};
+use ouzel_protocol::{BatchHeader, Durability, LeaderEpoch, Offset, PartitionId, ProducerId, SetId};
 
 use crate::cleanup::compaction::{self, CompactionProgress};
 use crate::cleanup::delete::raise_log_start;
@@ -27,10 +23,9 @@ use crate::core::Core;
 use crate::core::producer_pool::RoomRequest;
 use crate::error::StorageError;
 use crate::format::commit::EntryKind;
-use crate::format::producers::LastMarker;
 use crate::format::sets::{BatchOrigin, StoredSets, encode_write};
 use crate::journal::replicated_direct_writes::ReplicatedDirectWrite;
-use crate::read::digests::digests;
+use crate::read::digests::{DigestScope, digests};
 use crate::space::admission::Reservation;
 use crate::state::entry::QueuedEntry;
 use crate::state::partition::{Partition, Phase, Slices};
@@ -227,9 +222,15 @@ impl Store {
     /// # Errors
     /// The errors of [`Store::apply`].
     pub async fn fill(&self, id: PartitionId, end: Offset) -> Result<(), StorageError> {
+        self.fill_before(id, end, LeaderEpoch(u32::MAX)).await
+    }
+
+    /// Does the work of [`Store::fill`], before a batch of `next_epoch`. After damage to its journal, a partition may
+    /// have the later epoch of a lost batch.
+    async fn fill_before(&self, id: PartitionId, end: Offset, next_epoch: LeaderEpoch) -> Result<(), StorageError> {
         while self.end_offset(id)? < end {
-            let placeholder =
-                BatchHeader::placeholder(self.end_offset(id)?, end, self.0.partitions.find(id)?.borrow().leader_epoch);
+            let epoch = self.0.partitions.find(id)?.borrow().leader_epoch.min(next_epoch);
+            let placeholder = BatchHeader::placeholder(self.end_offset(id)?, end, epoch);
             tracing::debug!(partition = id.0, from = placeholder.base_offset.0, end = end.0, "filling removed offsets");
             self.apply(id, &placeholder, &placeholder.to_bytes(), None).await?;
         }
@@ -252,8 +253,14 @@ impl Store {
         if header.is_placeholder() && (header.producer().is_none() || header.base_offset < self.end_offset(id)?) {
             return self.fill(id, header.end_offset()).await;
         }
-        self.fill(id, header.base_offset).await?;
-        let leader_epoch = header.leader_epoch.max(self.0.partitions.find(id)?.borrow().leader_epoch);
+
+        // A real batch keeps its epoch (rule G31). Below feature level 7, a source makes up batches without one.
+        let is_made_up = header.is_placeholder() || (header.is_control() && header.max_timestamp < 0);
+        let mut leader_epoch = header.leader_epoch;
+        if is_made_up || Mutation::CopyRestampsEpoch.is_active() {
+            leader_epoch = leader_epoch.max(self.0.partitions.find(id)?.borrow().leader_epoch);
+        }
+        self.fill_before(id, header.base_offset, leader_epoch).await?;
         self.append_committed(id, &BatchHeader { leader_epoch, ..*header }, batch, None, idle_ms).await
     }
 
@@ -281,33 +288,6 @@ impl Store {
     /// The log is poisoned or closed.
     pub async fn flush(&self) -> Result<(), StorageError> {
         Ack { core: self.0.clone(), index: self.0.journal.hurry(), durability: Durability::Disk }.await.map(drop)
-    }
-
-    /// Returns the batches from which another replica learns the producers of a partition if their own batches are
-    /// removed, in the order of the log. A batch that the partition would recognise as a retry has a placeholder with
-    /// its producer and its sequences. The last marker of each producer is made anew.
-    ///
-    /// # Errors
-    /// The errors of [`Store::producers`].
-    pub fn stand_ins(&self, id: PartitionId) -> Result<Vec<(BatchHeader, Vec<u8>)>, StorageError> {
-        let mut stand_ins = Vec::new();
-        for (id, producer) in self.producers(id)? {
-            let epoch = producer.epoch;
-            stand_ins.extend(producer.batches().iter().map(|batch| {
-                let mut bytes =
-                    BatchHeader::placeholder(batch.base_offset, batch.last_offset().next(), LeaderEpoch(0)).to_bytes();
-                restamp(&mut bytes, ProducerStamp { id, epoch, base_sequence: batch.base_sequence });
-                (parse_header(&bytes).expect("a placeholder is a batch"), bytes.to_vec())
-            }));
-            let last_marker = producer.marker.filter(|_| !Mutation::MarkerStaysBehind.is_active());
-            stand_ins.extend(last_marker.map(|LastMarker { offset, outcome, number }| {
-                let marker = Marker { producer: ProducerIdentity { id, epoch }, outcome, number };
-                let (header, bytes) = marker.to_batch(LeaderEpoch(0), -1);
-                (BatchHeader { base_offset: offset, leader_epoch: LeaderEpoch(0), ..header }, bytes)
-            }));
-        }
-        stand_ins.sort_unstable_by_key(|(header, _)| header.base_offset);
-        Ok(stand_ins)
     }
 
     /// Raises the log start durably. [`Store::tidy`] removes the segments below it.
@@ -341,9 +321,9 @@ impl Store {
         &self,
         id: PartitionId,
         offsets: Range<Offset>,
-        is_by_record: bool,
+        scope: DigestScope,
     ) -> Result<DigestResponse, StorageError> {
-        digests(&self.0, id, offsets, is_by_record).await
+        digests(&self.0, id, offsets, scope).await
     }
 
     /// Returns the memory that one compaction may take for its keys, in bytes.
@@ -364,21 +344,21 @@ impl Store {
 
 /// Remembers the producer of a committed batch, which was idle for `idle_ms`. A producer that the source of a copy has
 /// forgotten takes no room here. If the partition knows that producer already, or needs it to find the end of a
-/// transaction, it expires.
+/// transaction, it expires. An awaited state takes effect behind its last batch (rule G30).
 fn follow_producer(core: &Core, partition: &mut Partition, header: &BatchHeader, idle_ms: Option<u64>) {
     let limits = core.config.producers;
-    let is_needed = match header.identity() {
-        Some(producer) => {
-            idle_ms.is_some() || header.is_transactional() || partition.producers.producer(producer.id).is_some()
-        }
-        None => header.is_placeholder(),
-    };
-    if is_needed {
+    if let Some(producer) = header.identity()
+        && (idle_ms.is_some() || header.is_transactional() || partition.producers.producer(producer.id).is_some())
+    {
         let used_ms = core.shard.wall_ms().saturating_sub_unsigned(idle_ms.unwrap_or(limits.expiration_ms));
-        if let Some(producer) = header.identity() {
-            core.make_room(partition, producer.id, RoomRequest::Mandatory);
-        }
+        core.make_room(partition, producer.id, RoomRequest::Mandatory);
         core.change_producers(partition, |producers| producers.follow(header, used_ms, limits));
+    }
+
+    if partition.producers.awaited(header.base_offset).is_some()
+        && core.change_producers(partition, |producers| producers.reach(header.end_offset()))
+    {
+        core.shed_producers(partition);
     }
 }
 

@@ -18,9 +18,9 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use ouzel_protocol::Offset;
 use ouzel_protocol::batch::parse_header;
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::{Offset, PartitionId};
 use ouzel_runtime::sync::Semaphore;
 use ouzel_runtime::{AlignedBuf, File, Fs, OpenMode, SharedSlice};
 
@@ -32,6 +32,7 @@ use crate::error::{IoContext, StorageError, is_lost};
 use crate::format::check::{CHECK_RANGE_BYTES_MAX, CheckMap, CheckSlot, RangeCrc, SegmentId};
 use crate::format::filler;
 use crate::format::index::{IndexMap, IndexSlot};
+use crate::format::stay::partition_dir;
 use crate::state::partition::{BatchRef, Slices};
 
 pub(crate) use damage::ReadRequest;
@@ -49,14 +50,14 @@ const WRITE_PARTS_MAX: usize = 1024;
 /// The files of a segment, by their extension.
 pub(crate) const SEGMENT_FILE_KINDS: [&str; 3] = ["segment", "check", "index"];
 
-/// Returns the directory of one partition.
-pub(crate) fn partition_dir(data_dir: &Path, partition: PartitionId) -> PathBuf {
-    data_dir.join("partitions").join(format!("{:016x}", partition.0))
+/// Returns the directory that has the files of a segment.
+pub(crate) fn segment_dir(data_dir: &Path, id: SegmentId) -> PathBuf {
+    partition_dir(data_dir, id.partition, id.arrival)
 }
 
 /// Returns the path of one file of a segment. `kind` is `segment`, `check` or `index`.
 pub(crate) fn segment_path(data_dir: &Path, id: SegmentId, kind: &str) -> PathBuf {
-    partition_dir(data_dir, id.partition).join(format!("{}.{kind}", id.file_stem()))
+    segment_dir(data_dir, id).join(format!("{}.{kind}", id.file_stem()))
 }
 
 /// How a segment file is enlarged.
@@ -115,8 +116,8 @@ pub(crate) struct OpenSegment {
     /// Set if a side file is damaged. The next sync of any partition then covers this segment.
     has_damaged_side: Cell<bool>,
     max_timestamp: Cell<i64>,
-    /// See [`SegmentExtent::is_replicated`].
-    is_replicated: bool,
+    /// See [`SegmentExtent::is_repairable`].
+    is_repairable: bool,
     /// The valid bytes that the file lacked when it was opened.
     missing: Range<u64>,
     /// Description of the damage that the opening has found.
@@ -158,7 +159,7 @@ impl OpenSegment {
             for directory in self.path.ancestors().skip(1).take(2) {
                 match fs.sync_dir(directory).await {
                     // Somebody has removed the directory. The check of the files finds that later.
-                    Err(error) if self.is_replicated && error.kind() == std::io::ErrorKind::NotFound => {}
+                    Err(error) if self.is_repairable && error.kind() == std::io::ErrorKind::NotFound => {}
                     synced => synced.during("sync directory", directory)?,
                 }
             }
@@ -357,7 +358,7 @@ impl OpenSegment {
         let bytes = (end - start) as usize;
         let padded = bytes.next_multiple_of(BLOCK);
         let (read, mut buf) = match file.read_new(padded, start).await {
-            Err(error) if self.is_replicated && is_lost(&error) => (padded, AlignedBuf::zeroed(padded)),
+            Err(error) if self.is_repairable && is_lost(&error) => (padded, AlignedBuf::zeroed(padded)),
             read => read.during("read segment", &self.path)?,
         };
         if read < bytes {

@@ -8,7 +8,9 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use ouzel_protocol::batch::BatchHeader;
-use ouzel_protocol::{Incarnation, IsolationLevel, LeaderEpoch, Offset, PartitionId, ProducerId, ShardIndex};
+use ouzel_protocol::{
+    Incarnation, IsolationLevel, LeaderEpoch, MetadataVersion, Offset, PartitionId, ProducerId, ShardIndex,
+};
 use ouzel_runtime::{Shard, SharedSlice, prefetch};
 
 use crate::background::BackgroundTurn;
@@ -18,10 +20,12 @@ use crate::cleanup::erasure::erase_journal;
 use crate::cleanup::retention::{self, Retention};
 use crate::cleanup::strays::remove_strays;
 use crate::config::{CARRY_BYTES_MAX, PartitionConfig, StoreConfig};
+use crate::copies::Proof;
 use crate::core::Core;
 use crate::core::full_disk::space_watch;
 use crate::error::StorageError;
 use crate::format::producers::Producer;
+use crate::format::stay::Stay;
 use crate::lifecycle::Stage;
 use crate::log_offsets::LogOffsets;
 use crate::metrics::{PartitionSegments, PartitionTraffic, StoreMeasures, StoreStats};
@@ -40,6 +44,7 @@ use crate::write::append::{PartitionHandle, append};
 use crate::write::checkpoint::write_checkpoint;
 use crate::write::removal::{remove_replaced, remove_spares};
 use crate::write::sync::{limit_segment_descriptors, sync_segments};
+use crate::write::witness::write_witness;
 use crate::write::write_back::write_back_partition;
 
 /// One shard's storage.
@@ -71,6 +76,7 @@ impl Store {
         self.0.lifecycle.enter(Stage::Open);
         self.0.prepare_file_if_needed();
         self.0.shard.spawn(remove_strays(self.0.clone()));
+        self.0.shard.spawn(read::scrub::recheck_damage(self.0.clone()));
         // Before, the reserve could take the space that another shard releases for its start.
         self.0.shard.spawn(space_watch(self.0.clone()));
     }
@@ -81,20 +87,27 @@ impl Store {
         limit_segment_descriptors(&self.0, descriptors);
     }
 
-    /// Opens a partition that has no record yet. Its files are created by its first write-back. The id
-    /// may be that of a partition whose drop has ended.
+    /// Opens a partition that has no record yet, for its first stay. Its files are created by its first write-back.
     pub fn open_partition(&self, id: PartitionId, config: PartitionConfig) {
         if !self.has_partition(id) {
             self.0.partitions.add(Partition::new(id, config, self.0.cache.ledger()));
         }
     }
 
+    /// Opens an empty copy of a partition that this node may have had before, and journals the number of its stay.
+    ///
+    /// # Errors
+    /// The log is poisoned or closed.
+    pub async fn begin_stay(&self, id: PartitionId, stay: Stay, config: PartitionConfig) -> Result<(), StorageError> {
+        delete::begin_stay(&self.0, id, stay, config).await
+    }
+
     /// Journals the drop, then removes the partition's files. Wakes the tasks that wait for the partition.
     ///
     /// # Errors
     /// [`StorageError::UnknownPartition`], or the error of the disk.
-    pub async fn drop_partition(&self, id: PartitionId) -> Result<(), StorageError> {
-        delete::drop_partition(&self.0, id).await
+    pub async fn drop_partition(&self, id: PartitionId, proof: Proof) -> Result<(), StorageError> {
+        delete::drop_partition(&self.0, id, proof).await
     }
 
     /// Changes a partition's settings from the next append on.
@@ -193,6 +206,14 @@ impl Store {
     /// [`StorageError::UnknownPartition`].
     pub fn end_offset(&self, id: PartitionId) -> Result<Offset, StorageError> {
         Ok(self.0.partitions.find(id)?.borrow().end_offset)
+    }
+
+    /// Returns the leader epoch of the last batch.
+    ///
+    /// # Errors
+    /// [`StorageError::UnknownPartition`].
+    pub fn last_epoch(&self, id: PartitionId) -> Result<LeaderEpoch, StorageError> {
+        Ok(self.0.partitions.find(id)?.borrow().leader_epoch)
     }
 
     /// Returns the bounds of a partition for its readers.
@@ -494,13 +515,19 @@ impl Store {
         self.0.excess.lines.replace(lines.clone());
     }
 
+    /// Notes that the metadata log has this version durably. The witness stores it, and the next recovery reports it.
+    pub fn note_metadata_version(&self, version: MetadataVersion) {
+        self.0.witness.metadata_version.set(version);
+        self.0.witness.note_change(self.0.shard.now());
+    }
+
     /// Returns the error that poisoned the log, if any.
     pub fn poisoned(&self) -> Option<StorageError> {
         self.0.lifecycle.poisoned()
     }
 
     /// Stops the store. Refuses new appends, and makes all appended batches durable and acknowledges them. Then writes
-    /// large tails into segments, seals the journal and writes a checkpoint. Without this call, the next recovery only
+    /// large tails into segments, and writes a checkpoint and the witness. Without this call, the next recovery only
     /// takes longer.
     ///
     /// # Errors
@@ -510,7 +537,8 @@ impl Store {
         core.lifecycle.enter(Stage::Stopping);
         core.wake_everyone();
         core.lifecycle.wait_ended().await;
-        core.lifecycle.check_poison()?;
+        // The later steps may fail on a full disk.
+        write_witness(core, false).await?;
         for handle in core.partitions.all() {
             let (id, writable) = {
                 let partition = handle.borrow();
@@ -522,7 +550,8 @@ impl Store {
         }
         remove_spares(core).await;
         sync_segments(core).await?;
-        write_checkpoint(core, core.journal.before_oldest()).await
+        write_checkpoint(core, core.journal.before_oldest()).await?;
+        write_witness(core, true).await
     }
 }
 

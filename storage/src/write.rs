@@ -12,4 +12,5 @@ pub(crate) mod recycle;
 pub(crate) mod removal;
 pub(crate) mod settle;
 pub(crate) mod sync;
+pub(crate) mod witness;
 pub(crate) mod write_back;

@@ -8,7 +8,7 @@ pub struct Recoveries {
     /// Journals whose last commit was torn and was cut off.
     pub torn_tails: u64,
     /// Journals that ended without a seal, so that a commit may have been in flight.
-    pub unsealed: u64,
+    pub unproven: u64,
     /// Number of times that a journal started to reuse its files.
     pub wraps: u64,
     /// Commits that were read.
@@ -22,7 +22,7 @@ impl Recoveries {
         for line in text.lines().filter(|line| line.contains("torn_tails=")) {
             sums.count += 1;
             sums.torn_tails += field(line, "torn_tails=");
-            sums.unsealed += field(line, "unsealed=");
+            sums.unproven += field(line, "unproven=");
             sums.wraps += field(line, "wraps=");
             sums.commits += field(line, "commits=");
         }
@@ -33,7 +33,7 @@ impl Recoveries {
     pub fn add(&mut self, other: &Recoveries) {
         self.count += other.count;
         self.torn_tails += other.torn_tails;
-        self.unsealed += other.unsealed;
+        self.unproven += other.unproven;
         self.wraps += other.wraps;
         self.commits += other.commits;
     }
@@ -51,10 +51,10 @@ mod tests {
     #[test]
     fn recovery_lines_are_summed_and_other_lines_are_ignored() {
         let log = "\
-            2026-01-01T00:00:00Z  INFO ouzel_broker: recovered journals=4 commits=10 torn_tails=1 unsealed=2 wraps=3 bytes=5\n\
+            2026-01-01T00:00:00Z  INFO ouzel_broker: recovered journals=4 commits=10 torn_tails=1 unproven=2 wraps=3 bytes=5\n\
             2026-01-01T00:00:00Z  INFO ouzel_broker: listening wraps=9\n\
-            2026-01-01T00:00:01Z  INFO ouzel_broker: recovered journals=1 commits=7 torn_tails=0 unsealed=1 wraps=0 bytes=5\n";
-        let sums = Recoveries { count: 2, torn_tails: 1, unsealed: 3, wraps: 3, commits: 17 };
+            2026-01-01T00:00:01Z  INFO ouzel_broker: recovered journals=1 commits=7 torn_tails=0 unproven=1 wraps=0 bytes=5\n";
+        let sums = Recoveries { count: 2, torn_tails: 1, unproven: 3, wraps: 3, commits: 17 };
         assert_eq!(Recoveries::of_log(log), sums);
     }
 }

@@ -52,14 +52,14 @@ pub(super) struct Disk {
 impl Disk {
     /// Creates a disk of `size_bytes` bytes with an empty, mounted file system, in a new directory under `parent`. The
     /// child prints the reason of a failure on stderr.
-    pub(super) fn start(program: &Path, parent: &Path, size_bytes: u64, seed: u64) -> Result<Disk> {
+    pub(super) fn start(program: &Path, parent: &Path, size_bytes: u64, file_system: &str, seed: u64) -> Result<Disk> {
         let directory = tempfile::Builder::new()
             .prefix("ouzel-vdisk-")
             .tempdir_in(parent)
             .with_context(|| format!("cannot create a directory for the disk in {}", parent.display()))?;
         let mut command = Command::new(program);
         command.arg("run").arg("--stop-with-stdin").arg("--dir").arg(directory.path());
-        command.args(["--size", &size_bytes.to_string(), "--seed", &seed.to_string()]);
+        command.args(["--size", &size_bytes.to_string(), "--file-system", file_system, "--seed", &seed.to_string()]);
         // The disk gets its own process group, like the broker: Ctrl-C ends only the run, and the run then ends the
         // disk.
         command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped());

@@ -64,7 +64,8 @@ impl<'a> Stage<'a> {
         let parent = args.data_dir.clone().unwrap_or_else(default_parent);
         std::fs::create_dir_all(&parent).with_context(|| format!("cannot make {}", parent.display()))?;
         let disk_seed = seed.wrapping_add(u64::from(round));
-        let start_disk = |program: &PathBuf| Disk::start(program, &parent, args.sizes().disk, disk_seed);
+        let start_disk =
+            |program: &PathBuf| Disk::start(program, &parent, args.sizes().disk, &args.file_system, disk_seed);
         let disk = args.vdisk.as_ref().map(start_disk).transpose()?;
         // The journal is small, so that it wraps.
         let mut arguments = vec!["--set".into(), "journal.bytes.max=32MiB".into()];

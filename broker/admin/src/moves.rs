@@ -11,7 +11,7 @@ use ouzel_broker_core::driver::Situation;
 use ouzel_broker_core::planner::{self, DRIFT, EVEN};
 use ouzel_broker_core::rescue::RescuedPartition;
 use ouzel_broker_core::{Cause, Command, Departure, ListenerProtocol, MetadataImage};
-use ouzel_protocol::{FeatureLevel, NodeId, PartitionId, ShardIndex};
+use ouzel_protocol::{ErrorCode, FeatureLevel, NodeId, PartitionId, ShardIndex};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -45,7 +45,11 @@ struct Balance {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct NewRescue {
+    #[serde(default)]
+    lost_nodes: BTreeSet<u32>,
     accept_loss: bool,
+    /// The id of the plan that an earlier response has shown.
+    plan: Option<String>,
 }
 
 /// Lists the moves with their progress, and the shares of the nodes.
@@ -54,7 +58,14 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>) -> HandlerResult {
     let view = admin.calls().view().await?;
     let image = &view.image;
     let down = nodes_down(&view);
-    let situation = Situation { image, down: &down, published: &BTreeMap::new(), statuses: &view.leaders.statuses };
+    // Only the leader of the metadata knows the versions of the nodes. Its outlook names those obstacles.
+    let situation = Situation {
+        image,
+        down: &down,
+        published: &BTreeMap::new(),
+        lifted: image.version(),
+        statuses: &view.leaders.statuses,
+    };
     let rows = image.moves().take(ADMIN_ROW_COUNT_MAX).map(|(id, moving)| {
         let copies = || moving.nodes.iter().filter_map(|node| progress.get(&(id, *node)));
         let mut row = row(image, id, &moving.nodes, moving.cause);
@@ -123,21 +134,31 @@ pub(super) async fn balance(State(admin): State<Arc<Admin>>, client: HttpClient,
     Ok(json_of(&response))
 }
 
-/// Lists the partitions without a leader and their longest copies. Makes these their homes if the loss is accepted.
+/// Lists the partitions of lost nodes and their longest copies. Makes these their homes if that plan is accepted.
 pub(super) async fn rescue(State(admin): State<Arc<Admin>>, client: HttpClient, body: Bytes) -> HandlerResult {
-    let NewRescue { accept_loss } = parse(&body, "rescue partitions")?;
-    let requester = accept_loss.then(|| client.requester());
+    let NewRescue { lost_nodes, accept_loss, plan } = parse(&body, "rescue partitions")?;
+    if accept_loss && plan.is_none() {
+        let why = "accept_loss needs the field plan, from the response to the same request with accept_loss false";
+        return Err(Refusal::of_code(ErrorCode::InvalidRequest, "nothing was rescued", why));
+    }
+
+    let accepted = plan.filter(|_| accept_loss).map(|id| (client.requester(), id));
+    let lost = lost_nodes.iter().copied().map(NodeId).collect();
     let image = admin.calls().view().await?.image;
-    let planned = admin.calls().one_slow(ShardIndex(0), |shard| shard.rescue(requester)).await?;
+    let planned = admin.calls().one_slow(ShardIndex(0), |shard| shard.rescue(lost, accepted)).await?;
     let failure = if accept_loss { "the rescue is not complete" } else { "no rescue was planned" };
-    let rescue = planned.map_err(|(code, why)| Refusal::of_code(code, failure.to_owned(), why))?;
+    let (rescue, scope) = planned.map_err(|(code, why)| Refusal::of_code(code, failure.to_owned(), why))?;
     let row = |one: &RescuedPartition| {
         let (topic, index, partition) = image.locate(one.partition)?;
         let (from, end) = (ids(image.replicas(partition)), one.end.map(|end| end.0));
         Some(json!({ "topic": topic.name, "partition": index.0, "from": from, "node": one.node.0, "end_offset": end }))
     };
     Ok(json_of(&json!({
-        "rescued": accept_loss,
+        "rescued": accept_loss && !scope.homes.is_empty(),
+        "plan": (!scope.homes.is_empty()).then_some(&rescue.id),
+        "lost_nodes": lost_nodes,
+        "left_alone": scope.left_count,
+        "awaited_nodes": Vec::from_iter(scope.awaited.iter().map(|node| node.0)),
         "count": rescue.partitions.len(),
         "without_copy": rescue.partitions.iter().filter(|one| one.end.is_none()).count(),
         "replica_sets": Vec::from_iter(rescue.sets.iter().map(|set| set.0)),

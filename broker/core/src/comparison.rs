@@ -8,6 +8,8 @@
 //!
 //! A *check* reads the whole log for the keys that stay in doubt, and compares their live records. Compaction goes on
 //! meanwhile, and can remove a tombstone between two reads. So a difference counts only if two checks in a row find it.
+//!
+//! Digests of records end at the first open transaction. No replica has compacted behind it, so batches decide there.
 
 mod rows;
 #[cfg(test)]
@@ -64,6 +66,8 @@ pub struct Comparison {
     unsearched: Option<Range<Offset>>,
     /// The end of the last batches that have differed. The search compares records up to here.
     by_record_to: Offset,
+    /// The digests of those batches.
+    unequal: Vec<DigestResponse>,
     /// The hashes of the keys that are in doubt.
     doubts: BTreeSet<u64>,
     check: Option<Check>,
@@ -108,6 +112,7 @@ impl Comparison {
             watched_count_max: (memory_bytes / 2 / WATCHED_KEY_BYTES).max(1),
             unsearched: None,
             by_record_to: Offset::ZERO,
+            unequal: Vec::new(),
             doubts: BTreeSet::new(),
             check: None,
             scan: Scan::default(),
@@ -119,7 +124,7 @@ impl Comparison {
     pub fn question(&self) -> Question {
         let from = self.scan.next;
         let Some(search_end) = self.search_end() else {
-            return Question { offsets: from..self.scan.goal, is_by_record: true };
+            return Question { offsets: from..self.scan.goal, is_by_record: self.unsearched.is_some() };
         };
         match (self.doubts.is_empty(), from < self.by_record_to) {
             (true, true) => Question { offsets: from..self.by_record_to, is_by_record: true },
@@ -141,6 +146,9 @@ impl Comparison {
             return self.resume_search(end);
         }
         let Question { offsets, is_by_record } = self.question();
+        if is_by_record && end <= offsets.start {
+            return self.meet_open_transaction(log_start..end);
+        }
         let by_node = self.nodes.iter().zip(responses).map(|(node, response)| (response.reached, *node));
         let (reached, slowest) = by_node.min().expect("a partition has replicas");
         let covered = offsets.start.max(log_start)..reached.min(offsets.end).max(log_start);
@@ -149,6 +157,7 @@ impl Comparison {
         }
         if !is_by_record && !are_equal(responses, &covered) {
             self.by_record_to = covered.end;
+            self.unequal = responses.to_vec();
             return Progress::Moved;
         }
         let is_searching = self.search_end().is_some();
@@ -212,6 +221,27 @@ impl Comparison {
         if self.scan.next < self.scan.goal {
             return if self.scan.is_outrun() { Progress::Outrun } else { Progress::Moved };
         }
+        self.end_scan(log)
+    }
+
+    /// Ends a scan of records at the highest last stable offset, the end of `log`. No later record has caused a
+    /// removal.
+    fn meet_open_transaction(&mut self, log: Range<Offset>) -> Progress {
+        if self.search_end().is_some() && self.scan.next < self.by_record_to {
+            // A log start inside a batch changes the offset of its digest, and each replica gets it at its own time.
+            let offsets = self.scan.next..self.by_record_to;
+            for_each_row(&std::mem::take(&mut self.unequal), &offsets, |offset, row| {
+                if offset > log.start || log.start == Offset::ZERO {
+                    outliers(row).for_each(|replica| self.blame(replica, offset..offset.next()));
+                }
+            });
+            self.unsearched.iter_mut().for_each(|left| left.start = offsets.end);
+        }
+        self.end_scan(log)
+    }
+
+    /// Begins the next check, or resumes the search if no key is in doubt.
+    fn end_scan(&mut self, log: Range<Offset>) -> Progress {
         let repeated = self.check.take().map(|check| self.conclude(check, log.start));
         let check = repeated.filter(|check| !check.keys.is_empty()).unwrap_or_else(|| {
             let keys = std::iter::from_fn(|| self.doubts.pop_first()).take(self.watched_count_max);

@@ -28,6 +28,8 @@ pub struct Situation<'a> {
     pub down: &'a BTreeSet<NodeId>,
     /// The version of the metadata on which all shards of each node have acted.
     pub published: &'a BTreeMap<NodeId, MetadataVersion>,
+    /// The version after the last lifted seal. A node that has not acted on it would hold up the next seal too.
+    pub lifted: MetadataVersion,
     /// The last news of each replica set.
     pub statuses: &'a BTreeMap<SetId, SetStatus>,
 }
@@ -74,6 +76,7 @@ impl Situation<'_> {
             if self.is_known(moving)
                 && self.leader(partition).is_some()
                 && can_serve
+                && self.laggards(partition, moving).next().is_none()
                 && moving.nodes.iter().all(keeps_up)
             {
                 homes.entry(self.image.home(partition)).or_default().push((failure_count, id));
@@ -108,6 +111,9 @@ impl Situation<'_> {
                 "the partition has no leader: start its nodes, or run `ouzel cluster rescue` if they are lost".into(),
             );
         }
+        if let Some(node) = self.laggards(partition, moving).find(|node| self.published.contains_key(node)) {
+            return Some(format!("node {node} has not stored the last step of the move: its disk may hang or be full"));
+        }
         let mut own = moving.nodes.iter().filter_map(|node| copies.get(&(id, *node)));
         if let Some(copy) = own.find(|copy| !copy.obstacle.is_empty()) {
             return Some(copy.obstacle.clone());
@@ -119,7 +125,7 @@ impl Situation<'_> {
     }
 
     /// Returns the command that cancels the moves to nodes that leave, and the planner's moves to `lost` nodes.
-    /// Balancing gives way to a drain.
+    /// Moves for balance and for racks give way to a drain.
     pub fn cancel(&self, lost: &BTreeSet<NodeId>) -> Option<Command> {
         let image = self.image;
         let leaves = |node: &NodeId| image.traits(*node).departure.is_some();
@@ -127,6 +133,7 @@ impl Situation<'_> {
             _ if moving.nodes.iter().any(leaves) => true,
             Cause::Reassignment => false,
             cause if cause.is_balancing() && image.replicas(self.partition(*id)).iter().any(leaves) => true,
+            Cause::Racks if image.replicas(self.partition(*id)).iter().any(leaves) => true,
             Cause::Drain if !image.replicas(self.partition(*id)).iter().any(leaves) => true,
             _ => moving.nodes.iter().any(|node| lost.contains(node)),
         };
@@ -160,6 +167,14 @@ impl Situation<'_> {
     /// Returns whether all nodes of a target run, and have acted on the last step of its move.
     fn is_known(&self, moving: &Move) -> bool {
         moving.nodes.iter().all(|node| !self.down.contains(node) && self.published.get(node) >= Some(&moving.since))
+    }
+
+    /// Returns the nodes that the next step of a move needs, and that have not acted on an earlier step. A node whose
+    /// disk hangs keeps its links.
+    fn laggards(&self, partition: &Partition, moving: &Move) -> impl Iterator<Item = NodeId> {
+        let targets = moving.nodes.iter().map(|node| (*node, moving.since.max(self.lifted)));
+        let needed = targets.chain(self.leader(partition).map(|node| (node, self.lifted)));
+        needed.filter(|(node, version)| self.published.get(node) < Some(version)).map(|(node, _)| node)
     }
 
     fn leader_of(&self, set: SetId) -> Option<NodeId> {

@@ -81,9 +81,9 @@ pub enum MetadataError {
     #[error("another data directory has taken the place of node {node}")]
     Replaced { node: NodeId },
     #[error(
-        "the data directory is empty or has lost its file node-state, but node {node} has the only replica of \
-         partitions in these topics: {topics}; start the node with its old data directory, or once with --accept-loss \
-         to give up the records that are missing"
+        "the data directory is empty, a copy or an old image, or has lost its file node-state, but node {node} has the \
+         only replica of partitions in these topics: {topics}; start the node with its newest data directory (with \
+         --moved if that was moved), or once with --accept-loss to give up the records that are missing"
     )]
     OnlyReplica { node: NodeId, topics: String },
     #[error("{detail}")]

@@ -38,8 +38,8 @@ pub struct Survey<'a> {
     pub heard: &'a BTreeMap<SetId, SetStatus>,
     /// The responses to this survey, including that of the node that has asked.
     pub reports: &'a BTreeMap<NodeId, NodeReport>,
-    /// The warnings of those nodes about their tables.
-    pub table_warnings: &'a [Finding],
+    /// The warnings of those nodes about their tables, their waits and their files.
+    pub node_warnings: &'a [Finding],
     /// The progress of the moves, if the leader of the metadata has reported it.
     pub outlook: Option<&'a MoveOutlook>,
 }
@@ -59,7 +59,7 @@ pub fn judge(survey: Survey<'_>) -> Health {
     let topics = topics::judge(survey, &sets, &mut findings);
     sets.judge(&mut findings);
     moves::judge(survey, &mut findings);
-    findings.warnings.extend_from_slice(survey.table_warnings);
+    findings.warnings.extend_from_slice(survey.node_warnings);
     findings.warnings.extend(TableUsage::of_metadata(survey.image).iter().filter_map(|usage| usage.warning(None)));
     let Findings { problems, warnings } = findings;
     let health = Health { verdict: String::new(), problems, warnings, nodes, topics };

@@ -9,11 +9,13 @@
 //! | `metadata` | Checks commands, turns them into records and applies the records: topics, partitions, nodes. |
 //! | `access` | Holds users, ACLs and quotas, and decides who may do what. |
 //! | `replica` | Replicates the log of a replica set, elects its leader and changes its members. |
+//! | `history` | Tells an old image of a data directory from the true one, by the marks that peers have heard. |
 //! | `balance` | Measures the loads of nodes and shards, and places new partitions by that measure. |
 //! | `planner` | Chooses the partitions that move, and their targets. |
 //! | `driver` | Chooses the next step of each move. |
 //! | `outlook` | Estimates the time that the moves still take. |
 //! | `rescue` | Chooses the copies that replace homes which cannot serve any more. |
+//! | `recovery` | Plans a new cluster from the data directories that have survived an old one. |
 //! | `coordination` | Defines the times and the effects that all coordinators share. |
 //! | `health` | Judges a cluster by the reports of its nodes. |
 //! | `comparison` | Compares the replicas of a partition by their digests, and names those that differ. |
@@ -34,10 +36,12 @@ pub mod driver;
 mod endpoint;
 mod error;
 pub mod health;
+pub mod history;
 pub mod limits;
 pub mod metadata;
 pub mod outlook;
 pub mod planner;
+pub mod recovery;
 pub mod replica;
 pub mod rescue;
 mod state_kind;
@@ -49,10 +53,10 @@ pub use cluster_settings::{ClusterKey, ClusterSettings};
 pub use endpoint::{Endpoint, ListenerProtocol};
 pub use error::MetadataError;
 pub use metadata::{BatchLimits, LargestBatch};
-pub use metadata::{Cause, Departure, Home, Move, MoveRecord, NodeTraits, Phase};
+pub use metadata::{Cause, Departure, Fate, Home, Move, MoveRecord, NodeTraits, Phase};
 pub use metadata::{Command, MetadataImage, NodeState, Partition, Placement, Record, ShardMove, Topic};
 pub use metadata::{
-    DifferingSetting, Member, NodesDue, Registration, ReplicaSet, Survivor, decode_entry, encode_entry,
+    DifferingSetting, LogEnd, Member, NodesDue, Registration, ReplicaSet, decode_entry, encode_entry, follows_loss,
 };
 pub use state_kind::{StateKind, heap_bytes};
 pub use topic_config::{CompactionRules, ConfigEntry, ConfigKind, ConfigOrigin, ConfigWarning};

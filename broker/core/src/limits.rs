@@ -31,6 +31,11 @@ pub const PARTITION_ID_MAX: u64 = u64::MAX - 1;
 /// Upper bound of producer ids: the largest value of Kafka's signed 64-bit field. All ids stay below it, so that a next
 /// id always exists.
 pub const PRODUCER_ID_MAX: u64 = i64::MAX as u64;
+/// Incarnations that a node skips when all nodes are restored. The copy of another node may know later starts of it.
+pub const RESTORE_INCARNATION_COUNT: u64 = 1 << 20;
+/// Terms that each replica set skips then, because the cluster may have held elections after its backup. They are
+/// few, because each later move adds the terms of its set to the leader epoch.
+pub const RESTORE_TERM_COUNT: u64 = 1_000;
 /// Largest number of shards of one node.
 pub const SHARD_COUNT_MAX: u16 = 256;
 /// Largest number of records in one entry of the metadata log.

@@ -16,6 +16,7 @@ mod command;
 mod counts;
 mod entry;
 mod factor;
+mod fate;
 mod footprint;
 mod index;
 pub mod internal;
@@ -55,12 +56,13 @@ pub use cluster::{Member, Registration, ReplicaSet};
 pub use command::Command;
 pub use entry::{decode_entry, encode_entry};
 pub use factor::NodesDue;
+pub use fate::Fate;
 pub use moves::{Cause, Home, Move, MoveRecord, Phase};
 pub use node_traits::{Departure, NodeTraits};
 pub use record::{Placement, Record, ShardMove};
 pub(crate) use sets::{Groups, rotation};
 pub use settings::DifferingSetting;
-pub use succession::Survivor;
+pub use succession::{LogEnd, follows_loss};
 
 /// All metadata at one version. Equal images respond to the same command with the same record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

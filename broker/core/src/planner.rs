@@ -3,9 +3,11 @@
 //! Missing copies, drains and racks come first. Then the copies are spread, and then the leaders. Each step of that
 //! lowers the measure of `balance.rs`, so no plan undoes an earlier one. Once the nodes are even, `slots.rs` spreads
 //! the partitions over their shards, and `disks.rs` evens out their bytes. Neither changes a count of the steps before.
+//! `space.rs` changes the target of a move that does not fit on a disk.
 
 pub mod disks;
 mod slots;
+pub mod space;
 #[cfg(test)]
 mod tests;
 

@@ -18,6 +18,7 @@
 mod advance;
 mod catch_up;
 mod convert;
+mod differing;
 mod doubt;
 mod elections;
 mod full_disks;
@@ -335,12 +336,12 @@ impl Replica {
             return;
         }
         let message = match message.kind {
-            RaftKind::Inquiry => return self.handle_inquiry(message.from),
+            RaftKind::Inquiry => return self.handle_inquiry(&message),
             RaftKind::InquiryResponse => return self.handle_inquiry_response(&message),
             _ => self.allowed_by_doubt(message),
         };
         let Some(message) = message else { return };
-        let RaftMessage { kind, term, from, stamp_ms, is_copying, .. } = message;
+        let RaftMessage { kind, term, from, stamp_ms, is_copying, is_handover, .. } = message;
         let may_campaign = self.may_campaign();
         self.full_disks.hear(&message);
         match kind {
@@ -376,6 +377,7 @@ impl Replica {
             && matches!(kind, RaftKind::AppendResponse | RaftKind::HeartbeatResponse)
         {
             leadership.heard(&mut self.node, from, (stamp_ms, now_ms), is_copying);
+            leadership.note_differs(from, is_handover);
         }
     }
 
@@ -390,7 +392,7 @@ impl Replica {
             RaftKind::Append => !is_full,
             RaftKind::AppendResponse => message.index <= self.last() || message.term != self.term(),
             RaftKind::Snapshot => message.term >= self.term(),
-            RaftKind::TimeoutNow => self.may_campaign() && self.elections.is_fit && is_in_time(message.term),
+            RaftKind::TimeoutNow => self.may_campaign() && self.elections.wants_to_lead() && is_in_time(message.term),
             RaftKind::Vote => self.elections.may_vote() || (message.is_handover && is_in_time(message.term - 1)),
             _ => true,
         }
@@ -457,7 +459,7 @@ impl Replica {
         let Some(leadership) = &mut self.leadership else { return };
         let is_metadata = self.config.set == SetId::METADATA;
         let is_dismissed = is_metadata && self.plan.learners.contains(&self.config.id);
-        let must_leave = self.elections.is_retired || !self.elections.is_fit || is_dismissed;
+        let must_leave = self.elections.is_retired || !self.elections.wants_to_lead() || is_dismissed;
         leadership.consider_handover(&mut self.node, &self.plan, must_leave, self.now_ms);
         let is_in_sync = |id| leadership.is_in_sync(id, self.now_ms);
         if !self.node.raft.has_pending_conf()

@@ -7,6 +7,7 @@ mod connect;
 mod copy;
 pub(crate) mod founding;
 mod gossip;
+pub(crate) mod history;
 pub(crate) mod join;
 mod log_starts;
 pub(crate) mod member;
@@ -17,6 +18,7 @@ mod proposing;
 mod records;
 mod relay;
 pub(crate) mod repair;
+pub(crate) mod roll_call;
 mod strangers;
 pub(crate) mod tombstones;
 
@@ -28,7 +30,7 @@ use ouzel_broker_core::{MetadataImage, ReplicaSet};
 use ouzel_protocol::SetId;
 use ouzel_protocol::peer::Message;
 use ouzel_runtime::{Inbox, Listener, TaskHandle, timeout_at};
-use ouzel_storage::StoredSet;
+use ouzel_storage::{HistoryFile, StoredSet};
 
 use crate::replication::local::LocalReplica;
 use crate::replication::machine::Machine;
@@ -44,17 +46,19 @@ const HANDOVER_WAIT: Duration = Duration::from_secs(1);
 /// Sets of a shard whose uncommitted entries the reserve for the full disk covers.
 const DRAINING_SETS: u64 = 3;
 
-/// Starts the tasks of a shard. Only shard 0 has the controller.
+/// Starts the tasks of a shard. Only shard 0 has the controller and the file of the history.
 pub(crate) fn start(
     member: &Rc<Member>,
     listener: Listener,
     controller: Option<(Controller, Inbox<ControllerMessage>)>,
+    history_file: Option<HistoryFile>,
 ) {
     member.state.store.reserve_for_drains(member.state.replica_pools.pending_bytes_max() as u64 * DRAINING_SETS);
     let metadata = controller.map(|(controller, inbox)| {
         member.spawn(proposing::serve(Rc::clone(member), inbox));
         member.spawn(founding::offer_settings(Rc::clone(member)));
         member.spawn(join::announce_start(Rc::clone(member)));
+        member.spawn(roll_call::search(Rc::clone(member)));
         member.spawn(gossip::watch_metadata(Rc::clone(member)));
         member.spawn(batch_limits::report(Rc::clone(member)));
         member.spawn(moves::report_disk(Rc::clone(member)));
@@ -62,10 +66,12 @@ pub(crate) fn start(
         member.spawn(relay::keep_detours(Rc::clone(member), |member| Message::Gossip(gossip::news(&member.state))));
         metadata_set::machine(&member.state, controller)
     });
+    if let Some(file) = history_file {
+        member.spawn(history::keep(Rc::clone(member), file));
+    }
     member.spawn(follow_metadata(Rc::clone(member), metadata));
     member.spawn(connect::accept(Rc::clone(member), listener));
     member.spawn(gossip::spread(Rc::clone(member)));
-    member.state.shard.spawn(repair::run(Rc::clone(member)));
     member.spawn(log_starts::follow(Rc::clone(member)));
     member.spawn_in_background(moves::copier::follow(Rc::clone(member)));
     member.spawn(tick(Rc::clone(member)));
@@ -78,7 +84,8 @@ async fn tick(member: Rc<Member>) {
     while state.replica(SetId::METADATA).is_none_or(|metadata| metadata.role() != Role::Damaged) {
         state.shard.sleep(Duration::from_millis(TICK_MS)).await;
         let is_informed = state.topics.leaders().is_informed;
-        state.replicas.borrow().values().for_each(|replica| replica.tick(is_informed));
+        let differing = comparing::marks::differing_sets(state);
+        state.replicas.borrow().iter().for_each(|(set, replica)| replica.tick(is_informed, differing.contains(set)));
         let used_bytes = state.replica_pools.used_bytes();
         if std::mem::replace(&mut counted_bytes, used_bytes) != used_bytes {
             state.memory_changed();
@@ -108,10 +115,15 @@ async fn follow_metadata(member: Rc<Member>, mut metadata: Option<Rc<dyn Machine
     let state = &member.state;
     let mut stored = state.store.stored_sets();
     let puller = Puller::new(state);
+    comparing::marks::load(state).await;
     loop {
         let image = state.topics.image();
         if let Some(reason) = member.displaced_by(&image) {
             return member.leave(reason);
+        }
+        // A peer that keeps no history, or has missed the later start, has let this node in.
+        if image.node(state.node).is_some_and(|known| known.incarnation > state.topics.incarnation) {
+            return history::withdraw(&member, false);
         }
         let retired: Vec<_> = member.replica_tasks.borrow_mut().extract_if(.., |id, _| image.is_retired(*id)).collect();
         for (id, tasks) in retired {

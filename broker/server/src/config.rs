@@ -429,6 +429,7 @@ impl BrokerConfig {
             size_limits: self.size_limits(),
             limits: self.clients,
             security: Arc::default(),
+            history: crate::setup::SharedHistory::default(),
             settings: self.cluster_settings().expect("the settings have passed the check"),
             declared_topics: self.topics.as_slice().into(),
             connections: Arc::default(),

@@ -11,10 +11,10 @@ use crate::error::StartError;
 
 /// The names of all that ouzel creates directly in a data directory.
 pub(crate) const ENTRIES: [&str; 13] = [
-    "clean-stop",
-    "clean-stop.new",
+    "differing",
     "disk-probe",
     "groups",
+    "history",
     "journals",
     "lock",
     "metadata",
@@ -86,6 +86,11 @@ pub(crate) fn metadata_dir(data_dir: &Path) -> PathBuf {
 
 pub(crate) fn partitions_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("partitions")
+}
+
+/// Returns the directory with an empty file for each partition whose replica differs from the others.
+pub(crate) fn differing_dir(data_dir: &Path) -> PathBuf {
+    data_dir.join("differing")
 }
 
 /// Returns the directory of the snapshots of groups.

@@ -52,10 +52,18 @@ pub enum StartError {
         "data directory {path} belongs to node {got}, not to node {expected}: give --node-id {got}, or choose another --data-dir"
     )]
     OtherNode { path: PathBuf, expected: NodeId, got: NodeId },
+    #[error("`ouzel cluster recover` was interrupted in {path}: repeat that command")]
+    InRecovery { path: PathBuf },
     #[error(
         "the metadata log in {path} {mismatch}; no record was deleted: restore the directory `metadata`, or the whole data directory"
     )]
     MetadataMismatch { path: PathBuf, mismatch: MetadataMismatch },
+    #[error(
+        "the metadata log in {path} has lost its end: it ends at version {got}, but this node had reached version \
+         {expected}; restore the directory `metadata`, or keep a copy of the data directory and start with `ouzel serve \
+         --accept-loss`, which gives up the last changes of topics, settings, users and ACLs"
+    )]
+    MetadataEndLost { path: PathBuf, expected: MetadataVersion, got: MetadataVersion },
     #[error(
         "a journal in {path} is damaged, and may have had the only copy of records of these topics: {topics}; the log \
          names the damage; `ouzel serve --accept-loss` starts without those records, and copies all others from the cluster"
@@ -63,6 +71,12 @@ pub enum StartError {
     OnlyCopyDamaged { path: PathBuf, topics: String },
     #[error("cannot join the cluster: {0}")]
     Join(String),
+    #[error(
+        "data directory {path} is an old image of the disk or a clone, and has served before another node could tell, \
+         so acknowledged records may be lost; save the data directories of all nodes, and then start this node once \
+         with --accept-loss to join as a new member; if no majority is left without it, use `ouzel cluster recover`"
+    )]
+    Forked { path: PathBuf },
     #[error("node {node} was removed from its cluster: to join again, start it with an empty data directory")]
     Removed { node: NodeId },
     /// Another cluster has a member at this node's peer address (rule G25).

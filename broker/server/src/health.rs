@@ -5,6 +5,8 @@
 
 pub(crate) mod node;
 pub(crate) mod security;
+mod set_aside;
 pub(crate) mod shard;
 pub(crate) mod survey;
 pub(crate) mod tables;
+mod waits;

@@ -91,7 +91,7 @@ pub use node::recovery::{PreviousShutdown, RecoverySummary};
 #[cfg(feature = "sim")]
 #[doc(hidden)]
 pub use node::simulated::{SimulatedNode, SimulatedShard};
-pub use node::survivor::{Inventory, RecoverError, SurvivingCopy, recover_cluster};
+pub use node::survivor::{RecoverError, Survivors};
 pub use node::{Broker, RunningBroker, ServeError, StartAdmin, serve};
 pub use ouzel_broker_core::{Endpoint, ListenerProtocol};
 pub use ouzel_storage::RecoveryProgress;
@@ -101,4 +101,5 @@ pub use security::config::{BearerConfig, SecurityConfig, TokenSource, token_link
 pub use security::keys::write_token_file;
 pub use settings::{Kind, SETTINGS, Scope, Setting};
 pub use setup::{ClientLimits, ClusterConfig, TopicDefaults};
+pub use shard::set_aside::is_set_aside;
 pub use size_limits::SizeLimits;

@@ -7,10 +7,10 @@
 //! epoch) -> every shard serves. A failure in any step ends the threads and changes no durable data.
 
 mod accept;
-pub(crate) mod clean_mark;
 mod damage;
 mod declared;
 mod identity;
+mod leftovers;
 pub(crate) mod lifecycle;
 mod metadata_repair;
 pub(crate) mod older_data;
@@ -32,7 +32,6 @@ use std::net::TcpListener;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
-use ouzel_protocol::Incarnation;
 use ouzel_runtime::{ExecutorKind, RunConfig, Signals, block_on_thread, probe};
 use ouzel_storage::RecoveryProgress;
 
@@ -64,9 +63,9 @@ pub struct RunningBroker {
     threads: Vec<ShardThread>,
     handle: BrokerHandle,
     summary: RecoverySummary,
-    incarnation: Incarnation,
     exits: mpsc::Receiver<Exit>,
-    data_dir: DataDir,
+    /// Holds the lock.
+    _data_dir: DataDir,
     executor: ExecutorKind,
     /// The admin server, which ends after the shards.
     _admin: Option<Box<dyn Any + Send>>,
@@ -144,7 +143,7 @@ impl Broker {
         drop(exit);
         let addresses = Arc::new(addresses);
         match block_on_thread(steps::bring_up(&shards, listeners, &addresses, progress)) {
-            Ok((summary, incarnation)) => {
+            Ok(summary) => {
                 inodes.take_for(config.shards);
                 handle.mark_serving(shards.iter().map(|up| up.handle.clone()).collect());
                 let executor = config.executor;
@@ -153,9 +152,8 @@ impl Broker {
                     threads,
                     handle,
                     summary,
-                    incarnation,
                     exits,
-                    data_dir,
+                    _data_dir: data_dir,
                     executor,
                     _admin: admin,
                 })
@@ -277,11 +275,7 @@ impl RunningBroker {
             };
             outcome = outcome.and(ended);
         }
-        outcome?;
-        if let Err(error) = clean_mark::write(self.data_dir.path(), self.incarnation) {
-            tracing::warn!(%error, "the clean stop was not recorded: the next start will report a crash");
-        }
-        Ok(())
+        outcome
     }
 
     /// Ends one shard as a failure of its own would. Tests use it to observe the other shards.

@@ -3,10 +3,11 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Mutex, MutexGuard, mpsc};
 use std::time::Duration;
 
 use ouzel_broker_core::ClusterSettings;
+use ouzel_broker_core::history::History;
 use ouzel_protocol::{NodeId, ShardIndex};
 use ouzel_runtime::sync::RemoteLock;
 use ouzel_storage::{ExcessLines, StoreConfig};
@@ -39,6 +40,7 @@ pub(crate) struct ShardSetup {
     pub(crate) work_budget: WorkBudget,
     pub(crate) limits: ClientLimits,
     pub(crate) security: Arc<Security>,
+    pub(crate) history: SharedHistory,
     /// This node's values of the settings that a cluster shares.
     pub(crate) settings: ClusterSettings,
     pub(crate) declared_topics: Arc<[DeclaredTopic]>,
@@ -56,6 +58,16 @@ pub(crate) struct ShardSetup {
     pub(crate) descriptors: Option<DescriptorNeeds>,
     /// Reaches the thread that stops the broker. `None` for a simulated node.
     pub(crate) exits: Option<mpsc::Sender<Exit>>,
+}
+
+/// The history of the data directory, for all shards. They use it when a connection to a peer begins.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SharedHistory(Arc<Mutex<History>>);
+
+impl SharedHistory {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, History> {
+        self.0.lock().expect("a panic ends the process")
+    }
 }
 
 /// A reason of a shard to stop the broker.
@@ -78,6 +90,8 @@ pub struct ClusterConfig {
     pub rack: Option<String>,
     /// Set if the data directory was moved with all its writes, and its original never starts again.
     pub is_moved: bool,
+    /// Set if the data directory counts as a copy, although its files do not show that.
+    pub is_restored: bool,
 }
 
 /// Defaults for topics that this node was started with. A cluster uses those of its founder.

@@ -4,6 +4,8 @@
 mod assignments;
 #[path = "cluster/compacted.rs"]
 mod compacted;
+#[path = "cluster/copies.rs"]
+mod copies;
 #[path = "cluster/idle_ids.rs"]
 mod idle_ids;
 #[path = "cluster/levels.rs"]

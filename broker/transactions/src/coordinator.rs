@@ -114,6 +114,9 @@ impl TransactionCoordinator {
 
     /// Applies a record of the log, before the start.
     pub fn apply(&mut self, TransactionRecord { id, state }: TransactionRecord) {
+        if id.is_empty() {
+            return self.retire_all();
+        }
         let was_busy = self.take_busy(&id).is_some();
         let Some(state) = state else { return self.table.remove(&id) };
         let producer = Producer::new(id, state);
@@ -292,6 +295,16 @@ impl TransactionCoordinator {
     /// Returns whether the last event has met the limit of memory.
     pub fn is_short(&self) -> bool {
         self.is_short.get()
+    }
+
+    fn retire_all(&mut self) {
+        let mut cursor = IdCursor::default();
+        while let Some(slice) = self.slice(&mut cursor) {
+            for (id, mut state) in slice {
+                state.retire();
+                self.apply(TransactionRecord { id, state: Some(state) });
+            }
+        }
     }
 
     /// Removes the expired ids of the next page of the table.

@@ -11,6 +11,8 @@
 //! | time of the change | `i64`, ms since 1970 |
 //! | open | option of a transaction: start (`i64`), whether a partition has joined, list of partition ids |
 //! | ending | option of a transaction, the epoch of its batches, and its marker |
+//!
+//! The *loss record* (rule X13) has an empty id, and only the version as its value. A retired id has the timeout 0.
 
 use std::sync::Arc;
 
@@ -42,7 +44,7 @@ pub struct TransactionState {
     pub producer: ProducerIdentity,
     /// The producer before, if it may repeat its last request or recover.
     pub previous: Option<(ProducerIdentity, Succession)>,
-    /// Time after its start at which a transaction aborts, in milliseconds.
+    /// Time after its start at which a transaction aborts, in milliseconds; 0 if the producer id is retired.
     pub timeout_ms: u32,
     /// The outcome of the last transaction since the producer was initialized.
     pub last_outcome: Option<Outcome>,
@@ -106,6 +108,18 @@ impl TransactionState {
         self.open.iter().chain(self.ending.as_ref().map(|ending| &ending.transaction))
     }
 
+    /// Ends the use of the producer id, because partitions may have seen higher epochs and numbers (rule X13). A
+    /// decision stands. The partitions of the open transaction abort their ranges when they ask (rule X6).
+    pub(crate) fn retire(&mut self) {
+        self.timeout_ms = 0;
+        self.open = None;
+        self.last_outcome = None;
+    }
+
+    pub(crate) fn is_retired(&self) -> bool {
+        self.timeout_ms == 0
+    }
+
     /// Returns the producer ids that may have open ranges.
     pub(crate) fn producer_ids(&self) -> impl Iterator<Item = ProducerId> {
         std::iter::once(self.producer.id).chain(self.ending.as_ref().map(|ending| ending.marker.producer.id))
@@ -113,10 +127,20 @@ impl TransactionState {
 }
 
 impl TransactionRecord {
+    /// Returns the record that stands in the place of lost ones. It retires all producer ids before it (rule X13).
+    pub fn loss() -> Self {
+        Self { id: "".into(), state: None }
+    }
+
     /// Appends the bytes of the record. Returns false for a tombstone, which has no value.
     pub fn encode(&self, key: &mut Vec<u8>, value: &mut Vec<u8>) -> bool {
         let length = i16::try_from(self.id.len()).expect("a longer id is refused");
         key.extend(KEY_VERSION.into_iter().chain(length.to_be_bytes()).chain(self.id.bytes()));
+        if self.id.is_empty() {
+            // Compaction would remove a tombstone.
+            VALUE_VERSION.write(value);
+            return true;
+        }
         let Some(state) = &self.state else { return false };
         (VALUE_VERSION, state.producer).write(value);
         (state.previous, state.timeout_ms).write(value);
@@ -131,6 +155,9 @@ impl TransactionRecord {
     pub fn decode(key: &[u8], value: Option<&[u8]>) -> Option<Self> {
         let (length, id) = key.strip_prefix(&KEY_VERSION)?.split_first_chunk()?;
         let id = str::from_utf8(id).ok().filter(|id| usize::try_from(i16::from_be_bytes(*length)) == Ok(id.len()))?;
+        if id.is_empty() {
+            return (value? == VALUE_VERSION.to_le_bytes()).then(Self::loss);
+        }
         let state = value.map(decode_state).transpose().ok()?;
         let is_sound = |state: &TransactionState| {
             state.producer.epoch <= ProducerEpoch::MAX

@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import tempfile
 import time
+from pathlib import Path
 
 from harness import install
 
@@ -176,10 +177,11 @@ class Systemd:
         return "orders" in self.says(*topics, "--token-file", "/var/lib/ouzel/token.link")
 
     def remove(self):
-        before = time.time()
         self.says("dpkg", "--remove", "ouzel")
         self.becomes("ActiveState", "inactive")
-        return os.path.getmtime(f"{self.place}/data/clean-stop") > before
+        # Byte 6 of a slot tells of a clean stop (docs/formats/journal.md).
+        witnesses = [path.read_bytes() for path in Path(self.place).glob("data/journals/*/witness")]
+        return bool(witnesses) and all(any(slots[6::4096]) for slots in witnesses)
 
     def purge(self):
         self.says("dpkg", "--purge", "ouzel")

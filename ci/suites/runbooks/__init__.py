@@ -2,6 +2,7 @@
 
   restore   a node is backed up, all disks are lost, and the backup becomes a cluster of three again
   majority  two of three nodes are lost; the survivor becomes a cluster, and refuses an old member
+  merge     three of five nodes are lost; the other two become a cluster with every partition that either has
   rescue    two of five nodes are lost, and with them the majority of some partitions and the only copy of others
   damage    the journals of all three nodes are damaged at once; a rescue keeps the records before the damage
   racks     librdkafka, Java and the native client read in their own rack, and go on when its node ends
@@ -14,7 +15,7 @@
 from harness import command, install, nodes
 from harness.results import Results
 
-SCENARIOS = {"restore": 3, "majority": 3, "rescue": 5, "damage": 3, "racks": 3, "returns": 4, "arrival": 4, "cores": 3}
+SCENARIOS = {"restore": 3, "majority": 3, "merge": 5, "rescue": 5, "damage": 3, "racks": 3, "returns": 4, "arrival": 4, "cores": 3}
 SETTINGS = {"journal.bytes.max": "32MiB", "group.initial.rebalance.delay.ms": 0}
 
 
@@ -25,7 +26,7 @@ def main():
     command.prepare_clients()
     install.Installed().use()
     from suites.runbooks import disasters, places
-    plays = {"restore": disasters.restore, "majority": disasters.majority, "rescue": disasters.rescue,
+    plays = {"restore": disasters.restore, "majority": disasters.majority, "merge": disasters.merge, "rescue": disasters.rescue,
              "damage": disasters.damage, "racks": places.racks, "returns": places.returns,
              "arrival": places.arrival, "cores": places.cores}
     binary = command.ouzel(asked.profile)

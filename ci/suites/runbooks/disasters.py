@@ -6,11 +6,14 @@ import shutil
 
 from harness.results import until
 from harness.runbook import Section
+from suites.runbooks.billing import Billing
 from suites.runbooks.records import Topic
 
 PAGE, GROUP = "cluster-recovery.md", "readers"
 # The page removes these nodes.
 LOST_IDS = (4, 5)
+# The page has these words as examples.
+PLAN, INVENTORIES = "1a2b3c4d", "/tmp/survivors"
 BLOCK_BYTES = 4096
 
 
@@ -69,27 +72,70 @@ def recover(cluster, survivor, results):
     results.equal("numbers of copies after the wait", set(map(len, cluster.replicas_of("orders"))), {3})
 
 
+def merge(cluster, results):
+    with cluster:
+        orders = Topic(cluster, "orders")
+        billing = Billing(cluster, LOST_IDS)
+        survivors = [billing.behind, billing.healthy]
+        gone = [index for index, ids in enumerate(cluster.replicas_of("orders")) if all(node.id not in ids for node in survivors)]
+        cluster.order("verify")
+        billing.go_ahead()
+        for node in cluster.nodes:
+            node.end()
+            if node not in survivors:
+                shutil.rmtree(node.data)
+            node.join(cluster.nodes)
+
+        for node in survivors:
+            steps = Section(PAGE, "Recover from several nodes")
+            steps.run(node, replaced=(shared := {INVENTORIES: os.path.join(cluster.directory, "survivors")}))
+        later_lines = steps.lines
+        for node in survivors:
+            steps.lines = later_lines.copy()
+            steps.run(node, status=1, replaced=shared)
+            steps.run(node, replaced=shared)
+        cluster.start()
+        with steps:
+            steps.run(survivors[0])
+
+        orders.written.update({index: [] for index in gone})
+        orders.expect_whole(results)
+        results.equal("numbers of copies", set(map(len, cluster.replicas_of("orders"))), {3})
+        billing.expect_working(results)
+
+
 def rescue(cluster, results):
     with cluster:
         orders, single = Topic(cluster, "orders"), Topic(cluster, "single", 1)
+        billing = Billing(cluster, LOST_IDS)
         cluster.order("verify")
         gone = [index for index, [node] in enumerate(cluster.replicas_of("single")) if node in LOST_IDS]
         stranded = [ids for ids in cluster.replicas_of("orders") if set(LOST_IDS) <= set(ids)]
         results.check(gone and stranded, f"{len(stranded)} partitions lose their majority, {len(gone)} their only copy")
+        billing.go_ahead()
         for node in map(cluster.node, LOST_IDS):
             node.end()
             cluster.let_leave(node)
+        billing.behind.spawn()
+        until(True, lambda: "--plan" in billing.behind.ask("rescue", "4", "5", within_s=30)[1], 60)
         asked = cluster.nodes[0]
         until(True, lambda: sum(leader < 0 for leader in asked.leaders("orders").values()) == len(stranded))
+        for words, refusal in [("--accept-loss", "not named as lost: 4,5"), ("3 4 5", "node 3 runs"),
+                               (f"4 5 --accept-loss --plan {PLAN}", "no longer the one that was shown")]:
+            status, output = asked.ask("rescue", *words.split(), within_s=30)
+            results.check(status == 1 and refusal in output, f"`rescue {words}` is refused: {refusal}")
         with Section(PAGE, "Rescue partitions") as steps:
-            results.check(f"all records of {len(gone)} partition" in steps.run(asked, status=1),
-                          "the command first tells what is lost")
+            shown = steps.run(asked, status=1)
+            # Each lost node also has a partition of `billing`.
+            results.check(f"all records of {len(gone) + len(LOST_IDS)} partition" in shown, "the command first tells what is lost")
+            steps.run(asked, replaced={PLAN: shown.partition("--plan ")[2][:len(PLAN)]})
             while steps.lines:
                 steps.run(asked)
         single.written.update({index: [] for index in gone})
         orders.expect_whole(results)
         single.expect_whole(results)
         results.equal("numbers of copies", set(map(len, cluster.replicas_of("orders"))), {3})
+        billing.expect_working(results)
         results.equal("members that are left over", cluster.strangers(), [])
 
 
@@ -107,7 +153,7 @@ def damage(cluster, results):
                 erase_block(path, orders.written[0][sound_count][1])
             node.spawn()
         until(True, lambda: cluster.nodes[0].ask("rescue", within_s=30)[1].count("\n orders ") == len(orders.written))
-        cluster.order("rescue", "--accept-loss")
+        cluster.rescue()
         cluster.order("status", "--wait", 60)
         # Each node has another order of commits, so some partitions keep more.
         kept = orders.client().read_partitions("orders")

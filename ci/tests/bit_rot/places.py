@@ -31,7 +31,7 @@ AFTER_A_STOP = {
     "checkpoint-0": lambda layout: (f"journals/{layout.last_start}-0000/checkpoint.0", 0, 400),
     "checkpoint-1": lambda layout: (f"journals/{layout.last_start}-0000/checkpoint.1", 0, 400),
     "node-state": lambda _: ("node-state", 0, 8192),
-    "mark-of-a-clean-stop": lambda _: ("clean-stop", 0, 24),
+    "witness": lambda layout: (f"journals/{layout.last_start}-0000/witness", 0, 8192),
     "reserve": lambda layout: (layout.largest("reserve/.*"), 0, 4096),
     "metadata-copy": lambda layout: (layout.largest(r"metadata/.*\.copy"), 0, 8192),
     "metadata-snapshot": lambda layout: (layout.metadata_log, 0, 68),

@@ -41,7 +41,7 @@ def test_a_broker_gets_past_the_first_commit_of_each_journal(testbed, original, 
 @shares_the_original
 @only_if(lambda options: options.short)
 def test_a_broker_gets_past_a_random_commit(testbed, original, rng):
-    cases = [(commit, damage) for commits in original.journals for commit in commits if not commit.is_seal for damage in DAMAGES]
+    cases = [(commit, damage) for commits in original.journals for commit in commits for damage in DAMAGES]
     for commit, damage in rng.sample(cases, 2):
         check_destruction(testbed, original, commit, damage, rng)
 
@@ -102,8 +102,12 @@ class Commit:
 
     def __init__(self, data_dir, path, at, header):
         self.path, self.at = os.path.relpath(path, data_dir), at
-        flags, self.sequence, self.length = struct.unpack_from("<H16xQ16xI", header, 6)
-        self.is_seal = bool(flags & 1)
+        self.sequence, self.length = struct.unpack_from("<Q16xI", header, 24)
+
+    def is_witnessed(self, data_dir):
+        with open(os.path.join(data_dir, os.path.dirname(self.path), "witness"), "rb") as file:
+            slots = file.read()
+        return any(struct.unpack_from("<Q", slots, at + 32)[0] >= self.sequence for at in (0, BLOCK))
 
     def zero(self, data_dir):
         """Zeroes the first block, so that nothing names the commit's partitions."""
@@ -134,9 +138,9 @@ def journals(data_dir):
     return found
 
 
-def kill_when_sealed(broker):
-    """Kills a broker once its journals prove all of their commits."""
-    assert until(True, lambda: all(commits[-1].is_seal for commits in journals(broker.data) if commits)), "no seal"
+def kill_when_witnessed(broker):
+    """Kills a broker once the witnesses prove all commits."""
+    assert until(True, lambda: all(commits[-1].is_witnessed(broker.data) for commits in journals(broker.data) if commits)), "no witness"
     broker.kill()
 
 
@@ -178,7 +182,7 @@ def fill(broker):
             for topic, size in [("small", 10), ("half", 20_000), ("direct", 600_000 if number < 2 else 100)]:
                 produce(topic, size)
             commit_offset(client, number + 1)
-    kill_when_sealed(broker)
+    kill_when_witnessed(broker)
     return sent
 
 
@@ -259,8 +263,8 @@ def rejoin(cluster, node, share):
         for size in (10, 20_000, 300_000, 10):
             cluster.run("produce", topic, lines="".join(f"{number}{'x' * size}\n" for number in range(3)))
     cluster.wait_until_whole()
-    kill_when_sealed(node)
-    commits = [commit for commit in journals(node.data)[0] if not commit.is_seal]
+    kill_when_witnessed(node)
+    commits = journals(node.data)[0]
     commits[int(share * (len(commits) - 1))].zero(node.data)
     extra = node.extra
     for flags in (["--accept-loss"], [], []):

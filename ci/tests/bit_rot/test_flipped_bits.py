@@ -27,7 +27,7 @@ WIDE_PARTITIONS = 64
 WIDE_COMMITS_MAX = 512
 # Log lines about lost records or commits, and about losses that only the broker can notice.
 TOLD = re.compile(r"damaged records|damaged log of groups|torn tail cut|commit discarded|records are discarded")
-NOTED = re.compile(r"damaged|repaired|corrected|torn tail|second copy|was skipped|clean stop is invalid")
+NOTED = re.compile(r"damaged|repaired|corrected|torn tail|second copy|was skipped")
 # The places in the directory of each fixture.
 PLACES = {"stopped": places.AFTER_A_STOP, "killed": places.IN_A_JOURNAL, "snapshotted": places.AFTER_A_SNAPSHOT}
 
@@ -47,6 +47,26 @@ def test_a_flipped_bit_is_repaired_or_reported(request, testbed, rng, state, str
         loss, faults = judge(original.content, found, log.read())
     print(f"lost: {loss}")
     assert faults == []
+
+
+def test_a_segment_counts_as_damaged_across_restarts_until_its_file_is_restored(testbed, stopped, rng):
+    broker = broker_on_copy(testbed, stopped.data_dir)
+    path = os.path.join(broker.data, stopped.layout.segment)
+    flip_a_bit(path, 61, 1000, rng)
+    broker.start()
+    read_everything(broker, stopped.content[0])
+    assert broker.stop()
+
+    broker.shards = 1
+    for _ in range(2):
+        broker.start()
+        assert broker.metric("ouzel_damaged_segments") == 1
+        broker.kill()
+
+    with open(os.path.join(stopped.data_dir, stopped.layout.segment), "rb") as sound, open(path, "r+b") as file:
+        file.write(sound.read(1000))
+    broker.start()
+    assert until(0, lambda: broker.metric("ouzel_damaged_segments")) == 0
 
 
 @pytest.fixture(scope="module")

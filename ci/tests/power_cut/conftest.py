@@ -18,8 +18,14 @@ def simulator(options):
 
 
 @pytest.fixture
-def vdisk_program(options):
+def file_system():
+    """The file system of real rounds, unless the test has a parameter of this name."""
+    return "ext4"
+
+
+@pytest.fixture
+def vdisk_program(options, file_system):
     """The path of `ouzel-vdisk`. Skips the test if the machine lacks a privilege for that program."""
-    if why := vdisk.missing():
+    if why := vdisk.missing(file_system):
         verdict.excuse(why)
     return command.built("ouzel-vdisk", "ouzel-vdisk", options.profile)

@@ -6,6 +6,8 @@ import pytest
 from harness import verify
 from harness.options import only_if
 
+on_each_file_system = pytest.mark.parametrize("file_system", ["ext4", pytest.param("xfs", marks=pytest.mark.slow)])
+
 
 # This test runs with --mutations as well: a caught mutation means nothing unless the code passes without it.
 @pytest.mark.timeout(0)
@@ -19,11 +21,13 @@ def test_the_storage_survives_simulated_power_cuts(simulator, rounds):
 @pytest.mark.timed
 @pytest.mark.timeout(0)
 @only_if(lambda options: not options.mutations)
-def test_a_real_broker_survives_power_cuts(testbed, vdisk_program, rounds, seed):
-    verify.expect_pass(testbed, math.ceil(rounds / 5), seed, "--vdisk", vdisk_program)
+@on_each_file_system
+def test_a_real_broker_survives_power_cuts(testbed, vdisk_program, file_system, rounds, seed):
+    verify.expect_pass(testbed, math.ceil(rounds / 5), seed, "--vdisk", vdisk_program, "--file-system", file_system)
 
 
 @pytest.mark.timed
 @only_if(lambda options: options.long)
-def test_a_real_broker_survives_a_failed_flush_and_a_full_disk(testbed, vdisk_program, seed):
-    verify.expect_pass(testbed, 2, seed, "--vdisk", vdisk_program, "--faults")
+@on_each_file_system
+def test_a_real_broker_survives_a_failed_flush_and_a_full_disk(testbed, vdisk_program, file_system, seed):
+    verify.expect_pass(testbed, 2, seed, "--vdisk", vdisk_program, "--file-system", file_system, "--faults")

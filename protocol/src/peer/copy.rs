@@ -25,6 +25,16 @@ structures! {
         partitions: Vec<Extent>;
     }
 
+    /// A request for the producers of partitions. For each of the first partitions, the response has a length (u32) and
+    /// a producer snapshot. The length is 0 if the source lacks the partition.
+    ProducersRequest = "request for producers" {
+        /// The source must have this version of the metadata.
+        version: MetadataVersion;
+        /// The most producers that a partition of the sender remembers.
+        count_max: usize;
+        partitions: Vec<PartitionId>;
+    }
+
     /// An idempotent producer that the source of a copy remembers in a partition.
     #[derive(Copy)]
     LiveProducer {

@@ -1,14 +1,13 @@
 //! The messages with which replicas are compared, and the hash of their digests.
 //!
-//! The hash is XXH32. It is no CRC, because the comparison must find the changes that the stored checksums miss. A
-//! digest leaves out the leader epoch, which a replica may raise when it copies a batch.
+//! The hash is XXH32. It is no CRC, because the comparison must find the changes that the stored checksums miss.
 
 use std::hash::Hasher;
 
 use twox_hash::XxHash32;
 
 use crate::batch::BatchHeader;
-use crate::ids::{NodeId, Offset, PartitionIndex, TopicId};
+use crate::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use crate::native::table::structures;
 use crate::records::Record;
 
@@ -81,6 +80,12 @@ structures! {
 }
 
 impl Digest {
+    /// Returns a digest that also covers the leader epoch of its batch (rule G31).
+    #[must_use]
+    pub fn with_epoch(self, epoch: LeaderEpoch) -> Self {
+        Self { content: XxHash32::oneshot(self.content, &epoch.0.to_le_bytes()), ..self }
+    }
+
     /// Returns the digest of a whole stored batch. `offset` is the first of its offsets that was requested.
     #[must_use]
     pub fn of_batch(offset: Offset, header: &BatchHeader, batch: &[u8]) -> Self {

@@ -4,7 +4,9 @@ use bytes::Bytes;
 
 use crate::crc::crc32c;
 use crate::error_code::ErrorCode;
-use crate::ids::{FeatureLevel, MetadataVersion, NodeId, Offset, PartitionId, ReplicaId, SetId, ShardIndex};
+use crate::ids::{
+    FeatureLevel, Incarnation, MetadataVersion, NodeId, Offset, PartitionId, ReplicaId, SetId, ShardIndex,
+};
 use crate::native::table::structures;
 use crate::native::{DecodeError, Field, Reader};
 
@@ -56,6 +58,23 @@ choices! {
         9: Relay(relay: Relay);
         /// Tells the leader of a set that clients read at this follower, which therefore needs each commit at once.
         10: Readers(set: SetId);
+        /// Follows the hellos, if both have the level [`FeatureLevel::HISTORY`].
+        11: Testimony(testimony: Testimony);
+        /// The new end of the sender's history.
+        12: Step(mark: HistoryMark);
+    }
+
+    /// The right of a data directory to take part as the member that it once was.
+    #[derive(Copy)]
+    Standing {
+        /// Nothing is known against the directory.
+        1: Member;
+        /// The directory is a copy, or a peer knows a later mark of its member.
+        2: Outdated;
+        /// The directory was outdated, and has served before a peer could tell.
+        3: Forked;
+        /// All members were outdated, and go on together. The directory has not completed that start yet.
+        4: Restored;
     }
 
     /// The kinds of messages in Raft.
@@ -126,6 +145,12 @@ choices! {
         21: Security;
         /// Has an [`OwnerCall`](super::OwnerCall). The response is an [`OwnerResponse`](super::OwnerResponse).
         22: Owner;
+        /// Replaces `Copy` from feature level 7 on. The response has nothing in place of removed batches.
+        30: Records;
+        /// Has a [`ProducersRequest`](super::ProducersRequest).
+        31: Producers;
+        /// Replaces `Digests` from feature level 7 on. The digests cover the leader epochs.
+        32: EpochDigests;
     }
 }
 
@@ -149,6 +174,37 @@ structures! {
         reason: String, cut TEXT_BYTES_MAX;
     }
 
+    /// A moment in the history of a data directory. The directory has stored it before any peer hears of it.
+    #[derive(Copy, Default)]
+    HistoryMark {
+        incarnation: Incarnation;
+        /// The random id of the start.
+        start: u64;
+        /// Rises while the start writes.
+        step: u64;
+    }
+
+    /// The last mark that a node has heard of a peer.
+    #[derive(Copy)]
+    Sighting {
+        replica: ReplicaId;
+        mark: HistoryMark;
+        /// Set if the node has restored the cluster together with the directory whose history ends at the mark.
+        is_restored: bool;
+    }
+
+    /// A node's own history, and its knowledge of the receiver's history.
+    Testimony {
+        replica: ReplicaId;
+        standing: Standing;
+        metadata_version: MetadataVersion;
+        /// The last mark of each recent start, oldest first.
+        starts: Vec<HistoryMark>;
+        of_receiver: Option<Sighting>;
+        /// Set if the sender has a link to a process with the receiver's node id.
+        is_linked: bool;
+    }
+
     /// A message between two replicas of a set. The fields without a comment are those of Raft.
     RaftMessage {
         set: SetId;
@@ -162,7 +218,8 @@ structures! {
         commit_term: u64;
         reject: bool;
         reject_hint: u64;
-        /// Set in a vote request that the leader has asked for.
+        /// Set in a vote request that the leader has asked for. In the response to an append or to a heartbeat, it says
+        /// that the sender's records differ, so that it takes no handover (rule G32).
         is_handover: bool;
         /// Set while the sender wants neither a snapshot nor the leadership: it has a snapshot, is not fit, or stops.
         is_copying: bool;
@@ -370,9 +427,14 @@ impl Message {
             Self::Raft(raft) => (&mut raft.entries, raft.snapshot.as_mut().map(|snapshot| &mut snapshot.content)),
             Self::Request(Request { body, .. }) | Self::Response(Response { body, .. }) => (&mut [], Some(body)),
             Self::Relay(relay) => (&mut [], Some(&mut relay.frame)),
-            Self::Hello(_) | Self::Refusal(_) | Self::Ping | Self::Bulk | Self::Gossip(_) | Self::Readers(_) => {
-                (&mut [], None)
-            }
+            Self::Hello(_)
+            | Self::Refusal(_)
+            | Self::Ping
+            | Self::Bulk
+            | Self::Gossip(_)
+            | Self::Readers(_)
+            | Self::Testimony(_)
+            | Self::Step(_) => (&mut [], None),
         };
         entries.iter_mut().map(|entry| &mut entry.body).chain(last)
     }

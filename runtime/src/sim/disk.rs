@@ -98,7 +98,7 @@ impl SimDisk {
         SimDisk { state: Rc::new(RefCell::new(State::new(seed))) }
     }
 
-    /// Returns a deep copy that shares nothing with this disk, for recorded runs. Operations in flight are not copied.
+    /// Returns a deep copy that shares nothing with this disk. Operations in flight are not copied.
     pub fn snapshot(&self) -> SimDisk {
         let copy = self.state.borrow().deep_copy();
         SimDisk { state: Rc::new(RefCell::new(copy)) }
@@ -232,6 +232,23 @@ impl SimDisk {
         let disk = SimDisk::new(seed);
         disk.state.borrow_mut().trace_skips_holes = true;
         disk
+    }
+
+    /// Returns the birth time of all files.
+    pub(super) fn birth_ns(&self) -> u64 {
+        self.state.borrow().birth_ns
+    }
+
+    /// Replaces all files by those that a reader of `source` sees, durably. No run may use this disk.
+    pub(super) fn load(&self, source: &SimDisk, birth_ns: u64) {
+        let State { mut names, mut files, .. } = source.state.borrow().deep_copy();
+        names.sync_marks().into_iter().for_each(|mark| names.sync(mark));
+        files.values_mut().for_each(|contents| contents.sync(contents.sync_mark()));
+
+        let mut state = self.state.borrow_mut();
+        state.names = names;
+        state.files = files;
+        state.birth_ns = birth_ns;
     }
 
     /// Returns why the current run was stopped, if it was.

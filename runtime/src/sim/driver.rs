@@ -234,6 +234,10 @@ impl SimDriver for SimMachine {
         self.machine.borrow_mut().program_rng.random()
     }
 
+    fn birth_ns(&self) -> u64 {
+        self.disk.birth_ns()
+    }
+
     fn file(&self, file: SimFile, op: FileOp, done: oneshot::Sender<FileCompletion>) {
         let mut machine = self.machine.borrow_mut();
         let handle = &machine.handles[&file];

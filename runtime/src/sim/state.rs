@@ -79,6 +79,8 @@ pub(super) struct State {
     pub(super) rng: SmallRng,
     pub(super) names: Names,
     pub(super) files: BTreeMap<FileId, Contents>,
+    /// The birth time of all files.
+    pub(super) birth_ns: u64,
     in_flight: BTreeMap<Ticket, InFlight>,
     pub(super) faults: BTreeMap<u64, Fault>,
     /// A planned fault: the class, how many operations of that class to count, and the fault of the last of them.
@@ -100,6 +102,7 @@ impl State {
             rng: SmallRng::seed_from_u64(seed),
             names: Names::new(),
             files: BTreeMap::new(),
+            birth_ns: 1,
             in_flight: BTreeMap::new(),
             faults: BTreeMap::new(),
             class_fault: None,
@@ -118,6 +121,7 @@ impl State {
             rng: self.rng.clone(),
             names: self.names.clone(),
             files: self.files.clone(),
+            birth_ns: self.birth_ns,
             in_flight: BTreeMap::new(),
             faults: self.faults.clone(),
             class_fault: self.class_fault,

@@ -207,6 +207,19 @@ impl World {
         self.trace.add(old.trace_hash());
     }
 
+    /// Kills the process of a machine and gives the machine a block-level image of `source`, as a restored snapshot of
+    /// a volume is. The files keep their birth time. [`SimDisk::snapshot`] keeps a source for later.
+    pub fn restore_disk(&mut self, machine: MachineId, source: &SimDisk) {
+        self.replace_disk(machine);
+        self.disk(machine).load(source, source.birth_ns());
+    }
+
+    /// Does the same as [`Self::restore_disk`], but file by file, as `cp` does. The files get a new birth time.
+    pub fn copy_disk(&mut self, machine: MachineId, source: &SimDisk) {
+        self.replace_disk(machine);
+        self.disk(machine).load(source, self.rng.random());
+    }
+
     /// Holds back all packets in one direction, including acknowledgements. Bytes in the other direction arrive until
     /// the sender's buffer is full. No new connection is established in either direction.
     pub fn cut_link(&mut self, from: MachineId, to: MachineId) {

@@ -170,3 +170,25 @@ fn a_power_cut_that_is_planned_on_the_disk_ends_every_core_of_the_machine() {
         assert!(block_on_thread(done).is_err());
     }
 }
+
+#[test]
+fn a_restored_disk_and_a_copied_one_differ_only_in_the_birth_of_their_files() {
+    let (mut world, other, machine) = echo_world(1);
+    let birth = |world: &mut World, machine| {
+        assert_eq!(world.disk(machine).read_file(Path::new("/file")).unwrap(), [1; 4096]);
+        let mut birth = world.start(machine, 0, |shard| async move { shard.fs().birth(Path::new("/file")).await });
+        world.run_for(SECOND);
+        birth.try_recv().unwrap().unwrap()
+    };
+    world.start(machine, 0, write_block);
+    world.run_for(SECOND);
+    let original = birth(&mut world, machine);
+    let snapshot = world.disk(machine).snapshot();
+    world.replace_disk(machine);
+
+    world.restore_disk(machine, &snapshot);
+    world.cut_power(machine);
+    assert_eq!(birth(&mut world, machine), original);
+    world.copy_disk(other, &snapshot);
+    assert_ne!(birth(&mut world, other), original);
+}

@@ -18,7 +18,8 @@
 //! time of that replica's run. So a tombstone also stays until an earlier run of this replica has passed it (rule G21).
 //!
 //! A run ends at the last stable offset. It removes aborted batches, and makes committed ones plain batches. No marker
-//! is needed then, so a later run removes it, under rule G21 too. Only the last marker of each producer stays.
+//! is needed then, so a later run removes it, under rule G21 too, once it is older than the retention of tombstones.
+//! Only the last marker of each producer stays.
 
 mod keys;
 mod range;
@@ -39,7 +40,7 @@ use crate::error::{IoContext, StorageError};
 use crate::format::check::SegmentId;
 use crate::format::segment_times::SegmentTimes;
 use crate::read::outcomes::Outcomes;
-use crate::segment::partition_dir;
+use crate::segment::segment_dir;
 use crate::state::partition::{Partition, Phase, Segment, SharedPartition};
 use crate::write::output::{Output, OutputSize};
 use crate::write::removal::{remove_replaced, remove_segment_files};
@@ -63,7 +64,7 @@ pub struct Compaction {
     pub lag_ms_min: u64,
     /// Age at which a run begins regardless of the share, in milliseconds.
     pub lag_ms_max: u64,
-    /// How long tombstones stay, in milliseconds.
+    /// How long tombstones and markers stay, in milliseconds.
     pub tombstone_ms: u64,
     /// Tombstones from this offset on stay, however old they are.
     pub tombstones_end: Offset,
@@ -299,7 +300,7 @@ impl<'a> Cleaner<'a> {
     /// Replaces segments by one that contains only the records that stay.
     async fn rewrite(&mut self, group: &[Segment], is_last: bool) -> Result<(), StorageError> {
         let Some(first) = group.first() else { return Ok(()) };
-        let new = SegmentId { partition: self.id, base: first.base, generation: first.generation + 1 };
+        let new = SegmentId { generation: first.generation + 1, ..first.id(self.id) };
         // Otherwise its files would be removed as strays.
         self.handle.borrow_mut().leaving.push(new);
         let written = self.write(group, new).await;
@@ -335,9 +336,9 @@ impl<'a> Cleaner<'a> {
         is_last: bool,
     ) -> Result<OutputSize, StorageError> {
         let OutputSize { bytes, end_offset, max_timestamp } = written;
-        let SegmentId { base, generation, .. } = new;
+        let SegmentId { base, generation, arrival, .. } = new;
         let times = group.iter().fold(SegmentTimes::NONE, |times, segment| times.join(segment.times));
-        let segment = Segment { base, start: 0, end: bytes, end_offset, max_timestamp, times, generation };
+        let segment = Segment { base, start: 0, end: bytes, end_offset, max_timestamp, times, generation, arrival };
         let mut partition = self.handle.borrow_mut();
         let replace = |partition: &mut Partition| partition.replace_segments(old, (bytes > 0).then_some(segment));
         if !self.core.change(&mut partition, replace) {
@@ -378,7 +379,7 @@ impl<'a> Cleaner<'a> {
             }
         }
         let written = output.finish().await?;
-        let directory = partition_dir(&self.core.data_dir, self.id);
+        let directory = segment_dir(&self.core.data_dir, new);
         self.core.shard.fs().sync_dir(&directory).await.during("sync directory", &directory)?;
         Ok(written)
     }
@@ -409,11 +410,13 @@ impl<'a> Cleaner<'a> {
         })
     }
 
-    /// Returns whether a replica may still have the batches of a marker, or needs it as its producer's last one.
+    /// Returns whether a replica may still have the batches of a marker, or needs it as its producer's last one. A
+    /// replica may fall back to older files after it has reported its compaction, so a young marker stays too.
     fn is_marker_needed(&self, header: &BatchHeader) -> bool {
         let producers = &self.handle.borrow().producers;
         let last = header.identity().and_then(|producer| producers.producer(producer.id)?.marker);
         header.base_offset >= self.rules.markers_end
+            || self.now_ms.saturating_sub(header.max_timestamp).max(0).cast_unsigned() < self.rules.tombstone_ms
             || header.end_offset() == self.log_end
             || last.is_some_and(|last| last.offset == header.base_offset)
     }

@@ -1,4 +1,4 @@
-//! Removes records from a log: a new log start, and the drop of a partition. Each is a journal entry that is durable
+//! Moves the bounds of a log: its log start, and the beginning and end of its stay. Each is a journal entry, durable
 //! before the partition takes a later append (rule J6). Owner shard.
 //!
 //! Each operation takes the permit for its entry before it holds anything that recycling waits for (rule J8).
@@ -8,16 +8,20 @@ use std::rc::Rc;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{Offset, PartitionId};
 
+use crate::config::PartitionConfig;
+use crate::copies::Proof;
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
 use crate::format::commit::EntryKind;
+use crate::format::stay::Stay;
 use crate::space::admission::Reservation;
 use crate::state::entry::QueuedEntry;
-use crate::state::partition::{Phase, SharedPartition, Slices};
+use crate::state::partition::{Partition, Phase, SharedPartition, Slices};
 use crate::state::partitions::Sizes;
 use crate::write::checkpoint::write_checkpoint;
 use crate::write::removal::{remove_leaving, remove_partition_files};
+use crate::write::settle::settle;
 
 /// Journals one entry and waits until it is durable.
 async fn journal_entry(core: &Rc<Core>, entry: QueuedEntry, permit: Reservation) -> Result<(), StorageError> {
@@ -96,27 +100,48 @@ pub(crate) async fn remove_below_log_start(core: &Rc<Core>, handle: &SharedParti
     remove_leaving(core, handle, &removed).await
 }
 
-/// See [`crate::Store::drop_partition`].
-pub(crate) async fn drop_partition(core: &Rc<Core>, id: PartitionId) -> Result<(), StorageError> {
-    remove_partition_files(core, &close_partition(core, id).await?).await
+/// See [`crate::Store::begin_stay`].
+pub(crate) async fn begin_stay(
+    core: &Rc<Core>,
+    id: PartitionId,
+    stay: Stay,
+    config: PartitionConfig,
+) -> Result<(), StorageError> {
+    let mut partition = Partition::new(id, config, core.cache.ledger());
+    partition.stay = stay;
+    // No direct write may reach the directory before recovery can know its name.
+    partition.phase = Phase::Closed;
+    core.partitions.add(partition);
+
+    let handle = core.partitions.find(id)?;
+    let permit = core.permit(0).await?;
+    let entry = QueuedEntry::new(EntryKind::LogStart, &handle, &handle.borrow(), Slices::new());
+    journal_entry(core, entry, permit).await?;
+    handle.borrow_mut().phase = Phase::Open;
+    Ok(())
 }
 
-/// Journals the drop of a partition, and takes it out of this shard. Leaves its files as they are.
+/// See [`crate::Store::drop_partition`].
+pub(crate) async fn drop_partition(core: &Rc<Core>, id: PartitionId, proof: Proof) -> Result<(), StorageError> {
+    remove_partition_files(core, &close_partition(core, id).await?, proof).await
+}
+
+/// Ends the stay of a partition with a drop in the journal. Leaves its files as they are.
 pub(crate) async fn close_partition(core: &Rc<Core>, id: PartitionId) -> Result<SharedPartition, StorageError> {
     let permit = core.permit(0).await?;
     let handle = core.partitions.find(id)?;
-    let entry = {
-        let mut partition = handle.borrow_mut();
-        partition.phase = Phase::Dropped;
-        partition.moved.notify_all();
-        QueuedEntry::new(EntryKind::Drop, &handle, &partition, Slices::new())
-    };
-    journal_entry(core, entry, permit).await?;
+    handle.borrow_mut().phase = Phase::Closed;
+    handle.borrow().moved.notify_all();
     while handle.borrow().is_writing_back || handle.borrow().compacting {
         core.write_back.ended.notified().await;
     }
-    core.partitions.remove(id);
+
+    // Recovery does not know the directory after the drop. Recycling waits for the drop, so it follows a failure too.
+    let settled = settle(core, |direct| direct.location.partition == id).await;
+    let entry = QueuedEntry::new(EntryKind::Drop, &handle, &handle.borrow(), Slices::new());
+    // The commit loop takes the partition out of the shard.
+    journal_entry(core, entry, permit).await?;
     core.reads.forget(id);
     core.resize(Sizes::of(&handle.borrow()), Sizes::default());
-    Ok(handle)
+    settled.map(|()| handle)
 }

@@ -50,7 +50,6 @@ async fn erase_file(core: &Rc<Core>, taken: JournalFile) -> Result<(), StorageEr
         taken
     }));
     core.admit();
-    core.journal.work.notify_all();
     core.prepare_file_if_needed();
     core.journal.recycle_work.notify_all();
     core.settled(filled)

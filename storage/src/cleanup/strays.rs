@@ -9,8 +9,9 @@ use ouzel_protocol::PartitionId;
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
+use crate::format::stay::{Arrival, partition_dir};
 use crate::read::scrub::check_files;
-use crate::segment::{SEGMENT_FILE_KINDS, SPARE_KIND, partition_dir};
+use crate::segment::{SEGMENT_FILE_KINDS, SPARE_KIND};
 
 /// Removes the strays of every partition, and logs how many there were. A failure costs disk space only: the next start
 /// tries again. Also looks for files that are missing.
@@ -41,7 +42,8 @@ pub(crate) async fn remove_strays(core: Rc<Core>) {
 
 /// Returns how many segments were removed, and the bytes of their files.
 async fn remove_strays_of(core: &Rc<Core>, id: PartitionId) -> Result<(u64, u64), StorageError> {
-    let directory = partition_dir(&core.data_dir, id);
+    let Ok(arrival) = core.partitions.find(id).map(|handle| handle.borrow().stay.arrival()) else { return Ok((0, 0)) };
+    let directory = partition_dir(&core.data_dir, id, arrival);
     let entries = match core.shard.fs().read_dir(&directory).await {
         Ok(entries) => entries,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok((0, 0)),
@@ -49,10 +51,10 @@ async fn remove_strays_of(core: &Rc<Core>, id: PartitionId) -> Result<(u64, u64)
     };
     let is_known = |segment| {
         let handle = core.partitions.find(id);
-        // If the partition was dropped, `drop_partition` removes all of its files.
+        // The files of a partition that was closed are deleted or set aside together.
         handle.map_or(true, |partition| partition.borrow().knows_segment(segment))
     };
-    let found = entries.iter().filter_map(|entry| Some((segment_of(id, &entry.name)?, entry.bytes)));
+    let found = entries.iter().filter_map(|entry| Some((segment_of(id, arrival, &entry.name)?, entry.bytes)));
     let found: Vec<(SegmentId, u64)> = found.filter(|(segment, _)| !is_known(*segment)).collect();
     // In a fixed order, so that the simulator can repeat a run.
     let strays: BTreeMap<_, _> = found.iter().map(|(id, _)| ((id.base, id.generation), *id)).collect();
@@ -68,7 +70,8 @@ async fn remove_strays_of(core: &Rc<Core>, id: PartitionId) -> Result<(u64, u64)
 }
 
 /// Parses the name of a segment's file.
-fn segment_of(partition: PartitionId, name: &str) -> Option<SegmentId> {
+fn segment_of(partition: PartitionId, arrival: Arrival, name: &str) -> Option<SegmentId> {
     let (stem, kind) = name.split_once('.')?;
-    SegmentId::parse_file_stem(partition, stem).filter(|_| SEGMENT_FILE_KINDS.contains(&kind) || kind == SPARE_KIND)
+    SegmentId::parse_file_stem(partition, arrival, stem)
+        .filter(|_| SEGMENT_FILE_KINDS.contains(&kind) || kind == SPARE_KIND)
 }

@@ -1,6 +1,7 @@
 //! Notes the damage that any reader of segments finds: logs it, counts it, and lists it for a repair.
 
 use std::fmt::Display;
+use std::io::ErrorKind;
 
 use crate::core::Core;
 use crate::error::StorageError;
@@ -14,9 +15,13 @@ impl Core {
         match error {
             StorageError::DamagedRecords { from, end, .. } => {
                 let handle = self.partitions.find(segment.partition);
-                let is_replicated = handle.is_ok_and(|handle| handle.borrow().config.is_replicated);
-                self.metrics.log_damage(self.shard_index, error, is_replicated);
+                let is_repairable = handle.is_ok_and(|handle| handle.borrow().config.is_repairable);
+                self.metrics.log_damage(self.shard_index, error, is_repairable);
                 self.damage.add(segment, *from..*end);
+                self.witness.note_change(self.shard.now());
+            }
+            StorageError::Io { source, .. } if source.kind() == ErrorKind::NotFound => {
+                self.list_segment(segment, error)
             }
             _ if error.is_damage() => self.suspect(segment, error),
             _ => {}
@@ -26,15 +31,25 @@ impl Core {
     /// Notes that the files of a segment are damaged in an unknown place. That may cost no record, so it matters only
     /// if the segment can be repaired.
     pub(crate) fn suspect(&self, id: SegmentId, detail: impl Display) {
+        if self.partitions.find(id.partition).is_ok_and(|handle| handle.borrow().config.is_repairable) {
+            self.list_segment(id, detail);
+        }
+    }
+
+    /// Lists all offsets of a segment as damaged.
+    pub(crate) fn list_segment(&self, id: SegmentId, detail: impl Display) {
         let Ok(handle) = self.partitions.find(id.partition) else { return };
         let partition = handle.borrow();
-        let Some(at) = partition.position_of(id).filter(|_| partition.config.is_replicated) else { return };
+        let Some(at) = partition.position_of(id) else { return };
+        self.witness.note_change(self.shard.now());
         if self.damage.add(id, id.base..partition.segments[at].end_offset) {
             self.metrics.count(|stats| stats.damages_found += 1);
+            let is_repairable = partition.config.is_repairable;
             let shard = self.shard_index;
             let partition = id.partition.0;
             let path = segment_path(&self.data_dir, id, "segment");
-            tracing::error!(shard, partition, path = %path.display(), %detail, "damaged segment: it will be repaired");
+            let effect = if is_repairable { "it will be repaired" } else { "put its files back, and restart the node" };
+            tracing::error!(shard, partition, path = %path.display(), %detail, "damaged segment: {effect}");
         }
     }
 

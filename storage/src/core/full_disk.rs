@@ -206,7 +206,7 @@ mod tests {
                 flush_interval_ms: 5,
                 segment_bytes: 1024 * KIB as u64,
                 batch_bytes_max: 64 * KIB as u32,
-                is_replicated: false,
+                is_repairable: false,
             };
             (0..60).for_each(|id| store.open_partition(PartitionId(id), partition.clone()));
             let mut small = Vec::new();

@@ -68,6 +68,18 @@ impl Core {
         }
     }
 
+    /// Forgets the oldest producers of a partition while the pool has more than twice its size. Call it after the
+    /// partition has taken over the producers of another node, which may have more memory.
+    pub(crate) fn shed_producers(&self, partition: &mut Partition) {
+        while self.partitions.sizes().pooled_producers > 2 * self.config.producers_max
+            && partition.producers.pooled_count() > 0
+            && partition.producers.evictable_from_ms(self.config.producers).is_some()
+        {
+            self.change_producers(partition, ProducerState::evict_oldest);
+            self.metrics.count(|stats| stats.producers_forgotten_early += 1);
+        }
+    }
+
     /// Returns the number of producers in the pool that cannot be forgotten. For a large pool, it is an estimate.
     pub(crate) fn live_producer_count(&self) -> usize {
         let now_ms = self.shard.wall_ms();

@@ -36,6 +36,7 @@ use ouzel_protocol::{Offset, PartitionId};
 use zerocopy::byteorder::little_endian::{U16, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use super::stay::Arrival;
 use super::{BLOCK, FormatError};
 
 /// First bytes of every side file.
@@ -55,6 +56,8 @@ const _: () = assert!(512 % CHECK_SLOT_BYTES == 0);
 pub struct SegmentId {
     /// The partition.
     pub partition: PartitionId,
+    /// The copy of the partition on this node. It names the directory, and is no part of the seed.
+    pub arrival: Arrival,
     /// First offset of the segment.
     pub base: Offset,
     /// How often compactions and repairs have rewritten the segment. For a while, old and new files exist side by side.
@@ -78,10 +81,10 @@ impl SegmentId {
     }
 
     /// Parses a name as [`file_stem`](Self::file_stem) returns it.
-    pub fn parse_file_stem(partition: PartitionId, stem: &str) -> Option<Self> {
+    pub fn parse_file_stem(partition: PartitionId, arrival: Arrival, stem: &str) -> Option<Self> {
         let (base, generation) = stem.split_once('-').unwrap_or((stem, "0"));
         let base = Offset(u64::from_str_radix(base, 16).ok()?);
-        let id = Self { partition, base, generation: u32::from_str_radix(generation, 16).ok()? };
+        let id = Self { partition, arrival, base, generation: u32::from_str_radix(generation, 16).ok()? };
         (id.file_stem() == stem).then_some(id)
     }
 }

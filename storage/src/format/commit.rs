@@ -9,7 +9,7 @@
 //! |---|---|---|
 //! | 0..4 | magic `OZJC` | tells a commit from blank or foreign bytes before any other field is read |
 //! | 4..6 | version = 1, 2 with a direct write, 3 with a replicated direct write | |
-//! | 6..8 | flags: bit 0 seal | set in a commit without entries |
+//! | 6..8 | flags: bit 0 seal | set in a commit without entries, which only older versions wrote |
 //! | 8..16 | journal id | random per journal directory: old bytes of another journal never chain |
 //! | 16..24 | incarnation | raised at every start before the first write (J1) |
 //! | 24..32 | sequence, from 1 | position in the chain |
@@ -32,9 +32,9 @@ use ouzel_protocol::crc;
 use zerocopy::byteorder::little_endian::{I64, U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+pub(crate) use entry::carried_prefix;
 use entry::{ENTRY_ALIGN, EntryBytes};
-pub use entry::{ENTRY_HEADER_BYTES, Entries, EntryHeader, EntryKind};
-pub(crate) use entry::{carried_prefix, split_carried};
+pub use entry::{ENTRY_HEADER_BYTES, Entries, EntryHeader, EntryKind, split_carried};
 pub use mend::{RepairedCommit, mend};
 pub use salvage::{Salvage, salvage};
 

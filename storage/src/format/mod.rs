@@ -8,10 +8,10 @@ use ouzel_protocol::crc;
 
 pub mod check;
 pub mod checkpoint;
-pub mod clean;
 pub mod commit;
 pub mod direct_write;
 pub mod filler;
+pub mod history;
 pub mod index;
 pub mod metadata;
 pub mod node_state;
@@ -20,6 +20,8 @@ pub mod replicated_direct_write;
 pub mod segment_times;
 pub mod sets;
 pub mod size_mark;
+pub mod stay;
+pub mod witness;
 
 /// Every structure that must be atomic or addressable on disk starts at a multiple of this many bytes.
 pub const BLOCK: usize = 4096;

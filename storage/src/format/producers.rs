@@ -7,11 +7,11 @@
 //! | Bytes | Header field | Why here |
 //! |---|---|---|
 //! | 0..2 | version = 1, or 2 if the partition has had a transaction | of its own, because checkpoints and entries do not know the content |
-//! | 2..4 | zero | |
+//! | 2..4 | 1 if the awaited snapshot follows the last producer, else 0 | only from feature level 7 on (rule G30) |
 //! | 4..8 | producer count | |
 //! | 8..16 | end offset | the snapshot covers every batch below it, and replay continues from there |
 //!
-//! Version 2 continues with the fields of [`TransactionSnapshot`]: listed from (u64), gap end (u64), and the number of
+//! Version 2 continues with the fields of [`TransactionSnapshot`]: listed from (u64), unused (u64), and the number of
 //! aborted transactions (u64). Each of these takes 32 bytes, in the order of the markers: producer id, first offset,
 //! offset of the marker, last stable offset after the marker.
 //!
@@ -185,6 +185,8 @@ pub struct ProducerSnapshot {
     pub producers: Vec<(ProducerId, Producer)>,
     /// `None` if the partition has never had a transaction.
     pub transactions: Option<TransactionSnapshot>,
+    /// The producers of a copy's source at a later offset (rule G30).
+    pub awaited: Option<Box<ProducerSnapshot>>,
 }
 
 impl ProducerSnapshot {
@@ -194,7 +196,7 @@ impl ProducerSnapshot {
         let mut out = Vec::with_capacity(size_of::<HeaderBytes>() + self.producers.len() * PRODUCER_BYTES_MAX);
         let header = HeaderBytes {
             version: U16::new(if self.transactions.is_some() { VERSION_WITH_TRANSACTIONS } else { PRODUCERS_VERSION }),
-            reserved: U16::ZERO,
+            awaited_count: U16::new(self.awaited.is_some().into()),
             count: U32::new(self.producers.len() as u32),
             end_offset: U64::new(self.end_offset.0),
         };
@@ -225,6 +227,7 @@ impl ProducerSnapshot {
                 out.extend_from_slice(batch.as_bytes());
             }
         }
+        self.awaited.iter().for_each(|awaited| out.extend(awaited.encode()));
         out
     }
 
@@ -233,13 +236,16 @@ impl ProducerSnapshot {
     /// # Errors
     /// If the bytes break a rule of the format.
     pub fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
-        let mut rest = bytes;
+        Self::decode_with(bytes, 1)
+    }
+
+    fn decode_with(mut rest: &[u8], awaited_count_max: u8) -> Result<Self, FormatError> {
         let header: HeaderBytes = take("header of producer snapshot", &mut rest)?;
         let has_transactions = header.version.get() == VERSION_WITH_TRANSACTIONS;
         if !has_transactions {
             FormatError::equal("version of producer snapshot", PRODUCERS_VERSION, header.version.get())?;
         }
-        FormatError::equal("reserved bytes of producer snapshot", 0u8, header.reserved.get())?;
+        FormatError::at_most("awaited snapshots (at most)", awaited_count_max, header.awaited_count.get())?;
         let end_offset = Offset(header.end_offset.get());
         let transactions = has_transactions.then(|| TransactionSnapshot::decode(&mut rest, end_offset)).transpose()?;
         let least = size_of::<ProducerBytes>();
@@ -254,13 +260,16 @@ impl ProducerSnapshot {
             }
             producers.push((id, producer));
         }
-        FormatError::equal("bytes after the last producer", 0u8, rest.len() as u64)?;
+        let awaited = (header.awaited_count.get() > 0).then(|| Self::decode_with(rest, 0).map(Box::new)).transpose()?;
+        if awaited.is_none() {
+            FormatError::equal("bytes after the last producer", 0u8, rest.len() as u64)?;
+        }
         let mut firsts: Vec<_> = producers.iter().filter_map(|(_, one)| Some(one.open?.first_offset)).collect();
         firsts.sort_unstable();
         if let Some(pair) = firsts.windows(2).find(|pair| pair[0] == pair[1]) {
             return Err(FormatError::new("first offset of an open range (at least)", pair[0].0 + 1, pair[1].0));
         }
-        Ok(Self { end_offset, producers, transactions })
+        Ok(Self { end_offset, producers, transactions, awaited })
     }
 }
 
@@ -317,7 +326,7 @@ fn decode_batch(raw: &BatchBytes, end_offset: Offset) -> Result<RememberedBatch,
 #[repr(C)]
 struct HeaderBytes {
     version: U16,
-    reserved: U16,
+    awaited_count: U16,
     count: U32,
     end_offset: U64,
 }
@@ -361,7 +370,7 @@ mod tests {
         let mut second = Producer::new(ProducerEpoch(0), batch(6, i32::MAX as u32 - 1, 1), -1);
         second.push(batch(9, 0, 0));
         let producers = vec![(ProducerId(2), first), (ProducerId(3), second)];
-        ProducerSnapshot { end_offset: Offset(10), producers, transactions: None }
+        ProducerSnapshot { end_offset: Offset(10), producers, transactions: None, awaited: None }
     }
 
     fn sample_with_transactions() -> ProducerSnapshot {
@@ -377,13 +386,23 @@ mod tests {
             marker_offset: Offset(7),
             stable_after: Offset(8),
         };
-        let transactions = TransactionSnapshot { listed_from: Offset(3), gap_end: Offset(4), aborted: vec![aborted] };
+        let transactions = TransactionSnapshot { listed_from: Offset(3), aborted: vec![aborted] };
         let producers = vec![(ProducerId(2), producer)];
-        ProducerSnapshot { end_offset: Offset(10), producers, transactions: Some(transactions) }
+        ProducerSnapshot { end_offset: Offset(10), producers, transactions: Some(transactions), awaited: None }
     }
 
+    fn sample_with_awaited() -> ProducerSnapshot {
+        ProducerSnapshot {
+            awaited: Some(Box::new(ProducerSnapshot { end_offset: Offset(20), ..sample() })),
+            ..sample()
+        }
+    }
+
+    /// The bytes of version 2 that only binaries of feature level 6 use.
+    const UNUSED: std::ops::Range<usize> = 24..32;
+
     const GOLDEN_WITH_TRANSACTIONS: &str = "0200 0000 01000000 0a00000000000000 \
-        0300000000000000 0400000000000000 0100000000000000 \
+        0300000000000000 0000000000000000 0100000000000000 \
         0200000000000000 0500000000000000 0700000000000000 0800000000000000 \
         0200000000000000 0100 06 00 00000000 6300000000000000 \
         0800000000000000 6200000000000000 0700000000000000 06000000 00000000";
@@ -407,17 +426,19 @@ mod tests {
 
     #[test]
     fn a_damaged_snapshot_never_panics_and_never_decodes_as_the_original() {
-        [sample, sample_with_transactions].into_iter().for_each(check_damage);
+        [sample, sample_with_transactions, sample_with_awaited].into_iter().for_each(check_damage);
     }
 
     fn check_damage(sample: fn() -> ProducerSnapshot) {
         let bytes = sample().encode();
+        assert_eq!(ProducerSnapshot::decode(&bytes), Ok(sample()));
         for at in 0..bytes.len() {
             assert!(ProducerSnapshot::decode(&bytes[..at]).is_err(), "cut at {at}");
             for bit in 0..8 {
                 let mut damaged = bytes.clone();
                 damaged[at] ^= 1 << bit;
-                assert_ne!(ProducerSnapshot::decode(&damaged).as_ref(), Ok(&sample()), "bit {bit} of byte {at}");
+                let is_unused = sample().transactions.is_some() && UNUSED.contains(&at);
+                assert_eq!(ProducerSnapshot::decode(&damaged) == Ok(sample()), is_unused, "bit {bit} of byte {at}");
             }
         }
         let mut padded = bytes.clone();

@@ -19,6 +19,7 @@ use ouzel_protocol::{Offset, PartitionId, crc};
 
 use super::check::SegmentId;
 use super::direct_write::DirectWriteRef;
+use super::stay::Arrival;
 use super::{BLOCK, FormatError, SEGMENT_BYTES_LIMIT};
 
 const FIXED_BYTES: usize = 20 + BATCH_HEADER_BYTES;
@@ -34,8 +35,8 @@ pub struct BatchLocation {
 }
 
 impl BatchLocation {
-    pub(crate) fn segment(&self) -> SegmentId {
-        SegmentId { partition: self.partition, base: self.segment_base, generation: 0 }
+    pub(crate) fn segment(&self, arrival: Arrival) -> SegmentId {
+        SegmentId { partition: self.partition, arrival, base: self.segment_base, generation: 0 }
     }
 
     pub(crate) fn end(&self) -> u64 {
@@ -59,7 +60,9 @@ impl BatchLocation {
     }
 
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
-        self.segment() == other.segment() && self.position < other.end() && other.position < self.end()
+        (self.partition, self.segment_base) == (other.partition, other.segment_base)
+            && self.position < other.end()
+            && other.position < self.end()
     }
 
     /// Splits the batch into the bytes before its inner blocks, these blocks, and the bytes behind them.

@@ -20,6 +20,7 @@ use ouzel_protocol::peer::{LogEntry, LogPosition, Payload, ReplicaState, Write};
 use ouzel_protocol::{LeaderEpoch, MetadataVersion, Offset, PartitionId, SetId};
 
 use super::commit::{EntryHeader, EntryKind};
+use crate::format::stay::Stay;
 
 const NO_STATE: u8 = 0;
 const SHORT_FORM: u8 = 1;
@@ -138,7 +139,7 @@ pub(crate) fn encode_write(set: SetId, write: &Write) -> (EntryHeader, Payload) 
         end_offset: Offset(index),
         segment_base: Offset(term),
         position: flag.into(),
-        ownership_epoch: 0,
+        stay: Stay::FIRST,
         leader_epoch: LeaderEpoch(0),
     };
     (header, payload)

@@ -1,7 +1,8 @@
 //! The mark of a journal file's size: an empty file beside it, named `<slot:08x>.<bytes>.size`. Pure functions.
 //!
 //! A journal has no end mark, so a file that was cut short or removed would look like a journal that ends there. The
-//! mark is durable after the whole file, and before its first commit. Older versions wrote no marks.
+//! mark is durable after the whole file, and before its first commit. So it also covers the commits of the last
+//! second, which the witness does not know yet.
 
 /// The size that a journal file must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 //! Lives on the owner shard.
 
 use super::{Journal, JournalFile, JournalState};
-use crate::config::{BLOCK, StoreConfig};
+use crate::config::StoreConfig;
 
 impl Journal {
     /// Marks every file that was written since it was filled with zeros.
@@ -28,7 +28,7 @@ impl Journal {
         self.state.borrow().used.back().is_some_and(|used| used.is_ended)
     }
 
-    /// Ends the current file if it is marked, so that the next commit takes another one. `can_spare` returns whether
+    /// Ends the current file if it is marked, so that the commit loop takes another one. `can_spare` returns whether
     /// the journal can do without that much capacity (rule J8).
     pub(crate) fn end_marked_current(&self, config: &StoreConfig, can_spare: impl Fn(u64) -> bool) {
         let marked = |state: &JournalState| {
@@ -37,7 +37,7 @@ impl Journal {
             state.free.last().filter(|next| !next.must_be_erased).map(|_| current.bytes_left())
         };
         let Some(bytes_left) = marked(&self.state.borrow()) else { return };
-        if can_spare(with_seal(config, bytes_left))
+        if can_spare(config.file_capacity(bytes_left))
             && let Some(current) = self.state.borrow_mut().used.back_mut()
         {
             current.is_ended = true;
@@ -54,17 +54,11 @@ impl Journal {
     ) -> Option<JournalFile> {
         let at = self.state.borrow().free.iter().rposition(|file| file.must_be_erased)?;
         let bytes = self.state.borrow().free[at].bytes;
-        if self.state.borrow().preparing || !can_spare(with_seal(config, bytes)) {
+        if self.state.borrow().preparing || !can_spare(config.file_capacity(bytes)) {
             return None;
         }
         let mut state = self.state.borrow_mut();
         state.preparing = true;
         Some(state.free.remove(at))
     }
-}
-
-/// Returns the capacity of `bytes` of a file, and that of a seal. The commit loop may have decided to write one, and a
-/// seal has no permit.
-fn with_seal(config: &StoreConfig, bytes: u64) -> u64 {
-    config.file_capacity(bytes) + BLOCK as u64
 }

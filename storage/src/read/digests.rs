@@ -21,15 +21,25 @@ const DIGEST_COUNT_MAX: usize = 4096;
 /// How long the work runs before it lets other tasks run.
 const SLICE: Duration = Duration::from_micros(100);
 
+/// The content of each digest.
+#[derive(Clone, Copy, Debug)]
+pub struct DigestScope {
+    /// Set for a digest of each record. Otherwise each batch has one.
+    pub is_by_record: bool,
+    /// Set if a digest covers the leader epoch. Binaries of feature level 6 leave it out.
+    pub has_epoch: bool,
+}
+
 /// See [`crate::Store::digests`].
 pub(crate) async fn digests(
     core: &Rc<Core>,
     id: PartitionId,
     offsets: Range<Offset>,
-    is_by_record: bool,
+    scope: DigestScope,
 ) -> Result<DigestResponse, StorageError> {
     // Compaction treats the records of a transaction by their outcome, so they are compared once that is known.
-    let end = |partition: &Partition| if is_by_record { partition.last_stable() } else { partition.high_watermark() };
+    let end =
+        |partition: &Partition| if scope.is_by_record { partition.last_stable() } else { partition.high_watermark() };
     let offsets = {
         let handle = core.partitions.find(id)?;
         let partition = handle.borrow();
@@ -37,7 +47,7 @@ pub(crate) async fn digests(
     };
     let mut response = DigestResponse { reached: offsets.start, ..DigestResponse::default() };
     if !offsets.is_empty() {
-        match read(core, id, offsets, is_by_record, &mut response).await {
+        match read(core, id, offsets, scope, &mut response).await {
             // Retention has deleted the records meanwhile.
             Err(StorageError::OffsetOutOfRange { log_start, .. }) => response.reached = log_start,
             read => read?,
@@ -59,7 +69,7 @@ async fn read(
     core: &Rc<Core>,
     id: PartitionId,
     offsets: Range<Offset>,
-    is_by_record: bool,
+    DigestScope { is_by_record, has_epoch }: DigestScope,
     response: &mut DigestResponse,
 ) -> Result<(), StorageError> {
     let _place = scan_turn_at(core, id, offsets.start).await;
@@ -85,7 +95,8 @@ async fn read(
         }
         let room = DIGEST_COUNT_MAX + 1 - response.digests.len();
         let records = if is_by_record { of_records(core, &header, batch, &wanted, room).await } else { None };
-        response.digests.extend(records.unwrap_or_else(|| vec![Digest::of_batch(wanted.start, &header, batch)]));
+        let made = records.unwrap_or_else(|| vec![Digest::of_batch(wanted.start, &header, batch)]).into_iter();
+        response.digests.extend(made.map(|one| if has_epoch { one.with_epoch(header.leader_epoch) } else { one }));
         if let Some(surplus) = response.digests.get(DIGEST_COUNT_MAX) {
             response.reached = surplus.offset;
             response.digests.truncate(DIGEST_COUNT_MAX);

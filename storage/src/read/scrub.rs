@@ -11,8 +11,28 @@ use crate::error::{IoContext, StorageError};
 use crate::format::check::SegmentId;
 use crate::read::large::scan_turn_at;
 use crate::read::{execute_planned, plan_check};
-use crate::segment::partition_dir;
 use crate::state::partition::{Phase, Segment, align_up};
+
+/// Largest read of [`recheck_damage`].
+const RECHECK_BYTES_MAX: usize = 256 * 1024;
+
+/// Reads the offsets that an earlier start has found damaged, and forgets the damage that is gone. An operator may have
+/// restored the file, or replaced a cable.
+pub(crate) async fn recheck_damage(core: Rc<Core>) {
+    'segments: for range in core.damaged_ranges().into_iter().filter(|range| range.is_inherited) {
+        let mut next = Some(range.offsets.start);
+        while let Some(from) = next.filter(|from| *from < range.offsets.end) {
+            if core.lifecycle.is_stopping() {
+                return;
+            }
+            let Ok(reached) = scrub(&core, range.partition, from, RECHECK_BYTES_MAX).await else { continue 'segments };
+            next = reached;
+        }
+        core.damage.retain(|known| known.segment != range.segment || !known.is_inherited);
+        core.damage.changed.notify_all();
+        core.witness.note_change(core.shard.now());
+    }
+}
 
 /// See [`crate::Store::scrub`].
 pub(crate) async fn scrub(
@@ -54,12 +74,12 @@ pub(crate) async fn check_files(core: &Core, id: PartitionId) -> Result<(), Stor
         let partition = handle.borrow();
         let synced_bytes = |segment: &Segment| partition.synced.clamp(segment.start, segment.end) - segment.start;
         let segments = partition.segments.iter().map(|segment| (segment.id(id), synced_bytes(segment)));
-        segments.filter(|(_, bytes)| *bytes > 0 && partition.config.is_replicated).collect()
+        segments.filter(|(_, bytes)| *bytes > 0 && partition.config.is_repairable).collect()
     };
     if expected.is_empty() {
         return Ok(());
     }
-    let directory = partition_dir(&core.data_dir, id);
+    let directory = handle.borrow().directory(&core.data_dir);
     let entries = match core.shard.fs().read_dir(&directory).await {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
         listed => listed.during("list partition", &directory)?,

@@ -26,6 +26,7 @@ use crate::write::commit::commit_loop;
 use crate::write::memory::reclaimer;
 use crate::write::recycle::recycler;
 use crate::write::removal::freer;
+use crate::write::witness::{create_witness, witness_loop};
 use crate::write::write_back::{WRITE_BACK_TASKS, write_back_task};
 
 /// See [`crate::Store::create`].
@@ -46,6 +47,7 @@ pub(crate) async fn create(
     core.sets.restore(sets);
     core.space.reserve.adopt().await?;
     with_all_reserves(&core, async || prepare_directories(shard, data_dir, &core.journal.directory).await).await?;
+    with_all_reserves(&core, async || create_witness(&core).await).await?;
     let first = first_file(&core).await?;
     let commits_in_flight = match core.config.commits_in_flight {
         Some(commits) => commits.min(overlap::COMMITS_IN_FLIGHT_MAX),
@@ -56,6 +58,7 @@ pub(crate) async fn create(
     for rank in 0..WRITE_BACK_TASKS {
         shard.spawn(write_back_task(core.clone(), rank));
     }
+    shard.spawn(witness_loop(core.clone()));
     shard.spawn(recycler(core.clone()));
     shard.spawn(reclaimer(core.clone()));
     shard.spawn(freer(core.clone()));
@@ -76,7 +79,13 @@ pub(crate) async fn create(
 /// Opens a partition with a recovered state.
 pub(crate) fn add_recovered(core: &Core, recovered: RecoveredPartition, config: PartitionConfig) {
     let is_damaged: Vec<bool> = recovered.segments.iter().map(|segment| segment.is_damaged).collect();
+    let known_damage: Vec<_> = recovered.segments.iter().map(|segment| segment.known_damage.clone()).collect();
     let mut partition = restore(core, recovered, config);
+    for (segment, offsets) in partition.segments.iter().zip(known_damage) {
+        let Some(offsets) = offsets else { continue };
+        core.damage.inherit(segment.id(partition.id), offsets);
+        core.witness.note_change(core.shard.now());
+    }
     core.write_back.note_grown(&mut partition);
     let segments = partition.segments.iter().zip(is_damaged).filter(|(_, is_damaged)| *is_damaged);
     let damaged: Vec<_> = segments.map(|(segment, _)| segment.id(partition.id)).collect();
@@ -144,7 +153,7 @@ fn restore(core: &Core, recovered: RecoveredPartition, config: PartitionConfig) 
     let now_ms = core.shard.wall_ms();
     let mut partition = Partition::new(recovered.id, config, core.cache.ledger());
     partition.tail.chunk_bytes_max = core.cache.chunk_bytes_max(core.partitions.sizes().cached);
-    partition.ownership_epoch = recovered.ownership_epoch;
+    partition.stay = recovered.stay;
     partition.leader_epoch = recovered.leader_epoch;
     partition.compacted_to = recovered.compacted_to;
     partition.compacted_to_durable = recovered.compacted_to;
@@ -164,6 +173,7 @@ fn restore(core: &Core, recovered: RecoveredPartition, config: PartitionConfig) 
             max_timestamp: segment.max_timestamp,
             times: if lacks_times { SegmentTimes::of_batch(segment.max_timestamp, now_ms) } else { segment.times },
             generation: segment.generation,
+            arrival: recovered.stay.arrival(),
         });
     }
     if let Some(last) = segments.back_mut() {

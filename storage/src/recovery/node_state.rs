@@ -27,7 +27,7 @@ impl NodeStateFile {
     /// [`StorageError::Corrupt`] if a newer version of ouzel wrote the file. [`StorageError::Io`] if the disk fails.
     pub async fn open(shard: &Shard, data_dir: &Path) -> Result<Self, StorageError> {
         let path = data_dir.join(FILE_NAME);
-        let open = async || open_or_create(shard, &path).await.during("open node state", &path);
+        let open = async || open_or_create(shard, &path, FILE_BYTES).await.during("open node state", &path);
         let file = with_reserves_of_before(shard, data_dir, open).await?;
         // The process that wrote the state may have ended before its sync.
         file.fdatasync().await.during("sync node state", &path)?;
@@ -86,14 +86,14 @@ impl NodeStateFile {
     }
 }
 
-/// Also allocates both slots, so that the switch needs no disk space.
-async fn open_or_create(shard: &Shard, path: &Path) -> io::Result<File> {
+/// Opens a file of a fixed size. Also allocates it, so that a write needs no disk space.
+pub(super) async fn open_or_create(shard: &Shard, path: &Path, bytes: usize) -> io::Result<File> {
     let file = match shard.fs().open(path, OpenMode::ReadWrite).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => shard.fs().open(path, OpenMode::Create).await,
         opened => opened,
     }?;
-    if file.len().await? < FILE_BYTES as u64 {
-        file.allocate(0, FILE_BYTES as u64).await?;
+    if file.len().await? < bytes as u64 {
+        file.allocate(0, bytes as u64).await?;
     }
     Ok(file)
 }

@@ -9,7 +9,7 @@
 //! ## Decision table
 //!
 //! For one journal, `N` is the first commit that replay cannot accept (first break of the chain, rule J1). `D` is the
-//! highest `durable_sequence` in any valid commit of this journal, any valid checkpoint slot or any seal:
+//! highest `durable_sequence` in any valid commit of this journal, any valid checkpoint slot or the witness:
 //!
 //! | # | Checkpoint slots | Commit `N` | `D` | Decision | Why |
 //! |---|---|---|---|---|---|
@@ -40,8 +40,8 @@
 //! | # | Entry | Decision |
 //! |---|---|---|
 //! | a | partition that the metadata does not know yet | as for a live one: old metadata must not destroy records |
-//! | b | partition dropped | skip |
-//! | c | commit below the partition's `replay_from` or its last drop; a drop before the checkpoint that has the partition | skip: carried or dropped since |
+//! | b | of a stay that has ended: by the metadata, a drop in this journal, or a higher stay | skip |
+//! | c | commit below the partition's `replay_from` | skip: carried since |
 //! | d | fragment without its first | skip if its bytes are in synced segments, else refuse |
 //! | e | data wholly below the segment's valid bytes | skip: already in the segment |
 //! | f | data across that boundary | keep the part behind it |
@@ -50,7 +50,7 @@
 //! | i | data anywhere else | refuse: a gap |
 //! | j | carry | replace the tail from the carry's position on |
 //! | k | log start | raise it, never lower it; forget segments wholly below it |
-//! | l | drop | forget the partition's state |
+//! | l | of a higher stay than the partition's state | forget that state first |
 //! | m | entry or state of a replica set | as when it became durable (`format/sets.rs`) |
 //! | n | applied batch | as data, with the bytes of its set's entry; as row d if that entry is gone |
 //! | o | direct write | as data, but note the checksums of its blocks, which the segment has already; refuse if its file is too short, unless a repair can restore it |
@@ -69,11 +69,12 @@ use ouzel_protocol::{Incarnation, Offset, PartitionId};
 use ouzel_runtime::Shard;
 
 use crate::config::{PartitionConfig, StoreConfig};
+use crate::copies::list_copies;
 use crate::error::{IoContext, NEWER_FORMAT, StorageError};
+use crate::format::witness::SegmentDamage;
 use crate::recovery::agreement;
 use crate::recovery::replay::{Replay, ReplayedJournal};
 use crate::recovery::scan::{JournalScan, LossPolicy, scan_journal};
-use crate::segment::partition_dir;
 use crate::space::reserve::remove_reserves_but;
 use crate::state::recovered::{
     AssignedIds, CommittedStart, CutReport, DamagedJournal, LostRecords, RecoveredPartition, RecoveryProgress,
@@ -124,14 +125,14 @@ pub async fn recover_watched(
     let mut partitions = BTreeMap::new();
     let mut sets = BTreeMap::new();
     let mut salvaged_ends = Vec::new();
-    let mut is_journal_lost = false;
+    let mut damage = Vec::new();
     let journals = committed.iter().flat_map(|start| (0..start.shards).map(|index| (start.incarnation, index)));
     for (incarnation, index) in journals {
         let directory = journal_dir(data_dir, incarnation, index);
         let replaying = async {
             let scan = scan_journal(shard, &directory, incarnation, losses, progress).await?;
             note_scan(&mut report, &scan, losses);
-            let replay = Replay::new(shard, data_dir, config, &scan.checkpoint, live, assigned, &scan.last_drops)
+            let replay = Replay::new(shard, data_dir, config, &scan.checkpoint, live, assigned, &scan.drops())
                 .map_err(|error| StorageError::corrupt("checkpoint", &directory, 0, error))?;
             let replayed = replay_commits(replay, &scan, losses, progress, &mut report).await?;
             check_partitions(&replayed.partitions, &partitions, &directory)?;
@@ -145,10 +146,11 @@ pub async fn recover_watched(
                     report.damaged.insert(index, DamagedJournal { directory, continued_sets });
                 }
                 salvaged_ends.extend(scan.salvaged_ends);
+                damage.extend(scan.witness.into_iter().flat_map(|witness| witness.damage));
                 report.lost.append(&mut replayed.lost);
                 sets.append(&mut replayed.sets);
                 for recovered in replayed.partitions {
-                    if partitions.get(&recovered.id).is_none_or(|other| recency(other) < recency(&recovered)) {
+                    if partitions.get(&recovered.id).is_none_or(|other| other.stay < recovered.stay) {
                         partitions.insert(recovered.id, recovered);
                     }
                 }
@@ -157,22 +159,26 @@ pub async fn recover_watched(
             Err(error) if losses == LossPolicy::SetAside && error.is_damage() => {
                 tracing::error!(%error, "damaged journal: none of its records can be proved; check the disk");
                 report.damaged.insert(index, DamagedJournal { directory, continued_sets: None });
-                is_journal_lost = true;
             }
             Err(error) => return Err(error),
         }
         progress.finish_journal();
+    }
+    if !report.damaged.is_empty() {
+        let copies = list_copies(&shard.fs(), data_dir).await?.into_iter();
+        let orphans = copies.filter(|(id, _)| live.contains_key(id) && !partitions.contains_key(id));
+        report.orphans = orphans.map(|(_, path)| path).collect();
     }
     for id in live.keys() {
         partitions.entry(*id).or_insert_with(|| {
             // A partition that is newer than the checkpoint may have had all of its entries in a gap.
             let lost = LostRecords { partition: *id, from: Offset::ZERO, end: Offset::ZERO, is_end_known: false };
             report.lost.extend((!report.damaged.is_empty()).then_some(lost));
-            report.orphans.extend(is_journal_lost.then(|| partition_dir(data_dir, *id)));
             RecoveredPartition::empty(*id)
         });
     }
     extend_losses(&mut report.lost, salvaged_ends);
+    restore_damage(&mut partitions, damage);
     report.elapsed = shard.now() - started;
     Ok(RecoveryResult { partitions, sets, report })
 }
@@ -187,18 +193,16 @@ fn check_partitions(
         let id = recovered.id;
         agreement::check(recovered)
             .map_err(|error| StorageError::corrupt("partition", directory, 0, format!("partition {id}: {error}")))?;
-        if recovered.end_offset > Offset::ZERO && earlier.get(&id).map(recency) == Some(recency(recovered)) {
+        // In a handover, two journals have the same records (rule J16).
+        if earlier
+            .get(&id)
+            .is_some_and(|other| other.stay == recovered.stay && other.end_offset != recovered.end_offset)
+        {
             let detail = format!("partition {id} appears in two journals of one start");
             return Err(StorageError::corrupt("journal", directory, 0, detail));
         }
     }
     Ok(())
-}
-
-/// Orders the states of one partition in several journals. A shard that has dropped the partition has an empty one, and
-/// a handover raises the ownership epoch (rule J16).
-fn recency(partition: &RecoveredPartition) -> (Offset, u32) {
-    (partition.end_offset, partition.ownership_epoch)
 }
 
 /// Applies the accepted commits of one journal, and notes the gaps between them.
@@ -233,11 +237,26 @@ fn extend_losses(lost: &mut [LostRecords], salvaged_ends: Vec<(PartitionId, Offs
     }
 }
 
+/// Marks the damaged segments that still exist. A repair gives a segment another generation.
+fn restore_damage(partitions: &mut BTreeMap<PartitionId, RecoveredPartition>, damage: Vec<SegmentDamage>) {
+    for SegmentDamage { partition, base, generation, offsets } in damage {
+        let mut segments = partitions.get_mut(&partition).into_iter().flat_map(|partition| &mut partition.segments);
+        if let Some(segment) = segments.find(|segment| (segment.base, segment.generation) == (base, generation)) {
+            segment.known_damage = Some(offsets);
+        }
+    }
+}
+
 fn note_scan(report: &mut RecoveryReport, scan: &JournalScan, losses: LossPolicy) {
     report.journals += 1;
     report.commits += scan.accepted.len() as u64;
     report.bytes += scan.accepted.iter().map(|commit| commit.bytes as u64).sum::<u64>();
-    report.unsealed += usize::from(scan.unsealed);
+    report.unproven += usize::from(scan.is_unproven);
+    if let Some(witness) = &scan.witness {
+        report.witnessed += 1;
+        report.closed += usize::from(witness.is_closed);
+        report.metadata_version = report.metadata_version.max(witness.metadata_version);
+    }
     report.wraps += scan.wraps;
     for CutReport { path, position, sequence, detail } in &scan.mended {
         tracing::error!(path = %path.display(), position, sequence, %detail, "damaged journal commit: nothing is lost; check disk and memory");
@@ -257,18 +276,12 @@ fn note_scan(report: &mut RecoveryReport, scan: &JournalScan, losses: LossPolicy
     }
 }
 
-/// Removes the remains of earlier starts: their journals, reserves of shards that no longer exist, and directories of
-/// partitions that no longer exist. Call it after the start `current` is committed and before any partition is created,
-/// because it would remove the new partition. It may be interrupted at any point, and the next start completes it.
+/// Removes the remains of earlier starts: their journals, and reserves of shards that no longer exist. Call it after
+/// the start `current` is committed. It may be interrupted at any point, and the next start completes it.
 ///
 /// # Errors
 /// The error of the file system. Nothing depends on the removal.
-pub async fn retire_old(
-    shard: &Shard,
-    data_dir: &Path,
-    current: Incarnation,
-    live: &BTreeMap<PartitionId, PartitionConfig>,
-) -> Result<(), StorageError> {
+pub async fn retire_old(shard: &Shard, data_dir: &Path, current: Incarnation) -> Result<(), StorageError> {
     let fs = shard.fs();
     let journals = data_dir.join("journals");
     let mut shards = Vec::new();
@@ -281,14 +294,5 @@ pub async fn retire_old(
             shards.extend(entry.name.get(17..).and_then(|hex| u16::from_str_radix(hex, 16).ok()));
         }
     }
-    remove_reserves_but(shard, data_dir, &shards).await?;
-    let partitions = data_dir.join("partitions");
-    for entry in fs.read_dir(&partitions).await.during("retire", &partitions)? {
-        let id = u64::from_str_radix(&entry.name, 16).map(PartitionId);
-        if entry.is_dir && id.is_ok_and(|id| !live.contains_key(&id)) {
-            let path = partitions.join(&entry.name);
-            fs.remove_dir_all(&path).await.during("retire", &path)?;
-        }
-    }
-    Ok(())
+    remove_reserves_but(shard, data_dir, &shards).await
 }

@@ -6,12 +6,12 @@ mod blocks;
 mod gaps;
 mod partition;
 mod sets;
+mod stays;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use ouzel_protocol::batch::parse_header;
-use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{Offset, PartitionId, SetId};
 use ouzel_runtime::{Fs, Shard};
 
@@ -33,6 +33,7 @@ use crate::state::recovered::{AssignedIds, LostRecords, RecoveredPartition};
 use blocks::{note_blocks, open_last, write_back_all, write_back_blocks};
 use partition::{FragmentOutcome, ReplayedPartition, assemble, orphan, restore};
 use sets::ReplayedSets;
+use stays::Stays;
 
 /// The result of replaying one journal.
 pub(crate) struct ReplayedJournal {
@@ -54,9 +55,7 @@ pub(crate) struct Replay<'a> {
     remainder_bytes: usize,
     live: &'a BTreeMap<PartitionId, PartitionConfig>,
     assigned: AssignedIds,
-    last_drops: &'a BTreeMap<PartitionId, u64>,
-    /// The partitions that were dropped and opened again before the checkpoint.
-    returned: BTreeSet<PartitionId>,
+    stays: Stays,
     /// The first commit of the last gap so far. After a gap, entries may miss earlier records.
     last_gap: Option<u64>,
     partitions: BTreeMap<PartitionId, ReplayedPartition>,
@@ -64,7 +63,7 @@ pub(crate) struct Replay<'a> {
 }
 
 impl<'a> Replay<'a> {
-    /// Starts from a checkpoint.
+    /// Starts from a checkpoint. `drops` has the drops of all commits that will be applied.
     pub(crate) fn new(
         shard: &Shard,
         data_dir: &Path,
@@ -72,17 +71,15 @@ impl<'a> Replay<'a> {
         checkpoint: &Checkpoint,
         live: &'a BTreeMap<PartitionId, PartitionConfig>,
         assigned: AssignedIds,
-        last_drops: &'a BTreeMap<PartitionId, u64>,
+        drops: &[(u64, PartitionId)],
     ) -> Result<Self, FormatError> {
-        let partitions: Result<_, FormatError> = checkpoint
-            .partitions
-            .iter()
+        let (stays, lasting) = Stays::new(checkpoint, drops);
+        let partitions: Result<_, FormatError> = lasting
+            .into_iter()
             .filter(|partition| !is_dropped(partition.partition, live, assigned))
             .map(|partition| Ok((partition.partition, restore(partition)?)))
             .collect();
-        let has_returned = |id: &_| last_drops.get(id).is_some_and(|drop| *drop <= checkpoint.durable_sequence);
         Ok(Self {
-            returned: checkpoint.partitions.iter().map(|partition| partition.partition).filter(has_returned).collect(),
             fs: shard.fs(),
             data_dir: data_dir.to_owned(),
             limits: config.producers,
@@ -92,7 +89,7 @@ impl<'a> Replay<'a> {
             remainder_bytes: 0,
             live,
             assigned,
-            last_drops,
+            stays,
             last_gap: None,
             partitions: partitions?,
             sets: ReplayedSets::new(&checkpoint.sets),
@@ -127,19 +124,17 @@ impl<'a> Replay<'a> {
             let id = header.partition;
             let payload = self.sets.resolve(&mut header, payload);
             let bytes = payload.map_or_else(|bytes| bytes, <[u8]>::len);
-            if is_dropped(id, self.live, self.assigned) {
-                continue; // row b: dropped partition
+            if self.stays.has_ended(&header) || is_dropped(id, self.live, self.assigned) {
+                continue; // row b: ended stay
             }
-            let partition = self.partitions.entry(id).or_insert_with(|| ReplayedPartition::empty(id, 0));
-            partition.is_replicated = self.live.get(&id).is_some_and(|config| config.is_replicated);
-            let last_drop = self.last_drops.get(&id).copied().unwrap_or(0);
-            if commit.sequence <= last_drop && self.returned.contains(&id) {
-                continue; // row c: the checkpoint has a later copy of the partition
+            let stay = self.stays.of(id);
+            let partition = self.partitions.entry(id).or_insert_with(|| ReplayedPartition::empty(id, stay));
+            if partition.state.stay < stay {
+                *partition = ReplayedPartition::empty(id, stay); // row l: later stay
             }
-            if commit.sequence >= last_drop {
-                partition.note_end(&header, commit.sequence);
-            }
-            if partition.is_obsolete(&header, commit.sequence, last_drop) {
+            partition.is_repairable = self.live.get(&id).is_some_and(|config| config.is_repairable);
+            partition.note_end(&header, commit.sequence);
+            if partition.is_obsolete(&header, commit.sequence) {
                 continue; // row c: obsolete entry
             }
             let before = partition.state.tail.len();
@@ -151,7 +146,7 @@ impl<'a> Replay<'a> {
                     if is_after_gap && !gaps::follows(&self.files, partition, &header).await? {
                         continue; // row q: records before the entry are lost
                     }
-                    let problem = apply(&self.files, partition, &header, &payload, commit.sequence).await?;
+                    let problem = apply(&self.files, partition, &header, &payload).await?;
                     // A carry repeats batches that the producers know already, unless they were in a gap.
                     if problem.is_none() && (is_after_gap || header.kind != EntryKind::Carry) {
                         partition.note_appends(&header, &payload, written_at_ms, self.limits);
@@ -191,7 +186,7 @@ impl<'a> Replay<'a> {
     pub(crate) async fn finish(mut self, losses: LossPolicy) -> Result<ReplayedJournal, StorageError> {
         let mut lost = Vec::new();
         for (id, partition) in &mut self.partitions {
-            partition.is_replicated = self.live.get(id).is_some_and(|config| config.is_replicated);
+            partition.is_repairable = self.live.get(id).is_some_and(|config| config.is_repairable);
             let is_kept = |base| partition.state.segments.iter().any(|segment| segment.base == base);
             match partition.missing_direct_write.take().filter(|(base, _)| is_kept(*base)) {
                 Some((_, error)) if losses == LossPolicy::Refuse => return Err(error),
@@ -213,7 +208,7 @@ impl<'a> Replay<'a> {
         self.files.with_reserves_of_before(async || self.files.sync_directories().await).await?;
         let partitions = self.partitions.into_values().map(|partition| partition.state).collect();
         let continued_sets = self.sets.continued.take().unwrap_or_default();
-        let sets = self.sets.finish(&self.fs, &self.data_dir, losses).await?;
+        let sets = self.sets.finish(&self.fs, &self.data_dir, &self.stays, losses).await?;
         Ok(ReplayedJournal { partitions, sets, continued_sets, lost })
     }
 }
@@ -236,7 +231,6 @@ async fn apply(
     partition: &mut ReplayedPartition,
     header: &EntryHeader,
     payload: &[u8],
-    sequence: u64,
 ) -> Result<Option<&'static str>, StorageError> {
     match header.kind {
         EntryKind::Data => apply_data(files, partition, header, payload).await,
@@ -268,13 +262,7 @@ async fn apply(
             }
             Ok(None)
         }
-        EntryKind::Drop if Mutation::DropIsReplayed.is_active() => Ok(None),
-        EntryKind::Drop => {
-            // Row l: drop.
-            *partition = ReplayedPartition::empty(partition.state.id, sequence);
-            Ok(None)
-        }
-        EntryKind::SetEntry | EntryKind::SetState | EntryKind::Applied => Ok(None),
+        EntryKind::Drop | EntryKind::SetEntry | EntryKind::SetState | EntryKind::Applied => Ok(None),
     }
 }
 
@@ -339,7 +327,7 @@ async fn apply_data(
     } else {
         return Ok(Some("position leaves a gap or an overlap")); // row i: a gap
     }
-    partition.note_batch(header, &batch);
+    partition.note_batch(&batch);
     Ok(None)
 }
 
@@ -380,14 +368,14 @@ async fn apply_direct_write(
         write_back_blocks(files, partition).await?;
         let valid = partition.valid_bytes();
         let open = open_last(files, partition).await?;
-        if open.allocated() < to && !partition.is_replicated {
+        if open.allocated() < to && !partition.is_repairable {
             let error = open.corrupt(valid, "the file lacks records that the journal refers to");
             partition.missing_direct_write = Some((header.segment_base, error));
         }
         note_blocks(&open, partition, &direct.checksums[(valid - from) as usize / BLOCK..]);
         partition.state.tail = direct.remainder;
     }
-    direct.batches.iter().for_each(|batch| partition.note_batch(header, batch));
+    direct.batches.iter().for_each(|batch| partition.note_batch(batch));
     Ok(None)
 }
 
@@ -440,7 +428,6 @@ async fn apply_carry(
     let state = &mut partition.state;
     state.end_offset = header.end_offset;
     state.leader_epoch = state.leader_epoch.max(header.leader_epoch);
-    state.ownership_epoch = state.ownership_epoch.max(header.ownership_epoch);
     if let Some(segment) = state.segments.last_mut() {
         segment.end_offset = header.end_offset;
     }

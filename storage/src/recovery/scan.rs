@@ -20,10 +20,11 @@ use crate::format::commit::{
     peek_header, salvage,
 };
 use crate::format::is_blank;
+use crate::format::witness::Witness;
 use crate::segment::read_all;
 use crate::state::recovered::{CutReport, RecoveryProgress};
 
-use files::{ScanFile, ShortFile, open_files};
+use files::{ScanFile, ShortFile, open_files, read_witness};
 
 const SCAN_BYTES: usize = 1024 * 1024;
 /// Reads in flight. With only one, the disk is idle while its bytes are checked.
@@ -39,7 +40,6 @@ pub(crate) struct CommitRef {
     durable_sequence: u64,
     previous_checksum: u32,
     checksum: u32,
-    seal: bool,
     /// The partitions that the commit drops.
     drops: Vec<PartitionId>,
     /// The repaired bytes of a commit that is damaged in the file.
@@ -57,7 +57,6 @@ impl CommitRef {
             durable_sequence: header.fields.durable_sequence,
             previous_checksum: header.fields.previous_checksum,
             checksum: header.checksum,
-            seal: header.seal,
             drops: commit
                 .entries()
                 .flatten()
@@ -90,14 +89,19 @@ pub(crate) struct JournalScan {
     pub(crate) given_up: Vec<CutReport>,
     /// End offsets that are still readable in the commits that were given up.
     pub(crate) salvaged_ends: Vec<(PartitionId, Offset)>,
-    pub(crate) unsealed: bool,
+    pub(crate) witness: Option<Witness>,
+    /// Set if no evidence proves that the last accepted commit was durable.
+    pub(crate) is_unproven: bool,
     pub(crate) wraps: u64,
-    /// Commit of the last drop of each partition. Earlier entries of the partition are obsolete.
-    pub(crate) last_drops: BTreeMap<PartitionId, u64>,
     files: Vec<ScanFile>,
 }
 
 impl JournalScan {
+    /// Returns the commit and the partition of each accepted drop.
+    pub(crate) fn drops(&self) -> Vec<(u64, PartitionId)> {
+        self.accepted.iter().flat_map(|commit| commit.drops.iter().map(|id| (commit.sequence, *id))).collect()
+    }
+
     /// Returns the path of the file that contains a commit.
     pub(crate) fn path(&self, commit: &CommitRef) -> &Path {
         &self.files[commit.file].path
@@ -148,6 +152,7 @@ pub(crate) async fn scan_journal(
     progress: &RecoveryProgress,
 ) -> Result<JournalScan, StorageError> {
     let (checkpoint, problems) = read_checkpoint(shard, directory, incarnation).await?;
+    let witness = read_witness(shard, directory, checkpoint.journal_id).await?;
     let (files, short_files) = open_files(shard, directory).await?;
     let mut found = BTreeMap::new();
     let mut remains = CommitRemains::default();
@@ -166,7 +171,7 @@ pub(crate) async fn scan_journal(
     let mut salvaged_ends = Vec::new();
     loop {
         chain.follow(&found);
-        let vouched = vouched(&checkpoint, &found);
+        let vouched = vouched(&checkpoint, witness.as_ref(), &found);
         let gap = if vouched < chain.next {
             let Some(short) = chain.cut_off_by(&short_files, &files, &remains) else { break };
             short.report(chain.next)
@@ -188,7 +193,7 @@ pub(crate) async fn scan_journal(
             break;
         }
     }
-    Ok(JournalScan { mended, given_up, salvaged_ends, ..decide(checkpoint, files, &found, &remains, chain) })
+    Ok(JournalScan { mended, given_up, salvaged_ends, ..decide(checkpoint, witness, files, &found, &remains, chain) })
 }
 
 /// The commits that replay accepts so far, and the identity of the next one.
@@ -273,9 +278,10 @@ fn refusal(gap: CutReport, problems: &[String], vouched: u64) -> StorageError {
     StorageError::Corrupt { what: "journal commit", path, position, detail }
 }
 
-/// Returns the highest commit that was durable, according to any commit or the checkpoint.
-fn vouched(checkpoint: &Checkpoint, found: &BTreeMap<u64, CommitRef>) -> u64 {
-    found.values().map(|commit| commit.durable_sequence).max().unwrap_or(0).max(checkpoint.durable_sequence)
+/// Returns the highest commit that was durable, according to any commit, the checkpoint or the witness.
+fn vouched(checkpoint: &Checkpoint, witness: Option<&Witness>, found: &BTreeMap<u64, CommitRef>) -> u64 {
+    let witnessed = witness.filter(|_| !Mutation::WitnessIgnored.is_active()).map(|witness| witness.durable_sequence);
+    found.values().map(|commit| commit.durable_sequence).chain(witnessed).fold(checkpoint.durable_sequence, u64::max)
 }
 
 /// Repairs the next commit of the chain, if its only damage is one flipped bit.
@@ -462,6 +468,7 @@ fn next_commit(found: &BTreeMap<u64, CommitRef>, sequence: u64) -> Option<&Commi
 /// Judges the bytes after the last commit of the chain. No evidence says that they were durable.
 fn decide(
     checkpoint: Checkpoint,
+    witness: Option<Witness>,
     files: Vec<ScanFile>,
     found: &BTreeMap<u64, CommitRef>,
     remains: &CommitRemains,
@@ -491,20 +498,11 @@ fn decide(
     };
     let cut = detail.map(|detail| CutReport { path, position, sequence: next, detail });
     let accepted = chain.accepted;
-    let unsealed = accepted.last().is_some_and(|last| !last.seal);
+    let is_unproven = accepted.last().is_some_and(|last| last.sequence > vouched(&checkpoint, witness.as_ref(), found));
     // Files are used in turn and numbered in order. If there are more numbers than files, files were reused.
     let wraps = u64::from(checkpoint.replay_file).saturating_sub(1) / files.len().max(1) as u64;
-    let last_drops = last_drops(&accepted);
     let mended = Vec::new();
     let given_up = Vec::new();
     let salvaged_ends = Vec::new();
-    JournalScan { checkpoint, accepted, last_drops, cut, mended, given_up, salvaged_ends, unsealed, wraps, files }
-}
-
-fn last_drops(accepted: &[CommitRef]) -> BTreeMap<PartitionId, u64> {
-    let mut last = BTreeMap::new();
-    for commit in accepted.iter().filter(|_| !Mutation::DropIsReplayed.is_active()) {
-        last.extend(commit.drops.iter().map(|partition| (*partition, commit.sequence)));
-    }
-    last
+    JournalScan { checkpoint, accepted, cut, mended, given_up, salvaged_ends, witness, is_unproven, wraps, files }
 }

@@ -19,10 +19,11 @@ use ouzel_runtime::{File, FileSystem, Instant, OpenMode, Shard};
 
 use super::side::{SideFile, create_file};
 use super::spares::{SPARE_KIND, Spares};
-use super::{OpenSegment, SEGMENT_FILE_KINDS, partition_dir, segment_path};
+use super::{OpenSegment, SEGMENT_FILE_KINDS, segment_dir, segment_path};
 use crate::error::{IoContext, StorageError, if_there};
 use crate::format::check::{CheckMap, SegmentId};
 use crate::format::index::IndexMap;
+use crate::format::stay::Arrival;
 use crate::space::reserve::with_reserves_of_before;
 
 /// Segments that may be opened at once, however few may stay open.
@@ -63,14 +64,14 @@ pub(crate) struct SegmentExtent {
     pub(crate) max_timestamp: i64,
     /// Set if a repair can restore lost bytes. Files that are missing or unreadable then count as empty, so that their
     /// records are damaged as any others, and appends continue behind them.
-    pub(crate) is_replicated: bool,
+    pub(crate) is_repairable: bool,
 }
 
-/// Partition, base offset and generation.
-type SegmentKey = (PartitionId, Offset, u32);
+/// Partition, arrival, base offset and generation.
+type SegmentKey = (PartitionId, Arrival, Offset, u32);
 
 fn key_of(id: SegmentId) -> SegmentKey {
-    (id.partition, id.base, id.generation)
+    (id.partition, id.arrival, id.base, id.generation)
 }
 
 /// A segment that is being opened. Dropping it ends the opening, also after an error.
@@ -128,7 +129,7 @@ impl SegmentFiles {
             let _opening = OpenGuard { files: self, key };
             let extent = extent()?;
             let opened = if extent.valid_bytes == 0 {
-                self.create(id, extent.is_replicated).await
+                self.create(id, extent.is_repairable).await
             } else {
                 self.open_existing(id, extent).await
             };
@@ -308,7 +309,7 @@ impl SegmentFiles {
             let path = segment_path(&self.data_dir, id, kind);
             if_there(self.shard.fs().remove_file(&path).await).during("remove segment", &path)?;
         }
-        self.unsynced_directories.borrow_mut().insert(partition_dir(&self.data_dir, id.partition));
+        self.unsynced_directories.borrow_mut().insert(segment_dir(&self.data_dir, id));
         Ok(())
     }
 
@@ -328,17 +329,17 @@ impl SegmentFiles {
         self.create(id, false).await
     }
 
-    async fn create(&self, id: SegmentId, is_replicated: bool) -> Result<OpenSegment, StorageError> {
+    async fn create(&self, id: SegmentId, is_repairable: bool) -> Result<OpenSegment, StorageError> {
         let fs = self.shard.fs();
-        let directory = partition_dir(&self.data_dir, id.partition);
+        let directory = segment_dir(&self.data_dir, id);
         let path = segment_path(&self.data_dir, id, "segment");
         if !self.directories.borrow().contains(&id.partition) {
-            self.create_directory(id.partition).await?;
+            self.create_directory(id).await?;
         }
         let (data, allocated) = match self.data_file(id, &path).await {
             // Somebody has removed the directory.
             Err(StorageError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
-                self.create_directory(id.partition).await?;
+                self.create_directory(id).await?;
                 self.data_file(id, &path).await?
             }
             created => created?,
@@ -365,16 +366,16 @@ impl SegmentFiles {
             dirty: Cell::new(true),
             has_damaged_side: Cell::new(false),
             max_timestamp: Cell::new(i64::MIN),
-            is_replicated,
+            is_repairable,
             missing: 0..0,
             flaw: None,
         })
     }
 
-    async fn create_directory(&self, partition: PartitionId) -> Result<(), StorageError> {
-        let directory = partition_dir(&self.data_dir, partition);
+    async fn create_directory(&self, id: SegmentId) -> Result<(), StorageError> {
+        let directory = segment_dir(&self.data_dir, id);
         self.shard.fs().create_dir_all(&directory).await.during("create partition directory", &directory)?;
-        self.directories.borrow_mut().insert(partition);
+        self.directories.borrow_mut().insert(id.partition);
         self.unsynced_directories.borrow_mut().insert(self.data_dir.join("partitions"));
         Ok(())
     }

@@ -38,8 +38,9 @@ pub(super) struct Piece {
 }
 
 impl Piece {
+    /// Returns the epoch of a batch with records. That of a placeholder batch is only a guess.
     pub(super) fn leader_epoch(&self) -> Option<LeaderEpoch> {
-        self.header.map(|header| header.leader_epoch)
+        self.header.filter(|header| !header.is_placeholder()).map(|header| header.leader_epoch)
     }
 }
 

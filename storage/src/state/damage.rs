@@ -1,5 +1,5 @@
-//! The segments of a shard that are known to be damaged. The list is not stored: after a start, the check of the files,
-//! readers and the scrub find the damage again. Lives on the owner shard.
+//! The segments of a shard that are known to be damaged. The witness of the journal stores the list for the next
+//! start. Lives on the owner shard.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -22,6 +22,15 @@ pub struct DamagedRange {
     pub(crate) segment: SegmentId,
     /// Offsets that match their checksums, but differ from those of the other replicas.
     pub(crate) distrusted: Option<Range<Offset>>,
+    /// Set while only an earlier start or another shard has met the damage.
+    pub(crate) is_inherited: bool,
+}
+
+impl DamagedRange {
+    /// Returns whether all of the offsets are distrusted. A read cannot confirm such damage.
+    pub(crate) fn is_only_distrusted(&self) -> bool {
+        self.distrusted.as_ref() == Some(&self.offsets)
+    }
 }
 
 /// Partition, base offset and generation.
@@ -35,16 +44,31 @@ pub(crate) struct DamagedSegments {
 }
 
 impl DamagedSegments {
-    /// Adds damaged offsets of a segment. Returns whether the segment had no known damage.
+    /// Adds damaged offsets of a segment. Returns whether this store has not met damage in it before.
     pub(crate) fn add(&self, segment: SegmentId, offsets: Range<Offset>) -> bool {
         if let Some(known) = self.known.borrow_mut().get_mut(&key_of(segment)) {
             known.offsets = hull(&known.offsets, &offsets);
-            return false;
+            return std::mem::take(&mut known.is_inherited);
         }
-        let range = DamagedRange { partition: segment.partition, offsets, lacking: None, segment, distrusted: None };
+        let range = DamagedRange {
+            partition: segment.partition,
+            offsets,
+            lacking: None,
+            segment,
+            distrusted: None,
+            is_inherited: false,
+        };
         self.known.borrow_mut().insert(key_of(segment), range);
         self.changed.notify_all();
         true
+    }
+
+    /// Adds damaged offsets that an earlier start or another shard has found.
+    pub(crate) fn inherit(&self, segment: SegmentId, offsets: Range<Offset>) {
+        self.add(segment, offsets);
+        if let Some(known) = self.known.borrow_mut().get_mut(&key_of(segment)) {
+            known.is_inherited = true;
+        }
     }
 
     /// Adds offsets of a segment that must not be used, although they can be read.

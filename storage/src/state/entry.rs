@@ -47,7 +47,7 @@ impl QueuedEntry {
                 end_offset: partition.end_offset,
                 segment_base: partition.segments.back().map_or(partition.end_offset, |segment| segment.base),
                 position: 0,
-                ownership_epoch: partition.ownership_epoch,
+                stay: partition.stay,
                 leader_epoch: partition.leader_epoch,
             },
             partition: Some(handle.clone()),

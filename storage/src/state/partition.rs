@@ -25,6 +25,7 @@ mod tail;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -38,6 +39,7 @@ use crate::error::StorageError;
 use crate::format::check::SegmentId;
 use crate::format::filler;
 use crate::format::segment_times::SegmentTimes;
+use crate::format::stay::{Arrival, Stay, partition_dir};
 use crate::log_offsets::LogOffsets;
 use crate::metrics::{PartitionSegments, PartitionTraffic};
 use crate::state::block_checksums::BlockChecksums;
@@ -77,12 +79,13 @@ pub(crate) struct Segment {
     pub(crate) times: SegmentTimes,
     /// How often a compaction or a repair has rewritten the segment.
     pub(crate) generation: u32,
+    pub(crate) arrival: Arrival,
 }
 
 impl Segment {
     /// Returns the identity of the segment, which its file names contain.
     pub(crate) fn id(&self, partition: PartitionId) -> SegmentId {
-        SegmentId { partition, base: self.base, generation: self.generation }
+        SegmentId { partition, arrival: self.arrival, base: self.base, generation: self.generation }
     }
 }
 
@@ -112,10 +115,8 @@ pub(crate) struct Carry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     Open,
-    /// The partition was dropped, or released for another shard. It accepts nothing any more.
-    Dropped,
-    /// The drop is durable. No checkpoint has the partition from now on, because its id may return (rule J6).
-    Gone,
+    /// The stay is not durable yet, or it ends. The partition accepts nothing.
+    Closed,
 }
 
 /// A partition that its owner shard uses in several tasks.
@@ -125,7 +126,7 @@ pub(crate) struct Partition {
     pub(crate) id: PartitionId,
     pub(crate) config: PartitionConfig,
     pub(crate) phase: Phase,
-    pub(crate) ownership_epoch: u32,
+    pub(crate) stay: Stay,
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) log_start: Offset,
     /// A log start, and the leader epoch of its batch once that was read.
@@ -187,6 +188,8 @@ pub(crate) struct Partition {
     pub(crate) direct_write_at: Option<Instant>,
     /// The idempotent producers, as of the end of the log.
     pub(crate) producers: ProducerState,
+    /// The offset of the last state that a copy has saved since the partition was opened, or 0 (rule G30).
+    pub(crate) copied_state_end: Offset,
     /// Counts of the batches appended since the start.
     pub(crate) traffic: PartitionTraffic,
     /// Signals that `durable_end` or the phase has changed.
@@ -199,7 +202,7 @@ impl Partition {
             id,
             config,
             phase: Phase::Open,
-            ownership_epoch: 0,
+            stay: Stay::FIRST,
             leader_epoch: LeaderEpoch(0),
             start_epoch: None,
             log_start: Offset::ZERO,
@@ -232,9 +235,14 @@ impl Partition {
             direct_writes: VecDeque::new(),
             direct_write_at: None,
             producers: ProducerState::default(),
+            copied_state_end: Offset::ZERO,
             traffic: PartitionTraffic::default(),
             moved: Rc::new(Notify::new()),
         }
+    }
+
+    pub(crate) fn directory(&self, data_dir: &Path) -> PathBuf {
+        partition_dir(data_dir, self.id, self.stay.arrival())
     }
 
     /// Returns whether the log has this segment, had it when the last checkpoint was written, or is getting it from
@@ -278,7 +286,7 @@ impl Partition {
     /// Raises the log start, and forgets the transactions below it.
     pub(crate) fn raise_log_start(&mut self, to: Offset) {
         self.log_start = self.log_start.max(to);
-        self.producers.forget_deleted(self.log_start);
+        self.producers.transactions_mut().into_iter().for_each(|listed| listed.remove_below(self.log_start));
     }
 
     /// Returns the log position of the high watermark.
@@ -430,6 +438,7 @@ impl Partition {
             max_timestamp: i64::MIN,
             times: SegmentTimes::NONE,
             generation: 0,
+            arrival: self.stay.arrival(),
         });
     }
 
@@ -581,6 +590,7 @@ impl Partition {
         }
         self.leaving.extend(old);
         self.rewrite_count += 1;
+        self.start_epoch = None;
         true
     }
 

@@ -15,6 +15,7 @@
 //! batches before it, never on the clock, so replay arrives at the same state.
 
 mod admission;
+mod awaited;
 mod transactions;
 
 use std::cmp::Reverse;
@@ -58,6 +59,8 @@ pub struct ProducerState {
     forgotten_early: u64,
     /// `None` until the first transactional batch or marker.
     transactions: Option<Box<Transactions>>,
+    /// The producers of a copy's source, until the log is durable up to their offset (`producers/awaited.rs`).
+    awaited: Option<Box<ProducerSnapshot>>,
 }
 
 impl PartialEq for ProducerState {
@@ -93,6 +96,7 @@ impl ProducerState {
     pub fn from_snapshot(snapshot: ProducerSnapshot) -> Self {
         let transactions = snapshot.transactions.map(|listed| Box::new(Transactions::from_snapshot(listed)));
         let mut state = Self { producers: snapshot.producers.into_iter().collect(), transactions, ..Self::default() };
+        state.awaited = snapshot.awaited;
         state.reorder();
         state
     }
@@ -214,6 +218,7 @@ impl ProducerState {
     /// Remembers a batch that is in the log. Called during replay.
     pub fn replay(&mut self, header: &BatchHeader, now_ms: i64, limits: ProducerLimits) {
         self.follow(header, now_ms, limits);
+        self.reach(header.end_offset());
         self.settle(header.end_offset());
         // They were counted when the batch was appended.
         self.forgotten_early = 0;
@@ -228,9 +233,6 @@ impl ProducerState {
     /// Remembers any batch without a verdict. Markers and the offsets of a transaction need none: they have no
     /// sequence.
     pub fn accept(&mut self, header: &BatchHeader, context: AppendContext, limits: ProducerLimits) {
-        if let Some(transactions) = self.transactions.as_mut().filter(|_| header.is_placeholder()) {
-            transactions.gap_end = end_offset(header, context);
-        }
         let stamp = header.producer();
         let Some(identity) = header.identity().filter(|_| stamp.is_some() || header.is_transactional()) else { return };
         let Some(producer) = self.producers.get_mut(&identity.id) else {
@@ -273,19 +275,6 @@ impl ProducerState {
         }
         self.producers.retain(|_, one| one.has_state());
         self.reorder();
-    }
-
-    /// Forgets the aborted transactions below the log start. Also forgets an open range if all of its batches are
-    /// deleted and a gap follows them: its marker may have been in that gap, and no other one would come.
-    pub fn forget_deleted(&mut self, log_start: Offset) {
-        let Some(transactions) = &mut self.transactions else { return };
-        transactions.remove_below(log_start);
-        let end = log_start.min(transactions.gap_end);
-        let is_deleted = |_: &Offset, id: &mut ProducerId| {
-            let producer = self.producers.get_mut(id).expect("an open range has its producer");
-            producer.last_offset() < end && producer.open.take().is_some()
-        };
-        transactions.open.extract_if(..end, is_deleted).for_each(drop);
     }
 
     /// Returns the offset after the newest remembered batch or marker.
@@ -362,6 +351,7 @@ impl ProducerState {
             self.undo.pop_front();
         }
         self.transactions.iter_mut().for_each(|transactions| transactions.settle(durable_end));
+        self.awaited.take_if(|awaited| awaited.end_offset <= durable_end);
     }
 
     /// Returns the whole state as of `end_offset`, as [`Self::producers_at`] does.
@@ -371,7 +361,8 @@ impl ProducerState {
             producers.iter_mut().filter(|(_, one)| one.last().is_some()).for_each(|(_, one)| one.open = None);
         }
         let transactions = self.transactions().map(|transactions| transactions.snapshot(end_offset));
-        ProducerSnapshot { end_offset, producers, transactions }
+        let awaited = self.awaited(end_offset).filter(|_| !Mutation::AwaitedStateNotSaved.is_active());
+        ProducerSnapshot { end_offset, producers, transactions, awaited: awaited.cloned().map(Box::new) }
     }
 
     /// Returns the producers that have not expired, as of `end_offset`, by id. That must not be below the last

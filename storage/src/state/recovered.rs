@@ -1,15 +1,17 @@
 //! The input of recovery, its progress and its result, as plain values. Any thread may use them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use ouzel_protocol::{BatchHeader, Incarnation, LeaderEpoch, Offset, PartitionId, SetId};
+use ouzel_protocol::{BatchHeader, Incarnation, LeaderEpoch, MetadataVersion, Offset, PartitionId, SetId};
 
 use crate::config::PartitionConfig;
 use crate::format::segment_times::SegmentTimes;
 use crate::format::sets::StoredSets;
+use crate::format::stay::{Stay, partition_dir};
 use crate::state::producers::ProducerState;
 
 /// The start whose journals contain the log: the last one that wrote the node state.
@@ -62,8 +64,14 @@ pub struct RecoveryReport {
     /// The directories of partitions that no checkpoint describes any more. These partitions are recovered as empty, so
     /// the caller must move the directories away before it opens a store.
     pub orphans: Vec<PathBuf>,
-    /// Journals whose last commit is no seal: the process died with a commit in flight or soon after one.
-    pub unsealed: usize,
+    /// Journals whose last commit no evidence proves durable: the process died during that commit or soon after it.
+    pub unproven: usize,
+    /// Journals that have a valid witness.
+    pub witnessed: usize,
+    /// Journals whose witness tells of a clean stop.
+    pub closed: usize,
+    /// The highest metadata version in a witness.
+    pub metadata_version: MetadataVersion,
     /// How often the journals had reused all of their files before the stop.
     pub wraps: u64,
     pub elapsed: Duration,
@@ -183,13 +191,24 @@ pub struct RecoveredSegment {
     pub times: SegmentTimes,
     /// Set if replay has written behind bytes that the files lack. The length of the file no longer shows that.
     pub is_damaged: bool,
+    /// The offsets that the last owner of the segment has found damaged.
+    pub known_damage: Option<Range<Offset>>,
 }
 
 impl RecoveredSegment {
     /// Returns a segment that begins at `base` and has no bytes yet.
     pub(crate) fn empty(base: Offset) -> Self {
         let times = SegmentTimes::NONE;
-        Self { base, generation: 0, bytes: 0, end_offset: base, max_timestamp: i64::MIN, times, is_damaged: false }
+        Self {
+            base,
+            generation: 0,
+            bytes: 0,
+            end_offset: base,
+            max_timestamp: i64::MIN,
+            times,
+            is_damaged: false,
+            known_damage: None,
+        }
     }
 }
 
@@ -198,8 +217,7 @@ impl RecoveredSegment {
 #[expect(missing_docs, reason = "the names say it")]
 pub struct RecoveredPartition {
     pub id: PartitionId,
-    /// Raised whenever the partition changes its shard.
-    pub ownership_epoch: u32,
+    pub stay: Stay,
     /// Epoch of the partition's last batch.
     pub leader_epoch: LeaderEpoch,
     pub log_start: Offset,
@@ -221,7 +239,7 @@ impl RecoveredPartition {
     pub fn empty(id: PartitionId) -> Self {
         Self {
             id,
-            ownership_epoch: 0,
+            stay: Stay::FIRST,
             leader_epoch: LeaderEpoch(0),
             log_start: Offset::ZERO,
             end_offset: Offset::ZERO,
@@ -234,17 +252,28 @@ impl RecoveredPartition {
         }
     }
 
+    /// Returns the directory of the partition's files.
+    pub fn directory(&self, data_dir: &Path) -> PathBuf {
+        partition_dir(data_dir, self.id, self.stay.arrival())
+    }
+
     /// Moves the end offset up to `end` with a placeholder batch, so that no new record gets an offset below `end`.
     pub fn skip_to(&mut self, end: Offset) {
         while self.end_offset < end {
-            if self.segments.is_empty() {
-                self.segments.push(RecoveredSegment::empty(self.end_offset));
-            }
             let placeholder = BatchHeader::placeholder(self.end_offset, end, self.leader_epoch);
-            self.tail.extend_from_slice(&placeholder.to_bytes());
-            self.end_offset = placeholder.end_offset();
-            self.segments.last_mut().expect("a segment exists").end_offset = self.end_offset;
+            self.push(&placeholder, &placeholder.to_bytes());
         }
+    }
+
+    /// Appends a batch without a producer or a timestamp. It must have the end offset and the epoch of the last batch.
+    pub fn push(&mut self, header: &BatchHeader, batch: &[u8]) {
+        assert_eq!((header.base_offset, header.leader_epoch), (self.end_offset, self.leader_epoch));
+        if self.segments.is_empty() {
+            self.segments.push(RecoveredSegment::empty(self.end_offset));
+        }
+        self.tail.extend_from_slice(batch);
+        self.end_offset = header.end_offset();
+        self.segments.last_mut().expect("a segment exists").end_offset = self.end_offset;
     }
 }
 

@@ -14,7 +14,7 @@ use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
 
 use super::*;
 use crate::both::both;
-use crate::segment::partition_dir;
+use crate::format::stay::{Arrival, partition_dir};
 use crate::{Ack, AssignedIds, CommittedStart, LossPolicy, RecoveryProgress, recover_watched};
 
 const MIB: usize = 1024 * 1024;
@@ -94,6 +94,8 @@ async fn consume(store: &Store, mut offsets: std::ops::Range<u64>) {
 fn direct_writes_are_written_once_and_readers_share_reads_that_a_scan_does_not_evict() {
     let disk = SimDisk::new(1);
     with_store(&disk, 1, config(), async |store| {
+        // Until the journal has its files, a lack of capacity splits the commits.
+        store.0.shard.sleep(Duration::from_secs(1)).await;
         fill(store, 40).await;
         let stats = store.stats();
         assert!(stats.journal_bytes + stats.segment_bytes < 42_000_000 && stats.checkpoints > 3, "{stats:?}");
@@ -212,7 +214,7 @@ fn a_single_consumer_fills_the_cache_only_if_its_records_fit() {
 fn a_flipped_bit_in_a_direct_write_that_no_checkpoint_covers_costs_one_batch() {
     let disk = SimDisk::new(1);
     with_store(&disk, 1, config(), async |store| fill(store, 2).await);
-    let path = partition_dir(Path::new("/data"), ID).join("0000000000000000.segment");
+    let path = partition_dir(Path::new("/data"), ID, Arrival::FIRST).join("0000000000000000.segment");
     disk.corrupt(&path, 550_000, 1).expect("there");
     with_store(&disk, 2, config(), async |store| {
         consume(store, 0..5).await;
@@ -226,7 +228,7 @@ fn a_flipped_bit_in_a_direct_write_that_no_checkpoint_covers_costs_one_batch() {
 fn an_expired_file_is_reused_while_direct_writes_arrive_and_is_freed_when_they_end() {
     let disk = SimDisk::new(1);
     let spares = || {
-        let names = disk.read_dir(&partition_dir(Path::new("/data"), ID)).expect("listed");
+        let names = disk.read_dir(&partition_dir(Path::new("/data"), ID, Arrival::FIRST)).expect("listed");
         names.iter().filter(|name| name.ends_with(".spare")).count()
     };
     with_store(&disk, 1, config(), async |store| {
@@ -242,7 +244,7 @@ fn an_expired_file_is_reused_while_direct_writes_arrive_and_is_freed_when_they_e
         store.0.end_segment(&mut store.find(ID).expect("open").0.borrow_mut());
         write_back_partition(&store.0, ID).await.expect("written back");
         store.0.shard.sleep(Duration::from_secs(1)).await;
-        let path = partition_dir(store.data_dir(), ID).join(format!("{:016x}.segment", last.0));
+        let path = partition_dir(store.data_dir(), ID, Arrival::FIRST).join(format!("{:016x}.segment", last.0));
         assert!(disk.read_file(&path).expect("there").len() < 3 * MIB, "the unused part of the file is freed");
     });
     with_store(&disk, 2, config(), async |store| consume(store, 190..260).await);
@@ -313,7 +315,11 @@ fn a_start_is_refused_if_the_file_of_a_direct_write_is_missing() {
         let shard = &store.0.shard;
         let dir = store.data_dir();
         shard.sleep(Duration::from_secs(1)).await;
-        shard.fs().remove_file(&partition_dir(dir, ID).join("0000000000000000.segment")).await.expect("removed");
+        shard
+            .fs()
+            .remove_file(&partition_dir(dir, ID, Arrival::FIRST).join("0000000000000000.segment"))
+            .await
+            .expect("removed");
         let committed = Some(CommittedStart { incarnation: Incarnation(1), shards: 1 });
         let found = crate::recover(shard, dir, &config(), committed, &[].into(), AssignedIds { next: ID }).await;
         assert!(found.expect_err("refused").to_string().contains("lacks records"));

@@ -11,7 +11,7 @@ use ouzel_runtime::{AlignedBuf, OpenMode, SharedSlice};
 use crate::core::Core;
 use crate::error::{IoContext, StorageError};
 use crate::format::checkpoint::{Checkpoint, PartitionCheckpoint, SegmentCheckpoint};
-use crate::state::partition::{Partition, Phase, align_up};
+use crate::state::partition::{Partition, align_up};
 
 /// Writes the state of every partition into the older checkpoint slot. Replay then starts after file `number`.
 pub(crate) async fn write_checkpoint(core: &Rc<Core>, number: u64) -> Result<(), StorageError> {
@@ -41,8 +41,7 @@ async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageErr
     let generation = core.journal.next_checkpoint_generation();
     let (bytes, compacted) = {
         // With a known length, the long list below is allocated once.
-        let mut handles = core.partitions.all();
-        handles.retain(|handle| handle.borrow().phase != Phase::Gone);
+        let handles = core.partitions.all();
         let (replay_sequence, replay_previous_checksum) = core.journal.replay_start_after(number);
         let checkpoint = Checkpoint {
             generation,
@@ -112,7 +111,7 @@ fn assert_unpinned(partition: &Partition, number: u64) {
 pub(crate) fn partition_checkpoint(core: &Core, partition: &Partition) -> PartitionCheckpoint {
     PartitionCheckpoint {
         partition: partition.id,
-        ownership_epoch: partition.ownership_epoch,
+        stay: partition.stay,
         leader_epoch: partition.leader_epoch,
         log_start: partition.log_start,
         end_offset: synced_end_offset(partition),
@@ -143,7 +142,8 @@ pub(crate) fn partition_checkpoint(core: &Core, partition: &Partition) -> Partit
 /// from the journal. The checkpoint's `end_offset` may be lower: the journal has all batches between the two.
 fn producers_of(core: &Core, partition: &Partition) -> Vec<u8> {
     // A replica may have imported batches without their producers.
-    if partition.producers.is_empty() && partition.producers.transactions().is_none() && !partition.is_replica {
+    let is_copy = partition.is_replica || partition.producers.awaited(partition.durable_end).is_some();
+    if partition.producers.is_empty() && partition.producers.transactions().is_none() && !is_copy {
         return Vec::new();
     }
     let now_ms = core.shard.wall_ms();

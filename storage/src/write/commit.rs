@@ -21,13 +21,10 @@ use ouzel_protocol::mutation::Mutation;
 use ouzel_runtime::sync::Notify;
 use ouzel_runtime::{AlignedBuf, Instant, prefetch, timeout_at};
 
-use crate::config::BLOCK;
 use crate::core::Core;
 use crate::error::{IoContext, StorageError};
 use crate::format::commit::EntryKind;
 use crate::journal::{Effect, JournalFile, LOOK_AHEAD};
-use crate::space::capacity::EntryTotals;
-use crate::state::partition::Phase;
 use crate::state::partitions::Condition;
 use crate::write::direct::{plan_direct_writes, write_directly};
 use sync_way::SyncWay;
@@ -38,7 +35,8 @@ const LINGER: Duration = Duration::from_millis(50);
 enum Step {
     Commit,
     Sync,
-    Seal,
+    /// Takes the next journal file, because an erasure has ended the current one.
+    NextFile,
     Wait(Option<Instant>),
     Stop,
 }
@@ -127,14 +125,11 @@ pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
     let mut image = AlignedBuf::zeroed(core.config.commit_bytes_max);
     let mut unsynced = UnsyncedEntries::default();
     let mut quiet_since = core.shard.now();
-    let mut sealed = true;
     loop {
-        let step = next_step(&core, &unsynced, quiet_since, sealed);
-        // A seal is synced too, but no producer waits for it.
-        core.background.set_committing(matches!(step, Step::Commit) || (matches!(step, Step::Sync) && !sealed));
+        let step = next_step(&core, &unsynced, quiet_since);
+        core.background.set_committing(matches!(step, Step::Commit | Step::Sync));
         let result = match step {
-            // A seal proves only the commits that are durable before it.
-            Step::Stop | Step::Seal if flight.landed.get() < flight.built.get() => {
+            Step::Stop if flight.landed.get() < flight.built.get() => {
                 flight.moved.notified().await;
                 continue;
             }
@@ -148,12 +143,11 @@ pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
                 continue;
             }
             Step::Sync => sync(&core, &mut unsynced).await,
-            Step::Commit | Step::Seal => {
-                sealed = matches!(step, Step::Seal);
+            Step::NextFile => prepare(&core, &flight, &mut unsynced).await,
+            Step::Commit => {
                 let mut result = prepare(&core, &flight, &mut unsynced).await;
                 if result.is_ok() {
-                    sealed &= !core.journal.has_queued();
-                    flight.is_open.set(!sealed && commits_in_flight > 1);
+                    flight.is_open.set(commits_in_flight > 1);
                     (result, image) = commit(&core, &flight, Writer::Loop, image, &mut unsynced).await;
                     flight.is_open.set(false);
                 }
@@ -189,7 +183,7 @@ async fn overlap_loop(core: Rc<Core>, flight: Rc<CommitOrder>) {
     }
 }
 
-fn next_step(core: &Core, unsynced: &UnsyncedEntries, quiet_since: Instant, sealed: bool) -> Step {
+fn next_step(core: &Core, unsynced: &UnsyncedEntries, quiet_since: Instant) -> Step {
     let now = core.shard.now();
     if core.lifecycle.is_poisoned() {
         return Step::Stop;
@@ -206,17 +200,13 @@ fn next_step(core: &Core, unsynced: &UnsyncedEntries, quiet_since: Instant, seal
     if unsynced.sequence > 0 {
         return if core.lifecycle.is_stopping() { Step::Sync } else { Step::Wait(sync_in.map(|wait| now + wait)) };
     }
-    // A seal must not take the capacity of an entry with a permit. After an ended file, it begins the next one.
-    let wants_seal = !sealed || core.journal.is_current_ended();
-    if wants_seal && core.has_journal_capacity(EntryTotals::default(), BLOCK as u64) {
-        let seal_at = quiet_since + Duration::from_millis(core.config.seal_after_ms);
-        return if core.lifecycle.is_stopping() || seal_at <= now { Step::Seal } else { Step::Wait(Some(seal_at)) };
+    if core.journal.is_current_ended() {
+        return Step::NextFile;
     }
     if core.lifecycle.is_stopping() { Step::Stop } else { Step::Wait(None) }
 }
 
-/// Builds one commit from the queue, writes it, and acknowledges batches at `written`. Writes a seal if the queue is
-/// empty.
+/// Builds one commit from the queue, writes it, and acknowledges batches at `written`.
 async fn commit(
     core: &Rc<Core>,
     flight: &CommitOrder,
@@ -277,7 +267,7 @@ async fn commit(
     // Entries use less capacity than their permits covered.
     core.admit_waiting();
     if core.permits.has_waiting() {
-        // A seal or a carry may have taken capacity that an entry still had when it began to wait for memory.
+        // A carry may have taken capacity that an entry still had when it began to wait for memory.
         core.prepare_file_if_needed();
     }
     if is_synced {
@@ -346,6 +336,7 @@ fn note_synced(core: &Rc<Core>, unsynced: &mut UnsyncedEntries, issued: Instant)
     }
     drop(effects);
     core.journal.note_durable(sequence, durable_index);
+    core.witness.note_change(ended);
     if !core.journal.has_urgent() {
         core.background.note_gap(ended);
     }
@@ -382,7 +373,8 @@ fn apply(core: &Rc<Core>, effect: Effect) {
             EntryKind::LogStart => {
                 core.change(&mut partition, |partition| partition.raise_log_start(effect.end_offset))
             }
-            EntryKind::Drop => partition.phase = Phase::Gone,
+            // No checkpoint that covers this commit has the stay (rule J6).
+            EntryKind::Drop => core.partitions.remove(partition.id),
             EntryKind::SetEntry | EntryKind::SetState | EntryKind::ReplicatedDirectWrite => {}
         }
         core.partitions.note(Condition::Writable, &mut partition);

@@ -7,11 +7,12 @@ use std::time::Duration;
 use ouzel_protocol::PartitionId;
 use ouzel_runtime::OpenMode;
 
+use crate::copies::{Proof, delete_copy};
 use crate::core::Core;
-use crate::error::{IoContext, StorageError, if_there};
+use crate::error::StorageError;
 use crate::format::check::SegmentId;
 use crate::segment::freeing::DeletedSegment;
-use crate::segment::{OpenSegment, SPARE_KIND, Spare, partition_dir, segment_path};
+use crate::segment::{OpenSegment, SPARE_KIND, Spare, segment_path};
 use crate::state::partition::SharedPartition;
 use crate::write::checkpoint::write_checkpoint;
 use crate::write::settle::settle;
@@ -44,8 +45,9 @@ pub(crate) async fn remove_replaced(core: &Rc<Core>) -> Result<(), StorageError>
         return Err(error);
     }
     for id in replaced {
-        // A partition that was dropped has no files any more.
-        if let Ok(handle) = core.partitions.find(id.partition) {
+        // The stay may have ended.
+        let handle = core.partitions.find(id.partition).ok();
+        if let Some(handle) = handle.filter(|handle| handle.borrow().leaving.contains(&id)) {
             remove_leaving(core, &handle, &[id]).await?;
         }
     }
@@ -68,7 +70,7 @@ pub(crate) async fn remove_leaving(
 /// Removes the files of a segment that no checkpoint names any more. The next sync of segments makes the removal
 /// durable. After an earlier power cut, the files may be back, and the next start removes them (`cleanup/strays.rs`).
 pub(crate) async fn remove_segment_files(core: &Rc<Core>, id: SegmentId) -> Result<(), StorageError> {
-    settle(core, |direct| direct.location.segment() == id).await?;
+    settle(core, |direct| direct.location.segment(id.arrival) == id).await?;
     let deleted = match take_segment(core, id).await {
         Some(deleted) if keep_as_spare(core, id, &deleted).await => None,
         deleted => deleted,
@@ -118,10 +120,13 @@ pub(crate) async fn remove_spares(core: &Core) {
 }
 
 /// Removes the files of a dropped partition.
-pub(crate) async fn remove_partition_files(core: &Rc<Core>, handle: &SharedPartition) -> Result<(), StorageError> {
+pub(crate) async fn remove_partition_files(
+    core: &Rc<Core>,
+    handle: &SharedPartition,
+    proof: Proof,
+) -> Result<(), StorageError> {
     remove_spares(core).await;
     let id = handle.borrow().id;
-    settle(core, |direct| direct.location.partition == id).await?;
     let large: Vec<SegmentId> = {
         let partition = handle.borrow();
         let large = partition.segments.iter().filter(|segment| segment.end - segment.start > FREED_WHOLE_BYTES_MAX);
@@ -134,8 +139,8 @@ pub(crate) async fn remove_partition_files(core: &Rc<Core>, handle: &SharedParti
     core.segments.forget(id);
     core.segments.forget_directory(id);
     core.write_back.ended.notify_all();
-    let directory = partition_dir(&core.data_dir, id);
-    if_there(core.shard.fs().remove_dir_all(&directory).await).during("remove partition", &directory)?;
+    let directory = handle.borrow().directory(&core.data_dir);
+    delete_copy(&core.shard.fs(), &directory, proof).await?;
     deleted.into_iter().for_each(|segment| core.freeing.add(segment));
     Ok(())
 }
@@ -207,7 +212,7 @@ async fn free(core: &Core, deleted: DeletedSegment, steps: &mut StepSizes) {
 
 /// Frees, in steps, the part of a reused file that its sealed segment has not filled.
 pub(crate) async fn trim(core: Rc<Core>, segment: Rc<OpenSegment>) {
-    if settle(&core, |direct| direct.location.segment() == segment.id).await.is_err() {
+    if settle(&core, |direct| direct.location.segment(segment.id.arrival) == segment.id).await.is_err() {
         return;
     }
     let mut steps = StepSizes::default();

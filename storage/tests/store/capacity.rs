@@ -49,7 +49,7 @@ impl Sizes {
             background_bytes_per_second_max: None,
             segments_open_max: 64,
             syncs_apart_max: 64,
-            seal_after_ms: 20,
+            witness_after_ms: 20,
             segment_bytes_max: 1 << 31,
             producers_max: 64,
             producers: ProducerLimits::default(),
@@ -63,7 +63,7 @@ impl Sizes {
             flush_interval_ms: 5,
             segment_bytes: self.segment_bytes,
             batch_bytes_max: 16 * KIB as u32,
-            is_replicated: false,
+            is_repairable: false,
         }
     }
 

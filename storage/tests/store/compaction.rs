@@ -4,6 +4,7 @@
 
 mod age;
 mod copied;
+mod returned;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -18,8 +19,8 @@ use ouzel_protocol::{Codec, Incarnation, LeaderEpoch, Offset, PartitionId, Shard
 use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
 use ouzel_runtime::{RunConfig, Shard, timeout_at};
 use ouzel_storage::{
-    AssignedIds, CommittedStart, Compaction, PartitionConfig, Retention, StorageError, Store, StoreConfig, recover,
-    retire_old,
+    AssignedIds, CommittedStart, Compaction, PartitionConfig, Proof, Retention, StorageError, Store, StoreConfig,
+    recover, retire_old,
 };
 use rand::distr::uniform::{SampleRange, SampleUniform};
 use rand::rngs::SmallRng;
@@ -141,7 +142,7 @@ impl Node {
         assert!(end >= self.world.acknowledged.get(), "acknowledged records are lost");
         self.world.history.borrow_mut().truncate(end);
         store.begin();
-        retire_old(&self.shard, &self.data_dir, incarnation, &live).await.expect("retired");
+        retire_old(&self.shard, &self.data_dir, incarnation).await.expect("retired");
         store
     }
 
@@ -455,7 +456,7 @@ fn a_partition_that_is_dropped_ends_its_compaction() {
         let (sender, receiver) = ouzel_runtime::sync::oneshot::channel();
         shard.spawn(async move { drop(sender.send(other.compact(PARTITION, ALL).await)) });
         shard.sleep(Duration::from_micros(500)).await;
-        store.drop_partition(PARTITION).await.expect("dropped");
+        store.drop_partition(PARTITION, Proof::Deleted).await.expect("dropped");
         let outcome = receiver.await.expect("it ends");
         assert!(matches!(outcome, Ok(_) | Err(StorageError::UnknownPartition { .. })), "{outcome:?}");
     }

@@ -12,12 +12,13 @@
 //! | an index | nothing: it is built again |
 //! | blank space and bytes after the valid part of a file | nothing; a report in a journal that has not wrapped |
 //!
-//! `losses.rs` destroys whole commits, and `short_files.rs` the ends of files. The metadata log and the marker of a
-//! clean stop have tests of their own beside their code.
+//! `losses.rs` destroys whole commits, `short_files.rs` the ends of files, and `witness.rs` the end of a journal. The
+//! metadata log and the bits of the witness have tests of their own beside their code.
 
 mod losses;
 mod scene;
 mod short_files;
+mod witness;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -187,7 +188,7 @@ fn flip_bits(history: History, under: &str, core: usize, cores: usize, stride: u
     let scene = scene(history, &[(0, 1_000), (1, 700)]);
     let expected = ExpectedOutcomes::of(&scene);
     let mut tally = Tally::new();
-    for path in files(&scene.disk).into_iter().filter(|path| path.starts_with(under)) {
+    for path in files(&scene.disk).into_iter().filter(|path| path.starts_with(under) && !path.ends_with("witness")) {
         let bytes = scene.disk.read_file(&path).expect("a file");
         let name = path.extension().unwrap_or(path.file_name().unwrap_or_default()).to_string_lossy().into_owned();
         let in_journal = path.starts_with(JOURNAL);

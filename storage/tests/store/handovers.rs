@@ -9,7 +9,9 @@ use std::rc::Rc;
 use ouzel_protocol::{Incarnation, Offset, PartitionId, ShardIndex, parse_header};
 use ouzel_runtime::Shard;
 use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
-use ouzel_storage::{AssignedIds, CommittedStart, Store, recover, retire_old};
+use ouzel_storage::{
+    AssignedIds, CommittedStart, LossPolicy, RecoveryProgress, Store, recover, recover_watched, retire_old,
+};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
@@ -45,7 +47,7 @@ async fn start(shard: &Shard, metadata: &RefCell<Metadata>) -> Vec<Store> {
     shard.fs().sync_dir(Path::new("/")).await.expect("synced");
     metadata.borrow_mut().committed = Some(CommittedStart { incarnation, shards: 2 });
     stores.iter().for_each(Store::begin);
-    retire_old(shard, data, incarnation, &live).await.expect("retired");
+    retire_old(shard, data, incarnation).await.expect("retired");
     stores
 }
 
@@ -95,4 +97,33 @@ fn a_partition_that_changes_its_shard_keeps_its_records_after_any_crash() {
             assert!(matches!(outcome, SimOutcome::PowerCut | SimOutcome::Killed), "seed {seed}: {outcome:?}");
         }
     }
+}
+
+#[test]
+fn the_old_shard_does_not_hide_that_the_journal_of_the_new_one_is_lost() {
+    async fn scenario(shard: Shard) {
+        let metadata = RefCell::default();
+        let stores = start(&shard, &metadata).await;
+        let batch = batch(1, 0);
+        stores[0].apply(ID, &parse_header(&batch).expect("own batch"), &batch, None).await.expect("applied");
+        let released = stores[0].release(&[ID]).await.expect("released").remove(0);
+        stores[1].adopt(vec![(released, partition_config())]).await.expect("adopted");
+        stores[0].forget(&[ID]).await.expect("forgotten");
+        for store in stores {
+            store.close().await.expect("closed");
+        }
+
+        let data = Path::new("/data");
+        shard.fs().remove_dir_all(&data.join("journals/0000000000000001-0001")).await.expect("removed");
+        let live = BTreeMap::from([(ID, partition_config())]);
+        let assigned = AssignedIds { next: PartitionId(1) };
+        let committed = metadata.borrow().committed;
+        let progress = RecoveryProgress::default();
+        let found =
+            recover_watched(&shard, data, &config(), committed, &live, assigned, LossPolicy::SetAside, &progress).await;
+        let report = found.expect("recovered").report;
+        assert_eq!(Vec::from_iter(report.lost.iter().map(|lost| lost.partition)), [ID]);
+        assert_eq!(report.orphans, [data.join("partitions/0000000000000000")]);
+    }
+    assert!(matches!(run_sim(1, SimDisk::new(1), scenario), SimOutcome::Done(())));
 }

@@ -17,7 +17,7 @@ use ouzel_runtime::{RunConfig, Shard};
 use ouzel_storage::format::producers::{ProducerSnapshot, RememberedBatch};
 use ouzel_storage::producers::ProducerState;
 use ouzel_storage::{
-    AssignedIds, CommittedStart, PartitionConfig, ProducerError, ProducerLimits, Retention, StorageError, Store,
+    AssignedIds, CommittedStart, PartitionConfig, ProducerError, ProducerLimits, Proof, Retention, StorageError, Store,
     StoreConfig, recover, retire_old,
 };
 use rand::rngs::SmallRng;
@@ -39,7 +39,7 @@ fn small_config() -> StoreConfig {
         background_bytes_per_second_max: None,
         segments_open_max: 4,
         syncs_apart_max: 2,
-        seal_after_ms: 20,
+        witness_after_ms: 20,
         segment_bytes_max: 1 << 31,
         producers_max: 1024,
         producers: ProducerLimits { partition_producers_max: 6, retry_ms: 0, ..ProducerLimits::default() },
@@ -52,7 +52,7 @@ fn partition_config(id: u64) -> PartitionConfig {
         flush_interval_ms: 5,
         segment_bytes: 64 * 1024,
         batch_bytes_max: 300 * 1024,
-        is_replicated: false,
+        is_repairable: false,
     }
 }
 
@@ -139,7 +139,7 @@ impl Node {
         for store in &stores {
             store.begin();
         }
-        retire_old(&self.shard, &self.data_dir, self.incarnation, &live).await?;
+        retire_old(&self.shard, &self.data_dir, self.incarnation).await?;
         Ok(stores)
     }
 
@@ -225,7 +225,7 @@ impl Node {
     fn check_producers(&self, store: &Store, id: PartitionId) {
         let producers = store.producers(id).expect("open");
         let end_offset = store.offsets(id).expect("open").high_watermark;
-        let found = without_times(ProducerSnapshot { end_offset, producers, transactions: None });
+        let found = without_times(ProducerSnapshot { end_offset, producers, transactions: None, awaited: None });
         let model = &self.models[&id];
         let all = model.producers();
         let expected = without_times(all.snapshot(model.end(), 0, small_config().producers));
@@ -299,7 +299,7 @@ impl Node {
                 model.batches.retain(|batch| batch.1 > to);
             }
             4 => {
-                store.drop_partition(id).await.expect("dropped");
+                store.drop_partition(id, Proof::Deleted).await.expect("dropped");
                 self.models.remove(&id);
                 let fresh = self.next;
                 self.next = PartitionId(fresh.0 + 1);

@@ -41,7 +41,7 @@ fn config() -> StoreConfig {
 }
 
 fn partition_config() -> PartitionConfig {
-    PartitionConfig { segment_bytes: 100 * KIB as u64, is_replicated: true, ..PartitionConfig::default() }
+    PartitionConfig { segment_bytes: 100 * KIB as u64, is_repairable: true, ..PartitionConfig::default() }
 }
 
 /// Returns the batch at an offset as every replica stores it. Every second record has the same key.
@@ -161,6 +161,18 @@ async fn offsets(store: &Store) -> Vec<u64> {
         from = proven.end;
     }
     found
+}
+
+#[test]
+fn the_missing_file_of_an_only_copy_is_listed_as_damage() {
+    let disk = sound_disk();
+    run(&disk, async |shard| {
+        let store = start(shard, 3).await;
+        store.set_config(ID, PartitionConfig { is_repairable: false, ..partition_config() }).expect("open");
+        inflict(shard, &disk, Damage::Missing, &segments(&disk)[0]).await;
+        assert!(store.scrub(ID, Offset::ZERO, 64 * KIB).await.is_err());
+        assert_eq!(store.damaged_ranges().len(), 1);
+    });
 }
 
 #[test]
@@ -284,6 +296,44 @@ fn a_check_of_the_files_mends_the_side_file_of_an_open_segment() {
         scrub(&store).await;
         assert_eq!(store.damaged_ranges(), []);
     });
+}
+
+#[test]
+fn the_witness_keeps_damage_until_a_repair_a_deletion_or_a_restored_file_ends_it() {
+    let damaged = sound_disk();
+    for number in 3..=5 {
+        run(&damaged, async |shard| {
+            let store = start(shard, number).await;
+            if number == 3 {
+                inflict(shard, &damaged, Damage::Bit, &segments(&damaged)[0]).await;
+                scrub(&store).await;
+            }
+            assert_eq!(store.damaged_ranges()[0].offsets, Offset(8)..Offset(9));
+            // The power fails at once in the start between the others.
+            shard.sleep(Duration::from_secs(number % 2)).await;
+        });
+        damaged.cut_power();
+    }
+
+    for remedy in ["repair", "deletion", "restored file"] {
+        let disk = damaged.snapshot();
+        run(&disk, async |shard| {
+            if remedy == "restored file" {
+                inflict(shard, &disk, Damage::Bit, &segments(&disk)[0]).await;
+            }
+            let store = start(shard, 6).await;
+            assert_eq!(store.damaged_ranges().len(), 1);
+            match remedy {
+                "repair" => _ = repair(&store).await,
+                "deletion" => _ = store.advance_log_start(ID, Offset(9)).await.expect("deleted"),
+                _ => {}
+            }
+            shard.sleep(Duration::from_secs(1)).await;
+            assert_eq!(store.damaged_ranges(), [], "{remedy}");
+        });
+        disk.cut_power();
+        run(&disk, async |shard| assert_eq!(start(shard, 7).await.damaged_ranges(), [], "{remedy}"));
+    }
 }
 
 #[test]

@@ -7,16 +7,23 @@ use std::path::Path;
 use std::rc::Rc;
 
 use ouzel_protocol::records::{BatchBuilder, Dialect};
-use ouzel_protocol::{BatchHeader, Codec, Incarnation, LeaderEpoch, Offset, PartitionId, ShardIndex, parse_header};
+use ouzel_protocol::{
+    BatchHeader, Codec, Incarnation, LeaderEpoch, MetadataVersion, Offset, PartitionId, ShardIndex, parse_header,
+};
 use ouzel_runtime::Shard;
 use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
-use ouzel_storage::{AssignedIds, CommittedStart, PartitionConfig, Store, StoreConfig, recover, retire_old};
+use ouzel_storage::{
+    AssignedIds, CommittedStart, PartitionConfig, Proof, Stay, Store, StoreConfig, delete_copy, list_copies, recover,
+    retire_old,
+};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 const KIB: usize = 1024;
 const DATA: &str = "/data";
 const ID: PartitionId = PartitionId(0);
+/// The stays before this one share their number, as they do below feature level 7.
+const FIRST_NUMBERED_STAY: u8 = 8;
 
 /// The facts that outlive a crash.
 #[derive(Default)]
@@ -43,7 +50,7 @@ pub(super) fn config() -> StoreConfig {
 }
 
 pub(super) fn partition_config() -> PartitionConfig {
-    PartitionConfig { segment_bytes: 32 * KIB as u64, is_replicated: true, ..PartitionConfig::default() }
+    PartitionConfig { segment_bytes: 32 * KIB as u64, is_repairable: true, ..PartitionConfig::default() }
 }
 
 pub(super) fn batch(stay: u8, offset: u64) -> Vec<u8> {
@@ -69,7 +76,10 @@ async fn start(shard: &Shard, metadata: &RefCell<Metadata>) -> Store {
     shard.fs().sync_dir(Path::new("/")).await.expect("synced");
     metadata.borrow_mut().committed = Some(CommittedStart { incarnation, shards: 1 });
     store.begin();
-    retire_old(shard, data, incarnation, &live).await.expect("retired");
+    retire_old(shard, data, incarnation).await.expect("retired");
+    for (_, path) in list_copies(&shard.fs(), data).await.expect("listed").iter().filter(|_| live.is_empty()) {
+        delete_copy(&shard.fs(), path, Proof::Moved).await.expect("deleted");
+    }
     store
 }
 
@@ -90,9 +100,15 @@ async fn live(shard: Shard, metadata: Rc<RefCell<Metadata>>, mut rng: SmallRng) 
     check(&store, &metadata).await;
     loop {
         if metadata.borrow().durable_count.is_none() {
-            let mut metadata = metadata.borrow_mut();
-            (metadata.stay, metadata.durable_count) = (metadata.stay + 1, Some(0));
-            store.open_partition(ID, partition_config());
+            let stay = metadata.borrow().stay + 1;
+            metadata.borrow_mut().stay = stay;
+            metadata.borrow_mut().durable_count = Some(0);
+            if stay < FIRST_NUMBERED_STAY {
+                store.open_partition(ID, partition_config());
+            } else {
+                let stay = Stay::arriving_at(MetadataVersion(stay.into()));
+                store.begin_stay(ID, stay, partition_config()).await.expect("begun");
+            }
         }
         let (stay, from) = (metadata.borrow().stay, store.end_offset(ID).expect("open").0);
         let end = from + rng.random_range(0..80);
@@ -105,7 +121,7 @@ async fn live(shard: Shard, metadata: Rc<RefCell<Metadata>>, mut rng: SmallRng) 
         }
         if rng.random() {
             metadata.borrow_mut().durable_count = None;
-            store.drop_partition(ID).await.expect("dropped");
+            store.drop_partition(ID, Proof::Moved).await.expect("dropped");
         }
     }
 }

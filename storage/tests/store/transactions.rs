@@ -14,6 +14,7 @@ use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{Offset, Outcome, ProducerId, batches};
 use ouzel_runtime::Shard;
 use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
+use ouzel_storage::Compaction;
 use rand::RngExt;
 
 use replicas::{LEADER, Replicas, World};
@@ -154,4 +155,38 @@ fn a_reader_goes_on_in_memory_if_compaction_has_removed_all_ended_segments() {
         });
         assert!(matches!(outcome, SimOutcome::Done(())));
     }
+}
+
+#[test]
+fn markers_stay_as_long_as_tombstones() {
+    let outcome = run_sim(1, SimDisk::new(1), async |shard| {
+        let mut replicas = Replicas::start(&shard, World::new(1, MANY_PRODUCERS)).await;
+        for tombstone_ms in [u64::MAX, u64::MAX, u64::MAX, 0] {
+            for _ in 0..60 {
+                replicas.stage_batch(ProducerId(0), true);
+                replicas.stage_marker(ProducerId(0), Outcome::Abort);
+                replicas.apply(2).await;
+            }
+            let store = replicas.store();
+            store.flush().await.expect("flushed");
+            store.compact(LEADER, Compaction { tombstone_ms, ..Compaction::EAGER }).await.expect("compacted");
+            let first = store.header_at(LEADER, Offset::ZERO).await.expect("readable").expect("a batch");
+            assert_eq!(first.is_control() && first.base_offset < Offset(4), tombstone_ms > 0, "{first:?}");
+        }
+    });
+    assert!(matches!(outcome, SimOutcome::Done(())));
+}
+
+#[test]
+fn a_copy_with_little_room_gets_the_open_ranges_and_the_newest_producers() {
+    let outcome = run_sim(1, SimDisk::new(1), async |shard| {
+        let mut replicas = Replicas::start(&shard, World::new(1, MANY_PRODUCERS)).await;
+        (0..6).for_each(|id| replicas.stage_batch(ProducerId(id), id < 2));
+        replicas.apply(5).await;
+        for (count_max, expected) in [(1, &[0, 1][..]), (3, &[0, 1, 4]), (9, &[0, 1, 2, 3, 4])] {
+            let sent = replicas.store().producers_for_copy(LEADER, count_max).expect("open").producers;
+            assert_eq!(Vec::from_iter(sent.iter().map(|(id, _)| id.0)), expected);
+        }
+    });
+    assert!(matches!(outcome, SimOutcome::Done(())));
 }

@@ -228,13 +228,17 @@ pub(crate) struct ServeArgs {
     #[command(flatten)]
     pub(crate) settings: SettingArgs,
     /// Start without acknowledged records that are damaged in the journal; the log names each lost range. In a cluster,
-    /// only partitions with one replica need it. Also lets an empty data directory replace a node that has the only
-    /// replica of a partition
+    /// only partitions with one replica need it. Also lets an empty, copied or old data directory replace a node that
+    /// has the only replica of a partition
     #[arg(long)]
     pub(crate) accept_loss: bool,
     /// Keep the replicas of a data directory that was moved while its node was stopped; never for a backup
     #[arg(long)]
     pub(crate) moved: bool,
+    /// Treat the data directory as a copy, because it is from a snapshot of the disk. If all nodes of a cluster have
+    /// copies, they restore the cluster; otherwise this node joins as a new member. Give it for one start only
+    #[arg(long, conflicts_with = "moved")]
+    pub(crate) restored: bool,
     /// File outside of the data directory that remembers it; the start is refused if the data are gone, as on a missing
     /// mount
     #[arg(long, value_name = "FILE")]
@@ -341,6 +345,9 @@ pub(crate) struct InspectArgs {
     /// Check every checksum; exits 1 on damage and names file and offset
     #[arg(long)]
     pub(crate) verify: bool,
+    /// Print the sound records of a segment, or of the directory of a partition or a journal, as lines of JSON
+    #[arg(long, conflicts_with = "verify")]
+    pub(crate) records: bool,
 }
 
 /// `ouzel config`.

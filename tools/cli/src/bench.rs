@@ -147,7 +147,7 @@ fn verify_json(report: &VerifyReport) -> serde_json::Value {
         "records_read": report.records_read,
         "batches_refused": report.batches_refused,
         "recoveries": report.recoveries.count,
-        "crashes_with_a_commit_in_flight": report.recoveries.unsealed,
+        "crashes_with_a_commit_in_flight": report.recoveries.unproven,
         "torn_tails": report.recoveries.torn_tails,
         "journal_wraps": report.recoveries.wraps,
         "failure": report.failure,

@@ -56,20 +56,29 @@ pub(crate) enum ClusterCommand {
     #[command(after_help = "Example:\n  ouzel cluster upgrade")]
     Upgrade(AdminArgs),
     /// Continue the partitions of lost nodes at their longest copies; first shows what may be lost
-    #[command(after_help = "Examples:\n  ouzel cluster rescue\n  ouzel cluster rescue --accept-loss")]
+    #[command(after_help = "Examples:\n  ouzel cluster rescue 4 5\n  \
+                            ouzel cluster rescue 4 5 --accept-loss --plan 1a2b3c4d")]
     Rescue(RescueArgs),
-    /// Make a new cluster of one stopped node or its backup, after the others are lost; first shows what may be lost
+    /// Make a new cluster of the stopped survivors or their backups, after a lost majority; first shows the loss
     #[command(after_help = "Examples:\n  ouzel cluster recover --data-dir /var/lib/ouzel\n  \
-                            ouzel cluster recover --data-dir /var/lib/ouzel --accept-loss")]
+                            ouzel cluster recover --data-dir /mnt/one --data-dir /mnt/two --accept-loss\n  \
+                            ouzel cluster recover --data-dir /var/lib/ouzel --save-inventory /tmp/survivors\n  \
+                            ouzel cluster recover --data-dir /var/lib/ouzel --inventories /tmp/survivors")]
     Recover(RecoverArgs),
 }
 
 /// `ouzel cluster rescue`.
 #[derive(Debug, Args)]
 pub(crate) struct RescueArgs {
-    /// Rescue, and give up the records that no running node has; without this option, the command only shows them
+    /// Ids of the nodes that are lost for good; none for partitions whose nodes all run, but have damaged disks
+    #[arg(value_name = "LOST_NODE", value_delimiter = ',')]
+    pub(crate) lost: Vec<u32>,
+    /// Rescue, and give up the records that no running node has; without --plan, the command only shows them
     #[arg(long)]
     pub(crate) accept_loss: bool,
+    /// Id of the plan that the command has shown; no other plan is run
+    #[arg(long, value_name = "ID", requires = "accept_loss")]
+    pub(crate) plan: Option<String>,
     #[command(flatten)]
     pub(crate) port: AdminArgs,
 }
@@ -77,12 +86,27 @@ pub(crate) struct RescueArgs {
 /// `ouzel cluster recover`.
 #[derive(Debug, Args)]
 pub(crate) struct RecoverArgs {
-    /// Data directory of the surviving node, or a copy of it
+    /// Data directory of a surviving node, or a copy of it; repeat the option for each one on this host
+    #[arg(long, value_name = "DIR", required = true)]
+    pub(crate) data_dir: Vec<PathBuf>,
+    /// Address at which the other survivors will reach this one, if it has changed; once for each --data-dir
+    #[arg(long, value_name = "HOST:PORT", value_parser = peer_address, conflicts_with = "inventories")]
+    pub(crate) peer: Vec<(String, u16)>,
+    /// Only write a small file into this directory, which tells survivors on other hosts of the copies here
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["inventories", "accept_loss"])]
+    pub(crate) save_inventory: Option<PathBuf>,
+    /// Directory with these files of all survivors; it must have the same files on each host
     #[arg(long, value_name = "DIR")]
-    pub(crate) data_dir: PathBuf,
-    /// Recover, and give up the data that this directory lacks; without this option, the command only shows that data
+    pub(crate) inventories: Option<PathBuf>,
+    /// Recover, and give up the data that all survivors lack; without this option, the command only shows that data
     #[arg(long)]
     pub(crate) accept_loss: bool,
+}
+
+fn peer_address(text: &str) -> Result<(String, u16), &'static str> {
+    let parts =
+        text.rsplit_once(':').and_then(|(host, port)| Some((host.trim_matches(['[', ']']), port.parse().ok()?)));
+    parts.map(|(host, port)| (host.to_owned(), port)).ok_or("expected HOST:PORT")
 }
 
 /// The admin port that a command reads.

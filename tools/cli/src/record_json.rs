@@ -3,10 +3,13 @@
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use ouzel_client::ConsumedRecord;
+use ouzel_protocol::PartitionId;
+use ouzel_protocol::records::Record;
 use serde_json::{Map, Value, json};
 
-/// Fields that `consume` prints and that a new record has no use for.
-const IGNORED: &str = "topic offset key_schema_id key_decoded key_error value_schema_id value_decoded value_error";
+/// Fields that `consume` or `inspect` prints and that a new record has no use for.
+const IGNORED: &str =
+    "topic partition_id offset key_schema_id key_decoded key_error value_schema_id value_decoded value_error";
 
 /// The name and the value of a header.
 type Header = (Vec<u8>, Option<Vec<u8>>);
@@ -45,18 +48,31 @@ impl JsonRecord {
 
 /// Returns a record as an object.
 pub(crate) fn as_json(record: &ConsumedRecord) -> Value {
-    let headers = record
-        .headers
-        .iter()
-        .map(|header| with_bytes(with_bytes(json!({}), "name", Some(&header.key)), "value", header.value.as_deref()));
     let object = json!({
         "topic": &*record.topic,
         "partition": record.partition.0,
         "offset": record.offset.0,
         "timestamp": record.timestamp,
-        "headers": headers.collect::<Vec<_>>(),
     });
-    with_bytes(with_bytes(object, "key", record.key.as_deref()), "value", record.value.as_deref())
+    let headers = record.headers.iter().map(|header| (&header.key[..], header.value.as_deref()));
+    with_content(object, record.key.as_deref(), record.value.as_deref(), headers)
+}
+
+/// Returns a record from a file as an object. Files know only the storage id of their partition.
+pub(crate) fn stored_as_json(id: PartitionId, record: &Record<'_>) -> Value {
+    let object = json!({ "partition_id": id.0, "offset": record.offset.0, "timestamp": record.timestamp });
+    with_content(object, record.key, record.value, record.headers.clone().map(|header| (header.key, header.value)))
+}
+
+fn with_content<'a>(
+    mut object: Value,
+    key: Option<&[u8]>,
+    value: Option<&[u8]>,
+    headers: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+) -> Value {
+    object["headers"] =
+        headers.map(|(name, value)| with_bytes(with_bytes(json!({}), "name", Some(name)), "value", value)).collect();
+    with_bytes(with_bytes(object, "key", key), "value", value)
 }
 
 fn with_bytes(mut object: Value, name: &str, bytes: Option<&[u8]>) -> Value {

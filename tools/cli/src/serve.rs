@@ -45,6 +45,7 @@ pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
         return Err(exposure.into());
     }
     config.cluster.is_moved = args.moved;
+    config.cluster.is_restored = args.restored;
     let data_dir = config.data_dir.clone();
     check_mounted(&data_dir)?;
     check_remains_of_kafka(&data_dir)?;

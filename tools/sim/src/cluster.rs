@@ -12,9 +12,11 @@ mod connection;
 mod damaged_start;
 mod deadlines;
 mod events;
+mod files;
 #[cfg(test)]
 mod health_scripts;
 mod ledger;
+mod mistakes;
 mod mover;
 mod moves;
 mod nemesis;
@@ -77,6 +79,9 @@ pub(crate) struct Options {
     /// fault in such seeds, instead of its story or its test.
     #[arg(long, conflicts_with_all = ["catch_up", "deadlines", "busy"])]
     transactions: bool,
+    /// End each seed with a mistake of an operator, and search the files for the records.
+    #[arg(long, conflicts_with_all = ["catch_up", "deadlines", "busy", "moves", "transactions"])]
+    mistakes: bool,
     /// Break each rule in turn; passes only if every fault is caught.
     #[arg(long, conflicts_with_all = ["seed", "seeds", "seconds", "catch_up", "deadlines", "busy", "moves"])]
     mutations: bool,
@@ -103,7 +108,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<bool> {
     let begun = Instant::now();
     let totals = Mutex::new((0_u64, 0, Counts::new()));
     let is_random =
-        !(options.catch_up || options.deadlines || options.moves || options.transactions) && options.busy.is_none();
+        !(options.catch_up || options.deadlines || options.moves || options.transactions || options.mistakes)
+            && options.busy.is_none();
     let count = options.seconds.map_or(options.seeds, |_| u64::MAX);
     let range = options.first..options.first.saturating_add(count);
     let seeds = Mutex::new(options.seed.into_iter().chain(range.take_while(|_| options.seed.is_none())));
@@ -141,7 +147,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<bool> {
 }
 
 fn is_caught(fault: Mutation, options: &Options) -> bool {
-    if let Some(story) = stories::of(fault).filter(|_| !options.transactions || options.only.is_empty()) {
+    let wants_seeds = (options.transactions || options.mistakes) && !options.only.is_empty();
+    if let Some(story) = stories::of(fault).filter(|_| !wants_seeds) {
         let is_caught = on_thread("its story".to_owned(), Some(fault), story).is_none()
             && on_thread(format!("the story of {fault}"), None, story).is_some();
         println!("{fault}: {}", if is_caught { "caught by its story" } else { "NOT CAUGHT" });
@@ -171,14 +178,14 @@ fn play_checked(seed: u64, options: &Options) -> Option<Counts> {
 
 /// Returns the hash of the trace and the counts of events; `None` after a panic.
 fn play(seed: u64, fault: Option<Mutation>, options: &Options) -> Option<(u64, Counts)> {
-    let Options { catch_up, deadlines, busy, moves, transactions, .. } = *options;
+    let Options { catch_up, deadlines, busy, moves, transactions, mistakes, .. } = *options;
     let scenario = move |seed| match busy {
         Some(partitions) => busy::play(seed, partitions),
         None if catch_up => catch_up::play(seed),
         None if deadlines => deadlines::play(seed),
         None if transactions => transactions::play(seed, moves),
         None if moves => moves::play(seed),
-        None => round::play(seed),
+        None => round::play(seed, mistakes),
     };
     on_thread(format!("seed {seed}"), fault, move || scenario(seed))
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use ouzel_broker_core::{Command, MetadataImage};
 use ouzel_protocol::{Durability, Offset, ProducerEpoch, ProducerId, ProducerStamp, TopicId, patched_prefix};
 use ouzel_runtime::sync::Semaphore;
-use ouzel_storage::{Retention, StorageError};
+use ouzel_storage::{Proof, Retention, StorageError};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
@@ -417,7 +417,7 @@ impl Node {
         self.commit(Command::DeleteTopic { name: name.to_owned() }).await?;
         for open in &going {
             self.world.ledger.borrow_mut().dropped(open.partition);
-            let dropped = open.store.drop_partition(open.partition).await;
+            let dropped = open.store.drop_partition(open.partition, Proof::Deleted).await;
             dropped.map_err(|error| format!("drop of partition {}: {error}", open.partition))?;
         }
         Ok(())

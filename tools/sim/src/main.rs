@@ -7,6 +7,7 @@ mod full_disk;
 mod io_errors;
 mod ledger;
 mod load;
+mod lost_end;
 mod mutations;
 mod node;
 mod payload;

@@ -45,6 +45,8 @@ impl Simulator {
             | Mutation::CarryWithoutCapacity
             | Mutation::DirectWriteWithoutSync
             | Mutation::DirectWriteWithoutName
+            | Mutation::WitnessIgnored
+            | Mutation::WitnessAhead
             | Mutation::EpochNotRaised => Self::PowerCut,
             Mutation::ResponseBeforeFlush
             | Mutation::ReplicaIdReused
@@ -66,6 +68,7 @@ impl Simulator {
             | Mutation::BatchAppliedTwice
             | Mutation::EpochWithoutTerms
             | Mutation::SecondCluster
+            | Mutation::HistoryNotChecked
             | Mutation::LeaseAsConfirmation
             | Mutation::DeletionByStaleMetadata
             | Mutation::DamageSentAsGap
@@ -90,6 +93,7 @@ impl Simulator {
             | Mutation::RoomNotChecked
             | Mutation::AppliedBeforeHandover
             | Mutation::DropIsReplayed
+            | Mutation::RescueIsProof
             | Mutation::TombstoneLeavesDuringMove
             | Mutation::ProducersStayBehind
             | Mutation::OldGroupSnapshot
@@ -105,6 +109,8 @@ impl Simulator {
             | Mutation::OldConnectionAccepted
             | Mutation::EndKeepsEpoch
             | Mutation::MarkerStaysBehind
+            | Mutation::AwaitedStateNotSaved
+            | Mutation::CopyRestampsEpoch
             | Mutation::MarkerLeavesEarly
             | Mutation::ConversionDropsTransaction
             | Mutation::SnapshotSkipsPending
@@ -117,6 +123,7 @@ impl Simulator {
             | Mutation::DecisionDoesNotWait
             | Mutation::SuccessFromMemory
             | Mutation::OpenRangeEvicted
+            | Mutation::DifferingReplicaLeads
             | Mutation::CompactionPassesStable
             | Mutation::AbortedKeysNoted
             | Mutation::CommittedStaysTransactional => Self::Tests,
@@ -223,7 +230,9 @@ mod tests {
     #[test]
     fn a_mutation_that_no_simulator_catches_has_a_test() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        let text = ["broker/transactions/tests", "storage/tests"].map(|tests| text_of(&root.join(tests))).concat();
+        let text = ["broker/core/tests", "broker/transactions/tests", "storage/tests"]
+            .map(|tests| text_of(&root.join(tests)))
+            .concat();
         for mutation in Simulator::Tests.mutations() {
             assert!(text.contains(&format!("{mutation:?}")), "no test names {mutation:?}");
         }

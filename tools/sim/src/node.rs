@@ -19,7 +19,7 @@ use ouzel_storage::format::node_state::{Fingerprint, NodeState};
 use ouzel_storage::metadata_log::MetadataLog;
 use ouzel_storage::producers::ProducerState;
 use ouzel_storage::{
-    AssignedIds, CommittedStart, NodeStateFile, PartitionConfig, RecoveryReport, StorageError, Store, StoreStats,
+    AssignedIds, CommittedStart, NodeStateFile, PartitionConfig, Proof, RecoveryReport, StorageError, Store, StoreStats,
 };
 
 use rand::RngExt;
@@ -192,8 +192,13 @@ impl Node {
     ) -> Result<(), String> {
         // This comes before anything is created, so that no new partition is mistaken for the remains of an earlier
         // start.
-        let retired = ouzel_storage::retire_old(&self.shard, &data_dir(), incarnation, known).await;
+        let retired = ouzel_storage::retire_old(&self.shard, &data_dir(), incarnation).await;
         retired.map_err(|error| format!("retire old starts: {error}"))?;
+        let fs = self.shard.fs();
+        let copies = ouzel_storage::list_copies(&fs, &data_dir()).await.map_err(|error| error.to_string())?;
+        for (_, path) in copies.iter().filter(|(id, _)| !known.contains_key(id)) {
+            ouzel_storage::delete_copy(&fs, path, Proof::Deleted).await.map_err(|error| error.to_string())?;
+        }
         for store in &self.stores {
             store.begin();
         }
@@ -388,7 +393,7 @@ impl World {
             flush_interval_ms: config.rules().flush_interval_ms,
             segment_bytes: self.plan.segment_bytes,
             batch_bytes_max: u32::try_from(self.plan.store.batch_bytes_max()).unwrap_or(u32::MAX),
-            is_replicated: false,
+            is_repairable: false,
         }
     }
 

@@ -78,7 +78,7 @@ impl RoundPlan {
             background_bytes_per_second_max: None,
             segments_open_max: rng.random_range(2..=16),
             syncs_apart_max: [0, 2, usize::MAX][rng.random_range(0..3usize)],
-            seal_after_ms: rng.random_range(1..=100),
+            witness_after_ms: rng.random_range(1..=100),
             segment_bytes_max: 1 << 31,
             producers_max: 1024,
             producers: ProducerLimits::default(),

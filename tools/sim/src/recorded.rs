@@ -189,7 +189,7 @@ fn plan() -> RoundPlan {
         background_bytes_per_second_max: None,
         segments_open_max: 2,
         syncs_apart_max: 1,
-        seal_after_ms: 20,
+        witness_after_ms: 20,
         segment_bytes_max: 1 << 31,
         producers_max: 1024,
         producers: ProducerLimits::default(),

@@ -23,7 +23,7 @@ impl Totals {
             (&mut sum.incarnations, report.incarnations),
             (&mut sum.recoveries_cut, report.recoveries_cut),
             (&mut sum.torn_tails, report.torn_tails),
-            (&mut sum.unsealed, report.unsealed),
+            (&mut sum.unproven, report.unproven),
             (&mut sum.wraps, report.wraps),
             (&mut sum.direct_write_bytes, report.direct_write_bytes),
             (&mut sum.carries, report.carries),
@@ -79,7 +79,7 @@ impl Totals {
             counts.lost_unpromised, counts.lost_written
         );
         println!("changes          {} log-start moves, {} drops", counts.log_start_moves, counts.drops);
-        println!("torn tails       {} ({} crashes with a commit in flight)", sum.torn_tails, sum.unsealed);
+        println!("torn tails       {} ({} crashes with a commit in flight)", sum.torn_tails, sum.unproven);
         println!("journal          {} wraps, {} carries, {} checkpoints", sum.wraps, sum.carries, sum.checkpoints);
         println!("every promise held");
     }
@@ -106,7 +106,7 @@ impl Totals {
             "lost_written": counts.lost_written,
             "torn_writes": disk.torn,
             "torn_tails": sum.torn_tails,
-            "unsealed": sum.unsealed,
+            "unproven": sum.unproven,
             "wraps": sum.wraps,
             "run_bytes": sum.direct_write_bytes,
             "carries": sum.carries,

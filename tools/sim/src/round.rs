@@ -12,6 +12,7 @@ use rand::{RngExt, SeedableRng};
 
 use crate::ledger::Counts;
 use crate::load::Load;
+use crate::lost_end;
 use crate::node::{Node, Phase, World};
 use crate::plan::{End, IncarnationPlan, RoundPlan};
 
@@ -28,7 +29,7 @@ pub(crate) struct RoundReport {
     pub(crate) incarnations: u64,
     pub(crate) recoveries_cut: u64,
     pub(crate) torn_tails: u64,
-    pub(crate) unsealed: u64,
+    pub(crate) unproven: u64,
     pub(crate) wraps: u64,
     pub(crate) carries: u64,
     pub(crate) direct_write_bytes: u64,
@@ -75,6 +76,7 @@ pub(crate) fn play(seed: u64, verbose: bool) -> Result<RoundReport, String> {
         }
     }
     report.finish(&world, &disk);
+    lost_end::play(&world, &disk, &mut rng).map_err(|what| format!("{what} [with a lost end of a journal]"))?;
     Ok(report)
 }
 
@@ -131,7 +133,7 @@ pub(crate) fn play_incarnation(
 async fn run_incarnation(shard: &Shard, world: &Rc<World>, incarnation: IncarnationPlan) -> Result<(), String> {
     let node = Node::start(shard.clone(), world.clone(), incarnation.shards).await?;
     under_load(shard, world, &node, incarnation).await?;
-    // This is sometimes long enough for idle seals and lazy syncs.
+    // This is sometimes long enough for the witness and lazy syncs.
     let idle_ms = SmallRng::seed_from_u64(incarnation.seed).random_range(0..300);
     shard.sleep(Duration::from_millis(idle_ms)).await;
     for (index, store) in node.stores.iter().enumerate() {
@@ -178,7 +180,7 @@ impl World {
 
 fn add_recovery(report: &mut RoundReport, recovery: &RecoveryReport) {
     report.torn_tails += recovery.torn_tails() as u64;
-    report.unsealed += recovery.unsealed as u64;
+    report.unproven += recovery.unproven as u64;
 }
 
 #[cfg(test)]

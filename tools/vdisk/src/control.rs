@@ -25,7 +25,7 @@ Commands:
                           STYLE: lose-all, keep-all, in-order, reordered, scattered; without one the seed picks
   cut [STYLE] on write|flush MS
                           the same at the next write or flush, or after MS milliseconds if none comes
-  power-on                unmount, attach and mount again, with a replay of ext4's journal; clears all faults
+  power-on                unmount, attach and mount again, with a replay of the journal; clears all faults
   fail reads|writes|flushes N|forever|never
                           fail the next N operations of that kind with EIO
   fail all                fail everything with EIO until `power-on`, or `fail none`

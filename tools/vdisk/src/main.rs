@@ -1,4 +1,4 @@
-//! `ouzel-vdisk`: a disk with ext4 whose power can be cut under a real process. This file owns the command line, the
+//! `ouzel-vdisk`: a disk whose power can be cut under a real process. This file owns the command line, the
 //! output, and the order in which the stack is set up and removed. The drive is in `disk.rs`. The main thread serves
 //! the control socket, and FUSE's threads serve the disk. One more thread watches stdin if requested.
 #![forbid(unsafe_code)]
@@ -25,7 +25,7 @@ use rustix::fs::MemfdFlags;
 
 use crate::disk::Disk;
 use crate::file_system::DiskFile;
-use crate::stack::DiskPaths;
+use crate::stack::{DiskPaths, FileSystemKind};
 
 /// Number of threads that handle the kernel's requests. There are several, so that a slow flush does not delay reads.
 const FUSE_THREADS: usize = 4;
@@ -33,7 +33,7 @@ const FUSE_THREADS: usize = 4;
 const DISK_BYTES_MIN: u64 = 16 * 1024 * 1024;
 
 const EXAMPLES: &str = "\
-Needs root, /dev/fuse, loop devices, mkfs.ext4 and losetup. No kernel module, no libfuse.
+Needs root, /dev/fuse, loop devices, losetup, and mkfs.ext4 or mkfs.xfs. No kernel module, no libfuse.
 
 Examples:
   ouzel-vdisk run --dir /tmp/disk --size 1GiB &       # prints: ouzel-vdisk ready mount=/tmp/disk/mnt ...
@@ -54,7 +54,7 @@ A killed `run` leaves nothing behind: a guard process unmounts its file systems.
 #[derive(Parser)]
 #[command(
     name = "ouzel-vdisk",
-    about = "A disk with ext4 on it whose power can be cut under a real process",
+    about = "A disk with ext4 or XFS on it whose power can be cut under a real process",
     version,
     after_help = EXAMPLES
 )]
@@ -84,7 +84,7 @@ enum Command {
 
 #[derive(Args)]
 struct Run {
-    /// Directory for everything: `mnt` (ext4), `fuse/disk` (the disk), `control` (socket), `image`; made if missing
+    /// Directory for everything: `mnt` (files), `fuse/disk` (the disk), `control` (socket), `image`; made if missing
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
     /// Size of the disk
@@ -93,6 +93,9 @@ struct Run {
     /// Seed that decides which writes each cut keeps, tears and loses; picked and printed if not given
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
+    /// File system to make
+    #[arg(long, value_name = "KIND", default_value = "ext4", conflicts_with = "existing")]
+    file_system: FileSystemKind,
     /// Keep the disk in memory instead of in DIR/image
     #[arg(long)]
     memory: bool,
@@ -181,7 +184,7 @@ fn serve(options: &Run, paths: &DiskPaths, listener: &UnixListener, seed: u64) -
         .context("cannot serve the FUSE file system")?;
     let device = stack::attach(paths)?;
     if !options.existing {
-        stack::make_file_system(&device)?;
+        stack::make_file_system(&device, options.file_system)?;
     }
     stack::mount(paths, &device)?;
     if options.stop_with_stdin {

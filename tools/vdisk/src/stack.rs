@@ -1,9 +1,9 @@
-//! The stack on the disk: a loop device on its file, and ext4 on the device, mounted in a directory. This module sets
+//! The stack on the disk: a loop device on its file, and a mounted file system on the device. This module sets
 //! up all three and removes them. Never touches a loop device or a mount that it did not create: a device is ours only
 //! while its backing file is ours. Blocks; runs on the control thread, or in the guard.
 
 use std::fs;
-use std::io;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -18,6 +18,14 @@ use crate::file_system::FILE_NAME;
 /// io_uring, a moment after the process was reaped.
 const BUSY_WAIT_MAX: Duration = Duration::from_secs(20);
 const BUSY_POLL: Duration = Duration::from_millis(5);
+
+/// The file system on the disk.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub(crate) enum FileSystemKind {
+    Ext4,
+    /// Needs a disk of 300 MiB or more
+    Xfs,
+}
 
 /// The paths of one disk.
 #[derive(Clone, Debug)]
@@ -43,7 +51,7 @@ impl DiskPaths {
         self.fuse().join(FILE_NAME)
     }
 
-    /// Returns the mount point of ext4. A process under test writes there.
+    /// Returns the mount point of the disk. A process under test writes there.
     pub(crate) fn mount(&self) -> PathBuf {
         self.root.join("mnt")
     }
@@ -63,7 +71,7 @@ fn run(program: &str, arguments: &[&str]) -> Result<String> {
     let output = Command::new(program)
         .args(arguments)
         .output()
-        .with_context(|| format!("cannot run {program}; is it installed (Debian: e2fsprogs, util-linux)?"))?;
+        .with_context(|| format!("cannot run {program}; is it installed (Debian: e2fsprogs, xfsprogs, util-linux)?"))?;
     if !output.status.success() {
         bail!("{program} {} failed: {}", arguments.join(" "), String::from_utf8_lossy(&output.stderr).trim());
     }
@@ -92,20 +100,30 @@ pub(crate) fn attach(paths: &DiskPaths) -> Result<PathBuf> {
     Ok(device)
 }
 
-pub(crate) fn make_file_system(device: &Path) -> Result<()> {
+pub(crate) fn make_file_system(device: &Path, kind: FileSystemKind) -> Result<()> {
     let device = device.to_str().context("a device has a plain name")?;
-    // Writes all tables now, so that no kernel thread writes them during a test.
-    let options = "lazy_itable_init=0,lazy_journal_init=0,nodiscard";
-    run("mkfs.ext4", &["-q", "-F", "-b", "4096", "-m", "0", "-E", options, device]).map(drop)
+    match kind {
+        FileSystemKind::Ext4 => {
+            // Writes all tables now, so that no kernel thread writes them during a test.
+            let options = "lazy_itable_init=0,lazy_journal_init=0,nodiscard";
+            run("mkfs.ext4", &["-q", "-F", "-b", "4096", "-m", "0", "-E", options, device]).map(drop)
+        }
+        FileSystemKind::Xfs => run("mkfs.xfs", &["-q", "-f", "-K", device]).map(drop),
+    }
 }
 
-/// Mounts the ext4 of `device`. The kernel replays its journal if the power was cut.
+/// Mounts the file system of `device`. The kernel replays its journal if the power was cut.
 pub(crate) fn mount(paths: &DiskPaths, device: &Path) -> Result<()> {
-    rustix::mount::mount(device, paths.mount(), "ext4", MountFlags::NOATIME | MountFlags::NODEV, None)
+    let mut magic = [0; 4];
+    fs::File::open(device)
+        .and_then(|mut file| file.read_exact(&mut magic))
+        .with_context(|| format!("cannot read {}", device.display()))?;
+    let kind = if magic == *b"XFSB" { "xfs" } else { "ext4" };
+    rustix::mount::mount(device, paths.mount(), kind, MountFlags::NOATIME | MountFlags::NODEV, None)
         .with_context(|| format!("cannot mount {} on {}", device.display(), paths.mount().display()))
 }
 
-/// Removes the ext4 mount and the loop device, if they exist.
+/// Removes the mount and the loop device, if they exist.
 pub(crate) fn detach(paths: &DiskPaths) -> Result<()> {
     let deadline = Instant::now() + BUSY_WAIT_MAX;
     let mount = paths.mount();

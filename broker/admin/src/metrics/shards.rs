@@ -38,6 +38,7 @@ static VALUES: &[(&Metric, Value)] = &[
     (&table::SEGMENT_SYNCS, |shard| shard.stats.segment_fdatasyncs.to_string()),
     (&table::SCRUBBED_BYTES, |shard| shard.stats.scrubbed_bytes.to_string()),
     (&table::DAMAGES_FOUND, |shard| shard.stats.damages_found.to_string()),
+    (&table::SET_ASIDE_BYTES, |shard| shard.set_aside_bytes.to_string()),
     (&table::DAMAGED_SEGMENTS, |shard| shard.stats.damaged_segments.to_string()),
     (&table::SEGMENTS_REPAIRED, |shard| shard.stats.segments_repaired.to_string()),
     (&table::COMPACTIONS, |shard| shard.stats.compactions.to_string()),

@@ -156,6 +156,7 @@ metrics! {
     COMPACTION_REMOVED = Counter "ouzel_compaction_removed_bytes_total" ["shard"] "Bytes that compaction has removed.";
     SCRUBBED_BYTES = Counter "ouzel_scrubbed_bytes_total" ["shard"] "Stored bytes that the background scrub has read and checked.";
     DAMAGES_FOUND = Counter "ouzel_damaged_places_total" ["shard"] "Damaged ranges found in stored records. The broker's log lists them.";
+    SET_ASIDE_BYTES = Gauge "ouzel_set_aside_bytes" ["shard"] "Size of the unused files that may have the last copy of a record.";
     DAMAGED_SEGMENTS = Gauge "ouzel_damaged_segments" ["shard"] "Segments with known damage that is neither repaired nor deleted.";
     SEGMENTS_REPAIRED = Counter "ouzel_repaired_segments_total" ["shard"] "Damaged segments that were rewritten, with the records of other replicas where needed.";
     CACHE_BYTES = Gauge "ouzel_cache_bytes" ["shard"] "Memory of the tail cache and the read cache.";

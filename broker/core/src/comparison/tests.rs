@@ -23,12 +23,15 @@ struct Model {
     history: Vec<Digest>,
     replicas: Vec<Replica>,
     is_compacted: bool,
+    /// The first offset of a transaction that stays open.
+    open_from: Offset,
 }
 
 impl Model {
     fn new(seed: u64, is_compacted: bool) -> Self {
         let replicas = vec![Replica::default(); if seed.is_multiple_of(3) { 5 } else { 3 }];
-        let mut model = Self { rng: SmallRng::seed_from_u64(seed), history: Vec::new(), replicas, is_compacted };
+        let rng = SmallRng::seed_from_u64(seed);
+        let mut model = Self { rng, history: Vec::new(), replicas, is_compacted, open_from: Offset::MAX };
         (0..300).for_each(|_| model.change());
         model
     }
@@ -62,7 +65,7 @@ impl Model {
         let Replica { compacted_to, end, .. } = self.replicas[at];
         match self.rng.random_range(0..20) {
             0..3 if self.is_compacted => {
-                let to = Offset(self.rng.random_range(compacted_to.0..=end.0));
+                let to = Offset(self.rng.random_range(compacted_to.0..=end.min(self.open_from).0));
                 self.compact(at, to);
             }
             3 if self.history.len() < 100 => self.replicas[at].log_start = Offset(end.0 / 4),
@@ -80,6 +83,7 @@ impl Model {
             self.change();
         }
         let Replica { ref records, log_start, end, compacted_to } = self.replicas[at];
+        let end = if *is_by_record { end.min(self.open_from) } else { end };
         let wanted = offsets.start.max(log_start)..offsets.end.min(end);
         let mut found = records.iter().filter(|record| wanted.contains(&record.offset));
         let shown = |record: &Digest| Digest { key: record.key.filter(|_| *is_by_record), ..*record };
@@ -145,6 +149,18 @@ fn for_seeds(test: impl Fn(Model)) {
 #[test]
 fn replicas_in_any_state_of_compaction_agree_while_they_change() {
     for_seeds(|mut model| (0..3).for_each(|_| assert_eq!(model.compare(), [])));
+}
+
+#[test]
+fn an_open_transaction_holds_no_comparison_up_and_hides_no_difference() {
+    for_seeds(|mut model| {
+        model.open_from = Offset(model.history.len() as u64);
+        let offset = model.plant(false);
+        (0..50).for_each(|_| model.change());
+        assert_eq!(model.compare(), []);
+        model.alter(1, offset);
+        assert_eq!(model.compare(), [(1, offset..offset + 1)]);
+    });
 }
 
 #[test]

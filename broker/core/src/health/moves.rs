@@ -4,7 +4,7 @@ use ouzel_protocol::FeatureLevel;
 use ouzel_protocol::peer::MoveOutlook;
 use ouzel_protocol::units::{counted, human_age, human_bytes};
 
-use super::{Findings, Survey};
+use super::{Findings, Survey, named};
 use crate::metadata::Departure;
 
 pub(super) fn judge(survey: Survey<'_>, findings: &mut Findings) {
@@ -16,7 +16,12 @@ pub(super) fn judge(survey: Survey<'_>, findings: &mut Findings) {
     }
     if image.move_count() > 0 {
         let progress = survey.outlook.map(in_words).unwrap_or_default();
-        let what = format!("{} under way{progress}", counted(image.move_count(), "move"));
+        let throttled = image.members().keys().filter(|node| {
+            let traits = image.traits(**node);
+            traits.sending_rate.or(traits.receiving_rate).is_some()
+        });
+        let throttles = named(throttled).map(|nodes| format!("; nodes with a throttle: {nodes}")).unwrap_or_default();
+        let what = format!("{} under way{progress}{throttles}", counted(image.move_count(), "move"));
         findings.warning(what, "`ouzel cluster moves` shows their progress and their obstacles");
     }
     for node in image.members().keys() {
@@ -26,6 +31,9 @@ pub(super) fn judge(survey: Survey<'_>, findings: &mut Findings) {
             None => continue,
             Some(Departure::Drain) if copy_count == 0 => format!("node {node} is drained, and takes no partitions"),
             Some(Departure::Drain) => format!("node {node} is being drained, and has copies of {copies}"),
+            Some(Departure::Removal) if image.is_vacated(*node) => format!(
+                "node {node} is being removed, and keeps its vote on the metadata until the voters that stay are in sync"
+            ),
             Some(Departure::Removal) => format!("node {node} is being removed, and has copies of {copies}"),
         };
         findings.warning(what, "to keep the node, run `ouzel cluster drain --cancel` with its id");

@@ -8,7 +8,10 @@ use ouzel_protocol::{NodeId, SetId};
 use super::{Findings, Survey, named};
 
 const LEADERLESS_ADVICE: &str = "start the nodes that are down; if they are lost, or too many have damaged disks, see \
-                                 their logs, `ouzel cluster rescue` and docs/cluster-recovery.md";
+                                 their logs, `ouzel cluster rescue` with the ids of the lost nodes, and \
+                                 docs/cluster-recovery.md";
+const METADATA_ADVICE: &str = "start the nodes that are down; if most nodes are lost for good, see `ouzel cluster \
+                               recover` and docs/cluster-recovery.md";
 
 /// All replica sets of a cluster.
 pub(super) struct Sets(BTreeMap<SetId, SetHealth>);
@@ -69,7 +72,7 @@ impl Sets {
     pub(super) fn judge(&self, findings: &mut Findings) {
         let leaderless = || self.0.iter().filter(|(_, set)| !set.has_leader).map(|(id, _)| *id);
         if leaderless().any(|id| id == SetId::METADATA) {
-            findings.problem("the metadata has no leader, so topics cannot be changed".to_owned(), LEADERLESS_ADVICE);
+            findings.problem("the metadata has no leader, so topics cannot be changed".to_owned(), METADATA_ADVICE);
         }
         if let Some(sets) = named(leaderless().filter(|id| *id != SetId::METADATA).map(|id| id.0)) {
             findings.problem(format!("replica sets without a leader: {sets}"), LEADERLESS_ADVICE);

@@ -67,7 +67,7 @@ impl Cluster {
 
     fn asked_at(&self, node: NodeId) -> Health {
         let Self { image, linked, heard, reports } = self;
-        let health = judge(Survey { node, image, linked, heard, reports, table_warnings: &[], outlook: None });
+        let health = judge(Survey { node, image, linked, heard, reports, node_warnings: &[], outlook: None });
         assert_eq!(format!("{health:?}").contains(WELL), health.is_well(), "{health:?}");
         assert_eq!(health.verdict.ends_with(WELL), health.is_well(), "{health:?}");
         health

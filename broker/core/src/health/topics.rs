@@ -26,12 +26,13 @@ pub(super) const STATES: [State; 4] = [
     State {
         word: "leaderless",
         count: |topic| topic.leaderless,
-        advice: "they can be neither written nor read; mend the problems above",
+        advice: "they can be neither written nor read; mend the problems above, or name the nodes that are lost for \
+                 good to `ouzel cluster rescue`",
     },
     State {
         word: "damaged",
         count: |topic| topic.damaged,
-        advice: "a node repairs its copy if another node has a sound one; otherwise its log names the remedy",
+        advice: "a node repairs its copy if another node has a sound one; otherwise a warning names the remedy",
     },
     State { word: "differing", count: |topic| topic.differing, advice: "`ouzel cluster verify` shows the difference" },
 ];

@@ -183,7 +183,9 @@ impl MetadataImage {
             return Err(self.does_not_fit(format!("partition {stranger} is not led by node {node}")));
         }
         self.topics = topics;
-        self.nodes.insert(node, NodeState { incarnation, shards });
+        if let Some(before) = self.nodes.insert(node, NodeState { incarnation, shards }) {
+            self.skip_after_restore(node, before);
+        }
         (self.shard_sizes, self.set_sizes) = Default::default();
         for topic in self.topics.clone().values() {
             self.count_in(&topic.partitions);

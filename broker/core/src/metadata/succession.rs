@@ -1,43 +1,75 @@
-//! The metadata of a new cluster that consists of the one surviving node of an old one.
+//! The metadata of a new cluster that consists of the survivors of an old one, and the epochs that follow a loss.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ouzel_protocol::{ClusterId, FeatureLevel, Incarnation, LeaderEpoch, MetadataVersion, NodeId, ShardIndex};
+use ouzel_protocol::{
+    ClusterId, FeatureLevel, Incarnation, LeaderEpoch, MetadataVersion, NodeId, PartitionId, ReplicaId, SetId,
+    ShardIndex,
+};
 
-use super::{MetadataImage, NodeState, Partition};
+use super::{Member, MetadataImage, NodeState, Partition, Registration, ReplicaSet};
 use crate::cluster_settings::ClusterSettings;
-use crate::limits::{FIRST_LEADER_EPOCH_MAX, LEADER_EPOCH_MAX, PRODUCER_ID_MAX};
+use crate::limits::{
+    FIRST_LEADER_EPOCH_MAX, LEADER_EPOCH_MAX, PARTITION_ID_MAX, PRODUCER_ID_MAX, RESTORE_INCARNATION_COUNT,
+    RESTORE_TERM_COUNT,
+};
 use crate::topic_config::TopicConfig;
 
-/// Epochs and producer ids that the old cluster may have used without the survivor's knowledge.
+/// Epochs that lost nodes may have used without the knowledge of the others.
 const SKIPPED_EPOCH_COUNT: u64 = 100_000;
-const SKIPPED_PRODUCER_ID_COUNT: u64 = 1_000_000_000;
+/// Rescues, and ids of each kind, that the old cluster may have had without the knowledge of the survivors.
+const SKIPPED_RESCUE_COUNT: u64 = 9;
+const SKIPPED_ID_COUNT: u64 = 1_000_000_000;
 
-/// The node that survives, in the start that recovers it. That start has one shard.
-#[derive(Clone, Copy, Debug)]
-#[expect(missing_docs, reason = "the names of the fields suffice")]
-pub struct Survivor {
-    pub node: NodeId,
-    pub incarnation: Incarnation,
-    /// The highest term of its replicas.
-    pub term_max: u64,
+/// The state of the end of a log, as its leader epochs show it (rule X13).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogEnd {
+    /// The last batch is recent.
+    Recent,
+    /// The log needs a new batch. Otherwise its epochs could hide a restore, or feign one.
+    Stale,
+    /// A rescue, a recovery or a restore may have taken records behind the last batch.
+    Lost,
+}
+
+impl LogEnd {
+    /// Judges the epoch of a log's last batch. `partition` is that of the metadata, with its first epoch.
+    pub fn of(partition: &Partition, present: LeaderEpoch, of_last_batch: LeaderEpoch) -> Self {
+        // A rescue and a restore may not know all terms that the batches have, so half of their jumps count.
+        let since_batch = |epoch: LeaderEpoch| u64::from(epoch.0.saturating_sub(of_last_batch.0));
+        match (since_batch(partition.leader_epoch), since_batch(present)) {
+            (to_first, _) if to_first >= SKIPPED_EPOCH_COUNT / 2 => Self::Lost,
+            _ if partition.set.is_none() => Self::Recent,
+            (0, terms) if terms >= RESTORE_TERM_COUNT / 2 => Self::Lost,
+            (0, terms) if terms < RESTORE_TERM_COUNT / 10 => Self::Recent,
+            _ => Self::Stale,
+        }
+    }
 }
 
 impl MetadataImage {
-    /// Returns the metadata of a single node that has every partition. Clients must not take its epochs for old ones,
-    /// and the old members must not take it for their cluster, so it has higher epochs and the id `cluster_id`.
-    #[must_use]
-    pub fn successor(&self, survivor: Survivor, cluster_id: ClusterId) -> Self {
-        let raised = |epoch, max| far_above(epoch, survivor.term_max, max);
+    /// Returns the metadata of a cluster of the `survivors`, in which each partition has one copy, on its `home`. One
+    /// survivor becomes a single node. Clients must not take its epochs for old ones, and the old members must not take
+    /// it for their cluster, so it has higher epochs and the id `cluster_id`.
+    pub(crate) fn successor(
+        &self,
+        cluster_id: ClusterId,
+        (version, term_max): (MetadataVersion, u64),
+        survivors: &BTreeMap<NodeId, Registration>,
+        mut home: impl FnMut(PartitionId) -> NodeId,
+    ) -> Self {
+        let skipped = term_max.saturating_add(SKIPPED_RESCUE_COUNT * SKIPPED_EPOCH_COUNT);
+        let raised = |epoch, max| far_above(epoch, skipped, max);
+        let unstarted = NodeState { incarnation: Incarnation(0), shards: 1 };
         let mut next = Self {
-            version: MetadataVersion(self.version.0 + 1),
+            version: MetadataVersion(version.0 + 1),
             raised_level: Some(FeatureLevel::NEWEST),
             cluster_id: Some(cluster_id),
-            next_partition_id: self.next_partition_id,
-            next_producer_id: (self.next_producer_id + SKIPPED_PRODUCER_ID_COUNT).min(PRODUCER_ID_MAX),
+            next_partition_id: self.next_partition_id.saturating_add(SKIPPED_ID_COUNT).min(PARTITION_ID_MAX),
+            next_producer_id: (self.next_producer_id + SKIPPED_ID_COUNT).min(PRODUCER_ID_MAX),
             first_leader_epoch: raised(self.first_leader_epoch, FIRST_LEADER_EPOCH_MAX.0),
-            nodes: BTreeMap::from([(survivor.node, NodeState { incarnation: survivor.incarnation, shards: 1 })]),
+            nodes: survivors.keys().map(|node| (*node, unstarted)).collect(),
             names: self.names.clone(),
             index: self.index.clone(),
             partition_count: self.partition_count,
@@ -45,11 +77,16 @@ impl MetadataImage {
             access: Arc::clone(&self.access),
             ..Self::default()
         };
+        if survivors.len() > 1 {
+            next.found_with(survivors);
+        }
+
         for mut topic in self.topics().cloned() {
             let changed = Arc::make_mut(&mut topic);
             for partition in &mut changed.partitions {
                 let leader_epoch = raised(partition.leader_epoch, LEADER_EPOCH_MAX);
-                let (shard, leader) = (ShardIndex(0), Some(survivor.node));
+                let shard = ShardIndex(if survivors.len() > 1 { self.slot(partition) } else { 0 });
+                let leader = Some(home(partition.partition_id));
                 *partition = Partition { shard, leader, leader_epoch, set: None, is_pinned: false, ..*partition };
             }
             if changed.has_default_factor {
@@ -62,6 +99,40 @@ impl MetadataImage {
         next
     }
 
+    /// Returns whether this is the result of a recovery, and has no start of a node yet.
+    pub fn is_just_recovered(&self) -> bool {
+        self.nodes.values().map(|state| state.incarnation).max() == Some(Incarnation(0))
+    }
+
+    /// Skips the ids, and the epochs of the node's only copies, that the cluster may have used after its backup.
+    /// Does nothing unless the start of `node` has skipped incarnations since its state `before`, as a restore does.
+    pub(super) fn skip_after_restore(&mut self, node: NodeId, before: NodeState) {
+        let skipped = self.nodes[&node].incarnation.0 - before.incarnation.0;
+        if skipped < RESTORE_INCARNATION_COUNT / 2 || self.members.len() < 2 || self.level() < FeatureLevel::HISTORY {
+            return;
+        }
+
+        self.next_partition_id = self.next_partition_id.saturating_add(SKIPPED_ID_COUNT).min(PARTITION_ID_MAX);
+        self.next_producer_id = (self.next_producer_id + SKIPPED_ID_COUNT).min(PRODUCER_ID_MAX);
+        for mut topic in self.topics.clone().values().cloned() {
+            for partition in Arc::make_mut(&mut topic).partitions.iter_mut().filter(|one| one.leader == Some(node)) {
+                partition.leader_epoch = far_above(partition.leader_epoch, 0, LEADER_EPOCH_MAX);
+            }
+            self.topics.insert_mut(topic.topic_id, topic);
+        }
+    }
+
+    fn found_with(&mut self, survivors: &BTreeMap<NodeId, Registration>) {
+        let member = |(&node, registration): (&NodeId, &Registration)| {
+            (node, Member { id: ReplicaId::first(node), registration: registration.clone() })
+        };
+        self.members = Arc::new(survivors.iter().map(member).collect());
+        let nodes = survivors.keys().copied().collect();
+        self.sets = Arc::new(vec![ReplicaSet { nodes, slot: 0, founders: Vec::new() }]);
+        let voters = self.plan(SetId::METADATA).voters;
+        Arc::make_mut(&mut self.sets)[0].founders = voters;
+    }
+
     /// Returns the defaults of topic settings that no node's configuration has to repeat. Without them, a survivor with
     /// another configuration could delete records.
     fn shared_topic_defaults(&self) -> TopicConfig {
@@ -69,6 +140,12 @@ impl MetadataImage {
         let entries: BTreeMap<_, _> = sources.flat_map(|settings| settings.topics.overrides()).collect();
         TopicConfig::from_entries(entries).expect("each value was accepted before")
     }
+}
+
+/// Returns whether a rescue or a recovery lies between two first epochs of a partition. As many elections look the
+/// same.
+pub fn follows_loss(epoch: LeaderEpoch, earlier: LeaderEpoch) -> bool {
+    u64::from(epoch.0.saturating_sub(earlier.0)) >= SKIPPED_EPOCH_COUNT
 }
 
 /// Returns an epoch above any that a lost home may have shown, but at most `max`.

@@ -1,10 +1,13 @@
 //! Plans on clusters that grow and shrink. Each plan is carried out with the real records.
 
-use ouzel_protocol::peer::DiskUse;
+mod disasters;
+
+use ouzel_protocol::native::DiskSpace;
+use ouzel_protocol::peer::{DiskUse, MoveProgress, NodeReport};
 use ouzel_protocol::{DirectoryId, FeatureLevel, LeaderEpoch, Offset, TopicId};
 
 use super::*;
-use crate::rescue::Rescue;
+use crate::rescue::{Rescue, SurvivingCopy};
 use crate::{Departure, Endpoint, ListenerProtocol, Record, Registration};
 
 fn run(image: &mut MetadataImage, command: Command) {
@@ -140,6 +143,32 @@ fn a_drain_copies_each_partition_once_also_a_pinned_one_and_from_a_dead_node() {
 }
 
 #[test]
+fn copies_that_do_not_fit_go_to_a_node_with_room_unless_a_client_has_named_their_nodes() {
+    // Three copies of 100 bytes go to node 3. Moves leave 50 bytes of each disk free.
+    for (cause, free_bytes, expected) in [
+        (Cause::Drain, [400, 400], [3, 3, 3]),
+        (Cause::Drain, [200, 400], [3, 4, 4]),
+        (Cause::Drain, [40, 200], [4, 3, 3]),
+        (Cause::Drain, [40, 140], [3, 3, 3]),
+        (Cause::Reassignment, [40, 400], [3, 3, 3]),
+    ] {
+        let mut image = cluster(3, &[3]);
+        (3..5).for_each(|node| join(&mut image, node, 2, None));
+        let ids: Vec<_> = image.partitions().map(|(.., partition)| partition.partition_id).collect();
+        let targets = ids.iter().map(|id| (*id, [0, 1, 3].map(NodeId).to_vec())).collect();
+        run(&mut image, Command::QueueMoves { cause, targets });
+        let copy = MoveProgress { total_bytes: 100, ..MoveProgress::default() };
+        let copies = ids.iter().map(|id| ((*id, NodeId(3)), copy.clone())).collect();
+        let report =
+            |free_bytes| NodeReport { disk: Some(DiskSpace { free_bytes, total_bytes: 1_000 }), ..Default::default() };
+        let reports = (3..).map(NodeId).zip(free_bytes.map(report)).collect();
+
+        space::redirect(&image, &copies, &reports).into_iter().for_each(|command| run(&mut image, command));
+        assert_eq!(Vec::from_iter(image.moves().map(|(_, moving)| moving.nodes[2].0)), expected, "{free_bytes:?}");
+    }
+}
+
+#[test]
 fn racks_come_before_shares_and_cores_weigh() {
     let mut image = cluster(0, &[]);
     (0..3).for_each(|node| join(&mut image, node, 2, Some('a')));
@@ -212,7 +241,8 @@ fn a_rescue_takes_the_longest_copy_and_the_planner_restores_the_others() {
     let homes: BTreeSet<_> = lost.map(|(id, _)| crate::Home::Set(id)).collect();
     let (.., first) = image.partitions().find(|(.., partition)| is_lost(image.replicas(partition))).unwrap();
     let id = first.partition_id;
-    let ends = [(0, 5), (1, 9), (2, 7)].map(|(node, end)| ((id, NodeId(node)), Offset(end))).into();
+    let copy = |end| SurvivingCopy { end: Offset(end), ..SurvivingCopy::default() };
+    let ends = [(0, 5), (1, 9), (2, 7)].map(|(node, end)| ((id, NodeId(node)), copy(end))).into();
     let rescue = Rescue::plan(&image, &homes, &ends, &[NodeId(0)]);
     assert_eq!((rescue.partitions[0].node, rescue.partitions[0].end), (NodeId(1), Some(Offset(9))));
     assert_eq!((rescue.partitions[1].node, rescue.partitions[1].end), (NodeId(0), None));

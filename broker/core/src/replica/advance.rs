@@ -17,7 +17,8 @@ impl Replica {
         while !self.is_damaged {
             let is_leader = self.node.raft.state == StateRole::Leader;
             let old = self.leadership.take().filter(|leadership| is_leader && leadership.term == self.term());
-            self.leadership = old.or_else(|| is_leader.then(|| Leadership::new(self.term(), self.last())));
+            self.leadership =
+                old.or_else(|| is_leader.then(|| Leadership::new(self.term(), self.last(), self.elections.differs)));
             if let Some(leadership) = &mut self.leadership {
                 self.elections.heard_leader(self.config.id, 0);
                 leadership.hand_over(&mut self.node, self.elections.is_fit);
@@ -158,6 +159,9 @@ impl Replica {
             message.stamp_ms = self.handover_until_ms;
         } else if self.stamp.0 == message.term {
             message.stamp_ms = self.stamp.1;
+        }
+        if matches!(message.kind, RaftKind::AppendResponse | RaftKind::HeartbeatResponse) {
+            message.is_handover = self.elections.differs;
         }
         message
     }

@@ -2,7 +2,8 @@
 //! it had acknowledged. The other voters together know an upper bound for all of these:
 //!
 //! 1. The replica asks every other voter for its term and its last entry, and is silent until all have responded. A
-//!    majority is not enough, because the missing voter may be a candidate that counts on the forgotten vote.
+//!    majority is not enough, because the missing voter may be a candidate that counts on the forgotten vote. The
+//!    silence also ends when a leader has committed a new entry without the replica: such a candidate cannot win then.
 //! 2. It takes the highest term, as if it had voted in it. It then follows a leader, and votes as if its log ended with
 //!    the highest of the entries. It does not campaign.
 //! 3. The doubt ends when its own log reaches that entry. Until then the doubt is stored, so a restart repeats step 1.
@@ -12,12 +13,12 @@
 use std::collections::BTreeMap;
 
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::{LogPosition, Members, RaftKind, RaftMessage, ReplicaState};
+use ouzel_protocol::peer::{LogEntry, LogPosition, Members, Payload, RaftKind, RaftMessage, ReplicaState};
 use ouzel_protocol::{NodeId, ReplicaId};
 use raft::Progress;
 use raft::eraftpb::Message;
 
-use super::{Replica, convert};
+use super::{Replica, Role, convert};
 
 /// Ticks between two inquiries.
 const INQUIRY_TICKS: usize = 4;
@@ -40,7 +41,11 @@ pub enum Loss {
 pub(super) struct Inquiries {
     /// The last response of each node.
     responses: BTreeMap<NodeId, Response>,
-    /// Set once all other voters have responded.
+    /// The sender of the last heartbeat. Old metadata may not have it as a voter.
+    leader: Option<ReplicaId>,
+    /// An entry that a leader lacked at its first response, and that is therefore younger than the loss.
+    new_entry: Option<LogPosition>,
+    /// Set once all other voters have responded, or the new entry is committed.
     is_complete: bool,
     /// Set if a heartbeat has counted on entries that this replica may lack.
     is_overrated: bool,
@@ -52,6 +57,16 @@ struct Response {
     term: u64,
     last: LogPosition,
     is_in_doubt: bool,
+}
+
+impl Inquiries {
+    /// Notes the commit in a response, which only a leader sets. Returns whether the new entry is committed.
+    fn note_commit(&mut self, response: &RaftMessage) -> bool {
+        if response.commit > 0 && self.new_entry.is_none_or(|entry| entry.term < response.term) {
+            self.new_entry = Some(LogPosition { term: response.term, index: response.index + 1 });
+        }
+        self.new_entry.is_some_and(|entry| entry.term == response.term && entry.index <= response.commit)
+    }
 }
 
 /// Returns the state with which a replica starts after a loss. `state` and `last_entry` are the remains of its log.
@@ -124,12 +139,14 @@ impl Replica {
             return;
         }
         (*wait_ticks, *is_overrated) = (INQUIRY_TICKS, false);
-        for voter in self.other_voters().collect::<Vec<_>>() {
-            self.send_position(RaftKind::Inquiry, voter);
+        let wanted = self.inquiries.new_entry.filter(|_| !self.inquiries.is_complete).map_or(0, |entry| entry.index);
+        for asked in self.asked().collect::<Vec<_>>() {
+            self.send_position(RaftKind::Inquiry, asked, wanted);
         }
     }
 
-    pub(super) fn handle_inquiry(&mut self, from: ReplicaId) {
+    pub(super) fn handle_inquiry(&mut self, message: &RaftMessage) {
+        let from = message.from;
         let next = self.last() + 1;
         if let Some(leadership) = &mut self.leadership
             && let Some(progress) = self.node.raft.mut_prs().get_mut(from.0)
@@ -138,23 +155,32 @@ impl Replica {
             leadership.forget(from.node());
             self.everywhere = 0;
         }
-        self.send_position(RaftKind::InquiryResponse, from);
+        if message.commit == next {
+            // Only a serving leader appends. The inquiry is repeated.
+            let _ = self.append(&LogEntry { term: 0, is_membership: false, body: Payload::default() });
+        }
+
+        let commit = if self.role() == Role::Leading { self.committed() } else { 0 };
+        self.send_position(RaftKind::InquiryResponse, from, commit);
     }
 
     pub(super) fn handle_inquiry_response(&mut self, message: &RaftMessage) {
         let node = message.from.node();
-        if !self.is_in_doubt() || self.other_voters().all(|voter| voter.node() != node) {
+        if !self.is_in_doubt() || self.asked().all(|asked| asked.node() != node) {
             return;
         }
         let last = LogPosition { term: message.log_term, index: message.index };
         self.inquiries.responses.insert(node, Response { term: message.term, last, is_in_doubt: message.reject });
+        let has_new_entry = self.inquiries.note_commit(message);
         let responses = &self.inquiries.responses;
-        if self.inquiries.is_complete || self.other_voters().any(|voter| !responses.contains_key(&voter.node())) {
+        let have_all_responded = self.other_voters().all(|voter| responses.contains_key(&voter.node()));
+        if self.inquiries.is_complete || !(have_all_responded || has_new_entry) {
             return;
         }
+
         let term = responses.values().map(|response| response.term).fold(self.term(), u64::max);
         let sound = responses.values().filter(|response| !response.is_in_doubt).count();
-        self.inquiries.has_found_majority = sound <= self.plan.voters.len() / 2;
+        self.inquiries.has_found_majority = !has_new_entry && sound <= self.plan.voters.len() / 2;
         self.inquiries.is_complete = true;
         let raft = &mut self.node.raft;
         raft.become_follower(term, raft::INVALID_ID);
@@ -167,6 +193,9 @@ impl Replica {
     pub(super) fn allowed_by_doubt(&mut self, message: RaftMessage) -> Option<RaftMessage> {
         if !self.is_in_doubt() {
             return Some(message);
+        }
+        if message.kind == RaftKind::Heartbeat {
+            self.inquiries.leader = Some(message.from);
         }
         let is_vote = matches!(message.kind, RaftKind::PreVote | RaftKind::Vote);
         if is_vote && Mutation::VoteInDoubt.is_active() {
@@ -199,12 +228,18 @@ impl Replica {
         LogPosition { term: self.node.raft.raft_log.last_term(), index: self.last() }
     }
 
+    /// Returns the replicas that get inquiries.
+    fn asked(&self) -> impl Iterator<Item = ReplicaId> {
+        let is_unknown = |leader: &ReplicaId| self.other_voters().all(|voter| voter.node() != leader.node());
+        self.other_voters().chain(self.inquiries.leader.filter(is_unknown))
+    }
+
     fn other_voters(&self) -> impl Iterator<Item = ReplicaId> {
         self.plan.voters.iter().copied().filter(|voter| voter.node() != self.config.id.node())
     }
 
     /// Queues a message among those of the crate, so that it waits for the same flushes (rule G1).
-    fn send_position(&mut self, kind: RaftKind, to: ReplicaId) {
+    fn send_position(&mut self, kind: RaftKind, to: ReplicaId, commit: u64) {
         let LogPosition { term: log_term, index } = self.known();
         let message = Message {
             msg_type: convert::to_type(kind),
@@ -213,6 +248,7 @@ impl Replica {
             term: self.term(),
             log_term,
             index,
+            commit,
             reject: self.is_in_doubt(),
             ..Message::default()
         };

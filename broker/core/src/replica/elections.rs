@@ -19,6 +19,8 @@ const PATIENCE_MAX: u64 = 8;
 pub(super) struct Elections {
     pub(super) is_retired: bool,
     pub(super) is_fit: bool,
+    /// Set while records of this replica differ from those of the others (rule G32).
+    pub(super) differs: bool,
     /// The last leader that was heard.
     leader: Option<ReplicaId>,
     /// The term at the first tick without a leader.
@@ -39,12 +41,17 @@ impl Elections {
         Self {
             is_retired: false,
             is_fit: true,
+            differs: false,
             leader: None,
             leaderless_since: None,
             vacant_ticks: is_vacant.then_some(0),
             silent_ticks: if is_vacant { 0 } else { ELECTION_TICKS },
             early_request: None,
         }
+    }
+
+    pub(super) fn wants_to_lead(&self) -> bool {
+        self.is_fit && !self.differs
     }
 
     pub(super) fn may_vote(&self) -> bool {
@@ -112,7 +119,7 @@ impl Elections {
     fn rank(&self, node: &RawNode<Log>, plan: &Members) -> usize {
         let mut successors = plan.voters.iter().filter(|id| Some(**id) != self.leader);
         let rank = successors.position(|id| id.0 == node.raft.id).unwrap_or(plan.voters.len());
-        if self.is_fit { rank } else { rank + plan.voters.len() }
+        if self.wants_to_lead() { rank } else { rank + plan.voters.len() }
     }
 }
 

@@ -30,11 +30,15 @@ const ACTIVE_TICKS: usize = 2 * ELECTION_TICKS;
 const RETURN_MS: u64 = 5_000;
 /// Time after which a handover is given up.
 const HANDOVER_MS: u64 = 500;
+/// Ticks in which a new leader whose records differ only looks for a successor (rule G32).
+const SEARCH_TICKS: usize = 4 * ELECTION_TICKS;
 
 pub(super) struct Leadership {
     pub(super) term: u64,
     /// The leader serves once this entry is applied (rule G3).
     serves_from: u64,
+    /// The rest of [`SEARCH_TICKS`].
+    search_ticks: usize,
     followers: BTreeMap<ReplicaId, Follower>,
     /// The successor, and the time at which the handover is given up.
     handover: Option<(ReplicaId, u64)>,
@@ -63,6 +67,7 @@ struct Follower {
     /// Time of the last snapshot.
     offered_ms: u64,
     is_busy: bool,
+    differs: bool,
     catch_up: CatchUp,
 }
 
@@ -130,13 +135,24 @@ impl Follower {
 }
 
 impl Leadership {
-    pub(super) fn new(term: u64, first_index: u64) -> Self {
+    pub(super) fn new(term: u64, first_index: u64, differs: bool) -> Self {
+        let search_ticks = if differs { SEARCH_TICKS } else { 0 };
         let followers = BTreeMap::new();
-        Self { term, serves_from: first_index, followers, handover: None, retry: (0, 0), lease_from_ms: 0, asked_ms: 0 }
+        Self {
+            term,
+            serves_from: first_index,
+            search_ticks,
+            followers,
+            handover: None,
+            retry: (0, 0),
+            lease_from_ms: 0,
+            asked_ms: 0,
+        }
     }
 
     /// Tells the crate which followers count towards the majority. Call it before each tick of the crate.
     pub(super) fn tick(&mut self, node: &mut RawNode<Log>) {
+        self.search_ticks = self.search_ticks.saturating_sub(1);
         for (id, follower) in self.followers.iter_mut().filter(|(_, follower)| follower.active_ticks > 0) {
             follower.active_ticks -= 1;
             if let Some(progress) = node.raft.mut_prs().get_mut(id.0) {
@@ -146,7 +162,9 @@ impl Leadership {
     }
 
     pub(super) fn is_serving(&self, applied: u64) -> bool {
-        (applied >= self.serves_from || Mutation::ServeBeforeFirstEntry.is_active()) && self.handover.is_none()
+        (applied >= self.serves_from || Mutation::ServeBeforeFirstEntry.is_active())
+            && self.handover.is_none()
+            && self.search_ticks == 0
     }
 
     pub(super) fn handover_until_ms(&self) -> Option<u64> {
@@ -203,6 +221,14 @@ impl Leadership {
 
     pub(super) fn is_in_sync(&self, id: ReplicaId, now_ms: u64) -> bool {
         self.followers.get(&id).is_some_and(|follower| follower.is_in_sync(now_ms))
+    }
+
+    pub(super) fn note_differs(&mut self, id: ReplicaId, differs: bool) {
+        self.followers.entry(id).and_modify(|follower| follower.differs = differs);
+    }
+
+    pub(super) fn differs(&self, node: NodeId) -> bool {
+        self.followers.iter().any(|(id, follower)| id.node() == node && follower.differs)
     }
 
     pub(super) fn forget(&mut self, node: NodeId) {
@@ -297,6 +323,7 @@ impl Leadership {
         let (count, steady_ms) = if must_leave { (usize::MAX, 0) } else { (1, RETURN_MS) };
         let is_ready = |follower: &Follower| {
             !follower.is_busy
+                && !follower.differs
                 && follower.of_last.is_below(LAG_MS_MAX, now_ms)
                 && follower.is_heard(now_ms)
                 && now_ms >= follower.in_sync_since_ms + steady_ms

@@ -11,6 +11,7 @@ use super::Replica;
 
 /// Terms by which one message can raise the term of a replica. So no message can use up the terms or the leader epochs.
 const TERM_STEP_MAX: u64 = 1 << 16;
+const _: () = assert!(crate::limits::RESTORE_TERM_COUNT < TERM_STEP_MAX);
 /// The end of the terms and of the indexes. Sums of two stay within a `u64`.
 const NUMBER_END: u64 = u64::MAX / 2;
 

@@ -140,7 +140,7 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         .of_broker("compression.zstd.level")
         .does(|rules, value| rules.zstd_level = value.number as i32),
     TopicSetting::new("delete.retention.ms", "86400000", Domain::Time(0, LONG_MAX))
-        .about("How long tombstones stay in a compacted topic, in milliseconds.")
+        .about("How long tombstones and markers stay in a compacted topic, in milliseconds.")
         .of_broker("log.cleaner.delete.retention.ms")
         .does(|rules, value| rules.change_compaction(|rules| rules.tombstone_ms = value.count())),
     TopicSetting::new("errors.deadletterqueue.group.enable", "false", Domain::Switch)

@@ -1,12 +1,14 @@
 //! Tests of replicas that may have lost writes (rule G17).
 
 use ouzel_broker_core::replica::{Loss, Role};
-use ouzel_protocol::ReplicaId;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::RaftKind;
+use ouzel_protocol::{NodeId, ReplicaId};
 
 use crate::set::{A, B, C, Set};
 
+const D: NodeId = NodeId(3);
+const E: NodeId = NodeId(4);
 const LOSSES: [Loss; 3] = [Loss::LastWrites, Loss::Entries, Loss::Effects];
 
 /// Rule G17. Only `A` and `C` have the entry, and `B` campaigns before `A` does.
@@ -72,6 +74,27 @@ fn a_replica_in_doubt_catches_up_without_an_election_and_is_not_in_sync_before()
         set.tick(10);
         assert_eq!((set[A].in_sync().count(), set[A].term()), (3, term));
         assert!(!set[C].is_in_doubt() && !set[C].has_found_majority_in_doubt());
+    }
+}
+
+/// `E` is silent, and may hold a forgotten vote of `C`. It could still win with `D`, until `D` has a new entry.
+#[test]
+fn a_replica_in_doubt_waits_for_a_silent_voter_until_a_new_entry_is_committed_without_both() {
+    for loss in LOSSES {
+        let mut set = Set::founded_by(5, 5);
+        let old_disk = set.disk(C);
+        let index = set.propose(A).unwrap();
+        set.kill(E);
+        set.lose(|message| message.to.node() == D && message.kind == RaftKind::Append);
+        set.start(ReplicaId::first(C), old_disk.after(loss));
+        set.tick(30);
+        assert!(set[C].is_in_doubt());
+        assert_eq!((set[A].committed(), set[A].last()), (index, index + 1));
+
+        set.heal();
+        set.tick(40);
+        assert!(!set[C].is_in_doubt() && !set[C].has_found_majority_in_doubt());
+        assert_eq!(set[A].in_sync().count(), 4);
     }
 }
 

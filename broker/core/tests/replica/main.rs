@@ -2,6 +2,7 @@
 //! the broker keeps outside of a replica have their scripts in `tools/sim/src/cluster/scripts.rs`.
 
 mod catch_up;
+mod differing;
 mod doubt;
 mod fail_over;
 mod forgeries;

@@ -140,6 +140,10 @@ impl Set {
         self.node(from).replica.unreachable(to);
     }
 
+    pub(crate) fn set_differs(&mut self, node: NodeId, differs: bool) {
+        self.node(node).replica.set_differs(differs);
+    }
+
     pub(crate) fn retire(&mut self, node: NodeId) {
         self.node(node).replica.retire();
         self.settle();

@@ -2,6 +2,7 @@
 //! `broker/core/src/comparison.rs` decides. Runs on the partition's shard, or on shard 0 of any node.
 
 pub(crate) mod background;
+pub(super) mod marks;
 pub(super) mod replica;
 
 use std::cell::Cell;
@@ -12,7 +13,7 @@ use futures_util::future::{join_all, try_join_all};
 use ouzel_broker_core::comparison::{Comparison, Progress, Question};
 use ouzel_protocol::native::Field;
 use ouzel_protocol::peer::{Call, Difference, DigestRequest, DigestResponse, Verdict};
-use ouzel_protocol::{NodeId, SetId};
+use ouzel_protocol::{FeatureLevel, NodeId, SetId};
 use ouzel_runtime::timeout_at;
 
 use crate::partition_requests::PartitionRef;
@@ -83,13 +84,18 @@ pub(crate) struct Replicas {
 impl Replicas {
     /// Returns the replicas of a partition; `None` if it is deleted or has only one.
     pub(crate) fn of(state: &Rc<ShardState>, at: PartitionRef) -> Option<Self> {
+        Self::of_any_count(state, at).filter(|replicas| replicas.nodes.len() > 1)
+    }
+
+    /// Returns the replicas of a partition; `None` if it is deleted. The comparison of one replica finds its damage.
+    pub(crate) fn of_any_count(state: &Rc<ShardState>, at: PartitionRef) -> Option<Self> {
         let image = state.topics.image();
         let topic = image.topic(at.topic_id)?;
         let partition = topic.partition(at.partition)?;
         Some(Self {
             state: Rc::clone(state),
             at,
-            set: partition.set?,
+            set: partition.set.unwrap_or(SetId::METADATA),
             nodes: image.replicas(partition).to_vec(),
             is_compacted: topic.is_internal() || topic.config.rules().compaction.is_some(),
             is_background: false,
@@ -156,8 +162,10 @@ impl Replicas {
         let is_background = self.is_background;
         let request =
             DigestRequest { topic_id, partition, from: offsets.start, end: offsets.end, is_by_record, is_background };
+        let has_epochs = self.state.topics.image().level() >= FeatureLevel::HISTORY;
+        let call = if has_epochs { Call::EpochDigests } else { Call::Digests };
         let ask = async |node: &NodeId| {
-            let body = self.call(*node, Call::Digests, &request).await?;
+            let body = self.call(*node, call, &request).await?;
             DigestResponse::decode(&body).map_err(|error| Obstacle::Unreadable(*node, error.to_string()))
         };
         // All calls end before the next question, so that a replica never has more than one.

@@ -10,14 +10,15 @@ use std::time::Duration;
 use futures_util::future;
 use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::native::DecodeError;
-use ouzel_protocol::peer::{Call, Hello, Message, Refusal, Request};
-use ouzel_protocol::{ErrorCode, FeatureLevel, NodeId, SetId, ShardIndex};
+use ouzel_protocol::peer::{Call, Hello, Message, Refusal, Request, Testimony};
+use ouzel_protocol::{ErrorCode, FeatureLevel, NodeId, ReplicaId, SetId, ShardIndex};
 use ouzel_runtime::{Listener, Socket, timeout_at};
 
 use super::member::{Member, Peer, REMOVED, REPLACED};
 use super::repair::others;
 use super::{
-    comparing, copy, founding, gossip, join, log_starts, metadata_copy, moves, proposing, relay, strangers, tombstones,
+    comparing, copy, founding, gossip, history, join, log_starts, metadata_copy, moves, proposing, relay, strangers,
+    tombstones,
 };
 use crate::health;
 use crate::lobby::{Lobby, Seat};
@@ -74,18 +75,63 @@ async fn greet(member: &Rc<Member>, socket: Socket, seat: Seat) -> io::Result<()
     }
     let greeted = member.state.topics.image();
     wire.send(hello(member)).await?;
+    let Some(replica) = theirs.replica else {
+        let request = receive(&mut wire).await?;
+        return respond_before_link(member, &greeted, &wire, request).await;
+    };
+    drop(greeted);
+
+    let exchange = exchange_testimonies(member, &mut wire, replica, theirs.level);
+    let testimony = timeout_at(shard, deadline, exchange).await.map_err(io::Error::other)??;
     // The dialer may have given up while its connection waited. Its next message shows that it has not.
-    let next = receive(&mut wire).await?;
-    match (theirs.replica, Lane::confirmed_by(&next), next) {
-        (Some(replica), Some(lane), _) if strangers::may_link(&member.state, replica).await => {
-            drop((seat, greeted));
-            member.levels.borrow_mut().insert(replica.node(), theirs.level);
-            serve(member, (replica.node(), theirs.shard), lane, wire).await;
-            Ok(())
+    let confirmation = receive(&mut wire).await;
+    // Old metadata may not know the member that refutes it.
+    let is_refuted = testimony.as_ref().is_some_and(|testimony| history::is_refuted_by(member, testimony));
+    if !is_refuted && !strangers::may_link(&member.state, replica).await {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    // A dialer that refutes this node sends no confirmation, so the check comes first.
+    testimony.map_or(Ok(()), |testimony| history::check(member, &testimony))?;
+    let lane = Lane::confirmed_by(&confirmation?).ok_or(io::ErrorKind::InvalidData)?;
+    drop(seat);
+    member.levels.borrow_mut().insert(replica.node(), theirs.level);
+    serve(member, (replica.node(), theirs.shard), lane, wire).await;
+    Ok(())
+}
+
+/// Handles the roll call of a node that starts, or its request to join.
+async fn respond_before_link(
+    member: &Member,
+    greeted: &MetadataImage,
+    wire: &Wire,
+    request: Message,
+) -> io::Result<()> {
+    let message = match request {
+        Message::Testimony(Testimony { replica, .. }) if greeted.removed(replica.node()) >= Some(replica) => {
+            Message::Refusal(Refusal { is_final: true, reason: REMOVED.to_owned() })
         }
-        (None, _, Message::Request(Request { id, call: Call::Join, body })) => {
-            wire.send(response(id, join::admit(member, &greeted, wire.peer(), body.bytes()).await)).await
+        Message::Testimony(Testimony { replica, .. }) => history::testify(member, replica),
+        Message::Request(Request { id, call: Call::Join, body }) => {
+            response(id, join::admit(member, greeted, wire.peer(), body.bytes()).await)
         }
+        _ => return Err(io::ErrorKind::InvalidData.into()),
+    };
+    wire.send(message).await
+}
+
+/// Sends this node's testimony, and returns that of the peer. A binary with a lower level has none.
+async fn exchange_testimonies(
+    member: &Member,
+    wire: &mut Wire,
+    peer: ReplicaId,
+    level: FeatureLevel,
+) -> io::Result<Option<Testimony>> {
+    if level < FeatureLevel::HISTORY {
+        return Ok(None);
+    }
+    wire.send(history::testify(member, peer)).await?;
+    match wire.receive(HELLO_BYTES_MAX).await? {
+        Message::Testimony(theirs) if theirs.replica == peer => Ok(Some(theirs)),
         _ => Err(io::ErrorKind::InvalidData.into()),
     }
 }
@@ -212,7 +258,8 @@ async fn open(member: &Member, peer: Peer, lane: Lane, is_probe: bool) -> io::Re
     let (host, ports) = known.registration.peer_address();
     let Some(port) = ports.get(usize::from(peer.1.0)) else { return Ok(None) };
     let ShardState { shard, security, .. } = &*member.state;
-    let socket = proof::connect(shard, host, *port).await?;
+    let (host, port) = member.found.borrow().get(&peer).cloned().unwrap_or_else(|| (host.to_owned(), *port));
+    let socket = proof::connect(shard, &host, port).await?;
     if is_probe {
         return Ok(None);
     }
@@ -222,8 +269,13 @@ async fn open(member: &Member, peer: Peer, lane: Lane, is_probe: bool) -> io::Re
         theirs.replica.map(|id| (id.node(), theirs.shard)) == Some(peer) && refusal(member, theirs).is_none()
     };
     match wire.receive(HELLO_BYTES_MAX).await? {
-        Message::Hello(_) if member.link(peer).is_taken() => Ok(None),
-        Message::Hello(theirs) if is_expected(&theirs) => {
+        Message::Hello(theirs @ Hello { replica: Some(replica), .. }) if is_expected(&theirs) => {
+            if let Some(testimony) = exchange_testimonies(member, &mut wire, replica, theirs.level).await? {
+                history::check(member, &testimony)?;
+            }
+            if member.link(peer).is_taken() {
+                return Ok(None);
+            }
             member.levels.borrow_mut().insert(peer.0, theirs.level);
             wire.send(lane.confirmation()).await.map(|()| Some(wire))
         }
@@ -293,6 +345,7 @@ fn handle(member: &Rc<Member>, peer: Peer, session: &Rc<Session>, message: Messa
             }
         }
         Message::Readers(set) => member.state.replica(set).iter().for_each(|replica| replica.hear_of_readers()),
+        Message::Step(mark) => member.history.lock().hear_step(peer.0, mark),
         Message::Gossip(news) => gossip::hear(member, peer.0, news),
         Message::Relay(relay) if member.state.index == ShardIndex(0) => {
             if let Some((origin, message)) = relay::pass(member, peer.0, relay) {
@@ -309,14 +362,19 @@ fn handle(member: &Rc<Member>, peer: Peer, session: &Rc<Session>, message: Messa
                     Call::Metadata => metadata_copy::handle(&member.state.topics.image(), body.bytes()),
                     Call::Repair => others::handle(&member.state, body.bytes()).await.unwrap_or_else(malformed),
                     Call::Compacted => tombstones::handle(&member.state, body.bytes()).unwrap_or_else(malformed),
-                    Call::Copy => copy::source::handle(&member, peer.0, body.bytes()).await.unwrap_or_else(malformed),
+                    Call::Producers => {
+                        copy::producers::handle(&member.state, body.bytes()).await.unwrap_or_else(malformed)
+                    }
+                    Call::Copy | Call::Records => {
+                        copy::source::handle(&member, peer.0, call, body.bytes()).await.unwrap_or_else(malformed)
+                    }
                     Call::List => member.changes.handle(&member.state, peer.0, body.bytes()).unwrap_or_else(malformed),
                     Call::Report => health::node::handle(&member.state, body.bytes()).await.unwrap_or_else(malformed),
                     Call::Owner => owner_calls::handle(&member.state, body.bytes()).await.unwrap_or_else(malformed),
                     Call::Security => health::security::handle(&member.state),
                     Call::LogStarts => log_starts::handle(&member.state.store, body.bytes()).unwrap_or_else(malformed),
                     Call::Relay => relay::handle(&member, body.bytes()).await.unwrap_or_else(malformed),
-                    Call::Digests | Call::Verdict => {
+                    Call::Digests | Call::EpochDigests | Call::Verdict => {
                         comparing::replica::handle(&member.state, call, body.bytes()).await
                     }
                     Call::Extents

@@ -36,6 +36,9 @@ pub enum JoinError {
     /// No node will admit this one, for this reason.
     #[error("{0}")]
     Refused(String),
+    /// The data directory is that of a member which was removed.
+    #[error("node {0} was removed")]
+    Removed(NodeId),
     /// The metadata that the cluster has sent is invalid.
     #[error(transparent)]
     Metadata(#[from] MetadataError),
@@ -138,6 +141,9 @@ impl Applicant<'_> {
         if loopback::is_loopback(host) && !loopback::is_loopback(asked) {
             return format!("no other host can reach this node at {host}:{port}; give it --advertise");
         }
+        if self.known.members().len() > 1 {
+            return "a new member needs a majority of the other nodes in sync, so start them".to_owned();
+        }
         format!(
             "the first node of --join founds it once all others run empty, so a node with data must be first; give \
              every node the same --join, in which this node is spelt {host}:{port}"
@@ -224,7 +230,9 @@ pub(super) async fn admit(
         return Err((ErrorCode::PolicyViolation, flaw));
     }
     if state.topics.leaders().is_live(node) {
-        return Err((ErrorCode::InvalidRequest, format!("node {node} is running: choose another --node-id")));
+        let reason =
+            format!("node {node} is running: choose another --node-id and an empty directory, or stop it first");
+        return Err((ErrorCode::InvalidRequest, reason));
     }
     // The old member never votes again, and only a majority without it can replace it.
     let image = state.topics.image();

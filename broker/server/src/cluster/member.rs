@@ -11,15 +11,16 @@ use ouzel_runtime::sync::{Event, Notify, Semaphore};
 use ouzel_runtime::{Instant, TaskHandle};
 
 use crate::cluster::copy::changes::Changes;
+use crate::join_list::JoinList;
 use crate::peers::link::Link;
-use crate::setup::{Exit, ShardSetup};
+use crate::setup::{Exit, ShardSetup, SharedHistory};
 use crate::shard::state::ShardState;
 
 /// A shard of another node.
 pub(super) type Peer = (NodeId, ShardIndex);
 
 pub(super) const REPLACED: &str =
-    "another data directory has joined the cluster with this node id; only an empty one can replace it";
+    "another data directory has joined the cluster with this node id; only an empty one, or --restored, can replace it";
 pub(super) const REMOVED: &str = "this node was removed from the cluster; only an empty data directory can join again";
 
 /// One shard as a member of the cluster: its links to other nodes, and its tasks.
@@ -27,6 +28,14 @@ pub(crate) struct Member {
     pub(super) state: Rc<ShardState>,
     pub(super) id: ReplicaId,
     pub(super) rack: Option<String>,
+    pub(super) list: JoinList,
+    /// The addresses of `--join` at which peers have responded, until the cluster knows this start. Shard 0 only.
+    pub(super) found: RefCell<BTreeMap<Peer, (String, u16)>>,
+    pub(super) history: SharedHistory,
+    /// Wakes the task that stores the history. Shard 0 only, as are the next two fields.
+    pub(super) history_changed: Notify,
+    pub(super) wants_last_step: Cell<bool>,
+    pub(super) last_step_made: Event,
     pub(super) changes: Rc<Changes>,
     /// The bytes that this shard had appended when a peer last asked for a copy of records.
     pub(super) appended_at_copy: Cell<u64>,
@@ -62,6 +71,12 @@ impl Member {
             state: Rc::clone(state),
             id: state.topics.image().members()[&state.node].id,
             rack: setup.cluster.rack.clone(),
+            list: JoinList::new(&setup.cluster.join, &state.addresses),
+            found: RefCell::default(),
+            history: setup.history.clone(),
+            history_changed: Notify::new(),
+            wants_last_step: Cell::new(false),
+            last_step_made: Event::new(),
             changes: Rc::default(),
             appended_at_copy: Cell::new(0),
             links: RefCell::default(),
@@ -108,18 +123,14 @@ impl Member {
     /// Returns the reason why this process is not the node that `image` knows.
     pub(super) fn displaced_by(&self, image: &MetadataImage) -> Option<&'static str> {
         let node = self.state.node;
-        let incarnation = self.state.topics.incarnation;
         if image.removed(node) >= Some(self.id) {
             return Some(REMOVED);
         }
         if image.members().get(&node).is_none_or(|member| member.id != self.id) {
             return Some(REPLACED);
         }
-        if image.access().is_enforced() && self.state.security.keys().is_none() {
-            return Some("the cluster enforces security; start this node with --token-file");
-        }
-        let is_outdated = image.node(node).is_some_and(|started| started.incarnation > incarnation);
-        is_outdated.then_some("the cluster knows a later start, so this is an old image of the disk; use an empty one")
+        let lacks_token = image.access().is_enforced() && self.state.security.keys().is_none();
+        lacks_token.then_some("the cluster enforces security; start this node with --token-file")
     }
 
     /// Stops the broker, because it must not take part any more. After a removal, that is no failure, so that a service

@@ -47,8 +47,8 @@ pub(crate) async fn receive(port: PeerPort<'_>, cluster_id: ClusterId, version_m
     }
 }
 
-/// Asks the node that has connected. Returns its metadata, or the reason why it has none to give.
-async fn ask(
+/// Asks the node at the other end. Returns its metadata, or the reason why it has none to give.
+pub(super) async fn ask(
     mut wire: Wire,
     cluster_id: ClusterId,
     version_min: MetadataVersion,
@@ -66,7 +66,7 @@ async fn ask(
     }))
 }
 
-/// Handles the request of a node that this one has dialed.
+/// Handles the request of a node that does not serve yet.
 pub(super) fn handle(image: &MetadataImage, request: &[u8]) -> PeerResponse {
     let read = Reader::new("request for the metadata", request).read::<MetadataVersion>("version");
     if image.version() < read.map_err(|error| (ErrorCode::InvalidRequest, error.to_string()))? {

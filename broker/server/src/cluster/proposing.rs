@@ -173,7 +173,7 @@ fn check(member: &Member, command: &Command) -> Result<(), (ErrorCode, String)> 
     match command {
         Command::RaiseLevel { level } => check_level(member, *level),
         Command::Rescue { from, .. } if member.state.topics.leaders().has_leader(*from) => {
-            Err((ErrorCode::PolicyViolation, "some partitions have a leader again: repeat the command".to_owned()))
+            Err((ErrorCode::PolicyViolation, "some partitions have a leader again: look at the new plan".to_owned()))
         }
         _ => Ok(()),
     }

@@ -1,29 +1,32 @@
 //! Repairs the damaged segments of this shard from other replicas, one at a time. `storage/src/repair.rs` rewrites
-//! them. Does nothing while no damage is known. Lives on every shard of a cluster.
+//! them. Does nothing while no damage is known. Lives on every shard, also of a single node.
 //!
-//! Records are given up only if every other replica says that it lacks them too, and if the operator has accepted their
-//! loss (rule G20). Otherwise the repair is tried again for ever.
+//! Records are given up only if every other copy lacks them too, and if the operator has accepted their loss
+//! (rule G20). Otherwise the repair is tried again for ever, and the status names its obstacle.
 
 pub(crate) mod others;
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::mem::discriminant;
 use std::ops::Range;
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::select;
-use ouzel_broker_core::{Partition, Topic};
+use ouzel_broker_core::Topic;
+use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
 use ouzel_protocol::mutation::Mutation;
+use ouzel_protocol::native::Finding;
 use ouzel_protocol::peer::{Extent, RepairRequest};
-use ouzel_protocol::{Offset, PartitionId, PartitionIndex};
+use ouzel_protocol::{NodeId, Offset, PartitionId, PartitionIndex};
 use ouzel_storage::{DamagedRange, ProvenRange, RepairOutcome, StorageError};
 
 use crate::cluster::member::Member;
 use crate::cluster::moves::copier;
+use crate::shard::loss_batch::loss_batch;
 use crate::shard::remains::remove_group_snapshots;
 use crate::shard::state::ShardState;
 
@@ -38,90 +41,88 @@ const REPORT_EVERY: Duration = Duration::from_secs(60);
 const COPY_WAIT: Duration = Duration::from_secs(60);
 const COPY_BYTES: usize = 1024 * 1024;
 
-/// A partition with damage that has copies on other nodes.
-struct Patient {
-    topic: Arc<Topic>,
+/// A partition with damage.
+#[derive(Clone, Copy)]
+struct DamagedPartition<'a> {
+    topic: &'a Topic,
     index: PartitionIndex,
-    partition: Partition,
 }
 
-/// The reasons why a repair has not ended.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// The reason why a repair has not ended.
 enum Obstacle {
-    NoResponse,
-    NoCopy,
-    Disk,
+    NoResponse(Range<Offset>),
+    NoCopy(Range<Offset>),
+    /// No other node has a copy to ask for, so nothing was tried.
+    OnlyCopy(Range<Offset>),
+    DiskFull,
+    Disk(StorageError),
 }
 
-/// The obstacles that were logged recently.
-type Reported = BTreeSet<(PartitionId, Obstacle)>;
-
-/// Repairs segments until the broker stops.
-pub(super) async fn run(member: Rc<Member>) {
-    let state = &member.state;
+/// Repairs segments until the broker stops. A single node is no `member` of a cluster.
+pub(crate) async fn run(state: Rc<ShardState>, member: Option<Rc<Member>>) {
     let mut pause = PAUSE_MIN;
-    let mut reported = Reported::new();
-    let mut reported_since = state.shard.now();
+    let mut logged = BTreeMap::new();
+    let mut logged_since = state.shard.now();
     while !state.stopping.is_set() {
         let damaged = state.store.damaged_ranges();
-        let patients = patients(state, &damaged);
-        if patients.is_empty() {
+        if damaged.is_empty() {
+            state.repair_waits.take();
             select(pin!(state.store.damage_changed()), pin!(state.stopping.wait())).await;
             pause = PAUSE_MIN;
             continue;
         }
-        if state.shard.now() > reported_since + REPORT_EVERY {
-            (reported, reported_since) = (Reported::new(), state.shard.now());
+        if state.shard.now() > logged_since + REPORT_EVERY {
+            (logged, logged_since) = (BTreeMap::new(), state.shard.now());
         }
+
+        let mut waits = BTreeMap::new();
         for damage in &damaged {
-            // A repair needs space before it frees any. Consumers get the records of other replicas meanwhile.
-            if let Some(patient) = patients.get(&damage.partition).filter(|_| !state.store.refuses_appends())
-                && repair(&member, patient, damage, &mut reported).await
-            {
-                pause = PAUSE_MIN;
+            let id = damage.partition;
+            let image = state.topics.image();
+            let Some((topic, index, _)) = image.locate(id) else { continue };
+            let partition = DamagedPartition { topic, index };
+            match repair(&state, member.as_ref(), partition, damage).await {
+                Ok(true) => pause = PAUSE_MIN,
+                Err(obstacle) if !waits.contains_key(&id) => {
+                    if logged.insert(id, discriminant(&obstacle)) != Some(discriminant(&obstacle)) {
+                        obstacle.log(&state, partition);
+                    }
+                    waits.insert(id, obstacle.finding(state.node, partition));
+                }
+                Ok(false) | Err(_) => {}
             }
         }
+        state.repair_waits.replace(waits);
         state.stops_within(pause).await;
         pause = (2 * pause).min(PAUSE_MAX);
     }
 }
 
-/// Returns the damaged partitions that have other replicas.
-fn patients(state: &ShardState, damaged: &[DamagedRange]) -> BTreeMap<PartitionId, Patient> {
-    let ids: BTreeSet<_> = damaged.iter().map(|damage| damage.partition).collect();
-    if ids.is_empty() {
-        return BTreeMap::new();
-    }
-    let image = state.topics.image();
-    let concerned = image.partitions().filter(|(_, _, partition)| ids.contains(&partition.partition_id));
-    concerned
-        .filter(|(_, _, partition)| partition.set.is_some() || image.is_arriving(partition, state.node))
-        .map(|(topic, index, partition)| {
-            (partition.partition_id, Patient { topic: Arc::clone(topic), index, partition: *partition })
-        })
-        .collect()
-}
-
-/// Asks the other replicas. The new copy of a move has none yet, so it asks its sources, and gives no records up.
-async fn ask(member: &Rc<Member>, partition: &Partition, request: RepairRequest) -> Found {
-    let state = &member.state;
-    let image = state.topics.image();
-    if let Some(set) = partition.set.filter(|_| !image.is_arriving(partition, state.node)) {
-        return others::ask(state, set, request, COPY_WAIT).await;
-    }
-    let links = Vec::from_iter(copier::sources(member, &image, partition).into_iter().map(|source| source.link));
-    others::ask_in_turn(state, &links, request, COPY_WAIT).await.map_or(Found::NotYet, Found::Proven)
-}
-
-/// Tries to repair one segment, and logs the outcome. Returns whether it has succeeded.
-async fn repair(member: &Rc<Member>, patient: &Patient, damage: &DamagedRange, reported: &mut Reported) -> bool {
-    let state = &member.state;
+/// Tries to repair one segment. Returns `false` if the log has changed meanwhile.
+async fn repair(
+    state: &ShardState,
+    member: Option<&Rc<Member>>,
+    DamagedPartition { topic, index }: DamagedPartition<'_>,
+    damage: &DamagedRange,
+) -> Result<bool, Obstacle> {
     let id = damage.partition;
+    let accepts_loss = topic.config.rules().accepts_loss;
+    if !accepts_loss && has_one_copy(state, id) {
+        return Err(Obstacle::OnlyCopy(damage.offsets.clone()));
+    }
+    // A repair needs space before it frees any. Consumers get the records of other replicas meanwhile.
+    if state.store.refuses_appends() {
+        return Err(Obstacle::DiskFull);
+    }
+
     // The ends of the ranges that all replicas lack, by their first offsets.
     let lost = RefCell::new(BTreeMap::new());
     let copy = async |Range { start: from, end }: Range<Offset>| {
-        let request = RepairRequest { bytes_max: COPY_BYTES, extent: Extent { partition: id, from, end } };
-        match ask(member, &patient.partition, request).await {
+        let found = match member {
+            Some(member) => ask(member, Extent { partition: id, from, end }).await,
+            None => Found::Nowhere { end },
+        };
+        match found {
             Found::Proven(proven) => {
                 // The other replica may have removed tombstones that a snapshot of this node needs.
                 let image = state.topics.image();
@@ -131,7 +132,10 @@ async fn repair(member: &Rc<Member>, patient: &Patient, damage: &DamagedRange, r
             }
             Found::Nowhere { end } => {
                 lost.borrow_mut().insert(from, end);
-                patient.topic.config.rules().accepts_loss.then(|| ProvenRange { batches: Bytes::new(), end })
+                if !accepts_loss {
+                    return None;
+                }
+                Some(ProvenRange { batches: in_place_of_lost(state, topic, id, from).await, end })
             }
             Found::NotYet => {
                 Mutation::RepairWithoutCopy.is_active().then(|| ProvenRange { batches: Bytes::new(), end })
@@ -139,36 +143,107 @@ async fn repair(member: &Rc<Member>, patient: &Patient, damage: &DamagedRange, r
         }
     };
     let outcome = state.store.repair(damage, copy).await;
+
     let lost = lost.take();
-    let shard = state.index.0;
-    let topic = &patient.topic.name;
-    let partition = patient.index.0;
     match outcome {
         Ok(RepairOutcome::Repaired { copied_bytes }) => {
+            let shard = state.index.0;
+            let topic = &topic.name;
+            let partition = index.0;
             for (Offset(from), Offset(end)) in lost {
                 tracing::error!(shard, %topic, partition, from, end, "records are given up: no replica had a sound copy");
             }
             let from = damage.offsets.start.0;
             let end = damage.offsets.end.0;
             tracing::info!(shard, %topic, partition, from, end, copied_bytes, "a damaged segment was repaired");
-            return true;
+            Ok(true)
         }
-        Ok(RepairOutcome::Lacking(Range { start: Offset(from), end: Offset(end) })) => match lost.get(&Offset(from)) {
-            Some(Offset(end)) if reported.insert((id, Obstacle::NoCopy)) => {
-                let remedy = format!("ouzel topic alter {topic} --config ouzel.accept.loss=true");
-                tracing::error!(shard, %topic, partition, from, end, %remedy,
-                    "no replica has a sound copy of these records: the repair keeps trying until they are given up");
-            }
-            None if reported.insert((id, Obstacle::NoResponse)) => {
+        Ok(RepairOutcome::Lacking(offsets)) => Err(match lost.get(&offsets.start) {
+            Some(end) => Obstacle::NoCopy(offsets.start..*end),
+            None => Obstacle::NoResponse(offsets),
+        }),
+        Ok(RepairOutcome::Overtaken) | Err(StorageError::UnknownPartition { .. } | StorageError::Closing) => Ok(false),
+        Err(error) => Err(Obstacle::Disk(error)),
+    }
+}
+
+/// Returns the batches that replace records which are given up. Only transactional ids need one (rule X13).
+async fn in_place_of_lost(state: &ShardState, topic: &Topic, id: PartitionId, from: Offset) -> Bytes {
+    let Some(before) = from.0.checked_sub(1).filter(|_| topic.name == TRANSACTIONS_TOPIC) else { return Bytes::new() };
+    let epoch = state.store.epoch_at(id, Offset(before)).await.ok().flatten();
+    loss_batch(from, epoch.unwrap_or_default()).1.into()
+}
+
+fn has_one_copy(state: &ShardState, id: PartitionId) -> bool {
+    let image = state.topics.image();
+    image.begun_move(id).is_none() && image.locate(id).is_some_and(|(.., partition)| partition.set.is_none())
+}
+
+/// Asks the other replicas, and then the new nodes of a move, which may have copied the records before their damage.
+/// A new node itself asks its sources, and gives no records up.
+async fn ask(member: &Rc<Member>, extent: Extent) -> Found {
+    let state = &member.state;
+    let image = state.topics.image();
+    let request = |end| RepairRequest { bytes_max: COPY_BYTES, extent: Extent { end, ..extent } };
+    let Some((.., partition)) = image.locate(extent.partition) else { return Found::NotYet };
+    if !image.replicas(partition).contains(&state.node) {
+        let links = Vec::from_iter(copier::sources(member, &image, partition).into_iter().map(|source| source.link));
+        let copied = others::ask_in_turn(state, &links, request(extent.end), COPY_WAIT).await;
+        return copied.map_or(Found::NotYet, Found::Proven);
+    }
+
+    let found = match partition.set {
+        Some(set) => others::ask(state, set, request(extent.end), COPY_WAIT).await,
+        None if state.topics.leaders().is_started => Found::Nowhere { end: extent.end },
+        // Newer metadata may have further copies.
+        None => Found::NotYet,
+    };
+    let Found::Nowhere { end } = found else { return found };
+    let link = |node| copier::source(member, &image, partition, node).map(|source| source.link).unwrap_or_default();
+    let links: Vec<_> =
+        image.assigned(partition).filter(|node| image.is_arriving(partition, *node)).map(link).collect();
+    others::ask_all(state, &links, request(end), COPY_WAIT).await
+}
+
+impl Obstacle {
+    fn log(&self, state: &ShardState, damaged: DamagedPartition<'_>) {
+        let shard = state.index.0;
+        let topic = &damaged.topic.name;
+        let partition = damaged.index.0;
+        match self {
+            Self::NoResponse(Range { start: Offset(from), end: Offset(end) }) => {
                 tracing::warn!(shard, %topic, partition, from, end, "a repair waits for a replica with a sound copy");
             }
-            _ => {}
-        },
-        Ok(RepairOutcome::Overtaken) | Err(StorageError::UnknownPartition { .. } | StorageError::Closing) => {}
-        Err(error) if reported.insert((id, Obstacle::Disk)) => {
-            tracing::error!(shard, %topic, partition, %error, "a repair has failed, and will be tried again");
+            Self::NoCopy(Range { start: Offset(from), end: Offset(end) }) => {
+                tracing::error!(shard, %topic, partition, from, end, remedy = %remedy(topic),
+                    "no replica has a sound copy of these records: the repair keeps trying until they are given up");
+            }
+            Self::Disk(error) => {
+                tracing::error!(shard, %topic, partition, %error, "a repair has failed, and will be tried again");
+            }
+            // The store has logged these.
+            Self::OnlyCopy(_) | Self::DiskFull => {}
         }
-        Err(_) => {}
     }
-    false
+
+    /// Returns the warning for the status.
+    fn finding(&self, node: NodeId, DamagedPartition { topic, index }: DamagedPartition<'_>) -> Finding {
+        let (reason, advice) = match self {
+            Self::NoResponse(offsets) => (
+                format!("a node that may have offset {} does not send it", offsets.start),
+                "start the nodes that are down, or run `ouzel cluster remove` for those that are lost".to_owned(),
+            ),
+            Self::NoCopy(offsets) | Self::OnlyCopy(offsets) => (
+                format!("no node has a sound copy of offset {}", offsets.start),
+                format!("to give the damaged batches up, run `{}`", remedy(&topic.name)),
+            ),
+            Self::DiskFull => ("its disk is full".to_owned(), "a repair needs the space of one segment".to_owned()),
+            Self::Disk(error) => (error.to_string(), "check the disk; the repair is tried again".to_owned()),
+        };
+        Finding { what: format!("node {node} cannot repair partition {index} of {}: {reason}", topic.name), advice }
+    }
+}
+
+fn remedy(topic: &str) -> String {
+    format!("ouzel topic alter {topic} --config ouzel.accept.loss=true")
 }

@@ -170,7 +170,7 @@ impl<M: StateMachine> CoordinatorRef<M> {
         match loaded {
             _ if self.coordinator.is_gone() => {}
             _ if !self.coordinator.is_current(self.state()) => self.coordinator.give_up(),
-            Ok(LoadedState { mut machine, tail_bytes, snapshot_bytes, snapshot_offset, .. }) => {
+            Ok(LoadedState { mut machine, next_record, tail_bytes, snapshot_bytes, snapshot_offset, .. }) => {
                 machine.follow(&self.host.shared, self.state().topics.image());
                 let serving = LoadedCoordinator {
                     machine,
@@ -183,7 +183,8 @@ impl<M: StateMachine> CoordinatorRef<M> {
                 *self.coordinator.phase.borrow_mut() = Phase::Serving(Box::new(serving));
                 let now = clock::now(self.state());
                 let _ = self.with(|serving| {
-                    let effects = serving.machine.start(now);
+                    let mut effects = serving.machine.start(now);
+                    effects.records.splice(..0, next_record);
                     serving.take(PendingEffects::plain(effects));
                 });
                 self.stored().snapshot_bytes.set(snapshot_bytes);

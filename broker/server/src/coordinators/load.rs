@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use ouzel_broker_core::Partition;
+use ouzel_broker_core::{LogEnd, Partition};
 use ouzel_protocol::batch::{batches, check_batch};
 use ouzel_protocol::records::{DecodeLimits, DecodedBatch};
 use ouzel_protocol::{BatchError, BatchHeader, ErrorCode, Offset, Outcome, PartitionId, ProducerId, SetId};
@@ -39,8 +39,10 @@ impl LoadError {
 }
 
 /// The state of a partition, and counts of the data that was read for it.
-pub(super) struct LoadedState<M> {
+pub(super) struct LoadedState<M: StateMachine> {
     pub(super) machine: M,
+    /// The record that must be the next one in the log, unless the last batch is recent (rule X13).
+    pub(super) next_record: Option<M::Record>,
     /// Bytes that were read from the log, after the snapshot.
     pub(super) tail_bytes: u64,
     /// Bytes of the snapshot, 0 if none was used.
@@ -65,9 +67,11 @@ pub(super) async fn from_disk<M: StateMachine>(
     at: PartitionRef,
     shared: &M::Shared,
 ) -> Result<LoadedState<M>, LoadError> {
-    let Partition { partition_id, set, .. } = state.topics.owned(at).map_err(LoadError::NotHere)?;
+    let Partition { partition_id, set, leader_epoch, .. } = state.topics.owned(at).map_err(LoadError::NotHere)?;
     let log = PartitionLog::of(state, partition_id);
     let LogOffsets { log_start: start, high_watermark: end, .. } = log.offsets()?;
+    let stored = *state.topics.image().locate(partition_id).expect("the partition is owned").2;
+    let log_end = LogEnd::of(&stored, leader_epoch, log.last_epoch()?);
     let empty = || LoadedState::new(M::empty(shared, &state.topics.image()));
     let (mut loaded, from) = match from_snapshot(state, partition_id, (start, end), empty()).await {
         Ok(Some(from_snapshot)) => from_snapshot,
@@ -94,6 +98,11 @@ pub(super) async fn from_disk<M: StateMachine>(
     for producer in std::mem::take(&mut loaded.unmarked).into_iter().filter(is_closed) {
         loaded.machine.replay_marker(producer, Outcome::Abort);
     }
+    loaded.next_record = match log_end {
+        LogEnd::Recent => None,
+        LogEnd::Stale => loaded.machine.renewal(),
+        LogEnd::Lost => loaded.machine.replay_loss(),
+    };
     if loaded.record_count > 0 {
         tracing::info!(
             shard = state.index.0,
@@ -102,6 +111,7 @@ pub(super) async fn from_disk<M: StateMachine>(
             log_records = loaded.record_count - snapshot_records,
             skipped = loaded.skipped_count,
             damaged = loaded.damaged_count,
+            ?log_end,
             "{} were loaded",
             M::SUBJECT
         );
@@ -149,6 +159,7 @@ impl<M: StateMachine> LoadedState<M> {
     fn new(machine: M) -> Self {
         Self {
             machine,
+            next_record: None,
             tail_bytes: 0,
             snapshot_bytes: 0,
             snapshot_offset: Offset::ZERO,
@@ -212,6 +223,8 @@ impl<M: StateMachine> LoadedState<M> {
         error: &dyn std::error::Error,
     ) {
         self.damaged_count += 1;
+        // The next load meets the damage again, so the log needs no record.
+        self.machine.replay_loss();
         let shard = state.index.0;
         let partition = partition_id.0;
         let from = from.0;

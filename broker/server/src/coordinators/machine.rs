@@ -49,6 +49,17 @@ pub(crate) trait StateMachine: Sized + 'static {
     /// Applies a marker of the log.
     fn replay_marker(&mut self, _: ProducerId, _: Outcome) {}
 
+    /// Notes that the log has lost records at this point of the replay. Returns a record with the same effect, if the
+    /// loss changes the state.
+    fn replay_loss(&mut self) -> Option<Self::Record> {
+        None
+    }
+
+    /// Returns a record without an effect, if a loss would change the state. Its batch gives the log a recent epoch.
+    fn renewal(&self) -> Option<Self::Record> {
+        None
+    }
+
     /// Ends the replay. All deadlines count from `now`.
     fn start(&mut self, now: Now) -> EffectsOf<Self>;
 

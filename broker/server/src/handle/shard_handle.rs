@@ -1,13 +1,13 @@
 //! The calls that another thread can send to one shard. Each goes into the shard's admin queue at once, or is refused.
 //! No call blocks. The caller sets its own time limit, and gives a call up by dropping the receiver.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::join;
 use ouzel_broker_core::Command;
 use ouzel_broker_core::outlook::Copies;
-use ouzel_broker_core::rescue::Rescue;
+use ouzel_broker_core::rescue::{Rescue, RescueScope};
 use ouzel_protocol::peer::{DiskUse, MoveOutlook, SecurityReport};
 use ouzel_protocol::{ErrorCode, IsolationLevel, NodeId};
 use ouzel_runtime::remote_oneshot::Receiver;
@@ -184,10 +184,14 @@ impl ShardHandle {
         self.send(Call::<ShardParts>::in_task(async |here| moves::calls::disk_uses(&here.state).await))
     }
 
-    /// Plans the rescue of all partitions without a leader, which takes a few seconds. Carries the plan out only for a
-    /// `requester`. Only shard 0 has links to all nodes.
-    pub fn rescue(&self, requester: Option<Requester>) -> PendingResponse<Result<Rescue, (ErrorCode, String)>> {
-        self.send(Call::<ShardParts>::in_task(async |here| moves::rescue::run(&here.state, requester).await))
+    /// Plans the rescue from the `lost` nodes, which takes a few seconds. Carries the plan out if a requester has
+    /// `accepted` its id. Call it on shard 0.
+    pub fn rescue(
+        &self,
+        lost: BTreeSet<NodeId>,
+        accepted: Option<(Requester, String)>,
+    ) -> PendingResponse<Result<(Rescue, RescueScope), (ErrorCode, String)>> {
+        self.send(Call::<ShardParts>::in_task(async move |here| moves::rescue::run(&here.state, &lost, accepted).await))
     }
 
     /// Begins to compare the replicas of one topic, or of all. With `repairs`, replicas that differ are rewritten. Only

@@ -86,6 +86,7 @@ pub struct ShardSnapshot {
     pub requests_in_flight: u64,
     pub connection_bytes: u64,
     pub compared_bytes: u64,
+    pub set_aside_bytes: u64,
     pub differing_partitions: usize,
     pub transactions: TransactionStats,
     /// The age of the oldest open range in the shard's partitions, also in the copies of followers; 0 without one.
@@ -263,6 +264,7 @@ pub(crate) async fn shard(here: Rc<ShardParts>) -> Box<ShardSnapshot> {
         store: state.store.measures(),
         requests: state.metrics.snapshot(),
         requests_in_flight: state.request_in_flight_count() as u64,
+        set_aside_bytes: state.topics.set_aside.bytes(),
         compared_bytes: state.comparisons.read_bytes.get(),
         differing_partitions: state.comparisons.differing(&state.store).len(),
         connection_bytes: state.connection_bytes() as u64,

@@ -182,11 +182,12 @@ impl Verification {
     }
 
     async fn verify(&self, topic: &Topic, at: PartitionRef, permits: &Semaphore) {
-        let Some(replicas) = Replicas::of(&self.state, at) else { return self.note_single_copy(topic, at) };
+        let Some(replicas) = Replicas::of_any_count(&self.state, at) else { return self.note_single_copy() };
         let _permit = permits.acquire(if replicas.is_compacted { COMPACTED_WEIGHT } else { 1 }).await;
         let outcome = self.compare(&replicas).await;
-        if outcome.obstacle.is_some() && Replicas::of(&self.state, at).is_none() {
-            return self.note_single_copy(topic, at);
+        let is_deleted = outcome.obstacle.is_some() && Replicas::of_any_count(&self.state, at).is_none();
+        if is_deleted || (replicas.nodes.len() == 1 && outcome.is_agreed()) {
+            return self.note_single_copy();
         }
         let can_repair = replicas.can_repair(&outcome);
         let is_repaired = self.repairs && can_repair && self.repair(&replicas, &outcome.differences).await;
@@ -226,14 +227,9 @@ impl Verification {
         false
     }
 
-    /// Notes a partition with nothing to compare. Its only node must run all the same.
-    fn note_single_copy(&self, topic: &Topic, at: PartitionRef) {
-        let image = self.state.topics.image();
-        let node = image.partition(at.topic_id, at.partition).and_then(|partition| partition.leader);
-        match node.filter(|node| !self.state.topics.leaders().is_live(*node)).map(Obstacle::Unreachable) {
-            None => self.report.borrow_mut().single_copy += 1,
-            obstacle => self.note(topic, at, Outcome { differences: Vec::new(), obstacle }, false, false),
-        }
+    /// Notes a partition with nothing to compare.
+    fn note_single_copy(&self) {
+        self.report.borrow_mut().single_copy += 1;
     }
 
     fn note(&self, topic: &Topic, at: PartitionRef, outcome: Outcome, can_repair: bool, is_repaired: bool) {

@@ -11,7 +11,7 @@ use ouzel_protocol::peer::{Fault, NodeReport, ReportRequest};
 use ouzel_protocol::{MetadataVersion, ShardIndex};
 use ouzel_runtime::timeout_at;
 
-use super::shard;
+use super::{set_aside, shard};
 use crate::peers::link::PeerResponse;
 use crate::shard::probes::PROBE_WAIT;
 use crate::shard::state::ShardState;
@@ -22,7 +22,7 @@ pub(super) const SHARD_WAIT: Duration = PROBE_WAIT.saturating_add(Duration::from
 /// The byte behind a request that asks for a [`FullReport`]. Older binaries neither send nor accept it (decision 55).
 pub(super) const WITH_WARNINGS: u8 = 1;
 
-/// The report of a node, and its warnings about its tables.
+/// The report of a node, and its warnings.
 pub(super) type FullReport = (NodeReport, Vec<Finding>);
 
 /// Handles the request of another node.
@@ -42,7 +42,7 @@ pub(crate) async fn handle(state: &ShardState, body: &[u8]) -> Result<PeerRespon
 }
 
 /// Returns the report of this node, within [`SHARD_WAIT`].
-pub(super) async fn report(state: &ShardState, request: ReportRequest) -> FullReport {
+pub(crate) async fn report(state: &ShardState, request: ReportRequest) -> FullReport {
     // The number may come from the network.
     let request = ReportRequest { probe_age_ms_max: request.probe_age_ms_max.min(u32::MAX.into()), ..request };
     let deadline = state.shard.now() + SHARD_WAIT;
@@ -57,12 +57,16 @@ pub(super) async fn report(state: &ShardState, request: ReportRequest) -> FullRe
 
     let mut report = NodeReport { version: state.topics.version(), disk, ..NodeReport::default() };
     let mut tables = Vec::new();
+    let mut warnings = Vec::new();
+    let mut directories = Vec::new();
     let mut has_synced = false;
     for (index, of_shard) in (0..).map(ShardIndex).zip(of_shards) {
         if let Ok(Ok(of_shard)) = of_shard {
             report.led.extend(of_shard.led);
             report.faults.extend(of_shard.faults);
             tables.extend(of_shard.tables);
+            warnings.extend(of_shard.waits);
+            directories.extend(of_shard.set_aside);
             has_synced |= of_shard.has_synced;
         } else {
             report.faults.push(Fault::ShardSilent(index));
@@ -72,6 +76,7 @@ pub(super) async fn report(state: &ShardState, request: ReportRequest) -> FullRe
     report.faults.extend(disk_fault.filter(|fault| !(has_synced && *fault == Fault::DiskHangs)));
     report.faults.sort_by_key(|fault| matches!(fault, Fault::Damaged(_) | Fault::Differs(_)));
     report.faults.truncate(PARTITIONS_MAX);
-    let warnings = TableUsage::of_node(tables).iter().filter_map(|usage| usage.warning(Some(state.node))).collect();
+    warnings.extend(TableUsage::of_node(tables).iter().filter_map(|usage| usage.warning(Some(state.node))));
+    warnings.extend(set_aside::warnings(state.node, directories));
     (report, warnings)
 }

@@ -1,6 +1,7 @@
 //! The part of a report that one shard knows: its log, its replicas, its links and its partitions. Runs on every shard.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -8,12 +9,13 @@ use futures_util::future::{join, join_all};
 use ouzel_broker_core::replica::Role;
 use ouzel_broker_core::tables::TableUsage;
 use ouzel_broker_core::{MetadataImage, ReplicaSet};
+use ouzel_protocol::native::Finding;
 use ouzel_protocol::peer::{Fault, Reason, ReportRequest, SetStatus};
 use ouzel_protocol::units::counted;
 use ouzel_protocol::{NodeId, SetId, ShardIndex};
 use ouzel_runtime::timeout_at;
 
-use super::tables;
+use super::{tables, waits};
 use crate::shard::forming;
 use crate::shard::probes::PROBE_WAIT;
 use crate::shard::state::ShardState;
@@ -23,6 +25,9 @@ pub(super) struct ShardReport {
     pub(super) led: Vec<SetStatus>,
     pub(super) faults: Vec<Fault>,
     pub(super) tables: Vec<TableUsage>,
+    pub(super) waits: Vec<Finding>,
+    /// The directories that are set aside, with their bytes.
+    pub(super) set_aside: Vec<(PathBuf, u64)>,
     /// Whether an fsync of the journal has just ended.
     pub(super) has_synced: bool,
 }
@@ -33,7 +38,14 @@ pub(super) async fn report(state: Rc<ShardState>, request: ReportRequest) -> Sha
     let (reached, closed) = join(reached, closed_ports(&state, Duration::from_millis(request.probe_age_ms_max))).await;
     let behind = reached.is_err().then_some(Fault::MetadataBehind);
     let faults = behind.into_iter().chain(closed).chain(faults(&state)).collect();
-    ShardReport { led: led(&state), faults, tables: tables::of_shard(&state), has_synced: has_synced(&state) }
+    ShardReport {
+        led: led(&state),
+        faults,
+        tables: tables::of_shard(&state),
+        waits: waits::of_shard(&state),
+        set_aside: state.topics.set_aside.sizes(),
+        has_synced: has_synced(&state),
+    }
 }
 
 /// Returns whether an fsync of this shard's journal has just ended. The disk works then.

@@ -37,7 +37,7 @@ pub struct Reports {
     /// The nodes that had a link at the start or at the end of the survey. That of a frozen node ends meanwhile.
     linked: BTreeSet<NodeId>,
     reports: BTreeMap<NodeId, NodeReport>,
-    table_warnings: Vec<Finding>,
+    node_warnings: Vec<Finding>,
     /// The progress of the moves, if there are any and the leader of the metadata has reported it.
     pub outlook: Option<MoveOutlook>,
 }
@@ -45,9 +45,9 @@ pub struct Reports {
 impl Reports {
     /// Returns the health of the cluster. The work grows with the partitions, so any thread can do it.
     pub fn judge(&self) -> Health {
-        let Self { node, image, leaders, linked, reports, table_warnings, outlook } = self;
+        let Self { node, image, leaders, linked, reports, node_warnings, outlook } = self;
         let outlook = outlook.as_ref();
-        judge(Survey { node: *node, image, linked, heard: &leaders.statuses, reports, table_warnings, outlook })
+        judge(Survey { node: *node, image, linked, heard: &leaders.statuses, reports, node_warnings, outlook })
     }
 }
 
@@ -109,7 +109,7 @@ async fn ask_older_binary(link: &Link, request: ReportRequest) -> Option<NodeRep
 fn with_knowledge(state: &ShardState, mut linked: BTreeSet<NodeId>, reports: BTreeMap<NodeId, FullReport>) -> Reports {
     let leaders = state.topics.leaders();
     linked.extend(&leaders.linked);
-    let table_warnings = reports.values().flat_map(|(_, warnings)| warnings).cloned().collect();
+    let node_warnings = reports.values().flat_map(|(_, warnings)| warnings).cloned().collect();
     let reports = reports.into_iter().map(|(node, (report, _))| (node, report)).collect();
-    Reports { node: state.node, image: state.topics.image(), leaders, linked, reports, table_warnings, outlook: None }
+    Reports { node: state.node, image: state.topics.image(), leaders, linked, reports, node_warnings, outlook: None }
 }

@@ -3,16 +3,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ouzel_broker_core::limits::RESTORE_TERM_COUNT;
+use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
 use ouzel_broker_core::replica::{Loss, first_state, state_after_loss, state_of_sole_voter_after_loss};
 use ouzel_broker_core::{Cause, MetadataImage, Partition, Phase, ReplicaSet};
-use ouzel_protocol::{NodeId, ReplicaId, SetId};
+use ouzel_protocol::{NodeId, Offset, ReplicaId, SetId};
 use ouzel_storage::{CommittedStart, LossPolicy, RecoveryResult, StoredSet};
 
 use crate::error::StartError;
+use crate::node::identity::Origin;
 use crate::setup::ShardSetup;
+use crate::shard::loss_batch::loss_batch;
 
 /// Topics that an error names.
 const NAMED_COUNT_MAX: usize = 10;
+/// Offsets that a loss record skips. A snapshot may include lost records, and a load must find the record behind it.
+const LOST_RECORD_COUNT_MAX: u64 = 1 << 24;
 
 /// Returns how recovery treats damage. In a cluster, [`give_up_lost_records`] decides afterwards.
 pub(super) fn policy(setup: &ShardSetup, image: &MetadataImage) -> LossPolicy {
@@ -72,6 +78,27 @@ pub(super) fn give_up_lost_records(
     Ok(!alone.is_empty())
 }
 
+/// Keeps counters from returning that lost records may have had. After a restore, the replicas skip terms. An only copy
+/// of `__transaction_state` gets the loss record if it may have lost its end (rule X13).
+pub(super) fn advance_counters(node: NodeId, image: &MetadataImage, origin: Origin, recovered: &mut RecoveryResult) {
+    let restored = recovered.sets.values_mut().filter(|_| origin == Origin::Restored);
+    for state in restored.filter_map(|stored| stored.state.as_mut()) {
+        // An interrupted restore must not skip twice, or the other replicas would refuse the term (rule G26).
+        state.term = state.term.max(state.doubt.unwrap_or_default().term + RESTORE_TERM_COUNT);
+    }
+
+    let partitions = image.topic_named(TRANSACTIONS_TOPIC).into_iter().flat_map(|topic| &topic.partitions);
+    for id in partitions.filter(|one| one.leader == Some(node)).map(|one| one.partition_id) {
+        let has_lost = origin != Origin::Own || recovered.report.lost.iter().any(|lost| lost.partition == id);
+        if let Some(copy) = recovered.partitions.get_mut(&id).filter(|copy| has_lost && copy.end_offset > Offset::ZERO)
+        {
+            copy.skip_to(Offset(copy.end_offset.0 + LOST_RECORD_COUNT_MAX));
+            let (header, batch) = loss_batch(copy.end_offset, copy.leader_epoch);
+            copy.push(&header, &batch);
+        }
+    }
+}
+
 fn in_words(topics: BTreeSet<&str>) -> String {
     let named = topics.iter().copied().take(NAMED_COUNT_MAX).collect::<Vec<_>>().join(", ");
     match topics.len().saturating_sub(NAMED_COUNT_MAX) {
@@ -86,11 +113,17 @@ pub(super) fn doubt_replicas(
     node: NodeId,
     image: &MetadataImage,
     last: CommittedStart,
+    origin: Origin,
     recovered: &mut RecoveryResult,
 ) {
     let Some(id) = image.members().get(&node).map(|member| member.id) else { return };
+    if origin == Origin::Restored && image.plan(SetId::METADATA).learners.contains(&id) {
+        // The backups of the voters may lack its last entries. All nodes have installed their effects.
+        recovered.sets.remove(&SetId::METADATA);
+    }
     let short = sets_with_lost_records(image, recovered);
-    let is_old_image = image.node(node).is_some_and(|known| known.incarnation > last.incarnation);
+    let is_old_image =
+        origin == Origin::Restored || image.node(node).is_some_and(|known| known.incarnation > last.incarnation);
     for (set_id, set) in image.sets().filter(|(_, set)| set.nodes.contains(&node)) {
         let damage = recovered.report.damaged.get(&set.shard(last.shards).0);
         let has_hole = short.contains(&set_id)

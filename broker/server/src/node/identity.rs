@@ -1,15 +1,19 @@
-//! The identity of a node: checks that node state, metadata log and settings belong together, and notices a copied data
-//! directory. `ouzel_storage` owns the file. Runs on shard 0 before the broker serves.
+//! The identity of a node: checks that node state, metadata log and settings belong together, and notices a copied or
+//! old data directory. `ouzel_storage` owns the files. Runs on shard 0 before the broker serves.
 
+use futures_util::future::{Either, select};
+use ouzel_broker_core::history::History;
 use ouzel_broker_core::{MetadataImage, Registration};
-use ouzel_protocol::{DirectoryId, Incarnation};
+use ouzel_protocol::peer::Standing;
+use ouzel_protocol::{ClusterId, DirectoryId, Incarnation, ReplicaId};
 use ouzel_runtime::Shard;
-use ouzel_storage::NodeStateFile;
 use ouzel_storage::format::node_state::{Fingerprint, NodeState};
+use ouzel_storage::{HistoryFile, NodeStateFile};
 
 use crate::addresses::Addresses;
 use crate::cluster::founding::{self, Claim};
 use crate::cluster::join::{Applicant, JoinError};
+use crate::cluster::roll_call::{Resumption, RollCall};
 use crate::error::{MetadataMismatch, StartError};
 use crate::join_list::JoinList;
 use crate::loopback;
@@ -17,11 +21,17 @@ use crate::peers::callers::PeerPort;
 use crate::setup::ShardSetup;
 use crate::shard::controller::Controller;
 
+/// The cluster id in the node state while `ouzel cluster recover` is not complete. No cluster draws it.
+pub(super) const IN_RECOVERY: ClusterId = ClusterId(u128::MAX);
+
 /// Refuses a start as another node, or with a metadata log that the last start did not leave.
 fn check(state: &NodeState, setup: &ShardSetup, image: &MetadataImage) -> Result<(), StartError> {
     let path = setup.data_dir.clone();
     if state.node != setup.node {
         return Err(StartError::OtherNode { path, expected: setup.node, got: state.node });
+    }
+    if state.cluster_id == IN_RECOVERY {
+        return Err(StartError::InRecovery { path });
     }
     let mismatch = match image.cluster_id() {
         None => MetadataMismatch::Missing,
@@ -34,90 +44,193 @@ fn check(state: &NodeState, setup: &ShardSetup, image: &MetadataImage) -> Result
     Err(StartError::MetadataMismatch { path, mismatch })
 }
 
+/// The way in which the data directory comes to its place in this start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// The directory goes on where it has ended.
+    Own,
+    /// The directory has just joined a cluster. Its votes, logs and replicas are those of another member.
+    NewMember,
+    /// All members run on copies, which may be from different times.
+    Restored,
+}
+
 /// The identity of the data directory in this start.
 #[derive(Debug)]
 pub(crate) struct Identity {
     pub(crate) registration: Registration,
-    /// Set if the directory has just joined a cluster. Votes and logs in it are then those of another member.
-    pub(crate) is_new_member: bool,
+    pub(crate) origin: Origin,
     fingerprint: Fingerprint,
 }
 
-/// Finds the id of the data directory, and joins the cluster if that does not know the id. A copy may lack records that
-/// its original has acknowledged, so it gets an id of its own (rule G2).
+/// Opens the history of a node with a peer port. The history of another directory or cluster counts as none.
+pub(super) async fn open_history(
+    shard: &Shard,
+    setup: &ShardSetup,
+    state: Option<NodeState>,
+) -> Result<HistoryFile, StartError> {
+    let (file, content) = HistoryFile::open(shard, &setup.data_dir).await?;
+    let owner = state.map(|state| (state.cluster_id, state.directory_id));
+    let stored = content.and_then(|content| History::decode(&content).ok());
+    *setup.history.lock() = stored.filter(|stored| stored.owner == owner).unwrap_or_else(|| History::new(owner));
+    Ok(file)
+}
+
+/// Stores the history durably.
+pub(super) async fn store_history(setup: &ShardSetup, file: &mut HistoryFile) -> Result<(), StartError> {
+    let content = setup.history.lock().encode();
+    Ok(file.write(&content).await?)
+}
+
+/// Finds the id of the data directory, and joins the cluster if that does not know the id. A copy or an old image may
+/// lack records that its original has acknowledged, so it gets an id of its own (rules G2 and G27).
+///
+/// Returns `None` after it has installed newer metadata. Call it again then.
 pub(crate) async fn establish(
     shard: &Shard,
     setup: &ShardSetup,
     addresses: &Addresses,
-    peer: Option<PeerPort<'_>>,
+    peer: Option<(PeerPort<'_>, &mut HistoryFile)>,
     file: &NodeStateFile,
     controller: &mut Controller,
-) -> Result<Identity, StartError> {
-    let path = setup.data_dir.clone();
-    let members = controller.image().members();
-    file.state().map_or(Ok(()), |state| check(&state, setup, controller.image()))?;
-    if !members.contains_key(&setup.node) && controller.image().removed(setup.node).is_some() {
+) -> Result<Option<Identity>, StartError> {
+    let known = controller.image();
+    file.state().map_or(Ok(()), |state| check(&state, setup, known))?;
+    check_membership(setup, known)?;
+
+    // The device number is left out, because it can change at every boot.
+    let birth = shard.fs().birth(file.path()).await;
+    let (inode, birth_ns) = birth.map_err(|source| StartError::DataDir { path: setup.data_dir.clone(), source })?;
+    let fingerprint = Fingerprint { inode, birth_ns };
+    let is_copy = setup.cluster.is_restored
+        || (file.state().is_some_and(|old| old.fingerprint != fingerprint) && !setup.cluster.is_moved);
+    let register = |directory_id| addresses.registration(directory_id, setup.cluster.rack.clone());
+    let identity = |directory_id, origin| Identity { registration: register(directory_id), origin, fingerprint };
+    let drawn = DirectoryId(shard.random());
+    let stored = file.state().map(|old| old.directory_id);
+    let alone = identity(stored.filter(|_| !is_copy).unwrap_or(drawn), Origin::Own);
+    let Some((port, history_file)) = peer else { return Ok(Some(alone)) };
+
+    let list = &JoinList::new(&setup.cluster.join, addresses);
+    let registration = &register(drawn);
+    let limits = setup.size_limits.batch_limits();
+    let may_lose = setup.accept_loss;
+    let applicant = Applicant { node: setup.node, port, addresses, list, known, registration, may_lose, limits };
+    // No other node relies on the only member, unless its backup is from before the growth of the cluster.
+    let is_only = known.members().len() == 1;
+    let may_have_peers = !is_only || (setup.cluster.is_restored && !list.others.is_empty());
+    let member = known.members().get(&setup.node);
+    let image = match member.filter(|member| is_only || Some(member.registration.directory_id) == stored) {
+        Some(member) => match resume(setup, &applicant, member.id, is_copy && may_have_peers, history_file).await? {
+            Resumption::AsBefore => {
+                founding::listen(port, known, founding::LISTENING).await?;
+                let is_restored = setup.history.lock().standing == Standing::Restored;
+                let origin = if is_restored { Origin::Restored } else { Origin::Own };
+                return Ok(Some(identity(member.registration.directory_id, origin)));
+            }
+            Resumption::AsNewMember(image) => {
+                tracing::info!(directory_id = %drawn, "the data directory is a copy and gets a new id");
+                image
+            }
+            Resumption::AfterInstall(image) => {
+                controller.install(image, &[]).await.map_err(StartError::MetadataLog)?;
+                return Ok(None);
+            }
+        },
+        None if known.members().is_empty() && list.others.is_empty() => {
+            founding::listen(port, known, founding::LISTENING).await?;
+            return Ok(Some(alone));
+        }
+        None => {
+            let Some(image) = applicant.join().await? else {
+                founding::listen(port, known, founding::LISTENING_AFTER_LIST).await?;
+                return Ok(Some(identity(drawn, Origin::Own)));
+            };
+            image
+        }
+    };
+
+    install(setup, controller, image).await?;
+    Ok(Some(identity(drawn, Origin::NewMember)))
+}
+
+/// Takes the metadata of the cluster that has admitted this node.
+async fn install(setup: &ShardSetup, controller: &mut Controller, image: MetadataImage) -> Result<(), StartError> {
+    let own = controller.image();
+    let shares_an_id = own.partitions().any(|(topic, _, partition)| {
+        image.locate(partition.partition_id).is_some_and(|(other, ..)| other.topic_id != topic.topic_id)
+    });
+    if image.version() <= own.version() || shares_an_id {
+        let reason = "the data directory is ahead of the cluster, which must have been restored from a backup; keep the \
+                      directory, and start this node with an empty one";
+        return Err(StartError::Join(reason.to_owned()));
+    }
+    for topic in image.topics_only_on(setup.node).into_iter().filter(|_| setup.accept_loss) {
+        tracing::error!(
+            topic,
+            "this node had the only copy: the offsets that its data directory lacks are used again, so reset the groups"
+        );
+    }
+    controller.install(image, &[]).await.map_err(StartError::MetadataLog)
+}
+
+fn check_membership(setup: &ShardSetup, image: &MetadataImage) -> Result<(), StartError> {
+    if !image.members().contains_key(&setup.node) && image.removed(setup.node).is_some() {
         return Err(StartError::Removed { node: setup.node });
     }
-    if !members.is_empty() && setup.cluster.peer.is_none() {
-        return Err(StartError::PeerMissing { path });
+    if !image.members().is_empty() && setup.cluster.peer.is_none() {
+        return Err(StartError::PeerMissing { path: setup.data_dir.clone() });
     }
-    // The device number is left out, because it can change at every boot.
-    let (inode, birth_ns) =
-        shard.fs().birth(file.path()).await.map_err(|source| StartError::DataDir { path, source })?;
-    let fingerprint = Fingerprint { inode, birth_ns };
-    let drawn = DirectoryId(shard.random());
-    let known = members.get(&setup.node).map(|member| member.registration.directory_id);
-    let directory_id = match (file.state(), known) {
-        // No other node relies on the only member.
-        (_, Some(known)) if members.len() == 1 => known,
-        (Some(old), _) if old.fingerprint == fingerprint || setup.cluster.is_moved => old.directory_id,
-        (Some(old), _) => {
-            tracing::info!(original = %old.directory_id, directory_id = %drawn, "the data directory is a copy and gets a new id");
-            drawn
-        }
-        (None, _) => drawn,
-    };
-    let registration = addresses.registration(directory_id, setup.cluster.rack.clone());
-    let list = JoinList::new(&setup.cluster.join, addresses);
-    let is_new_member = known != Some(directory_id) && !(members.is_empty() && list.others.is_empty());
-    let Some(port) = peer else { return Ok(Identity { registration, is_new_member, fingerprint }) };
-    if !is_new_member {
-        if let Some(flaw) = loopback::flaw_of_restart(setup.node, &registration, controller.image()) {
+    Ok(())
+}
+
+/// Lets the peers decide whether the directory goes on as the member `id`.
+async fn resume(
+    setup: &ShardSetup,
+    applicant: &Applicant<'_>,
+    id: ReplicaId,
+    is_copy: bool,
+    file: &mut HistoryFile,
+) -> Result<Resumption, StartError> {
+    let Applicant { port, list, known, registration, .. } = *applicant;
+    let history = &setup.history;
+    let standing = || history.lock().standing;
+    let roll_call = RollCall { id, port, list, known, registration, history };
+    if standing() == Standing::Member && is_copy {
+        // This is not stored, so a later start can still have `--moved`.
+        history.lock().disqualify(false);
+    } else if standing() == Standing::Member {
+        if let Some(flaw) = loopback::flaw_of_restart(setup.node, registration, known) {
             return Err(StartError::Join(flaw));
         }
-        founding::listen(port, controller.image(), founding::LISTENING).await?;
-        return Ok(Identity { registration, is_new_member, fingerprint });
-    }
-    let registration = Registration { directory_id: drawn, ..registration };
-    // A copy brings the partitions without replicas along.
-    let may_lose = setup.accept_loss || file.state().is_some();
-    let known = controller.image();
-    let limits = setup.size_limits.batch_limits();
-    let applicant = Applicant {
-        node: setup.node,
-        port,
-        addresses,
-        list: &list,
-        known,
-        registration: &registration,
-        may_lose,
-        limits,
-    };
-    let Some(image) = applicant.join().await? else {
-        founding::listen(port, known, founding::LISTENING_AFTER_LIST).await?;
-        return Ok(Identity { registration, is_new_member: false, fingerprint });
-    };
-    if file.state().is_none() && setup.accept_loss {
-        for topic in image.topics_only_on(setup.node) {
-            tracing::error!(
-                topic,
-                "this node had the only copy: if the data directory is new, offsets begin at 0 again, so reset the groups"
-            );
+        roll_call.responding(roll_call.check()).await?;
+        if standing() != Standing::Member {
+            store_history(setup, file).await?;
         }
     }
-    controller.install(image, &[]).await.map_err(StartError::MetadataLog)?;
-    Ok(Identity { registration, is_new_member, fingerprint })
+    match standing() {
+        Standing::Member | Standing::Restored => return Ok(Resumption::AsBefore),
+        Standing::Forked if !setup.accept_loss => return Err(StartError::Forked { path: setup.data_dir.clone() }),
+        _ if known.members().len() == 1 && list.others.is_empty() => {
+            let reason = "the data directory is an old image from before the other nodes joined; name them with --join";
+            return Err(StartError::Join(reason.to_owned()));
+        }
+        Standing::Forked | Standing::Outdated => {}
+    }
+
+    let join_or_restore = async {
+        roll_call.check_membership().await?;
+        match select(Box::pin(roll_call.await_restore()), Box::pin(applicant.join())).await {
+            Either::Left((restored, _)) => restored,
+            Either::Right((joined, _)) => Ok(Resumption::AsNewMember(joined?.expect("a member founds no cluster"))),
+        }
+    };
+    let resumption = roll_call.responding(join_or_restore).await?;
+    if matches!(resumption, Resumption::AsBefore) {
+        store_history(setup, file).await?;
+        tracing::warn!("all members run on copies: restoring the cluster; records from after the copies are gone");
+    }
+    Ok(resumption)
 }
 
 /// Writes the node state of this start, which puts the new journals in force.
@@ -144,6 +257,7 @@ impl From<JoinError> for StartError {
     fn from(error: JoinError) -> Self {
         match error {
             JoinError::Refused(reason) => Self::Join(reason),
+            JoinError::Removed(node) => Self::Removed { node },
             JoinError::Metadata(error) => Self::Metadata(error),
         }
     }

@@ -7,7 +7,7 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{Either, select};
+use futures_util::future::{Either, join, select};
 use ouzel_broker_core::MetadataImage;
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_groups::GroupConfig;
@@ -15,11 +15,11 @@ use ouzel_protocol::{Incarnation, ShardIndex};
 use ouzel_runtime::remote_oneshot::Sender;
 use ouzel_runtime::sync::Event;
 use ouzel_runtime::{BoundListener, Inbox, Listener, Mailbox, Shard, timeout_at};
-use ouzel_storage::{NodeStateFile, RecoveredShard, RecoveryProgress, StorageError, Store};
+use ouzel_storage::{HistoryFile, NodeStateFile, RecoveredShard, RecoveryProgress, StorageError, Store};
 use ouzel_transactions::TransactionConfig;
 
 use crate::addresses::{Addresses, ShardListener};
-use crate::cluster::{self, member::Member};
+use crate::cluster::{self, history, member::Member};
 use crate::connection::connections::{self, Connections};
 use crate::coordinators::{self, Coordinators, StateMachine};
 use crate::data_dir;
@@ -34,7 +34,7 @@ use crate::node::identity::{self, Identity};
 use crate::node::metadata_repair::MetadataRepair;
 use crate::node::open_files;
 use crate::node::pulse;
-use crate::node::recovery::{self, DamagedJournals, NodeRecovery};
+use crate::node::recovery::{self, NodeRecovery, OldFiles};
 use crate::node::secure;
 use crate::node::set_aside;
 use crate::partition_requests::OwnerService;
@@ -120,6 +120,7 @@ pub(crate) fn begin(
         _handle: handle,
         controller: None,
         node_state: None,
+        history: None,
         member: None,
         peer: None,
         listeners: Vec::new(),
@@ -165,7 +166,9 @@ struct Lifecycle {
     /// Keeps every queue open. Without an admin server, for example, the admin queue has no other sender.
     _handle: ShardHandle,
     controller: Option<Controller>,
-    node_state: Option<(NodeStateFile, Identity, DamagedJournals)>,
+    node_state: Option<(NodeStateFile, Identity, OldFiles)>,
+    /// The history of a node with a peer port, until shard 0 serves.
+    history: Option<HistoryFile>,
     member: Option<Rc<Member>>,
     /// The listener for peers of shard 0, until the shard serves.
     peer: Option<Listener>,
@@ -212,10 +215,7 @@ impl Lifecycle {
             }
             Control::CommitStart { incarnation, response } => report(response, self.commit_start(incarnation).await),
             Control::Serve { serving, response } => report(response, self.serve(*serving)),
-            Control::Accept { response } => {
-                self.accept().await;
-                report(response, Ok(()));
-            }
+            Control::Accept { response } => report(response, self.accept().await),
             Control::Drain { response } => {
                 self.drain().await;
                 report(response, ());
@@ -251,22 +251,30 @@ impl Lifecycle {
         if controller.image().cluster_id().is_some() {
             secure::follow(security, controller.image())?;
         }
-        let (identity, (mut recovered, damaged)) = loop {
+        let mut history = None;
+        if peer.is_some() {
+            history = Some(identity::open_history(shard, setup, node_state.state()).await?);
+        }
+        let (identity, (recovered, old_files)) = loop {
             let attempt = async {
+                let peer = peer.zip(history.as_mut());
                 let identity = identity::establish(shard, setup, addresses, peer, &node_state, &mut controller).await?;
-                Ok((identity, recovery::recover(shard, setup, &node_state, controller.image(), progress).await?))
+                let Some(identity) = identity else { return Ok(None) };
+                let image = controller.image();
+                let found = recovery::recover(shard, setup, &node_state, image, identity.origin, progress).await?;
+                Ok(Some((identity, found)))
             };
             match attempt.await {
-                Ok(outcome) => break outcome,
+                Ok(Some(outcome)) => break outcome,
+                Ok(None) => {}
                 Err(error) => repair.catch_up(&mut controller, error).await?,
             }
         };
-        if identity.is_new_member {
-            recovered.shards.iter_mut().for_each(|shard| shard.sets.clear());
-        }
+        old_files.make_way(shard, setup).await?;
         recovery::name_cluster(shard, security, &mut controller).await?;
         secure::follow(security, controller.image())?;
-        (self.controller, self.node_state) = (Some(controller), Some((node_state, identity, damaged)));
+        (self.controller, self.node_state) = (Some(controller), Some((node_state, identity, old_files)));
+        self.history = history;
         Ok(recovered)
     }
 
@@ -288,9 +296,15 @@ impl Lifecycle {
 
     async fn commit_start(&mut self, incarnation: Incarnation) -> Result<Arc<MetadataImage>, StartError> {
         let controller = self.controller.as_mut().expect("the start is committed on the shard that recovered");
-        let (node_state, identity, damaged) = self.node_state.take().expect("a start is committed once");
+        let (node_state, identity, old_files) = self.node_state.take().expect("a start is committed once");
+        let directory_id = identity.registration.directory_id;
         recovery::commit_start(controller, (node_state, identity), &self.setup, incarnation).await?;
-        recovery::retire(&self.shard, &self.setup, incarnation, controller.image(), damaged).await;
+        let store = self.store.as_ref().expect("the stores are open before the start is committed");
+        recovery::retire(&self.shard, store, incarnation, old_files).await;
+        if let Some((file, cluster_id)) = self.history.as_mut().zip(controller.image().cluster_id()) {
+            self.setup.history.lock().begin((cluster_id, directory_id), incarnation, self.shard.random() as u64);
+            identity::store_history(&self.setup, file).await?;
+        }
         Ok(Arc::new(controller.image().clone()))
     }
 
@@ -337,6 +351,7 @@ impl Lifecycle {
         self.spawn_vital(&state, "watch", connections::watchman(Rc::clone(&connections)));
         self.spawn_vital(&state, "retention", retention::keeper(Rc::clone(&state)));
         self.spawn_vital(&state, "compaction", compacting::compactor(Rc::clone(&state), tombstones_end));
+        self.spawn_vital(&state, "watch of files set aside", set_aside::watch(Rc::clone(&state)));
         self.spawn_vital(&state, "scrub", scrubbing::scrubber(Rc::clone(&state)));
         self.spawn_vital(&state, "queue of markers", calls::serve(Rc::clone(&state), markers));
         self.spawn_vital(&state, "queue of enrolments", calls::serve(Rc::clone(&state), enrolments));
@@ -354,14 +369,12 @@ impl Lifecycle {
         let peer = ShardListener::take_peer(&mut listeners).map(|socket| self.shard.adopt_listener(socket));
         if let Some(peer) = peer.or(self.peer.take()) {
             let member = self.member.insert(Member::new(&state, &self.setup, &self.failed));
-            if self.controller.is_some() {
-                self.tasks.push(self.shard.spawn(set_aside::clear(Rc::clone(&state), self.setup.data_dir.clone())));
-            }
-            cluster::start(member, peer, self.controller.take().zip(Some(controller)));
+            cluster::start(member, peer, self.controller.take().zip(Some(controller)), self.history.take());
             self.spawn_vital(&state, "comparison", cluster::comparing::background::comparer(Rc::clone(&state)));
         } else if let Some(metadata) = self.controller.take() {
             self.spawn_vital(&state, "controller", metadata.run(controller, Rc::clone(&state)));
         }
+        self.shard.spawn(cluster::repair::run(Rc::clone(&state), self.member.clone()));
         self.start_coordinators(groups, inboxes.groups);
         self.start_coordinators(transactions, inboxes.transactions);
         if state.index == ShardIndex(0) {
@@ -384,12 +397,16 @@ impl Lifecycle {
     }
 
     /// Accepts clients once the metadata is up to date, or after a while without a majority of the cluster.
-    async fn accept(&mut self) {
+    async fn accept(&mut self) -> Result<(), StartError> {
         let (coordinators, connections) = self.running.as_ref().expect("a shard serves before it accepts");
         let state = coordinators.state();
         let topics = &state.topics;
         let deadline = state.serving_since + limits::CLUSTER_WAIT;
-        let _ = timeout_at(&self.shard, deadline, topics.until(|| topics.leaders().is_started)).await;
+        let started = timeout_at(&self.shard, deadline, topics.until(|| topics.leaders().is_started));
+        select(pin!(started), pin!(self.failed.wait())).await;
+        if self.failed.is_set() && self.setup.history.lock().is_refuted() {
+            return Err(StartError::Join(history::OLD_IMAGE.to_owned()));
+        }
         if state.owes_declared_topics() {
             self.tasks.push(self.shard.spawn(declared::create_all(Rc::clone(state))));
             // A node of a cluster may wait for others much longer. It is not ready meanwhile.
@@ -399,11 +416,12 @@ impl Lifecycle {
             }
         }
         self.accepting = Some(accept::start(state, coordinators, connections, std::mem::take(&mut self.listeners)));
+        Ok(())
     }
 
     async fn drain(&mut self) {
         if let Some(member) = &self.member {
-            cluster::hand_over(member).await;
+            join(cluster::hand_over(member), history::finish(member)).await;
         }
         self.stop_accepting();
         let Some((coordinators, _)) = &self.running else { return };

@@ -5,14 +5,15 @@ use ouzel_broker_core::MetadataError;
 use ouzel_protocol::MetadataVersion;
 use ouzel_runtime::Shard;
 use ouzel_storage::format::node_state::NodeState;
+use ouzel_storage::{Proof, delete_copy};
 
 use crate::cluster::metadata_copy;
 use crate::data_dir::metadata_dir;
 use crate::error::{MetadataMismatch, StartError};
-use crate::node::set_aside::SetAside;
 use crate::peers::callers::PeerPort;
 use crate::setup::ShardSetup;
 use crate::shard::controller::{Controller, OpenError};
+use crate::shard::set_aside::SetAside;
 
 /// A node that can get the metadata from its peers, if it has a listener for them and has started before.
 pub(super) struct MetadataRepair<'a> {
@@ -34,8 +35,7 @@ impl MetadataRepair<'_> {
         let image = metadata_copy::receive(port, state.cluster_id, state.metadata_version).await;
         let path = metadata_dir(&setup.data_dir);
         let fs = shard.fs();
-        let set_aside = SetAside::until_copied(state.incarnation);
-        set_aside
+        let set_aside = SetAside::until_copied(state.incarnation)
             .take(&fs, std::slice::from_ref(&path))
             .await
             .map_err(|source| StartError::DataDir { path, source })?;
@@ -47,8 +47,9 @@ impl MetadataRepair<'_> {
         match replace().await {
             // The other node has all that the damaged log had.
             Err(OpenError::Log(error)) if error.needs_space() => {
-                let path = set_aside.path_of(&metadata_dir(&setup.data_dir));
-                fs.remove_dir_all(&path).await.map_err(|source| StartError::DataDir { path, source })?;
+                for path in set_aside {
+                    delete_copy(&fs, &path, Proof::Duplicate).await?;
+                }
                 Ok(replace().await?)
             }
             replaced => Ok(replaced?),

@@ -8,25 +8,30 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ouzel_broker_core::access::AccessChange;
+use ouzel_broker_core::limits::RESTORE_INCARNATION_COUNT;
 use ouzel_broker_core::{Command, MetadataImage};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{ClusterId, FeatureLevel, Incarnation, PartitionId, SetId};
 use ouzel_runtime::Shard;
 use ouzel_storage::{
     AssignedIds, CommittedStart, NodeStateFile, PartitionConfig, RecoveredPartition, RecoveredShard, RecoveryProgress,
-    RecoveryResult, recover_watched,
+    RecoveryResult, Stay, Store, recover_watched,
 };
 
-use crate::data_dir::{incarnation_of, journals_dir, partitions_dir};
+use crate::data_dir::{groups_dir, incarnation_of, journals_dir, partitions_dir};
 use crate::error::{MetadataMismatch, StartError};
-use crate::node::identity::Identity;
-use crate::node::set_aside::SetAside;
-use crate::node::{clean_mark, damage, identity};
+use crate::node::identity::{Identity, Origin};
+use crate::node::leftovers::Leftovers;
+use crate::node::{damage, identity};
 use crate::security::node_security::{Security, SecurityMode};
 use crate::setup::ShardSetup;
 use crate::shard::controller::Controller;
 use crate::shard::controller_messages::ProposeError;
-use crate::shard::topic_table::partition_config;
+use crate::shard::set_aside::SetAside;
+use crate::shard::topic_table::{next_stay, partition_config};
+
+/// Producer ids that a single node skips with an accepted loss, which may include the end of its metadata log.
+const LOST_PRODUCER_ID_COUNT: u32 = 100_000_000;
 
 /// The way in which the start before this one ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::IntoStaticStr)]
@@ -39,6 +44,8 @@ pub enum PreviousShutdown {
     CleanStop,
     /// The process or the machine ended without a clean stop.
     Crash,
+    /// No journal has a witness, as after an older version of ouzel.
+    Unknown,
 }
 
 /// The results of recovery, for people and for scripts.
@@ -57,7 +64,7 @@ pub struct RecoverySummary {
     /// Torn tails that were cut. Their commits were never acknowledged.
     pub torn_tails: usize,
     /// Journals that ended with a commit in flight.
-    pub unsealed: usize,
+    pub unproven: usize,
     /// How often the journals had reused all their files.
     pub wraps: u64,
     /// Live partitions, empty ones included.
@@ -69,7 +76,7 @@ pub struct RecoverySummary {
 impl RecoverySummary {
     /// Writes the log line that scripts look for.
     pub(crate) fn log(&self, incarnation: Incarnation) {
-        let Self { after, journals, commits, bytes, entries, torn_tails, unsealed, wraps, partitions, elapsed } = self;
+        let Self { after, journals, commits, bytes, entries, torn_tails, unproven, wraps, partitions, elapsed } = self;
         let elapsed_ms = elapsed.as_millis() as u64;
         let incarnation = incarnation.0;
         tracing::info!(
@@ -79,7 +86,7 @@ impl RecoverySummary {
             bytes,
             entries,
             torn_tails,
-            unsealed,
+            unproven,
             wraps,
             partitions,
             elapsed_ms,
@@ -101,8 +108,23 @@ pub(crate) struct NodeRecovery {
     pub(crate) is_space_short: bool,
 }
 
-/// The damaged journals of a member of a cluster, and their new names once the start is committed.
-pub(crate) type DamagedJournals = (Vec<PathBuf>, SetAside);
+/// The directories that a start will not use. Recovery only lists them, because its caller may just show a plan.
+pub(crate) struct OldFiles {
+    /// The copies whose partitions begin again, empty.
+    orphans: Vec<PathBuf>,
+    /// The damaged or outdated journals of a member of a cluster.
+    journals: Vec<PathBuf>,
+    set_aside: SetAside,
+    leftovers: Leftovers,
+}
+
+impl OldFiles {
+    /// Frees the names that the new stores need. Call it before they are created.
+    pub(crate) async fn make_way(&self, shard: &Shard, setup: &ShardSetup) -> Result<(), StartError> {
+        let moved = self.set_aside.take(&shard.fs(), &self.orphans).await;
+        moved.map(drop).map_err(|source| StartError::DataDir { path: setup.data_dir.clone(), source })
+    }
+}
 
 /// Recovers every partition of this node.
 pub(crate) async fn recover(
@@ -110,14 +132,15 @@ pub(crate) async fn recover(
     setup: &ShardSetup,
     node_state: &NodeStateFile,
     image: &MetadataImage,
+    origin: Origin,
     progress: &RecoveryProgress,
-) -> Result<(NodeRecovery, DamagedJournals), StartError> {
+) -> Result<(NodeRecovery, OldFiles), StartError> {
     let committed = committed_start(shard, setup, node_state, image).await?;
     match &committed {
         None => check_space(shard, setup).await?,
         Some(last) => expect(shard, setup, last, progress).await?,
     }
-    let live = live_partitions(setup, image);
+    let live = live_partitions(setup, image, origin);
     let assigned = AssignedIds { next: image.next_partition_id() };
     let losses = damage::policy(setup, image);
     let store = &setup.store;
@@ -125,17 +148,25 @@ pub(crate) async fn recover(
         recover_watched(shard, &setup.data_dir, store, committed, &live, assigned, losses, progress).await?;
     check_metadata(image, &recovered)
         .map_err(|mismatch| StartError::MetadataMismatch { path: setup.data_dir.clone(), mismatch })?;
+    check_metadata_end(setup, image, &recovered)?;
+    let leftovers = Leftovers::find(shard, setup, image, origin, &mut recovered).await?;
     let has_given_up = damage::give_up_lost_records(setup, image, &mut recovered)?;
-    committed.iter().for_each(|last| damage::doubt_replicas(setup.node, image, *last, &mut recovered));
+    committed.iter().for_each(|last| damage::doubt_replicas(setup.node, image, *last, origin, &mut recovered));
+    damage::advance_counters(setup.node, image, origin, &mut recovered);
+    let outdated = match committed {
+        Some(last) if origin == Origin::NewMember => {
+            give_up_replicas(shard, setup, image, last, &mut recovered).await?
+        }
+        _ => Vec::new(),
+    };
     let report = &recovered.report;
     let after = match &committed {
         None => PreviousShutdown::Nothing,
-        Some(last) if clean_mark::read(shard, &setup.data_dir).await == Some(last.incarnation) => {
-            PreviousShutdown::CleanStop
-        }
+        Some(last) if report.closed == usize::from(last.shards) => PreviousShutdown::CleanStop,
+        Some(_) if report.witnessed == 0 => PreviousShutdown::Unknown,
         Some(_) => PreviousShutdown::Crash,
     };
-    if after == PreviousShutdown::CleanStop && (report.torn_tails() > 0 || report.unsealed > 0) {
+    if after == PreviousShutdown::CleanStop && report.torn_tails() > 0 {
         tracing::warn!("the broker had stopped cleanly, but its journals do not end as expected");
     }
     let summary = RecoverySummary {
@@ -145,17 +176,17 @@ pub(crate) async fn recover(
         bytes: report.bytes,
         entries: report.entries,
         torn_tails: report.torn_tails(),
-        unsealed: report.unsealed,
+        unproven: report.unproven,
         wraps: report.wraps,
         partitions: recovered.partitions.len(),
         elapsed: report.elapsed,
     };
-    let incarnation = next_incarnation(shard, setup, image).await?;
-    let set_aside = if has_given_up { SetAside::kept(incarnation) } else { SetAside::until_copied(incarnation) };
-    let moved = set_aside.take(&shard.fs(), &report.orphans).await;
-    moved.map_err(|source| StartError::DataDir { path: setup.data_dir.clone(), source })?;
+    let incarnation = next_incarnation(shard, setup, image, origin).await?;
+    let is_kept = has_given_up || origin != Origin::Own;
+    let set_aside = if is_kept { SetAside::kept(incarnation) } else { SetAside::until_copied(incarnation) };
+    let orphans = report.orphans.clone();
     let journals = report.damaged.values().filter(|_| !image.members().is_empty());
-    let damaged = (journals.map(|journal| journal.directory.clone()).collect(), set_aside);
+    let journals = journals.map(|journal| journal.directory.clone()).chain(outdated).collect();
     // The start is proposed twice: here to place the partitions, and again when it is committed. The partitions do not
     // change in between. In a cluster they keep their slots.
     let start = image.propose(start_command(setup, incarnation))?;
@@ -165,7 +196,36 @@ pub(crate) async fn recover(
     }
     let free_bytes = shard.fs().free_bytes(&setup.data_dir).await.unwrap_or(0);
     let is_space_short = free_bytes < u64::from(setup.shards) * setup.store.journal_bytes_max;
-    Ok((NodeRecovery { summary, incarnation, shards: by_shard(setup, &started, recovered), is_space_short }, damaged))
+    let mut shards = by_shard(setup, &started, recovered);
+    leftovers.lend(&mut shards[0]);
+    Ok((
+        NodeRecovery { summary, incarnation, shards, is_space_short },
+        OldFiles { orphans, journals, set_aside, leftovers },
+    ))
+}
+
+/// Empties the replicas of a directory that has joined as a new member, and lists their files as orphans. The cluster
+/// may have removed the markers and tombstones that their records wait for. Returns the journals, which have their
+/// ends.
+async fn give_up_replicas(
+    shard: &Shard,
+    setup: &ShardSetup,
+    image: &MetadataImage,
+    last: CommittedStart,
+    recovered: &mut RecoveryResult,
+) -> Result<Vec<PathBuf>, StartError> {
+    recovered.sets.clear();
+    let held = image.partitions().filter(|(.., one)| image.holding_shard(one, setup.node, setup.shards).is_some());
+    for (.., partition) in held.filter(|(.., one)| image.replicas(one) != [setup.node]) {
+        let id = partition.partition_id;
+        let old = recovered.partitions.insert(id, RecoveredPartition::empty(id));
+        recovered.report.orphans.extend(old.map(|old| old.directory(&setup.data_dir)));
+    }
+    recovered.report.orphans.push(groups_dir(&setup.data_dir));
+
+    let names = journal_dirs(shard, setup).await?.into_iter();
+    let names = names.filter(|name| incarnation_of(name) == Some(last.incarnation.0));
+    Ok(names.map(|name| journals_dir(&setup.data_dir).join(name)).collect())
 }
 
 /// Checks that the metadata log has all changes that the journals rely on (rule G18).
@@ -182,6 +242,21 @@ fn check_metadata(image: &MetadataImage, recovered: &RecoveryResult) -> Result<(
     }
 }
 
+/// Checks that the metadata log of a single node has all changes that the witnesses have seen (rule J4). Without them,
+/// a deleted user or a shorter retention would return.
+fn check_metadata_end(setup: &ShardSetup, image: &MetadataImage, recovered: &RecoveryResult) -> Result<(), StartError> {
+    let expected = recovered.report.metadata_version;
+    let got = image.version();
+    if got >= expected || !image.members().is_empty() {
+        return Ok(());
+    }
+    if !setup.accept_loss {
+        return Err(StartError::MetadataEndLost { path: setup.data_dir.clone(), expected, got });
+    }
+    tracing::error!(%expected, %got, "the last changes of the metadata log are given up: check topics, settings, users and ACLs");
+    Ok(())
+}
+
 /// Gives each partition and each replica set to its shard.
 fn by_shard(setup: &ShardSetup, image: &MetadataImage, mut recovered: RecoveryResult) -> Vec<RecoveredShard> {
     let mut shards: Vec<_> = (0..setup.shards).map(|_| RecoveredShard::default()).collect();
@@ -191,6 +266,10 @@ fn by_shard(setup: &ShardSetup, image: &MetadataImage, mut recovered: RecoveryRe
             recovered.partitions.remove(&partition.partition_id).expect("every live partition is recovered");
         if Mutation::RestartDropsArrival.is_active() && image.is_arriving(partition, setup.node) {
             state = RecoveredPartition::empty(state.id);
+        }
+        // The node may have crashed before it began the stay.
+        if state.stay == Stay::FIRST && state.segments.is_empty() && image.is_arriving(partition, setup.node) {
+            state.stay = next_stay(image);
         }
         shards[usize::from(shard.0)].partitions.push((state, partition_config(image, topic, partition, setup.node)));
     }
@@ -252,6 +331,9 @@ pub(crate) async fn commit_start(
     setup: &ShardSetup,
     incarnation: Incarnation,
 ) -> Result<(), StartError> {
+    if setup.accept_loss && controller.image().members().is_empty() {
+        commit(controller, Command::AllocateProducerIds { count: LOST_PRODUCER_ID_COUNT }).await?;
+    }
     let node_state = identity::record(node_state, &identity, setup, controller.image(), incarnation).await?;
     if !controller.image().members().is_empty() {
         // A majority must commit the record, and the start does not wait for one (`cluster::join`).
@@ -287,17 +369,17 @@ async fn commit(controller: &mut Controller, command: Command) -> Result<(), Sta
 /// one. A failure costs only disk space.
 pub(crate) async fn retire(
     shard: &Shard,
-    setup: &ShardSetup,
+    store: &Store,
     incarnation: Incarnation,
-    image: &MetadataImage,
-    (journals, set_aside): DamagedJournals,
+    OldFiles { journals, set_aside, leftovers, .. }: OldFiles,
 ) {
     if let Err(error) = set_aside.take(&shard.fs(), &journals).await {
-        return tracing::warn!(%error, "damaged journals were not set aside; the next start removes them");
-    }
-    let live = live_partitions(setup, image);
-    if let Err(error) = ouzel_storage::retire_old(shard, &setup.data_dir, incarnation, &live).await {
+        tracing::warn!(%error, "damaged journals were not set aside; the next start removes them");
+    } else if let Err(error) = ouzel_storage::retire_old(shard, store.data_dir(), incarnation).await {
         tracing::warn!(%error, "files of earlier starts were not removed; the next start tries again");
+    }
+    if let Err(error) = leftovers.clear(shard, store, incarnation).await {
+        tracing::warn!(%error, "unused copies of partitions were not set aside; the next start tries again");
     }
 }
 
@@ -305,20 +387,31 @@ fn start_command(setup: &ShardSetup, incarnation: Incarnation) -> Command {
     Command::NodeStarted { node: setup.node, incarnation, shards: setup.shards }
 }
 
-fn live_partitions(setup: &ShardSetup, image: &MetadataImage) -> BTreeMap<PartitionId, PartitionConfig> {
+fn live_partitions(
+    setup: &ShardSetup,
+    image: &MetadataImage,
+    origin: Origin,
+) -> BTreeMap<PartitionId, PartitionConfig> {
     image
         .partitions()
         .filter(|(_, _, partition)| image.holding_shard(partition, setup.node, setup.shards).is_some())
         .map(|(topic, _, partition)| (partition.partition_id, partition_config(image, topic, partition, setup.node)))
+        .chain(Leftovers::suspected(image, setup.node, origin))
         .collect()
 }
 
 /// Returns an incarnation above the committed one, and above every start that ended before it was committed. The
 /// journals of such a start belong to nobody.
-async fn next_incarnation(shard: &Shard, setup: &ShardSetup, image: &MetadataImage) -> Result<Incarnation, StartError> {
+async fn next_incarnation(
+    shard: &Shard,
+    setup: &ShardSetup,
+    image: &MetadataImage,
+    origin: Origin,
+) -> Result<Incarnation, StartError> {
     let entries = journal_dirs(shard, setup).await?;
     let latest = entries.iter().filter_map(|name| incarnation_of(name)).max().unwrap_or(0);
-    Ok(Incarnation(image.next_incarnation(setup.node).0.max(latest + 1)))
+    let skipped = if origin == Origin::Restored { RESTORE_INCARNATION_COUNT } else { 0 };
+    Ok(Incarnation(image.next_incarnation(setup.node).0.max(latest + 1) + skipped))
 }
 
 async fn journal_dirs(shard: &Shard, setup: &ShardSetup) -> Result<Vec<String>, StartError> {

@@ -1,35 +1,27 @@
-//! Directories that a start in a cluster cannot prove, and that may have the last copy of a record. Their names get a
-//! prefix, which needs no space, and nothing reads them. Lives on shard 0.
-//!
-//! | Prefix | Stays until |
-//! |---|---|
-//! | `set-aside-<incarnation>-` | no replica of the node is in doubt |
-//! | `kept-<incarnation>-` | the operator removes it, because no other node is sure to have its records |
+//! Watches the directories that are set aside (`shard/set_aside.rs`): measures them for the status, and deletes those
+//! that get a proof (rule V10). Lives on every shard.
 
-use std::collections::BTreeSet;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ouzel_protocol::{Incarnation, MetadataVersion};
-use ouzel_runtime::Fs;
+use ouzel_broker_core::{Fate, MetadataImage};
+use ouzel_protocol::{MetadataVersion, PartitionId, ShardIndex};
+use ouzel_storage::format::stay::parse_prefixed_dir_name;
+use ouzel_storage::{Proof, delete_copy};
 
 use crate::data_dir::{journals_dir, partitions_dir};
 use crate::shard::queues::ShardLink;
+use crate::shard::set_aside::{SetAside, is_kept, is_set_aside};
 use crate::shard::state::ShardState;
 
-const UNTIL_COPIED: &str = "set-aside";
-const KEPT: &str = "kept";
-/// Time between two looks at the replicas.
+/// Time between two looks at the directories, and the time that each directory adds to it.
 const PAUSE: Duration = Duration::from_secs(1);
+const PAUSE_PER_DIRECTORY: Duration = Duration::from_millis(5);
 
-/// The prefix that one start gives to directories.
-#[derive(Clone, Debug)]
-pub(crate) struct SetAside(String);
-
-/// The need of one shard for the directories that are set aside. The highest need of all shards counts.
+/// The need for a directory. The highest need of all shards and of all its partitions counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Need {
     None,
@@ -37,82 +29,121 @@ enum Need {
     Lasting,
 }
 
-impl SetAside {
-    pub(crate) fn until_copied(incarnation: Incarnation) -> Self {
-        Self(format!("{UNTIL_COPIED}-{:x}-", incarnation.0))
+/// Runs until the stop. Does no work while nothing is set aside.
+pub(super) async fn watch(state: Rc<ShardState>) {
+    let list = &state.topics.set_aside;
+    if state.index == ShardIndex(0) {
+        add_existing(&state).await;
     }
+    loop {
+        while list.directories.borrow().is_empty() {
+            list.added.notified().await;
+        }
+        measure(&state).await;
 
-    pub(crate) fn kept(incarnation: Incarnation) -> Self {
-        Self(format!("{KEPT}-{:x}-", incarnation.0))
+        let count = list.directories.borrow().len() as u32;
+        state.shard.sleep(PAUSE + PAUSE_PER_DIRECTORY * count).await;
+        if let Err(error) = settle(&state).await {
+            tracing::warn!(%error, "files that are set aside stay; the node tries again");
+        }
     }
+}
 
-    /// Returns the new path of a directory.
-    pub(crate) fn path_of(&self, path: &Path) -> PathBuf {
-        path.with_file_name(format!("{}{}", self.0, path.file_name().unwrap_or_default().display()))
+/// Lists the directories of the start. One that cannot be listed costs only disk space.
+async fn add_existing(state: &ShardState) {
+    let image = state.topics.image();
+    let of_this_start = SetAside::until_copied(state.topics.incarnation);
+    let data_dir = state.store.data_dir();
+    for parent in [partitions_dir(data_dir), journals_dir(data_dir), data_dir.to_owned()] {
+        let entries = state.shard.fs().read_dir(&parent).await.unwrap_or_default().into_iter();
+        for entry in entries.filter(|entry| entry.is_dir && is_set_aside(entry.name.as_ref())) {
+            let path = parent.join(entry.name);
+            let before = of_this_start.has_taken(&path).then_some(&image);
+            state.topics.set_aside.add(path, before);
+        }
     }
+}
 
-    /// Renames directories durably. Skips those that do not exist.
-    pub(crate) async fn take(&self, fs: &Fs, paths: &[PathBuf]) -> io::Result<()> {
-        let mut parents = BTreeSet::new();
-        for path in paths {
-            match fs.rename(path, &self.path_of(path)).await {
-                Ok(()) => parents.extend(path.parent()),
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(error),
+/// Notes the size of each directory, and forgets those that are gone.
+async fn measure(state: &ShardState) {
+    let directories = &state.topics.set_aside.directories;
+    let paths: Vec<_> = directories.borrow().keys().cloned().collect();
+    for path in paths {
+        match state.shard.fs().read_dir(&path).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => drop(directories.borrow_mut().remove(&path)),
+            files => {
+                let bytes = files.iter().flatten().map(|file| file.bytes).sum();
+                directories.borrow_mut().entry(path).and_modify(|known| known.bytes = Some(bytes));
             }
         }
-        for parent in parents {
-            fs.sync_dir(parent).await?;
-            tracing::warn!(path = %parent.join(&self.0).display(), "files that this node cannot prove are set aside");
-        }
-        Ok(())
     }
 }
 
-/// Removes the directories that are set aside once the replicas have caught up. Returns at once if there are none.
-pub(super) async fn clear(state: Rc<ShardState>, data_dir: PathBuf) {
-    let fs = state.shard.fs();
-    let paths = list(&fs, &data_dir).await;
-    if paths.is_empty() {
-        return;
+/// Deletes the directories that have got their proof, and keeps those that never will.
+async fn settle(state: &ShardState) -> io::Result<()> {
+    let list = &state.topics.set_aside;
+    let mut waiting = list.directories.borrow().clone();
+    waiting.retain(|path, _| !is_kept(path));
+    if waiting.is_empty() {
+        return Ok(());
     }
     let ask = async |link: &ShardLink| {
-        let need = link.requests.call(MetadataVersion(0), async |there: Rc<ShardState>| need_of(&there)).await;
+        let need = link.requests.call(MetadataVersion(0), async |there: Rc<ShardState>| need_of_replicas(&there)).await;
         need.unwrap_or(Need::UntilCopied)
     };
-    let outcome = loop {
-        state.shard.sleep(PAUSE).await;
-        match join_all(state.links.iter().map(&ask)).await.into_iter().fold(Need::None, Need::max) {
-            Need::None => break remove(&fs, &paths).await,
+    let of_replicas = join_all(state.links.iter().map(&ask)).await.into_iter().fold(Need::None, Need::max);
+    if of_replicas == Need::UntilCopied {
+        return Ok(());
+    }
+
+    let fs = state.shard.fs();
+    let mut lasting = Vec::new();
+    let mut count = 0;
+    for (path, known) in waiting {
+        match of_replicas.max(need_of_records(state, &path, known.before.as_deref())) {
+            Need::None => {
+                delete_copy(&fs, &path, Proof::Duplicate).await.map_err(io::Error::other)?;
+                count += 1;
+            }
             Need::UntilCopied => {}
-            Need::Lasting => break SetAside::kept(state.topics.incarnation).take(&fs, &paths).await,
+            Need::Lasting => lasting.push(path),
         }
-    };
-    if let Err(error) = outcome {
-        tracing::warn!(%error, "files that are set aside stay; the next start tries again");
     }
-}
+    if count > 0 {
+        tracing::info!(count, "the directories that were set aside are removed");
+    }
 
-/// Returns the directories that wait for the replicas. One that cannot be listed costs only disk space.
-async fn list(fs: &Fs, data_dir: &Path) -> Vec<PathBuf> {
-    let mut paths = Vec::new();
-    for parent in [data_dir.to_owned(), journals_dir(data_dir), partitions_dir(data_dir)] {
-        let entries = fs.read_dir(&parent).await.unwrap_or_default().into_iter();
-        let set_aside = entries.filter(|entry| entry.is_dir && entry.name.starts_with(UNTIL_COPIED));
-        paths.extend(set_aside.map(|entry| parent.join(entry.name)));
-    }
-    paths
-}
-
-async fn remove(fs: &Fs, paths: &[PathBuf]) -> io::Result<()> {
-    for path in paths {
-        fs.remove_dir_all(path).await?;
-    }
-    tracing::info!(count = paths.len(), "the directories that were set aside are removed");
+    let kept = SetAside::kept(state.topics.incarnation).take(&fs, &lasting).await?;
+    kept.into_iter().for_each(|path| list.add(path, None));
     Ok(())
 }
 
-fn need_of(state: &ShardState) -> Need {
+fn need_of_records(state: &ShardState, path: &Path, before: Option<&MetadataImage>) -> Need {
+    let image = state.topics.image();
+    let leaders = state.topics.leaders();
+    let need = |id: PartitionId| match image.fate(before, state.node, id) {
+        Fate::AlsoIn(home) if !leaders.has_leader(home) => Need::UntilCopied,
+        Fate::Deleted | Fate::Moved | Fate::AlsoIn(_) => Need::None,
+        Fate::Unknown => Need::Lasting,
+    };
+    if let Some((id, _)) = path.file_name().and_then(|name| parse_prefixed_dir_name(name.to_str()?)) {
+        return need(id);
+    }
+    // A metadata log has no records.
+    if path.parent() == Some(state.store.data_dir()) {
+        return Need::None;
+    }
+
+    // A journal may have records of each partition that was here.
+    let then = before.unwrap_or(&image);
+    let needs = then.partitions().filter_map(|(.., partition)| match then.holding_shard(partition, state.node, 1) {
+        Some(_) => Some(need(partition.partition_id)),
+        None => before.is_none().then(|| need(partition.partition_id)).filter(|need| *need == Need::Lasting),
+    });
+    needs.fold(Need::None, Need::max)
+}
+
+fn need_of_replicas(state: &ShardState) -> Need {
     if state.replicas.borrow().values().any(|replica| replica.state().has_found_majority_in_doubt()) {
         return Need::Lasting;
     }

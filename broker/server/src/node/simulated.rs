@@ -32,13 +32,14 @@ use crate::shard::state::ShardState;
 const COORDINATOR_TAIL_BYTES: u64 = 2 * 1024;
 
 /// One start of a node. A failed start, a failed stop and a shard that ends by itself are panics, except for
-/// [`Self::allow_full_disk`] and a start that another cluster forbids.
+/// [`Self::allow_full_disk`], [`Self::allow_refusal`] and a start that another cluster forbids.
 #[derive(Default)]
 pub struct SimulatedNode {
     shards: RefCell<Vec<Weak<ShardState>>>,
     serving: Event,
     stopping: Event,
     is_full_disk_allowed: Cell<bool>,
+    is_refusal_allowed: Cell<bool>,
     has_failed: Cell<bool>,
 }
 
@@ -81,7 +82,11 @@ impl SimulatedNode {
                 shards.push(up);
                 async move {
                     lifecycle.await;
-                    assert!(node.stopping.is_set(), "shard {index} has ended by itself");
+                    if !node.stopping.is_set() {
+                        assert!(node.is_refusal_allowed.get(), "shard {index} has ended by itself");
+                        node.has_failed.set(true);
+                        node.stopping.set();
+                    }
                 }
             });
         }
@@ -93,14 +98,16 @@ impl SimulatedNode {
                 let is_disk_full = matches!(&error, StartError::Storage(error) if error.is_disk_full());
                 let is_allowed =
                     matches!(error, StartError::Claimed(_)) || (is_disk_full && main.is_full_disk_allowed.get());
-                assert!(is_allowed, "a start has failed: {error}");
+                assert!(is_allowed || main.is_refusal_allowed.get(), "a start has failed: {error}");
                 tracing::info!(%error, "a start has failed");
                 main.has_failed.set(true);
                 return main.stopping.set();
             }
             main.serving.set();
             main.stopping.wait().await;
-            steps::shut_down(&shards).await.expect("a stop succeeds");
+            if !main.has_failed.get() {
+                steps::shut_down(&shards).await.expect("a stop succeeds");
+            }
         });
         node
     }
@@ -110,7 +117,12 @@ impl SimulatedNode {
         self.is_full_disk_allowed.set(true);
     }
 
-    /// Returns whether the start has failed.
+    /// Lets the node refuse its data directory, in the start or later. Its log then has the reason.
+    pub fn allow_refusal(&self) {
+        self.is_refusal_allowed.set(true);
+    }
+
+    /// Returns whether the start has failed, or the node has ended by itself.
     pub fn has_failed(&self) -> bool {
         self.has_failed.get()
     }
@@ -227,13 +239,15 @@ impl SimulatedShard {
         self.spawn(async move { propose(&state, command).await.map(drop).map_err(|(code, _)| code) })
     }
 
-    /// Rescues the partitions without a leader, as `ouzel cluster rescue --accept-loss` does. Returns their number.
-    pub fn rescue(&self) -> oneshot::Receiver<Result<usize, ErrorCode>> {
+    /// Plans the rescue from the `lost` nodes, and accepts that plan. Returns the number of its partitions.
+    pub fn rescue(&self, lost: &[NodeId]) -> oneshot::Receiver<Result<usize, ErrorCode>> {
         let state = Rc::clone(&self.0);
         let requester = Requester::new(([127, 0, 0, 1], 0).into(), "sim", "");
+        let lost = lost.iter().copied().collect();
         self.spawn(async move {
-            let rescued = rescue::run(&state, Some(requester)).await;
-            rescued.map(|rescue| rescue.partitions.len()).map_err(|(code, _)| code)
+            let (shown, _) = rescue::run(&state, &lost, None).await.map_err(|(code, _)| code)?;
+            let rescued = rescue::run(&state, &lost, Some((requester, shown.id))).await;
+            rescued.map(|(rescue, _)| rescue.partitions.len()).map_err(|(code, _)| code)
         })
     }
 

@@ -8,8 +8,8 @@ use ouzel_runtime::private;
 
 use crate::data_dir::spare_inodes_dir;
 
-/// Inodes for the journal of a shard: its directory, a file with its mark, and two checkpoints.
-const OF_SHARD: usize = 5;
+/// Inodes for the journal of a shard: its directory, a file with its mark, the witness, and two checkpoints.
+const OF_SHARD: usize = 6;
 /// Inodes for the rest of a start, mostly for the first segments of recovered records.
 const OF_NODE: usize = 96;
 

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use ouzel_protocol::Incarnation;
 use ouzel_runtime::remote_oneshot::{self, Receiver, Sender};
 use ouzel_storage::RecoveryProgress;
 
@@ -19,7 +18,7 @@ pub(crate) async fn bring_up(
     mut listeners: Vec<Vec<ShardListener>>,
     addresses: &Arc<Addresses>,
     progress: Arc<RecoveryProgress>,
-) -> Result<(RecoverySummary, Incarnation), StartError> {
+) -> Result<RecoverySummary, StartError> {
     let first = shards.first().expect("a broker has a shard");
     let peer = ShardListener::take_peer(&mut listeners[0]);
     let NodeRecovery { summary, incarnation, shards: of_shards, is_space_short } =
@@ -53,7 +52,7 @@ pub(crate) async fn bring_up(
     for shard in shards {
         step(shard, |response| Control::Accept { response }).await?;
     }
-    Ok((summary, incarnation))
+    Ok(summary)
 }
 
 /// Finishes the requests in flight and closes the logs. Returns the first failure, but stops all shards.

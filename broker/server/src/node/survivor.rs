@@ -1,51 +1,35 @@
-//! `ouzel cluster recover`: makes one data directory of a cluster a single node that has every partition. Runs on one
-//! shard of its own, without a network.
-//!
-//! It is a start that ends before it serves. The switch to the new metadata is the last step but one, so a recovery
-//! that is interrupted can be repeated.
+//! `ouzel cluster recover`: makes the surviving data directories of a cluster a new one. Owns the files with their
+//! inventories. `ouzel_broker_core` plans, and `survivor/directory.rs` changes each directory. Runs on one shard of its
+//! own, without a network.
 
-use std::collections::BTreeMap;
+mod directory;
+
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use ouzel_broker_core::{MetadataImage, Survivor, decode_entry};
-use ouzel_protocol::native::Reader;
-use ouzel_protocol::{ClusterId, MetadataVersion, NodeId, Offset, PartitionIndex, SetId};
-use ouzel_runtime::{RunConfig, Shard, probe};
-use ouzel_storage::format::node_state::NodeState;
-use ouzel_storage::{NodeStateFile, RecoveredShard, RecoveryProgress, StorageError, Store, StoredSet};
+use ouzel_broker_core::ListenerProtocol;
+use ouzel_broker_core::recovery::{Inventory, Recovery, SurvivorMismatch};
+use ouzel_protocol::NodeId;
+use ouzel_runtime::{RunConfig, Shard, private, probe};
 
-use super::recovery;
 use crate::config::BrokerConfig;
 use crate::data_dir::DataDir;
 use crate::error::StartError;
 use crate::node::older_data::refuse_older_data;
-use crate::setup::ShardSetup;
-use crate::shard::controller::Controller;
-use crate::shard::remains::{apply_stored, remove_group_snapshots, stored_bodies};
-use crate::shard::topic_table::partition_config;
+use directory::SurvivingDirectory;
 
-/// The data that a survivor has, before a recovery changes anything.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Inventory {
-    /// The node whose directory this is.
-    pub node: NodeId,
-    /// The other members, which the recovery locks out.
-    pub others: Vec<NodeId>,
-    /// All partitions that the survivor knows.
-    pub partitions: Vec<SurvivingCopy>,
+const EXTENSION: &str = "inventory";
+
+/// The survivors of a cluster on this host. All functions block the calling thread.
+#[derive(Clone, Debug, Default)]
+pub struct Survivors {
+    /// The data directories, at least one.
+    pub data_dirs: Vec<PathBuf>,
+    /// The hosts and ports at which their nodes will reach each other, in the same order. Empty for the old ones.
+    pub peers: Vec<(String, u16)>,
 }
 
-/// A survivor's copy of a partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names of the fields suffice")]
-pub struct SurvivingCopy {
-    pub topic: String,
-    pub partition: PartitionIndex,
-    /// The offset from which records may be lost; `None` if the survivor has no copy, so that all are lost.
-    pub end: Option<Offset>,
-}
-
-/// Reason why a data directory was not recovered.
+/// Reason why data directories were not recovered.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants and their fields")]
 pub enum RecoverError {
@@ -53,120 +37,146 @@ pub enum RecoverError {
     NoDirectory { path: PathBuf },
     #[error("{path} is no data directory of a cluster's member; a single or recovered node needs only `ouzel serve`")]
     NoMember { path: PathBuf },
-    #[error("{0}")]
+    #[error("{path}: {error}; each host needs the files that --save-inventory has written on all hosts")]
+    InventoryFile { path: PathBuf, error: io::Error },
+    #[error(
+        "{path} has no inventory of node {node}, or the node has run since; repeat --save-inventory on all hosts, and \
+         give each host all files"
+    )]
+    InventoryMissing { path: PathBuf, node: NodeId },
+    #[error(transparent)]
+    Mismatch(#[from] SurvivorMismatch),
+    #[error(transparent)]
     Start(#[from] StartError),
-    #[error("storage: {0}; mend the cause, and repeat the command")]
-    Storage(#[from] StorageError),
+    #[error("{path} cannot be recovered: {error}; mend the cause, and repeat the command")]
+    Directory { path: PathBuf, error: Box<StartError> },
 }
 
-/// Recovers a data directory if `confirm` agrees. Returns the id of the new cluster then. Blocks the calling thread.
-///
-/// # Errors
-/// The directory is in use, belongs to no cluster, or cannot be read or written.
-pub fn recover_cluster(
-    data_dir: &Path,
-    confirm: impl FnOnce(&Inventory) -> bool,
-) -> Result<Option<ClusterId>, RecoverError> {
+impl Survivors {
+    /// Writes the inventory of each survivor into a directory. Returns the files.
+    ///
+    /// # Errors
+    /// A data directory is in use or belongs to no cluster, or a file cannot be read or written.
+    pub fn save_inventories(&self, to: &Path) -> Result<Vec<PathBuf>, RecoverError> {
+        self.open(async |_, directories| directories.iter().map(|one| save(&one.inventory, to)).collect())
+    }
+
+    /// Recovers the data directories if `confirm` agrees, and returns the plan then. If other hosts have survivors too,
+    /// the directory `inventories` has the files of all.
+    ///
+    /// # Errors
+    /// The errors of [`Self::save_inventories`], or the survivors do not belong together.
+    pub fn recover(
+        &self,
+        inventories: Option<&Path>,
+        confirm: impl FnOnce(&Recovery) -> bool,
+    ) -> Result<Option<Recovery>, RecoverError> {
+        self.open(async |shard, directories| {
+            let present = Vec::from_iter(directories.iter().map(|one| one.inventory.clone()));
+            let plan = match inventories {
+                Some(path) => plan_of_files(path, &present)?,
+                None => Recovery::plan(&present)?,
+            };
+            if !confirm(&plan) {
+                return Ok(None);
+            }
+
+            for (directory, path) in directories.into_iter().zip(&self.data_dirs) {
+                directory.switch(shard, &plan.image).await.map_err(|error| failed(path, error))?;
+            }
+            Ok(Some(plan))
+        })
+    }
+
+    /// Locks and reads all data directories, and runs `work` on them.
+    fn open<T>(
+        &self,
+        work: impl AsyncFnOnce(&Shard, Vec<SurvivingDirectory>) -> Result<T, RecoverError>,
+    ) -> Result<T, RecoverError> {
+        let _locks = self.data_dirs.iter().map(|path| lock(path)).collect::<Result<Vec<_>, _>>()?;
+        let config = |path: &Path| BrokerConfig { shards: 1, accept_loss: true, ..BrokerConfig::new(path) };
+        let first = &self.data_dirs[0];
+        let executor = probe(first, config(first).executor).map_err(StartError::from)?.executor;
+
+        let outcome = ouzel_runtime::run(RunConfig { executor, ..RunConfig::default() }, async |shard| {
+            let mut directories = Vec::new();
+            for path in &self.data_dirs {
+                let opened = SurvivingDirectory::open(&shard, config(path).shard_setups().remove(0)).await;
+                let member = opened.map_err(|error| failed(path, error))?;
+                directories.push(member.ok_or_else(|| RecoverError::NoMember { path: path.clone() })?);
+            }
+            directories.iter_mut().zip(&self.peers).for_each(|(one, peer)| set_peer(&mut one.inventory, peer));
+            work(&shard, directories).await
+        });
+        outcome.map_err(|source| StartError::Shard { shard: 0, source })?
+    }
+}
+
+fn lock(data_dir: &Path) -> Result<DataDir, RecoverError> {
     if !data_dir.is_dir() {
         return Err(RecoverError::NoDirectory { path: data_dir.to_owned() });
     }
-    let _lock = DataDir::lock(data_dir)?;
+    let lock = DataDir::lock(data_dir)?;
     refuse_older_data(data_dir)?;
-    let config = BrokerConfig { shards: 1, accept_loss: true, ..BrokerConfig::new(data_dir) };
-    let executor = probe(data_dir, config.executor).map_err(StartError::from)?.executor;
-    let setup = config.shard_setups().remove(0);
-    let outcome = ouzel_runtime::run(RunConfig { executor, ..RunConfig::default() }, async |shard| {
-        recover(&shard, setup, confirm).await
-    });
-    outcome.map_err(|source| StartError::Shard { shard: 0, source })?
+    Ok(lock)
 }
 
-async fn recover(
-    shard: &Shard,
-    setup: ShardSetup,
-    confirm: impl FnOnce(&Inventory) -> bool,
-) -> Result<Option<ClusterId>, RecoverError> {
-    let no_member = RecoverError::NoMember { path: setup.data_dir.clone() };
-    let file = NodeStateFile::open(shard, &setup.data_dir).await?;
-    let Some(state) = file.state() else { return Err(no_member) };
-    let setup = ShardSetup { node: state.node, ..setup };
-    let mut controller =
-        Controller::open(shard, &setup.data_dir, setup.settings.clone()).await.map_err(StartError::from)?;
-    if !controller.image().members().contains_key(&setup.node) {
-        // An earlier recovery may lack only its last step.
-        let is_switched =
-            controller.image().members().is_empty() && controller.image().version() > state.metadata_version;
-        let cluster_id = controller.image().cluster_id().filter(|id| is_switched && *id != state.cluster_id);
-        return adopt(file, state, cluster_id.ok_or(no_member)?, controller.image()).await;
+/// Replaces the address of shard 0. The node registers all others when it starts.
+fn set_peer(inventory: &mut Inventory, (host, port): &(String, u16)) {
+    for endpoint in inventory.registration.endpoints.iter_mut().filter(|one| one.protocol == ListenerProtocol::Peer) {
+        endpoint.host = Some(host.clone());
+        endpoint.port = *port;
+        endpoint.shard_ports = vec![*port];
     }
-    let progress = RecoveryProgress::default();
-    let (mut found, damaged) = recovery::recover(shard, &setup, &file, controller.image(), &progress).await?;
-    let (incarnation, recovered) = (found.incarnation, found.shards.remove(0));
-    let image = with_stored_changes(controller.image(), recovered.sets.get(&SetId::METADATA));
-    if !confirm(&inventory(&image, setup.node, &recovered)) {
-        return Ok(None);
+}
+
+/// Plans from the files in a directory. They must describe the `present` directories, except those that have this plan.
+fn plan_of_files(directory: &Path, present: &[Inventory]) -> Result<Recovery, RecoverError> {
+    let mut saved = Vec::new();
+    for entry in std::fs::read_dir(directory).map_err(|error| unusable(directory, error))? {
+        let path = entry.map_err(|error| unusable(directory, error))?.path();
+        if path.extension().is_some_and(|extension| extension == EXTENSION) {
+            saved.push(load(&path).map_err(|error| unusable(&path, error))?);
+        }
     }
 
-    let sets = recovered.sets.clone();
-    let (index, journal_id) = (setup.index, shard.random() as u64);
-    let store =
-        Store::create(shard, &setup.data_dir, index, incarnation, journal_id, setup.store.clone(), recovered).await?;
-    let state = NodeState { incarnation, shards: 1, ..state };
-    let file = file.write(&state).await?;
-    recovery::retire(shard, &setup, incarnation, controller.image(), damaged).await;
-    controller.install(image.clone(), &[]).await?;
-    store.begin();
-    open_all(shard, &store, &image, setup.node).await?;
-    apply_stored(&store, &sets, &image, |id| store.has_partition(id)).await?;
-    store.close().await?;
-
-    let term_max = sets.values().filter_map(|stored| stored.state.as_ref()).map(|state| state.term).max().unwrap_or(0);
-    let cluster_id = ClusterId::from_random(shard.random());
-    controller.install(image.successor(Survivor { node: setup.node, incarnation, term_max }, cluster_id), &[]).await?;
-    adopt(file, state, cluster_id, controller.image()).await
-}
-
-/// Notes that the directory belongs to the new cluster.
-async fn adopt(
-    file: NodeStateFile,
-    state: NodeState,
-    cluster_id: ClusterId,
-    image: &MetadataImage,
-) -> Result<Option<ClusterId>, RecoverError> {
-    file.write(&NodeState { cluster_id, metadata_version: image.version(), ..state }).await?;
-    Ok(Some(cluster_id))
-}
-
-fn inventory(image: &MetadataImage, node: NodeId, recovered: &RecoveredShard) -> Inventory {
-    let ends: BTreeMap<_, _> = recovered.partitions.iter().map(|(found, _)| (found.id, found.end_offset)).collect();
-    let partitions = image.partitions().map(|(topic, index, partition)| {
-        let end = ends.get(&partition.partition_id).copied().unwrap_or_default();
-        let end = image.holding_shard(partition, node, 1).map(|_| end);
-        SurvivingCopy { topic: topic.name.clone(), partition: index, end }
-    });
-    let others = image.members().keys().copied().filter(|other| *other != node).collect();
-    Inventory { node, others, partitions: partitions.collect() }
-}
-
-/// Returns the metadata after all stored entries that follow from it.
-fn with_stored_changes(image: &MetadataImage, stored: Option<&StoredSet>) -> MetadataImage {
-    let changed = |image: &MetadataImage, body: &[u8]| {
-        let base: MetadataVersion = Reader::new("entry of the metadata", body).read("version").ok()?;
-        let records = decode_entry(&body[size_of::<u64>()..]).ok().filter(|_| base == image.version())?;
-        let mut next = image.clone();
-        records.iter().try_for_each(|record| next.apply(record)).ok().map(|()| next)
+    let missing = |one: &Inventory| RecoverError::InventoryMissing { path: directory.to_owned(), node: one.node };
+    if saved.is_empty() {
+        return Err(missing(&present[0]));
+    }
+    let plan = Recovery::plan(&saved)?;
+    let is_planned = |one: &Inventory| {
+        one.image.cluster_id() == plan.image.cluster_id() || saved.iter().any(|saved| saved.describes(one))
     };
-    let bodies = stored.into_iter().flat_map(stored_bodies);
-    bodies.fold(image.clone(), |image, body| changed(&image, body).unwrap_or(image))
+    match present.iter().find(|one| !is_planned(one)) {
+        Some(one) => Err(missing(one)),
+        None => Ok(plan),
+    }
 }
 
-/// Opens the partitions that the stored changes have brought here. Removes the groups of those that are elsewhere.
-async fn open_all(shard: &Shard, store: &Store, image: &MetadataImage, node: NodeId) -> Result<(), StartError> {
-    for (topic, _, partition) in image.partitions().filter(|(.., one)| image.holding_shard(one, node, 1).is_some()) {
-        store.open_partition(partition.partition_id, partition_config(image, topic, partition, node));
+fn load(path: &Path) -> io::Result<Inventory> {
+    Inventory::decode(&std::fs::read(path)?).map_err(io::Error::other)
+}
+
+/// Writes an inventory. A file that is still true stays, because other hosts may have its random bits already.
+fn save(inventory: &Inventory, directory: &Path) -> Result<PathBuf, RecoverError> {
+    let path = directory.join(format!("node-{}.{EXTENSION}", inventory.node));
+    let write = || {
+        private::create_dir_all(directory)?;
+        let mut file = private::file_options().create(true).truncate(true).write(true).open(&path)?;
+        file.write_all(&inventory.encode())?;
+        file.sync_all()
+    };
+    if !load(&path).is_ok_and(|saved| saved.describes(inventory) && saved.registration == inventory.registration) {
+        write().map_err(|error| unusable(&path, error))?;
     }
-    let elsewhere = image.partitions().filter(|(.., partition)| !image.replicas(partition).contains(&node));
-    let ids = elsewhere.map(|(.., partition)| partition.partition_id);
-    let removed = remove_group_snapshots(&shard.fs(), store, image, ids).await;
-    removed.map_err(|source| StartError::DataDir { path: store.data_dir().to_owned(), source })
+    Ok(path)
+}
+
+fn unusable(path: &Path, error: io::Error) -> RecoverError {
+    RecoverError::InventoryFile { path: path.to_owned(), error }
+}
+
+fn failed(path: &Path, error: StartError) -> RecoverError {
+    RecoverError::Directory { path: path.to_owned(), error: Box::new(error) }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use ouzel_protocol::batch::BatchHeader;
-use ouzel_protocol::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, TopicId};
+use ouzel_protocol::{ErrorCode, LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
 use ouzel_storage::{LogOffsets, StorageError};
 
 use crate::error_map;
@@ -46,7 +46,7 @@ async fn end(state: &ShardState, hold: Hold, at: PartitionRef, epoch: LeaderEpoc
     } else {
         let mut search = Search::new(epoch, log_start, log_end);
         while let Some(offset) = search.next() {
-            let header = state.store.header_at(id, offset).await;
+            let header = next_header(state, id, offset, search.to).await;
             state.topics.check_still_owned(at, partition)?;
             match header {
                 Ok(Some(header)) => search.saw(offset, &header),
@@ -71,6 +71,23 @@ async fn end(state: &ShardState, hold: Hold, at: PartitionRef, epoch: LeaderEpoc
         Some(search.end())
     };
     Ok(EpochEnd { error: ErrorCode::None, current, end })
+}
+
+/// Returns the first batch with records from `offset` on, or the last placeholder batch below `end`. The epoch of a
+/// placeholder batch is only a guess, and differs among replicas.
+async fn next_header(
+    state: &ShardState,
+    id: PartitionId,
+    mut offset: Offset,
+    end: Offset,
+) -> Result<Option<BatchHeader>, StorageError> {
+    loop {
+        match state.store.header_at(id, offset).await? {
+            Some(header) if header.is_placeholder() && header.end_offset() < end => offset = header.end_offset(),
+            header => return Ok(header),
+        }
+        state.shard.yield_now().await;
+    }
 }
 
 /// The search for the first batch of a later epoch.
@@ -106,9 +123,13 @@ impl Search {
         Some(Offset(if self.last.is_some() { half } else { back }))
     }
 
-    /// Narrows the search by the batch at `offset`, or the next one if compaction has removed that.
+    /// Narrows the search by the batch at `offset`, or the next one if compaction has removed that. A placeholder batch
+    /// says that the rest of the range has no records.
     fn saw(&mut self, offset: Offset, batch: &BatchHeader) {
-        if batch.leader_epoch > self.epoch {
+        if batch.is_placeholder() {
+            self.to = offset;
+            self.step = self.step.saturating_mul(2);
+        } else if batch.leader_epoch > self.epoch {
             self.end = batch.base_offset.max(self.from);
             self.to = self.end.min(offset);
             self.step = self.step.saturating_mul(2);
@@ -197,6 +218,12 @@ mod tests {
                 assert!(looks <= 20, "seed {seed}: {looks} looks at a log of {log_end}");
             }
         }
+    }
+
+    #[test]
+    fn the_epoch_of_a_placeholder_ends_no_other_one() {
+        let log = [header(0, 2, 1), BatchHeader::placeholder(Offset(2), Offset(9), LeaderEpoch(5))];
+        assert_eq!(run(&log, 0, 1).0, (LeaderEpoch(1), Offset(9)));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! This shard's copy of one partition, for the coordinators that read their own logs. Lives on the owner shard.
 
 use bytes::Bytes;
-use ouzel_protocol::{Offset, PartitionId, ProducerId};
+use ouzel_protocol::{LeaderEpoch, Offset, PartitionId, ProducerId};
 use ouzel_storage::{LogOffsets, OpenRange, ReadPlan, StorageError, Store};
 
 use crate::shard::state::ShardState;
@@ -20,6 +20,11 @@ impl<'a> PartitionLog<'a> {
 
     pub(crate) fn offsets(self) -> Result<LogOffsets, StorageError> {
         self.store.offsets(self.id)
+    }
+
+    /// Returns the leader epoch of the last batch.
+    pub(crate) fn last_epoch(self) -> Result<LeaderEpoch, StorageError> {
+        self.store.last_epoch(self.id)
     }
 
     /// Returns whether a producer has batches without a marker.

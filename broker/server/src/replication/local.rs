@@ -23,6 +23,8 @@ use crate::replication::readers::Readers;
 
 /// Time between two announcements that differ only in the lag.
 const LAG_NEWS_MS: u64 = 1_000;
+/// Time without a further failure after which a replica that catches up has passed its obstacle.
+const OBSTACLE_MS: u64 = 5_000;
 
 pub(crate) struct LocalReplica {
     pub(super) config: ReplicaConfig,
@@ -42,6 +44,8 @@ pub(crate) struct LocalReplica {
     is_braking: Cell<bool>,
     /// Whether the replica was in doubt at the last tick, and whether it had found a majority in doubt.
     doubt: Cell<(bool, bool)>,
+    /// The error of the last attempt to catch up, and its time in milliseconds.
+    pub(super) failure: RefCell<Option<(String, u64)>>,
     leading_since_ms: Cell<i64>,
     /// The last announcement, and its time in milliseconds.
     announced: RefCell<Option<(SetStatus, u64)>>,
@@ -85,6 +89,7 @@ impl LocalReplica {
             is_ended: Cell::new(false),
             is_braking: Cell::new(false),
             doubt: Cell::default(),
+            failure: RefCell::default(),
             leading_since_ms: Cell::new(0),
             announced: RefCell::default(),
             outbox: Cell::default(),
@@ -101,6 +106,11 @@ impl LocalReplica {
 
     pub(crate) fn role(&self) -> Role {
         self.role.get()
+    }
+
+    /// Returns the error that keeps this replica from catching up.
+    pub(crate) fn obstacle(&self) -> Option<String> {
+        self.failure.borrow().clone().filter(|(_, at_ms)| self.now_ms() < at_ms + OBSTACLE_MS).map(|(error, _)| error)
     }
 
     pub(super) fn now_ms(&self) -> u64 {
@@ -143,7 +153,8 @@ impl LocalReplica {
     }
 
     /// Lets a tick pass. A replica of records is not fit to lead unless its node `has_metadata` from a present leader.
-    pub(crate) fn tick(&self, has_metadata: bool) {
+    /// It `differs` if a comparison has marked one of its partitions.
+    pub(crate) fn tick(&self, has_metadata: bool, differs: bool) {
         if let Some(error) = self.store.poisoned() {
             return self.fail(&error);
         }
@@ -160,6 +171,7 @@ impl LocalReplica {
         let is_fit = !is_full && (has_metadata || self.config.set == SetId::METADATA);
         self.event(|replica| {
             replica.set_disk_full(is_full);
+            replica.set_differs(differs);
             replica.tick(self.now_ms(), is_fit);
         });
         if self.role() == Role::Leading {
@@ -181,7 +193,10 @@ impl LocalReplica {
         }
         match (was_in_doubt, is_in_doubt) {
             (false, true) => {
-                tracing::warn!(set, "a replica may have lost writes: it catches up once all others have responded");
+                tracing::warn!(
+                    set,
+                    "a replica may have lost writes: it catches up once it has a leader, or all others respond"
+                );
             }
             (true, false) => tracing::info!(set, "a replica has caught up after lost writes"),
             _ => {}

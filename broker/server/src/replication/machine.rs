@@ -42,6 +42,13 @@ pub(crate) struct Source {
     pub(crate) link: Rc<Link>,
 }
 
+impl Source {
+    /// Returns the error of a copy that this node has caused.
+    pub(crate) fn failed(&self, reason: impl std::fmt::Display) -> ApplyError {
+        ApplyError::Copy { node: self.node, reason: reason.to_string() }
+    }
+}
+
 /// Reason why an entry or a snapshot was not applied.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ApplyError {
@@ -53,8 +60,10 @@ pub(crate) enum ApplyError {
     Metadata(#[from] ouzel_broker_core::MetadataError),
     #[error("the next change of the metadata is for version {expected}, but this node has version {got}")]
     MetadataBehind { expected: MetadataVersion, got: MetadataVersion },
-    #[error("the leader did not send its records: {0}")]
+    #[error("the source did not send its records: {0}")]
     Leader(String),
+    #[error("node {node} did not send its records: {reason}")]
+    Copy { node: NodeId, reason: String },
 }
 
 impl ApplyError {

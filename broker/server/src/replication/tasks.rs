@@ -117,7 +117,9 @@ async fn restore(local: &LocalReplica, machine: &dyn Machine, offer: RaftMessage
     let mut links = local.links.borrow().clone();
     let first = (leader, links.remove(&leader).unwrap_or_default());
     let sources: Vec<_> = std::iter::once(first).chain(links).map(|(node, link)| Source { node, link }).collect();
-    if let Err(error) = machine.restore(&sources, &snapshot).await {
+    let restored = machine.restore(&sources, &snapshot).await;
+    local.failure.replace(restored.as_ref().err().map(|error| (error.to_string(), local.now_ms())));
+    if let Err(error) = restored {
         if !local.store.refuses_appends() {
             tracing::warn!(set, %leader, %error, "a replica has not caught up, and tries again");
         }

@@ -50,7 +50,8 @@ impl ClientRack {
         let partition = *state.topics.image().partition(at.topic_id, at.partition)?;
         if let Some(set) = partition.set {
             let replica = state.replica(set).filter(|replica| replica.role() != Role::Damaged)?;
-            if replica.state().is_in_doubt() || replica.state().offer().is_some() {
+            let differs = state.comparisons.marked.borrow().contains_key(&partition.partition_id);
+            if differs || replica.state().is_in_doubt() || replica.state().offer().is_some() {
                 return None;
             }
             replica.note_reader(state.topics.leaders().leader(set)?);
@@ -64,8 +65,10 @@ impl ClientRack {
         let image = state.topics.image();
         let rack = rack_of(&image, neighbor)?;
         let leaders = state.topics.leaders();
-        let near: Vec<_> =
-            leaders.in_sync(&image, partition).filter(|node| rack_of(&image, *node) == Some(rack)).collect();
+        let replica = partition.set.and_then(|set| state.replica(set));
+        let differs = |node| replica.as_ref().is_some_and(|replica| replica.state().follower_differs(node));
+        let serves = |node: &NodeId| rack_of(&image, *node) == Some(rack) && !differs(*node);
+        let near: Vec<_> = leaders.in_sync(&image, partition).filter(serves).collect();
         near.get(partition.partition_id.0 as usize % near.len().max(1)).copied()
     }
 

@@ -11,7 +11,7 @@ use crate::partition_requests::PartitionRef;
 
 /// The replicas of this shard that differ from the others, and the pace of its reads for comparisons.
 pub(crate) struct Comparisons {
-    /// The partitions whose last comparison has found a difference here. A start compares all of them again.
+    /// The partitions whose last comparison has found a difference here. Each has a file too.
     pub(crate) marked: RefCell<BTreeMap<PartitionId, PartitionRef>>,
     /// Stored bytes that this shard has read for comparisons.
     pub(crate) read_bytes: Cell<u64>,

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::io;
 
 use ouzel_broker_core::MetadataImage;
+use ouzel_broker_core::rescue::SurvivingCopy;
 use ouzel_protocol::peer::{Operation, operations};
-use ouzel_protocol::{Offset, PartitionId, SetId};
+use ouzel_protocol::{PartitionId, SetId};
 use ouzel_runtime::Fs;
 use ouzel_storage::{StorageError, Store, StoredSet, StoredSets};
 
@@ -18,17 +19,15 @@ pub(crate) fn stored_bodies(stored: &StoredSet) -> impl Iterator<Item = &[u8]> {
     entries.filter(|entry| !entry.is_membership).map(|entry| &entry.body.bytes()[..])
 }
 
-/// Returns the ends that open partitions would have after [`apply_stored`].
-pub(crate) fn ends(store: &Store, image: &MetadataImage, ids: &[PartitionId]) -> BTreeMap<PartitionId, Offset> {
-    let mut ends: BTreeMap<_, _> = ids.iter().filter_map(|id| Some((*id, store.end_offset(*id).ok()?))).collect();
-    for (id, operation) in stored_operations(&store.stored_sets(), image) {
-        if let (Operation::Batch { header, .. }, Some(end)) = (operation, ends.get_mut(&id))
-            && header.base_offset == *end
+/// Advances copies to the state that they would have after [`apply_stored`].
+pub(crate) fn add_stored(copies: &mut BTreeMap<PartitionId, SurvivingCopy>, sets: &StoredSets, image: &MetadataImage) {
+    for (id, operation) in stored_operations(sets, image) {
+        if let (Operation::Batch { header, .. }, Some(copy)) = (operation, copies.get_mut(&id))
+            && header.base_offset == copy.end
         {
-            *end = header.end_offset();
+            *copy = SurvivingCopy { epoch: header.leader_epoch, end: header.end_offset(), ..*copy };
         }
     }
-    ends
 }
 
 /// Applies the stored operations that continue the wanted partitions. `image` still has their old homes.
@@ -48,7 +47,8 @@ pub(crate) async fn apply_stored(
             Operation::Batch { .. } | Operation::Fence(_) => {}
         }
     }
-    store.flush().await
+    store.flush().await?;
+    store.forget_awaited_producers(is_wanted).await
 }
 
 /// Removes the snapshots of coordinators durably, for partitions that may lose the tombstones behind them.

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use futures_util::future::select;
 use ouzel_broker_core::{MetadataImage, Partition};
+use ouzel_protocol::native::Finding;
 use ouzel_protocol::peer::{MoveOutlook, MoveProgress};
 use ouzel_protocol::{
     ClusterId, ErrorCode, FeatureLevel, Incarnation, MetadataVersion, NodeId, PartitionId, SetId, ShardIndex,
@@ -66,6 +67,8 @@ pub(crate) struct ShardState {
     pub(crate) replica_pools: Rc<ReplicaPools>,
     /// The partitions that move to this shard.
     pub(crate) arrivals: RefCell<BTreeMap<PartitionId, MoveProgress>>,
+    /// The obstacles of the last round of repairs.
+    pub(crate) repair_waits: RefCell<BTreeMap<PartitionId, Finding>>,
     /// The progress of all moves. Only shard 0 of the leader of the metadata keeps it.
     pub(crate) outlook: RefCell<MoveOutlook>,
     /// As [`ShardSetup::throttled_until_ns`].
@@ -149,6 +152,7 @@ impl ShardState {
             replicas: RefCell::default(),
             replica_pools: ReplicaPools::new(&setup.store),
             arrivals: RefCell::default(),
+            repair_waits: RefCell::default(),
             outlook: RefCell::default(),
             throttled_until_ns: Arc::clone(&setup.throttled_until_ns),
             published: Cell::new(image.version()),

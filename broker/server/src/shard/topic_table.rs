@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use ouzel_broker_core::{ClusterKey, LargestBatch, MetadataImage, Partition, Topic};
+use ouzel_broker_core::{ClusterKey, Fate, LargestBatch, MetadataImage, Partition, Topic};
 use ouzel_protocol::peer::SetStatus;
-use ouzel_protocol::{ErrorCode, Incarnation, MetadataVersion, NodeId, PartitionId, ShardIndex, TopicId};
+use ouzel_protocol::{ErrorCode, FeatureLevel, Incarnation, MetadataVersion, NodeId, PartitionId, ShardIndex, TopicId};
 use ouzel_runtime::Shard;
 use ouzel_runtime::sync::Notify;
 use ouzel_storage::producers::MISSING_BATCH_WAIT_MS;
-use ouzel_storage::{PartitionConfig, Store};
+use ouzel_storage::{PartitionConfig, Proof, Stay, Store};
 
 use crate::limits;
 use crate::partition_requests::PartitionRef;
@@ -23,6 +23,7 @@ use crate::setup::ShardSetup;
 use crate::shard::controller_messages::Shortfall;
 use crate::shard::leaders::Leaders;
 use crate::shard::remains;
+use crate::shard::set_aside::{SetAside, SetAsideList};
 
 /// The image that this shard serves from.
 #[derive(Debug)]
@@ -36,6 +37,7 @@ pub(crate) struct TopicTable {
     leaders: RefCell<Arc<Leaders>>,
     /// The time at which each partition here has lost its seal, as long as that can matter for a batch.
     unsealed: RefCell<BTreeMap<PartitionId, i64>>,
+    pub(crate) set_aside: SetAsideList,
     /// Signals a new image or new leaders.
     pub(crate) changed: Notify,
     /// Signals that this node has lost a leadership, or that a partition was sealed.
@@ -64,6 +66,7 @@ impl TopicTable {
             image: RefCell::new(image),
             leaders,
             unsealed: RefCell::default(),
+            set_aside: SetAsideList::default(),
             changed,
             resigned,
         }
@@ -205,8 +208,18 @@ impl TopicTable {
     ) -> Vec<Shortfall> {
         let old = self.image();
         let plan = Plan::between(&old, &image, changed, (self.node, self.shards), self.shard);
-        for (partition_id, config) in plan.opened {
-            store.open_partition(partition_id, config);
+        let stay = next_stay(&image);
+        let mut arrivals = Vec::new();
+        // A partition that another shard has handed over is open already.
+        for (id, config) in plan.opened.into_iter().filter(|(id, _)| !store.has_partition(*id)) {
+            if stay == Stay::FIRST || old.locate(id).is_none() {
+                store.open_partition(id, config);
+            } else {
+                arrivals.push(store.begin_stay(id, stay, config));
+            }
+        }
+        if let Some(error) = join_all(arrivals).await.into_iter().find_map(Result::err) {
+            tracing::warn!(shard = self.shard.0, %error, "new copies take no records until the next start");
         }
         for (partition_id, config) in plan.configured {
             store.set_config(partition_id, config).expect("a partition that this shard owns is open");
@@ -222,26 +235,65 @@ impl TopicTable {
         if image.begun_moves().any(|(id, _)| image.seal(id) > old.seal(id) && store.has_partition(id)) {
             self.resigned.notify_all();
         }
+        // A member of a cluster has the changes of the metadata in its journal too (rule G18).
+        if image.members().is_empty() {
+            store.note_metadata_version(image.version());
+        }
         *self.image.borrow_mut() = Arc::clone(&image);
         self.hear(|leaders| {
             leaders.is_started = has_start(&image, self.node, self.incarnation);
             leaders.merge(&image, []);
         });
         self.changed.notify_all();
+        self.give_up(&old, plan.dropped, (shard, store)).await
+    }
+
+    /// Deletes the copies that have a proof, and sets the others aside (rule V10).
+    async fn give_up(
+        &self,
+        old: &Arc<MetadataImage>,
+        copies: Vec<(TopicId, PartitionId)>,
+        (shard, store): (&Shard, &Store),
+    ) -> Vec<Shortfall> {
+        let image = self.image();
+        let mut proven = Vec::new();
+        let mut duplicates = Vec::new();
+        let mut kept = Vec::new();
+        for (topic_id, id) in copies {
+            match image.fate(Some(old), self.node, id) {
+                Fate::Deleted => proven.push((topic_id, id, Proof::Deleted)),
+                Fate::Moved => proven.push((topic_id, id, Proof::Moved)),
+                Fate::AlsoIn(home) if self.leaders().has_leader(home) => proven.push((topic_id, id, Proof::Duplicate)),
+                Fate::AlsoIn(_) => duplicates.push(id),
+                Fate::Unknown => kept.push(id),
+            }
+        }
+
         let mut shortfalls = Vec::new();
-        for some in plan.dropped.chunks(limits::DROP_COUNT_MAX) {
-            let outcomes = join_all(some.iter().map(|(_, id)| store.drop_partition(*id))).await;
-            for ((topic_id, partition_id), outcome) in some.iter().zip(outcomes) {
+        for some in proven.chunks(limits::DROP_COUNT_MAX) {
+            let outcomes = join_all(some.iter().map(|(_, id, proof)| store.drop_partition(*id, *proof))).await;
+            for ((topic_id, partition_id, _), outcome) in some.iter().zip(outcomes) {
                 let Err(error) = outcome else { continue };
                 tracing::error!(shard = self.shard.0, partition = partition_id.0, %error, "a partition was not dropped");
                 let detail = format!("partition {partition_id} was not dropped: {error}");
                 shortfalls.push(Shortfall { topic_id: Some(*topic_id), detail });
             }
         }
+
+        for (prefix, ids) in
+            [(SetAside::kept(self.incarnation), kept), (SetAside::until_copied(self.incarnation), duplicates)]
+        {
+            match prefix.take_open(shard, store, &ids).await {
+                Ok(paths) => paths.into_iter().for_each(|path| self.set_aside.add(path, Some(old))),
+                Err(error) => {
+                    tracing::error!(shard = self.shard.0, %error, "copies were not set aside; restart the node")
+                }
+            }
+        }
         shortfalls
     }
 
-    /// Prepares the copies that a rescue has chosen. Nobody serves them yet.
+    /// Completes the copies of rescued partitions, whether they are chosen or set aside. Nobody serves them now.
     async fn complete_rescued(
         &self,
         old: &MetadataImage,
@@ -260,6 +312,11 @@ impl TopicTable {
     }
 }
 
+/// Returns the stay of a copy that comes to this node with `image`. Older binaries know only the name of the first one.
+pub(crate) fn next_stay(image: &MetadataImage) -> Stay {
+    if image.level() < FeatureLevel::HISTORY { Stay::FIRST } else { Stay::arriving_at(image.version()) }
+}
+
 fn has_start(image: &MetadataImage, node: NodeId, incarnation: Incarnation) -> bool {
     image.node(node).is_some_and(|started| started.incarnation == incarnation)
 }
@@ -270,7 +327,7 @@ struct Plan {
     opened: Vec<(PartitionId, PartitionConfig)>,
     configured: Vec<(PartitionId, PartitionConfig)>,
     dropped: Vec<(TopicId, PartitionId)>,
-    /// The partitions whose only copy is here now, although they were not sealed.
+    /// The partitions that a rescue has given to this shard, or taken from it.
     rescued: BTreeSet<PartitionId>,
 }
 
@@ -302,13 +359,17 @@ impl Plan {
         let stays = |id| partition(new, id).is_some_and(|now| new.holding_shard(&now, node, shards).is_some());
         for id in concerned.collect::<BTreeSet<_>>() {
             let is_led_here = |image| partition(image, id).map(|partition| partition.leader == Some(node));
-            if (is_led_here(old), is_led_here(new)) == (Some(false), Some(true)) && old.seal(id).is_none() {
+            let is_switch = || old.seal(id).is_some() && new.fate(Some(old), node, id) != Fate::Unknown;
+            if (is_led_here(old), is_led_here(new)) == (Some(false), Some(true)) && !is_switch() {
                 plan.rescued.extend(here(new, id).map(|_| id));
             }
             match (here(old, id), here(new, id)) {
                 (None, Some((_, config))) => plan.opened.push((id, config)),
                 (Some(before), Some(now)) if before != now => plan.configured.push((id, now.1)),
-                (Some((topic_id, _)), None) if !stays(id) => plan.dropped.push((topic_id, id)),
+                (Some((topic_id, _)), None) if !stays(id) => {
+                    plan.dropped.push((topic_id, id));
+                    plan.rescued.extend((new.fate(Some(old), node, id) == Fate::Unknown).then_some(id));
+                }
                 _ => {}
             }
         }
@@ -329,7 +390,7 @@ pub(crate) fn partition_config(
         flush_interval_ms: rules.flush_interval_ms,
         segment_bytes: rules.segment_bytes,
         batch_bytes_max: rules.message_bytes_max,
-        is_replicated: partition.set.is_some() || image.is_arriving(partition, node),
+        is_repairable: partition.set.is_some() || image.is_arriving(partition, node) || rules.accepts_loss,
     }
 }
 

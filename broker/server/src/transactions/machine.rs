@@ -53,6 +53,16 @@ impl StateMachine for TransactionCoordinator {
         TransactionRecord::decode(key, value).map(|record| self.apply(record)).is_some()
     }
 
+    fn replay_loss(&mut self) -> Option<TransactionRecord> {
+        let [id_count, ..] = self.sizes();
+        self.apply(TransactionRecord::loss());
+        (id_count > 0).then(TransactionRecord::loss)
+    }
+
+    fn renewal(&self) -> Option<TransactionRecord> {
+        self.next_slice(&mut IdCursor::default(), 1)?.pop()
+    }
+
     fn start(&mut self, now: Now) -> EffectsOf<Self> {
         TransactionCoordinator::start(self, now)
     }

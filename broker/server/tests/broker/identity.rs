@@ -104,6 +104,26 @@ fn a_missing_foreign_or_old_metadata_log_stops_the_start_and_deletes_no_record()
 }
 
 #[test]
+fn a_metadata_log_without_its_last_change_stops_the_start_until_the_loss_is_accepted() {
+    let parent = directory();
+    let [dir, before] = ["data", "before"].map(|name| parent.path().join(name));
+    let topic = serving(&dir, |client| {
+        let topic = fill(client);
+        copy(&dir.join("metadata"), &before);
+        client.alter("orders", &[("retention.ms", Some("-1"))]);
+        topic
+    });
+    fs::remove_dir_all(dir.join("metadata")).expect("a metadata log");
+    copy(&before, &dir.join("metadata"));
+
+    for _ in 0..2 {
+        assert!(matches!(try_start(config(&dir, 2)).err(), Some(StartError::MetadataEndLost { .. })));
+    }
+    try_start(BrokerConfig { accept_loss: true, ..config(&dir, 2) }).expect("a start").stop().expect("a clean stop");
+    assert_filled(&dir, topic);
+}
+
+#[test]
 fn a_start_that_ends_after_its_switch_keeps_every_record() {
     let parent = directory();
     let [dir, before] = ["data", "before"].map(|name| parent.path().join(name));

@@ -55,7 +55,7 @@ fn the_recovery_summary_counts_journals_and_partitions() {
     broker.stop().expect("a clean stop");
     let broker = start(dir.path(), 1);
     let summary = broker.recovery().clone();
-    assert_eq!((summary.journals, summary.partitions, summary.torn_tails, summary.unsealed), (2, 5, 0, 0));
+    assert_eq!((summary.journals, summary.partitions, summary.torn_tails, summary.unproven), (2, 5, 0, 0));
     broker.stop().expect("a clean stop");
 }
 
@@ -158,14 +158,16 @@ fn a_start_reports_whether_it_follows_a_clean_stop_or_a_crash() {
     broker.stop().expect("a clean stop");
     let broker = start(dir.path(), 2);
     assert_eq!(broker.recovery().after, PreviousShutdown::CleanStop);
-    // The broker is dropped without a stop. The marker of the previous clean stop must not count any more.
+    // The broker is dropped without a stop. The previous clean stop must not count any more.
     drop(broker);
     let broker = start_when_free(dir.path());
     assert_eq!(broker.recovery().after, PreviousShutdown::Crash);
     broker.stop().expect("a clean stop");
-    std::fs::write(dir.path().join("clean-stop"), b"noise").expect("the file is ours");
+    for journal in std::fs::read_dir(dir.path().join("journals")).expect("the directory exists").flatten() {
+        std::fs::write(journal.path().join("witness"), b"noise").expect("the file is ours");
+    }
     let broker = start(dir.path(), 2);
-    assert_eq!(broker.recovery().after, PreviousShutdown::Crash, "a damaged mark is none");
+    assert_eq!(broker.recovery().after, PreviousShutdown::Unknown, "a damaged witness is none");
     broker.stop().expect("a clean stop");
 }
 

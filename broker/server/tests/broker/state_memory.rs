@@ -187,10 +187,10 @@ fn a_single_node_warns_of_a_table_before_its_first_refusal() {
     assert_eq!(node.create("orders", PARTITIONS, false).0, KafkaError::NONE);
     assert_eq!(node.group_count(), 0);
     let mut names = (0..100).map(|number| format!("g{number}"));
-    while http::table_warnings(node.admin()).is_empty() {
+    while http::node_warnings(node.admin()).is_empty() {
         assert_eq!(node.commit(&names.next().expect("a warning")), KafkaError::NONE);
     }
-    let warnings = http::table_warnings(node.admin());
+    let warnings = http::node_warnings(node.admin());
     assert!(
         matches!(&warnings[..], [only] if only.contains("uses 7") && only.ends_with("group_memory")),
         "{warnings:?}"

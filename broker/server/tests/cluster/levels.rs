@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use ouzel_broker::{BrokerConfig, RecoverError, StartError, recover_cluster};
+use ouzel_broker::{BrokerConfig, RecoverError, StartError, Survivors};
 use ouzel_broker_core::{MetadataError, Record};
 use ouzel_protocol::crc::crc32c;
 use ouzel_protocol::{ClusterId, FeatureLevel};
@@ -34,7 +34,8 @@ fn metadata_below_the_oldest_level_is_refused_and_no_file_changes() {
             let Some(StartError::OlderData { path, source }) = error else { panic!("level {level}: {error:?}") };
             assert_eq!((&path, source), (&log, MetadataError::LevelTooOld { level: FeatureLevel(level) }));
         }
-        assert!(matches!(recover_cluster(dir, |_| true), Err(RecoverError::Start(StartError::OlderData { .. }))));
+        let survivors = Survivors { data_dirs: vec![dir.to_owned()], peers: Vec::new() };
+        assert!(matches!(survivors.recover(None, |_| true), Err(RecoverError::Start(StartError::OlderData { .. }))));
         assert_eq!(checksums(dir), before);
     }
 }

@@ -1,8 +1,9 @@
-//! The runbook of `docs/cluster-recovery.md`: one directory becomes a cluster again, and growth restores the copies.
+//! The runbook of `docs/cluster-recovery.md`: the survivors become a cluster again, and growth restores the copies.
 
 use std::path::Path;
 
-use ouzel_broker::{Inventory, RecoverError, StartError, recover_cluster};
+use ouzel_broker::{RecoverError, StartError, Survivors};
+use ouzel_broker_core::recovery::Recovery;
 
 use super::*;
 
@@ -14,10 +15,10 @@ fn one_survivor_keeps_its_records_and_locks_the_others_out() {
     // No node stops cleanly, so the survivor has entries that it has not applied.
     (0..3).for_each(|node| nodes.kill(node));
     let survivor = nodes.configs[0].data_dir.clone();
-    let inventory = recover(&survivor, false);
-    assert_eq!((inventory.others.len(), inventory.partitions.len()), (2, PARTITION_COUNT as usize));
+    let plan = recover(&survivor, false);
+    assert_eq!((plan.locked_out.len(), plan.ends.len()), (2, PARTITION_COUNT as usize));
     recover(&survivor, true);
-    assert!(matches!(recover_cluster(&survivor, |_| true), Err(RecoverError::NoMember { .. })));
+    assert!(matches!(on_host(&survivor).recover(None, |_| true), Err(RecoverError::NoMember { .. })));
 
     let old = nodes.configs[1].data_dir.clone();
     regrow(&mut nodes, topic);
@@ -38,9 +39,50 @@ fn a_backup_becomes_a_cluster_without_the_later_records() {
     nodes.native(nodes.leader(topic, 0)).produced(topic, 0, &["after the backup"]);
     (1..3).for_each(|node| nodes.stop(node));
 
+    // A plan sets nothing aside, even if the journals are not copied yet.
+    let journals = backup.join("journals");
+    let partition = backup.join("partitions/0000000000000000");
+    std::fs::create_dir_all(&partition).expect("created");
+    std::fs::rename(&journals, journals.with_extension("away")).expect("renamed");
+    std::fs::create_dir(&journals).expect("created");
+    recover(&backup, false);
+    assert!(partition.exists());
+    std::fs::rename(journals.with_extension("away"), &journals).expect("renamed");
+
     recover(&backup, true);
     nodes.configs[0].data_dir = backup;
     regrow(&mut nodes, topic);
+}
+
+#[test]
+fn survivors_on_two_hosts_form_one_cluster_from_their_best_copies_and_keep_the_others() {
+    let (mut nodes, topic) = cluster_with_records();
+    let directories = [0, 1].map(|node| nodes.configs[node].data_dir.clone());
+    let files = directories[0].with_file_name("inventories");
+    nodes.stop(0);
+    nodes.native(nodes.leader(topic, 0)).produced(topic, 0, &["without node 0"]);
+    (1..3).for_each(|node| nodes.stop(node));
+
+    let [first, second] = [0, 1].map(|node| on_host(&directories[node]));
+    first.save_inventories(&files).expect("saved");
+    assert!(matches!(second.recover(Some(&files), |_| true), Err(RecoverError::InventoryMissing { .. })));
+    second.save_inventories(&files).expect("saved");
+    let plans = [&first, &second, &first].map(|host| host.recover(Some(&files), |_| true).expect("recovered"));
+    assert!(plans[0] == plans[1] && plans[0] == plans[2]);
+
+    nodes.configs[2].data_dir.set_file_name("empty");
+    nodes.start_all();
+    await_copies(&nodes);
+    let read = |partition| nodes.native(nodes.leader(topic, partition)).read_all(topic, partition, 0);
+    assert_eq!(read(0), numbered(0, &["before", "without node 0"]));
+    (1..PARTITION_COUNT).for_each(|partition| assert_eq!(read(partition), numbered(0, &["before"])));
+    let entries = directories.iter().flat_map(|one| std::fs::read_dir(one.join("partitions")).expect("it exists"));
+    let kept = entries.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with("kept-"));
+    assert_eq!(kept.count(), PARTITION_COUNT as usize);
+}
+
+fn on_host(data_dir: &Path) -> Survivors {
+    Survivors { data_dirs: vec![data_dir.to_owned()], peers: Vec::new() }
 }
 
 fn cluster_with_records() -> (Nodes, TopicId) {
@@ -54,29 +96,23 @@ fn cluster_with_records() -> (Nodes, TopicId) {
     (nodes, topic)
 }
 
-/// Runs the recovery, and returns the inventory that it has shown.
-fn recover(data_dir: &Path, is_confirmed: bool) -> Inventory {
+/// Runs the recovery, and returns the plan that it has shown.
+fn recover(data_dir: &Path, is_confirmed: bool) -> Recovery {
     let mut shown = None;
     let outcome = until("the end of a killed node", || {
-        let confirm = |inventory: &Inventory| shown.replace(inventory.clone()).is_none() && is_confirmed;
-        Some(recover_cluster(data_dir, confirm))
+        let confirm = |plan: &Recovery| shown.replace(plan.clone()).is_none() && is_confirmed;
+        Some(on_host(data_dir).recover(None, confirm))
             .filter(|outcome| !matches!(outcome, Err(RecoverError::Start(StartError::Locked { .. }))))
     });
     assert_eq!(outcome.expect("recovered").is_some(), is_confirmed);
-    shown.expect("an inventory")
+    shown.expect("a plan")
 }
 
 /// Starts node 0 with two empty nodes, and checks that these get its records.
 fn regrow(nodes: &mut Nodes, topic: TopicId) {
     (1..3).for_each(|node| nodes.configs[node].data_dir.set_file_name(format!("empty-{node}")));
     nodes.start_all();
-    let admin = nodes.broker(0).addresses().admin.expect("an admin port");
-    until("three copies", || {
-        let now = support::http::json(admin, "/api/v1/cluster/moves");
-        let is_whole = now["nodes"].as_array()?.iter().all(|node| node["copies"] == PARTITION_COUNT);
-        (is_whole && now["count"] == 0).then_some(())
-    });
-    nodes.settle();
+    await_copies(nodes);
     nodes.stop(0);
     for partition in 0..PARTITION_COUNT {
         let mut leader = nodes.native(nodes.leader(topic, partition));
@@ -84,5 +120,15 @@ fn regrow(nodes: &mut Nodes, topic: TopicId) {
         assert_eq!(leader.read_all(topic, partition, 0), numbered(0, &["before", "after"]));
     }
     nodes.start(0);
+    nodes.settle();
+}
+
+fn await_copies(nodes: &Nodes) {
+    let admin = nodes.broker(0).addresses().admin.expect("an admin port");
+    until("three copies", || {
+        let now = support::http::json(admin, "/api/v1/cluster/moves");
+        let is_whole = now["nodes"].as_array()?.iter().all(|node| node["copies"] == PARTITION_COUNT);
+        (is_whole && now["count"] == 0).then_some(())
+    });
     nodes.settle();
 }

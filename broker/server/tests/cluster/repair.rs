@@ -1,4 +1,4 @@
-//! Tests of damaged files on three nodes with real disks.
+//! Tests of damaged files on real disks.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use ouzel_protocol::kafka::*;
 
 use crate::first;
 use crate::nodes::{Nodes, until};
-use crate::support::{batch, files, http};
+use crate::support::{self, Client, batch, files, http};
 
 /// Enough batches of 4 KB that a stop writes them into their segment.
 const COUNT: i32 = 40;
@@ -125,4 +125,33 @@ fn records_and_commits_survive_damage_on_all_nodes_and_only_an_operator_gives_a_
     nodes.native(0).alter("__consumer_offsets", &[("ouzel.accept.loss", Some("true"))]);
     assert_eq!(until("the group is loaded", || committed_count(&nodes)), COUNT - 1);
     await_repairs(&nodes, 1.0);
+}
+
+#[test]
+fn a_single_node_gives_a_damaged_batch_or_a_missing_file_up_once_the_loss_is_accepted() {
+    for is_missing in [false, true] {
+        let dir = support::directory();
+        let broker = support::start(dir.path(), 1);
+        let configs = [("segment.ms", "100000d"), ("retention.ms", "-1"), ("segment.bytes", "1048576")];
+        let mut client = Client::connect(broker.addresses().native);
+        let topic = client.created("t", 1, &configs);
+        for number in 0..COUNT {
+            client.produced(topic, 0, &[&marked("record", number).repeat(10)]);
+        }
+        broker.stop().expect("a clean stop");
+        match is_missing {
+            true => fs::remove_file(segment_with(dir.path(), "record 05")).expect("removed"),
+            false => flip(dir.path(), "record 05"),
+        }
+
+        let broker = support::start(dir.path(), 1);
+        let mut client = Client::connect(broker.addresses().native);
+        let error = |client: &mut Client| client.fetch(&support::fetch_one(topic, 0, 5, 0, 0)).partitions[0].error;
+        assert_ne!(error(&mut client), ouzel_protocol::ErrorCode::None);
+        client.alter("t", &[("ouzel.accept.loss", Some("true"))]);
+        until("the repair", || (error(&mut client) == ouzel_protocol::ErrorCode::None).then_some(()));
+        let first_kept = if is_missing { 30 } else { 6 };
+        assert_eq!(client.read_all(topic, 0, first_kept).len() as u64, COUNT as u64 - first_kept);
+        broker.stop().expect("a clean stop");
+    }
 }

@@ -4,10 +4,11 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 
 use ouzel_broker::StartError;
+use ouzel_broker_core::history::History;
 use ouzel_protocol::peer::{
     Call, Hello, Message, PEER_HEADER_BYTES, Payload, PeerHeader, Request, decode_frame, encode_frame,
 };
-use ouzel_protocol::{FeatureLevel, NodeId, ReplicaId, ShardIndex};
+use ouzel_protocol::{FeatureLevel, MetadataVersion, NodeId, ReplicaId, ShardIndex};
 
 use crate::nodes::Nodes;
 use crate::support;
@@ -22,8 +23,9 @@ fn a_program_that_is_no_member_gets_no_link() {
         let mut stream = support::raw(address);
         let request = Request { id: 1, call: Call::Copy, body: Payload::default() };
         let greeting = Message::Hello(Hello { replica: Some(id), ..hello });
-        send(&mut stream, [greeting, Message::Ping, Message::Request(request)]);
+        send(&mut stream, [greeting, testimony(id), Message::Ping, Message::Request(request)]);
         assert!(matches!(receive(&mut stream), Some(Message::Hello(_))));
+        assert!(matches!(receive(&mut stream), Some(Message::Testimony(_))));
         assert_eq!(receive(&mut stream), None, "{id:?}");
     }
 }
@@ -34,11 +36,13 @@ fn a_lane_ends_if_the_other_one_does_not_come() {
     let mut nodes = Nodes::new([1; 3]);
     nodes.settle();
     nodes.stop(1);
+    nodes.settle();
     let address = nodes.broker(0).addresses().peer().expect("a peer port");
     let mut stream = support::raw(address);
     let hello = Hello { replica: Some(ReplicaId::first(NodeId(1))), ..hello_for(address) };
-    send(&mut stream, [Message::Hello(hello), Message::Bulk]);
+    send(&mut stream, [Message::Hello(hello), testimony(ReplicaId::first(NodeId(1))), Message::Bulk]);
     assert!(matches!(receive(&mut stream), Some(Message::Hello(_))));
+    assert!(matches!(receive(&mut stream), Some(Message::Testimony(_))));
     let mut pings = 0;
     while receive(&mut stream).is_some() {
         pings += 1;
@@ -80,6 +84,11 @@ fn hello_for(address: SocketAddr) -> Hello {
     send(&mut asking, [Message::Hello(hello)]);
     let Some(Message::Hello(theirs)) = receive(&mut asking) else { panic!("a node greets a node that may join") };
     Hello { cluster_id: theirs.cluster_id, ..hello }
+}
+
+/// Returns the testimony of a member without a history.
+fn testimony(id: ReplicaId) -> Message {
+    Message::Testimony(History::default().testify(id, MetadataVersion(0), id))
 }
 
 fn frames(messages: impl IntoIterator<Item = Message>) -> Vec<u8> {

@@ -12,7 +12,7 @@ fn every_node_warns_of_the_nearly_full_table_of_one_node_until_it_has_room_again
     let admin = |node| nodes.broker(node).addresses().admin.expect("it has an admin server");
     let expect_warnings = |expected: &[&str]| {
         for node in 0..3 {
-            until("the warnings", || (http::table_warnings(admin(node)) == expected).then_some(()));
+            until("the warnings", || (http::node_warnings(admin(node)) == expected).then_some(()));
         }
     };
     let metric = |name| Metrics::scrape(admin(2)).sum(name, &[("table", "connections")]).expect("a metric") as u64;

@@ -17,8 +17,10 @@ const POLYNOMIAL: [u8; 5] = [0xf1, 0x76, 0xec, 0x05, 0x01];
 fn a_silent_difference_is_found_in_the_background_and_on_demand_and_is_repaired() {
     log::keep();
     let mut nodes = Nodes::new([1, 2, 1]);
+    let mut topics = Vec::new();
     for (name, policy) in [("plain", "delete"), ("table", "compact")] {
         let topic = nodes.create(name, 2, &[("cleanup.policy", policy)]);
+        topics.push(topic);
         for number in 0..4 {
             let value = format!("{name} number {number} {}", "x".repeat(50_000));
             let batch = keyed(1, &number.to_string(), Some(&value));
@@ -44,6 +46,15 @@ fn a_silent_difference_is_found_in_the_background_and_on_demand_and_is_repaired(
         let health = http::json(admin(&nodes, 0), "/api/v1/cluster")["health"].clone();
         (health["is_well"] == false && health.to_string().contains("differing partitions: plain")).then_some(())
     });
+    until("other nodes lead", || topics.iter().all(|topic| nodes.leader(*topic, 1) != 1).then_some(()));
+
+    // Without node 2, no comparison can find the differences again.
+    nodes.stop(2);
+    nodes.stop(1);
+    nodes.start(1);
+    until("the marks are read", || (differing(&nodes, 1) == Some(2.0)).then_some(()));
+    nodes.start(2);
+    nodes.settle();
 
     for node in 0..3 {
         let report = verify(&nodes, node, json!({}));

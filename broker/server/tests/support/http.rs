@@ -176,7 +176,7 @@ impl Metrics {
 }
 
 /// Returns the warnings of `ouzel cluster status` about bounded tables.
-pub fn table_warnings(address: SocketAddr) -> Vec<String> {
+pub fn node_warnings(address: SocketAddr) -> Vec<String> {
     let cluster = json(address, "/api/v1/cluster");
     let warnings = cluster["health"]["warnings"].as_array().expect("a list");
     let texts = warnings.iter().filter_map(|warning| warning["what"].as_str());

@@ -194,6 +194,9 @@ impl Producer {
         timeout_ms: u32,
         known: Option<ProducerIdentity>,
     ) -> Result<Step, ErrorCode> {
+        if self.state.is_retired() {
+            return self.init_retired(ctx, request, timeout_ms, known);
+        }
         // A zombie must not abort the transaction of its successor.
         match known.filter(|known| self.check(ctx, *known).is_err()).map(|known| self.succession_of(known)) {
             None => {}
@@ -217,6 +220,28 @@ impl Producer {
         Ok(Step::Respond(Response::Done(self.welcome(ctx))))
     }
 
+    /// Gives an id a new producer id in the place of its retired one. Only lost records may have had `known`.
+    fn init_retired(
+        &mut self,
+        ctx: &mut Context<'_>,
+        request: Request,
+        timeout_ms: u32,
+        known: Option<ProducerIdentity>,
+    ) -> Result<Step, ErrorCode> {
+        let last = self.state.producer;
+        let is_older = |known: ProducerIdentity| known.id == last.id && known.epoch < last.epoch;
+        if known.is_some_and(|known| is_older(known) && self.succession_of(known).is_none()) {
+            return Err(ErrorCode::ProducerFenced);
+        }
+        if self.state.ending.is_some() {
+            return Ok(Step::Repeat(request));
+        }
+
+        let Some(fresh) = request.fresh_id else { return Ok(NEEDS_ID) };
+        self.state = Self::first(self.id.clone(), fresh, timeout_ms, known).state;
+        Ok(Step::Respond(Response::Done(self.welcome(ctx))))
+    }
+
     fn end(
         &mut self,
         ctx: &mut Context<'_>,
@@ -226,6 +251,9 @@ impl Producer {
         raises: bool,
     ) -> Result<Step, ErrorCode> {
         if let Err(error) = self.check(ctx, producer) {
+            // A lost record may have decided this commit, so the producer must not take it for aborted.
+            let is_unknown = self.state.is_retired() && outcome == Outcome::Commit;
+            let error = if is_unknown { ErrorCode::ProducerFenced } else { error };
             return self.end_late(ctx, &request, producer, outcome, raises).unwrap_or(Err(error));
         }
         let is_open = self.state.open.is_some();
@@ -401,7 +429,9 @@ impl Producer {
 
     /// Checks that a producer is the present one.
     fn check(&self, ctx: &Context<'_>, producer: ProducerIdentity) -> Result<(), ErrorCode> {
-        if producer == self.state.producer && producer.epoch <= ctx.config.epoch_max {
+        if self.state.is_retired() {
+            Err(ErrorCode::InvalidProducerIdMapping)
+        } else if producer == self.state.producer && producer.epoch <= ctx.config.epoch_max {
             Ok(())
         } else if producer.id == self.state.producer.id || self.succession_of(producer).is_some() {
             Err(ErrorCode::ProducerFenced)

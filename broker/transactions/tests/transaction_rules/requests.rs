@@ -1,5 +1,7 @@
 //! Tests of the coordinator's rules, one example each: error codes, waits, timeouts, expiry, and the last epoch.
 
+mod losses;
+
 use std::collections::BTreeMap;
 
 use ouzel_broker_core::coordination::Waiter;

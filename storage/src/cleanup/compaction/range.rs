@@ -114,7 +114,7 @@ mod tests {
             (2 * MIB, 2 * MIB),
             "a part that is new makes a segment dirty"
         );
-        partition.phase = Phase::Dropped;
+        partition.phase = Phase::Closed;
         assert_eq!(extent(&partition, 0).count, 0);
     }
 

@@ -4,7 +4,8 @@ use super::super::testing::for_every_flipped_bit;
 use super::*;
 
 const GOLDEN: &[u8] = include_bytes!("../../../tests/golden/check-v1.bin");
-const SEGMENT: SegmentId = SegmentId { partition: PartitionId(0x1234), base: Offset(1000), generation: 0 };
+const SEGMENT: SegmentId =
+    SegmentId { partition: PartitionId(0x1234), arrival: Arrival::FIRST, base: Offset(1000), generation: 0 };
 
 fn stored(position: u64, length: usize) -> Vec<u8> {
     (0..length as u64).map(|at| ((position + at) * 7 % 251) as u8).collect()

@@ -34,7 +34,7 @@ fn sample() -> Checkpoint {
         partitions: vec![
             PartitionCheckpoint {
                 partition: PartitionId(1),
-                ownership_epoch: 2,
+                stay: Stay(2),
                 leader_epoch: LeaderEpoch(5),
                 log_start: Offset(10),
                 end_offset: Offset(40),
@@ -46,7 +46,7 @@ fn sample() -> Checkpoint {
             },
             PartitionCheckpoint {
                 partition: PartitionId(0x1_0000_0002),
-                ownership_epoch: 0,
+                stay: Stay::FIRST,
                 leader_epoch: LeaderEpoch(0),
                 log_start: Offset(0),
                 end_offset: Offset(0),

@@ -14,7 +14,7 @@
 //! | 24..32 | end offset | |
 //! | 32..40 | segment base | with the position: replay writes to the same place and need not search it |
 //! | 40..48 | position in that segment | |
-//! | 48..52 | ownership epoch | |
+//! | 48..52 | stay | |
 //! | 52..56 | leader epoch | |
 
 use ouzel_protocol::{LeaderEpoch, Offset, PartitionId};
@@ -22,6 +22,7 @@ use zerocopy::byteorder::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::super::{FormatError, is_blank};
+use crate::format::stay::Stay;
 
 /// Size of the header of an entry.
 pub const ENTRY_HEADER_BYTES: usize = 56;
@@ -100,7 +101,7 @@ pub struct EntryHeader {
     pub end_offset: Offset,
     pub segment_base: Offset,
     pub position: u64,
-    pub ownership_epoch: u32,
+    pub stay: Stay,
     pub leader_epoch: LeaderEpoch,
 }
 
@@ -112,7 +113,7 @@ pub(crate) fn carried_prefix(first_batch: u64) -> [u8; 8] {
 }
 
 /// Splits the payload of a carry into the position of the first batch and the stored bytes.
-pub(crate) fn split_carried(payload: &[u8]) -> Option<(usize, &[u8])> {
+pub fn split_carried(payload: &[u8]) -> Option<(usize, &[u8])> {
     let (first_batch, rest) = payload.split_first_chunk::<4>()?;
     let (zeros, bytes) = rest.split_first_chunk::<4>()?;
     let first_batch = usize::try_from(u32::from_le_bytes(*first_batch)).ok()?;
@@ -180,7 +181,7 @@ pub(super) struct EntryBytes {
     end_offset: U64,
     segment_base: U64,
     position: U64,
-    ownership_epoch: U32,
+    stay: U32,
     leader_epoch: U32,
 }
 
@@ -198,7 +199,7 @@ impl EntryBytes {
             end_offset: U64::new(header.end_offset.0),
             segment_base: U64::new(header.segment_base.0),
             position: U64::new(header.position),
-            ownership_epoch: U32::new(header.ownership_epoch),
+            stay: U32::new(header.stay.0),
             leader_epoch: U32::new(header.leader_epoch.0),
         }
     }
@@ -221,7 +222,7 @@ impl EntryBytes {
             end_offset: Offset(self.end_offset.get()),
             segment_base: Offset(self.segment_base.get()),
             position: self.position.get(),
-            ownership_epoch: self.ownership_epoch.get(),
+            stay: Stay(self.stay.get()),
             leader_epoch: LeaderEpoch(self.leader_epoch.get()),
         })
     }

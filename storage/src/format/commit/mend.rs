@@ -33,7 +33,9 @@ pub fn mend(bytes: &[u8], checksum: Option<u32>) -> Option<RepairedCommit> {
     let field = |at: usize| Some(u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?));
     let length = field(LENGTH_AT)?;
     let stored = field(CHECKSUM_AT)?;
-    let checksum = checksum.unwrap_or(stored);
+    // The last commit has no next one, and the flipped bit may be in its own checksum.
+    let computed = || checksum_with_hole(&commit_of(bytes, length)?, CHECKSUM_AT);
+    let checksum = checksum.or_else(|| computed().filter(|sum| (sum ^ stored).is_power_of_two())).unwrap_or(stored);
     // If the length is damaged, the checksum may cover another number of bytes, or the length may be invalid. So each
     // bit of the length is tried first.
     let mut of_length = (0..u32::BITS).filter_map(|bit| {
@@ -88,6 +90,7 @@ mod tests {
 
     use super::super::*;
     use super::*;
+    use crate::format::stay::Stay;
 
     /// Returns a commit with one batch for each of these value sizes.
     fn commit(batches: &[usize]) -> Vec<u8> {
@@ -113,7 +116,7 @@ mod tests {
                 end_offset: Offset(1),
                 segment_base: Offset(0),
                 position: 0,
-                ownership_epoch: 0,
+                stay: Stay::FIRST,
                 leader_epoch: LeaderEpoch(0),
             };
             writer.push(&header, &[&builder.build().expect("small")]).expect("fits");
@@ -138,7 +141,7 @@ mod tests {
                 assert!(mended.commit == sound, "byte {at}");
                 let is_checksum = (CHECKSUM_AT..CHECKSUM_AT + 4).contains(&at);
                 assert_eq!(mended.byte, if is_checksum { CHECKSUM_AT } else { at });
-                assert_eq!(mend(&file, None).is_some(), !is_checksum, "byte {at}, without a next commit");
+                assert_eq!(mend(&file, None), Some(mended), "byte {at}, without a next commit");
                 file[at] ^= mask;
             }
         }

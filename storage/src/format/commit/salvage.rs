@@ -121,6 +121,7 @@ mod tests {
 
     use super::super::*;
     use super::*;
+    use crate::format::stay::Stay;
     use crate::format::testing::for_every_flipped_bit;
 
     fn commit() -> Vec<u8> {
@@ -144,7 +145,7 @@ mod tests {
                 end_offset: Offset(base + 10),
                 segment_base: Offset(0),
                 position: 0,
-                ownership_epoch: 0,
+                stay: Stay::FIRST,
                 leader_epoch: LeaderEpoch(1),
             };
             writer.push(&header, &[&[5; 100]]).expect("fits");

@@ -4,6 +4,7 @@ use ouzel_protocol::{LeaderEpoch, Offset, PartitionId};
 
 use super::super::testing::for_every_flipped_bit;
 use super::*;
+use crate::format::stay::Stay;
 
 const GOLDEN: &[u8] = include_bytes!("../../../tests/golden/commit-v1.bin");
 const GOLDEN_SEAL: &[u8] = include_bytes!("../../../tests/golden/commit-seal-v1.bin");
@@ -29,7 +30,7 @@ fn entry(kind: EntryKind) -> EntryHeader {
         end_offset: Offset(1010),
         segment_base: Offset(500),
         position: 0x2_0001,
-        ownership_epoch: 3,
+        stay: Stay(3),
         leader_epoch: LeaderEpoch(4),
     }
 }

@@ -4,9 +4,11 @@ use ouzel_protocol::PartitionId;
 
 use super::super::testing::for_every_flipped_bit;
 use super::*;
+use crate::format::stay::Arrival;
 
 const GOLDEN: &[u8] = include_bytes!("../../../tests/golden/index-v1.bin");
-const SEGMENT: SegmentId = SegmentId { partition: PartitionId(0x1234), base: Offset(1000), generation: 0 };
+const SEGMENT: SegmentId =
+    SegmentId { partition: PartitionId(0x1234), arrival: Arrival::FIRST, base: Offset(1000), generation: 0 };
 const VALID_BYTES: u64 = 100_000;
 
 fn slots() -> [IndexSlot; 3] {

@@ -45,8 +45,6 @@ pub struct AbortedTransaction {
 pub struct TransactionSnapshot {
     /// The list has the entry of every abort marker from this offset on.
     pub listed_from: Offset,
-    /// The offset after the last placeholder batch. A replica may have missed markers below it.
-    pub gap_end: Offset,
     /// The aborted list, in the order of the markers.
     pub aborted: Vec<AbortedTransaction>,
 }
@@ -85,7 +83,7 @@ impl LastMarker {
 
 impl TransactionSnapshot {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        let head = [self.listed_from.0, self.gap_end.0, self.aborted.len() as u64];
+        let head = [self.listed_from.0, 0, self.aborted.len() as u64];
         let numbers =
             |one: &AbortedTransaction| [one.producer.0, one.first_offset.0, one.marker_offset.0, one.stable_after.0];
         out.extend(head.into_iter().chain(self.aborted.iter().flat_map(numbers)).flat_map(u64::to_le_bytes));
@@ -94,7 +92,8 @@ impl TransactionSnapshot {
     pub(super) fn decode(rest: &mut &[u8], end: Offset) -> Result<Self, FormatError> {
         let beyond = Offset(end.0.saturating_add(1));
         let listed_from = offset_below("start of the aborted list", rest, beyond)?;
-        let gap_end = offset_below("end of the last gap", rest, beyond)?;
+        // Binaries of feature level 6 store an offset here.
+        take::<U64>("unused field of transactions", rest)?;
         let count = take::<U64>("number of aborted transactions", rest)?.get();
         FormatError::at_most("aborted transactions (at most)", (rest.len() / ABORTED_BYTES) as u64, count)?;
         let mut aborted: Vec<AbortedTransaction> = Vec::with_capacity(count as usize);
@@ -107,7 +106,7 @@ impl TransactionSnapshot {
             FormatError::at_least("offset of an abort marker (at least)", before.0 + 1, marker_offset.0)?;
             aborted.push(AbortedTransaction { producer, first_offset, marker_offset, stable_after });
         }
-        Ok(Self { listed_from, gap_end, aborted })
+        Ok(Self { listed_from, aborted })
     }
 }
 

@@ -77,12 +77,17 @@ async fn make_room(files: &SegmentFiles) -> Result<(), StorageError> {
 
 async fn last_segment(files: &SegmentFiles, partition: &ReplayedPartition) -> Result<Rc<OpenSegment>, StorageError> {
     let segment = partition.state.segments.last().expect("a tail belongs to a segment");
-    let id = SegmentId { partition: partition.state.id, base: segment.base, generation: segment.generation };
+    let id = SegmentId {
+        partition: partition.state.id,
+        arrival: partition.state.stay.arrival(),
+        base: segment.base,
+        generation: segment.generation,
+    };
     let extent = || {
         Ok(SegmentExtent {
             valid_bytes: segment.bytes,
             max_timestamp: segment.max_timestamp,
-            is_replicated: partition.is_replicated,
+            is_repairable: partition.is_repairable,
         })
     };
     files.with_reserves_of_before(async || files.get(id, extent).await).await

@@ -38,6 +38,7 @@ pub(super) async fn cut(
     last_gap: u64,
 ) -> Result<Option<LostRecords>, StorageError> {
     let claimed_end = partition.state.end_offset.max(partition.producers_end).max(partition.known_end);
+    let claimed_end = claimed_end.max(partition.state.log_start);
     if let Some(end) = end_in_segment(files, partition).await? {
         partition.state.segments.last_mut().expect("the end is in a segment").bytes = end.boundary;
         partition.state.end_offset = end.offset;
@@ -53,6 +54,11 @@ pub(super) async fn cut(
     }
     if let Some(segment) = state.segments.last_mut().filter(|segment| segment.generation == 0) {
         segment.end_offset = state.end_offset;
+    }
+    // The log start may be inside a lost batch. A replica must end before that batch to copy it, and gets the log start
+    // from its source again.
+    if partition.is_repairable {
+        state.log_start = state.log_start.min(state.end_offset);
     }
     // The records below the log start were deleted, so they are not lost.
     let from = state.end_offset.max(state.log_start);

@@ -16,6 +16,7 @@ use crate::format::filler;
 use crate::format::producers::ProducerSnapshot;
 use crate::format::replicated_direct_write::ReplicatedDirectWriteRef;
 use crate::format::segment_times::SegmentTimes;
+use crate::format::stay::Stay;
 use crate::state::partition::BatchRef;
 use crate::state::producers::ProducerState;
 use crate::state::recovered::{RecoveredPartition, RecoveredSegment};
@@ -24,9 +25,9 @@ use crate::state::recovered::{RecoveredPartition, RecoveredSegment};
 pub(super) struct ReplayedPartition {
     pub(super) state: RecoveredPartition,
     /// As in [`crate::PartitionConfig`].
-    pub(super) is_replicated: bool,
+    pub(super) is_repairable: bool,
     pub(super) replay_from: u64,
-    /// Commit in which the last carry or drop began. Earlier entries of the same commit are obsolete, like
+    /// Commit in which the last carry began. Earlier entries of the same commit are obsolete, like
     /// those of earlier commits.
     pub(super) begun: u64,
     /// Base offset of the log's first segment, even if replay has not opened it yet. Entries of earlier segments are
@@ -49,12 +50,12 @@ pub(super) struct ReplayedPartition {
 }
 
 impl ReplayedPartition {
-    pub(super) fn empty(id: PartitionId, sequence: u64) -> Self {
+    pub(super) fn empty(id: PartitionId, stay: Stay) -> Self {
         Self {
-            state: RecoveredPartition::empty(id),
-            is_replicated: false,
-            replay_from: sequence,
-            begun: sequence,
+            state: RecoveredPartition { stay, ..RecoveredPartition::empty(id) },
+            is_repairable: false,
+            replay_from: 0,
+            begun: 0,
             first_base: Offset::ZERO,
             unwritten: Vec::new(),
             batches: VecDeque::new(),
@@ -66,21 +67,12 @@ impl ReplayedPartition {
         }
     }
 
-    /// Notes an entry of commit `sequence`, and returns whether it is obsolete. `last_drop` is the commit of the
-    /// partition's last drop, or 0.
-    pub(super) fn is_obsolete(&mut self, header: &EntryHeader, sequence: u64, last_drop: u64) -> bool {
-        // The files that the entries before a drop refer to may be gone.
-        let replay_from = self.replay_from.max(last_drop);
-        let begins_anew = match header.kind {
-            EntryKind::Drop => true,
-            // A carry before the last drop in the same commit is obsolete too.
-            EntryKind::Carry => last_drop != sequence || self.begun == sequence,
-            _ => false,
-        };
-        if header.first_fragment && begins_anew {
+    /// Notes an entry of commit `sequence`, and returns whether a later carry has made it obsolete.
+    pub(super) fn is_obsolete(&mut self, header: &EntryHeader, sequence: u64) -> bool {
+        if header.first_fragment && header.kind == EntryKind::Carry {
             self.begun = sequence;
         }
-        sequence < replay_from || (sequence == replay_from && self.begun < replay_from)
+        sequence < self.replay_from || (sequence == self.replay_from && self.begun < self.replay_from)
     }
 
     /// Notes the end offset that a fragment of commit `sequence` proves, whether or not its entry is applied.
@@ -136,11 +128,10 @@ impl ReplayedPartition {
     }
 
     /// Raises offsets, epochs and timestamps for a batch that an entry has in the last segment.
-    pub(super) fn note_batch(&mut self, header: &EntryHeader, batch: &BatchHeader) {
+    pub(super) fn note_batch(&mut self, batch: &BatchHeader) {
         let state = &mut self.state;
         state.end_offset = state.end_offset.max(batch.end_offset());
         state.leader_epoch = state.leader_epoch.max(batch.leader_epoch);
-        state.ownership_epoch = state.ownership_epoch.max(header.ownership_epoch);
         if let Some(segment) = state.segments.last_mut() {
             segment.end_offset = segment.end_offset.max(batch.end_offset());
             segment.max_timestamp = segment.max_timestamp.max(batch.max_timestamp);
@@ -206,6 +197,7 @@ pub(super) fn restore(checkpoint: &PartitionCheckpoint) -> Result<ReplayedPartit
             max_timestamp: segment.max_timestamp,
             times: segment.times,
             is_damaged: false,
+            known_damage: None,
         })
         .collect();
     // Segments without a synced byte exist only in the journal. Replay opens them again. The successor of a
@@ -228,7 +220,7 @@ pub(super) fn restore(checkpoint: &PartitionCheckpoint) -> Result<ReplayedPartit
     let id = checkpoint.partition;
     Ok(ReplayedPartition {
         state: RecoveredPartition {
-            ownership_epoch: checkpoint.ownership_epoch,
+            stay: checkpoint.stay,
             leader_epoch: checkpoint.leader_epoch,
             log_start: checkpoint.log_start,
             end_offset: checkpoint.end_offset,
@@ -242,7 +234,7 @@ pub(super) fn restore(checkpoint: &PartitionCheckpoint) -> Result<ReplayedPartit
         first_base,
         unwritten,
         producers_end,
-        ..ReplayedPartition::empty(id, 0)
+        ..ReplayedPartition::empty(id, checkpoint.stay)
     })
 }
 

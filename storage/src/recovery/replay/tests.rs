@@ -9,6 +9,7 @@ use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
 use super::*;
 use crate::format::checkpoint::PartitionCheckpoint;
 use crate::format::commit::{CommitHeaderFields, CommitWriter, carried_prefix};
+use crate::format::stay::Stay;
 
 const PARTITION: PartitionId = PartitionId(1);
 const SEQUENCE: u64 = 5;
@@ -23,7 +24,7 @@ fn entry(kind: EntryKind, end_offset: u64, segment_base: u64, position: u64) -> 
         end_offset: Offset(end_offset),
         segment_base: Offset(segment_base),
         position,
-        ownership_epoch: 0,
+        stay: Stay::FIRST,
         leader_epoch: LeaderEpoch(0),
     }
 }
@@ -32,7 +33,7 @@ fn entry(kind: EntryKind, end_offset: u64, segment_base: u64, position: u64) -> 
 fn checkpoint() -> Checkpoint {
     let partition = PartitionCheckpoint {
         partition: PARTITION,
-        ownership_epoch: 0,
+        stay: Stay::FIRST,
         leader_epoch: LeaderEpoch(0),
         log_start: Offset(0),
         end_offset: Offset(0),
@@ -56,8 +57,8 @@ fn checkpoint() -> Checkpoint {
     }
 }
 
-/// Replays one commit with these entries and their payloads. `last_drop` is the commit of the partition's last drop.
-fn replay(entries: &[(EntryHeader, &[&[u8]])], last_drop: u64, gap: Option<u64>) -> ReplayedJournal {
+/// Replays one commit with these entries and their payloads.
+fn replay(entries: &[(EntryHeader, &[&[u8]])], gap: Option<u64>) -> ReplayedJournal {
     let mut bytes = vec![0; BLOCK];
     let fields = CommitHeaderFields {
         journal_id: 1,
@@ -77,15 +78,16 @@ fn replay(entries: &[(EntryHeader, &[&[u8]])], last_drop: u64, gap: Option<u64>)
         flush_interval_ms: 5,
         segment_bytes: 1024 * 1024,
         batch_bytes_max: 1024 * 1024,
-        is_replicated: false,
+        is_repairable: false,
     };
     let live = BTreeMap::from([(PARTITION, config)]);
-    let last_drops = BTreeMap::from([(PARTITION, last_drop)]);
+    let drops = entries.iter().filter(|(header, _)| header.kind == EntryKind::Drop);
+    let drops: Vec<_> = drops.map(|_| (SEQUENCE, PARTITION)).collect();
     let outcome = run_sim(1, SimDisk::new(1), |shard| async move {
         let assigned = AssignedIds { next: PartitionId(2) };
         let data_dir = Path::new("/data");
         let store = StoreConfig::default();
-        let mut replay = Replay::new(&shard, data_dir, &store, &checkpoint(), &live, assigned, &last_drops)?;
+        let mut replay = Replay::new(&shard, data_dir, &store, &checkpoint(), &live, assigned, &drops)?;
         gap.into_iter().for_each(|gap| replay.note_gap(gap));
         let commit = CommitRef::new(0, 0, &parse_commit(&bytes).expect("whole"));
         replay.apply_commit(&bytes, &commit, Path::new("/data/journal")).await.expect("applied");
@@ -99,9 +101,17 @@ fn replay(entries: &[(EntryHeader, &[&[u8]])], last_drop: u64, gap: Option<u64>)
 fn a_drop_also_removes_a_carry_before_it_in_the_same_commit() {
     let carried = [&carried_prefix(0)[..], &[1; 100]];
     let entries = [(entry(EntryKind::Carry, 70, 50, 4096), &carried[..]), (entry(EntryKind::Drop, 0, 0, 0), &[])];
-    let partitions = replay(&entries, SEQUENCE, None).partitions;
+    let partitions = replay(&entries, None).partitions;
     let [found] = partitions.as_slice() else { panic!("{partitions:?}") };
     assert_eq!((found.end_offset, found.tail.len()), (Offset(0), 0));
+}
+
+#[test]
+fn a_later_stay_has_nothing_of_an_earlier_one_whose_drop_is_lost() {
+    let carried = [&carried_prefix(0)[..], &BatchHeader::placeholder(Offset(0), Offset(7), LeaderEpoch(0)).to_bytes()];
+    let begun = EntryHeader { stay: Stay(0x100), ..entry(EntryKind::LogStart, 0, 0, 0) };
+    let partitions = replay(&[(entry(EntryKind::Carry, 7, 0, 0), &carried[..]), (begun, &[])], None).partitions;
+    assert_eq!(partitions, [RecoveredPartition { stay: begun.stay, ..RecoveredPartition::empty(PARTITION) }]);
 }
 
 #[test]
@@ -109,7 +119,7 @@ fn a_carry_after_a_gap_restores_the_lost_batches_and_their_producers() {
     let batch = BatchHeader::placeholder(Offset(0), Offset(7), LeaderEpoch(0));
     let batch = BatchHeader { producer_id: 1, producer_epoch: 0, base_sequence: 0, ..batch };
     let carried = [&carried_prefix(0)[..], &batch.to_bytes()];
-    let replayed = replay(&[(entry(EntryKind::Carry, 7, 0, 0), &carried)], 0, Some(SEQUENCE - 1));
+    let replayed = replay(&[(entry(EntryKind::Carry, 7, 0, 0), &carried)], Some(SEQUENCE - 1));
     let [found] = replayed.partitions.as_slice() else { panic!("{:?}", replayed.partitions) };
     assert_eq!((found.end_offset, found.producers.end_offset()), (Offset(7), Offset(7)));
     assert_eq!(replayed.lost, []);

@@ -1,11 +1,12 @@
-//! Opens the files of a journal for its scan, and finds those that are shorter than their marks say.
+//! Opens the files of a journal for its scan, finds those that are shorter than their marks say, and reads the witness.
 
 use std::path::{Path, PathBuf};
 
 use ouzel_runtime::{File, OpenMode, Shard};
 
-use crate::error::{IoContext, StorageError};
+use crate::error::{IoContext, StorageError, is_lost};
 use crate::format::size_mark::SizeMark;
+use crate::format::witness::{self, Witness};
 use crate::state::partition::align_down;
 use crate::state::recovered::CutReport;
 
@@ -32,6 +33,34 @@ impl ShortFile {
              acknowledged commits from {sequence} on"
         );
         CutReport { path: path.clone(), position: *bytes, sequence, detail }
+    }
+}
+
+/// Returns the witness of a journal. A lost witness costs no record, so it stops no start.
+pub(super) async fn read_witness(
+    shard: &Shard,
+    directory: &Path,
+    journal_id: u64,
+) -> Result<Option<Witness>, StorageError> {
+    let path = directory.join(witness::FILE_NAME);
+    let read = async { shard.fs().open(&path, OpenMode::Read).await?.read_new(witness::FILE_BYTES, 0).await };
+    match read.await {
+        Ok((bytes, buf)) => {
+            let (witness, error) = Witness::decode(buf.get(..bytes).unwrap_or_default(), Some(journal_id));
+            if let Some(error) = error {
+                tracing::warn!(path = %path.display(), %error,
+                    "damaged witness: a lost end of its journal may go unnoticed; unless the machine has just crashed, \
+                     check the disk");
+            }
+            Ok(witness)
+        }
+        Err(error) if is_lost(&error) => {
+            tracing::warn!(path = %path.display(), %error,
+                "no witness: a lost end of its journal may go unnoticed; unless an older version of ouzel ran last, \
+                 check the disk");
+            Ok(None)
+        }
+        Err(error) => Err(StorageError::io("read witness", &path, error)),
     }
 }
 

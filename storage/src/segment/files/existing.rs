@@ -13,7 +13,7 @@ use crate::error::{IoContext, StorageError};
 use crate::format::check::{CheckMap, SegmentId};
 use crate::format::index::{IndexEnd, IndexMap};
 use crate::segment::side::{SideFile, create_file};
-use crate::segment::{OpenSegment, partition_dir, read_all, segment_path};
+use crate::segment::{OpenSegment, read_all, segment_dir, segment_path};
 
 impl SegmentFiles {
     pub(super) async fn open_existing(
@@ -21,9 +21,9 @@ impl SegmentFiles {
         id: SegmentId,
         extent: SegmentExtent,
     ) -> Result<OpenSegment, StorageError> {
-        let SegmentExtent { valid_bytes, max_timestamp, is_replicated } = extent;
+        let SegmentExtent { valid_bytes, max_timestamp, is_repairable } = extent;
         let path = segment_path(&self.data_dir, id, "segment");
-        let data = self.open_data(id, &path, is_replicated).await?;
+        let data = self.open_data(id, &path, is_repairable).await?;
         let allocated = data.len().await.during("size segment", &path)?;
         let (check, check_side, is_check_damaged) = self.open_check(id, extent).await?;
         let (index, index_side, is_index_damaged) = self.open_index(id, extent).await?;
@@ -48,7 +48,7 @@ impl SegmentFiles {
             dirty: Cell::new(is_index_damaged),
             has_damaged_side: Cell::new(is_index_damaged),
             max_timestamp: Cell::new(max_timestamp),
-            is_replicated,
+            is_repairable,
             missing: allocated..valid_bytes,
             flaw,
         };
@@ -62,12 +62,12 @@ impl SegmentFiles {
         Ok(segment)
     }
 
-    async fn open_data(&self, id: SegmentId, path: &Path, is_replicated: bool) -> Result<File, StorageError> {
+    async fn open_data(&self, id: SegmentId, path: &Path, is_repairable: bool) -> Result<File, StorageError> {
         let fs = self.shard.fs();
         match fs.open(path, OpenMode::ReadWrite).await {
-            Err(error) if error.kind() == io::ErrorKind::NotFound && is_replicated && !self.is_forgotten(id) => {
-                self.create_directory(id.partition).await?;
-                self.unsynced_directories.borrow_mut().insert(partition_dir(&self.data_dir, id.partition));
+            Err(error) if error.kind() == io::ErrorKind::NotFound && is_repairable && !self.is_forgotten(id) => {
+                self.create_directory(id).await?;
+                self.unsynced_directories.borrow_mut().insert(segment_dir(&self.data_dir, id));
                 create_file(&fs, path).await
             }
             opened => opened.during("open segment", path),
@@ -79,7 +79,7 @@ impl SegmentFiles {
         &self,
         id: SegmentId,
         kind: &str,
-        is_replicated: bool,
+        is_repairable: bool,
     ) -> Result<(SideFile, Vec<u8>), StorageError> {
         let side = self.absent(id, kind);
         let file = match side.fs.open(&side.path, OpenMode::ReadWrite).await {
@@ -88,7 +88,7 @@ impl SegmentFiles {
         };
         match read_all(&file, &side.path).await {
             // The next write replaces the file.
-            Err(error) if is_replicated && error.is_damage() => Ok((side, Vec::new())),
+            Err(error) if is_repairable && error.is_damage() => Ok((side, Vec::new())),
             read => Ok((SideFile { file: Some(file), ..side }, read?)),
         }
     }
@@ -100,13 +100,13 @@ impl SegmentFiles {
         id: SegmentId,
         extent: SegmentExtent,
     ) -> Result<(CheckMap, SideFile, bool), StorageError> {
-        let (mut side, bytes) = self.read_side(id, "check", extent.is_replicated).await?;
+        let (mut side, bytes) = self.read_side(id, "check", extent.is_repairable).await?;
         // A deletion may have removed the file meanwhile, and that is no damage.
         if self.is_forgotten(id) {
             return Err(StorageError::UnknownPartition { partition: id.partition });
         }
         if side.file.is_none() {
-            self.unsynced_directories.borrow_mut().insert(partition_dir(&self.data_dir, id.partition));
+            self.unsynced_directories.borrow_mut().insert(segment_dir(&self.data_dir, id));
         }
         let (check, problem) = CheckMap::salvage(id, &bytes, extent.valid_bytes).map_err(|error| {
             let detail = format!("partition {} segment {}: {error}", id.partition, id.base);
@@ -129,7 +129,7 @@ impl SegmentFiles {
         id: SegmentId,
         extent: SegmentExtent,
     ) -> Result<(IndexMap, SideFile, bool), StorageError> {
-        let (mut side, bytes) = self.read_side(id, "index", extent.is_replicated).await?;
+        let (mut side, bytes) = self.read_side(id, "index", extent.is_repairable).await?;
         let (index, end) = IndexMap::from_bytes(id, &bytes, extent.valid_bytes);
         // The bytes that were read may not be durable, so even an undamaged file is rewritten.
         side.stale = bytes.len() as u64;

@@ -123,7 +123,7 @@ impl Model {
         let known = self.known(end_offset);
         let producers = known.iter().map(|(id, run)| (*id, of_run(run)));
         let alive = |(_, producer): &(_, Producer)| ((now_ms - producer.last_used_ms) as u64) < limits.expiration_ms;
-        ProducerSnapshot { end_offset, producers: producers.filter(alive).collect(), transactions: None }
+        ProducerSnapshot { end_offset, producers: producers.filter(alive).collect(), transactions: None, awaited: None }
     }
 
     fn verdict(&self, stamp: ProducerStamp, delta: u32, now_ms: i64) -> &'static str {

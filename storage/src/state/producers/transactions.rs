@@ -24,14 +24,12 @@ pub struct Transactions {
     pub(super) aborted: VecDeque<AbortedTransaction>,
     /// As [`TransactionSnapshot::listed_from`].
     listed_from: Offset,
-    /// As [`TransactionSnapshot::gap_end`].
-    pub(super) gap_end: Offset,
 }
 
 impl Transactions {
     /// Returns the state of a snapshot, without the open ranges, which the producers have.
-    pub(super) fn from_snapshot(TransactionSnapshot { listed_from, gap_end, aborted }: TransactionSnapshot) -> Self {
-        Self { aborted: aborted.into(), listed_from, gap_end, ..Self::default() }
+    pub(super) fn from_snapshot(TransactionSnapshot { listed_from, aborted }: TransactionSnapshot) -> Self {
+        Self { aborted: aborted.into(), listed_from, ..Self::default() }
     }
 
     /// Returns the state as of `end`.
@@ -39,7 +37,6 @@ impl Transactions {
         let is_saved = |one: &AbortedTransaction| one.marker_offset < end && !Mutation::AbortedListNotSaved.is_active();
         TransactionSnapshot {
             listed_from: self.listed_from.min(end),
-            gap_end: self.gap_end.min(end),
             aborted: self.aborted.iter().copied().take_while(is_saved).collect(),
         }
     }
@@ -104,7 +101,6 @@ impl Transactions {
     pub(super) fn cut(&mut self, end: Offset) -> VecDeque<AbortedTransaction> {
         self.closing.retain(|range| range.end < end);
         self.listed_from = self.listed_from.min(end);
-        self.gap_end = self.gap_end.min(end);
         self.aborted.split_off(self.aborted.partition_point(|one| one.marker_offset < end))
     }
 

@@ -4,6 +4,7 @@ use ouzel_protocol::SetId;
 use ouzel_protocol::peer::{LogEntry, Members, Operation, Payload, ReplicaState, Write, operations, write_batch};
 
 use super::*;
+use crate::Proof;
 use crate::cleanup::retention::Retention;
 use crate::format::sets::{BatchOrigin, StoredSet};
 
@@ -152,7 +153,7 @@ fn direct_writes_survive_the_copy_of_other_records_into_their_place() {
 
 #[test]
 fn direct_writes_survive_the_deletion_of_their_partition() {
-    assert_two_direct_writes_survive(async |store| store.drop_partition(ID).await.expect("dropped"));
+    assert_two_direct_writes_survive(async |store| store.drop_partition(ID, Proof::Deleted).await.expect("dropped"));
 }
 
 #[test]
@@ -165,7 +166,7 @@ fn a_full_disk_deletes_a_partition_with_more_direct_writes_than_its_least_reserv
         }
         store.0.shard.sleep(Duration::from_secs(1)).await;
         disk.fill_at_nth(1);
-        store.drop_partition(ID).await.expect("dropped");
+        store.drop_partition(ID, Proof::Deleted).await.expect("dropped");
     });
     disk.heal();
     assert_entries(&disk, &(1..13).map(|offset| entry(offset, 1)).collect::<Vec<_>>());
@@ -237,7 +238,7 @@ fn the_entry_of_a_new_leader_replaces_direct_writes_at_any_power_cut() {
 fn a_set_with_a_damaged_direct_write_is_not_sound() {
     let disk = SimDisk::new(1);
     with_store(&disk, 1, config(), leave_two_direct_writes);
-    let segment = partition_dir(Path::new("/data"), ID).join("0000000000000000.segment");
+    let segment = partition_dir(Path::new("/data"), ID, Arrival::FIRST).join("0000000000000000.segment");
     disk.corrupt(&segment, 1_500_000, 1).expect("the file has that byte");
     assert!(!recovered_set(&disk).is_sound());
 }

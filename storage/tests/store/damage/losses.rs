@@ -55,7 +55,7 @@ type Logs = BTreeMap<PartitionId, Log>;
 /// Returns the settings of a history. Every second one has direct writes.
 fn config(seed: u64) -> StoreConfig {
     let direct_write_bytes_min = if seed.is_multiple_of(2) { usize::MAX } else { BLOCK };
-    StoreConfig { direct_write_bytes_min, seal_after_ms: 50, compaction_bytes_max: 64 * 1024, ..scene::config() }
+    StoreConfig { direct_write_bytes_min, witness_after_ms: 50, compaction_bytes_max: 64 * 1024, ..scene::config() }
 }
 
 /// Returns the partitions. The segments of the first one are large enough for an index.
@@ -90,7 +90,7 @@ impl Node {
             let id = incarnation.0 * 100 + u64::from(index);
             stores.push(Store::create(shard, data, ShardIndex(index), incarnation, id, config(seed), own).await?);
         }
-        retire_old(shard, data, incarnation, &live).await?;
+        retire_old(shard, data, incarnation).await?;
         stores.iter().for_each(Store::begin);
         Ok(Self { start: CommittedStart { incarnation, shards }, stores, lost: recovered.report.lost })
     }
@@ -138,7 +138,7 @@ impl Node {
         }
     }
 
-    /// Stops in good order, or waits for the seals so that the end of the run is a crash.
+    /// Stops in good order, or waits for the witnesses so that the end of the run is a crash.
     async fn stop(&self, shard: &Shard, is_clean: bool) -> CommittedStart {
         shard.sleep(Duration::from_millis(200)).await;
         for store in self.stores.iter().filter(|_| is_clean) {
@@ -157,7 +157,7 @@ impl Node {
                 producer.last_used_ms = 0;
             }
             let end_offset = store.offsets(id).expect("open").high_watermark;
-            let producers = ProducerSnapshot { end_offset, producers, transactions: None };
+            let producers = ProducerSnapshot { end_offset, producers, transactions: None, awaited: None };
             let producers = ProducerSnapshot::decode(&producers.encode()).expect("a checkpoint can hold the producers");
             let start = store.log_start(id).expect("open");
             let mut log = Log { start, end: start, batches: Vec::new(), producers };
@@ -215,7 +215,6 @@ enum Damage {
 struct Place {
     path: PathBuf,
     range: Range<usize>,
-    is_seal: bool,
 }
 
 /// Returns the commits of all journal files, in the order of the files.
@@ -225,33 +224,27 @@ fn commits(disk: &SimDisk) -> Vec<Place> {
         let bytes = disk.read_file(&path).expect("there");
         for at in (0..bytes.len()).step_by(BLOCK) {
             let Ok(commit) = parse_commit(&bytes[at..]) else { continue };
-            places.push(Place {
-                path: path.clone(),
-                range: at..at + commit.padded_bytes(),
-                is_seal: commit.header().seal,
-            });
+            places.push(Place { path: path.clone(), range: at..at + commit.padded_bytes() });
         }
     }
     places
 }
 
-fn zero(disk: &SimDisk, path: &Path, range: Range<usize>) {
+pub(super) fn zero(disk: &SimDisk, path: &Path, range: Range<usize>) {
     let bytes = disk.read_file(path).expect("there");
     range.filter(|at| bytes[*at] != 0).for_each(|at| disk.corrupt(path, at as u64, bytes[at]).expect("in the file"));
 }
 
 /// Damages a commit. Returns false if this damage does not apply to it.
 fn destroy(disk: &SimDisk, places: &[Place], index: usize, damage: Damage) -> bool {
-    let Place { path, range, is_seal } = &places[index];
+    let Place { path, range } = &places[index];
     match damage {
         Damage::ZeroedFirstBlock => zero(disk, path, range.start..range.start + BLOCK),
         Damage::FlippedLastBytes => {
             (range.end - 100..range.end).for_each(|at| disk.corrupt(path, at as u64, 0x5a).expect("in the file"));
         }
         Damage::ZeroedWithEarlier(distance) => {
-            // Without its seal, the last commit looks like a torn write.
-            let earlier = index.checked_sub(distance).map(|earlier| &places[earlier]);
-            let Some(earlier) = earlier.filter(|earlier| !earlier.is_seal && !is_seal) else { return false };
+            let Some(earlier) = index.checked_sub(distance).map(|earlier| &places[earlier]) else { return false };
             zero(disk, path, range.clone());
             zero(disk, &earlier.path, earlier.range.clone());
         }

@@ -16,8 +16,8 @@ use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
 use ouzel_storage::format::commit::parse_commit;
 use ouzel_storage::format::producers::ProducerSnapshot;
 use ouzel_storage::{
-    AssignedIds, CommittedStart, CutReport, PartitionConfig, ProducerLimits, RecoveryReport, RecoveryResult, Retention,
-    StorageError, Store, StoreConfig, recover,
+    AssignedIds, CommittedStart, CutReport, PartitionConfig, ProducerLimits, Proof, RecoveryReport, RecoveryResult,
+    Retention, StorageError, Store, StoreConfig, recover,
 };
 
 use super::{BLOCK, DATA, LIVE};
@@ -39,8 +39,8 @@ pub(crate) fn config() -> StoreConfig {
         background_bytes_per_second_max: None,
         segments_open_max: 8,
         syncs_apart_max: 32,
-        // Long enough that no scene writes a seal. A seal would prove the last commit.
-        seal_after_ms: 1_000_000,
+        // Long enough that no scene writes its witness, which would prove the last commit.
+        witness_after_ms: 1_000_000,
         segment_bytes_max: 1 << 31,
         producers_max: 64,
         producers: ProducerLimits::default(),
@@ -53,7 +53,7 @@ pub(crate) fn partition_config() -> PartitionConfig {
         flush_interval_ms: 5,
         segment_bytes: 2 * BLOCK as u64,
         batch_bytes_max: 8 * 1024,
-        is_replicated: false,
+        is_repairable: false,
     }
 }
 
@@ -102,7 +102,7 @@ pub(crate) struct Outcome {
     pub(crate) refused: Vec<StorageError>,
 }
 
-fn batch(producer: u64, sequence: u32, bytes: usize) -> Vec<u8> {
+pub(crate) fn batch(producer: u64, sequence: u32, bytes: usize) -> Vec<u8> {
     let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
     let value: Vec<u8> = (0..bytes).map(|at| (at as u64 * 31 + producer * 7 + u64::from(sequence)) as u8 | 1).collect();
     for _ in 0..2 {
@@ -169,7 +169,7 @@ pub(crate) fn scene(history: History, last_batches: &[(u64, usize)]) -> Scene {
             let ids = if rounds == 0 { 0..LIVE + 1 } else { 0..LIVE };
             appender.append_all(&ids.map(|id| (id, 500)).collect::<Vec<_>>()).await;
             if rounds == 0 {
-                store.drop_partition(PartitionId(LIVE)).await.expect("dropped");
+                store.drop_partition(PartitionId(LIVE), Proof::Deleted).await.expect("dropped");
                 appender.append_all(&[(2, 3_900), (2, 500), (3, 500)]).await;
                 // These batches begin a second segment. The removal of the first one syncs it and writes a checkpoint.
                 let second = appender.append_all(&[(2, 3_900), (2, 500)]).await[0].1;
@@ -245,7 +245,8 @@ pub(crate) async fn read_all(store: &Store) -> Result<Outcome, StorageError> {
     for id in live().into_keys() {
         let log_start = store.log_start(id)?;
         let end = store.offsets(id)?.high_watermark;
-        let mut producers = ProducerSnapshot { end_offset: end, producers: store.producers(id)?, transactions: None };
+        let mut producers =
+            ProducerSnapshot { end_offset: end, producers: store.producers(id)?, transactions: None, awaited: None };
         producers.producers.iter_mut().for_each(|(_, producer)| producer.last_used_ms = 0);
         let mut bytes = Vec::new();
         let mut from = log_start;

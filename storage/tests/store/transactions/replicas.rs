@@ -13,8 +13,8 @@ use ouzel_protocol::*;
 use ouzel_runtime::Shard;
 use ouzel_storage::producers::LeaderState;
 use ouzel_storage::{
-    AssignedIds, CommittedStart, Compaction, ProducerError, ProducerLimits, StorageError, Store, StoreConfig, recover,
-    retire_old,
+    AssignedIds, CommittedStart, Compaction, DigestScope, ProducerError, ProducerLimits, Proof, StorageError, Store,
+    StoreConfig, recover, retire_old,
 };
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -87,7 +87,7 @@ impl Replicas {
         shard.fs().sync_dir(Path::new("/")).await.expect("synced");
         world.borrow_mut().committed = Some(CommittedStart { incarnation, shards: 2 });
         stores.iter().for_each(Store::begin);
-        retire_old(shard, data, incarnation, &live).await.expect("retired");
+        retire_old(shard, data, incarnation).await.expect("retired");
         let replicas = Self { world, stores, staged: VecDeque::new() };
         replicas.check_offsets();
         let batch_count = replicas.world.borrow().history.batches.len();
@@ -213,23 +213,24 @@ impl Replicas {
         self.store().remove_replaced().await.expect("removed");
     }
 
-    /// Copies the next batches from the leader, with stand-ins for its gaps.
+    /// Copies the next batches from the leader, behind its producers.
     pub(super) async fn copy(&self) {
         let (store, id) = (self.store(), self.copy_id());
-        let (mut next, source) = (store.end_offset(id).expect("open"), store.offsets(LEADER).expect("open"));
+        let (next, source) = (store.end_offset(id).expect("open"), store.offsets(LEADER).expect("open"));
         let wanted = next.max(source.log_start)..source.high_watermark;
         let proven = store.read_proven(LEADER, wanted, 1 << self.draw(12..19), true).await.expect("readable");
-        let stand_ins = store.stand_ins(LEADER).expect("open");
-        let within = |gap: Range<Offset>| {
-            let found = stand_ins.iter().filter(move |(header, _)| gap.contains(&header.base_offset));
-            found.map(|(header, batch)| (*header, &batch[..]))
-        };
-        let mut copied = Vec::new();
-        for (header, batch) in batches(&proven.batches).flatten() {
-            copied.extend(within(next..header.base_offset).chain([(header, batch)]));
-            next = header.end_offset();
+        // A copy that has stored a gap may get no further state, because entries continue it.
+        let mut end = next;
+        let is_dense = batches(&proven.batches)
+            .flatten()
+            .all(|(header, _)| header.base_offset == std::mem::replace(&mut end, header.end_offset()));
+        if (!is_dense || end < proven.end) && store.copied_state_end(id).expect("open") < proven.end {
+            let mut states = store.copy_states().expect("there is space");
+            states.add(id, store.producers_for_copy(LEADER, usize::MAX).expect("open"));
+            states.save().await.expect("saved");
         }
-        for (header, batch) in copied.into_iter().chain(within(next..proven.end)) {
+        self.follow_log_start().await;
+        for (header, batch) in batches(&proven.batches).flatten() {
             let idle_ms = header.identity().and_then(|producer| store.producer_idle_ms(LEADER, producer.id));
             store.import(id, &header, batch, idle_ms).await.expect("imported");
         }
@@ -258,7 +259,7 @@ impl Replicas {
         let old = self.copy_id();
         self.world.borrow_mut().copy_id.0 += 1;
         self.store().open_partition(self.copy_id(), partition_config());
-        self.store().drop_partition(old).await.expect("dropped");
+        self.store().drop_partition(old, Proof::Deleted).await.expect("dropped");
     }
 
     /// Gives all partitions to the other shard.
@@ -318,7 +319,8 @@ impl Replicas {
     async fn digests(&self, id: PartitionId, mut offsets: Range<Offset>) -> Vec<Digest> {
         let mut digests = Vec::new();
         while !offsets.is_empty() {
-            let response = self.store().digests(id, offsets.clone(), true).await.expect("readable");
+            let scope = DigestScope { is_by_record: true, has_epoch: true };
+            let response = self.store().digests(id, offsets.clone(), scope).await.expect("readable");
             assert!(response.reached > offsets.start, "{offsets:?} of partition {id}: {response:?}");
             offsets.start = response.reached;
             digests.extend(response.digests);

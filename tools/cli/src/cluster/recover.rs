@@ -1,10 +1,11 @@
-//! `ouzel cluster recover`: prints the data that may be lost, and then lets the broker recover a data directory. Runs
-//! on the CLI's main thread.
+//! `ouzel cluster recover`: prints the data that may be lost, and then lets the broker recover the data directories.
+//! Runs on the CLI's main thread.
 
-use std::collections::BTreeMap;
+use std::path::Path;
 
-use anyhow::{Result, bail};
-use ouzel_broker::{Inventory, SurvivingCopy, recover_cluster};
+use anyhow::{Context, Result, ensure};
+use ouzel_broker::Survivors;
+use ouzel_broker_core::recovery::Recovery;
 use ouzel_protocol::units::counted;
 use serde_json::{Value, json};
 
@@ -13,61 +14,102 @@ use crate::output::{listed, print_json, print_line, table};
 
 /// Runs the command. Without `--accept-loss`, it only prints, and fails.
 pub(crate) fn run(args: &RecoverArgs, json: bool) -> Result<()> {
+    ensure!([0, args.data_dir.len()].contains(&args.peer.len()), "give --peer once for each --data-dir, or not at all");
+    let survivors = Survivors { data_dirs: args.data_dir.clone(), peers: args.peer.clone() };
+    if let Some(to) = &args.save_inventory {
+        return save(&survivors, to, json);
+    }
+
     let mut printed = Ok(());
-    let mut node = None;
-    let recovered = recover_cluster(&args.data_dir, |inventory| {
-        node = Some(inventory.node);
-        printed = if json { print_json(&in_json(inventory)) } else { print_line(&in_words(inventory)) };
+    let recovered = survivors.recover(args.inventories.as_deref(), |plan| {
+        printed = if json { print_json(&in_json(plan)) } else { print_line(&in_words(plan, args)) };
         printed.is_ok() && args.accept_loss
     })?;
     printed?;
-    let Some(cluster_id) = recovered else {
-        bail!("nothing was recovered: stop the other nodes for good, and repeat the command with --accept-loss");
-    };
-    if json {
-        return print_json(&json!({ "recovered": true, "cluster_id": cluster_id.to_string() }));
-    }
-    let id = node.map(|node| format!(" with --node-id {node}")).unwrap_or_default();
-    print_line(&format!(
-        "\nrecovered: this is the only node of the new cluster {cluster_id}\n\
-         start it{id}, as the first node of a --join list whose other nodes have empty data directories"
-    ))
-}
+    let plan = recovered
+        .context("nothing was recovered: stop the other nodes for good, and repeat the command with --accept-loss")?;
 
-fn in_json(inventory: &Inventory) -> Value {
-    let copy = |copy: &SurvivingCopy| json!({ "topic": copy.topic, "partition": copy.partition.0, "end_offset": copy.end.map(|end| end.0) });
-    json!({
-        "node": inventory.node.0,
-        "other_nodes": Vec::from_iter(inventory.others.iter().map(|node| node.0)),
-        "partitions": Vec::from_iter(inventory.partitions.iter().map(copy)),
+    let cluster_id = cluster_id(&plan);
+    if json {
+        return print_json(&json!({ "recovered": true, "cluster_id": cluster_id }));
+    }
+    print_line(&match &nodes(&plan)[..] {
+        [node] => format!(
+            "\nrecovered: this is the only node of the new cluster {cluster_id}\n\
+             start it with --node-id {node}, as the first node of a --join list whose other nodes have empty data \
+             directories"
+        ),
+        nodes => format!(
+            "\nrecovered: nodes {} are the new cluster {cluster_id}\n\
+             once each of them is recovered, start them as before, and all other nodes with empty data directories",
+            listed(nodes)
+        ),
     })
 }
 
-fn in_words(inventory: &Inventory) -> String {
-    let mut topics = BTreeMap::<_, Vec<_>>::new();
-    inventory.partitions.iter().for_each(|copy| topics.entry(&copy.topic).or_default().push(copy));
-    let row = |(topic, copies): (&String, Vec<&SurvivingCopy>)| {
-        let lost: Vec<_> = copies.iter().filter(|copy| copy.end.is_none()).map(|copy| copy.partition.0).collect();
-        let ends: u64 = copies.iter().filter_map(|copy| copy.end).map(|end| end.0).sum();
+fn save(survivors: &Survivors, to: &Path, json: bool) -> Result<()> {
+    let files: Vec<_> = survivors.save_inventories(to)?.iter().map(|path| path.display().to_string()).collect();
+    if json {
+        return print_json(&json!({ "inventories": files }));
+    }
+    print_line(&format!(
+        "saved {}\ngive each surviving host the files of all, and continue there with --inventories {}",
+        files.join(", "),
+        to.display()
+    ))
+}
+
+fn in_json(plan: &Recovery) -> Value {
+    let partitions = plan.image.partitions().map(|(topic, index, partition)| {
+        let node = partition.leader.map(|node| node.0);
+        let end = plan.ends.get(&partition.partition_id).map(|end| end.0);
+        json!({ "topic": topic.name, "partition": index.0, "node": node, "end_offset": end })
+    });
+    json!({
+        "cluster_id": cluster_id(plan),
+        "nodes": nodes(plan),
+        "other_nodes": Vec::from_iter(plan.locked_out.iter().map(|node| node.0)),
+        "partitions": Vec::from_iter(partitions),
+    })
+}
+
+fn in_words(plan: &Recovery, args: &RecoverArgs) -> String {
+    let rows = plan.image.topics().map(|topic| {
+        let ends = || topic.indexed().map(|(index, partition)| (index.0, plan.ends.get(&partition.partition_id)));
+        let lost: Vec<_> = ends().filter(|(_, end)| end.is_none()).map(|(index, _)| index).collect();
+        let sum: u64 = ends().filter_map(|(_, end)| Some(end?.0)).sum();
         let lost = if lost.is_empty() { "-".to_owned() } else { listed(&lost) };
-        vec![topic.clone(), copies.len().to_string(), ends.to_string(), lost]
-    };
+        vec![topic.name.clone(), topic.partitions.len().to_string(), sum.to_string(), lost]
+    });
     let header = ["topic", "partitions", "sum of end offsets", "partitions without a copy"];
-    let lost_count = inventory.partitions.iter().filter(|copy| copy.end.is_none()).count();
-    let lost = match lost_count {
-        0 => String::new(),
-        _ => format!(
-            "lost: all records of {} without a copy on node {}\n",
-            counted(lost_count, "partition"),
-            inventory.node
-        ),
-    };
-    let others: Vec<_> = inventory.others.iter().map(|node| node.0).collect();
-    format!(
-        "{}\n\n\
-         {lost}may be lost: records, committed offsets and changes of topics that had not reached this directory\n\
-         locked out: {}",
-        table(&header, &[1, 2], topics.into_iter().map(row)),
-        if others.is_empty() { "no other node".to_owned() } else { format!("nodes {}", listed(&others)) },
-    )
+    let mut lines = vec![table(&header, &[1, 2], rows).to_string(), String::new()];
+
+    for (node, member) in plan.image.members() {
+        let (host, ports) = member.registration.peer_address();
+        lines.push(format!("survivor: node {node}, which its peers will expect at {host}:{}", ports[0]));
+    }
+    let lost_count = plan.image.partition_count() - plan.ends.len();
+    if lost_count > 0 {
+        lines.push(format!("lost: all records of {} that no survivor has", counted(lost_count, "partition")));
+    }
+    lines.push("may be lost: records, committed offsets and changes of topics that had reached no survivor".to_owned());
+    if !plan.locked_out.is_empty() {
+        lines.push(format!(
+            "locked out: nodes {}; if one of their directories has survived, it must take part now, with a further \
+             --data-dir or with --save-inventory",
+            listed(&Vec::from_iter(plan.locked_out.iter().map(|node| node.0)))
+        ));
+    }
+    if args.inventories.is_some() {
+        lines.push(format!("new cluster: {}; each host must show this id", cluster_id(plan)));
+    }
+    lines.join("\n")
+}
+
+fn nodes(plan: &Recovery) -> Vec<u32> {
+    plan.image.nodes().map(|(node, _)| node.0).collect()
+}
+
+fn cluster_id(plan: &Recovery) -> String {
+    plan.image.cluster_id().expect("a recovery names its cluster").to_string()
 }

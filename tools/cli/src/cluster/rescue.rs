@@ -1,7 +1,7 @@
-//! `ouzel cluster rescue`: prints the data that may be lost, and then lets the cluster rescue its partitions without a
-//! leader. Runs on the CLI's main thread.
+//! `ouzel cluster rescue`: prints the data that may be lost, and then lets the cluster run exactly the plan that
+//! it has printed. Runs on the CLI's main thread.
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use ouzel_protocol::units::counted;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -13,6 +13,11 @@ use crate::output::{listed, print_json, print_line, table};
 
 #[derive(Debug, Deserialize)]
 struct Rescue {
+    rescued: bool,
+    /// `None` if there is nothing to rescue.
+    plan: Option<String>,
+    left_alone: usize,
+    awaited_nodes: Vec<u32>,
     count: usize,
     without_copy: usize,
     replica_sets: Vec<u32>,
@@ -28,27 +33,32 @@ struct Partition {
     end_offset: Option<u64>,
 }
 
-/// Runs the command. Without `--accept-loss`, it only prints, and fails if there is anything to rescue.
+/// Runs the command. Without `--accept-loss` and `--plan`, it only prints, and fails if a partition has no leader.
 pub(crate) fn run(args: &RescueArgs, json: bool) -> Result<()> {
-    let request = json!({ "accept_loss": args.accept_loss }).to_string();
+    let accept_loss = args.accept_loss && args.plan.is_some();
+    let request = json!({ "lost_nodes": args.lost, "accept_loss": accept_loss, "plan": args.plan }).to_string();
     let body = block_on(async { Ok(args.port.http()?.post("/api/v1/cluster/rescue", request).await?) })?;
     let rescue: Rescue = parse(&body)?;
-    let is_needed = rescue.count > 0 || !rescue.replica_sets.is_empty();
-    match is_needed {
-        _ if json => print_json(&parse::<Value>(&body)?)?,
-        false => print_line("all partitions and replica sets have leaders: nothing needs a rescue")?,
-        true if args.accept_loss => print_line(&format!(
-            "{}\n\nrescued; now remove each lost node with `ouzel cluster remove`, and wait for `ouzel cluster status`",
-            rescue.in_words()
-        ))?,
-        true => print_line(&rescue.in_words())?,
+    if json { print_json(&parse::<Value>(&body)?) } else { print_line(&rescue.in_words()) }?;
+    if rescue.rescued {
+        return Ok(());
+    }
+
+    if let Some(plan) = &rescue.plan {
+        bail!("nothing was rescued; to accept this plan, run `{} --accept-loss --plan {plan}`", command(&args.lost));
     }
     ensure!(
-        args.accept_loss || !is_needed,
-        "nothing was rescued: start every node that can run, stop the others for good, and repeat the command with \
-         --accept-loss"
+        rescue.awaited_nodes.is_empty(),
+        "nothing was rescued: start every node that can run, and name only those that are lost for good; for all that \
+         are down, that is `{}`",
+        command(&[&args.lost[..], &rescue.awaited_nodes[..]].concat())
     );
+    ensure!(rescue.left_alone == 0, "nothing was rescued: for partitions whose nodes all run, see `{}`", command(&[]));
     Ok(())
+}
+
+fn command(lost: &[u32]) -> String {
+    lost.iter().fold("ouzel cluster rescue".to_owned(), |words, node| format!("{words} {node}"))
 }
 
 impl Rescue {
@@ -81,6 +91,19 @@ impl Rescue {
                 "dissolved by a rescue: {} without a leader",
                 counted(self.replica_sets.len(), "replica set")
             ));
+        }
+        if self.left_alone > 0 {
+            lines.push(format!("left alone: {} without a leader", counted(self.left_alone, "partition")));
+        }
+        if !self.awaited_nodes.is_empty() {
+            lines.push(format!("nodes that are down, but not named as lost: {}", listed(&self.awaited_nodes)));
+        }
+        if self.rescued {
+            let next = "now remove each lost node with `ouzel cluster remove`, and wait for `ouzel cluster status`";
+            lines.push(format!("\nrescued; {next}"));
+        }
+        if lines.is_empty() {
+            lines.push("all partitions have leaders: nothing needs a rescue".to_owned());
         }
         lines.join("\n")
     }

@@ -14,11 +14,12 @@ use ouzel_storage::format::direct_write::DirectWriteRef;
 use ouzel_storage::format::node_state::NodeState;
 use ouzel_storage::format::producers::ProducerSnapshot;
 use ouzel_storage::format::replicated_direct_write::ReplicatedDirectWriteRef;
+use ouzel_storage::format::stay::partition_dir;
 use serde_json::{Value, json};
 
 use super::findings::{Findings, Section, hex_name, list};
 use super::journal::{self, Journal};
-use super::{Inspection, metadata, node_state, segment};
+use super::{Inspection, metadata, node_state, segment, set_aside};
 use crate::units::human_bytes;
 
 /// Known state of a partition.
@@ -91,6 +92,7 @@ pub(super) fn inspect(path: &Path, verify: bool) -> Result<Inspection> {
         counted(topics, "topic"),
         counted(partitions.len(), "partition")
     );
+    let (set_aside_section, set_aside) = set_aside::inspect(path, log.image.as_ref());
     let json = json!({
         "kind": "data_dir",
         "node": state.map(node_state::json),
@@ -98,13 +100,15 @@ pub(super) fn inspect(path: &Path, verify: bool) -> Result<Inspection> {
         "topics": log.image.as_ref().map(metadata::topics_json),
         "journals": journals.iter().map(journal::summary_json).collect::<Vec<_>>(),
         "partitions": partitions_json(&partitions),
+        "set_aside": set_aside,
     });
-    let sections = vec![
+    let mut sections = vec![
         Section::line(head),
         node_state::section(state),
         journal::summary_section(&journals),
         partitions_section(&partitions),
     ];
+    sections.extend(set_aside_section);
     Ok(Inspection { sections, json, findings })
 }
 
@@ -231,11 +235,12 @@ fn verify_segments(
         let Some(summary) = partitions.get(&partition.partition) else { continue };
         let first =
             partition.segments.iter().rposition(|segment| segment.base_offset <= summary.log_start).unwrap_or(0);
-        let directory = path.join("partitions").join(format!("{:016x}", partition.partition.0));
+        let arrival = partition.stay.arrival();
+        let directory = partition_dir(path, partition.partition, arrival);
         for known in partition.segments.iter().skip(first) {
             let partition = partition.partition;
             let generation = known.generation;
-            let id = SegmentId { partition, base: known.base_offset, generation };
+            let id = SegmentId { partition, arrival, base: known.base_offset, generation };
             let file = directory.join(format!("{}.segment", id.file_stem()));
             if known.bytes > 0 && !file.exists() {
                 findings.damage(&file, 0, "the segment is missing, but the checkpoint lists it");
@@ -288,8 +293,8 @@ fn verify_direct_writes(
             _ => DirectWriteRef::decode(&payload, entry.position).ok().map(|direct| (entry.position, direct.checksums)),
         };
         if let Some((position, checksums)) = blocks.filter(|_| is_kept && is_new) {
-            let file =
-                path.join(format!("partitions/{:016x}/{:016x}.segment", entry.partition.0, entry.segment_base.0));
+            let file = partition_dir(path, entry.partition, entry.stay.arrival())
+                .join(format!("{:016x}.segment", entry.segment_base.0));
             segment::verify_blocks(&file, position, &checksums, findings)?;
         }
     }

@@ -15,10 +15,11 @@ use ouzel_storage::format::commit::{
     Commit, CommitError, CommitHeader, EntryHeader, EntryKind, Salvage, parse_commit, salvage,
 };
 use ouzel_storage::format::size_mark::SizeMark;
+use ouzel_storage::format::witness::FILE_NAME as WITNESS_NAME;
 use serde_json::{Value, json};
 
-use super::Inspection;
 use super::findings::{Findings, Section, Window, list, name_of, read_file};
+use super::{Inspection, witness};
 use crate::units::human_bytes;
 
 /// Largest checkpoint that is read, in bytes.
@@ -84,6 +85,9 @@ impl Journal {
 pub(super) fn read(directory: &Path) -> Result<Journal> {
     let mut findings = Findings::default();
     let checkpoint = read_checkpoints(directory, &mut findings)?;
+    // A broker may be running, so the witness is read before the commits that it proves.
+    let path = directory.join(WITNESS_NAME);
+    let witness = checkpoint.as_ref().and_then(|of| witness::read(&path, Some(of.journal_id), &mut findings));
     let mut journal = Journal {
         directory: directory.to_path_buf(),
         checkpoint,
@@ -111,7 +115,7 @@ pub(super) fn read(directory: &Path) -> Result<Journal> {
     for commit in all {
         journal.commits.insert(commit.header.fields.sequence, commit);
     }
-    check_chain(&mut journal, &broken);
+    check_chain(&mut journal, &broken, witness.map_or(0, |witness| witness.durable_sequence));
     Ok(journal)
 }
 
@@ -217,8 +221,8 @@ fn found_commit(path: &Path, position: u64, commit: &Commit<'_>) -> FoundCommit 
 
 /// Applies rule J4: from the start of replay to the highest sequence known to be durable, every commit must exist and
 /// be chained.
-fn check_chain(journal: &mut Journal, broken: &[DamagedCommit]) {
-    let known = journal.commits.values().map(|commit| commit.header.fields.durable_sequence).max().unwrap_or(0);
+fn check_chain(journal: &mut Journal, broken: &[DamagedCommit], witnessed: u64) {
+    let known = journal.commits.values().map(|commit| commit.header.fields.durable_sequence).fold(witnessed, u64::max);
     let checkpoint = journal.checkpoint.as_ref();
     let durable = known.max(checkpoint.map_or(0, |checkpoint| checkpoint.durable_sequence));
     let Some(first) =
@@ -466,8 +470,10 @@ mod tests {
     use ouzel_protocol::{Incarnation, LeaderEpoch, ShardIndex};
     use ouzel_storage::format::checkpoint::PartitionCheckpoint;
     use ouzel_storage::format::commit::{CommitHeaderFields, CommitWriter, EntryHeader};
+    use ouzel_storage::format::witness::Witness;
 
     use super::*;
+    use ouzel_storage::Stay;
 
     fn commit(sequence: u64, previous_checksum: u32) -> (Vec<u8>, u32) {
         let mut bytes = vec![0; BLOCK];
@@ -489,7 +495,7 @@ mod tests {
             end_offset: Offset(10 * sequence + 10),
             segment_base: Offset(0),
             position: 0,
-            ownership_epoch: 0,
+            stay: Stay::FIRST,
             leader_epoch: LeaderEpoch(0),
         };
         writer.push(&header, &[&[7; 100]]).expect("fits");
@@ -517,7 +523,7 @@ mod tests {
         for (durable_sequence, count) in [(1, 0), (2, 1)] {
             let partitions = vec![PartitionCheckpoint {
                 partition: PartitionId(5),
-                ownership_epoch: 0,
+                stay: Stay::FIRST,
                 leader_epoch: LeaderEpoch(0),
                 log_start: Offset(0),
                 end_offset: Offset(0),
@@ -543,7 +549,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_last_commit_is_a_note_and_one_before_it_is_damage_both_with_partitions_and_offsets() {
+    fn a_damaged_commit_is_a_note_and_a_proven_one_is_damage_both_with_partitions_and_offsets() {
         let directory = tempfile::tempdir().expect("directory");
         let checkpoint = checkpoint().encode().expect("small");
         std::fs::write(directory.path().join("checkpoint.1"), checkpoint).expect("written");
@@ -551,6 +557,16 @@ mod tests {
         let (second, _) = commit(2, checksum);
         let file = directory.path().join("00000000.journal");
         let sound = [first, second].concat();
+        let write_witness = |durable_sequence| {
+            let witness = Witness { journal_id: self::checkpoint().journal_id, durable_sequence, ..Witness::default() };
+            std::fs::write(directory.path().join(WITNESS_NAME), witness.encode().repeat(2)).expect("written");
+        };
+
+        write_witness(2);
+        std::fs::write(&file, &sound[..BLOCK]).expect("written");
+        let journal = read(directory.path()).expect("readable");
+        assert_eq!(journal.findings.damage[0].what, "commit 2, known durable, is missing");
+        write_witness(1);
 
         let mut damaged = sound.clone();
         damaged[BLOCK] ^= 1;

@@ -4,15 +4,18 @@
 //! A broker may be running on the directory, so files may change, grow and vanish while they are read. Therefore damage
 //! is reported only if a second reading finds it at the same place. If a file vanishes, everything is read again.
 
-mod clean_mark;
 mod data_dir;
 mod findings;
+mod history;
 mod journal;
 mod metadata;
 mod node_state;
+mod records;
 mod reserve;
 mod segment;
+mod set_aside;
 mod token;
+mod witness;
 
 use std::path::Path;
 
@@ -46,8 +49,9 @@ enum Kind {
     Check,
     Index,
     MetadataFile,
-    CleanMark,
+    Witness,
     NodeState,
+    History,
     Reserve,
     Token,
 }
@@ -70,6 +74,17 @@ pub(crate) fn run(args: &InspectArgs, json: bool) -> Result<()> {
     let kind = kind_of(path)?;
     // The path may name a part of a data directory.
     std::path::absolute(path)?.ancestors().try_for_each(ouzel_broker::refuse_older_data)?;
+    if args.records {
+        return match kind {
+            Kind::Segment => records::print_segments(std::slice::from_ref(path)),
+            Kind::PartitionDir => records::print_segments(&segment::segments_of(path)?),
+            Kind::JournalDir => records::print_journal(path),
+            _ => bail!(
+                "--records cannot read {}: name a segment, or a directory in partitions or journals",
+                path.display()
+            ),
+        };
+    }
     let mut inspection = inspect_settled(kind, path, args.verify)?;
     for _ in 0..CONFIRMATIONS {
         if inspection.findings.damage.is_empty() {
@@ -120,8 +135,9 @@ fn inspect(kind: Kind, path: &Path, verify: bool) -> Result<Inspection> {
         Kind::Index => segment::inspect_index(path),
         Kind::MetadataDir => metadata::inspect_directory(path),
         Kind::MetadataFile => metadata::inspect_file(path),
-        Kind::CleanMark => clean_mark::inspect(path),
+        Kind::Witness => Ok(witness::inspect(path)),
         Kind::NodeState => node_state::inspect(path),
+        Kind::History => history::inspect(path),
         Kind::Reserve => reserve::inspect(path),
     }
 }
@@ -163,13 +179,14 @@ fn kind_of(path: &Path) -> Result<Kind> {
         (".copy", Kind::MetadataFile),
         ("checkpoint.0", Kind::Checkpoint),
         ("checkpoint.1", Kind::Checkpoint),
-        (clean_mark::NAME, Kind::CleanMark),
+        (ouzel_storage::format::witness::FILE_NAME, Kind::Witness),
         (ouzel_storage::format::node_state::FILE_NAME, Kind::NodeState),
+        (ouzel_storage::format::history::FILE_NAME, Kind::History),
     ];
     kinds.into_iter().find(|(suffix, _)| name.ends_with(suffix)).map(|(_, kind)| kind).with_context(|| {
         format!(
             "{} is not an ouzel file: expected a journal, checkpoint, segment, check, index, metadata log, node-state, \
-             clean-stop, reserve or token file",
+             history, witness, reserve or token file",
             path.display()
         )
     })

@@ -4,15 +4,16 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use ouzel_protocol::{BATCH_HEADER_BYTES, BatchHeader, PartitionId, check_batch, crc, parse_header};
+use ouzel_protocol::{BATCH_HEADER_BYTES, BatchHeader, check_batch, crc, parse_header};
 use ouzel_storage::config::BLOCK;
 use ouzel_storage::format::check::{CHECK_SLOT_BYTES, CheckMap, SegmentId};
 use ouzel_storage::format::filler;
 use ouzel_storage::format::index::{IndexEnd, IndexMap};
+use ouzel_storage::format::stay::parse_prefixed_dir_name;
 use serde_json::json;
 
 use super::Inspection;
-use super::findings::{Findings, Section, Window, hex_name, list, name_of, read_file};
+use super::findings::{Findings, Section, Window, list, name_of, read_file};
 use crate::units::human_bytes;
 
 /// Largest side file or index that is read, in bytes.
@@ -178,13 +179,13 @@ fn walk(
 }
 
 /// Returns the segment that a path names: the directory gives the partition, and the file gives the base offset.
-fn id_of(path: &Path, suffix: &str) -> Result<SegmentId> {
+pub(super) fn id_of(path: &Path, suffix: &str) -> Result<SegmentId> {
     let name = name_of(path).unwrap_or_default();
     let absolute = path.canonicalize().with_context(|| format!("cannot inspect {}", path.display()))?;
     let parent = absolute.parent().and_then(name_of);
-    let partition = parent.and_then(|name| hex_name(&name, "")).map(PartitionId);
+    let copy = parent.and_then(|name| parse_prefixed_dir_name(&name));
     let stem = name.strip_suffix(suffix);
-    match partition.zip(stem).and_then(|(partition, stem)| SegmentId::parse_file_stem(partition, stem)) {
+    match copy.zip(stem).and_then(|((id, arrival), stem)| SegmentId::parse_file_stem(id, arrival, stem)) {
         Some(id) => Ok(id),
         None => bail!(
             "{} is not at a segment's path: DATA_DIR/partitions/<partition id>/<base offset>{suffix}",
@@ -298,6 +299,6 @@ pub(super) fn inspect_directory(path: &Path, check: bool) -> Result<Inspection> 
 }
 
 /// Returns the segments in a partition's directory, sorted by base offset.
-fn segments_of(path: &Path) -> Result<Vec<PathBuf>> {
+pub(super) fn segments_of(path: &Path) -> Result<Vec<PathBuf>> {
     Ok(list(path)?.iter().filter(|name| name.ends_with(".segment")).map(|name| path.join(name)).collect())
 }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use crate::common::{Broker, assert_refused, directory, run, stdout_of};
+use crate::common::{Broker, assert_refused, directory, run, stdout_of, until};
 
 fn inspect(path: &Path, words: &[&str]) -> Value {
     let path = path.to_str().expect("path");
@@ -109,4 +109,34 @@ fn topics_that_are_deleted_meanwhile_are_no_damage() {
             assert_eq!(inspect(path, &["--verify"])["damage"], Value::Array(Vec::new()));
         }
     });
+}
+
+#[test]
+fn a_directory_without_a_proof_is_kept_and_listed_and_its_sound_records_can_be_read() {
+    let directory = directory();
+    let path = directory.path();
+    let records = |path: &Path| stdout_of(&run(&["inspect", "--records", path.to_str().expect("path")]));
+    let broker = Broker::start(path, &["--shards", "1"]);
+    broker.stdout(&["topic", "create", "orders", "--partitions", "1"]);
+    for line in ["first".to_owned(), "second".to_owned(), "x".repeat(100_000)] {
+        stdout_of(&broker.produce(&["orders"], &format!("{line}\n")));
+    }
+    broker.stop();
+    assert_eq!(records(&path.join("journals/0000000000000001-0000")).lines().count(), 3);
+
+    // No metadata knows this partition.
+    let foreign = path.join("partitions/00000000000000ff.00002a/0000000000000000.segment");
+    std::fs::create_dir(foreign.parent().expect("a directory")).expect("created");
+    std::fs::copy(path.join("partitions/0000000000000000/0000000000000000.segment"), &foreign).expect("copied");
+    flip(&foreign, 64);
+    let broker = Broker::start(path, &["--shards", "1"]);
+    until(|| broker.stdout(&["cluster", "status"]).contains("has set aside"));
+
+    let kept = PathBuf::from(inspect(path, &[])["set_aside"][0]["path"].as_str().expect("a path"));
+    let lines = records(&kept);
+    assert!(lines.contains("second") && !lines.contains("first"), "{lines}");
+    stdout_of(&broker.produce(&["orders", "--format", "json"], &lines));
+
+    std::fs::remove_dir_all(kept).expect("removed");
+    until(|| !broker.stdout(&["cluster", "status"]).contains("has set aside"));
 }

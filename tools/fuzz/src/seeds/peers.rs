@@ -1,5 +1,6 @@
 //! Seeds of the protocol between nodes: a frame of every kind, and the bodies of payloads.
 
+use ouzel_broker_core::history::History;
 use ouzel_protocol::batch::parse_header;
 use ouzel_protocol::native::Field;
 use ouzel_protocol::peer::*;
@@ -98,6 +99,8 @@ fn messages() -> Vec<Message> {
         raft(RaftKind::Snapshot, Vec::new(), Some(snapshot)),
         Message::Gossip(Gossip { version: MetadataVersion(4), sets: vec![status], linked: vec![NodeId(2)] }),
         Message::Bulk,
+        Message::Testimony(History::default().testify(REPLICA, MetadataVersion(4), REPLICA)),
+        Message::Step(Default::default()),
         Message::Relay(Relay::of(NodeId(1), NodeId(2), Message::Ping)),
         Message::Request(Request { id: 1, call: Call::Copy, body: body.clone() }),
         Message::Response(Response { id: 1, error: ErrorCode::NotLeader, body }),

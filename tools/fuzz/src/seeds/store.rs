@@ -3,6 +3,7 @@
 
 use ouzel_protocol::native::Field;
 use ouzel_protocol::{BatchBuilder, Codec, Dialect, LeaderEpoch, Offset, PartitionId, SetId, ShardIndex};
+use ouzel_storage::Stay;
 use ouzel_storage::StoredSet;
 use ouzel_storage::format::BLOCK;
 use ouzel_storage::format::check::{CheckMap, CheckSlot};
@@ -109,7 +110,7 @@ fn partition(id: u64) -> PartitionCheckpoint {
     };
     PartitionCheckpoint {
         partition: PartitionId(id),
-        ownership_epoch: 2,
+        stay: Stay(2),
         leader_epoch: LeaderEpoch(5),
         log_start: Offset(0),
         end_offset: Offset(20),
@@ -131,7 +132,7 @@ fn entry(kind: EntryKind, partition: u64, base: u64, end: u64, position: u64) ->
         end_offset: Offset(end),
         segment_base: Offset(0),
         position,
-        ownership_epoch: 0,
+        stay: Stay::FIRST,
         leader_epoch: LeaderEpoch(0),
     }
 }

@@ -17,6 +17,7 @@ use ouzel_storage::format::commit::{CommitWriter, parse_commit};
 use ouzel_storage::format::index::{IndexEnd, IndexMap};
 use ouzel_storage::format::metadata::{encode_metadata_entry, parse_metadata_entry};
 use ouzel_storage::format::node_state::{self, NodeState};
+use ouzel_storage::format::stay::Arrival;
 use ouzel_storage::format::{BLOCK, padded_to_block};
 use ouzel_storage::metadata_log::{LoadedLog, MetadataLog};
 use ouzel_storage::{AssignedIds, CommittedStart, PartitionConfig, RecoveredPartition, StoreConfig, recover};
@@ -25,7 +26,8 @@ use crate::oracle::{Heap, bounded};
 use crate::reseal;
 
 /// The segment of the side files and indexes in the corpus.
-pub(crate) const SEGMENT: SegmentId = SegmentId { partition: PartitionId(0x1234), base: Offset(1000), generation: 0 };
+pub(crate) const SEGMENT: SegmentId =
+    SegmentId { partition: PartitionId(0x1234), arrival: Arrival::FIRST, base: Offset(1000), generation: 0 };
 
 /// The start whose journal is in the corpus.
 pub(crate) const INCARNATION: Incarnation = Incarnation(9);

@@ -4,7 +4,7 @@ use ouzel_storage::format::producers::ProducerSnapshot;
 use ouzel_storage::producers::ProducerState;
 use ouzel_transactions::TransactionRecord;
 
-use crate::oracle::{Heap, exact, settles};
+use crate::oracle::{Heap, bounded, settles};
 
 /// Memory of a record. A participant takes 8 bytes in the log, and a node of a tree in memory.
 const RECORD: Heap = Heap { fixed: 1024, times: 16 };
@@ -31,9 +31,11 @@ pub(crate) fn write_record(record: &TransactionRecord, out: &mut Vec<u8>) {
 
 /// Checks a snapshot, and that a partition can start from it.
 pub(super) fn producer_snapshot(bytes: &[u8]) -> bool {
-    exact(SNAPSHOT, bytes, ProducerSnapshot::decode, |snapshot, out| {
-        let mut state = ProducerState::from_snapshot(snapshot.clone());
-        state.forget_deleted(snapshot.end_offset);
-        out.extend(snapshot.encode());
-    })
+    let Ok(snapshot) = bounded(SNAPSHOT, bytes.len(), || ProducerSnapshot::decode(bytes)) else { return false };
+    // Only the unused field of version 2 may change.
+    let written = snapshot.encode();
+    assert_eq!(written.len(), bytes.len());
+    assert_eq!(ProducerSnapshot::decode(&written).as_ref(), Ok(&snapshot));
+    drop(ProducerState::from_snapshot(snapshot));
+    true
 }

@@ -1,5 +1,5 @@
-//! Damages the files of a node that is down. Each kind of damage leaves evidence: the last commit of a journal stays,
-//! because its loss looks like a torn write (rule J4).
+//! Damages the files of a node that is down. Each kind of damage leaves evidence: it takes a commit that is proven
+//! durable, because the loss of later ones alone looks like a torn write (rule J4).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,19 +8,21 @@ use std::time::Duration;
 use ouzel_runtime::sim::SimDisk;
 use ouzel_runtime::{AlignedBuf, Fs, OpenMode};
 use ouzel_storage::format::BLOCK;
-use ouzel_storage::format::commit::parse_commit;
+use ouzel_storage::format::witness::{self, Witness};
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 
 use super::events;
 use super::nodes::Cluster;
+use crate::lost_end::{StoredCommit, commits_of};
 
 const METADATA: &str = "/data/metadata";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::VariantArray)]
 pub(super) enum Damage {
     ZeroedCommit,
+    ZeroedJournalEnd,
     ShortJournalFile,
     MissingJournalFile,
     ZeroedCheckpoints,
@@ -49,8 +51,14 @@ pub(super) fn inflict(cluster: &mut Cluster, rng: &mut SmallRng, node: usize, da
     let zero = |path: PathBuf, bytes| Edit::Write(path, 0, vec![0; bytes]);
     let edits = match damage {
         Damage::ZeroedCommit => {
-            let commit = durable_commits(&disk, &journal_files).choose(rng).cloned();
-            commit.map(|(path, position)| Edit::Write(path, position, vec![0; BLOCK])).into_iter().collect()
+            let commit = durable_commits(&disk, &journal).choose(rng).map(|commit| zeroed(commit, BLOCK));
+            commit.into_iter().collect()
+        }
+        Damage::ZeroedJournalEnd => {
+            let first = witnessed(&disk, &journal).saturating_sub(rng.random_range(0..10));
+            let mut lost = commits_of(&disk, &journal);
+            lost.retain(|commit| first > 0 && commit.header.fields.sequence >= first);
+            lost.iter().map(|commit| zeroed(commit, commit.header.padded_bytes())).collect()
         }
         Damage::ShortJournalFile => {
             let written = read(&disk, &file).iter().rposition(|byte| *byte != 0).unwrap_or(0);
@@ -87,11 +95,12 @@ pub(super) fn can_apply(cluster: &Cluster, node: usize, edits: &[Edit]) -> bool 
 }
 
 /// Returns the edits that take all commits of a node's journals, and leave no evidence.
-#[cfg(test)]
 pub(super) fn zeroed_journals(cluster: &Cluster, node: usize) -> Vec<Edit> {
     let disk = cluster.world.disk(cluster.machines[node]);
     let journals = list(&disk, Path::new("/data/journals"), "");
-    let files = journals.iter().flat_map(|journal| list(&disk, journal, ".journal"));
+    let files = journals
+        .iter()
+        .flat_map(|journal| [".journal", witness::FILE_NAME].map(|end| list(&disk, journal, end)).concat());
     files.map(|path| Edit::Write(path.clone(), 0, vec![0; read(&disk, &path).len()])).collect()
 }
 
@@ -137,20 +146,23 @@ impl Edit {
     }
 }
 
-/// Returns file and position of each commit that a later one proves to be durable.
-fn durable_commits(disk: &SimDisk, files: &[PathBuf]) -> Vec<(PathBuf, usize)> {
-    let mut commits = Vec::new();
-    for path in files {
-        let bytes = read(disk, path);
-        let found = |position| Some((path.clone(), position, parse_commit(&bytes[position..]).ok()?.header().fields));
-        commits.extend((0..bytes.len()).step_by(BLOCK).filter_map(found));
-    }
-    let durable = commits.iter().map(|(.., fields)| fields.durable_sequence).max().unwrap_or(0);
+/// Returns each commit that a later one or the witness proves to be durable.
+fn durable_commits(disk: &SimDisk, journal: &Path) -> Vec<StoredCommit> {
+    let mut commits = commits_of(disk, journal);
+    let proofs = commits.iter().map(|commit| commit.header.fields.durable_sequence);
+    let durable = proofs.fold(witnessed(disk, journal), u64::max);
+    commits.retain(|commit| commit.header.fields.sequence <= durable);
     commits
-        .into_iter()
-        .filter(|(.., fields)| fields.sequence <= durable)
-        .map(|(path, position, _)| (path, position))
-        .collect()
+}
+
+/// Returns the last commit that the witness of a journal proves; 0 for none.
+fn witnessed(disk: &SimDisk, journal: &Path) -> u64 {
+    let bytes = disk.read_file(&journal.join(witness::FILE_NAME)).unwrap_or_default();
+    Witness::decode(&bytes, None).0.map_or(0, |witness| witness.durable_sequence)
+}
+
+fn zeroed(commit: &StoredCommit, bytes: usize) -> Edit {
+    Edit::Write(commit.path.clone(), commit.position, vec![0; bytes])
 }
 
 fn list(disk: &SimDisk, directory: &Path, suffix: &str) -> Vec<PathBuf> {

@@ -24,8 +24,14 @@ const EXPLAINED_BY_LOSS: &str = "a sound copy";
 /// Parts of the errors that damaged files cause.
 const EXPLAINED_BY_DAMAGE: [&str; 5] =
     ["damaged journal", "the metadata log", "acknowledged records are", "records may be lost", "may have lost writes"];
+/// The event of an operator's mistake.
+pub(super) const MISTAKE: &str = "mistake made";
+/// The messages with which a node ends.
+const ENDINGS: [&str; 2] = ["a start has failed", "leaving the cluster"];
 
 thread_local! {
+    /// The fields of the endings on each machine.
+    static LAST_WORDS: RefCell<BTreeMap<usize, String>> = RefCell::default();
     static IS_DAMAGED: Cell<bool> = const { Cell::new(false) };
     static COUNTS: RefCell<Counts> = RefCell::default();
 }
@@ -58,6 +64,11 @@ pub(super) fn counted(name: &str) -> u64 {
     COUNTS.with_borrow(|counts| counts.get(name).copied().unwrap_or(0))
 }
 
+/// Returns the reasons with which a node has ended since the last call.
+pub(super) fn take_last_words(node: usize) -> String {
+    LAST_WORDS.with_borrow_mut(|words| words.remove(&node).unwrap_or_default())
+}
+
 pub(super) fn take() -> Counts {
     COUNTS.take()
 }
@@ -73,7 +84,9 @@ impl<S: Subscriber> Layer<S> for Log {
         let level = *event.metadata().level();
         event.record(&mut |field: &Field, value: &dyn Debug| match field.name() {
             "message" => message = format!("{value:?}"),
-            name if self.is_verbose || level <= Level::WARN => _ = write!(fields, " {name}={value:?}"),
+            name if self.is_verbose || level <= Level::WARN || name == "error" => {
+                _ = write!(fields, " {name}={value:?}")
+            }
             _ => {}
         });
         if self.is_verbose {
@@ -81,6 +94,10 @@ impl<S: Subscriber> Layer<S> for Log {
             println!("{:.4} {machine}/{core} {level} {message}{fields}", at.as_secs_f64());
         }
         count(&message, 1);
+        if ENDINGS.contains(&message.as_str()) && counted(MISTAKE) > 0 {
+            return LAST_WORDS
+                .with_borrow_mut(|words| words.entry(World::last_turn().1).or_default().push_str(&fields));
+        }
         let has = |part: &&str| message.contains(part) || fields.contains(part);
         let is_explained = || {
             EXPLAINED.iter().any(has)

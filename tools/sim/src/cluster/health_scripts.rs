@@ -68,6 +68,19 @@ fn a_node_with_a_new_disk_is_neither_ready_nor_well_before_it_has_the_records() 
     });
 }
 
+/// Runs until the status of node 0 has a problem or a warning with these words.
+#[track_caller]
+pub(super) fn await_finding(cluster: &mut Cluster, words: &str) {
+    let has_words = |health: Health| health.problems.iter().chain(&health.warnings).any(|one| one.what.contains(words));
+    for _ in 0..50 {
+        if ask(cluster, 0).is_some_and(has_words) {
+            return;
+        }
+        cluster.world.run_for(Duration::from_millis(200));
+    }
+    panic!("the status does not say `{words}`: {:?}", ask(cluster, 0));
+}
+
 /// Returns the verdict of a node, unless it gives none in time.
 fn ask(cluster: &mut Cluster, node: usize) -> Option<Health> {
     let mut response = cluster.nodes.of(node).shards().first()?.health();

@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use ouzel_protocol::records::Record;
 use ouzel_protocol::{BatchBuilder, Codec, DecodeLimits, DecodedBatch, Dialect, PartitionIndex, TopicId, batches};
 
+use super::files::BatchMark;
+
 /// A record replaces the one of its producer that is this much older, in a compacted topic.
 const KEY_COUNT: u32 = 4;
 /// One of this many records has a key of its own.
@@ -65,6 +67,8 @@ pub(super) struct Ledger {
     pub(super) is_void: bool,
     /// The node that has acknowledged records in each epoch.
     pub(super) leaders: BTreeMap<u32, usize>,
+    /// The mark of each batch, by its last record.
+    pub(super) marks: BTreeMap<RecordId, BatchMark>,
     /// The next sequence of each producer.
     sent: BTreeMap<u32, u32>,
     records: BTreeMap<u64, RecordId>,
@@ -92,6 +96,7 @@ impl Ledger {
             log_start_max,
             is_void,
             leaders,
+            marks: BTreeMap::new(),
             sent,
             records,
             offsets,
@@ -114,7 +119,16 @@ impl Ledger {
                 builder.push(now_ms, Some(&pair(key(sequence))), Some(&value), &[]);
             }
         }
-        (first, builder.build().expect("the batch is small"))
+        let batch = builder.build().expect("the batch is small");
+        self.marks.insert((producer, *next - 1), BatchMark::of(&batch));
+        (first, batch)
+    }
+
+    /// Returns the committed batches that nothing may remove, each with its last offset.
+    pub(super) fn lasting_batches(&self) -> Vec<(BatchMark, Kind, u64)> {
+        let is_lasting = !matches!(self.kind, Kind::Compacted | Kind::Recreated);
+        let records = self.records.range(self.log_start_max..).filter(|_| is_lasting);
+        records.filter_map(|(offset, id)| Some((*self.marks.get(id)?, self.kind, *offset))).collect()
     }
 
     /// Notes that a record is committed at an offset.

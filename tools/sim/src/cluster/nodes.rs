@@ -86,6 +86,8 @@ pub(super) struct Cluster {
     pub(super) accepts_loss: bool,
     /// Whether the next start lacks `--join`.
     pub(super) forgets_join: bool,
+    /// The node whose starts may refuse their data directory.
+    pub(super) may_refuse: Option<usize>,
     /// The shards of each node that surely have a reserve for the full disk.
     pub(super) reserves: Vec<u16>,
     /// The settings of a cluster for transactions. Such a cluster listens for Kafka's clients too.
@@ -129,6 +131,7 @@ impl Cluster {
             sizes,
             accepts_loss: false,
             forgets_join: false,
+            may_refuse: None,
             reserves: vec![0; count],
             transactions,
         };
@@ -146,13 +149,30 @@ impl Cluster {
         if self.world.is_running(self.machines[node]) {
             return;
         }
+        let config = self.config(node, node);
+        let shards = config.shards;
+        tracing::info!(node, shards, "start");
+        let process = SimulatedNode::start(&mut self.world, self.machines[node], &config, &self.sizes[node].store);
+        // Only a shard without a reserve may fail to start on a full disk (docs/decisions/0009).
+        self.reserves[node] = if config.accept_loss { 0 } else { self.reserves[node].min(shards) };
+        if self.reserves[node] < shards {
+            process.allow_full_disk();
+        }
+        if self.may_refuse == Some(node) {
+            process.allow_refusal();
+        }
+        self.nodes.0.borrow_mut()[node] = process;
+    }
+
+    /// Returns the settings of a node's next start, with the addresses of the node `place`.
+    pub(super) fn config(&mut self, node: usize, place: usize) -> BrokerConfig {
         let shards = self.shards[node];
         let size = &self.sizes[node];
-        let native = native_address(node);
+        let native = native_address(place);
         let mut config = BrokerConfig {
             node: NodeId(node as u32),
             native,
-            kafka: self.transactions.map(|_| kafka_address(node)),
+            kafka: self.transactions.map(|_| kafka_address(place)),
             transactions: self.transactions.unwrap_or_default(),
             shards,
             memory_bytes_max: u64::from(shards) * size.memory_bytes,
@@ -170,14 +190,7 @@ impl Cluster {
         config.topic_defaults.retention_check_ms = 200;
         // The last checks need partitions that stay where they are.
         config.topic_defaults.balances = false;
-        tracing::info!(node, shards, "start");
-        let process = SimulatedNode::start(&mut self.world, self.machines[node], &config, &size.store);
-        // Only a shard without a reserve may fail to start on a full disk (docs/decisions/0009).
-        self.reserves[node] = if config.accept_loss { 0 } else { self.reserves[node].min(shards) };
-        if self.reserves[node] < shards {
-            process.allow_full_disk();
-        }
-        self.nodes.0.borrow_mut()[node] = process;
+        config
     }
 
     /// Adds the counters of a node's stores to the events. Call it once, before the node ends.

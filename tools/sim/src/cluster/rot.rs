@@ -39,7 +39,10 @@ pub(super) fn strike(cluster: &Cluster, rng: &mut SmallRng) {
 
 /// Returns the segment files of a partition, oldest first.
 pub(super) fn segments(disk: &SimDisk, id: PartitionId) -> Vec<PathBuf> {
-    let directory = PathBuf::from(format!("/data/partitions/{:016x}", id.0));
+    let parent = Path::new("/data/partitions");
+    let copies = disk.read_dir(parent).unwrap_or_default().into_iter();
+    let last = copies.filter(|name| name.starts_with(&format!("{:016x}", id.0))).max();
+    let Some(directory) = last.map(|name| parent.join(name)) else { return Vec::new() };
     let names = disk.read_dir(&directory).unwrap_or_default().into_iter();
     names.filter(|name| name.ends_with(".segment")).map(|name| directory.join(name)).collect()
 }

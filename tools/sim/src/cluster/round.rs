@@ -14,23 +14,26 @@ use super::clients::Load;
 use super::ledger::Kind;
 use super::nemesis::{self, Fault};
 use super::nodes::{Cluster, ShardSize};
-use super::{admin, comparisons, mover, progress};
+use super::{admin, comparisons, mistakes, mover, progress};
 
 const KIB: usize = 1024;
 /// Most seeds have three nodes, because larger clusters take longer.
 const NODE_COUNTS: [usize; 16] = [1, 2, 3, 3, 3, 3, 3, 3, 3, 3, 3, 4, 4, 5, 5, 6];
+const MISTAKE_NODE_COUNTS: [usize; 8] = [3, 3, 3, 3, 4, 4, 5, 5];
 const KINDS: [Kind; 6] = [Kind::Plain, Kind::Trimmed, Kind::Retained, Kind::Compacted, Kind::Single, Kind::Recreated];
 
-/// Plays a seed, and returns the hash of its trace.
-pub(super) fn play(seed: u64) -> u64 {
+/// Plays a seed, and returns the hash of its trace. Few seeds have a mistake by themselves, because it takes long.
+pub(super) fn play(seed: u64, wants_mistake: bool) -> u64 {
+    let has_mistake = wants_mistake || seed % 50 == 7;
     let rng = &mut SmallRng::seed_from_u64(seed);
-    let mut cluster = draw_cluster(seed, rng);
+    let mut cluster = draw_cluster(seed, rng, if has_mistake { &MISTAKE_NODE_COUNTS } else { &NODE_COUNTS });
     let topics = rng.random_range(1..=3);
     // Few seeds have a heavy load, because it takes most of the time.
-    let pause_ms = if rng.random_ratio(1, 10) { 15..80 } else { 150..500 };
+    let pause_ms = if rng.random_ratio(1, 10) && !has_mistake { 15..80 } else { 150..500 };
     let large_every = if has_direct_writes(seed) && seed.is_multiple_of(4) { 1 } else { 10 };
     let load = Load::Random { pause_ms_max: topics as u64 * rng.random_range(pause_ms), large_every };
-    if seed.is_multiple_of(3) && cluster.node_count() > 1 {
+    let has_mover = seed.is_multiple_of(3) && cluster.node_count() > 1;
+    if has_mover {
         mover::start(&cluster, 1_200);
     }
     for &kind in KINDS.sample(rng, topics) {
@@ -63,6 +66,9 @@ pub(super) fn play(seed: u64) -> u64 {
         strike(&mut cluster, rng);
         nemesis::heal(&mut cluster, rng);
     }
+    if has_mistake {
+        mistakes::make(&mut cluster, rng, has_mover);
+    }
     cluster.finish()
 }
 
@@ -75,8 +81,8 @@ fn check_progress(cluster: &mut Cluster, rng: &mut SmallRng) {
 }
 
 /// Starts a cluster. In half of the seeds, each node has its own sizes, and some have more shards.
-fn draw_cluster(seed: u64, rng: &mut SmallRng) -> Cluster {
-    let count = *NODE_COUNTS.choose(rng).expect("there are counts");
+fn draw_cluster(seed: u64, rng: &mut SmallRng, node_counts: &[usize]) -> Cluster {
+    let count = *node_counts.choose(rng).expect("there are counts");
     let is_unequal = rng.random();
     let shards_max = if is_unequal { 4 } else { 2 };
     let shards =
@@ -103,7 +109,7 @@ pub(super) fn draw_store(seed: u64, rng: &mut SmallRng) -> StoreConfig {
         segment_bytes_max: rng.random_range(8..80) * KIB as u64,
         segments_open_max: rng.random_range(2..=16),
         syncs_apart_max: rng.random_range(0..4),
-        seal_after_ms: rng.random_range(1..=100),
+        witness_after_ms: rng.random_range(1..=100),
         commits_in_flight: Some(if dirty_bytes_max > 256 * KIB { 3 } else { 1 }),
         direct_write_bytes_min: if has_direct_writes(seed) { 0 } else { usize::MAX },
         ..StoreConfig::default()

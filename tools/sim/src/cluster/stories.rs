@@ -5,14 +5,19 @@
 //! checks that every replica has every acknowledged record.
 
 mod arrivals;
+mod copies;
+mod last_copies;
 #[cfg(test)]
 mod operations;
 mod seals;
 mod stage;
 mod stays;
+#[cfg(test)]
+mod waits;
 
 use ouzel_protocol::mutation::Mutation;
 
+use super::mistakes;
 use super::transactions::stories as transactions;
 
 /// Lists the story of each mutation, and makes a test of it.
@@ -49,6 +54,8 @@ stories! {
     an_arrival_survives_a_restart: RestartDropsArrival => arrivals::restart_after_the_arrival;
     the_last_log_start_moves_along: LogStartStaysBehind => arrivals::deletion_before_the_seal;
     producers_move_along: ProducersStayBehind => arrivals::idle_producer;
+    a_copy_has_the_producers_of_its_gap_after_a_power_cut: AwaitedStateNotSaved => copies::power_cut_behind_a_gap;
+    a_replica_that_has_lost_batches_copies_their_epochs: CopyRestampsEpoch => copies::lost_epochs;
     tombstones_wait_for_a_new_copy: TombstoneLeavesDuringMove => arrivals::deleted_keys;
     a_list_from_before_the_switch_is_refused: OldManifest => arrivals::catch_up_from_an_old_leader;
     a_follower_waits_for_the_handover: AppliedBeforeHandover => arrivals::late_handover;
@@ -58,7 +65,9 @@ stories! {
     a_batch_that_has_waited_goes_to_the_present_home: RoomNotChecked => stays::waiting_batch;
     a_set_continues_at_the_end_of_another_home: StagedIsTrusted => stays::return_to_a_set;
     a_start_replays_only_the_last_stay: DropIsReplayed => stays::return_to_a_node;
+    a_node_that_returns_after_a_rescue_keeps_its_last_copies: RescueIsProof => last_copies::return_after_a_rescue;
     a_node_forgets_the_groups_of_an_earlier_stay: OldGroupSnapshot => stays::old_groups;
+    a_node_on_an_old_snapshot_elects_no_leader: HistoryNotChecked => mistakes::old_snapshot_in_an_outage;
     a_late_batch_joins_no_transaction: AppendWithoutEnrolment => transactions::late_batch;
     an_acknowledged_batch_has_a_durable_enrolment: AckBeforeEnrolment => transactions::lost_enrolment;
     a_transactional_batch_is_durable_in_any_topic: TransactionAtWritten => transactions::power_cut_after_a_batch;

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use ouzel_protocol::native::DecodeError;
 use ouzel_protocol::peer::{Call, Difference, DigestRequest, Verdict};
 use ouzel_protocol::{ErrorCode, Offset, PartitionId};
+use ouzel_storage::DigestScope;
 
+use super::marks;
 use crate::error_map;
 use crate::limits;
 use crate::partition_requests::PartitionRef;
@@ -27,7 +29,7 @@ pub(in crate::cluster) async fn handle(state: &Rc<ShardState>, call: Call, body:
     }
     let request = DigestRequest::decode(body).map_err(malformed)?;
     let at = PartitionRef { topic_id: request.topic_id, partition: request.partition };
-    at_owner(state, at, move |owner, id| digests(owner, id, request)).await
+    at_owner(state, at, move |owner, id| digests(owner, id, call, request)).await
 }
 
 /// Runs `work` on the shard that stores a partition.
@@ -51,7 +53,7 @@ async fn at_owner<F: Future<Output = PeerResponse> + 'static>(
 }
 
 /// Makes digests. In the background, all requests together read as slowly as the scrub does.
-async fn digests(state: Rc<ShardState>, id: PartitionId, request: DigestRequest) -> PeerResponse {
+async fn digests(state: Rc<ShardState>, id: PartitionId, call: Call, request: DigestRequest) -> PeerResponse {
     let DigestRequest { from, end, is_by_record, is_background, .. } = request;
     let comparisons = &state.comparisons;
     let permit = if is_background { Some(comparisons.background.acquire(1).await) } else { None };
@@ -59,7 +61,8 @@ async fn digests(state: Rc<ShardState>, id: PartitionId, request: DigestRequest)
     if from == Offset::ZERO && !is_background {
         state.store.check_files(id).await.map_err(|error| (error_map::of_storage(&error), error.to_string()))?;
     }
-    let read = state.store.digests(id, from..end, is_by_record).await;
+    let scope = DigestScope { is_by_record, has_epoch: call == Call::EpochDigests };
+    let read = state.store.digests(id, from..end, scope).await;
     let read_bytes = read.as_ref().map_or(limits::SCRUB_BYTES as u64, |response| response.read_bytes);
     if let Some(permit) = permit {
         let pause = limits::SCRUB_STEP.mul_f64(read_bytes as f64 / limits::SCRUB_BYTES as f64).max(PAUSE_MIN);
@@ -86,6 +89,7 @@ async fn take_verdict(state: Rc<ShardState>, id: PartitionId, verdict: Verdict) 
         if marked.borrow_mut().remove(&id).is_some() {
             tracing::info!(%topic, partition, "this node's replica agrees with the others again");
         }
+        marks::remove(&state, id).await;
         return Ok(Bytes::new());
     };
     if marked.borrow_mut().insert(id, PartitionRef { topic_id, partition: index }).is_none() {
@@ -95,9 +99,10 @@ async fn take_verdict(state: Rc<ShardState>, id: PartitionId, verdict: Verdict) 
             from = from.0,
             end = end.0,
             records = record_count,
-            "this node's replica differs from the others: run `ouzel cluster verify`"
+            "this node's replica differs from the others, and leaves the leadership to them: run `ouzel cluster verify`"
         );
     }
+    marks::store(&state, id).await;
     if repairs {
         tracing::warn!(%topic, partition, from = from.0, end = end.0, "replacing records that differ, as requested");
         // A repair replaces whole batches.

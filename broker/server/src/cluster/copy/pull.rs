@@ -1,7 +1,8 @@
 //! The asking side of a copy: requests the records that this node lacks, and stores them.
 //!
-//! Each response says which of its producers the source still remembers. Only those are remembered here, so the
-//! producers of a long history displace no live ones, and a copy may end after any response.
+//! A copy takes the producers of its source first. They replace its own at their offset (`producers.rs`). On the way
+//! there, each response says which of its producers the source still remembers. Only those are remembered here, so the
+//! producers of a long history displace no live ones.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -12,11 +13,12 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{Call, CopyRequest, CopyResponse, Extent, Operation, operations};
-use ouzel_protocol::{MetadataVersion, NodeId, Offset, PartitionId};
+use ouzel_protocol::{FeatureLevel, MetadataVersion, NodeId, Offset, PartitionId};
 use ouzel_runtime::Instant;
 use ouzel_runtime::sync::Semaphore;
 use ouzel_storage::{StorageError, Store};
 
+use super::producers;
 use super::source::{COPY_BYTES_MIN, copy_bytes_max};
 use crate::replication::machine::{ApplyError, Source};
 use crate::shard::state::ShardState;
@@ -49,6 +51,8 @@ pub(crate) struct Terms<'a> {
 /// The state of one call of [`Puller::pull`].
 struct Pull<'a> {
     terms: Terms<'a>,
+    /// The call for records. Below feature level 7, their gaps bring the producers.
+    call: Call,
     /// The size of the next response.
     bytes_max: usize,
     /// The time of the fastest response.
@@ -62,7 +66,7 @@ impl Puller {
     }
 
     /// Copies records until each partition has the end and the log start of its extent. Skips deleted partitions. Asks
-    /// a later source only if the first one is reachable, but has nothing to send. Cancel-safe.
+    /// a later source only if the first one is reachable, but sends nothing of use. Cancel-safe.
     pub(crate) async fn pull(
         &self,
         sources: &[Source],
@@ -74,8 +78,17 @@ impl Puller {
         let reachable =
             |extent: &Extent| Some((extent.partition, extent.from.min(store.end_offset(extent.partition).ok()?)));
         raise_log_starts(store, extents.iter().filter_map(reachable).collect()).await?;
+
+        let call = if self.state.topics.image().level() >= FeatureLevel::HISTORY { Call::Records } else { Call::Copy };
+        if let Some(first) = sources.first().filter(|_| call == Call::Records) {
+            // Later rounds are short, and must stay cheap. Their batches give the state, unless they have a gap.
+            let is_new = |id: &PartitionId| store.copied_state_end(*id).is_ok_and(|end| end == Offset::ZERO);
+            let missing = extents.iter().filter_map(|extent| Some(self.missing(*extent)?.partition));
+            producers::copy(store, first, terms.version, &Vec::from_iter(missing.filter(is_new))).await?;
+        }
+
         let mut pull =
-            Pull { terms, bytes_max: COPY_BYTES_MIN, shortest: Duration::MAX, has_forgotten_producers: false };
+            Pull { terms, call, bytes_max: COPY_BYTES_MIN, shortest: Duration::MAX, has_forgotten_producers: false };
         let copied = self.copy(&mut pull, sources, extents).await;
         if pull.has_forgotten_producers {
             store.save_producers().await?;
@@ -97,7 +110,7 @@ impl Puller {
             let Some((first, others)) = sources.split_first().filter(|_| !asked.is_empty()) else { return Ok(()) };
             let mut outcome = self.ask(pull, first, &asked).await;
             for other in others {
-                if matches!(outcome, Err(ApplyError::Leader(_))) && first.link.is_up() {
+                if outcome.is_err() && first.link.is_up() && !self.state.store.refuses_appends() {
                     outcome = self.ask(pull, other, &asked).await.or(outcome);
                 }
             }
@@ -127,9 +140,10 @@ impl Puller {
         let mut request = Vec::new();
         CopyRequest { version: pull.terms.version, bytes_max, partitions: extents.to_vec() }.encode(&mut request);
         let begun = self.state.shard.now();
-        let response = source.link.call(Call::Copy, request).await.map_err(|(_, text)| ApplyError::Leader(text))?;
+        let response = source.link.call(pull.call, request).await.map_err(|(_, text)| source.failed(text))?;
         let took = self.state.shard.now() - begun;
-        if let Some(rate) = rate {
+        // The rate may have changed meanwhile.
+        if let Some(rate) = rate.and((pull.terms.rate)()) {
             let share = Duration::from_secs_f64(response.len() as f64 / rate.max(1) as f64);
             self.state.throttled_until_ns.fetch_max(begun.as_nanos(), Ordering::Relaxed);
             self.state.throttled_until_ns.fetch_add(share.as_nanos() as u64, Ordering::Relaxed);
@@ -137,30 +151,70 @@ impl Puller {
         pull.shortest = pull.shortest.min(took);
         let fitting = fitting_bytes(response.len(), took, pull.shortest);
         pull.bytes_max = fitting.clamp(COPY_BYTES_MIN, copy_bytes_max(&self.state));
-        self.import(pull, CopyResponse::decode(&response)?).await?;
+
+        let response = CopyResponse::decode(&response)?;
+        if pull.call == Call::Records {
+            self.prepare_gaps(pull, source, extents, response.operations).await?;
+        }
+        let imported = self.import(pull, response).await;
         if extents.iter().all(|extent| self.missing(*extent) == Some(*extent)) {
-            return Err(ApplyError::Leader("its response had nothing new".to_owned()));
+            return imported.and(Err(source.failed("its response had nothing new")));
         }
         Ok(())
     }
 
+    /// Saves the producers behind the gaps of a response, and deletes the records that the source has deleted.
+    async fn prepare_gaps(
+        &self,
+        pull: &Pull<'_>,
+        source: &Source,
+        extents: &[Extent],
+        body: &[u8],
+    ) -> Result<(), ApplyError> {
+        let store = &self.state.store;
+        let uncovered = producers::uncovered(store, body);
+        if !uncovered.is_empty() {
+            // The other partitions may have gaps too, and share the checkpoint.
+            let is_due = |extent: &&Extent| {
+                uncovered.binary_search(&extent.partition).is_ok()
+                    || store.copied_state_end(extent.partition).is_ok_and(|end| end < extent.end)
+            };
+            let due = Vec::from_iter(extents.iter().filter(is_due).map(|extent| extent.partition));
+            producers::copy(store, source, pull.terms.version, &due).await?;
+            if let Some(id) = producers::uncovered(store, body).first() {
+                return Err(source.failed(format!("the producers of partition {id} are missing")));
+            }
+        }
+
+        let deleted = |(id, operation)| match operation {
+            Operation::Deletion(to, _) => Some((id, to.min(store.end_offset(id).ok()?))),
+            _ => None,
+        };
+        raise_log_starts(store, operations(body).map_while(Result::ok).filter_map(deleted).collect()).await
+    }
+
+    /// Stores a response. A partition that fails takes no further batch, and holds up no other one.
     async fn import(&self, pull: &mut Pull<'_>, response: CopyResponse<'_>) -> Result<(), ApplyError> {
         let store = &self.state.store;
         let live: BTreeMap<_, _> =
             response.producers.iter().map(|producer| ((producer.partition, producer.id), producer.idle_ms)).collect();
+        let mut failures = BTreeMap::new();
         for operation in operations(response.operations) {
-            unless_deleted(match operation? {
-                (id, Operation::LogStart(end)) => store.fill(id, end).await,
-                (id, Operation::Batch { header, bytes, .. }) => {
+            let (id, operation) = operation?;
+            let imported = match operation {
+                _ if failures.contains_key(&id) => continue,
+                Operation::LogStart(end) => store.fill(id, end).await,
+                Operation::Batch { header, bytes, .. } => {
                     let idle_ms = header.identity().map(|producer| live.get(&(id, producer.id)).copied());
                     pull.has_forgotten_producers |= idle_ms == Some(None);
                     let idle_ms = idle_ms.flatten().filter(|_| !Mutation::ProducersStayBehind.is_active());
                     store.import(id, &header, bytes, idle_ms).await
                 }
-                (_, Operation::Deletion(..) | Operation::Fence(_)) => Ok(()),
-            })?;
+                Operation::Deletion(..) | Operation::Fence(_) => continue,
+            };
+            failures.extend(unless_deleted(imported).err().map(|error| (id, error)));
         }
-        Ok(())
+        failures.into_values().next().map_or(Ok(()), |error| Err(error.into()))
     }
 }
 

@@ -8,12 +8,14 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ouzel_protocol::native::DecodeError;
 use ouzel_protocol::peer::{
-    CopyRequest, CopyResponse, Extent, LiveProducer, Operation, operations, write_batch, write_log_start,
+    Call, CopyRequest, CopyResponse, Extent, LiveProducer, Operation, operations, write_batch, write_deletion,
+    write_log_start,
 };
-use ouzel_protocol::{ErrorCode, MetadataVersion, NodeId, Offset, PartitionId, batches};
+use ouzel_protocol::{ErrorCode, LeaderEpoch, MetadataVersion, NodeId, Offset, PartitionId, batches};
 use ouzel_runtime::timeout_at;
 use ouzel_storage::{LogOffsets, StorageError, Store};
 
+use super::level_6;
 use crate::cluster::member::Member;
 use crate::error_map;
 use crate::peers::link::PeerResponse;
@@ -37,13 +39,18 @@ pub(super) fn copy_bytes_max(state: &ShardState) -> usize {
 }
 
 /// Handles the request of a node for records. Any replica can, because its partitions have only committed records.
-pub(crate) async fn handle(member: &Member, node: NodeId, request: &[u8]) -> Result<PeerResponse, DecodeError> {
+pub(crate) async fn handle(
+    member: &Member,
+    node: NodeId,
+    call: Call,
+    request: &[u8],
+) -> Result<PeerResponse, DecodeError> {
     let CopyRequest { version, bytes_max, partitions } = CopyRequest::decode(request)?;
     if let Err(refusal) = await_metadata(&member.state, version).await {
         return Ok(Err(refusal));
     }
     let bytes_max = bytes_max.min(response_bytes_max(member, node));
-    Ok(match read_all(&member.state, &partitions, bytes_max).await {
+    Ok(match read_all(&member.state, call, &partitions, bytes_max).await {
         Ok(mut response) => {
             CopyResponse::finish(live_producers(&member.state.store, &response), &mut response);
             if let Some(replica) = partitions.first().and_then(|extent| replica_of(&member.state, extent.partition)) {
@@ -82,7 +89,12 @@ fn response_bytes_max(member: &Member, node: NodeId) -> usize {
 ///
 /// The size of an extent is unknown before its read. So the first one is read alone, and the largest one so far decides
 /// how many are read at once. Only the first batch of the response may exceed its part of `bytes_max`.
-async fn read_all(state: &ShardState, mut extents: &[Extent], bytes_max: usize) -> Result<Vec<u8>, StorageError> {
+async fn read_all(
+    state: &ShardState,
+    call: Call,
+    mut extents: &[Extent],
+    bytes_max: usize,
+) -> Result<Vec<u8>, StorageError> {
     let mut response = Vec::new();
     let mut failure = None;
     let mut largest = 0;
@@ -96,7 +108,7 @@ async fn read_all(state: &ShardState, mut extents: &[Extent], bytes_max: usize) 
         let count = if is_first { 1 } else { (left / (2 * largest)).clamp(1, READ_COUNT_MAX).min(extents.len()) };
         let (now, later) = extents.split_at(count);
         extents = later;
-        for part in join_all(now.iter().map(|extent| read_one(state, *extent, left / count, is_first))).await {
+        for part in join_all(now.iter().map(|extent| read_one(state, call, *extent, left / count, is_first))).await {
             match part {
                 // The next batch of that partition exceeds its part.
                 Ok(part) if part.is_empty() && !is_first => largest = largest.max(left / count + 1),
@@ -114,6 +126,7 @@ async fn read_all(state: &ShardState, mut extents: &[Extent], bytes_max: usize) 
 
 async fn read_one(
     state: &ShardState,
+    call: Call,
     extent: Extent,
     bytes_max: usize,
     at_least_one: bool,
@@ -122,7 +135,7 @@ async fn read_one(
     let from = extent.from.max(state.store.log_start(extent.partition)?);
     let _loan = if at_least_one { ReadLoan::take(state, extent.partition, from).await } else { None };
     let mut out = Vec::new();
-    read(&state.store, extent, bytes_max, at_least_one, &mut out).await.map(|()| out)
+    read(&state.store, call, extent, bytes_max, at_least_one, &mut out).await.map(|()| out)
 }
 
 /// Returns the producers of the batches in `body` that their partitions remember.
@@ -136,10 +149,10 @@ fn live_producers(store: &Store, body: &[u8]) -> Vec<LiveProducer> {
     producers.into_iter().filter_map(live).collect()
 }
 
-/// Appends the next batches of a partition, or its log start if it has no records. Removed batches that a producer may
-/// still send again are appended without their records, and so is its last marker.
+/// Appends the next batches of a partition, or its log start if it has no records.
 async fn read(
     store: &Store,
+    call: Call,
     extent: Extent,
     bytes_max: usize,
     at_least_one: bool,
@@ -152,9 +165,13 @@ async fn read(
     let proven = store.read_proven(id, next.max(log_start)..end, bytes_max, at_least_one).await?;
     let bytes = proven.batches;
     out.reserve(bytes.len() + bytes.len() / 8);
-    let stand_ins = LazyCell::new(|| store.stand_ins(id).unwrap_or_default());
+    // The asker may have batches whose markers are deleted. It must not serve them.
+    if call == Call::Records && next < log_start && (log_start == end || proven.end > log_start) {
+        write_deletion(id, log_start, LeaderEpoch(0), out);
+    }
+    let stand_ins = LazyCell::new(|| level_6::stand_ins(store, id));
     let write_gap = |from: Offset, end: Offset, out: &mut Vec<u8>| {
-        if from < end {
+        if from < end && call == Call::Copy {
             let at = |offset| stand_ins.partition_point(|(header, _)| header.base_offset < offset);
             stand_ins[at(from)..at(end)].iter().for_each(|(header, batch)| write_batch(id, header, batch, out));
         }

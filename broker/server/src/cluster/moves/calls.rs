@@ -10,11 +10,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use ouzel_broker_core::outlook::Copies;
+use ouzel_broker_core::rescue::SurvivingCopy;
 use ouzel_broker_core::{Cause, Partition};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::peer::{
-    ArriveRequest, Call, DiskUse, Extent, MoveProgress, MoveRequest, SealedEnd, SizedExtent, write_fence,
+    ArriveRequest, Call, DiskUse, Extent, MoveProgress, MoveRequest, NodeReport, ReportRequest, SealedEnd, SizedExtent,
+    write_fence,
 };
 use ouzel_protocol::{ErrorCode, LeaderEpoch, MetadataVersion, NodeId, Offset, PartitionId, SetId};
 use ouzel_runtime::timeout_at;
@@ -22,6 +24,7 @@ use ouzel_storage::Store;
 
 use crate::cluster::copy::pull::raise_log_starts;
 use crate::cluster::copy::source::await_metadata;
+use crate::health;
 use crate::peers::link::PeerResponse;
 use crate::shard::remains;
 use crate::shard::state::ShardState;
@@ -34,6 +37,8 @@ const REPORT_WAIT: Duration = Duration::from_millis(500);
 const LARGEST_COUNT_MAX: usize = 1_024;
 
 pub(super) type Outcome<T> = Result<T, (ErrorCode, String)>;
+/// The copies of a node, as two lists in the same order. A binary of level 6 reads only the first one.
+pub(super) type Remains = (Vec<Extent>, Vec<SurvivingCopy>);
 
 /// Handles a call about moves.
 pub(crate) async fn handle(state: &ShardState, call: Call, body: &[u8]) -> PeerResponse {
@@ -88,6 +93,19 @@ pub(crate) async fn disk_uses(state: &ShardState) -> BTreeMap<NodeId, DiskUse> {
     join_all(image.staying().map(of_node)).await.into_iter().flatten().collect()
 }
 
+/// Returns the reports of the members that stay, and respond in time. Runs on shard 0.
+pub(super) async fn reports(state: &ShardState) -> BTreeMap<NodeId, NodeReport> {
+    let image = state.topics.image();
+    let request = ReportRequest { version: MetadataVersion(0), probe_age_ms_max: u64::MAX };
+    let of_node = async |node| {
+        if node == state.node {
+            return Some((node, health::node::report(state, request).await.0));
+        }
+        Some((node, ask(state, node, Call::Report, encoded(&request)).await.ok()?))
+    };
+    join_all(image.staying().map(of_node)).await.into_iter().flatten().collect()
+}
+
 /// Calls a node for a report, and waits a short while for it. Runs on shard 0. Cancel-safe.
 pub(super) async fn ask<T: Field>(state: &ShardState, node: NodeId, kind: Call, body: Vec<u8>) -> Outcome<T> {
     let response = timeout_at(&state.shard, state.shard.now() + REPORT_WAIT, call(state, node, kind, body)).await;
@@ -137,13 +155,25 @@ async fn own_sizes(state: &ShardState) -> Outcome<DiskUse> {
     Ok(DiskUse { stored_bytes, largest })
 }
 
-async fn own_remains(state: &ShardState, ids: &[PartitionId]) -> Outcome<Vec<Extent>> {
+async fn own_remains(state: &ShardState, ids: &[PartitionId]) -> Outcome<Remains> {
     let ids: Arc<[_]> = ids.into();
     let of_shard = move |there: &ShardState| {
-        let ends = remains::ends(&there.store, &there.topics.image(), &ids).into_iter();
-        Vec::from_iter(ends.filter_map(|(id, end)| Some(Extent { end, ..extent(&there.store, id)? })))
+        let store = &there.store;
+        let damaged = store.damaged_ranges();
+        let copy = |id| {
+            Some(SurvivingCopy {
+                epoch: store.last_epoch(id).ok()?,
+                end: store.end_offset(id).ok()?,
+                is_sound: !damaged.iter().any(|damage| damage.partition == id),
+                log_start: store.log_start(id).ok()?,
+            })
+        };
+        let mut copies = ids.iter().filter_map(|id| Some((*id, copy(*id)?))).collect();
+        remains::add_stored(&mut copies, &store.stored_sets(), &there.topics.image());
+        Vec::from_iter(copies)
     };
-    of_all_shards(state, of_shard).await
+    let copies = of_all_shards(state, of_shard).await?.into_iter();
+    Ok(copies.map(|(partition, copy)| (Extent { partition, from: copy.log_start, end: copy.end }, copy)).unzip())
 }
 
 /// Joins the lists of all shards.

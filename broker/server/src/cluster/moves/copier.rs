@@ -6,12 +6,15 @@
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::{Either, select};
 use futures_util::stream::FuturesUnordered;
+use ouzel_broker_core::planner::space;
 use ouzel_broker_core::{ClusterKey, MetadataImage, Partition};
+use ouzel_protocol::native::DiskSpace;
 use ouzel_protocol::peer::{Call, MoveProgress, MoveRequest, SizedExtent};
 use ouzel_protocol::{NodeId, PartitionId};
 use ouzel_runtime::timeout_at;
@@ -31,8 +34,8 @@ const STEADY_TIME: Duration = Duration::from_secs(1);
 /// Pause between two rounds, under a seal and without one.
 const SEALED_PAUSE: Duration = Duration::from_millis(2);
 const PAUSE: Duration = Duration::from_millis(50);
-/// Share of the disk that a move leaves free.
-const FREE_SHARE_MIN: u64 = 20;
+/// Time without a failure after which a round has passed the obstacle of the round before.
+const OBSTACLE_TIME: Duration = Duration::from_secs(2);
 
 /// Starts a batch for the partitions that each new image moves here. Runs until the stop.
 pub(in crate::cluster) async fn follow(member: Rc<Member>) {
@@ -58,6 +61,10 @@ pub(in crate::cluster) async fn follow(member: Rc<Member>) {
                 changed.await;
                 break;
             }
+        }
+        // The pause that a low rate has earned may last for days.
+        if !rates(&image).eq(rates(&state.topics.image())) {
+            state.throttled_until_ns.store(0, Ordering::Relaxed);
         }
     }
 }
@@ -87,17 +94,28 @@ async fn copy(member: &Rc<Member>, puller: &Puller, mut ids: Vec<PartitionId>) {
             now.version() > image.version() && ids.iter().any(|id| arriving(state, &now, *id).is_none())
         };
         let work = async {
-            if let Err(obstacle) = round(member, puller, &image, &ids, &mut last_took).await {
-                for id in &ids {
-                    state.arrivals.borrow_mut().entry(*id).and_modify(|known| known.obstacle.clone_from(&obstacle));
+            let mut round = pin!(round(member, puller, &image, &ids, &mut last_took));
+            let outcome = match timeout_at(&state.shard, state.shard.now() + OBSTACLE_TIME, round.as_mut()).await {
+                Ok(outcome) => outcome,
+                Err(_) => {
+                    note_obstacle(state, &ids, "");
+                    round.await
                 }
-            }
+            };
+            note_obstacle(state, &ids, &outcome.err().unwrap_or_default());
+
             let is_sealed = ids.iter().any(|id| state.topics.image().seal(*id).is_some());
             let changed = state.topics.until(|| state.topics.version() > image.version());
             let _ = timeout_at(&state.shard, state.shard.now() + if is_sealed { SEALED_PAUSE } else { PAUSE }, changed)
                 .await;
         };
         select(pin!(state.topics.until(has_left)), pin!(work)).await;
+    }
+}
+
+fn note_obstacle(state: &ShardState, ids: &[PartitionId], obstacle: &str) {
+    for id in ids {
+        state.arrivals.borrow_mut().entry(*id).and_modify(|known| obstacle.clone_into(&mut known.obstacle));
     }
 }
 
@@ -124,7 +142,7 @@ async fn round(
     let note = |is_ready: &dyn Fn(&MoveProgress, &SizedExtent) -> bool| {
         for one in &sized {
             if let Some(known) = state.arrivals.borrow_mut().get_mut(&one.extent.partition) {
-                (known.total_bytes, known.is_ready, known.obstacle) = (one.bytes, is_ready(known, one), String::new());
+                (known.total_bytes, known.is_ready) = (one.bytes, is_ready(known, one));
             }
         }
     };
@@ -147,17 +165,27 @@ pub(in crate::cluster) fn sources(member: &Rc<Member>, image: &MetadataImage, pa
     let leader = partition.set.and_then(|set| leaders.leader(set));
     let mut nodes = image.replicas(partition).to_vec();
     nodes.sort_by_key(|node| (Some(*node) != leader, !leaders.in_sync(image, partition).any(|other| other == *node)));
-    let source = |node: NodeId| {
-        let shard = image.shard_on(partition, node, image.members().get(&node)?.registration.shards())?;
-        Some(Source { node, link: kept_link(member, (node, shard)) }).filter(|source| source.link.is_up())
-    };
-    nodes.into_iter().filter_map(source).collect()
+    nodes.into_iter().filter_map(|node| source(member, image, partition, node)).collect()
 }
 
-/// Returns the lowest limit for a batch, in bytes per second. Nothing limits the copy under a seal.
+/// Returns a node that holds a partition as a source, if it has a link.
+pub(in crate::cluster) fn source(
+    member: &Rc<Member>,
+    image: &MetadataImage,
+    partition: &Partition,
+    node: NodeId,
+) -> Option<Source> {
+    let shard = image.holding_shard(partition, node, image.members().get(&node)?.registration.shards())?;
+    Some(Source { node, link: kept_link(member, (node, shard)) }).filter(|source| source.link.is_up())
+}
+
+/// Returns the lowest limit for a batch, in bytes per second. Nothing limits the copy under a seal, or the replacement
+/// of a missing copy.
 fn rate(state: &ShardState, ids: &[PartitionId], source: NodeId) -> Option<u64> {
     let image = state.topics.image();
-    if ids.iter().any(|id| image.seal(*id).is_some()) {
+    let home = image.locate(ids[0]).map_or(&[][..], |(.., partition)| image.replicas(partition));
+    let is_missing = |node: &NodeId| image.traits(*node).departure.is_some() && !state.topics.leaders().is_live(*node);
+    if home.iter().any(is_missing) || ids.iter().any(|id| image.seal(*id).is_some()) {
         return None;
     }
     let balances = image.move_of(ids[0]).is_some_and(|moving| moving.cause.is_balancing());
@@ -166,12 +194,20 @@ fn rate(state: &ShardState, ids: &[PartitionId], source: NodeId) -> Option<u64> 
     limits.into_iter().flatten().min()
 }
 
+/// Returns all limits of the cluster.
+fn rates(image: &MetadataImage) -> impl Iterator<Item = Option<u64>> {
+    let traits = image.members().keys().map(|node| image.traits(*node));
+    traits.flat_map(|one| [one.sending_rate, one.receiving_rate]).chain([Some(image.setting(ClusterKey::BalanceRate))])
+}
+
 /// Fails if a copy would fill the disk, because that would stop the partitions that are here already.
 async fn check_space(state: &ShardState, bytes: u64) -> Result<(), String> {
     let fs = state.shard.fs();
     let path = state.store.data_dir();
-    let (Ok(free), Ok(total)) = (fs.free_bytes(path).await, fs.total_bytes(path).await) else { return Ok(()) };
-    match bytes.saturating_add(total / FREE_SHARE_MIN).saturating_sub(free) {
+    let (Ok(free_bytes), Ok(total_bytes)) = (fs.free_bytes(path).await, fs.total_bytes(path).await) else {
+        return Ok(());
+    };
+    match space::missing_bytes(DiskSpace { free_bytes, total_bytes }, bytes) {
         0 => Ok(()),
         missing => Err(format!("the disk of node {} lacks {missing} bytes for the copy", state.node)),
     }

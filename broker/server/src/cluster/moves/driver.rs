@@ -11,7 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryStreamExt};
 use ouzel_broker_core::driver::Situation;
 use ouzel_broker_core::outlook::{Copies, Pace};
-use ouzel_broker_core::planner::{self, Balancer, DRIFT};
+use ouzel_broker_core::planner::{self, Balancer, DRIFT, space};
 use ouzel_broker_core::{ClusterKey, Command, MetadataImage};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{ArriveRequest, Call, MoveOutlook, MoveRequest, SealedEnd};
@@ -35,6 +35,8 @@ const CALM_TIME: Duration = Duration::from_secs(10);
 const LOST_TIME: Duration = Duration::from_secs(30);
 /// Time between two comparisons of the disks.
 const DISKS_PAUSE: Duration = Duration::from_secs(30);
+/// Time between two checks whether the new copies fit on their disks.
+const SPACE_PAUSE: Duration = Duration::from_secs(3);
 /// Time after a lifted seal in which its partitions are not sealed again. It is longer after this many such seals.
 const REST_TIME: Duration = Duration::from_secs(3);
 const LONG_REST_TIME: Duration = Duration::from_secs(15);
@@ -50,13 +52,16 @@ struct Driver {
     planned: Option<(MetadataVersion, Instant, bool, bool)>,
     balancer: Balancer,
     compares_disks_at: Instant,
+    checks_space_at: Instant,
     /// The moves whose seal was lifted.
     setbacks: BTreeMap<PartitionId, Setback>,
-    /// The version of the metadata after the last lifted seal. A node that lacks it would hold up the next seal too.
-    lifted_version: MetadataVersion,
+    /// The version of the metadata after the last lifted seal.
+    lifted: MetadataVersion,
     pace: Pace,
     /// The next time to renew the outlook.
     observes_at: Instant,
+    /// The version of the metadata at the last outlook.
+    observed: MetadataVersion,
 }
 
 /// The lifted seals of one move.
@@ -73,6 +78,7 @@ struct Knowledge {
     leaders: Arc<Leaders>,
     down: BTreeSet<NodeId>,
     published: BTreeMap<NodeId, MetadataVersion>,
+    lifted: MetadataVersion,
 }
 
 /// Runs until the stop.
@@ -92,15 +98,18 @@ pub(in crate::cluster) async fn drive(member: Rc<Member>) {
             planned: None,
             balancer: Balancer::default(),
             compares_disks_at: now + DISKS_PAUSE,
+            checks_space_at: now,
             setbacks: BTreeMap::new(),
-            lifted_version: state.topics.version(),
+            lifted: state.topics.version(),
             pace: Pace::default(),
             observes_at: now,
+            observed: MetadataVersion(0),
         };
         while leads() {
             let version = state.topics.version();
             driver.tend(&member).await;
             driver.advance(&member).await;
+            driver.redirect(state).await;
             let pause = if state.topics.image().move_count() > 0 { LOOK_PAUSE } else { PLAN_PAUSE };
             let changed = state.topics.until(|| state.topics.version() > version);
             let _ = timeout_at(&state.shard, state.shard.now() + pause, changed).await;
@@ -112,7 +121,7 @@ impl Driver {
     /// Cancels and plans moves, retires sets and removes nodes, if the time for that has come.
     async fn tend(&mut self, member: &Member) {
         let state = &member.state;
-        let known = Knowledge::of(member);
+        let known = Knowledge::of(member, self.lifted);
         let now = state.shard.now();
         let nodes = (known.image.members().keys().copied().collect(), known.down.clone());
         if std::mem::replace(&mut self.nodes, nodes) != self.nodes {
@@ -158,32 +167,53 @@ impl Driver {
             (self.pace, *state.outlook.borrow_mut()) = Default::default();
             return;
         }
-        if let Some(command) = Knowledge::of(member).situation().begin() {
+        if let Some(command) = Knowledge::of(member, self.lifted).situation().begin() {
             carry_out(state, command).await;
         }
-        if Knowledge::of(member).situation().sealed().is_empty() {
+        if Knowledge::of(member, self.lifted).situation().sealed().is_empty() {
             let progress = calls::progress(state).await;
-            let known = Knowledge::of(member);
+            let known = Knowledge::of(member, self.lifted);
             self.observe(state, &known, &progress);
             let is_ready = |id, node| progress.get(&(id, node)).is_some_and(|progress| progress.is_ready);
             let failures = |id| match self.setbacks.get(&id) {
                 Some(setback) => (setback.rests_until <= state.shard.now()).then_some(setback.count),
                 None => Some(0),
             };
-            let known = known.without_nodes_before(self.lifted_version);
             let Some(command) = known.situation().seal(failures, is_ready) else { return };
             carry_out(state, command).await;
         }
-        let known = Knowledge::of(member);
+        let known = Knowledge::of(member, self.lifted);
         let seals = known.situation().sealed().into_iter();
         let outcomes = join_all(seals.map(|((seal, _), ids)| switch(state, &known, seal, ids))).await;
         for (ids, reason) in outcomes.into_iter().filter_map(Result::err) {
-            self.lifted_version = state.topics.version();
+            self.lifted = state.topics.version();
             for id in ids {
                 let count = self.setbacks.get(&id).map_or(0, |setback| setback.count).saturating_add(1);
                 let rests_until = state.shard.now() + if count > SHORT_REST_COUNT { LONG_REST_TIME } else { REST_TIME };
                 self.setbacks.insert(id, Setback { count, rests_until, reason: Rc::clone(&reason) });
             }
+        }
+    }
+
+    /// Replaces the new nodes that have no room, if the time for that has come.
+    async fn redirect(&mut self, state: &ShardState) {
+        if state.shard.now() < self.checks_space_at {
+            return;
+        }
+        self.checks_space_at = state.shard.now() + SPACE_PAUSE;
+        let image = state.topics.image();
+        if !image.moves().any(|(_, moving)| space::may_redirect(moving)) {
+            return;
+        }
+
+        // In this order, bytes that arrive meanwhile do not count twice.
+        let reports = calls::reports(state).await;
+        let copies = calls::progress(state).await;
+        for command in space::redirect(&image, &copies, &reports) {
+            if let Command::CancelMoves { partitions, .. } = &command {
+                tracing::info!(partitions = partitions.len(), "moves get other nodes, because a disk has no room");
+            }
+            carry_out(state, command).await;
         }
     }
 
@@ -196,7 +226,11 @@ impl Driver {
         self.observes_at = now + PLAN_PAUSE.max(PLAN_PAUSE_EACH * image.move_count() as u32);
         let outlook =
             self.pace.note(now.as_nanos() / 1_000_000, copies, image.begun_moves().count(), image.move_count());
-        let situation = known.situation();
+        // A node that lacks only the newest steps is no obstacle yet.
+        let observed = std::mem::replace(&mut self.observed, image.version());
+        let mut published = known.published.clone();
+        published.retain(|_, version| *version < observed);
+        let situation = Situation { published: &published, ..known.situation() };
         let mut obstacles = image.moves().filter_map(|(id, moving)| {
             let of_seal = || self.setbacks.get(&id).map(|setback| setback.reason.to_string());
             situation.obstacle(id, moving, copies).or_else(of_seal)
@@ -210,7 +244,7 @@ impl Driver {
 }
 
 impl Knowledge {
-    fn of(member: &Member) -> Self {
+    fn of(member: &Member, lifted: MetadataVersion) -> Self {
         let state = &member.state;
         let mut published = member.versions.borrow().clone();
         published.insert(state.node, state.published.get());
@@ -219,17 +253,18 @@ impl Knowledge {
             leaders: state.topics.leaders(),
             down: state.topics.nodes_down(),
             published,
+            lifted,
         }
     }
 
-    /// Counts the nodes that have not acted on a version as down. A node whose disk hangs keeps its links.
-    fn without_nodes_before(mut self, version: MetadataVersion) -> Self {
-        self.down.extend(self.image.members().keys().filter(|node| self.published.get(node) < Some(&version)));
-        self
-    }
-
     fn situation(&self) -> Situation<'_> {
-        Situation { image: &self.image, down: &self.down, published: &self.published, statuses: &self.leaders.statuses }
+        Situation {
+            image: &self.image,
+            down: &self.down,
+            published: &self.published,
+            lifted: self.lifted,
+            statuses: &self.leaders.statuses,
+        }
     }
 }
 

@@ -1,16 +1,16 @@
-//! `ouzel cluster rescue`: finds the homes without a leader, and makes the longest copy of each of their partitions
+//! `ouzel cluster rescue`: finds the homes of lost nodes, and makes the longest copy of each of their partitions
 //! its new home. `ouzel_broker_core` plans that. Runs on shard 0 of any node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ouzel_broker_core::rescue::Rescue;
+use ouzel_broker_core::rescue::{Rescue, RescueScope};
 use ouzel_broker_core::{Home, MetadataImage};
-use ouzel_protocol::peer::{Call, Extent, MoveRequest};
+use ouzel_protocol::peer::{Call, MoveRequest};
 use ouzel_protocol::{ErrorCode, NodeId, SetId};
 
-use super::calls::{Outcome, ask, encoded};
+use super::calls::{Outcome, Remains, ask, encoded};
 use crate::change_log::Requester;
 use crate::shard::metadata_changes::change_all;
 use crate::shard::state::ShardState;
@@ -18,21 +18,43 @@ use crate::shard::state::ShardState;
 /// Time for which a home must have no leader. An election takes less.
 const LEADERLESS_TIME: Duration = Duration::from_secs(3);
 
-/// Plans a rescue, and carries it out if there is a `requester`. Returns the plan.
-pub(crate) async fn run(state: &ShardState, requester: Option<Requester>) -> Outcome<Rescue> {
-    let mut homes = leaderless(state)?;
-    if homes.is_empty() {
-        return Ok(Rescue::default());
+/// Plans the rescue from the `lost` nodes. Carries the plan out if a requester has `accepted` its id.
+pub(crate) async fn run(
+    state: &ShardState,
+    lost: &BTreeSet<NodeId>,
+    accepted: Option<(Requester, String)>,
+) -> Outcome<(Rescue, RescueScope)> {
+    let earlier = leaderless(state)?;
+    if !earlier.is_empty() {
+        state.shard.sleep(LEADERLESS_TIME).await;
     }
-    state.shard.sleep(LEADERLESS_TIME).await;
-    homes = &homes & &leaderless(state)?;
+    check_lost(state, lost)?;
     let image = state.topics.image();
-    let rescue = plan(state, &image, &homes).await?;
-    if let Some(requester) = requester {
-        let commands = rescue.commands(&image, state.topics.leaders().term_max());
-        change_all(state, &requester, commands).await.into_iter().try_for_each(|outcome| outcome.map(drop))?;
+    let scope = RescueScope::of(&image, &(&earlier & &leaderless(state)?), &state.topics.nodes_down(), lost);
+    if scope.homes.is_empty() {
+        return Ok((Rescue::default(), scope));
     }
-    Ok(rescue)
+
+    let rescue = plan(state, &image, &scope.homes).await?;
+    let Some((requester, id)) = accepted else { return Ok((rescue, scope)) };
+    check_lost(state, lost)?;
+    if id != rescue.id {
+        let why = "the plan is no longer the one that was shown, so nothing was changed: look at the new plan first";
+        return Err((ErrorCode::PolicyViolation, why.to_owned()));
+    }
+    let commands = rescue.commands(&image, state.topics.leaders().term_max());
+    change_all(state, &requester, commands).await.into_iter().try_for_each(|outcome| outcome.map(drop))?;
+    Ok((rescue, scope))
+}
+
+/// Checks that the lost nodes are members that are down.
+fn check_lost(state: &ShardState, lost: &BTreeSet<NodeId>) -> Outcome<()> {
+    let Some(node) = lost.difference(&state.topics.nodes_down()).next().copied() else { return Ok(()) };
+    Err(if state.topics.leaders().is_live(node) {
+        (ErrorCode::PolicyViolation, format!("node {node} runs: name only the nodes that are lost for good"))
+    } else {
+        (ErrorCode::UnknownNode, format!("node {node} is no member: `ouzel cluster status` lists the nodes"))
+    })
 }
 
 /// Returns the homes without a leader, also the empty sets.
@@ -43,7 +65,7 @@ fn leaderless(state: &ShardState) -> Outcome<BTreeSet<Home>> {
         return Ok(BTreeSet::new());
     }
     if !leaders.is_started || !leaders.is_informed || leaders.leader(SetId::METADATA).is_none() {
-        let remedy = "start a majority of the nodes; if that is lost, run `ouzel cluster recover` on a survivor";
+        let remedy = "start a majority of the nodes; if that is lost, run `ouzel cluster recover` on the survivors";
         return Err((ErrorCode::NotController, format!("the metadata has no leader: {remedy}")));
     }
     let of_partitions = image.partitions().filter_map(|(.., partition)| image.home(partition));
@@ -57,13 +79,15 @@ async fn plan(state: &ShardState, image: &MetadataImage, homes: &BTreeSet<Home>)
     let request = encoded(&MoveRequest { version: image.version(), partitions });
     let is_live = |node: &NodeId| state.topics.leaders().is_live(*node) && image.node(*node).is_some();
     let live: Vec<NodeId> = image.members().keys().copied().filter(is_live).collect();
-    let responses = join_all(live.iter().map(|node| ask::<Vec<Extent>>(state, *node, Call::Remains, request.clone())));
-    let mut ends = BTreeMap::new();
+    let responses = join_all(live.iter().map(|node| ask::<Remains>(state, *node, Call::Remains, request.clone())));
+    let mut surviving = BTreeMap::new();
     for (node, response) in live.iter().zip(responses.await) {
         // That node may have the longest copy.
-        let silent = |(code, why)| (code, format!("node {node} runs, but has not listed its copies: {why}; try again"));
-        ends.extend(response.map_err(silent)?.into_iter().map(|extent| ((extent.partition, *node), extent.end)));
+        let remedy = "give it this node's binary if it has an older one, and try again";
+        let silent = |(code, why)| (code, format!("node {node} runs, but has not listed its copies: {why}; {remedy}"));
+        let (extents, copies) = response.map_err(silent)?;
+        surviving.extend(extents.iter().map(|extent| (extent.partition, *node)).zip(copies));
     }
     let staying: Vec<_> = image.staying().filter(is_live).collect();
-    Ok(Rescue::plan(image, homes, &ends, if staying.is_empty() { &live } else { &staying }))
+    Ok(Rescue::plan(image, homes, &surviving, if staying.is_empty() { &live } else { &staying }))
 }

@@ -1,15 +1,17 @@
 //! Both sides of the call for records that are damaged on the asker's disk. A repair asks, and so does a reader, which
 //! therefore never waits for the repair.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use ouzel_broker_core::Departure;
 use ouzel_protocol::native::DecodeError;
 use ouzel_protocol::peer::{Call, Extent, RepairRequest, RepairResponse};
-use ouzel_protocol::{Offset, PartitionId, SetId};
+use ouzel_protocol::{NodeId, Offset, PartitionId, SetId};
 use ouzel_runtime::timeout_at;
 use ouzel_storage::{ProvenRange, StorageError};
 
@@ -70,11 +72,23 @@ pub(crate) async fn read_instead(
 /// Asks the other replicas of a set one after the other, until one has the records or `wait` has passed. Cancel-safe.
 pub(super) async fn ask(state: &ShardState, set: SetId, request: RepairRequest, wait: Duration) -> Found {
     let Some(replica) = state.replica(set) else { return Found::NotYet };
-    let other_count = state.topics.image().set(set).map_or(usize::MAX, |set| set.nodes.len() - 1);
-    let links: Vec<_> = replica.links.borrow().values().cloned().collect();
-    match ask_in_turn(state, &links, request, wait).await {
+    let image = state.topics.image();
+    let Some(set) = image.set(set) else { return Found::NotYet };
+    // The removal of a dead node waits for this repair, so the repair must not wait for that node.
+    let is_lost = |node: NodeId| {
+        image.traits(node).departure == Some(Departure::Removal) && !state.topics.leaders().is_live(node)
+    };
+    let others: BTreeSet<_> = set.nodes.iter().filter(|node| **node != state.node && !is_lost(**node)).collect();
+    let link = |node| replica.links.borrow().get(node).cloned().unwrap_or_default();
+    let links: Vec<_> = others.into_iter().map(link).collect();
+    ask_all(state, &links, request, wait).await
+}
+
+/// Asks nodes one after the other. The records are nowhere only if each of them says so. Cancel-safe.
+pub(super) async fn ask_all(state: &ShardState, links: &[Rc<Link>], request: RepairRequest, wait: Duration) -> Found {
+    match ask_in_turn(state, links, request, wait).await {
         Ok(proven) => Found::Proven(proven),
-        Err(lacking_ends) if lacking_ends.len() >= other_count => {
+        Err(lacking_ends) if lacking_ends.len() == links.len() => {
             Found::Nowhere { end: lacking_ends.into_iter().fold(request.extent.end, Offset::min) }
         }
         Err(_) => Found::NotYet,

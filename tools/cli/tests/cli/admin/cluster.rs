@@ -1,13 +1,12 @@
 //! `ouzel cluster try`, and the commands and admin ports on its three nodes.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::get_at;
-use crate::common::{RunningCommand, directory, run, run_with_input, stdout_of};
+use crate::common::{RunningCommand, directory, run, run_with_input, stdout_of, until};
 
 fn parsed(text: &str) -> Value {
     serde_json::from_str(text).expect("one JSON object")
@@ -20,15 +19,6 @@ fn text(value: &Value) -> &str {
 fn send(pid: impl Into<Value>, signal: Signal) {
     let pid = pid.into().as_i64().and_then(|pid| Pid::from_raw(pid as i32)).expect("a process");
     kill_process(pid, signal).expect("it runs");
-}
-
-#[track_caller]
-fn until(mut holds: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !holds() {
-        assert!(begun.elapsed() < Duration::from_secs(30), "the condition does not hold in time");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 fn has_metrics(admin: &str, lines: &[&str]) -> bool {

@@ -33,6 +33,28 @@ fn a_node_heals_after_each_kind_of_damage_and_then_removes_the_files_that_it_has
     });
 }
 
+/// Each round draws the log start and the lost commit. In some, the log start is inside a lost batch.
+#[test]
+fn a_replica_heals_wherever_its_log_start_is() {
+    play(|cluster| {
+        let rng = &mut SmallRng::seed_from_u64(1);
+        let ledger = create_topic(cluster, Kind::Trimmed);
+        for _ in 0..20 {
+            let leader = await_leader(cluster, &ledger, None);
+            write(cluster, &ledger, leader);
+            let (nodes, trimmed) = (Rc::clone(&cluster.nodes), Rc::clone(&ledger));
+            cluster.clients.spawn(async move |clients| admin::delete_records(&clients, &nodes, &trimmed).await);
+            await_clients(cluster);
+            write(cluster, &ledger, leader);
+
+            cluster.world.kill(cluster.machines[2]);
+            damaged_start::inflict(cluster, rng, 2, Damage::ZeroedCommit);
+            cluster.start(2);
+            cluster.settle();
+        }
+    });
+}
+
 #[test]
 fn a_node_with_a_full_disk_replaces_its_damaged_metadata_log() {
     play(|cluster| {
@@ -125,7 +147,7 @@ fn a_node_with_an_old_metadata_log_copies_the_metadata_before_it_takes_part() {
 }
 
 /// Writes a few batches, and waits until the journals have sealed them.
-fn write(cluster: &mut Cluster, ledger: &SharedLedger, leader: usize) {
+pub(super) fn write(cluster: &mut Cluster, ledger: &SharedLedger, leader: usize) {
     let ledger = Rc::clone(ledger);
     cluster.clients.spawn(async move |clients| {
         for _ in 0..5 {

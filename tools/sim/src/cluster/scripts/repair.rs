@@ -1,20 +1,22 @@
 //! Scripts with damaged segments.
 
+use std::ops::Range;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ouzel_broker_core::Command;
+use ouzel_broker_core::{Cause, Command};
 use ouzel_protocol::IsolationLevel;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::native::{Api, FetchPartition, FetchRequest, FetchResponse};
-use ouzel_protocol::{ErrorCode, Offset};
+use ouzel_protocol::{ErrorCode, NodeId, Offset, PartitionId};
 use ouzel_runtime::sim::SimDisk;
 use ouzel_storage::StoreConfig;
 
 use super::{await_clients, await_leader, create_topic, isolate, partition, survive};
 use crate::cluster::clients::{Load, SharedLedger};
 use crate::cluster::connection::{Connection, encoded};
+use crate::cluster::health_scripts::await_finding;
 use crate::cluster::ledger::{Kind, Ledger};
 use crate::cluster::nemesis::Fault;
 use crate::cluster::nodes::{Cluster, NODE_COUNT, ShardSize};
@@ -82,19 +84,61 @@ fn records_without_a_sound_copy_stay_damaged_until_their_loss_is_accepted() {
         cluster.world.run_for(Duration::from_secs(10));
         let damage: Vec<_> = cluster.nodes.shards().iter().flat_map(|shard| shard.store().damaged_ranges()).collect();
         let lost = damage[0].lacking.clone().expect("a repair was tried");
-        assert!(damage.len() == NODE_COUNT && lost.end.0 - lost.start.0 <= 3, "one batch is lost: {damage:?}");
+        assert_eq!(damage.len(), NODE_COUNT, "{damage:?}");
 
         accept_loss(cluster);
         rot::await_repairs(cluster);
         ledger.borrow_mut().is_void = true;
         let id = partition(cluster, ledger).partition_id;
-        for shard in cluster.nodes.shards() {
-            let store = shard.store();
-            let mut read = shard.spawn(async move { store.header_at(id, lost.start).await });
-            cluster.world.run_for(Duration::from_secs(1));
-            let header = read.try_recv().unwrap().unwrap().expect("a batch has the offset");
-            assert!(header.is_placeholder() && (header.base_offset..header.end_offset()) == lost, "{header:?}");
+        assert_given_up(cluster, id, lost);
+    });
+}
+
+#[test]
+fn a_damaged_only_copy_moves_once_its_loss_is_accepted() {
+    play(|cluster, ledger| {
+        let id = partition(cluster, ledger).partition_id;
+        let reassign = |nodes: &[u32]| Command::QueueMoves {
+            cause: Cause::Reassignment,
+            targets: vec![(id, nodes.iter().copied().map(NodeId).collect())],
+        };
+        let is_moving = |cluster: &Cluster| cluster.nodes.shards().iter().any(|shard| shard.image().move_count() > 0);
+        change(cluster, reassign(&[0]));
+        cluster.expect(|cluster| is_moving(cluster).then(|| "the partition keeps its replicas".to_owned()));
+        restart_all(cluster);
+
+        events::count(events::LOSS, 1);
+        let (disk, segment) = first_segment(cluster, ledger, 0);
+        rot::flip(&disk, &segment, 10 * KIB, 1);
+        change(cluster, reassign(&[0, 1, 2]));
+        cluster.world.run_for(Duration::from_secs(10));
+        assert!(is_moving(cluster), "no record is given up without the operator");
+        await_finding(cluster, "1 cannot go on");
+        await_finding(cluster, "node 0 cannot repair partition 0 of Plain: no node has a sound copy");
+        let damage = cluster.nodes.of(0).shards()[0].store().damaged_ranges().remove(0);
+
+        ledger.borrow_mut().is_void = true;
+        accept_loss(cluster);
+        cluster.expect(|cluster| is_moving(cluster).then(|| "the move does not end".to_owned()));
+        assert_given_up(cluster, id, damage.lacking.expect("a repair was tried"));
+    });
+}
+
+#[test]
+fn a_new_disk_names_the_records_that_no_source_has_and_catches_up_once_their_loss_is_accepted() {
+    play(|cluster, ledger| {
+        events::count(events::LOSS, 1);
+        for node in [0, 1] {
+            let (disk, segment) = first_segment(cluster, ledger, node);
+            rot::flip(&disk, &segment, 10 * KIB, 1);
         }
+        cluster.world.replace_disk(cluster.machines[2]);
+        cluster.start(2);
+        await_finding(cluster, "node 2 cannot catch up in replica set");
+        await_finding(cluster, "no node has a sound copy");
+
+        ledger.borrow_mut().is_void = true;
+        accept_loss(cluster);
     });
 }
 
@@ -142,10 +186,26 @@ fn first_segment(cluster: &Cluster, ledger: &SharedLedger, node: usize) -> (SimD
 
 fn accept_loss(cluster: &mut Cluster) {
     let configs = vec![("ouzel.accept.loss".to_owned(), Some("true".to_owned()))];
-    let command = Command::AlterTopic { name: format!("{:?}", Kind::Plain), partitions: None, configs };
+    change(cluster, Command::AlterTopic { name: format!("{:?}", Kind::Plain), partitions: None, configs });
+    cluster.settle();
+}
+
+fn change(cluster: &mut Cluster, command: Command) {
     let nodes = Rc::clone(&cluster.nodes);
     cluster.clients.spawn(async move |clients| admin::change(&clients, &nodes, command, ErrorCode::None).await);
-    cluster.settle();
+    await_clients(cluster);
+}
+
+/// Checks that every node has one placeholder for the offsets of one batch.
+fn assert_given_up(cluster: &mut Cluster, id: PartitionId, lost: Range<Offset>) {
+    assert!(lost.end.0 - lost.start.0 <= 3, "one batch is lost: {lost:?}");
+    for shard in cluster.nodes.shards() {
+        let store = shard.store();
+        let mut read = shard.spawn(async move { store.header_at(id, lost.start).await });
+        cluster.world.run_for(Duration::from_secs(1));
+        let header = read.try_recv().unwrap().unwrap().expect("a batch has the offset");
+        assert!(header.is_placeholder() && (header.base_offset..header.end_offset()) == lost, "{header:?}");
+    }
 }
 
 /// Reads the partition from its leader, up to its end or to the first error, which must be `expected`.

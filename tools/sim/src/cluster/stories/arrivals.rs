@@ -22,15 +22,15 @@ pub(super) fn one_node_lags() {
 
 /// The target gets its last batch while its disk hangs, and loses power at the switch.
 pub(super) fn power_cut_at_the_switch() {
-    // Chance decides whether a power cut keeps a write, so the story runs at several times.
-    for delay_ms in [0, 30, 60, 90] {
+    // Chance decides whether a power cut keeps a write, so the story runs with several seeds of the disk.
+    for seed in 0..4 {
         let mut stage = Stage::new(4, &[1]);
-        stage.run_ms(delay_ms);
         let first = stage.first.clone();
         stage.seal_with_laggard(&[(&first, &[3])], 3, |stage| (0..8).for_each(|_| stage.write(&first, 0, 1)));
         stage.cluster.world.stall_disk(stage.cluster.machines[3], Duration::from_secs(1));
         stage.cluster.world.heal_links();
         stage.until_switched();
+        stage.cluster.world.disk(stage.cluster.machines[3]).reseed(seed);
         stage.cluster.world.cut_power(stage.cluster.machines[3]);
         stage.finish();
     }
@@ -113,6 +113,11 @@ pub(super) fn catch_up_from_an_old_leader() {
     stage.switch_without(1);
     stage.run_ms(50);
     stage.kill(3);
+    // Node 1 must hear of that end, or it takes the next start for a clone.
+    stage.cluster.world.heal_links();
+    stage.cluster.world.cut_link(stage.cluster.machines[0], stage.cluster.machines[1]);
+    stage.run_ms(210);
+    stage.cut_metadata(1);
     let journals = Path::new("/data/journals");
     let names = stage.cluster.world.disk(stage.cluster.machines[3]).read_dir(journals).expect("the node has started");
     let of_slot = names.iter().filter(|name| name.ends_with(&format!("-{SLOT:04x}")));

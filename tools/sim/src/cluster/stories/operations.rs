@@ -6,26 +6,17 @@ use std::time::Duration;
 use ouzel_broker_core::{Cause, Command};
 use ouzel_protocol::NodeId;
 
+use super::last_copies::rescue;
 use super::stage::{SLOT, Stage, shard};
 use crate::cluster::events;
+use crate::cluster::health_scripts::await_finding;
 use crate::cluster::ledger::Kind;
-use crate::cluster::nodes::{PATIENCE, Processes};
+use crate::cluster::nodes::Processes;
 use crate::cluster::{admin, connection::Connection};
 
-fn play(story: impl FnOnce()) {
+pub(super) fn play(story: impl FnOnce()) {
     let _log = tracing::subscriber::set_default(events::subscriber(false));
     story();
-}
-
-/// Rescues at node 0, and returns the number of partitions.
-fn rescue(stage: &mut Stage) -> usize {
-    let mut response = shard(&stage.cluster.nodes, 0, 0).rescue();
-    let mut count = None;
-    stage.cluster.world.run_until(PATIENCE, || {
-        count = count.or_else(|| response.try_recv());
-        count.is_some()
-    });
-    count.expect("a rescue ends").expect("the metadata has a leader")
 }
 
 #[test]
@@ -33,7 +24,7 @@ fn a_rescue_keeps_the_batch_whose_commit_the_survivor_has_missed() {
     play(|| {
         let mut stage = Stage::new(5, &[1, 2, 3]);
         let first = stage.first.clone();
-        assert_eq!(rescue(&mut stage), 0);
+        assert_eq!(rescue(&mut stage, &[]), 0);
         stage.write(&first, 0, 1);
         stage.run_ms(5);
         [1, 2].into_iter().for_each(|node| stage.kill(node));
@@ -41,7 +32,8 @@ fn a_rescue_keeps_the_batch_whose_commit_the_survivor_has_missed() {
         assert!(end.0 < first.ledger.borrow().floor.end, "the survivor has applied the batch");
         stage.run_ms(100);
 
-        assert!(rescue(&mut stage) >= 3);
+        assert_eq!(rescue(&mut stage, &[1]), 0, "node 2 may return");
+        assert!(rescue(&mut stage, &[1, 2]) >= 3);
         stage.read(3);
         stage.write(&first, 0, 3);
         stage.until_everywhere("three copies", |image| {
@@ -59,7 +51,7 @@ fn a_rescue_gives_a_lost_only_copy_an_empty_home_and_its_old_node_gives_way() {
         stage.kill(3);
         // A node that has just been heard on a detour counts as live a little longer than its link.
         stage.run_ms(500);
-        assert_eq!(rescue(&mut stage), 4);
+        assert_eq!(rescue(&mut stage, &[3]), 4);
         stage.first.ledger.borrow_mut().is_void = true;
         stage.cluster.start(3);
         stage.cluster.settle();
@@ -124,13 +116,14 @@ fn a_source_whose_disk_hangs_costs_only_one_seal() {
         let first = stage.first.clone();
         let is_sealed = |nodes: &Processes| shard(nodes, 0, 0).image().seal(first.id).is_some();
         stage.copy_without_seal(&[(&first, &[3])]);
-        stage.cluster.world.stall_disk(stage.cluster.machines[1], Duration::from_secs(12));
+        stage.cluster.world.stall_disk(stage.cluster.machines[1], Duration::from_secs(16));
         stage.cluster.world.thaw(stage.cluster.machines[0]);
         stage.until("the seal", is_sealed);
         stage.until("the end of the seal", |nodes| !is_sealed(nodes));
 
         let cluster = &mut stage.cluster;
         assert!(!cluster.world.run_until(Duration::from_secs(8), || is_sealed(&cluster.nodes)), "a second seal");
+        await_finding(cluster, "node 1 has not stored the last step");
 
         stage.until_switched();
         stage.finish();

@@ -1,0 +1,95 @@
+//! Both sides of the call for the producers of partitions: their sequences, open ranges and last markers. A replica
+//! stores a gap only if its disk has the producers as of an offset behind that gap (rule G30).
+
+use std::collections::BTreeMap;
+
+use ouzel_protocol::native::{DecodeError, FRAME_BYTES_MAX, Field, Reader};
+use ouzel_protocol::peer::{Call, Operation, ProducersRequest, operations};
+use ouzel_protocol::{MetadataVersion, Offset, PartitionId};
+use ouzel_storage::Store;
+use ouzel_storage::format::producers::{PRODUCER_BYTES_MAX, ProducerSnapshot};
+
+use super::source::await_metadata;
+use crate::peers::link::PeerResponse;
+use crate::replication::machine::{ApplyError, Source};
+use crate::shard::state::ShardState;
+
+/// Size at which a response takes no further partition.
+const RESPONSE_BYTES_TARGET: usize = 1024 * 1024;
+/// Producers of one partition that fit into a frame behind those of the other partitions.
+const PRODUCER_COUNT_MAX: usize = (FRAME_BYTES_MAX - 2 * RESPONSE_BYTES_TARGET) / PRODUCER_BYTES_MAX;
+/// Partitions in one request.
+const PARTITION_COUNT_MAX: usize = 1024;
+
+/// Asks a source for the producers of partitions, and saves them with one checkpoint. Cancel-safe.
+pub(super) async fn copy(
+    store: &Store,
+    source: &Source,
+    version: MetadataVersion,
+    mut ids: &[PartitionId],
+) -> Result<(), ApplyError> {
+    if ids.is_empty() {
+        return Ok(());
+    }
+    let mut states = store.copy_states()?;
+    while !ids.is_empty() {
+        let partitions = ids.iter().copied().take(PARTITION_COUNT_MAX).collect();
+        let mut request = Vec::new();
+        ProducersRequest { version, count_max: states.count_max(), partitions }.encode(&mut request);
+        let response = source.link.call(Call::Producers, request).await.map_err(|(_, text)| source.failed(text))?;
+
+        let mut reader = Reader::new("producers of a copy", &response);
+        while let Some(id) = ids.split_off_first() {
+            let length = reader.read("length")?;
+            let bytes = reader.take("snapshot", length)?;
+            if !bytes.is_empty() {
+                states.add(*id, ProducerSnapshot::decode(bytes).map_err(|error| source.failed(error))?);
+            }
+            if reader.location().1 == response.len() {
+                break;
+            }
+        }
+    }
+    Ok(states.save().await?)
+}
+
+/// Returns the partitions in which these operations would leave a gap that no saved state covers, in order.
+pub(super) fn uncovered(store: &Store, body: &[u8]) -> Vec<PartitionId> {
+    // The end of each partition's log, and of its last gap.
+    let mut ends = BTreeMap::new();
+    for (id, operation) in operations(body).map_while(Result::ok) {
+        let records = match operation {
+            Operation::Batch { header, .. } if header.is_placeholder() => header.end_offset()..header.end_offset(),
+            Operation::Batch { header, .. } => header.base_offset..header.end_offset(),
+            Operation::LogStart(end) => end..end,
+            Operation::Deletion(..) | Operation::Fence(_) => continue,
+        };
+        let (end, needed) = ends.entry(id).or_insert_with(|| (store.end_offset(id).unwrap_or_default(), Offset::ZERO));
+        if records.start > *end {
+            *needed = records.start;
+        }
+        *end = records.end.max(*end);
+    }
+    ends.retain(|id, (_, needed)| store.copied_state_end(*id).is_ok_and(|saved| saved < *needed));
+    ends.into_keys().collect()
+}
+
+/// Handles the request of a node for producers.
+pub(crate) async fn handle(state: &ShardState, request: &[u8]) -> Result<PeerResponse, DecodeError> {
+    let ProducersRequest { version, count_max, partitions } = ProducersRequest::decode(request)?;
+    if let Err(refusal) = await_metadata(state, version).await {
+        return Ok(Err(refusal));
+    }
+
+    let mut response = Vec::new();
+    for id in partitions {
+        let snapshot = state.store.producers_for_copy(id, count_max.min(PRODUCER_COUNT_MAX));
+        let bytes = snapshot.map(|snapshot| snapshot.encode()).unwrap_or_default();
+        bytes.len().write(&mut response);
+        response.extend(bytes);
+        if response.len() >= RESPONSE_BYTES_TARGET {
+            break;
+        }
+    }
+    Ok(Ok(response.into()))
+}

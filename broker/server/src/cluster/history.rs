@@ -1,0 +1,151 @@
+//! Checks the histories of both sides before a connection becomes a link, and advances the own one (rule G27). Every
+//! shard checks. Shard 0 writes the file, off the path of acknowledgements.
+
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ouzel_broker_core::history::{History, Judgement};
+use ouzel_protocol::peer::{HistoryMark, Message, Testimony};
+use ouzel_protocol::{FeatureLevel, MetadataVersion, ReplicaId, ShardIndex};
+use ouzel_runtime::timeout_at;
+use ouzel_storage::HistoryFile;
+use ouzel_storage::format::history::CONTENT_BYTES_MAX;
+
+use super::member::Member;
+use crate::shard::queues::ShardLink;
+use crate::shard::state::ShardState;
+
+/// Time between two steps of a node that writes, and longest wait for the step of a stop.
+const STEP_PAUSE: Duration = Duration::from_secs(1);
+/// Time between two steps of an idle node. Its peers then refute an old snapshot, also if they miss the later writes.
+const IDLE_STEP_PAUSE: Duration = Duration::from_secs(60);
+
+const _: () = assert!(History::BYTES_MAX <= CONTENT_BYTES_MAX);
+
+/// The reason why a node ends when a peer has refuted its history.
+pub(crate) const OLD_IMAGE: &str = "another node knows a later state of this one, so the data directory is an old \
+    image of the disk, or a clone; put the right directory back, or start the node again to join as a new member";
+
+/// Returns this node's testimony for a peer.
+pub(super) fn testify(member: &Member, to: ReplicaId) -> Message {
+    let topics = &member.state.topics;
+    let is_linked = topics.leaders().linked.contains(&to.node());
+    Message::Testimony(Testimony { is_linked, ..member.history.lock().testify(member.id, topics.version(), to) })
+}
+
+/// Returns whether the sender of a testimony knows a later state of this node.
+pub(super) fn is_refuted_by(member: &Member, theirs: &Testimony) -> bool {
+    matches!(member.history.lock().judge(theirs), Judgement::OwnIsOld(_))
+}
+
+/// Fails unless a link to the sender of a testimony is safe. Ends this node if the testimony refutes its history.
+pub(super) fn check(member: &Member, theirs: &Testimony) -> io::Result<()> {
+    let state = &member.state;
+    let is_linked = state.topics.leaders().linked.contains(&theirs.replica.node());
+    let mut history = member.history.lock();
+    member.history_changed.notify_one();
+    let reason = match history.judge(theirs) {
+        _ if history.is_refuted() => OLD_IMAGE,
+        // The link to a process that has ended breaks soon.
+        Judgement::Agreed if is_linked && history.knows_other_start(theirs) => "two processes run as that node",
+        Judgement::Agreed => {
+            history.hear(theirs);
+            return Ok(());
+        }
+        Judgement::OwnIsOld(lacked) => {
+            let announced = state.topics.image().node(state.node).map(|start| start.incarnation);
+            history.refute(lacked, announced.unwrap_or_default());
+            drop(history);
+            withdraw(member, state.topics.leaders().is_started);
+            OLD_IMAGE
+        }
+        Judgement::PeerIsOld => "that node runs on an old image of its disk, or on a clone",
+        Judgement::Parted => {
+            "only one of both nodes was restored from a backup; give the wrong one an empty data directory"
+        }
+    };
+    Err(io::Error::other(reason))
+}
+
+/// Ends the links of a node whose directory is outdated. The node ends when shard 0 has stored that.
+pub(super) fn withdraw(member: &Member, has_served: bool) {
+    member.history.lock().disqualify(has_served);
+    member.links.borrow().values().for_each(|link| link.close());
+    member.history_changed.notify_one();
+}
+
+/// Stores the changes of the history. Makes a step after each pause in which a journal was written.
+pub(super) async fn keep(member: Rc<Member>, mut file: HistoryFile) {
+    let shard = &member.state.shard;
+    let mut stored = None;
+    let mut commit_count = 0;
+    let mut due = shard.now() + STEP_PAUSE;
+    let mut last_step_at = shard.now();
+    let mut is_logged = false;
+    loop {
+        let _ = timeout_at(shard, due, member.history_changed.notified()).await;
+        let is_last = member.wants_last_step.take();
+        let mut steps = is_last || shard.now() >= last_step_at + IDLE_STEP_PAUSE;
+        if shard.now() >= due {
+            let count = count_commits(&member.state).await;
+            steps |= std::mem::replace(&mut commit_count, count) != count;
+            due = shard.now() + STEP_PAUSE;
+        }
+        if steps {
+            last_step_at = shard.now();
+        }
+
+        // No peer may hear of a step before it is durable.
+        let mut next = member.history.lock().clone();
+        let is_refuted = next.is_refuted();
+        let mark = steps.then(|| next.step());
+        if stored.as_ref() != Some(&next) {
+            match file.write(&next.encode()).await {
+                Ok(()) => {
+                    stored = Some(next);
+                    mark.into_iter().for_each(|mark| publish(&member, mark));
+                }
+                Err(error) if !std::mem::replace(&mut is_logged, true) => {
+                    tracing::warn!(%error, "the history is not stored, so an old snapshot may pass; check the disk");
+                }
+                Err(_) => {}
+            }
+        }
+        if is_last {
+            member.last_step_made.set();
+        }
+        if is_refuted {
+            return member.leave(OLD_IMAGE);
+        }
+    }
+}
+
+/// Makes a step at a stop, so that the peers notice every snapshot from the time in which the node ran.
+pub(crate) async fn finish(member: &Member) {
+    let ShardState { shard, index, .. } = &*member.state;
+    if *index == ShardIndex(0) {
+        member.wants_last_step.set(true);
+        member.history_changed.notify_one();
+        // Without the step, the stop counts as a crash.
+        let _ = timeout_at(shard, shard.now() + STEP_PAUSE, member.last_step_made.wait()).await;
+    }
+}
+
+fn publish(member: &Member, mark: HistoryMark) {
+    assert_eq!(member.history.lock().step(), mark, "only one task makes steps");
+    for node in &member.state.topics.leaders().linked {
+        if member.levels.borrow().get(node) >= Some(&FeatureLevel::HISTORY) {
+            member.link((*node, ShardIndex(0))).send(Message::Step(mark));
+        }
+    }
+}
+
+async fn count_commits(state: &ShardState) -> u64 {
+    let ask = async |link: &ShardLink| {
+        let count = async |there: Rc<ShardState>| there.store.stats().journal_commits;
+        link.requests.call(MetadataVersion(0), count).await.unwrap_or(0)
+    };
+    join_all(state.links.iter().map(&ask)).await.into_iter().sum()
+}

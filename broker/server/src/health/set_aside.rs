@@ -1,0 +1,25 @@
+//! The warnings about the directories that a node has set aside.
+
+use std::path::PathBuf;
+
+use ouzel_protocol::NodeId;
+use ouzel_protocol::native::Finding;
+use ouzel_protocol::units::human_bytes;
+
+use crate::shard::set_aside::is_kept;
+
+const WAITING_ADVICE: &str = "the node deletes these files once their partitions have leaders and it has caught up";
+const KEPT_ADVICE: &str = "these files may have records that no other node has: on that node, `ouzel inspect DIR` lists \
+    them for a data directory, and `ouzel inspect --records DIR` reads one of them; then remove the directories kept-*";
+
+/// Returns one warning for each prefix that these directories have.
+pub(super) fn warnings(node: NodeId, sizes: Vec<(PathBuf, u64)>) -> impl Iterator<Item = Finding> {
+    let (kept, waiting): (Vec<_>, Vec<_>) = sizes.into_iter().partition(|(path, _)| is_kept(path));
+    [(kept, KEPT_ADVICE), (waiting, WAITING_ADVICE)].into_iter().filter_map(move |(sizes, advice)| {
+        let (largest, _) = sizes.iter().max_by_key(|(_, bytes)| *bytes)?;
+        let size = human_bytes(sizes.iter().map(|(_, bytes)| bytes).sum());
+        let more = if sizes.len() > 1 { format!(" and {} more", sizes.len() - 1) } else { String::new() };
+        let what = format!("node {node} has set aside {size} in {}{more}", largest.display());
+        Some(Finding { what, advice: advice.to_owned() })
+    })
+}

@@ -1,0 +1,26 @@
+//! The warnings about replicas and repairs that cannot go on. `docs/cluster-waits.md` has their exits. Runs on every
+//! shard.
+
+use std::collections::BTreeSet;
+
+use ouzel_protocol::native::Finding;
+
+use crate::shard::state::ShardState;
+
+/// Most warnings of each kind from one shard. The others appear when these are gone.
+const WARNING_COUNT_MAX: usize = 3;
+
+pub(super) fn of_shard(state: &ShardState) -> Vec<Finding> {
+    let replicas = state.replicas.borrow();
+    let of_replicas = replicas.iter().filter_map(|(set, replica)| {
+        let what = format!("node {} cannot catch up in replica set {set}: {}", state.node, replica.obstacle()?);
+        Some(Finding {
+            what,
+            advice: "it keeps trying all replicas; see docs/cluster-waits.md if that lasts".to_owned(),
+        })
+    });
+
+    let damaged: BTreeSet<_> = state.store.damaged_ranges().iter().map(|damage| damage.partition).collect();
+    let of_repairs = damaged.iter().filter_map(|id| state.repair_waits.borrow().get(id).cloned());
+    of_replicas.take(WARNING_COUNT_MAX).chain(of_repairs.take(WARNING_COUNT_MAX)).collect()
+}

@@ -1,0 +1,93 @@
+//! The number of a *stay*: the time for which one shard has one partition (rule J6). Every journal entry and every
+//! checkpoint has the number, and the name of the partition's directory has its upper part.
+//!
+//! | Bits | Field |
+//! |---|---|
+//! | 8..32 | the [`Arrival`] of the copy on this node |
+//! | 0..8 | the handovers since that arrival, up to 255. A handover keeps the files, and so their names |
+
+use std::path::{Path, PathBuf};
+
+use ouzel_protocol::{MetadataVersion, PartitionId};
+
+const HANDOVER_BITS: u32 = 8;
+const HANDOVER_COUNT_MAX: u32 = (1 << HANDOVER_BITS) - 1;
+const ARRIVAL_MAX: u32 = u32::MAX >> HANDOVER_BITS;
+
+/// The number of a stay. A later stay of a partition on a node has a higher one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Stay(pub u32);
+
+/// The number that tells a copy of a partition from the other copies that its node has had.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Arrival(u32);
+
+impl Stay {
+    /// The stay that begins with the creation of a partition.
+    pub const FIRST: Self = Self(0);
+
+    /// Returns the stay of a copy that comes to a node at this version of the metadata.
+    pub fn arriving_at(version: MetadataVersion) -> Self {
+        let arrival = version.0.saturating_sub(1) % u64::from(ARRIVAL_MAX) + 1;
+        Self((arrival as u32) << HANDOVER_BITS)
+    }
+
+    /// Returns the part that names the files.
+    pub fn arrival(self) -> Arrival {
+        Arrival(self.0 >> HANDOVER_BITS)
+    }
+
+    /// Returns the stay on the next shard.
+    pub(crate) fn handed_over(self) -> Self {
+        Self(self.0 + u32::from(self.0 & HANDOVER_COUNT_MAX < HANDOVER_COUNT_MAX))
+    }
+}
+
+impl Arrival {
+    /// The arrival of [`Stay::FIRST`].
+    pub const FIRST: Self = Self(0);
+}
+
+/// Returns the directory of one copy of a partition.
+pub fn partition_dir(data_dir: &Path, partition: PartitionId, arrival: Arrival) -> PathBuf {
+    data_dir.join("partitions").join(dir_name(partition, arrival))
+}
+
+/// Parses the last part of a [`partition_dir`].
+pub fn parse_dir_name(name: &str) -> Option<(PartitionId, Arrival)> {
+    let (partition, arrival) = name.split_once('.').unwrap_or((name, "0"));
+    let partition = PartitionId(u64::from_str_radix(partition, 16).ok()?);
+    let arrival = Arrival(u32::from_str_radix(arrival, 16).ok()?);
+    (dir_name(partition, arrival) == name).then_some((partition, arrival))
+}
+
+/// Does the same as [`parse_dir_name`], also for a directory that is set aside. Its prefix ends with a hyphen.
+pub fn parse_prefixed_dir_name(name: &str) -> Option<(PartitionId, Arrival)> {
+    parse_dir_name(name.rsplit('-').next()?)
+}
+
+fn dir_name(partition: PartitionId, arrival: Arrival) -> String {
+    match arrival {
+        Arrival::FIRST => format!("{:016x}", partition.0),
+        Arrival(arrival) => format!("{:016x}.{arrival:06x}", partition.0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_arrival_has_its_own_name_and_handovers_keep_it() {
+        let id = PartitionId(0x1f);
+        let returned = Stay::arriving_at(MetadataVersion(0x2a));
+        for (stay, name) in [(Stay::FIRST, "000000000000001f"), (returned, "000000000000001f.00002a")] {
+            let later = (0..300).fold(stay, |stay, _| stay.handed_over());
+            assert!(stay < later && later < Stay::arriving_at(MetadataVersion(0x2b)));
+            assert_eq!(dir_name(id, later.arrival()), name);
+            assert_eq!(parse_dir_name(&format!("kept-3-{name}")), None);
+            assert_eq!(parse_prefixed_dir_name(&format!("kept-3-{name}")), Some((id, stay.arrival())));
+        }
+        assert_eq!(parse_prefixed_dir_name("kept-3-0000000000000002-0001"), None, "that is a journal");
+    }
+}

@@ -1,0 +1,98 @@
+//! The file with the history of a cluster's member. `format/history.rs` has its bytes. Used by one shard.
+
+use std::path::{Path, PathBuf};
+
+use ouzel_runtime::{AlignedBuf, File, Shard};
+
+use crate::error::{IoContext, StorageError};
+use crate::format::history::{FILE_NAME, SLOT_BYTES, decode, encode};
+use crate::format::padded_to_block;
+use crate::recovery::node_state::open_or_create;
+use crate::space::reserve::with_reserves_of_before;
+
+/// The open file. Writing it needs no disk space.
+#[derive(Debug)]
+pub struct HistoryFile {
+    file: File,
+    path: PathBuf,
+    /// The index of a slot that is whole, if any is.
+    sound: usize,
+}
+
+impl HistoryFile {
+    /// Opens or creates the file of a data directory, and returns its content too. Logs a damaged slot.
+    ///
+    /// # Errors
+    /// [`StorageError::Io`] if the disk fails.
+    pub async fn open(shard: &Shard, data_dir: &Path) -> Result<(Self, Option<Vec<u8>>), StorageError> {
+        let path = data_dir.join(FILE_NAME);
+        let open = async || open_or_create(shard, &path, 2 * SLOT_BYTES).await.during("open history", &path);
+        let file = with_reserves_of_before(shard, data_dir, open).await?;
+        // The process that wrote the file may have ended before its sync.
+        file.fdatasync().await.during("sync history", &path)?;
+        shard.fs().sync_dir(data_dir).await.during("sync directory", data_dir)?;
+
+        let (bytes, buf) = file.read_new(2 * SLOT_BYTES, 0).await.during("read history", &path)?;
+        let slots = decode(&buf[..bytes]);
+        for error in slots.iter().filter_map(|slot| slot.err()) {
+            tracing::warn!(path = %path.display(), %error, "a slot of the history is not whole: this start rewrites it");
+        }
+        let contents = slots.map(Result::unwrap_or_default);
+        let sound = usize::from(contents[0].is_none());
+        Ok((Self { file, path, sound }, contents[sound].map(<[u8]>::to_vec)))
+    }
+
+    /// Writes both slots durably, so that one flipped bit never brings an older content back. After an error or a power
+    /// cut, the file has the old content or the new one. A later write may follow an error, because it repeats all
+    /// bytes.
+    ///
+    /// # Errors
+    /// [`StorageError::Io`] if the disk fails.
+    pub async fn write(&mut self, content: &[u8]) -> Result<(), StorageError> {
+        let slot = encode(content);
+        for index in [1 - self.sound, self.sound] {
+            let mut blocks = AlignedBuf::zeroed(padded_to_block(slot.len()));
+            blocks[..slot.len()].copy_from_slice(&slot);
+            self.file.write_at(blocks, (index * SLOT_BYTES) as u64).await.0.during("write history", &self.path)?;
+            self.file.fdatasync().await.during("sync history", &self.path)?;
+            self.sound = index;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use ouzel_runtime::sim::{SimDisk, run_sim};
+    use rand::rngs::SmallRng;
+    use rand::{RngExt, SeedableRng};
+
+    use super::*;
+
+    #[test]
+    fn a_written_history_survives_kills_and_power_cuts() {
+        for seed in 0..50 {
+            let disk = SimDisk::new(seed);
+            let mut rng = SmallRng::seed_from_u64(seed);
+            let written = Cell::new(0);
+            for start in 1..40u8 {
+                let events = rng.random_range(1..30);
+                if rng.random() {
+                    disk.kill_after(events)
+                } else {
+                    disk.cut_power_after(events)
+                }
+                let _ = run_sim(seed + u64::from(start), disk.clone(), async |shard| {
+                    let (mut file, content) = HistoryFile::open(&shard, Path::new("/")).await.expect("the file opens");
+                    assert!(content.map_or(0, |content| content[0]) >= written.get(), "seed {seed}");
+                    file.write(&[start; 6000]).await.expect("a sound disk");
+                    written.set(start);
+                });
+                disk.spare();
+            }
+            assert!(written.get() > 0, "seed {seed}: no write finished");
+        }
+    }
+}

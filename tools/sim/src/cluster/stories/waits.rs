@@ -1,0 +1,231 @@
+//! Stories of the waits in `docs/cluster-waits.md`. Each one checks the status, and then takes the exit.
+
+use std::rc::Rc;
+
+use ouzel_broker_core::{Command, Departure};
+use ouzel_protocol::NodeId;
+use rand::SeedableRng;
+use rand::rngs::SmallRng;
+
+use super::operations::play;
+use super::stage::{SLOT, Stage, shard};
+use crate::cluster::connection::Connection;
+use crate::cluster::damaged_start::{self, Damage};
+use crate::cluster::health_scripts::await_finding;
+use crate::cluster::ledger::Kind;
+use crate::cluster::{events, rot};
+
+#[test]
+fn a_reassignment_waits_until_its_source_and_its_target_run() {
+    for (down, words) in [(3, "because the partition has no leader"), (2, "because node 2 is down")] {
+        play(|| {
+            let mut stage = Stage::new(4, &[3]);
+            stage.kill(down);
+            stage.reassign(&[2]);
+            await_finding(&mut stage.cluster, words);
+            stage.finish();
+        });
+    }
+}
+
+#[test]
+fn a_move_waits_until_the_peer_ports_of_its_nodes_are_open() {
+    for (cut, words) in [(3, "because no node with a copy can be reached"), (1, "because node 1 is not in sync")] {
+        play(|| {
+            let mut stage = Stage::new(4, &[0, 1, 2]);
+            stage.cut_records(cut);
+            stage.run_ms(3_000);
+            stage.reassign(&[0, 1, 3]);
+            await_finding(&mut stage.cluster, words);
+            stage.finish();
+        });
+    }
+}
+
+#[test]
+fn a_drain_takes_another_node_if_its_target_dies_or_has_no_room() {
+    for dies in [false, true] {
+        play(|| {
+            let mut stage = Stage::new(5, &[0, 1, 2]);
+            let id = stage.first.id;
+            fill_segment(&mut stage, 0);
+            [3, 4].into_iter().for_each(|node| throttle(&mut stage, node, 1));
+            depart(&mut stage, 2, Departure::Drain);
+            stage.until_everywhere("the copy", |image| image.begun_move(id).is_some());
+
+            let target = shard(&stage.cluster.nodes, 0, 0).image().move_of(id).expect("it moves").nodes[2].0;
+            let other = if target == 3 { 4 } else { 3 };
+            let disk = stage.cluster.world.disk(stage.cluster.machines[target as usize]);
+            if dies {
+                stage.kill(target as usize)
+            } else {
+                disk.set_capacity(0)
+            }
+            throttle(&mut stage, other, u64::from(u32::MAX));
+            stage.run_ms(if dies { 30_000 } else { 0 });
+            stage.until("the new home", |nodes| {
+                let image = shard(nodes, 0, 0).image();
+                image.locate(id).is_some_and(|(.., partition)| image.replicas(partition).contains(&NodeId(other)))
+            });
+
+            disk.heal();
+            throttle(&mut stage, target, u64::from(u32::MAX));
+            stage.finish();
+        });
+    }
+}
+
+#[test]
+fn a_throttle_holds_a_drain_until_it_is_raised_or_a_copy_is_missing() {
+    for is_raised in [false, true] {
+        play(|| {
+            let mut stage = Stage::new(4, &[0, 1, 3]);
+            fill_segment(&mut stage, 0);
+            throttle(&mut stage, 2, 1);
+            depart(&mut stage, 3, Departure::Drain);
+            stage.run_ms(5_000);
+            assert!(shard(&stage.cluster.nodes, 0, 0).image().move_of(stage.first.id).is_some(), "the throttle holds");
+            await_finding(&mut stage.cluster, "nodes with a throttle: 2");
+
+            if is_raised {
+                throttle(&mut stage, 2, 1 << 20)
+            } else {
+                stage.kill(3)
+            }
+            stage.until("the end of the drain", |nodes| shard(nodes, 0, 0).image().move_count() == 0);
+            stage.finish();
+        });
+    }
+}
+
+#[test]
+fn a_damaged_node_heals_while_an_unrelated_one_is_dead() {
+    play(|| {
+        let mut stage = Stage::new(5, &[0, 1, 2, 3, 4]);
+        [1, 4].into_iter().for_each(|node| stage.kill(node));
+        let rng = &mut SmallRng::seed_from_u64(1);
+        // Each draw hits the journal of one of the two shards.
+        (0..8).for_each(|_| damaged_start::inflict(&mut stage.cluster, rng, 1, Damage::ZeroedCheckpoints));
+        stage.cluster.start(1);
+        stage.until("the start", |nodes| nodes.of(1).shards().len() == 2);
+        stage.until_copied(&stage.first.clone(), 1);
+        stage.finish();
+    });
+}
+
+#[test]
+fn an_only_copy_is_repaired_from_the_new_node_of_its_move() {
+    play(|| {
+        let mut stage = Stage::new(4, &[3]);
+        fill_segment(&mut stage, 3);
+        accept_loss(&mut stage);
+        throttle(&mut stage, 2, 1);
+        stage.reassign(&[3, 1, 2]);
+        stage.until_copied(&stage.first.clone(), 1);
+
+        flip(&mut stage, &[3]);
+        rot::await_repairs(&mut stage.cluster);
+        assert_eq!(shard(&stage.cluster.nodes, 3, SLOT).store().stats().segments_repaired, 1);
+        throttle(&mut stage, 2, 1 << 20);
+        stage.finish();
+    });
+}
+
+#[test]
+fn a_repair_waits_for_a_dead_replica_only_until_its_removal_begins() {
+    play(|| {
+        let mut stage = Stage::new(4, &[0, 1, 3]);
+        fill_segment(&mut stage, 0);
+        accept_loss(&mut stage);
+        stage.kill(3);
+        flip(&mut stage, &[0, 1]);
+        await_finding(&mut stage.cluster, "does not send it");
+
+        events::count(events::LOSS, 1);
+        depart(&mut stage, 3, Departure::Removal);
+        until_removed(&mut stage, 3);
+        rot::await_repairs(&mut stage.cluster);
+    });
+}
+
+#[test]
+fn a_repair_waits_until_its_disk_has_space() {
+    play(|| {
+        let mut stage = Stage::new(4, &[0, 1, 3]);
+        fill_segment(&mut stage, 0);
+        let disk = stage.cluster.world.disk(stage.cluster.machines[3]);
+        disk.set_capacity(0);
+        flip(&mut stage, &[3]);
+        await_finding(&mut stage.cluster, "node 3 cannot repair partition 1 of Plain");
+        disk.heal();
+        stage.finish();
+    });
+}
+
+#[test]
+fn a_removal_waits_until_enough_nodes_run_for_its_copies() {
+    play(|| {
+        let mut stage = Stage::new(4, &[0, 1, 3]);
+        stage.kill(2);
+        stage.run_ms(1_000);
+        depart(&mut stage, 3, Departure::Removal);
+        stage.run_ms(2_000);
+        await_finding(&mut stage.cluster, "node 3 is being removed, and has copies");
+
+        stage.cluster.start(2);
+        until_removed(&mut stage, 3);
+    });
+}
+
+#[test]
+fn a_removal_waits_for_a_dead_voter_until_that_is_removed_too() {
+    play(|| {
+        let mut stage = Stage::new(5, &[0, 1, 3]);
+        stage.kill(2);
+        stage.run_ms(3_000);
+        depart(&mut stage, 4, Departure::Removal);
+        await_finding(&mut stage.cluster, "node 4 is being removed, and keeps its vote");
+
+        depart(&mut stage, 2, Departure::Removal);
+        [2, 4].into_iter().for_each(|node| until_removed(&mut stage, node));
+    });
+}
+
+/// Writes more to the first partition than memory keeps, so that its first segment has records.
+fn fill_segment(stage: &mut Stage, leader: usize) {
+    let ledger = Rc::clone(&stage.first.ledger);
+    stage.cluster.clients.spawn(async move |clients| {
+        let mut connection = Connection::to(&clients.shard, clients.node_count, leader);
+        for _ in 0..60 {
+            clients.produce_one(&mut connection, &ledger, 0, 10_000).await;
+        }
+    });
+    stage.until_clients_end();
+    stage.run_ms(3_000);
+}
+
+/// Damages the same batch of the first partition on these nodes, and lets them find that.
+fn flip(stage: &mut Stage, nodes: &[usize]) {
+    for node in nodes {
+        let disk = stage.cluster.world.disk(stage.cluster.machines[*node]);
+        rot::flip(&disk, &rot::segments(&disk, stage.first.id)[0], 6_000, 1);
+    }
+    rot::scrub(&mut stage.cluster);
+}
+
+fn accept_loss(stage: &mut Stage) {
+    let configs = vec![("ouzel.accept.loss".to_owned(), Some("true".to_owned()))];
+    stage.change(Command::AlterTopic { name: format!("{:?}", Kind::Plain), partitions: None, configs });
+}
+
+fn throttle(stage: &mut Stage, node: u32, bytes_per_second: u64) {
+    stage.change(Command::SetThrottle { node: NodeId(node), sending: None, receiving: Some(bytes_per_second) });
+}
+
+fn depart(stage: &mut Stage, node: u32, departure: Departure) {
+    stage.change(Command::SetDeparture { node: NodeId(node), departure: Some(departure) });
+}
+
+fn until_removed(stage: &mut Stage, node: u32) {
+    stage.until("the removal", |nodes| shard(nodes, 0, 0).image().removed(NodeId(node)).is_some());
+}
