@@ -58,6 +58,7 @@ COMPUTING = [
     # ci/test has the first 500 seeds.
     simulator("sim-cluster", 210, "cluster --first 501 --seeds 500"),
     simulator("sim-moves", 100, "cluster --moves --seeds 100"),
+    simulator("sim-mistakes", 100, "cluster --mistakes --seeds 100"),
     simulator("sim-transactions", 180, "cluster --transactions --first 61 --seeds 200"),
     simulator("sim-transactions-moves", 150, "cluster --transactions --moves --seeds 100"),
     simulator("sim-busy", 120, "cluster --busy 10000 --seeds 1"),
@@ -87,7 +88,7 @@ WAITING = [
     on_glommio("groups", 100, "ci/groups --short"),
     on_release("kafka-images", 40, "ci/kafka-images"),
     on_release("console", 250, "ci/console"),
-    on_release("runbooks", 150, "ci/runbooks"),
+    on_release("runbooks", 190, "ci/runbooks"),
     on_release("moves", 60, "ci/moves --short"),
     on_release("security-migration", 30, "ci/pytest ci/tests/security"),
     *(on_release(f"security-{name}", 80, f"ci/security --only {name}", Load.TIMED if name in TIMED_SCENARIOS else Load.WAITS)
@@ -112,12 +113,14 @@ TIMED = [
     on_release("package", 200, "ci/package", Load.TIMED),
     # Its clients leave no CPU for a second nemesis.
     on_release("nemesis-aged", 200, "ci/nemesis --seed 7 --minutes 2 --aged", Load.TIMED),
+    on_release("nemesis-mistakes", 200, "ci/nemesis --seed 3 --minutes 2 --mistakes", Load.TIMED),
     on_release("catch-up", 70, "ci/catch-up", Load.TIMED),
-    on_release("disk-faults", 40, "ci/power-cut --long -m timed --rounds 10", Load.TIMED),
+    on_release("disk-faults", 40, "ci/power-cut --long -m timed -k ext4 --rounds 10", Load.TIMED),
+    on_release("power-cut-xfs", 80, "ci/power-cut --long -m timed -k xfs --rounds 50", Load.TIMED),
     on_release("cluster-timed", 30, f"ci/cluster {NODE_FAULTS} -m timed", Load.TIMED),
     on_release("transactions-cluster-timed", 20, "ci/transactions --nodes 3 -m timed", Load.TIMED),
     on_release("log-life-timed", 20, "ci/log-life -m timed", Load.TIMED),
-    on_glommio("power-cut", 20, "ci/power-cut -m timed --rounds 10", Load.TIMED),
+    on_glommio("power-cut", 20, "ci/power-cut -m timed -k ext4 --rounds 10", Load.TIMED),
     on_glommio("cluster-timed", 25, "ci/cluster --short -m timed", Load.TIMED),
     on_glommio("stall", 10, "ci/stall --short", Load.TIMED),
     REAL_MUTATIONS,

@@ -16,6 +16,12 @@ By default, faults overlap each other and the actions of an operator, on 3 to 5 
 With --aged, short-lived clients first fill the tables of producers, transactional ids, groups and fetch sessions.
 With --secure, all nodes have a token, and all clients and probes use TLS and log in with SCRAM as a user with ACLs. The
 native client is left out.
+With --mistakes, each round has a mistake of an operator in place of a wiped or damaged disk:
+
+  snapshot, outage          a disk is rolled back; the same while the nodes with the last records are down
+  copy, clone               a node starts on a copy of its directory; another machine starts on its snapshot
+  swap                      two nodes start on each other's directories
+  removed, rescue           a removed node returns; the partitions of a node that only reboots are rescued
 
 With --serial, one fault follows the other, so progress is judged during each. The next three options imply it.
 With --moves, partitions move during each fault: a node joins, is drained or is removed, or a topic is reassigned.
@@ -43,6 +49,7 @@ from harness import command, install, older, vdisk
 from harness.hosts import transactors
 from harness.results import Results, table
 from suites.nemesis import faults, machines, page
+from suites.nemesis.mistakes.kinds import MISTAKES
 
 JOB, OUTCOME = "job.pickle", "outcome.pickle"
 SCENARIOS = {"overlaps": "the faults above, several at a time (default)",
@@ -65,7 +72,8 @@ def arguments():
                         help="nodes at the start; if several are given, each seed runs with each (default: by the seed if faults overlap, else 3)")
     parser.add_argument("--minutes", type=float, default=5, help="time in which a run begins new faults (default: 5)")
     parser.add_argument("--jobs", type=int, default=1, help="runs at a time; one for each two cores, or with --serial two for each core (default: 1)")
-    parser.add_argument("--faults", type=lambda text: text.split(","), metavar="LIST", help="only these faults")
+    parser.add_argument("--faults", type=lambda text: text.split(","), metavar="LIST", help="only these faults and mistakes")
+    parser.add_argument("--mistakes", action="store_true", help="add all mistakes of an operator, and search the files for records")
     parser.add_argument("--aged", action="store_true", help="fill the tables of the nodes before the first fault")
     parser.add_argument("--moves", action="store_true", help="begin a move of partitions before each fault")
     parser.add_argument("--upgrade", action="store_true", help="begin with an older binary, and upgrade between faults")
@@ -79,12 +87,13 @@ def arguments():
     asked = parser.parse_args()
     asked.scenario = asked.scenario or ("serial" if asked.moves or asked.upgrade or asked.transactions else "overlaps")
     asked.transactions |= asked.scenario == "overlaps"
-    if asked.scenario != "overlaps" and (asked.aged or 4 in (asked.nodes or [])):
-        parser.error("--aged and --nodes 4 need the scenario overlaps")
     # Without a majority, a serial run has no progress to judge.
     asked.faults = asked.faults or [kind for kind in faults.FAULTS if kind != "pause-most" or asked.scenario == "overlaps"]
-    if unknown := set(asked.faults) - set(faults.FAULTS):
-        parser.error(f"{', '.join(unknown)}: there are only {', '.join(faults.FAULTS)}")
+    asked.faults += MISTAKES if asked.mistakes else []
+    if asked.scenario != "overlaps" and (asked.aged or MISTAKES.keys() & asked.faults or 4 in (asked.nodes or [])):
+        parser.error("--aged, mistakes and --nodes 4 need the scenario overlaps")
+    if unknown := set(asked.faults) - {*faults.FAULTS, *MISTAKES}:
+        parser.error(f"{', '.join(unknown)}: there are only {', '.join(faults.FAULTS | MISTAKES)}")
     if asked.secure and asked.upgrade:
         parser.error("--secure does not work with --upgrade, because the older binary knows no token")
     if asked.transactions and (asked.upgrade or asked.scenario not in (*WITH_FAULTS, "planted")):

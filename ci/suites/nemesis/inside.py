@@ -9,6 +9,8 @@ import sys
 
 from harness import install, logins
 from suites.nemesis import JOB, OUTCOME, WITH_FAULTS, machines, planted, run, silent_leader, slow_links
+from suites.nemesis.mistakes import kinds
+from suites.nemesis.mistakes import run as mistakes
 from suites.nemesis.overlaps import run as overlaps
 from suites.nemesis.transactions import run as transactions
 
@@ -53,7 +55,8 @@ def play(job, cluster, directory):
         return silent_leader.play(cluster, install.Installed(), directory)
     parts = cluster, install.Installed(), directory, job.seed
     if job.scenario == "overlaps":
-        one = overlaps.Run(*parts, job.transactor, job.stream, job.aged)
+        kind = mistakes.Run if kinds.MISTAKES.keys() & job.faults else overlaps.Run
+        one = kind(*parts, job.transactor, job.stream, job.aged)
     else:
         one = transactions.Run(*parts, job.transactor) if job.transactor else run.Run(*parts)
     # The nodes that join have the new binary at once.

@@ -36,6 +36,8 @@ TURN_RECORDS, VALUE_BYTES = 6, 1000
 BURST_RECORDS, BURST_VALUE_BYTES = 60, 30_000
 LIVE_KEYS = 100
 FLUSH_S_MAX = 60
+# The binding can turn a fatal error of a producer into a SystemError.
+FATAL = confluent_kafka.KafkaException, BufferError, SystemError
 
 
 def stream(installed, client, name, bootstrap, directory, turn_ms=TURN_MS):
@@ -93,8 +95,11 @@ class Records:
     def __exit__(self, error, *_):
         self.ending.set()
         self.thread.join()
-        if not error and (left := self.producer.flush(FLUSH_S_MAX)):
-            self.refusals.append(f"{left} records are not acknowledged after {FLUSH_S_MAX} s")
+        try:
+            if not error and (left := self.producer.flush(FLUSH_S_MAX)):
+                self.refusals.append(f"{left} records are not acknowledged after {FLUSH_S_MAX} s")
+        except FATAL as fatal:
+            self.refusals.append(f"the producer of {BULK} and {KEYS} cannot flush: {fatal}")
 
     def produce(self):
         try:
@@ -104,7 +109,7 @@ class Records:
                     self.wants_burst.clear()
                     self.send(BURST_RECORDS, BURST_VALUE_BYTES)
                 self.producer.poll(0)
-        except (confluent_kafka.KafkaException, BufferError) as error:
+        except FATAL as error:
             self.refusals.append(f"the producer of {BULK} and {KEYS} has ended: {error}")
 
     def send(self, count, size):

@@ -1,7 +1,9 @@
 """The nodes of a run. Each has a machine of its own: a network namespace, a disk and a clock."""
 import contextlib
+import copy
 import functools
 import glob
+import itertools
 import os
 import shutil
 
@@ -17,6 +19,8 @@ SMALL_SIZES, DEFAULT_SIZES = [(32, 8), (64, 12), (128, 8)], [(256, 64)]
 AGED_SHARDS, AGED_MEMORY_MIB = (1, 2), 32
 SETTINGS = {"log.retention.check.interval.ms": 1000, "auto.create.topics.enable": "false", "group.initial.rebalance.delay.ms": 0}
 FAKETIME = "/usr/lib/*/faketime/libfaketimeMT.so.1"
+# The last parts of the addresses of clones.
+CLONE_NUMBERS = itertools.count(101)
 
 
 def isolate(directory):
@@ -46,19 +50,28 @@ class Node(nodes.Node):
         # Three nodes in a row have different numbers of shards, if there are so many.
         unused = sorted(set(self.shard_counts) - {node.shards for node in earlier[-2:]})
         super().__init__(binary, directory, earlier, shards=chance.choice(unused or self.shard_counts))
-        self.interface = network.Interface(self.id, memory)
-        self.ip, self.port = self.interface.ip, KAFKA_PORT
-        self.admin, self.native, self.peer = (f"{self.ip}:{port}" for port in (ADMIN_PORT, NATIVE_PORT, PEER_PORT))
+        self.create_machine(self.id, memory)
         self.memory_mib_per_shard, self.journal_mib_per_shard = chance.choice(sizes)
-        self.mount, self.clock = os.path.join(memory, f"disk-{self.id}"), has_false_clock and os.path.join(memory, f"clock-{self.id}")
-        self.data, self.balances = os.path.join(self.mount, "data"), balances
+        self.clock, self.snapshot = has_false_clock and os.path.join(memory, f"clock-{self.id}"), f"{self.mount}.snapshot"
+        self.balances, self.flags = balances, []
         # The directories of the partitions in which a segment was damaged.
         self.damaged_partitions = set()
-        os.mkdir(self.mount)
         run("mkfs.ext4", "-q", "-m0", "-b4096", "-Jsize=4", f"{self.mount}.image", f"{disk_bytes >> 20}M")
-        run("mount", "-o", "loop,discard,noinit_itable", f"{self.mount}.image", self.mount)
+        self.mount_disk(f"{self.mount}.image")
         if self.clock:
             self.set_clock(0)
+
+    def create_machine(self, number, memory):
+        self.interface = network.Interface(number, memory)
+        self.ip, self.port = self.interface.ip, KAFKA_PORT
+        self.admin, self.native, self.peer = (f"{self.ip}:{port}" for port in (ADMIN_PORT, NATIVE_PORT, PEER_PORT))
+        self.mount = os.path.join(memory, f"disk-{number}")
+        self.data = os.path.join(self.mount, "data")
+        os.mkdir(self.mount)
+
+    def mount_disk(self, image):
+        os.rename(image, f"{self.mount}.image")
+        run("mount", "-o", "loop,discard,noinit_itable", f"{self.mount}.image", self.mount)
 
     @property
     def bootstrap(self):
@@ -74,12 +87,52 @@ class Node(nodes.Node):
         insecure = ["--insecure"] if not logins.current() and knows_security(self.binary) else []
         # A paused node cannot notice that its standard input has ended.
         return [*self.interface.enter, "setpriv", "--pdeathsig", "KILL", *clock, *super().command(),
-                "--advertise", self.ip, *insecure]
+                "--advertise", self.ip, *insecure, *self.flags]
 
     def wipe(self):
         self.end()
         shutil.rmtree(self.data, ignore_errors=True)
         self.damaged_partitions.clear()
+
+    def take_snapshot(self):
+        """Copies the blocks of the disk, also while the node runs. The shell thaws the disk even if the suite is killed."""
+        script = 'fsfreeze --freeze "$0" || exit; cp --sparse=always "$0.image" "$1"; code=$?; fsfreeze --unfreeze "$0"; exit $code'
+        run("setsid", "--fork", "--wait", "sh", "-c", script, self.mount, self.snapshot)
+
+    def restore_snapshot(self):
+        """Replaces the disk by its snapshot. All files keep their inodes and their birth times."""
+        self.discard()
+        self.mount_disk(self.snapshot)
+
+    def drop_snapshot(self):
+        with contextlib.suppress(FileNotFoundError):
+            os.remove(self.snapshot)
+
+    def clone(self, peers):
+        """Returns a node with the same id on a new machine, whose disk is the snapshot."""
+        clone = copy.copy(self)
+        clone.process, clone.log = None, os.path.join(self.directory, "clone.log")
+        clone.create_machine(next(CLONE_NUMBERS), os.path.dirname(self.mount))
+        clone.mount_disk(self.snapshot)
+        clone.join(peers)
+        return clone
+
+    def discard(self):
+        """Ends the node, and destroys its disk."""
+        self.end()
+        # The kernel closes the files of a ring some time after the end of its process.
+        run("umount", "--lazy", self.mount)
+        os.remove(f"{self.mount}.image")
+
+    def spawn(self):
+        self.log_start = os.path.getsize(self.log) if os.path.exists(self.log) else 0
+        super().spawn()
+
+    def reason(self):
+        """Returns the lines in which the last process tells why it has ended."""
+        with open(self.log, errors="replace") as log:
+            log.seek(self.log_start)
+            return " / ".join(line.strip() for line in log if " was removed " in line or (" INFO " not in line and " WARN " not in line))
 
     def set_clock(self, ahead_s):
         """Shifts the time of day. The monotonic clock stays, as it does when NTP steps a real clock."""

@@ -7,8 +7,9 @@ import time
 
 from harness import wire
 from harness.results import until
-from suites.nemesis import damage, faults, load, network, probes, records, slow_links
+from suites.nemesis import damage, faults, load, mistakes, network, probes, records, slow_links
 from suites.nemesis.history import CHECKS, NOTICED_WITHIN_S, STALL_S_MAX, Fault, Violation
+from suites.nemesis.mistakes import planted as planted_mistakes
 from suites.nemesis.overlaps import planted as overlaps
 from suites.nemesis.transactions import planted as transactions
 
@@ -34,6 +35,7 @@ PLANTED = [
     ("progress", "two nodes are paused", "probe/0"),
     ("progress", "two coordinators are paused", f"group {probes.GROUPS[0]}"),
     ("healing", "a node stays cut off", "not whole"),
+    *planted_mistakes.PLANTED,
 ]
 # The check of the scenario `slow-links`, and measurements that break only this check.
 MEASUREMENTS = {"saturated": (0.1, 0, 0, []), "elections": (0.9, 1, 0, []), "lag": (0.9, 0, 9, []), "failed": (0.9, 0, 0, ["planted"])}
@@ -42,7 +44,7 @@ MEASUREMENTS = {"saturated": (0.1, 0, 0, []), "elections": (0.9, 1, 0, []), "lag
 def play(run):
     """Returns an outcome with one check for each planted fault. A fault that nobody has caught is a violation."""
     cluster = run.cluster
-    run.settled_within_s = 0
+    run.settled_within_s, run.checks = 0, CHECKS | mistakes.CHECKS
     with run.loaded():
         time.sleep(2)
         plant_in_history(run)
@@ -54,6 +56,7 @@ def play(run):
     keys.records.append(keys.records[-1]._replace(key=run.records.live_keys[0][0], bytes=None))
     run.read_copy = lambda node, *place: records.copy_of(node, *place)[(node.id, *place) == (1, load.BULK, 1):]
     run.judge_records()
+    planted_mistakes.plant(run)
     node = cluster.nodes[0]
     node.end(is_clean=True)
     run.note(records.verify_faults(node, 0))
@@ -137,6 +140,6 @@ def judged(outcome):
         if reason:
             missed.append(Violation(check, reason))
     checks["each check"] = "has a planted fault"
-    missed += [Violation("each check", check) for check in {*CHECKS} - {row[0] for row in PLANTED} | {*slow_links.CHECKS} - {*MEASUREMENTS}]
+    missed += [Violation("each check", check) for check in {*outcome.checks} - {row[0] for row in PLANTED} | {*slow_links.CHECKS} - {*MEASUREMENTS}]
     outcome.checks, outcome.violations = checks, missed
     return outcome

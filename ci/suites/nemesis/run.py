@@ -181,13 +181,17 @@ class Run:
     def fault(self, kind, chance, has_moves, overlaps=False):
         """Holds a fault during the block, and notes it in the history."""
         began = time.monotonic()
-        with faults.FAULTS[kind](self.cluster, chance) as fault:
+        with self.begin(kind, chance) as fault:
             fault.kind, fault.began, fault.held, fault.has_moves, fault.overlaps = kind, began, time.monotonic(), has_moves, overlaps
             self.history.faults.append(fault)
             print(f"{began - self.began:4.0f} s  {'+ ' * overlaps}{kind} of {fault.nodes}: {fault.text}")
             self.records.wants_burst.set()
             yield fault
             fault.ended = time.monotonic()
+
+    def begin(self, kind, chance):
+        """Returns the context of a fault."""
+        return faults.FAULTS[kind](self.cluster, chance)
 
     def recover(self, ended):
         """Heals the cluster after these faults. Returns whether it is whole."""
@@ -219,13 +223,14 @@ class Run:
 
         def lack():
             for node in self.cluster.nodes:
-                if node.has_failed():
+                if node.has_failed() and not self.attend(node):
                     self.history.note("ended", f"node {node.id} ended with {node.process.returncode}: {node.last_words()}", time.monotonic())
                     # The run has failed. It goes on with an empty disk, because it may find more.
                     if node in failed:
                         node.wipe()
                     failed.append(node)
-                if not node.runs():
+                    node.spawn()
+                if not node.process:
                     node.spawn()
             try:
                 return self.cluster.lack() or self.cluster.nodes[0].complaint(STATUS_S_MAX)
@@ -234,6 +239,10 @@ class Run:
         if reason := until(None, lack, within_s, LOOK_S):
             self.history.note("healing", f"the cluster is not whole after {within_s} s: {reason}", time.monotonic())
         return not reason
+
+    def attend(self, node):
+        """Starts a node that has ended with good reason. Returns whether it had one."""
+        return False
 
     def end_clients(self):
         for stream in self.streams:

@@ -38,6 +38,8 @@ class Run(transactions.Run):
     def __init__(self, cluster, installed, directory, seed, transactor, stream, is_aged):
         """`transactor` and `stream` are the paths of those examples."""
         self.fault_is_near = threading.Event()
+        # The ids of the nodes that a later fault of the round needs.
+        self.reserved = set()
         super().__init__(cluster, installed, directory, seed, transactor)
         self.node_counts, self.aging = NODE_COUNTS, is_aged and aging.Aging(cluster, self.history)
         self.reassigned += [probes.TOPIC, load.BULK, load.KEYS]
@@ -140,10 +142,10 @@ class Run(transactions.Run):
     def make_room(self, kind, held, chance):
         """Ends faults until another one of this kind finds a node. Spares the nodes that the remaining faults have."""
         def taken():
-            return {node for fault, _ in held for node in (fault.nodes if fault.kind == kind else fault.absent)}
+            return self.reserved | {node for fault, _ in held for node in (fault.nodes if fault.kind == kind else fault.absent)}
 
         # SIGKILL does not end a node whose disk is frozen.
-        while held and (kind == "kill-all" or len(held) == FAULTS_AT_A_TIME_MAX or len(taken()) == len(self.cluster.nodes)):
+        while held and (kind == "kill-all" or len(held) == FAULTS_AT_A_TIME_MAX or all(node.id in taken() for node in self.cluster.nodes)):
             self.end(*held.pop(chance.randrange(len(held))))
 
         # Some faults need the process or the admin port of their node.

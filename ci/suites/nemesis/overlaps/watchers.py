@@ -44,6 +44,8 @@ class Watchers(stable.Probes):
         self.producers, self.identities = collections.defaultdict(list), {}
         # Two nodes may claim a partition, but a producer has one request at a time.
         self.locks = collections.defaultdict(threading.Lock)
+        # The function of each thread, and its pause.
+        self.turns = [(self.fetch, 0), (self.produce, TURN_S), (self.transact, TURN_S)]
 
     def __enter__(self):
         replicas = self.cluster.replicas_of(STATE_TOPIC)
@@ -52,8 +54,7 @@ class Watchers(stable.Probes):
         return super().__enter__()
 
     def watch(self, node):
-        turns = [(self.fetch, 0), (self.produce, TURN_S), (self.transact, TURN_S)]
-        threads = [threading.Thread(target=self.repeat, args=(node, *turn), daemon=True) for turn in turns]
+        threads = [threading.Thread(target=self.repeat, args=(node, *turn), daemon=True) for turn in self.turns]
         for thread in threads:
             thread.start()
         super().watch(node)
