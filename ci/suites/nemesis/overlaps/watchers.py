@@ -46,6 +46,8 @@ class Watchers(stable.Probes):
         self.locks = collections.defaultdict(threading.Lock)
         # The function of each thread, and its pause.
         self.turns = [(self.fetch, 0), (self.produce, TURN_S), (self.transact, TURN_S)]
+        # Otherwise each thread would read the schemas, and that time would count as a stall of the cluster.
+        schemas.schemas()
 
     def __enter__(self):
         replicas = self.cluster.replicas_of(STATE_TOPIC)
