@@ -156,6 +156,12 @@ class Cluster:
         self.wait_until_whole()
         return time.monotonic() - started
 
+    def restart_in_turn(self):
+        """Restarts one node after the other, each when the cluster is whole."""
+        for node in self.nodes:
+            node.end(is_clean=True)
+            self.start()
+
     def wait_until_whole(self):
         if lack := until(None, self.lack, WHOLE_WITHIN_S, LOOK_S):
             raise RuntimeError(f"the cluster is not whole after {WHOLE_WITHIN_S} s: {lack}")

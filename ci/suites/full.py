@@ -90,7 +90,8 @@ WAITING = [
     on_release("console", 250, "ci/console"),
     on_release("runbooks", 190, "ci/runbooks"),
     on_release("moves", 60, "ci/moves --short"),
-    on_release("security-migration", 30, "ci/pytest ci/tests/security"),
+    on_release("security-tests", 120, f"ci/pytest ci/tests/security {UNTIMED} -k 'not test_turns'"),
+    on_release("security-turns", 200, "ci/pytest ci/tests/security/test_turns.py"),
     *(on_release(f"security-{name}", 80, f"ci/security --only {name}", Load.TIMED if name in TIMED_SCENARIOS else Load.WAITS)
       for name in security.SCENARIOS),
     *(on_release(f"ecosystem-{name}", 240, f"ci/ecosystem --only {name}") for name in ecosystem.TOOLS),
@@ -114,6 +115,7 @@ TIMED = [
     # Its clients leave no CPU for a second nemesis.
     on_release("nemesis-aged", 200, "ci/nemesis --seed 7 --minutes 2 --aged", Load.TIMED),
     on_release("nemesis-mistakes", 200, "ci/nemesis --seed 3 --minutes 2 --mistakes", Load.TIMED),
+    on_release("security-timed", 150, "ci/pytest ci/tests/security -m timed", Load.TIMED),
     on_release("catch-up", 70, "ci/catch-up", Load.TIMED),
     on_release("disk-faults", 40, "ci/power-cut --long -m timed -k ext4 --rounds 10", Load.TIMED),
     on_release("power-cut-xfs", 80, "ci/power-cut --long -m timed -k xfs --rounds 50", Load.TIMED),

@@ -22,6 +22,7 @@ ONCE = [
     BUILD_CLIENTS,
     on_release("bit-rot", 120, "ci/bit-rot"),
     on_release("stall", 300, "ci/stall"),
+    on_release("hostile-user", 400, "ci/pytest ci/tests/security/test_hostile_user.py --long -m timed -s", Load.TIMED),
     on_release("clients-on-cluster", 400, "ci/clients --long --nodes 3"),
     on_release("groups-all", 800, "ci/groups --long -k 'not broker_kills'"),
     on_release("groups-on-cluster", 1200, "ci/groups -n 0 --nodes 3 -k 'not broker_kills'"),

@@ -13,8 +13,8 @@ use ouzel_protocol::kafka::{
     resource_type,
 };
 use ouzel_protocol::native::{
-    Api, DescribeTopicRequest, DescribeTopicResponse, Health, HealthRequest, MetadataRequest, MetadataResponse,
-    TopicHealth,
+    Api, DescribeTopicRequest, DescribeTopicResponse, Health, HealthRequest, HeldEntries, MetadataRequest,
+    MetadataResponse, PurgeRequest, PurgeResponse, TopicHealth,
 };
 use ouzel_protocol::{
     ErrorCode, IsolationLevel, NodeId, Offset, OffsetSpec, PartitionIndex, TopicId, check_topic_name,
@@ -349,6 +349,28 @@ impl Admin {
         let call = connection.call_with(Api::Health, self.cluster.config.request_timeout, |out| request.encode(out));
         let body = self.cluster.unless_down(&connection, call).await?;
         connection.decoded(Health::decode(&body))
+    }
+
+    /// Finds the groups and transactional ids of a holder on all nodes, and deletes the idle ones if the request says
+    /// so. After a retry, the response lacks the entries that an earlier attempt has deleted.
+    ///
+    /// # Errors
+    /// If the client may not alter the cluster, or a coordinator did not respond within the operation timeout.
+    #[doc(hidden)]
+    pub async fn purge(&self, request: &PurgeRequest) -> Result<PurgeResponse, ClientError> {
+        self.cluster.retried(|| self.ask_to_purge(request)).await
+    }
+
+    async fn ask_to_purge(&self, request: &PurgeRequest) -> Result<PurgeResponse, ClientError> {
+        let mut all = PurgeResponse { groups: HeldEntries::none(), transactional_ids: HeldEntries::none() };
+        for connection in self.cluster.connections_to_all_nodes().await? {
+            let call = connection.call_with(Api::Purge, self.cluster.config.request_timeout, |out| request.encode(out));
+            let body = self.cluster.unless_down(&connection, call).await?;
+            let of_node = connection.decoded(PurgeResponse::decode(&body))?;
+            all.groups.merge(of_node.groups);
+            all.transactional_ids.merge(of_node.transactional_ids);
+        }
+        Ok(all)
     }
 
     /// Returns the id of the cluster. All nodes return the same id, and restarts do not change it.

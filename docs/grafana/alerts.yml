@@ -127,6 +127,13 @@ groups:
         annotations:
           summary: The thread {{ $labels.thread }} of {{ $labels.instance }} uses its whole core
           description: Add shards, or spread the partitions more evenly over the existing shards.
+      - alert: OuzelShardStalls
+        expr: rate(ouzel_shard_stall_seconds_total[5m]) > 0.01
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Shard {{ $labels.shard }} of {{ $labels.instance }} is stalled for over 1% of the time
+          description: The log line "a task stalled its shard" names the task and the request. Report it as a bug.
       - alert: OuzelOpenFilesNearlyUsedUp
         expr: process_open_fds{job=~".*ouzel.*"} / process_max_fds{job=~".*ouzel.*"} > 0.9
         for: 5m

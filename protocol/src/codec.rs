@@ -6,6 +6,7 @@
 // Some shared parts serve only one codec.
 #![cfg_attr(not(all(feature = "gzip", feature = "lz4", feature = "snappy", feature = "zstd")), allow(unused))]
 
+mod compressor;
 #[cfg(feature = "gzip")]
 mod gzip;
 #[cfg(feature = "lz4")]
@@ -20,7 +21,8 @@ use std::fmt;
 
 use crate::limits::DECOMPRESSED_RATIO_FREE_BYTES;
 
-pub(crate) use pieces::Decompressor;
+pub use compressor::Compressor;
+pub use pieces::Decompressor;
 
 /// A codec for records. The numbers are those in the attributes of a batch, and the names those of Kafka's
 /// `compression.type`.

@@ -18,6 +18,7 @@
 //! | `native` | Encodes and decodes the frames and messages of the native protocol. |
 //! | `peer` | Encodes and decodes the messages between the nodes of a cluster. |
 //! | `access` | Defines ACLs, stored passwords and quotas. |
+//! | `holders` | Counts a shared table by principal, and chooses the one that pays when it is full. |
 //! | `security` | Runs the client's side of TLS and SASL. Needs the feature `security`. |
 //! | `error_code` | Lists the error codes of the native protocol. |
 //! | `partitioning` | Selects the partition of a key. |
@@ -38,6 +39,7 @@ pub mod crc;
 pub mod durability;
 pub mod error_code;
 pub mod group_description;
+pub mod holders;
 pub mod ids;
 pub mod kafka;
 pub mod limits;

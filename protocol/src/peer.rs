@@ -29,4 +29,4 @@ pub use owner_calls::{
 };
 pub use repair::{RepairRequest, RepairResponse};
 pub use report::{Fault, NodeReport, Reason, ReportRequest};
-pub use security::{SecurityReport, Violation};
+pub use security::{CaClient, SecurityDetails, SecurityReport, Violation};

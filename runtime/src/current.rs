@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Wake;
 
+use crate::account::Account;
 use crate::driver::Driver;
 use crate::executor::Core;
 use crate::sys;
@@ -20,6 +21,14 @@ thread_local! {
 /// Returns the shard that runs on this thread, if there is one.
 pub(crate) fn current() -> Option<Rc<Core>> {
     CURRENT.try_with(|current| current.try_borrow().ok().and_then(|core| core.clone())).ok().flatten()
+}
+
+impl Account {
+    /// Returns the account of the calling task; [`NODE`](Self::NODE) on a thread that is no shard.
+    #[must_use]
+    pub fn current() -> Self {
+        current().map_or(Self::NODE, |core| core.account())
+    }
 }
 
 /// Runs `how` with `core` as the shard of this thread. Returns `None` if the thread already has a shard.

@@ -2,44 +2,55 @@
 //! and keeps the clock. Everything here except the wakers stays on the shard's core. On glommio (`executor/hosted.rs`)
 //! the run queue is glommio's, but tasks, timers and wakers are the same.
 
+mod fair;
 #[cfg(feature = "glommio")]
 pub(crate) mod hosted;
 mod ready;
+mod stalls;
+mod turns;
 
 #[cfg(feature = "glommio")]
 use std::cell::OnceCell;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
+use std::panic::Location;
 use std::pin::{Pin, pin};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
+use crate::account::Account;
 use crate::driver::{AdvanceResult, Driver, Halt};
 use crate::time::Instant;
 use crate::wake::{ShardShared, TaskKey, TaskWaker};
 
-use ready::ReadyQueue;
+use fair::FairQueue;
+pub use stalls::Stalls;
+use stalls::{StallDetector, TaskName};
 
-/// Preferred tasks that are polled before the driver gets its next turn. This bounds the delay of I/O behind busy
-/// tasks.
-const POLLS_PER_TURN: usize = 256;
-/// Weight of one poll of a task that is not preferred: 4 of them end a turn. A preferred task that waits for I/O then
+/// Time of one round of turns, after which the driver runs again. This bounds the delay of I/O behind busy tasks.
+const ROUND: Duration = Duration::from_micros(500);
+/// Preferred tasks that are polled in one round.
+const POLLS_PER_ROUND: usize = 256;
+/// Weight of one poll of a task that is not preferred: 4 of them end a round. A preferred task that waits for I/O then
 /// continues soon, and the kernel gets few operations at a time, such as closing connections.
 const OTHER_POLL_WEIGHT: usize = 64;
-/// Turns with ready tasks after which the simulator delivers an event nevertheless.
-const BUSY_TURNS_PER_EVENT: u32 = 64;
+/// Rounds with ready tasks after which the simulator delivers an event nevertheless.
+const BUSY_ROUNDS_PER_EVENT: u32 = 64;
 
 /// The state of one shard on its own thread.
 pub(crate) struct Core {
     pub(crate) index: u16,
     pub(crate) driver: Driver,
     pub(crate) shared: Arc<ShardShared>,
-    ready: RefCell<ReadyQueue>,
+    ready: RefCell<FairQueue>,
+    detector: RefCell<StallDetector>,
     /// The task that is being polled.
     polled: Cell<TaskKey>,
+    polled_name: Cell<TaskName>,
     /// Set while a task yields, so that it is queued behind all others.
     yielding: Cell<bool>,
     tasks: RefCell<Tasks>,
@@ -62,6 +73,7 @@ struct Slot {
 }
 
 struct Task {
+    name: TaskName,
     /// `None` while the task is polled.
     future: Option<Pin<Box<dyn Future<Output = ()>>>>,
     waker: Waker,
@@ -113,7 +125,9 @@ impl Core {
             driver,
             shared,
             ready: RefCell::default(),
+            detector: RefCell::new(StallDetector::new()),
             polled: Cell::new(TaskKey::MAIN),
+            polled_name: Cell::default(),
             yielding: Cell::new(false),
             tasks: RefCell::default(),
             timers: RefCell::default(),
@@ -156,7 +170,8 @@ impl Core {
         self.with_task(self.polled.get(), entry).unwrap_or(false)
     }
 
-    pub(crate) fn spawn(self: &Rc<Self>, future: impl Future<Output = ()> + 'static) -> TaskHandle {
+    #[track_caller]
+    pub(crate) fn spawn(self: &Rc<Self>, account: Account, future: impl Future<Output = ()> + 'static) -> TaskHandle {
         let join = Rc::new(JoinState::default());
         if self.ending.get() {
             join.finish();
@@ -172,7 +187,9 @@ impl Core {
         let task = TaskKey { index, generation: slot.generation };
         let waker = TaskWaker::queued(task, &self.shared);
         waker.preferred.store(is_preferred, Ordering::Relaxed);
+        waker.set_account(account);
         slot.task = Some(Task {
+            name: TaskName { origin: Some(Location::caller()), request: None },
             future: Some(Box::pin(future)),
             waker: Waker::from(Arc::clone(&waker)),
             queue_entry: Arc::clone(&waker),
@@ -196,7 +213,7 @@ impl Core {
         let main_waker = TaskWaker::queued(TaskKey::MAIN, &self.shared);
         self.push_ready(Arc::clone(&main_waker));
         let waker = Waker::from(main_waker);
-        let mut busy_turns = 0;
+        let mut busy_rounds = 0;
         loop {
             if let Poll::Ready(output) = self.poll_ready(|| main.as_mut().poll(&mut Context::from_waker(&waker))) {
                 return Ok(output);
@@ -205,9 +222,9 @@ impl Core {
             match &self.driver {
                 Driver::Ring(ring) => ring.turn(idle, self.next_deadline()),
                 Driver::Sim(sim) => {
-                    busy_turns = if idle { 0 } else { busy_turns + 1 };
-                    if idle || busy_turns >= BUSY_TURNS_PER_EVENT {
-                        busy_turns = 0;
+                    busy_rounds = if idle { 0 } else { busy_rounds + 1 };
+                    if idle || busy_rounds >= BUSY_ROUNDS_PER_EVENT {
+                        busy_rounds = 0;
                         match sim.advance(self.next_deadline()) {
                             AdvanceResult::Progress => {}
                             AdvanceResult::Halt(Halt::Stalled) if !idle => {}
@@ -219,7 +236,7 @@ impl Core {
         }
     }
 
-    /// Runs one turn of a core whose futures are all tasks. The caller completes operations and moves the clock.
+    /// Runs one round of a core whose futures are all tasks. The caller completes operations and moves the clock.
     pub(crate) fn turn(&self) {
         let _: Poll<()> = self.poll_ready(|| Poll::Pending);
     }
@@ -229,26 +246,38 @@ impl Core {
         self.shared.notified.load(Ordering::SeqCst) || !self.ready.borrow().is_empty()
     }
 
-    /// Fires timers and polls the ready tasks of one turn. Returns at once if the main future is ready.
+    /// Fires timers and polls the ready tasks of one round. Returns at once if the main future is ready.
     fn poll_ready<T>(&self, mut poll_main: impl FnMut() -> Poll<T>) -> Poll<T> {
         self.fire_timers();
         self.shared.take_remote(&mut *self.ready.borrow_mut());
-        // Tasks that are woken meanwhile wait for the next turn, unless they are preferred and others are not.
+        // Tasks that are woken meanwhile wait for the next round, unless they are preferred and others are not.
         let mut left = self.ready.borrow().len();
+        if left == 0 {
+            return Poll::Pending;
+        }
+
         let mut weight = 0;
-        while left > 0 && weight < POLLS_PER_TURN {
+        let mut spent = Duration::ZERO;
+        self.lap();
+        while left > 0 && weight < POLLS_PER_ROUND && spent < ROUND {
             let Some((next, is_preferred)) = self.ready.borrow_mut().pop() else { break };
             left -= 1;
             weight += if is_preferred { 1 } else { OTHER_POLL_WEIGHT };
             next.queued.swap(false, Ordering::AcqRel);
-            if next.task == TaskKey::MAIN {
-                if let Poll::Ready(output) = poll_main() {
-                    return Poll::Ready(output);
+            let (polled, time) = self.take_turn(|| {
+                if next.task == TaskKey::MAIN {
+                    return poll_main();
                 }
-            } else {
                 self.poll_task(next.task);
+                Poll::Pending
+            });
+            if polled.is_ready() {
+                return polled;
             }
+            spent += time;
+            self.ready.borrow_mut().charge(next.account(), time);
         }
+        self.ready.borrow_mut().reset_if_idle();
         Poll::Pending
     }
 
@@ -260,6 +289,7 @@ impl Core {
 
     fn poll_future(&self, key: TaskKey) {
         let Some((mut future, waker, join)) = self.with_task(key, |task| {
+            self.polled_name.set(task.name);
             task.future.take().map(|future| (future, task.waker.clone(), Rc::clone(&task.join)))
         }) else {
             return;
@@ -271,6 +301,7 @@ impl Core {
         } else {
             self.with_task(key, |task| {
                 task.future = Some(future);
+                task.name = self.polled_name.get();
                 Some(())
             });
         }
@@ -367,7 +398,7 @@ impl Core {
         }
     }
 
-    /// Waits until every task that is ready now has been polled once.
+    /// Queues the calling task behind the ready tasks of its queue.
     pub(crate) async fn yield_now(&self) {
         let mut yielded = false;
         poll_fn(|cx| {

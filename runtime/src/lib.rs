@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `shard`, `run_config` | Turns the calling thread into a shard. |
 //! | `executor`, `current`, `wake`, `time` | Run tasks and timers. |
+//! | `pace`, `workers`, `account` | Slice long work, or run it on other threads. Share time among clients. |
 //! | `executor_kind` | Names the executors: our own, and glommio with the cargo feature `glommio`. |
 //! | `driver`, `ring` | Submit operations to io_uring or epoll and complete them. `driver` is the simulator's seam. |
 //! | `socket`, `listener`, `bound_listener`, `pool_buf`, `outgoing` | Accept connections, receive and send. |
@@ -24,6 +25,7 @@
 //! | `prefetch`, `signal`, `sys` | Prefetch memory, wait for signals, wrap system calls. |
 #![cfg_attr(not(feature = "sim"), allow(dead_code, reason = "only the simulator uses its side of the drivers"))]
 
+mod account;
 mod allocator;
 mod bound_listener;
 mod buf;
@@ -40,6 +42,7 @@ pub mod host;
 mod listener;
 mod mailbox;
 mod outgoing;
+mod pace;
 mod park;
 mod pool_buf;
 mod prefetch;
@@ -58,12 +61,14 @@ mod sys;
 mod tail;
 mod time;
 mod wake;
+mod workers;
 
+pub use account::Account;
 pub use allocator::{MappingAllocator, map_large_c_blocks};
 pub use bound_listener::BoundListener;
 pub use buf::{ALIGN, AlignedBuf};
 pub use driver::{DirEntry, OpenMode};
-pub use executor::TaskHandle;
+pub use executor::{Stalls, TaskHandle};
 pub use executor_kind::{ExecutorKind, UnknownExecutor};
 pub use file::File;
 pub use fs::{FileSystem, Fs};
@@ -72,6 +77,7 @@ pub use host::{ProbeError, ProbeReport, probe};
 pub use listener::Listener;
 pub use mailbox::{Inbox, Mailbox, SendError};
 pub use outgoing::Outgoing;
+pub use pace::{cancel_safe, interruptible, is_turn_over, pace};
 pub use park::block_on_thread;
 pub use pool_buf::PoolBuf;
 pub use prefetch::prefetch;

@@ -10,10 +10,11 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use crate::account::Account;
 use crate::bound_listener::BoundListener;
 use crate::current;
 use crate::driver::{Driver, Halt};
-use crate::executor::{Core, TaskHandle};
+use crate::executor::{Core, Stalls, TaskHandle};
 use crate::executor_kind::ExecutorKind;
 use crate::fs::Fs;
 use crate::helper;
@@ -26,6 +27,7 @@ use crate::socket::Socket;
 use crate::sys;
 use crate::time::{Elapsed, Instant};
 use crate::wake::ShardShared;
+use crate::workers;
 
 /// Turns the calling thread into a shard and runs `main` on it until it ends. Then drops all tasks, cancels every
 /// operation and waits for its end, and closes the ring (docs/rules.md T3).
@@ -46,6 +48,7 @@ where
     {
         tracing::warn!(shard = config.shard, cpu, %error, "cannot pin the shard to its CPU");
     }
+    workers::count_shard(config.shard);
     let shared = ShardShared::new(config.executor)?;
     let driver = RingDriver::new(&config, &shared)?;
     let core = Core::new(config.shard, Driver::Ring(Rc::clone(&driver)), shared);
@@ -89,8 +92,56 @@ impl Shard {
     }
 
     /// Starts a task. It runs when the current task waits. At the end of the run, an unfinished task is dropped.
+    /// The caller's file and line are its name in the log of stalls. Its account is [`Account::NODE`].
+    #[track_caller]
     pub fn spawn(&self, future: impl Future<Output = ()> + 'static) -> TaskHandle {
-        self.core.spawn(future)
+        self.core.spawn(Account::NODE, future)
+    }
+
+    /// Starts a task like [`spawn`](Self::spawn), for work that serves only one account.
+    #[track_caller]
+    pub fn spawn_for(&self, account: Account, future: impl Future<Output = ()> + 'static) -> TaskHandle {
+        self.core.spawn(account, future)
+    }
+
+    /// Runs `work` on a worker thread, for the account of the calling task. `work` may await only
+    /// [`pace`](crate::pace()). If the returned future is dropped, `work` is dropped at the end of its turn. So `work`
+    /// must own the permits for its memory. In the simulator, the calling task runs it.
+    pub fn offload<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> impl Future<Output = T> {
+        let work = Box::pin(work);
+        async move {
+            if matches!(self.core.driver, Driver::Ring(_)) {
+                return workers::run(self.account(), work).await;
+            }
+            self.yield_now().await;
+            work.await
+        }
+    }
+
+    /// Returns the account of the calling task.
+    #[must_use]
+    pub fn account(&self) -> Account {
+        self.core.account()
+    }
+
+    /// Sets the account of the calling task. Busy accounts get equal time, however many tasks they have. On glommio,
+    /// which has its own run queue, that holds only for offloaded work.
+    pub fn charge_to(&self, account: Account) {
+        self.core.charge_to(account);
+    }
+
+    /// Names the request that the calling task handles from now on, for the log of stalls.
+    pub fn name_turn(&self, request: &'static str) {
+        self.core.name_turn(request);
+    }
+
+    /// Returns the long turns of this shard. The simulator has none.
+    #[must_use]
+    pub fn stalls(&self) -> Stalls {
+        self.core.stalls()
     }
 
     /// Sets whether the calling task is preferred, and the tasks that it spawns from now on. Ready tasks that are
@@ -100,7 +151,8 @@ impl Shard {
         self.core.prefer(is_preferred);
     }
 
-    /// Waits until every task that is ready now has been polled once.
+    /// Waits until every task that is ready now has been polled once, except those of accounts that have used up
+    /// their share. To slice long work, use [`pace`](crate::pace()).
     pub async fn yield_now(&self) {
         self.core.yield_now().await;
     }

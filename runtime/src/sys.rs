@@ -8,6 +8,7 @@ use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::ptr::NonNull;
+use std::time::Duration;
 
 /// The number of a resource that has a limit.
 #[cfg(target_env = "gnu")]
@@ -124,6 +125,31 @@ pub(crate) fn pin_to_cpu(cpu: usize) -> io::Result<()> {
         libc::sched_setaffinity(0, mem::size_of::<libc::cpu_set_t>(), &raw const set)
     })?;
     Ok(())
+}
+
+/// Lets the calling thread run on all CPUs of the process's main thread.
+pub(crate) fn unpin() -> io::Result<()> {
+    // SAFETY: a cpu_set_t is plain bits, and the pointers and sizes describe the local set.
+    unsafe {
+        let mut set: libc::cpu_set_t = mem::zeroed();
+        checked(libc::sched_getaffinity(libc::getpid(), mem::size_of_val(&set), &raw mut set))?;
+        checked(libc::sched_setaffinity(0, mem::size_of_val(&set), &raw const set))?;
+    }
+    Ok(())
+}
+
+/// Adds to the niceness of the calling thread.
+pub(crate) fn lower_priority(niceness: i32) -> io::Result<()> {
+    // SAFETY: no memory is passed.
+    checked(unsafe { libc::nice(niceness) }).map(drop)
+}
+
+/// Returns the CPU time of the calling thread. This is a system call, unlike a reading of the monotonic clock.
+pub(crate) fn thread_cpu_time() -> Duration {
+    let mut spec = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: `spec` is a valid, writable timespec for the length of the call. After a failure it is still zero.
+    unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &raw mut spec) };
+    Duration::new(u64::try_from(spec.tv_sec).unwrap_or(0), u32::try_from(spec.tv_nsec).unwrap_or(0))
 }
 
 /// Creates a TCP socket for the address family of `address`.

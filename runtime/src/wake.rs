@@ -2,10 +2,11 @@
 //! queue of wake-ups counts; an eventfd write or a message between rings is a hint to look at it.
 
 use std::os::fd::OwnedFd;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::{io, mem};
 
+use crate::account::Account;
 use crate::executor_kind::ExecutorKind;
 use crate::sys;
 
@@ -101,6 +102,8 @@ pub(crate) struct TaskWaker {
     pub(crate) queued: AtomicBool,
     /// Whether the task runs before others. Changed only on the shard's thread.
     pub(crate) preferred: AtomicBool,
+    /// The task's [`Account`]. Used only on the shard's thread.
+    account: AtomicU64,
     /// Set while the task's runner is in another executor's queue. Used only on the shard's thread: if another thread
     /// sets `queued`, the task is not scheduled before the shard has looked.
     #[cfg(feature = "glommio")]
@@ -115,10 +118,19 @@ impl TaskWaker {
             task,
             queued: AtomicBool::new(true),
             preferred: AtomicBool::new(false),
+            account: AtomicU64::new(Account::NODE.0),
             #[cfg(feature = "glommio")]
             scheduled: AtomicBool::new(false),
             shared: Arc::clone(shared),
         })
+    }
+
+    pub(crate) fn account(&self) -> Account {
+        Account(self.account.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn set_account(&self, account: Account) {
+        self.account.store(account.0, Ordering::Relaxed);
     }
 }
 

@@ -14,4 +14,4 @@ mod token;
 
 pub use ouzel_protocol::security::secret::random_bytes;
 pub use ouzel_protocol::security::{Secret, SecurityError, pem, rustls, sasl, scram, tls};
-pub use token::{Keyring, Token};
+pub use token::{CaKey, Keyring, Token};

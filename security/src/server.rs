@@ -3,6 +3,7 @@
 pub mod authority;
 pub mod bearer;
 pub mod certificate;
+mod client_verifier;
 pub mod link;
 pub mod listener;
 pub mod login;

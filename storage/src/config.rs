@@ -4,13 +4,14 @@
 //! engine is defined here, so that the relation between two of them can be asserted in one place.
 
 use std::num::NonZeroU64;
+use std::sync::Arc;
 
 use ouzel_protocol::Durability;
 
+use crate::codecs::memory::CodecMemory;
 use crate::format::SEGMENT_BYTES_LIMIT;
 use crate::format::checkpoint::CHECKPOINT_BYTES_MAX;
 use crate::format::producers::{ABORTED_BYTES, PRODUCER_BYTES_MAX};
-use crate::outsized::Outsized;
 
 /// Block size of every file, in bytes: the alignment of O_DIRECT offsets, lengths and buffers.
 pub const BLOCK: usize = ouzel_runtime::ALIGN;
@@ -100,8 +101,8 @@ pub struct StoreConfig {
     pub allows_fillers: bool,
     /// Memory for the keys of the partition that is being compacted.
     pub compaction_bytes_max: usize,
-    /// The limit on outsized batches. The shards of a node must have clones of one value.
-    pub outsized: Outsized,
+    /// The memory for unpacking and compressing batches. The shards of a node must have clones of one value.
+    pub codec_memory: Arc<CodecMemory>,
     /// Budget of the disk operations that can wait (`background.rs`); `None` for no limit.
     pub background_bytes_per_second_max: Option<NonZeroU64>,
     /// Largest segment of any partition; at most [`SEGMENT_BYTES_LIMIT`].
@@ -129,12 +130,19 @@ impl Default for StoreConfig {
 /// Limits for the number of remembered producers and for their age.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerLimits {
-    /// Producers of one partition.
+    /// Producers of one partition. The last ninth is a reserve for smaller holders.
     pub partition_producers_max: usize,
     /// Time after its last batch in which a producer may retry, in milliseconds. No new producer displaces it then.
     pub retry_ms: u64,
     /// A producer that appended nothing for this long is treated as unknown, in milliseconds.
     pub expiration_ms: u64,
+}
+
+impl ProducerLimits {
+    /// Returns the number of producers that any holder may have in one partition.
+    pub fn partition_limit(self) -> usize {
+        self.partition_producers_max - self.partition_producers_max / 9
+    }
 }
 
 impl Default for ProducerLimits {
@@ -152,7 +160,8 @@ impl StoreConfig {
         let journal_file_bytes = eighth.min(64 * 1024 * 1024);
         let producers_max = (memory_bytes_max / 16 / PRODUCER_MEMORY_BYTES).min(PRODUCERS_LIMIT);
         // A quarter is left for other partitions. Those of one partition also fit into an eighth of the journal.
-        let partition_producers_max = (producers_max / 4 * 3).min(eighth as usize / PRODUCER_BYTES_MAX).max(1);
+        let partition_limit = (producers_max / 4 * 3).min(eighth as usize / PRODUCER_BYTES_MAX).max(1);
+        let partition_producers_max = partition_limit + partition_limit / 8;
         Self {
             journal_bytes_max,
             journal_file_bytes,
@@ -164,7 +173,7 @@ impl StoreConfig {
             remainder_percent_max: 62,
             allows_fillers: true,
             compaction_bytes_max: (memory_bytes_max / 4).min(COMPACTION_BYTES_MAX),
-            outsized: Outsized::new(memory_bytes_max),
+            codec_memory: CodecMemory::new(memory_bytes_max),
             background_bytes_per_second_max: None,
             segment_bytes_max: SEGMENT_BYTES_LIMIT,
             segments_open_max: SEGMENTS_OPEN_DEFAULT,

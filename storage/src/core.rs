@@ -7,15 +7,17 @@ pub(crate) mod journal_files;
 pub(crate) mod permits;
 pub(crate) mod producer_pool;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
 use ouzel_runtime::Shard;
-use ouzel_runtime::sync::{Semaphore, oneshot};
+use ouzel_runtime::sync::oneshot;
 
+use crate::account_slots::AccountSlots;
 use crate::background::BackgroundQueue;
+use crate::codecs::runner::CodecRunner;
 use crate::config::{ABORTED_COUNT_MIN, StoreConfig, WRITE_BACK_BYTES_TARGET};
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
@@ -35,7 +37,7 @@ use crate::state::damage::DamagedSegments;
 use crate::state::excess::Excess;
 use crate::state::partition::{Partition, align_up};
 use crate::state::partitions::{Condition, Partitions, Sizes};
-use crate::state::producers::{ProducerState, Transactions};
+use crate::state::producers::{ProducerHolders, ProducerState, Transactions};
 use crate::state::read_cache::ReadCache;
 use crate::state::scans::AbortScans;
 use crate::state::write_back_queue::WriteBackQueue;
@@ -46,8 +48,9 @@ const DIRTY_SHARE_RELAXED: f64 = 0.5;
 /// How long background work waits before it retries after a full disk or a failed read.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// Searches by time that read segments at once. Each takes a few megabytes, unless it meets a large batch.
-const SEARCH_COUNT_MAX: usize = 2;
+/// Searches by time that read segments at once, half of them for one account. Each takes a few megabytes, unless it
+/// meets a large batch.
+const SEARCH_COUNT_MAX: usize = 4;
 
 pub(crate) struct Core {
     pub(crate) shard: Shard,
@@ -58,6 +61,7 @@ pub(crate) struct Core {
     pub(crate) allows_fillers: Cell<bool>,
     pub(crate) lifecycle: Lifecycle,
     pub(crate) partitions: Partitions,
+    pub(crate) producer_holders: RefCell<ProducerHolders>,
     pub(crate) permits: Permits,
     pub(crate) journal: Journal,
     pub(crate) witness: WitnessState,
@@ -69,7 +73,8 @@ pub(crate) struct Core {
     pub(crate) reads: ReadCache,
     pub(crate) abort_scans: AbortScans,
     /// Limits the searches by time.
-    pub(crate) searches: Semaphore,
+    pub(crate) searches: AccountSlots,
+    pub(crate) codecs: CodecRunner,
     pub(crate) space: Space,
     pub(crate) background: BackgroundQueue,
     pub(crate) freeing: FreeQueue,
@@ -92,6 +97,7 @@ impl Core {
             allows_fillers: Cell::new(false),
             lifecycle: Lifecycle::default(),
             partitions: Partitions::default(),
+            producer_holders: RefCell::default(),
             permits: Permits::new(),
             journal,
             witness: WitnessState::new(),
@@ -102,7 +108,8 @@ impl Core {
             excess: Excess::default(),
             reads: ReadCache::default(),
             abort_scans: AbortScans::default(),
-            searches: Semaphore::new(SEARCH_COUNT_MAX),
+            searches: AccountSlots::new(SEARCH_COUNT_MAX),
+            codecs: CodecRunner::new(shard, &config.codec_memory),
             space: Space::new(Reserve::new(shard, &data_dir, shard_index, config.reserve_step_bytes())),
             background: BackgroundQueue::new(shard, config.background_bytes_per_second_max),
             freeing: FreeQueue::default(),
@@ -364,7 +371,7 @@ impl Core {
             cache_bytes: (sizes.cached_bytes + self.reads.bytes()) as u64,
             producers: sizes.producers as u64,
             producers_pooled: sizes.pooled_producers as u64,
-            producers_max: self.config.producers_max.min(self.config.producers.partition_producers_max) as u64,
+            producers_max: self.config.producers_max.min(self.config.producers.partition_limit()) as u64,
             partitions: self.partitions.count() as u64,
             journal_occupancy: self.journal.occupancy(&self.config),
             journal_files: journal_files as u64,

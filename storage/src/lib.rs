@@ -2,8 +2,8 @@
 //! from memory.
 //!
 //! Knows partitions by number. Never knows topics, sockets or quorums, never starts a thread, and reaches files only
-//! through `ouzel_runtime`. Everything runs on the shard that owns the partitions. Only the results of recovery, the
-//! errors and plain values are `Send`.
+//! through `ouzel_runtime`. Everything but the costly jobs of `codecs/` runs on the shard that owns the partitions.
+//! Only these jobs, the results of recovery, the errors and plain values are `Send`.
 //!
 //! The rows are layers, from the highest. Each imports only from the rows below it, which `ci/deps` checks.
 //!
@@ -26,13 +26,17 @@
 //! | `state/` | Holds partitions, tails, producers and caches in memory. Does no I/O. |
 //! | `metadata_log/` | Stores the metadata log, without knowing its records. |
 //! | the other files | Settings, errors, metrics, the lifecycle, background I/O, the deletion of copies, helpers. |
+//! | `codecs/` | Inspects, unpacks and compresses records, in slices or on the worker threads of the runtime. |
+//! | `account_slots` | Shares slots for work between accounts. |
 //! | `format/` | Defines the files, one module for each format. |
 
 #![forbid(unsafe_code)]
 
+mod account_slots;
 mod background;
 mod both;
 mod cleanup;
+mod codecs;
 pub mod config;
 mod copies;
 mod copy;
@@ -45,7 +49,6 @@ mod lifecycle;
 mod log_offsets;
 pub mod metadata_log;
 mod metrics;
-mod outsized;
 mod read;
 mod recovery;
 mod repair;
@@ -61,6 +64,9 @@ mod zeros;
 pub use background::BackgroundTurn;
 pub use cleanup::compaction::{Compaction, CompactionProgress, CompactionResult};
 pub use cleanup::retention::Retention;
+pub use codecs::memory::CodecMemory;
+pub use codecs::runner::CodecRunner;
+pub use codecs::workspace::{UnpackedBatch, Workspace};
 pub use config::{PartitionConfig, ProducerLimits, StoreConfig};
 pub use copies::{Proof, delete_copy, list_copies};
 pub use copy::CopiedStates;
@@ -69,7 +75,6 @@ pub use format::sets::{BatchOrigin, StoredSet, StoredSets};
 pub use format::stay::Stay;
 pub use log_offsets::LogOffsets;
 pub use metrics::{PartitionSegments, PartitionTraffic, StoreMeasures, StoreStats};
-pub use outsized::Outsized;
 pub use read::ReadPlan;
 pub use read::digests::DigestScope;
 pub use read::proven::ProvenRange;

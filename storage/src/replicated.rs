@@ -351,7 +351,7 @@ fn follow_producer(core: &Core, partition: &mut Partition, header: &BatchHeader,
         && (idle_ms.is_some() || header.is_transactional() || partition.producers.producer(producer.id).is_some())
     {
         let used_ms = core.shard.wall_ms().saturating_sub_unsigned(idle_ms.unwrap_or(limits.expiration_ms));
-        core.make_room(partition, producer.id, RoomRequest::Mandatory);
+        core.make_room(partition, producer.id, None, RoomRequest::Mandatory);
         core.change_producers(partition, |producers| producers.follow(header, used_ms, limits));
     }
 

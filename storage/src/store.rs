@@ -8,6 +8,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use ouzel_protocol::batch::BatchHeader;
+use ouzel_protocol::holders::Holdings;
 use ouzel_protocol::{
     Incarnation, IsolationLevel, LeaderEpoch, MetadataVersion, Offset, PartitionId, ProducerId, ShardIndex,
 };
@@ -19,6 +20,7 @@ use crate::cleanup::delete;
 use crate::cleanup::erasure::erase_journal;
 use crate::cleanup::retention::{self, Retention};
 use crate::cleanup::strays::remove_strays;
+use crate::codecs::runner::CodecRunner;
 use crate::config::{CARRY_BYTES_MAX, PartitionConfig, StoreConfig};
 use crate::copies::Proof;
 use crate::core::Core;
@@ -190,9 +192,9 @@ impl Store {
         append(&self.0, reservation, &partition.0, epoch, leader, header, batch)
     }
 
-    /// Estimates the number of producers in the shard's pool that cannot be forgotten (rule J18).
-    pub fn live_producer_count(&self) -> u64 {
-        self.0.live_producer_count() as u64
+    /// Estimates the producers in the shard's pool that cannot be forgotten, by holder (rule J18).
+    pub fn live_producers(&self) -> Holdings {
+        self.0.live_producers()
     }
 
     /// Returns the data directory, which contains all durable files.
@@ -497,6 +499,11 @@ impl Store {
     /// Returns the memory of chunks that the cache has evicted and that responses in flight still hold, in bytes.
     pub fn evicted_bytes(&self) -> usize {
         self.0.evicted_bytes()
+    }
+
+    /// Returns the runner of all work that inspects, unpacks or compresses records.
+    pub fn codecs(&self) -> &CodecRunner {
+        &self.0.codecs
     }
 
     /// Sets the memory budget of chunks in bytes, between a quarter of `cache_bytes_max` and all of it.

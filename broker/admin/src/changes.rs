@@ -146,12 +146,16 @@ pub(super) async fn alter(
 
 pub(super) async fn produce(
     State(admin): State<Arc<Admin>>,
+    client: HttpClient,
     PathParams(topic): PathParams<String>,
     body: Bytes,
 ) -> HandlerResult {
     let record: NewRecord = parse(&body, "produce a record")?;
     let remote = RemoteClient::new(&admin, limits::ADMIN_TASK_MS_MAX);
+    let mut write = AuditedWrite { client: &client, topic: &topic, is_done: false };
     let produced = remote.ask(|client| send_record(client, &topic, &record)).await;
+    write.is_done = produced.is_ok();
+    drop(write);
     let (partition, offset) = produced.map_err(|failure| failed("the record", "produced", failure))?;
     Ok(with_status(StatusCode::CREATED, &json!({ "topic": topic, "partition": partition.0, "offset": offset.0 })))
 }
@@ -203,6 +207,19 @@ pub(super) async fn delete_group(
     deleted.map_err(|failure| failed(&format!("group {group}"), "deleted", failure))?;
     audit(&client, format_args!("delete group {group}"));
     Ok(json_of(&json!({ "group": group, "deleted": true })))
+}
+
+/// A guard that puts a write into the audit log, also if its client disconnects before the acknowledgement.
+struct AuditedWrite<'a> {
+    client: &'a HttpClient,
+    topic: &'a str,
+    is_done: bool,
+}
+
+impl Drop for AuditedWrite<'_> {
+    fn drop(&mut self) {
+        self.client.authorizer.audit_write(self.topic, self.is_done);
+    }
 }
 
 /// Produces a record with `acks=all`. Returns its partition and its offset.

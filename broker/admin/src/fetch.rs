@@ -4,6 +4,8 @@ use std::error::Error;
 use std::io;
 use std::time::Duration;
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::client::conn::http1::handshake;
@@ -11,6 +13,7 @@ use hyper::{Request, Uri, header};
 use hyper_util::rt::TokioIo;
 use ouzel_security::rustls::pki_types::ServerName;
 use ouzel_security::{rustls, tls};
+use percent_encoding::percent_decode_str;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -34,7 +37,7 @@ pub fn fetch_url(url: &str) -> Result<Vec<u8>, String> {
     fetched.map(Vec::from).map_err(|why| why.to_string())
 }
 
-/// Returns the body at a URL. Cancel-safe.
+/// Returns the body at a URL. Sends its user and password, if it has any, with HTTP Basic. Cancel-safe.
 pub(crate) async fn body(url: &str, bytes_max: usize) -> FetchResult {
     let uri: Uri = url.parse()?;
     let (authority, path) = uri.authority().zip(uri.path_and_query()).ok_or("the URL has no host")?;
@@ -45,7 +48,13 @@ pub(crate) async fn body(url: &str, bytes_max: usize) -> FetchResult {
     };
     let host = authority.host().trim_matches(['[', ']']);
     let stream = TcpStream::connect((host, authority.port_u16().unwrap_or(if has_tls { 443 } else { 80 }))).await?;
-    let request = Request::get(path.as_str()).header(header::HOST, authority.as_str()).body(Empty::new())?;
+    let (login, address) = authority.as_str().rsplit_once('@').unwrap_or(("", authority.as_str()));
+    let mut request = Request::get(path.as_str()).header(header::HOST, address);
+    if !login.is_empty() {
+        let encoded = BASE64_STANDARD.encode(Vec::from_iter(percent_decode_str(login)));
+        request = request.header(header::AUTHORIZATION, format!("Basic {encoded}"));
+    }
+    let request = request.body(Empty::new())?;
     if !has_tls {
         return exchange(stream, request, bytes_max).await;
     }

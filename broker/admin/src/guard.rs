@@ -83,8 +83,8 @@ fn check_site(headers: &HeaderMap) -> Result<(), Refusal> {
 
 fn check(method: &Method, headers: &HeaderMap, names: &[&str]) -> Result<(), Refusal> {
     let host = text(headers, &header::HOST).unwrap_or_default();
-    let is_configured = names.iter().any(|known| known.eq_ignore_ascii_case(name(host)));
-    if !(is_address(name(host)) || name(host).eq_ignore_ascii_case("localhost") || is_configured) {
+    let is_host = |known: &&str| known.trim_end_matches('.').eq_ignore_ascii_case(name(host).trim_end_matches('.'));
+    if !(is_address(name(host)) || names.iter().chain(&["localhost"]).any(is_host)) {
         let why = "if this name is yours, add it to the setting `admin.hosts`, or else use an IP address or localhost: \
              another site's name may have been pointed at this broker";
         return Err(forbidden(format!("only metrics and the console's files are shown under the name {host}"), why));

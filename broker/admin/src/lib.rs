@@ -8,6 +8,7 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod api_thread;
 mod changes;
 mod cluster;
 mod configuration;
@@ -39,6 +40,7 @@ mod session;
 mod shards;
 mod topics;
 mod transactions;
+mod usage;
 mod verifications;
 
 use std::io;
@@ -65,6 +67,7 @@ pub use transactions::{UNFINISHED_PHASES, is_unfinished, transaction_json};
 #[derive(Debug)]
 struct Admin {
     broker: BrokerHandle,
+    api_runtime: tokio::runtime::Handle,
     node: NodeId,
     logins: Arc<logins::Logins>,
     /// The names of this host in the settings `admin.hosts` and `tls.names`.
@@ -109,7 +112,9 @@ impl AdminServer {
             let _within = runtime.enter();
             tokio::net::TcpListener::from_std(listener)?
         };
+        let api_thread = api_thread::ApiThread::start()?;
         let admin = Arc::new(Admin {
+            api_runtime: api_thread.runtime.clone(),
             logins: Arc::new(logins::Logins::new(Arc::clone(broker.security()))),
             host_names: config.admin_hosts.iter().chain(&config.security.names).cloned().collect(),
             broker,
@@ -124,8 +129,9 @@ impl AdminServer {
         let (end, ended) = oneshot::channel();
         let thread = std::thread::Builder::new().name("admin".to_owned()).spawn(move || {
             runtime.spawn(history::record(Arc::clone(&admin)));
-            runtime.spawn(Arc::clone(&admin).end_idle_decoder());
+            api_thread.runtime.spawn(Arc::clone(&admin).end_idle_decoder());
             runtime.block_on(server::serve(listener, admin, ended));
+            drop(api_thread);
         })?;
         Ok(Self { end: Some(end), thread: Some(thread) })
     }

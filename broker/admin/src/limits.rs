@@ -6,7 +6,9 @@ pub(crate) use ouzel_broker::handle::{
 };
 
 /// Requests that the admin server handles at once. Further ones wait.
-pub(crate) const ADMIN_REQUEST_COUNT_MAX: usize = 8;
+pub(crate) const ADMIN_REQUEST_COUNT_MAX: usize = 11;
+/// The part of these requests that any holder may take. Each of the others has a different holder.
+pub(crate) const ADMIN_SHARED_REQUEST_COUNT: usize = 7;
 /// Time after which the admin server gives up a request.
 pub(crate) const ADMIN_REQUEST_MS_MAX: u64 = 10_000;
 /// Time in which the header of a request to the admin server must arrive.
@@ -48,7 +50,7 @@ pub(crate) const ADMIN_OPENED_BYTES_MAX: usize = 32 * 1024 * 1024;
 pub(crate) const LOGIN_COUNT_MAX: usize = 1024;
 /// Time after which a session of the console ends, in seconds.
 pub(crate) const SESSION_S_MAX: u64 = 8 * 3600;
-/// Time that a client waits for the refusal of its password.
+/// Least time that a client waits for the refusal of its password.
 pub(crate) const LOGIN_FAILURE_PAUSE_MS: u64 = 100;
 /// Bytes of a client's `User-Agent` that logs and lists keep.
 pub(crate) const USER_AGENT_BYTES_MAX: usize = 255;

@@ -12,7 +12,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use ouzel_broker::handle::{Authorizer, Security, SecurityMode};
+use ouzel_broker::handle::{Authorizer, LoginOrigin, Security, SecurityMode, TOO_MANY_FAILURES};
 use ouzel_security::server::login::Identity;
 use ouzel_security::{Secret, random_bytes};
 
@@ -23,6 +23,9 @@ use crate::limits::{LOGIN_COUNT_MAX, LOGIN_FAILURE_PAUSE_MS, SESSION_S_MAX};
 /// The beginning of the session's cookie. With this prefix, browsers accept it only from this host and over TLS.
 const COOKIE: &str = "__Host-ouzel=";
 const COOKIE_ATTRIBUTES: &str = "Path=/; HttpOnly; Secure; SameSite=Strict";
+/// The names of the two mechanisms in the audit log.
+const BASIC: &str = "HTTP Basic";
+const SESSION: &str = "HTTP session";
 
 /// The other end of a connection.
 #[derive(Clone, Copy, Debug)]
@@ -53,31 +56,57 @@ impl Logins {
         if !origin.has_tls || self.security.access().is_none() {
             return Ok(None);
         }
-        let Some(authorization) = headers.get(header::AUTHORIZATION) else {
-            return Ok(cookie(headers).and_then(|cookie| self.recall(&self.sessions, cookie.as_bytes(), origin)));
+        let (mechanism, identity) = match headers.get(header::AUTHORIZATION) {
+            Some(authorization) => (BASIC, Some(self.check_basic(origin, headers, authorization).await?)),
+            None => {
+                (SESSION, cookie(headers).and_then(|cookie| self.recall(&self.sessions, cookie.as_bytes(), origin)))
+            }
         };
-        if let Some(identity) = self.recall(&self.passwords, authorization.as_bytes(), origin) {
-            return Ok(Some(identity));
-        }
+        // Each request counts, because a thief may bring the cookie to another address.
+        let login = LoginOrigin { address: origin.address, client_id: user_agent(headers), mechanism, port: "admin" };
+        Ok(identity.inspect(|identity| self.security.logged_in(login, identity)))
+    }
+
+    /// Returns the user of a request with a password. Cancel-safe.
+    async fn check_basic(
+        &self,
+        origin: Origin,
+        headers: &HeaderMap,
+        authorization: &HeaderValue,
+    ) -> Result<Identity, Response> {
         let failed = |user: Option<&str>, reason: &dyn std::fmt::Display| {
-            self.security.login_failed(origin.address, user_agent(headers), "HTTP Basic", user, reason);
+            self.security.login_failed(origin.address, user_agent(headers), BASIC, user, reason);
         };
-        match basic(authorization) {
-            None => failed(None, &"the header Authorization has no user and password"),
-            Some((user, password)) => {
-                let checked = self.security.check_password(origin.address.ip(), user.clone(), password).await;
-                let busy = || Refusal::unavailable("too many clients log in", "try again").into_response();
-                match checked.ok_or_else(busy)? {
-                    Ok(identity) => {
-                        locked(&self.passwords).insert(self.hash(authorization.as_bytes()), identity.clone());
-                        return Ok(Some(identity));
-                    }
-                    Err(reason) => failed(Some(&user), &reason),
-                }
+        let Some((user, password)) = basic(authorization) else {
+            failed(None, &"the header Authorization has no user and password");
+            return Err(refuse_after(Duration::ZERO, headers).await);
+        };
+
+        // The quick response to a remembered password must not tell a guesser that it is right.
+        let client = origin.address.ip();
+        let proof = [format!("{client} ").as_bytes(), authorization.as_bytes()].concat();
+        if !self.security.delays_verdict(client, &user)
+            && let Some(identity) = self.recall(&self.passwords, &proof, origin)
+        {
+            return Ok(identity);
+        }
+
+        match self.security.check_password(client, user.clone(), password).await {
+            None => Err(Refusal::unavailable("too many clients log in", "try again").into_response()),
+            Some((_, None)) => {
+                failed(Some(&user), &TOO_MANY_FAILURES);
+                Err(Refusal::unavailable(TOO_MANY_FAILURES, "try again in some seconds").into_response())
+            }
+            Some((Err(reason), Some(pause))) => {
+                failed(Some(&user), &reason);
+                Err(refuse_after(pause, headers).await)
+            }
+            Some((Ok(identity), Some(pause))) => {
+                tokio::time::sleep(pause).await;
+                locked(&self.passwords).insert(self.hash(&proof), identity.clone());
+                Ok(identity)
             }
         }
-        tokio::time::sleep(Duration::from_millis(LOGIN_FAILURE_PAUSE_MS)).await;
-        Err(unauthorized(headers, "the login has failed", "the user or the password is wrong"))
     }
 
     /// Returns whether the node refuses clients without TLS or a login.
@@ -133,6 +162,11 @@ pub(super) fn unauthorized(headers: &HeaderMap, what: &str, why: &str) -> Respon
 pub(super) fn user_agent(headers: &HeaderMap) -> &str {
     let name = headers.get(header::USER_AGENT).and_then(|value| value.to_str().ok()).unwrap_or_default();
     &name[..name.floor_char_boundary(crate::limits::USER_AGENT_BYTES_MAX)]
+}
+
+async fn refuse_after(pause: Duration, headers: &HeaderMap) -> Response {
+    tokio::time::sleep(pause.max(Duration::from_millis(LOGIN_FAILURE_PAUSE_MS))).await;
+    unauthorized(headers, "the login has failed", "the user or the password is wrong")
 }
 
 fn basic(authorization: &HeaderValue) -> Option<(String, Secret)> {

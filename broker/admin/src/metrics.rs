@@ -2,7 +2,7 @@
 //! and the last known counters of each shard. `table.rs` has the meaning of every metric. The files beside it write the
 //! metrics, one subject each.
 //!
-//! The number of series is bounded. The thousand oldest topics have series of their own. All others share
+//! The number of series is bounded. A thousand topics have series of their own. All others share
 //! `topic="(other)"`, which is no legal name of a topic. Groups and their partitions have series up to a limit, and a
 //! metric counts those left out.
 //!
@@ -32,6 +32,7 @@ use axum::response::{IntoResponse, Response};
 use futures_util::future::join;
 use ouzel_broker::handle::{KeptTopics, NoResponse, ShardHandle, ShardSnapshot, StateUsage, TopicsSnapshot, View};
 use ouzel_broker_core::MetadataImage;
+use ouzel_protocol::holders::Holdings;
 
 use super::Admin;
 use super::gate::HttpClient;
@@ -116,11 +117,14 @@ fn state_memory(text: &mut Text, kinds: &[StateUsage]) {
     kinds.iter().for_each(|usage| refusals.sample(&[usage.kind.name()], usage.refusals));
 }
 
-/// Returns the oldest topics. Partition ids are never reused, so a new topic never takes the place of an older one.
+/// Returns the oldest topics of each holder. Partition ids are never reused, so a new topic takes the place of an older
+/// one only if that has a larger holder.
 fn kept_topics(image: &MetadataImage) -> KeptTopics {
     let mut topics: Vec<_> = image.topics().collect();
     topics.sort_by_key(|topic| topic.partitions.first().map(|partition| partition.partition_id));
-    topics.truncate(limits::METRIC_TOPIC_COUNT_MAX);
+    let holdings: Holdings = topics.iter().map(|topic| (&topic.holder, 1)).collect();
+    let mut left = holdings.cut_to(limits::METRIC_TOPIC_COUNT_MAX as u64);
+    topics.retain(|topic| left.take(&topic.holder, 1) > 0);
     topics.into_iter().map(|topic| (topic.topic_id, topic.name.clone())).collect()
 }
 

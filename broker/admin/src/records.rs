@@ -7,6 +7,7 @@ mod from_leader;
 mod query;
 mod row;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,9 +17,11 @@ use ouzel_broker::handle::{PartitionRef, ReadPart, ReadStart, View};
 use ouzel_broker_core::access::Resource;
 use ouzel_broker_core::{ListenerProtocol, Topic};
 use ouzel_protocol::access::Operation;
+use ouzel_protocol::codec::Decompressor;
+use ouzel_protocol::records::Payload;
 use ouzel_protocol::{
-    BatchError, BatchFilter, DecodeLimits, DecodedBatch, ErrorCode, IsolationLevel, Offset, PartitionIndex, Record,
-    batches,
+    BatchError, BatchFilter, BatchHeader, Codec, DecodeLimits, DecodedBatch, ErrorCode, IsolationLevel, Offset,
+    PartitionIndex, Record, batches, check_batch,
 };
 use ouzel_runtime::remote_oneshot;
 use serde_json::{Value, json};
@@ -55,6 +58,7 @@ struct RecordPage<'a> {
     scanned_ms: Option<[i64; 2]>,
     began: Instant,
     turn_began: Instant,
+    decompressor: Box<Decompressor>,
 }
 
 pub(super) async fn list(
@@ -161,6 +165,7 @@ impl<'a> RecordPage<'a> {
             scanned_ms: None,
             began,
             turn_began: began,
+            decompressor: Box::default(),
         }
     }
 
@@ -224,14 +229,11 @@ impl<'a> RecordPage<'a> {
 
     /// Adds the records of one batch. Returns false if the response was full before the end of the batch.
     async fn open_batch(&mut self, batch: &[u8]) -> Result<bool, BatchError> {
-        let opening = DecodeLimits { bytes_max: limits::ADMIN_BATCH_OPENED_BYTES_MAX, ..DecodeLimits::default() };
-        let decoded = DecodedBatch::decode(batch, &opening)?;
+        let (header, unpacked) = self.unpack(batch).await?;
+        let decoded = DecodedBatch::decode_checked(header, &unpacked, &DecodeLimits::default())?;
         for record in decoded.records() {
             let record = record?;
-            if self.turn_began.elapsed() > TURN_TIME_MAX {
-                tokio::task::yield_now().await;
-                self.turn_began = Instant::now();
-            }
+            self.pace().await;
             self.opened_bytes += record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len);
             if record.offset < self.next {
                 continue;
@@ -245,6 +247,33 @@ impl<'a> RecordPage<'a> {
             self.scanned_ms.get_or_insert([record.timestamp; 2])[1] = record.timestamp;
         }
         Ok(true)
+    }
+
+    /// Returns a batch without compression. That may take seconds, even if the result is small.
+    async fn unpack<'b>(&mut self, batch: &'b [u8]) -> Result<(BatchHeader, Cow<'b, [u8]>), BatchError> {
+        let header = check_batch(batch)?;
+        let codec = header.codec()?;
+        if codec == Codec::None {
+            return Ok((header, batch.into()));
+        }
+
+        let payload = Payload::of(&header, batch)?;
+        let opening = DecodeLimits { bytes_max: limits::ADMIN_BATCH_OPENED_BYTES_MAX, ..DecodeLimits::default() };
+        let mut unpacked = payload.before.to_vec();
+        self.decompressor.begin(codec, opening.cap(payload.bytes.len()));
+        while let Some(piece) = self.decompressor.next_piece(payload.bytes)? {
+            unpacked.extend_from_slice(piece);
+            self.pace().await;
+        }
+        Ok((payload.complete(Codec::None, &mut unpacked), unpacked.into()))
+    }
+
+    /// Lets other requests run if the turn is over.
+    async fn pace(&mut self) {
+        if self.turn_began.elapsed() > TURN_TIME_MAX {
+            tokio::task::yield_now().await;
+            self.turn_began = Instant::now();
+        }
     }
 
     /// Adds a record if it passes the filter. Returns false if the response has no room for it.

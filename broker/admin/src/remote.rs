@@ -8,6 +8,7 @@ use std::time::Duration;
 use ouzel_client::{Client, ClientConfig, ClientError, ClientSecurity, Login, Tls};
 use ouzel_protocol::ErrorCode;
 use ouzel_protocol::access::TOKEN_USER;
+use ouzel_protocol::holders::ON_BEHALF_MARK;
 use ouzel_security::server::authority::token_client_config;
 use ouzel_security::{Keyring, tls};
 use tokio::sync::OnceCell;
@@ -50,9 +51,10 @@ impl<'a> RemoteClient<'a> {
         Self { admin, name: CLIENT_NAME.to_owned(), client: OnceCell::new(), ends }
     }
 
-    /// Adds the address of the HTTP client to the name of this client, so that the log of changes has it.
+    /// Adds the address of the HTTP client to the name of this client, so that the log of changes has it. Adds its
+    /// holder too, to which coordinators then charge a group.
     pub(super) fn on_behalf_of(mut self, client: &HttpClient) -> Self {
-        self.name = format!("{CLIENT_NAME} for {}", client.address);
+        self.name = format!("{CLIENT_NAME} for {}{ON_BEHALF_MARK}{}", client.address, client.authorizer.holder());
         self
     }
 

@@ -14,8 +14,8 @@ use super::gate::Need::{Cluster, Filtered, Grant, Group, InBody, Nothing, Sessio
 use super::gate::Routes;
 use super::responses::Refusal;
 use super::{
-    Admin, access, changes, cluster, configuration, connections, console, group_summaries, groups, guard, health,
-    history, log_level, metrics, moves, records, security, session, topics, transactions, verifications,
+    Admin, access, api_thread, changes, cluster, configuration, connections, console, group_summaries, groups, guard,
+    health, history, log_level, metrics, moves, records, security, session, topics, transactions, usage, verifications,
 };
 
 const GET: MethodFilter = MethodFilter::GET;
@@ -34,10 +34,11 @@ pub(super) fn router(admin: Arc<Admin>) -> Router {
         .add(GET, "/metrics", Cluster(Describe), metrics::respond)
         .add(GET, HEALTH, Nothing, health::health)
         .add(GET, READY, Nothing, health::ready);
+    let api = api(&admin).finish().route_layer(from_fn_with_state(admin.api_runtime.clone(), api_thread::run));
     Router::new()
         .merge(watched.finish().route_layer(from_fn(guard::no_other_site)))
         .merge(console::pages(Routes::new(&admin)).finish())
-        .nest("/api/v1", api(&admin).finish().route_layer(from_fn_with_state(Arc::clone(&admin), guard::own_pages)))
+        .nest("/api/v1", api.route_layer(from_fn_with_state(Arc::clone(&admin), guard::own_pages)))
         .fallback(unknown)
         .method_not_allowed_fallback(not_allowed)
         .layer(map_response(as_it_says))
@@ -49,6 +50,8 @@ fn api(admin: &Arc<Admin>) -> Routes {
         .add(GET, "/cluster", Cluster(Describe), cluster::cluster)
         .add(GET, "/cluster/groups", Filtered, group_summaries::all)
         .add(GET, "/cluster/moves", Cluster(Describe), moves::list)
+        .add(GET, "/cluster/usage", Cluster(Describe), usage::list)
+        .add(GET, "/cluster/usage/topics", Cluster(Describe), usage::topics)
         .add(POST, "/cluster/balance", Cluster(Alter), moves::balance)
         .add(POST, "/cluster/rescue", Cluster(Alter), moves::rescue)
         .add(POST, "/cluster/upgrade", Cluster(Alter), moves::upgrade)
@@ -78,6 +81,7 @@ fn api(admin: &Arc<Admin>) -> Routes {
         .add(POST, "/log", Grant, log_level::change)
         .add(GET, "/security", Status, security::status)
         .add(POST, "/security/enforce", Grant, security::enforce)
+        .add(POST, "/security/test-ca", Grant, security::test_ca)
         .add(GET, "/users", Cluster(Describe), access::users)
         .add(POST, "/users", Grant, access::create_user)
         .add(PATCH, "/users/{user}", Grant, access::set_password)

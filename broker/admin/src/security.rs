@@ -1,17 +1,17 @@
-//! The security of all nodes as JSON, for `ouzel security status`, and the step to enforcement. Owns the conditions of
-//! that step.
+//! The security of all nodes as JSON, for `ouzel security status`, the step to enforcement, and the test of a new CA.
+//! Owns the conditions of both.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::StatusCode;
-use ouzel_broker::handle::{SecurityMode, ShardHandle};
+use ouzel_broker::handle::{SecurityMode, SecurityReports};
 use ouzel_broker_core::Command;
-use ouzel_broker_core::access::AccessChange;
-use ouzel_protocol::peer::{SecurityReport, Violation};
-use ouzel_protocol::{NodeId, ShardIndex};
+use ouzel_broker_core::access::{Access, AccessChange};
+use ouzel_protocol::peer::{CaClient, SecurityDetails, SecurityReport, Violation};
+use ouzel_protocol::{ErrorCode, NodeId, ShardIndex};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -21,23 +21,34 @@ use super::gate::HttpClient;
 use super::remote::CLIENT_NAME;
 use super::responses::{HandlerResult, Refusal, first_rows, json_of, with_status};
 
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
+/// Longest test of a new CA, in seconds.
+const CA_TEST_S_MAX: u32 = 24 * 3600;
+/// Users that an obstacle names.
+const NAMED_USER_COUNT_MAX: usize = 50;
+
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 struct Enforcement {
     /// Whether clients that would fail are no obstacle.
-    #[serde(default)]
     force: bool,
+    /// Whether passwords that a stranger may have set are no obstacle.
+    keep_passwords: bool,
 }
 
-/// The facts that decide about enforcement.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct CaTest {
+    seconds: u32,
+}
+
+/// The facts that decide about enforcement, and about the replacement of the CA.
 struct Status {
-    is_enforced: bool,
-    /// `None` for a node that has not reported.
-    reports: BTreeMap<NodeId, Option<SecurityReport>>,
+    access: Arc<Access>,
+    reports: SecurityReports,
 }
 
 pub(super) async fn status(State(admin): State<Arc<Admin>>) -> HandlerResult {
-    let status = Status::gather(&admin).await?;
+    let status = Status::gather(&admin, 0).await?;
     let violation = |(node, Violation { host, client_id, principal, lack, seconds_ago }): (NodeId, &Violation)| {
         json!({
             "node": node.0,
@@ -49,31 +60,54 @@ pub(super) async fn status(State(admin): State<Arc<Admin>>) -> HandlerResult {
         })
     };
     Ok(json_of(&json!({
-        "is_enforced": status.is_enforced,
+        "is_enforced": status.access.is_enforced(),
+        "is_token_required": status.access.is_token_required(),
+        "has_old_ca": status.has_old_ca(),
         "nodes": Vec::from_iter(status.reports.iter().map(|(node, report)| row(*node, report.as_ref()))),
         "violations": first_rows(status.violations().map(violation)),
-        "obstacles": status.obstacles(false),
+        "early_users": first_rows(status.access.early_users().into_iter().map(Value::from)),
+        "unready_clients": first_rows(status.unready_clients().into_iter()),
+        "obstacles": status.obstacles(Enforcement::default()),
         "warnings": status.warnings(),
     })))
 }
 
 pub(super) async fn enforce(State(admin): State<Arc<Admin>>, client: HttpClient, body: Bytes) -> HandlerResult {
-    let Enforcement { force } = parse(&body, "enforce security")?;
-    let status = Status::gather(&admin).await?;
-    let obstacles = status.obstacles(force);
+    let enforcement = parse(&body, "enforce security")?;
+    let status = Status::gather(&admin, 0).await?;
+    let obstacles = status.obstacles(enforcement);
     if !obstacles.is_empty() {
         let refusal =
             json!({ "what": "security was not enforced", "why": obstacles.join("; "), "obstacles": obstacles });
         return Ok(with_status(StatusCode::CONFLICT, &refusal));
     }
-    if !status.is_enforced {
+    if !status.access.is_enforced() {
         let command = Command::AlterAccess { change: AccessChange::Enforce };
         propose_about(&admin, &client, command, "security", "enforced").await?;
     }
-    Ok(json_of(&json!({ "is_enforced": true, "changed": !status.is_enforced })))
+    Ok(json_of(&json!({ "is_enforced": true, "changed": !status.access.is_enforced() })))
 }
 
-fn row(node: NodeId, report: Option<&SecurityReport>) -> Value {
+pub(super) async fn test_ca(State(admin): State<Arc<Admin>>, client: HttpClient, body: Bytes) -> HandlerResult {
+    let CaTest { seconds } = parse(&body, "test the new CA")?;
+    let refused = |why: String| Refusal::of_code(ErrorCode::InvalidRequest, "the new CA is not tested", why);
+    if !(1..=CA_TEST_S_MAX).contains(&seconds) {
+        return Err(refused(format!("a test takes 1 to {CA_TEST_S_MAX} seconds")));
+    }
+    let status = Status::gather(&admin, seconds).await?;
+    if !status.has_old_ca() {
+        return Err(refused("no node has the CA of an earlier token".to_owned()));
+    }
+    client.requester().log(format_args!("test the new CA for {seconds} s"));
+    match status.reports.iter().find(|(_, report)| report.is_none()) {
+        Some((node, _)) => Err(refused(format!("node {node} does not report: start it, or remove it"))),
+        None => Ok(json_of(&json!({ "seconds": seconds }))),
+    }
+}
+
+fn row(node: NodeId, reported: Option<&(SecurityReport, SecurityDetails)>) -> Value {
+    let report = reported.map(|(report, _)| report);
+    let is_closed = reported.map(|(report, details)| report.is_enforcing || details.refuses_plain_links);
     let mode = report.map_or(json!("unknown"), |report| match report {
         SecurityReport { tokens, .. } if tokens.is_empty() => json!(SecurityMode::Open),
         SecurityReport { is_enforcing: true, .. } => json!(SecurityMode::Enforcing),
@@ -84,38 +118,73 @@ fn row(node: NodeId, report: Option<&SecurityReport>) -> Value {
         "node": node.0,
         "mode": mode,
         "tokens": tokens,
+        "ca": reported.map(|(_, details)| &details.ca).filter(|ca| !ca.is_empty()),
+        "refuses_plain_links": is_closed,
         "certificate_seconds_left": certificate_seconds_left,
         "warnings": warnings,
     })
 }
 
 impl Status {
-    async fn gather(admin: &Admin) -> Result<Self, Refusal> {
-        let reports = admin.calls().one_slow(ShardIndex(0), ShardHandle::security_reports).await?;
+    async fn gather(admin: &Admin, ca_test_s: u32) -> Result<Self, Refusal> {
+        let reports = admin.calls().one_slow(ShardIndex(0), |shard| shard.security_reports(ca_test_s)).await?;
         let image = admin.calls().view().await?.image;
-        Ok(Self { is_enforced: image.access().is_enforced(), reports })
+        Ok(Self { access: Arc::clone(image.access()), reports })
     }
 
     /// Returns the clients that would fail. The client of an admin server gets the token with enforcement.
     fn violations(&self) -> impl Iterator<Item = (NodeId, &Violation)> {
-        let reports = self.reports.iter().filter_map(|(node, report)| Some((*node, report.as_ref()?)));
+        let reports = self.reports.iter().filter_map(|(node, report)| Some((*node, &report.as_ref()?.0)));
         let all = reports.flat_map(|(node, report)| report.violations.iter().map(move |one| (node, one)));
         all.filter(|(_, violation)| !violation.client_id.starts_with(CLIENT_NAME))
     }
 
     /// Returns the tokens of each node that has any.
     fn keyrings(&self) -> Vec<&Vec<String>> {
-        self.reports.values().flatten().map(|report| &report.tokens).filter(|tokens| !tokens.is_empty()).collect()
+        self.reports.values().flatten().map(|(report, _)| &report.tokens).filter(|tokens| !tokens.is_empty()).collect()
     }
 
-    fn obstacles(&self, force: bool) -> Vec<String> {
+    fn details(&self) -> impl Iterator<Item = &SecurityDetails> {
+        self.reports.values().flatten().map(|(_, details)| details)
+    }
+
+    fn has_old_ca(&self) -> bool {
+        let mut reports = self.reports.values().flatten();
+        reports.any(|(report, details)| !details.ca.is_empty() && !report.tokens.contains(&details.ca))
+    }
+
+    /// Returns the clients that are not known to trust the new CA. No client stands for another one of its principal.
+    fn unready_clients(&self) -> Vec<Value> {
+        fn key(client: &CaClient) -> [&str; 3] {
+            [&client.principal, &client.host, &client.client_id]
+        }
+        let clients = || self.details().flat_map(|details| &details.ca_clients);
+        let trusting = || clients().filter(|client| client.trusts_new_ca);
+        let ready: BTreeSet<_> = trusting().filter(|client| !client.is_earlier).map(key).collect();
+        let ever_ready: BTreeSet<_> = trusting().map(key).collect();
+        let is_ready = |client: &CaClient| {
+            ready.contains(&key(client)) || (client.is_earlier && ever_ready.contains(&key(client)))
+        };
+        let mut unready: BTreeSet<_> = clients().filter(|client| !is_ready(client)).map(key).collect();
+
+        let refusing: BTreeSet<_> = self.details().flat_map(|one| &one.refusing_hosts).map(String::as_str).collect();
+        let named: BTreeSet<_> = unready.iter().map(|[_, host, _]| *host).collect();
+        unready.extend(refusing.difference(&named).map(|host| ["", *host, ""]));
+        let row = |[principal, host, client_id]: [&str; 3]| {
+            let has_refused = refusing.contains(host);
+            json!({ "host": host, "client_id": client_id, "principal": principal, "has_refused": has_refused })
+        };
+        unready.into_iter().map(row).collect()
+    }
+
+    fn obstacles(&self, Enforcement { force, keep_passwords }: Enforcement) -> Vec<String> {
         let mut obstacles = Vec::new();
-        if self.is_enforced {
+        if self.access.is_enforced() {
             return obstacles;
         }
         obstacles.extend(self.reports.iter().filter_map(|(node, report)| match report {
             None => Some(format!("node {node} does not report: start it, or remove it")),
-            Some(report) if report.tokens.is_empty() => {
+            Some((report, _)) if report.tokens.is_empty() => {
                 Some(format!("node {node} has no token: restart it with --token-file and security.mode=permissive"))
             }
             _ => None,
@@ -125,6 +194,10 @@ impl Status {
         if keyrings.first().is_some_and(|tokens| !tokens.iter().any(is_shared)) {
             obstacles.push("the nodes share no token: copy one token file to all hosts".to_owned());
         }
+        if obstacles.is_empty() {
+            obstacles.extend(self.differing_access());
+            obstacles.extend(self.unsafe_passwords().filter(|_| !keep_passwords));
+        }
         if !force && self.violations().next().is_some() {
             let obstacle = "some clients of the last minute would fail: give them what `ouzel security status` lists, \
                  or lock them out with --force";
@@ -133,12 +206,48 @@ impl Status {
         obstacles
     }
 
+    fn differing_access(&self) -> Option<String> {
+        let digests = self.reports.iter().filter_map(|(node, report)| Some((node, &report.as_ref()?.1.access_digest)));
+        let digests: Vec<_> = digests.filter(|(_, digest)| !digest.is_empty()).collect();
+        let copies = |digest: &String| digests.iter().filter(|(_, other)| *other == digest).count();
+        let (node, rarest) = digests.iter().min_by_key(|(_, digest)| copies(digest))?;
+        (copies(rarest) < digests.len()).then(|| {
+            format!(
+                "node {node} has other users or ACLs than the rest: if that lasts, a stranger has changed them, so \
+                 start that node with an empty data directory"
+            )
+        })
+    }
+
+    fn unsafe_passwords(&self) -> Option<String> {
+        if !self.access.is_token_required() {
+            let obstacle = "the cluster does not require the token of all nodes yet: if that lasts, run `ouzel cluster \
+                 upgrade`, and restart a single node";
+            return Some(obstacle.to_owned());
+        }
+        let users = self.access.early_users();
+        let named = users[..users.len().min(NAMED_USER_COUNT_MAX)].join(", ");
+        let more = if users.len() > NAMED_USER_COUNT_MAX { " and others" } else { "" };
+        (!users.is_empty()).then(|| {
+            format!(
+                "a stranger may have set the passwords of {named}{more} before all nodes had the token: run `ouzel \
+                 user password NAME` or `ouzel user delete NAME` for each, or trust them with --keep-passwords"
+            )
+        })
+    }
+
     fn warnings(&self) -> Vec<&'static str> {
         let keyrings = self.keyrings();
-        if keyrings.windows(2).any(|pair| pair[0] != pair[1]) {
+        let cas: BTreeSet<_> = self.details().map(|details| &details.ca).filter(|ca| !ca.is_empty()).collect();
+        if cas.len() > 1 || keyrings.windows(2).any(|pair| pair[0] != pair[1]) {
             vec!["the token files of the nodes differ: copy the newest one to all hosts"]
         } else if keyrings.first().is_some_and(|tokens| tokens.len() > 1) {
-            vec!["a rotation is under way: once clients trust both authorities, run `ouzel token rotate FILE --finish`"]
+            vec!["a rotation is under way, and the old token has all rights: run `ouzel token rotate FILE --finish`"]
+        } else if self.has_old_ca() {
+            vec![
+                "an earlier token can still pose as a node towards clients: give them the CAs that `ouzel token \
+                 authority FILE` prints, restart them, and run `ouzel security replace-ca FILE`",
+            ]
         } else {
             Vec::new()
         }
@@ -168,9 +277,48 @@ mod tests {
             (violated_by("kcat"), [1, 0]),
             (violated_by(CLIENT_NAME), [0, 0]),
         ] {
-            let reports = [(NodeId(0), Some(with(&["a"]))), (NodeId(1), other.clone())].into();
-            let status = Status { is_enforced: false, reports };
-            assert_eq!([false, true].map(|force| status.obstacles(force).len()), expected, "{other:?}");
+            let status =
+                status([Some(with(&["a"])), other.clone()].map(|one| Some((one?, SecurityDetails::default()))));
+            let count = |force| status.obstacles(Enforcement { force, keep_passwords: false }).len();
+            assert_eq!([false, true].map(count), expected, "{other:?}");
         }
+    }
+
+    #[test]
+    fn no_flag_enforces_while_one_node_has_other_users() {
+        let status = status(["x", "y", "x"].map(|digest| {
+            let report = SecurityReport { tokens: vec!["a".to_owned()], ..SecurityReport::default() };
+            Some((report, SecurityDetails { access_digest: digest.to_owned(), ..SecurityDetails::default() }))
+        }));
+        let obstacles = status.obstacles(Enforcement { force: true, keep_passwords: true });
+        assert!(obstacles.concat().starts_with("node 1 has other users"), "{obstacles:?}");
+    }
+
+    #[test]
+    fn a_client_is_ready_once_any_node_has_seen_it_accept_the_new_ca() {
+        let seen = |host: &str, trusts_new_ca, is_earlier| {
+            let [principal, client_id] = Default::default();
+            let client = CaClient { principal, trusts_new_ca, is_earlier, host: host.to_owned(), client_id };
+            SecurityDetails { ca_clients: vec![client], ..SecurityDetails::default() }
+        };
+        let refused = SecurityDetails { refusing_hosts: vec!["a".to_owned()], ..SecurityDetails::default() };
+        for (nodes, expected) in [
+            ([seen("a", false, false), seen("a", true, false)], 0),
+            ([seen("a", false, false), seen("b", true, false)], 1),
+            ([seen("a", false, false), seen("a", true, true)], 1),
+            ([seen("a", false, true), seen("b", true, false)], 1),
+            ([seen("a", false, true), seen("a", true, true)], 0),
+            ([seen("a", false, true), SecurityDetails::default()], 1),
+            ([seen("a", true, false), refused], 1),
+        ] {
+            let status = status(nodes.clone().map(|details| Some((SecurityReport::default(), details))));
+            assert_eq!(status.unready_clients().len(), expected, "{nodes:?}");
+        }
+    }
+
+    fn status<const N: usize>(reports: [Option<(SecurityReport, SecurityDetails)>; N]) -> Status {
+        let mut access = Access::default();
+        access.apply(&AccessChange::RequireToken { is_required: true }).expect("a legal change");
+        Status { access: Arc::new(access), reports: (0..).map(NodeId).zip(reports).collect() }
     }
 }

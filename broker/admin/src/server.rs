@@ -5,6 +5,7 @@
 
 mod delivery;
 mod opening;
+mod turns;
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -24,8 +25,9 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use ouzel_broker::handle::SecurityMode;
 use ouzel_broker::{ADMIN_CONNECTION_COUNT_MIN, LogLimit};
+use ouzel_protocol::holders::Holder;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::logins::{Logins, Origin};
@@ -34,6 +36,7 @@ use super::responses::Refusal;
 use super::{Admin, guard, routes};
 use crate::limits;
 use delivery::{Parts, ResponseGuards, Socket};
+use turns::Turns;
 
 /// Concurrent requests of supervisors, apart from other requests. A client that does not read its response must not
 /// make the broker look dead.
@@ -85,20 +88,20 @@ struct Server {
     logins: Arc<Logins>,
     router: Router,
     /// Concurrent requests. Each keeps its turn until its response is written.
-    turns: Arc<Semaphore>,
-    probe_turns: Arc<Semaphore>,
+    turns: Arc<Turns>,
+    probe_turns: Arc<Turns>,
     /// The time limit for one part of a response.
     part: Duration,
 }
 
 impl Server {
     fn new(logins: Arc<Logins>, router: Router) -> Self {
-        let turns = |count| Arc::new(Semaphore::new(count));
+        let shared_count = limits::ADMIN_SHARED_REQUEST_COUNT;
         Self {
             logins,
             router,
-            turns: turns(limits::ADMIN_REQUEST_COUNT_MAX),
-            probe_turns: turns(PROBE_COUNT_MAX),
+            turns: Turns::new(shared_count, limits::ADMIN_REQUEST_COUNT_MAX - shared_count),
+            probe_turns: Turns::new(PROBE_COUNT_MAX, 0),
             part: Duration::from_millis(delivery::PART_MS_MAX),
         }
     }
@@ -158,8 +161,10 @@ impl Server {
             // A stranger gets only a refusal or a file of the console, and must not hold a turn by not reading it.
             let is_stranger = identity.is_none() && self.logins.is_enforcing();
             let turns = if is_probe { Some(self.probe_turns) } else { (!is_stranger).then_some(self.turns) };
+            let user = identity.as_ref().map(|identity| Holder::user(&identity.user));
+            let holder = user.unwrap_or_else(|| Holder::address(origin.address.ip()));
             let guards = match turns {
-                Some(turns) => turns.acquire_owned().await.ok().map(|turn| (turn, active_requests.begin())),
+                Some(turns) => Some((turns.acquire(holder).await, active_requests.begin())),
                 None => None,
             };
             head.extensions.insert(origin);
@@ -255,11 +260,11 @@ mod tests {
         let (mut client, _connection) = connected(&server, active_requests.clone(), pending()).await;
         for _ in 0..2 {
             ask(&mut client).await;
-            assert_eq!(server.turns.available_permits(), limits::ADMIN_REQUEST_COUNT_MAX - 1);
+            assert_eq!(server.turns.shared.available_permits(), limits::ADMIN_SHARED_REQUEST_COUNT - 1);
             assert!(active_requests.is_busy());
             client.read_exact(&mut vec![0; LARGE_BYTES]).await.expect("it goes on");
-            let all = u32::try_from(limits::ADMIN_REQUEST_COUNT_MAX).expect("a small number");
-            let all = timeout(PATIENCE, server.turns.acquire_many(all)).await;
+            let all = u32::try_from(limits::ADMIN_SHARED_REQUEST_COUNT).expect("a small number");
+            let all = timeout(PATIENCE, server.turns.shared.acquire_many(all)).await;
             drop(all.expect("the turn ends with the response").expect("it is open"));
             assert!(!active_requests.is_busy());
         }
@@ -271,7 +276,7 @@ mod tests {
         let (mut client, connection) = connected(&server, ActiveRequests::default(), pending()).await;
         ask(&mut client).await;
         timeout(PATIENCE, connection).await.expect("it ends").expect("no panic");
-        assert_eq!(server.turns.available_permits(), limits::ADMIN_REQUEST_COUNT_MAX);
+        assert_eq!(server.turns.shared.available_permits(), limits::ADMIN_SHARED_REQUEST_COUNT);
     }
 
     #[tokio::test]

@@ -9,7 +9,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use ouzel_protocol::access::{AclBinding, QuotaEntity, QuotaKey, QuotaName, ScramCredential, ScramMechanism};
-use rpds::RedBlackTreeMapSync;
+use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use self::acls::Acls;
 pub use acls::{Resource, Subject};
@@ -19,6 +19,9 @@ pub use change::AccessChange;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Access {
     is_enforced: bool,
+    is_token_required: bool,
+    /// The credentials that were set before the token was required. Empty until then, and after the enforcement.
+    early_credentials: RedBlackTreeSetSync<(String, ScramMechanism)>,
     /// The credentials of each user, one for each of its mechanisms.
     users: RedBlackTreeMapSync<String, Vec<ScramCredential>>,
     acls: Acls,
@@ -38,6 +41,21 @@ impl Access {
     /// Returns whether the cluster has given up plain connections for good. No node starts without a token then.
     pub fn is_enforced(&self) -> bool {
         self.is_enforced
+    }
+
+    /// Returns whether all nodes have had the token at once. Links must prove it from then on.
+    pub fn is_token_required(&self) -> bool {
+        self.is_token_required || self.is_enforced
+    }
+
+    /// Returns the users with a password from the time in which a stranger could set one, ordered by name.
+    pub fn early_users(&self) -> Vec<&str> {
+        if !self.is_token_required() {
+            return self.users.keys().map(String::as_str).collect();
+        }
+        let mut users: Vec<_> = self.early_credentials.iter().map(|(user, _)| user.as_str()).collect();
+        users.dedup();
+        users
     }
 
     /// Returns the users with their credentials, ordered by name.

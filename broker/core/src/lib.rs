@@ -17,6 +17,7 @@
 //! | `rescue` | Chooses the copies that replace homes which cannot serve any more. |
 //! | `recovery` | Plans a new cluster from the data directories that have survived an old one. |
 //! | `coordination` | Defines the times and the effects that all coordinators share. |
+//! | `allowance` | Decides how much each holder may add to the state of coordinators. |
 //! | `health` | Judges a cluster by the reports of its nodes. |
 //! | `comparison` | Compares the replicas of a partition by their digests, and names those that differ. |
 //! | `topic_config` | Defines all topic settings and the rules that follow from them. |
@@ -28,6 +29,7 @@
 #![forbid(unsafe_code)]
 
 pub mod access;
+pub mod allowance;
 mod balance;
 mod cluster_settings;
 pub mod comparison;

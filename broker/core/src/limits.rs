@@ -6,12 +6,14 @@
 use ouzel_protocol::LeaderEpoch;
 use ouzel_protocol::limits::BATCH_BYTES_MAX;
 
-/// Largest number of topics in a cluster.
+/// Number of topics in a cluster from which only smaller holders get more.
 pub const TOPIC_COUNT_MAX: usize = 65_536;
 /// Largest number of partitions in one topic.
 pub const TOPIC_PARTITION_COUNT_MAX: u32 = 10_000;
-/// Largest number of partitions in a cluster.
+/// Number of partitions in a cluster from which only smaller holders get more.
 pub const PARTITION_COUNT_MAX: usize = 262_144;
+/// Ratio of a limit for topics to its reserve for smaller holders.
+pub const TOPIC_RESERVE_RATIO: usize = 16;
 /// Number of partitions of a new topic if neither the request nor the cluster's settings say one.
 pub const TOPIC_PARTITION_COUNT_DEFAULT: u32 = 1;
 /// Replication factor of a new topic if the request does not say one. A smaller cluster uses 1.
@@ -65,7 +67,7 @@ pub const MESSAGE_BYTES_MAX_MAX: u32 = BATCH_BYTES_MAX as u32;
 
 const _: () = assert!(CONFIG_LIST_BYTES_MAX <= ouzel_protocol::kafka::limits::STRING_BYTES_MAX);
 const _: () = assert!(TOPIC_PARTITION_COUNT_MAX as usize <= PARTITION_COUNT_MAX);
-const _: () = assert!(PARTITION_COUNT_MAX <= ouzel_protocol::native::limits::PARTITIONS_MAX);
+const _: () = assert!(with_reserve(PARTITION_COUNT_MAX) <= ouzel_protocol::native::limits::PARTITIONS_MAX);
 const _: () = assert!(TOPIC_PARTITION_COUNT_DEFAULT >= 1 && REPLICATION_FACTOR_DEFAULT >= 1);
 
 /// Users with passwords.
@@ -80,3 +82,8 @@ pub const ACCESS_NAME_BYTES_MAX: usize = 512;
 // A snapshot has all of them in one list.
 const _: () =
     assert!(USER_COUNT_MAX + ACL_COUNT_MAX + QUOTA_COUNT_MAX < ouzel_protocol::native::limits::PARTITIONS_MAX);
+
+/// Returns the sum of a limit for topics and of its reserve. No cluster exceeds it.
+pub const fn with_reserve(limit: usize) -> usize {
+    limit + limit / TOPIC_RESERVE_RATIO
+}

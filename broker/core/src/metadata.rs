@@ -29,12 +29,14 @@ mod record;
 mod roster;
 mod sets;
 mod settings;
+mod shares;
 mod snapshot;
 mod succession;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{
     ClusterId, FeatureLevel, Incarnation, LeaderEpoch, MetadataVersion, NodeId, PartitionId, PartitionIndex,
     ProducerId, SetId, ShardIndex, TopicId,
@@ -47,6 +49,7 @@ use self::index::Index;
 use self::moves::Moves;
 use self::node_traits::Roster;
 use self::settings::Sources;
+use self::shares::Shares;
 use crate::access::Access;
 use crate::limits;
 use crate::topic_config::{ConfigWarning, TopicConfig};
@@ -87,9 +90,7 @@ pub struct MetadataImage {
     moves: Moves,
     /// Number of partitions by leader and shard.
     shard_sizes: Counts<(NodeId, ShardIndex)>,
-    partition_count: usize,
-    /// Memory of all topics without their partitions.
-    topic_bytes: usize,
+    pub(crate) shares: Shares,
     members: Arc<BTreeMap<NodeId, Member>>,
     roster: Arc<Roster>,
     batch_limits: Arc<MemberLimits>,
@@ -121,6 +122,8 @@ pub struct Topic {
     pub replication_factor: u16,
     /// Set if nobody has named the factor. It then rises when the cluster grows.
     pub has_default_factor: bool,
+    /// The client that has created the topic. Unknown for the topics of the broker, and below feature level 7.
+    pub holder: Holder,
     pub config: TopicConfig,
     pub partitions: Vec<Partition>,
 }
@@ -180,6 +183,11 @@ impl MetadataImage {
     /// Returns the feature level of the cluster.
     pub fn level(&self) -> FeatureLevel {
         self.raised_level.unwrap_or(FeatureLevel::OLDEST)
+    }
+
+    /// Returns whether a node without a token must not run.
+    pub fn needs_token(&self) -> bool {
+        self.access.is_enforced() || (self.access.is_token_required() && !self.members.is_empty())
     }
 
     /// Returns the users, ACLs and quotas.
@@ -315,7 +323,7 @@ impl MetadataImage {
 
     /// Returns the number of partitions in all topics.
     pub fn partition_count(&self) -> usize {
-        self.partition_count
+        self.shares.total.partition_count
     }
 
     /// Returns the next storage id. Every lower id that no partition has belongs to a dropped partition (rule J6).
@@ -362,9 +370,9 @@ impl MetadataImage {
             }
         }
         assert!(self.moves().all(|(id, moving)| self.is_possible(id, moving)), "moves fit their partitions");
-        assert_eq!(ids.len(), self.partition_count, "partitions are counted");
-        let topic_bytes: usize = self.topics.values().map(|topic| topic.own_bytes()).sum();
-        assert_eq!(topic_bytes, self.topic_bytes, "the memory of topics is counted");
+        let mut shares = Shares::default();
+        self.topics.values().for_each(|topic| shares.add(&topic.holder, topic.share()));
+        assert_eq!(shares, self.shares, "topics are counted by holder");
         assert_eq!(shard_sizes, self.shard_sizes, "partitions are counted by shard");
         assert!(self.first_leader_epoch <= limits::FIRST_LEADER_EPOCH_MAX, "new partitions leave room for starts");
     }

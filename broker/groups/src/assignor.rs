@@ -2,8 +2,7 @@
 //!
 //! Owns the question and the form of its result. Topics, partitions and members are small dense numbers here, so that
 //! ten thousand partitions of a thousand members are a few arrays. The caller maps them to names and ids. Pure
-//! functions. Never decides when a partition moves to its new owner: that is the business of the group. Lives on the
-//! shard that owns the group.
+//! functions. Never decides when a partition moves to its new owner: that is the business of the group. Any thread.
 
 mod general;
 mod range;

@@ -25,8 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ouzel_broker_core::coordination::{MonotonicMs, Now, Waiter, WallMs};
-use ouzel_broker_core::limits::TOPIC_COUNT_MAX;
-use ouzel_protocol::kafka::consumer_protocol::{PROTOCOL_TYPE, subscribed_topics};
+use ouzel_protocol::kafka::consumer_protocol::PROTOCOL_TYPE;
 
 use super::config::GroupConfig;
 use super::effects::{Effects, JoinedMember, Response};
@@ -466,8 +465,7 @@ impl ClassicGroup {
         effects.record(GroupRecord::ClassicGroup { group_id: self.group_id.clone(), state });
     }
 
-    /// Returns the topics that members subscribe to; `None` if their metadata does not tell, or names more topics than
-    /// a cluster can have.
+    /// Returns the topics that members subscribe to; `None` if their metadata does not tell, or is too long.
     fn read_subscriptions(&self) -> Option<TopicSet> {
         if !self.uses_consumer_protocol() {
             return None;
@@ -477,16 +475,7 @@ impl ClassicGroup {
         }
         let protocol = self.protocol.as_deref()?;
         let subscriptions: Vec<_> = self.members.values().map(|member| member.metadata(protocol)).collect();
-        let mut topics = BTreeSet::new();
-        for subscription in &subscriptions {
-            for topic in &subscribed_topics(subscription).ok()? {
-                topics.insert(topic);
-                if topics.len() > TOPIC_COUNT_MAX {
-                    return None;
-                }
-            }
-        }
-        Some(TopicSet::new(&topics))
+        TopicSet::of(&subscriptions)
     }
 
     /// Panics if the state contradicts itself. This is always our own bug, never a caller's fault.

@@ -10,6 +10,7 @@
 //! that it has. No partition is held by two members ([`CurrentAssignment::owned`]).
 
 mod assignment_epochs;
+mod assignment_job;
 mod classic_members;
 mod config;
 mod describe;
@@ -19,6 +20,7 @@ mod leave;
 mod loading;
 mod member;
 mod migration;
+mod patterns;
 mod reconcile;
 mod record;
 mod snapshot;
@@ -27,14 +29,14 @@ mod target;
 mod tests;
 mod timers;
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use ouzel_broker_core::coordination::{MonotonicMs, Now, WallMs};
 use ouzel_protocol::MetadataVersion;
 
 pub use assignment_epochs::AssignmentEpochs;
+pub use assignment_job::{Assignment, AssignmentJob};
 pub use config::{ConsumerGroupConfig, Migration};
 pub use describe::{ConsumerGroupDescription, ConsumerGroupPhase, ConsumerMemberDescription};
 pub use heartbeat::HeartbeatOutcome;
@@ -48,7 +50,6 @@ use super::error::GroupError;
 use super::ids::{Generation, GroupId, InstanceId, MemberId};
 use super::offsets::RetentionStart;
 use super::partition_set::{PartitionSet, TopicPartition};
-use super::pattern_pace::PatternPace;
 use super::record::GroupRecord;
 use super::request::CommitTopic;
 use super::room::Room;
@@ -60,7 +61,6 @@ pub(crate) struct ConsumerContext<'a> {
     pub(crate) now: Now,
     pub(crate) config: &'a ConsumerGroupConfig,
     pub(crate) topics: &'a dyn Topics,
-    pub(crate) pattern_pace: &'a Cell<PatternPace>,
     pub(crate) room: &'a Room,
 }
 
@@ -82,12 +82,12 @@ pub struct ConsumerGroup {
     holders: BTreeMap<TopicPartition, MemberId>,
     /// Patterns that members subscribe to, with their topics.
     patterns: BTreeMap<Arc<str>, ResolvedPattern>,
-    /// Version of the metadata that the group last checked with all of its patterns; `None` since it was loaded.
-    seen: Option<MetadataVersion>,
-    /// Version of the metadata that `metadata_hash` was computed from.
+    /// Version of the metadata that `metadata_hash` was computed from; `None` after a load, or new matches.
     hashed: Option<MetadataVersion>,
-    /// Time before which patterns are not matched against new metadata.
-    patterns_fresh_until: MonotonicMs,
+    /// The token of the job that was given out, while that job or its result exists.
+    job: Weak<()>,
+    /// Whether the group has changed since then in a way that its epoch does not show.
+    is_job_outdated: bool,
     /// Time at which the group wakes. No deadline is earlier, and the first one may be much later.
     wake_at: MonotonicMs,
     /// Whether the log has a record of the group.
@@ -109,9 +109,9 @@ impl ConsumerGroup {
             targets: BTreeMap::new(),
             holders: BTreeMap::new(),
             patterns: BTreeMap::new(),
-            seen: None,
             hashed: None,
-            patterns_fresh_until: MonotonicMs(0),
+            job: Weak::new(),
+            is_job_outdated: false,
             wake_at: MonotonicMs::NEVER,
             is_stored: false,
         }

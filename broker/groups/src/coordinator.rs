@@ -9,18 +9,21 @@
 mod committing;
 mod consumer;
 mod footprint;
+mod holders;
+mod ledgers;
 mod listing;
 mod loading;
 mod pending;
 mod snapshot;
 mod sweep;
 
-use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use ouzel_broker_core::MetadataImage;
+use ouzel_broker_core::allowance::Share;
 use ouzel_broker_core::coordination::{MonotonicMs, Now, Waiter};
+use ouzel_protocol::holders::Holder;
 
 use super::classic::{ClassicGroup, Context, check_join, refuse_join};
 use super::config::GroupConfig;
@@ -30,11 +33,11 @@ use super::error::GroupError;
 use super::ids::{GroupId, InstanceId, TopicName};
 use super::limits::{GROUP_COUNT_MAX, GROUP_ID_BYTES_MAX};
 use super::offsets::{GroupOffsets, RetentionStart};
-use super::pattern_pace::PatternPace;
 use super::record::GroupRecord;
 use super::request::{Caller, JoinRequest, LeavingMember, SyncRequest};
-use super::room::{Claimant, Footprint, Room};
+use super::room::{Claimant, Room};
 use super::topics::Topics;
+use ledgers::{GroupSize, Ledgers};
 pub use listing::{GroupDescription, GroupListing};
 use pending::PendingOffsets;
 pub use snapshot::SnapshotCursor;
@@ -56,14 +59,21 @@ pub struct Group {
     offsets: GroupOffsets,
     /// Time at which the group is woken; [`MonotonicMs::NEVER`] while it has no deadline.
     scheduled: MonotonicMs,
-    /// This group's part of the coordinator's footprint.
-    counted: Footprint,
+    holder: Holder,
+    /// This group's part of the coordinator's ledgers.
+    counted: GroupSize,
 }
 
 impl Group {
     fn new(group_id: &GroupId, now: Now) -> Self {
         let kind = GroupKind::Classic(Box::new(ClassicGroup::new(group_id.clone(), now)));
-        Self { kind, offsets: GroupOffsets::default(), scheduled: MonotonicMs::NEVER, counted: Footprint::default() }
+        Self {
+            kind,
+            offsets: GroupOffsets::default(),
+            scheduled: MonotonicMs::NEVER,
+            holder: Holder::UNKNOWN,
+            counted: GroupSize::default(),
+        }
     }
 
     /// Returns the kind of the group, with its members.
@@ -74,6 +84,11 @@ impl Group {
     /// Returns the committed offsets. They may not be durable yet: see [`Effects`].
     pub fn offsets(&self) -> &GroupOffsets {
         &self.offsets
+    }
+
+    /// Returns the holder to which the group is charged.
+    pub fn holder(&self) -> &Holder {
+        &self.holder
     }
 
     fn wake_at(&self) -> MonotonicMs {
@@ -140,7 +155,6 @@ impl Group {
 pub struct GroupCoordinator {
     config: GroupConfig,
     topics: Arc<dyn Topics>,
-    pattern_pace: Cell<PatternPace>,
     groups: BTreeMap<GroupId, Group>,
     /// Times at which groups wake: the `scheduled` of each group that has a deadline.
     alarms: BTreeSet<(MonotonicMs, GroupId)>,
@@ -149,8 +163,8 @@ pub struct GroupCoordinator {
     name_bytes: usize,
     offset_count: usize,
     pending: PendingOffsets,
-    /// Memory of all groups, without `names`.
-    footprint: Footprint,
+    /// Sizes of all groups, without `names` and `pending`.
+    ledgers: Ledgers,
     room: Room,
     sweeps: VecDeque<Sweep>,
     /// Time of the next search for expired offsets.
@@ -166,14 +180,13 @@ impl GroupCoordinator {
         Self {
             config,
             topics: Arc::new(MetadataImage::new()),
-            pattern_pace: Cell::default(),
             groups: BTreeMap::new(),
             alarms: BTreeSet::new(),
             names: BTreeSet::new(),
             name_bytes: 0,
             offset_count: 0,
             pending: PendingOffsets::default(),
-            footprint: Footprint::default(),
+            ledgers: Ledgers::default(),
             room: Room::default(),
             sweeps: VecDeque::new(),
             expiry_at: MonotonicMs::NEVER,
@@ -219,13 +232,16 @@ impl GroupCoordinator {
 
     /// Handles a join. The response follows at once, or when the generation begins.
     pub fn join(&mut self, now: Now, waiter: Waiter, group_id: &str, request: JoinRequest<'_>) -> Effects {
+        let may_pass = self.charge_group(group_id, true);
         let mut effects = Effects::new();
         let ctx = Context { now, config: &self.config };
         let checked = check_group_id(group_id, 1).and_then(|()| check_join(ctx, &request));
         let mut known = match checked {
             Err(error) => Err(error),
             // Only a join without a member id creates a group. A member id belongs to a group that is gone.
-            Ok(()) if request.member_id.is_empty() => find_or_create(&mut self.groups, &self.room, group_id, now),
+            Ok(()) if request.member_id.is_empty() => {
+                find_or_create(&mut self.groups, &self.ledgers, &self.room, group_id, now)
+            }
             Ok(()) => self.groups.get_mut(group_id).ok_or(GroupError::UnknownMember),
         };
         if let Ok(group) = &mut known {
@@ -237,13 +253,16 @@ impl GroupCoordinator {
         }
         let config = &self.config.consumer;
         let topics = &*self.topics;
-        let members = ConsumerContext { now, config, topics, pattern_pace: &self.pattern_pace, room: &self.room };
+        let members = ConsumerContext { now, config, topics, room: &self.room };
         match known {
             Err(error) => refuse_join(waiter, &request, error, &mut effects),
             Ok(group) => match &mut group.kind {
                 GroupKind::Classic(group) => group.join(ctx, &self.room, waiter, request, &mut effects),
                 GroupKind::Consumer(group) => group.join_classic(members, waiter, request, &mut effects),
             },
+        }
+        if may_pass {
+            self.pass_unless_refused(group_id, waiter, &effects);
         }
         self.downgrade(now, group_id, &mut effects);
         self.settle_members(group_id);
@@ -252,6 +271,7 @@ impl GroupCoordinator {
 
     /// Handles a sync: a member asks for its assignment, and the leader sends all assignments.
     pub fn sync(&mut self, now: Now, waiter: Waiter, group_id: &str, request: SyncRequest<'_>) -> Effects {
+        let may_pass = self.charge_group(group_id, false);
         let mut effects = Effects::new();
         let ctx = Context { now, config: &self.config };
         match self.groups.get_mut(group_id).map(|group| &mut group.kind) {
@@ -261,6 +281,9 @@ impl GroupCoordinator {
                 let outcome = group.sync_classic(now, &*self.topics, &request);
                 effects.respond(waiter, Response::Sync(outcome));
             }
+        }
+        if may_pass {
+            self.pass_unless_refused(group_id, waiter, &effects);
         }
         // Only the sync that assigns changes the memory of members, and it writes a record.
         if effects.records.is_empty() {
@@ -372,7 +395,7 @@ impl GroupCoordinator {
     fn take_group(&mut self, group_id: &GroupId) -> Group {
         let group = self.groups.remove(group_id).expect("it was found");
         self.alarms.remove(&(group.scheduled, group_id.clone()));
-        self.footprint = self.footprint - group.counted;
+        self.ledgers.replace(&group.holder, group.counted, GroupSize::default());
         self.offset_count -= group.offsets.count();
         group
     }
@@ -429,16 +452,18 @@ fn nobody_left(group_id: &str, leaving: &[LeavingMember<'_>]) -> Result<Vec<Left
 
 fn find_or_create<'a>(
     groups: &'a mut BTreeMap<GroupId, Group>,
+    ledgers: &Ledgers,
     room: &Room,
     group_id: &str,
     now: Now,
 ) -> Result<&'a mut Group, GroupError> {
     if !groups.contains_key(group_id) {
-        if groups.len() >= GROUP_COUNT_MAX {
+        let share = || Share::of(&ledgers.group_counts, &room.caller);
+        if groups.len() >= GROUP_COUNT_MAX && share().room(Claimant::Resident, groups.len(), GROUP_COUNT_MAX) == 0 {
             return Err(GroupError::LimitReached { what: "groups", limit: GROUP_COUNT_MAX });
         }
         let group_id = GroupId::from(group_id);
-        let group = Group::new(&group_id, now);
+        let group = Group { holder: ledgers.group_counts.shared(&room.caller), ..Group::new(&group_id, now) };
         room.grow_group(Claimant::Newcomer, group.group_bytes(group_id.as_str()))?;
         groups.insert(group_id, group);
     }

@@ -36,8 +36,10 @@ pub enum GroupError {
     InconsistentProtocol,
     #[error("invalid session timeout of {got} ms: expected {min} to {max} ms")]
     InvalidSessionTimeout { got: i32, min: u32, max: u32 },
-    /// A part of the request, such as `a member id`, is larger than the group stores. For a set of patterns, `got` and
-    /// `max` are numbers of patterns.
+    /// A list has too many elements.
+    #[error("too many {what}: {got}, and the limit is {max}")]
+    TooMany { what: &'static str, got: usize, max: usize },
+    /// A part of a request has too many bytes.
     #[error("{what} of {got} bytes is too large: the limit is {max}")]
     TooLarge { what: &'static str, got: usize, max: usize },
     #[error("offset metadata of {got} bytes is too large: the limit is {max}")]
@@ -50,10 +52,6 @@ pub enum GroupError {
     SubscribedToTopic,
     #[error("illegal pattern of topic names: {reason}")]
     InvalidPattern { reason: String },
-    /// The caller wants a new pattern of topic names, but the coordinator has spent its time for patterns. The caller
-    /// must try again later.
-    #[error("too many new patterns of topic names at once: retry in a second")]
-    PatternsBusy,
     /// The request contradicts itself.
     #[error("{reason}")]
     InvalidRequest { reason: &'static str },

@@ -21,7 +21,6 @@ mod ids;
 pub mod limits;
 mod offsets;
 mod partition_set;
-mod pattern_pace;
 mod record;
 mod request;
 mod room;
@@ -32,9 +31,10 @@ pub use assignor::{AssignmentInput, Assignor, MemberIndex, TopicIndex};
 pub use classic::{ClassicGroup, ClassicPhase};
 pub use config::GroupConfig;
 pub use consumer::{
-    AssignmentEpochs, ClassicSubscription, ConsumerGroup, ConsumerGroupConfig, ConsumerGroupDescription,
-    ConsumerGroupPhase, ConsumerMemberDescription, ConsumerRecord, CurrentAssignment, HeartbeatCaller,
-    HeartbeatOutcome, LEFT_EPOCH, MemberState, Migration, ResolvedPattern, StoredConsumerGroup, Subscription,
+    Assignment, AssignmentEpochs, AssignmentJob, ClassicSubscription, ConsumerGroup, ConsumerGroupConfig,
+    ConsumerGroupDescription, ConsumerGroupPhase, ConsumerMemberDescription, ConsumerRecord, CurrentAssignment,
+    HeartbeatCaller, HeartbeatOutcome, LEFT_EPOCH, MemberState, Migration, ResolvedPattern, StoredConsumerGroup,
+    Subscription,
 };
 pub use coordinator::{Group, GroupCoordinator, GroupDescription, GroupKind, GroupListing, SnapshotCursor};
 pub use effects::{
@@ -52,5 +52,5 @@ pub use request::{
     OffsetCommitRequest, SyncRequest,
 };
 pub use room::{Footprint, Room};
-pub use subscription_pattern::SubscriptionPattern;
+pub use subscription_pattern::{PatternMatcher, PatternMatches, SubscriptionPattern};
 pub use topics::{TopicView, Topics};

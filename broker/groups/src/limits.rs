@@ -2,8 +2,6 @@
 
 use ouzel_protocol::limits::BATCH_BYTES_MAX;
 
-use ouzel_broker_core::limits::TOPIC_COUNT_MAX;
-
 /// Longest group id, in bytes. Kafka's wire format allows far longer ones, which are no names any more.
 pub const GROUP_ID_BYTES_MAX: usize = 1_024;
 /// Longest member id, instance id, client id, protocol type or protocol name, in bytes.
@@ -28,8 +26,6 @@ pub const OFFSET_METADATA_BYTES_MAX: usize = 4_096;
 pub const GROUP_COUNT_MAX: usize = 262_144;
 /// Largest number of committed offsets in one partition of `__consumer_offsets`: about 400 MiB of them.
 pub const OFFSET_COUNT_MAX: usize = 8_388_608;
-/// Quarters of a memory limit that new groups and new members may fill. The rest is for those that exist.
-pub const NEWCOMER_QUARTERS: usize = 3;
 /// Memory of a member apart from its texts and partitions: its entries in the group's maps, and a request that waits.
 pub const MEMBER_BYTES: usize = 1_024;
 /// Memory of the first node in each map of a group that has members.
@@ -38,6 +34,8 @@ pub const MEMBER_MAPS_BYTES: usize = 3_072;
 pub const SWEEP_OFFSETS_MAX: usize = 32_768;
 /// Number of committed offsets that one batch removes.
 pub const SWEEP_TOMBSTONES_MAX: usize = 8_192;
+/// Number of groups and tombstones after which a slice of a purge ends.
+pub const PURGE_SLICE_COUNT: usize = 512;
 /// Largest number of deleted topics whose offsets wait to be removed.
 pub const SWEEP_COUNT_MAX: usize = 65_536;
 /// Shortest session timeout, in ms: Kafka's `group.min.session.timeout.ms`.
@@ -67,24 +65,32 @@ pub const HEARTBEATS_PER_S: u32 = 1_000;
 pub const PATTERN_COUNT_MAX: usize = 64;
 /// Shortest time between two matches of a pattern against new metadata, in ms. People notice Kafka's interval of 10 s.
 pub const PATTERN_REFRESH_INTERVAL_MS: u32 = 1_000;
-/// Topic names per second that the patterns of one coordinator are matched against: twice the largest number of topics.
-pub const PATTERN_NAMES_PER_S: u64 = 2 * TOPIC_COUNT_MAX as u64;
-/// Topic names that patterns are matched against at once, after a time without such work.
-pub const PATTERN_NAMES_BURST: usize = 2 * TOPIC_COUNT_MAX;
-/// Cost of parsing a pattern, as a number of topic names to match.
-pub const PATTERN_NAME_COST: usize = 1_024;
+/// Largest sum, over the members of a group, of the topics that their patterns match.
+pub const PATTERN_MATCH_COUNT_MAX: usize = 4_194_304;
 /// Longest pattern of topic names, in bytes.
 pub const PATTERN_BYTES_MAX: usize = 4_096;
-/// Largest size of one compiled pattern, in bytes. The cache for matching it may have the same size again.
+/// Largest size of one compiled pattern, in bytes.
 pub const PATTERN_PROGRAM_BYTES_MAX: usize = 256 * 1024;
+/// Memory of the automaton that is built while names are matched against a pattern, in bytes.
+pub const PATTERN_CACHE_BYTES: usize = 2 * 1024 * 1024;
+/// Times that this memory may fill for one list of names. This bounds the time of a pattern.
+pub const PATTERN_CACHE_FILL_COUNT_MAX: usize = 8;
 /// Largest nesting depth of a pattern.
 pub const PATTERN_DEPTH_MAX: u32 = 64;
+/// Subscribed topics of all members together, above which a KIP-848 group is assigned outside of its events.
+pub const INLINE_SUBSCRIBED_COUNT_MAX: usize = 4_096;
+/// The same for the partitions of the group.
+pub const INLINE_PARTITION_COUNT_MAX: usize = 10_000;
+/// The same for the product of both, if the subscriptions differ. It bounds the search for an even assignment.
+pub const INLINE_SEARCH_STEP_COUNT_MAX: usize = 262_144;
+/// Steps after which that search ends in any group. The assignment is then valid, but may be less even.
+pub const SEARCH_STEP_COUNT_MAX: usize = 268_435_456;
+/// Memory of the decoded subscriptions and assignments of a classic group that becomes a KIP-848 group, in bytes.
+pub const UPGRADE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 // The record of a group has the metadata of all members for one protocol, and their assignments. It must fit one batch.
 const _: () = assert!(GROUP_METADATA_BYTES_MAX + GROUP_ASSIGNMENT_BYTES_MAX < BATCH_BYTES_MAX);
 const _: () = assert!(MEMBER_METADATA_BYTES_MAX <= GROUP_METADATA_BYTES_MAX);
 const _: () = assert!(MEMBER_COUNT_DEFAULT <= MEMBER_COUNT_MAX);
-// A group can send all of its patterns at once.
-const _: () = assert!(PATTERN_COUNT_MAX * PATTERN_NAME_COST <= PATTERN_NAMES_BURST);
 const _: () = assert!(SESSION_TIMEOUT_MS_MIN < SESSION_TIMEOUT_MS_MAX);
 const _: () = assert!(CONSUMER_HEARTBEAT_INTERVAL_MS_DEFAULT < CONSUMER_SESSION_TIMEOUT_MS_DEFAULT);

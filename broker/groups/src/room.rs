@@ -4,12 +4,15 @@
 //! A request that adds nothing always passes, so groups work on a node that has more of them than its limit allows.
 
 use std::cell::Cell;
-use std::ops::{Add, Sub};
+use std::ops::Add;
 
 use ouzel_broker_core::StateKind;
+use ouzel_broker_core::allowance::Allowance;
+use ouzel_protocol::holders::Holder;
 
 use crate::error::GroupError;
-use crate::limits::NEWCOMER_QUARTERS;
+
+pub(crate) use ouzel_broker_core::allowance::Claimant;
 
 /// An amount of memory for each kind of state that groups have, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,54 +31,34 @@ impl Add for Footprint {
     }
 }
 
-impl Sub for Footprint {
-    type Output = Self;
-
-    fn sub(self, other: Self) -> Self {
-        Self { group_bytes: self.group_bytes - other.group_bytes, member_bytes: self.member_bytes - other.member_bytes }
-    }
-}
-
-/// The group or the member that asks for memory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Claimant {
-    /// A new group or member. It may fill [`NEWCOMER_QUARTERS`] of a limit.
-    Newcomer,
-    /// A group or member that exists. It may fill all of a limit.
-    Resident,
-}
-
-/// The memory that one event may add to the groups of a node.
-#[derive(Clone, Debug)]
+/// The memory that one event may add to the groups of a node. The default has no limit.
+#[derive(Clone, Debug, Default)]
 pub struct Room {
-    groups: Account,
-    members: Account,
-    /// Memory that pending offsets may add although the groups have none left.
-    pending_bytes: Cell<usize>,
+    groups: Allowance,
+    members: Allowance,
+    pending: Allowance,
+    /// The client of the event; unknown if the event has none.
+    pub(crate) caller: Holder,
     refused: Cell<Option<StateKind>>,
 }
 
-#[derive(Clone, Debug)]
-struct Account {
-    used_bytes: Cell<usize>,
-    bytes_max: usize,
-}
-
 impl Room {
-    /// Creates the room of a node whose groups take `used` and may take `limit`.
-    pub fn new(used: Footprint, limit: Footprint) -> Self {
-        Self {
-            groups: Account { used_bytes: Cell::new(used.group_bytes), bytes_max: limit.group_bytes },
-            members: Account { used_bytes: Cell::new(used.member_bytes), bytes_max: limit.member_bytes },
-            pending_bytes: Cell::new(0),
-            refused: Cell::new(None),
+    /// Creates the room. Transactions may replace offsets within `pending`, however much the groups take (rule X12).
+    pub fn new(groups: Allowance, members: Allowance, pending: Allowance) -> Self {
+        Self { groups, members, pending, ..Self::default() }
+    }
+
+    /// Names the holder of the group that may grow.
+    pub(crate) fn charge_to(&mut self, holder: &Holder) {
+        for allowance in [&mut self.groups, &mut self.members, &mut self.pending] {
+            allowance.charge_to(holder, &self.caller);
         }
     }
 
-    /// Lets transactions replace offsets with this much memory, however much the groups take (rule X12).
-    #[must_use]
-    pub fn with_pending_bytes(self, bytes: usize) -> Self {
-        Self { pending_bytes: Cell::new(bytes), ..self }
+    /// Returns whether a group of this size may pass to the caller.
+    pub(crate) fn admits_transfer(&mut self, size: Footprint) -> bool {
+        self.charge_to(&self.caller.clone());
+        self.groups.admits_transfer(size.group_bytes) && self.members.admits_transfer(size.member_bytes)
     }
 
     /// Returns the kind of state whose growth was refused, if there is one.
@@ -90,11 +73,11 @@ impl Room {
 
     /// Grants memory for a pending offset that leaves nothing more behind when its transaction ends.
     pub(crate) fn grow_pending(&self, bytes: usize) -> Result<(), GroupError> {
-        let Some(left) = self.pending_bytes.get().checked_sub(bytes) else {
+        if !self.pending.admits(Claimant::Resident, bytes) {
             return self.grow_group(Claimant::Resident, bytes);
-        };
-        self.pending_bytes.set(left);
-        self.groups.used_bytes.update(|used| used + bytes);
+        }
+        self.pending.grant(bytes);
+        self.groups.grant(bytes);
         Ok(())
     }
 
@@ -109,23 +92,12 @@ impl Room {
         self.grow_members(Claimant::Resident, 1)
     }
 
-    fn grant(&self, account: &Account, kind: StateKind, claimant: Claimant, bytes: usize) -> Result<(), GroupError> {
-        let bytes_max = match claimant {
-            Claimant::Newcomer => account.bytes_max / 4 * NEWCOMER_QUARTERS,
-            Claimant::Resident => account.bytes_max,
-        };
-        if bytes > bytes_max.saturating_sub(account.used_bytes.get()) {
+    fn grant(&self, from: &Allowance, kind: StateKind, claimant: Claimant, bytes: usize) -> Result<(), GroupError> {
+        if !from.admits(claimant, bytes) {
             self.refused.set(Some(kind));
             return Err(GroupError::MemoryFull { kind });
         }
-        account.used_bytes.set(account.used_bytes.get() + bytes);
+        from.grant(bytes);
         Ok(())
-    }
-}
-
-impl Default for Room {
-    /// Returns room without a limit.
-    fn default() -> Self {
-        Self::new(Footprint::default(), Footprint { group_bytes: usize::MAX, member_bytes: usize::MAX })
     }
 }

@@ -1,28 +1,34 @@
-//! Patterns of topic names in subscriptions (KIP-848). Owns their syntax and the rule for a match. Lives on the shard
-//! that owns the group.
+//! Patterns of topic names in subscriptions (KIP-848). Owns their syntax and the rule for a match. Any thread: the
+//! broker compiles and matches patterns off its shards.
 //!
-//! A pattern comes from a client, so its cost must be bounded. The engine has no backtracking: its time is proportional
-//! to the length of the name. The length, depth and compiled size of a pattern are limited. The syntax is that of RE2,
-//! as in Kafka's broker, except for Unicode classes (`\p{..}`): topic names are ASCII. A pattern must match the whole
-//! name.
+//! A pattern comes from a client, so its cost must be bounded. The engine builds an automaton as the names need it, and
+//! otherwise takes one step for each byte. That automaton is limited, as are the length, depth and compiled size of a
+//! pattern. The syntax is that of RE2, as in Kafka's broker, except for Unicode classes (`\p{..}`): topic names are
+//! ASCII. A pattern must match the whole name.
 
 use std::fmt;
 use std::sync::Arc;
 
-use regex_automata::meta::Regex;
+use ouzel_protocol::MetadataVersion;
+use regex_automata::hybrid::dfa::{Cache, DFA};
+use regex_automata::nfa::thompson::{NFA, WhichCaptures};
 use regex_automata::{Anchored, Input};
 use regex_syntax::ParserBuilder;
 use regex_syntax::hir::literal::Extractor;
 use regex_syntax::hir::{Hir, Look};
 
 use super::error::GroupError;
-use super::limits::{PATTERN_BYTES_MAX, PATTERN_DEPTH_MAX, PATTERN_PROGRAM_BYTES_MAX};
+use super::ids::TopicName;
+use super::limits::{
+    PATTERN_BYTES_MAX, PATTERN_CACHE_BYTES, PATTERN_CACHE_FILL_COUNT_MAX, PATTERN_DEPTH_MAX, PATTERN_PROGRAM_BYTES_MAX,
+};
+use super::topics::Topics;
 
 /// A pattern of topic names. Clones share it.
 #[derive(Clone)]
 pub struct SubscriptionPattern {
     text: Arc<str>,
-    regex: Regex,
+    automaton: Arc<DFA>,
 }
 
 impl SubscriptionPattern {
@@ -31,16 +37,18 @@ impl SubscriptionPattern {
         let pattern = syntax(text)?;
         // The anchors surround the parsed pattern, not its text: the text could close a group that we open.
         let whole = Hir::concat(vec![Hir::look(Look::Start), pattern, Hir::look(Look::End)]);
-        let config = Regex::config()
-            .nfa_size_limit(Some(PATTERN_PROGRAM_BYTES_MAX))
-            .hybrid_cache_capacity(PATTERN_PROGRAM_BYTES_MAX)
-            .utf8_empty(false);
-        let built = Regex::builder().configure(config).build_from_hir(&whole);
-        let regex = built.map_err(|error| match error.size_limit() {
+        let config = NFA::config().nfa_size_limit(Some(PATTERN_PROGRAM_BYTES_MAX)).which_captures(WhichCaptures::None);
+        let built = NFA::compiler().configure(config.utf8(false)).build_from_hir(&whole);
+        let program = built.map_err(|error| match error.size_limit() {
             Some(limit) => invalid(format!("the compiled pattern exceeds {limit} bytes")),
             None => invalid(error.to_string()),
         })?;
-        Ok(SubscriptionPattern { text: Arc::from(text), regex })
+
+        let config = DFA::config().cache_capacity(PATTERN_CACHE_BYTES);
+        let config = config.minimum_cache_clear_count(Some(PATTERN_CACHE_FILL_COUNT_MAX));
+        let built = DFA::builder().configure(config).build_from_nfa(program);
+        let automaton = Arc::new(built.map_err(|error| invalid(error.to_string()))?);
+        Ok(SubscriptionPattern { text: Arc::from(text), automaton })
     }
 
     /// Returns texts such that every name that a pattern matches begins with one of them. Does not compile the pattern.
@@ -59,8 +67,58 @@ impl SubscriptionPattern {
 
     /// Returns whether the pattern matches this topic name.
     pub fn fits(&self, topic: &str) -> bool {
-        self.regex.is_match(Input::new(topic).anchored(Anchored::Yes))
+        self.matcher().fits(topic) == Ok(true)
     }
+
+    /// Begins to match a list of names.
+    pub fn matcher(&self) -> PatternMatcher {
+        PatternMatcher { automaton: Arc::clone(&self.automaton), cache: Box::new(self.automaton.create_cache()) }
+    }
+}
+
+/// A pattern with one limit for the work on all names of a list.
+#[derive(Debug)]
+pub struct PatternMatcher {
+    automaton: Arc<DFA>,
+    cache: Box<Cache>,
+}
+
+impl PatternMatcher {
+    /// Returns whether the pattern matches a name. Fails at the limit.
+    pub fn fits(&mut self, name: &str) -> Result<bool, GroupError> {
+        let found = self.automaton.try_search_fwd(&mut self.cache, &Input::new(name).anchored(Anchored::Yes));
+        let reason = "the pattern takes too much work for the existing names; use fewer repetitions and alternatives";
+        found.map(|found| found.is_some()).map_err(|_| invalid(reason.to_owned()))
+    }
+}
+
+/// The topics that a pattern matches in one version of the metadata.
+#[derive(Clone, Debug)]
+pub struct PatternMatches {
+    pub(crate) pattern: Arc<str>,
+    pub(crate) version: MetadataVersion,
+    /// In ascending order.
+    pub(crate) topics: Result<Arc<[TopicName]>, GroupError>,
+}
+
+impl PatternMatches {
+    /// Compiles a pattern, and matches it against all topics. This may take longer than a shard can wait.
+    pub fn find(pattern: Arc<str>, topics: &dyn Topics) -> Self {
+        Self { topics: matching(&pattern, topics), version: topics.version(), pattern }
+    }
+}
+
+fn matching(pattern: &str, topics: &dyn Topics) -> Result<Arc<[TopicName]>, GroupError> {
+    let mut matcher = SubscriptionPattern::parse(pattern)?.matcher();
+    let mut names = Vec::new();
+    let mut outcome = Ok(());
+    topics.each(&mut |name| {
+        if outcome.is_ok() {
+            outcome = matcher.fits(name).map(|fits| names.extend(fits.then(|| TopicName::from(name))));
+        }
+    });
+    names.sort_unstable();
+    outcome.map(|()| names.into())
 }
 
 fn syntax(text: &str) -> Result<Hir, GroupError> {

@@ -207,7 +207,8 @@ impl World {
         waiter: Waiter,
         request: &ConsumerGroupHeartbeatRequest<'_>,
     ) -> Result<ouzel_groups::HeartbeatOutcome, GroupError> {
-        let caller = HeartbeatCaller { client_id: "new", client_host: "/host", drawn: 0, makes_its_id: true };
+        let caller =
+            HeartbeatCaller { client_id: "new", client_host: "/host", drawn: 0, makes_its_id: true, matches: None };
         let mut effects = Effects::new();
         self.scene.coordinator.consumer_heartbeat(self.scene.now, waiter, request, caller, &mut effects);
         self.scene.take(effects);

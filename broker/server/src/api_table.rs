@@ -101,5 +101,6 @@ pub(crate) fn of_native(api: Api) -> Need {
         Api::Hello | Api::Control => Need::Nothing,
         Api::Produce | Api::Fetch | Api::Metadata | Api::DescribeTopic => Need::Rows,
         Api::Health => Need::Cluster(Describe),
+        Api::Purge => Need::Cluster(Alter),
     }
 }

@@ -3,6 +3,10 @@
 use bytes::Bytes;
 use ouzel_protocol::BatchHeader;
 use ouzel_protocol::batch::{BATCH_HEADER_BYTES, parse_header};
+use ouzel_runtime::pace;
+
+/// Bytes of a batch that are copied in one step.
+const COPIED_BYTES_MAX: usize = 256 * 1024;
 
 /// A position in a sequence of whole batches. The sequence is spread over several pieces of memory, so a batch may
 /// begin in one piece and end in the next.
@@ -23,22 +27,13 @@ impl<'a, P: AsRef<[u8]>> Walk<'a, P> {
         if first.len() >= BATCH_HEADER_BYTES {
             return parse_header(first).ok();
         }
-        parse_header(&self.copy(BATCH_HEADER_BYTES)?).ok()
+        parse_header(&self.rest().flatten().copied().take(BATCH_HEADER_BYTES).collect::<Vec<u8>>()).ok()
     }
 
-    /// Returns a copy of the next `bytes` bytes, or `None` if there are fewer.
-    fn copy(&self, bytes: usize) -> Option<Vec<u8>> {
-        let mut copy = Vec::with_capacity(bytes);
+    /// Returns the bytes from this position on, piece by piece.
+    fn rest(&self) -> impl Iterator<Item = &[u8]> {
         let mut skip = self.at;
-        for piece in self.pieces {
-            let rest = piece.as_ref().get(skip..).unwrap_or_default();
-            copy.extend_from_slice(rest.get(..bytes - copy.len()).unwrap_or(rest));
-            skip = 0;
-            if copy.len() == bytes {
-                return Some(copy);
-            }
-        }
-        None
+        self.pieces.iter().map(move |piece| piece.as_ref().get(std::mem::take(&mut skip)..).unwrap_or_default())
     }
 
     pub(crate) fn advance(&mut self, bytes: usize) {
@@ -55,11 +50,20 @@ impl<'a, P: AsRef<[u8]>> Walk<'a, P> {
 impl Walk<'_, Bytes> {
     /// Returns the next `bytes` bytes, or `None` if there are fewer. Copies them only if they are in more than one
     /// piece.
-    pub(crate) fn peek(&self, bytes: usize) -> Option<Bytes> {
+    pub(crate) async fn peek(&self, bytes: usize) -> Option<Bytes> {
         let first = self.pieces.first()?;
-        match first.get(self.at..self.at + bytes) {
-            Some(whole) => Some(first.slice_ref(whole)),
-            None => self.copy(bytes).map(Bytes::from),
+        if let Some(whole) = first.get(self.at..self.at + bytes) {
+            return Some(first.slice_ref(whole));
         }
+
+        let mut copy = Vec::with_capacity(bytes);
+        for part in self.rest().flat_map(|piece| piece.chunks(COPIED_BYTES_MAX)) {
+            copy.extend_from_slice(part.get(..bytes - copy.len()).unwrap_or(part));
+            if copy.len() == bytes {
+                return Some(copy.into());
+            }
+            pace().await;
+        }
+        None
     }
 }

@@ -8,13 +8,15 @@ use crate::limits;
 /// Memory for request bodies up to a certain size.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BodyBudget {
-    /// Bytes of all grants together.
+    /// Bytes of all grants of one principal.
     pub(crate) total_bytes: usize,
+    /// Further bytes for the other principals.
+    pub(crate) reserve_bytes: usize,
     /// Bytes of the largest grant.
     pub(crate) grant_bytes_max: usize,
 }
 
-/// Memory of one shard's connections, in bytes.
+/// Memory of one shard's connections, in bytes. Records, responses and sessions have the sizes for one principal.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ConnectionBudget {
     /// Memory for everything below and the log's chunks together.
@@ -49,16 +51,21 @@ impl ConnectionBudget {
 
     /// Divides a shard's memory, in 64ths:
     /// - 9 are reserved for fixed uses: receive buffers, journal images, indexes, connections.
-    /// - Requests, responses and fetch sessions use at most 28 of the other 55, and only as many as they need.
+    /// - Requests, responses and fetch sessions use at most 28 of the other 55, and only as many as they need. While
+    ///   one principal holds those, the others have a reserve of about 10.
     /// - The log's chunks use the rest.
     pub(crate) fn new(shard_bytes: usize) -> Self {
         let part = shard_bytes / 64;
         let [small, medium, large] = limits::BODY_GRANTS_BYTES;
         let of = |parts: usize, grant_bytes_max: usize| {
             let total_bytes = parts * part;
-            BodyBudget { total_bytes, grant_bytes_max: grant_bytes_max.min(total_bytes / 2) }
+            BodyBudget {
+                total_bytes,
+                reserve_bytes: total_bytes / 2,
+                grant_bytes_max: grant_bytes_max.min(total_bytes / 2),
+            }
         };
-        let largest = BodyBudget { total_bytes: 17 * part, grant_bytes_max: 17 * part };
+        let largest = BodyBudget { total_bytes: 17 * part, reserve_bytes: 2 * part, grant_bytes_max: 17 * part };
         Self {
             shared_bytes: 55 * part,
             bodies: [of(1, small), of(1, medium), of(2, large), largest],

@@ -5,6 +5,7 @@ use std::fmt::{Display, Write};
 use std::net::SocketAddr;
 
 use ouzel_broker_core::{Command, ConfigOrigin, Departure, MetadataImage};
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::units::counted;
 use ouzel_protocol::{ErrorCode, PartitionId};
 
@@ -20,19 +21,25 @@ pub struct Requester {
     name: String,
     /// Set on a node that keeps an audit log.
     principal: Option<String>,
+    /// The holder of the topics that the client creates.
+    pub(crate) holder: Holder,
 }
 
 impl Requester {
     /// Describes a client. `name` is its `client.id`, or its user agent.
     pub fn new(address: SocketAddr, protocol: &'static str, name: &str) -> Self {
         let name = name[..name.floor_char_boundary(CLIENT_NAME_BYTES_MAX)].to_owned();
-        Self { address, protocol, name, principal: None }
+        Self { address, protocol, name, principal: None, holder: Holder::address(address.ip()) }
     }
 
     /// Returns the client with its principal. Its changes then go to the audit log, if the node keeps one.
     #[must_use]
     pub fn authorized_by(self, authorizer: &Authorizer) -> Self {
-        Self { principal: authorizer.audited_principal().map(str::to_owned), ..self }
+        Self {
+            principal: authorizer.audited_principal().map(str::to_owned),
+            holder: authorizer.holder().clone(),
+            ..self
+        }
     }
 
     /// Logs a change that was made.
@@ -50,7 +57,7 @@ impl Requester {
     }
 
     fn write(&self, is_done: bool, change: &dyn Display) {
-        let Self { address, protocol, name, principal } = self;
+        let Self { address, protocol, name, principal, .. } = self;
         if let Some(principal) = principal {
             let line = AuditLine {
                 event: "change",
@@ -60,6 +67,7 @@ impl Requester {
                 client_id: name,
                 operation: &change.to_string(),
                 resource: None,
+                credential: None,
                 reason: None,
             };
             return line.write();

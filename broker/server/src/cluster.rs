@@ -14,6 +14,7 @@ pub(crate) mod member;
 pub(crate) mod metadata_copy;
 mod metadata_set;
 pub(crate) mod moves;
+mod plain_links;
 mod proposing;
 mod records;
 mod relay;
@@ -61,6 +62,7 @@ pub(crate) fn start(
         member.spawn(roll_call::search(Rc::clone(member)));
         member.spawn(gossip::watch_metadata(Rc::clone(member)));
         member.spawn(batch_limits::report(Rc::clone(member)));
+        member.spawn_in_background(plain_links::close(Rc::clone(member)));
         member.spawn(moves::report_disk(Rc::clone(member)));
         member.spawn(moves::driver::drive(Rc::clone(member)));
         member.spawn(relay::keep_detours(Rc::clone(member), |member| Message::Gossip(gossip::news(&member.state))));

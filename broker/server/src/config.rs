@@ -13,7 +13,7 @@ use ouzel_protocol::units::counted;
 use ouzel_protocol::{NodeId, ShardIndex};
 use ouzel_runtime::ExecutorKind;
 use ouzel_runtime::sync::RemoteLock;
-use ouzel_storage::{ExcessLines, StoreConfig};
+use ouzel_storage::{CodecMemory, ExcessLines, StoreConfig};
 use ouzel_transactions::TransactionConfig;
 
 use crate::advertise::{AdvertisedAddress, ListenerConfig, ListenerPlan, is_on_one_host};
@@ -355,6 +355,7 @@ impl BrokerConfig {
             background_bytes_per_second_max: background,
             // The feature level is not known yet.
             allows_fillers: false,
+            codec_memory: CodecMemory::new(memory_bytes.saturating_mul(self.shards.into())),
             ..StoreConfig::for_shard(self.journal_bytes_max / shards, memory_bytes)
         }
     }

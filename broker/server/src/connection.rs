@@ -6,15 +6,17 @@
 //! bytes are read. An error ends only this connection, with at most one log line. Lives on the shard that accepted the
 //! connection.
 
+pub(crate) mod admission;
 pub(crate) mod advertised_host;
 pub(crate) mod advertised_nodes;
+mod backlog;
 pub(crate) mod connections;
-pub(crate) mod count;
 pub(crate) mod frame_reader;
 pub(crate) mod gate;
 pub(crate) mod opening;
 pub(crate) mod request;
 pub(crate) mod response_queue;
+mod throttle;
 mod transactional_ids;
 pub(crate) mod watch;
 pub(crate) mod work_queue;
@@ -22,7 +24,7 @@ pub(crate) mod work_queue;
 use std::cell::{Cell, OnceCell};
 use std::fmt;
 use std::net::SocketAddr;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -31,13 +33,14 @@ use futures_util::future::{Either, select};
 use ouzel_protocol::ErrorCode;
 use ouzel_protocol::native::{FrameHeader, error_frame};
 use ouzel_runtime::sync::{Event, Permit, Semaphore};
-use ouzel_runtime::{Instant, PeerProgress, TaskHandle, counting};
+use ouzel_runtime::{Instant, PeerProgress, TaskHandle, counting, interruptible, pace};
 
 use crate::addresses::BoundListener;
 use crate::connection::frame_reader::FrameReader;
 use crate::connection::gate::Gate;
 use crate::connection::request::{BodyPermits, ReceivedRequest, RequestResources};
 use crate::connection::response_queue::ResponseQueue;
+use crate::connection::throttle::Throttle;
 use crate::connection::transactional_ids::TransactionalIds;
 use crate::connection::watch::{ReceiveState, Watch};
 use crate::connection_error::ConnectionError;
@@ -80,6 +83,7 @@ pub(crate) struct Connection {
     pub(crate) transactional_ids: TransactionalIds,
     transport: Transport,
     watch: Watch,
+    throttle: Throttle,
     slots: Semaphore,
     bulk_slots: Semaphore,
     body_bytes: Semaphore,
@@ -114,6 +118,7 @@ impl Connection {
             transactional_ids: TransactionalIds::default(),
             transport: transport.clone(),
             watch: Watch::new(),
+            throttle: Throttle::new(),
             slots: Semaphore::new(limits::CONNECTION_REQUEST_COUNT_MAX),
             bulk_slots: Semaphore::new(limits::CONNECTION_BULK_COUNT_MAX),
             body_bytes: Semaphore::new(limits::CONNECTION_REQUEST_BYTES_MAX),
@@ -130,8 +135,8 @@ impl Connection {
     pub(crate) fn start_sending(self: &Rc<Self>) -> TaskHandle {
         let connection = Rc::clone(self);
         self.state.shard.spawn(async move {
-            let Self { state, responses, transport, watch, protocol, .. } = &*connection;
-            if let Err(error) = responses.send(state, *protocol, transport, watch).await {
+            let Self { state, responses, transport, watch, protocol, gate, .. } = &*connection;
+            if let Err(error) = responses.send(state, *protocol, transport, watch, gate).await {
                 connection.fail(&error);
             }
         })
@@ -139,6 +144,7 @@ impl Connection {
 
     /// Ends the connection once its client sends nothing more, or `read` says why it has to end.
     pub(crate) async fn finish(&self, read: Result<(), ConnectionError>, sender: TaskHandle) {
+        self.refund_unused();
         match read {
             Ok(()) => {
                 // The client may still read. Its requests get their responses, long polls at once.
@@ -146,6 +152,15 @@ impl Connection {
                 drop(self.slots.acquire(limits::CONNECTION_REQUEST_COUNT_MAX).await);
                 drop(self.bulk_slots.acquire(limits::CONNECTION_BULK_COUNT_MAX).await);
                 self.end();
+            }
+            Err(error @ ConnectionError::QuotaTimeout) => {
+                // Earlier requests are stored. Without their responses, the client would repeat them.
+                let shard = &self.state.shard;
+                let deadline = shard.now() + limits::QUOTA_CLOSE_WAIT_MAX;
+                while self.has_taken_slots() && shard.now() < deadline {
+                    shard.sleep(limits::QUOTA_CHECK_PAUSE).await;
+                }
+                self.fail(&error);
             }
             Err(error) => self.fail(&error),
         }
@@ -196,19 +211,19 @@ impl Connection {
         }
     }
 
-    /// See [`ResponseQueue::rank_task`].
+    /// Charges the calling task to the client's account, and ranks it as [`ResponseQueue::rank_task`] says.
     pub(crate) fn rank_task(&self) {
+        self.state.shard.charge_to(self.gate.account());
         self.responses.rank_task(&self.state.shard);
     }
 
-    /// Waits until another request may be in flight, and for the client's quotas. Fails once the connection is closed,
-    /// so that requests that still arrive are not handled.
+    /// Waits until another request may be in flight. Fails once the connection is closed, so that requests that still
+    /// arrive are not handled.
     pub(crate) async fn acquire_slot(&self) -> Result<Permit, ConnectionError> {
+        self.refund_unused();
         self.rank_task();
+        pace().await;
         let slot = self.slots.acquire(1).await;
-        if let Some(pause) = self.gate.take_pause() {
-            Box::pin(self.unless_closed(self.state.stops_within(pause))).await?;
-        }
         if self.closed.is_set() { Err(ConnectionError::Closed) } else { Ok(slot) }
     }
 
@@ -254,6 +269,38 @@ impl Connection {
             Either::Left((output, _)) => Ok(output),
             Either::Right(_) => Err(ConnectionError::Closed),
         }
+    }
+
+    /// Runs the work of a request, and interrupts its computations once the connection is closed, its login is revoked
+    /// or its client has left (rule T6). The work must be cancel-safe where it paces or offloads, and nowhere else.
+    pub(crate) async fn while_open<F: Future>(&self, work: Pin<&mut F>) -> Result<F::Output, ConnectionError> {
+        interruptible(work, pin!(self.abandoned(true))).await
+    }
+
+    /// Dispatches a produce request as [`while_open`](Self::while_open) does. A producer with `acks` 0 may leave.
+    pub(crate) async fn while_producing(
+        &self,
+        acks: i8,
+        dispatch: Pin<&mut impl Future<Output = ()>>,
+    ) -> Result<(), ConnectionError> {
+        interruptible(dispatch, pin!(self.abandoned(acks != 0))).await
+    }
+
+    /// Waits until a request has lost its client. The reader is busy meanwhile, so only the kernel sees the client
+    /// leave.
+    async fn abandoned(&self, has_response: bool) -> ConnectionError {
+        let shard = &self.state.shard;
+        let patient_until = shard.now() + limits::HALF_CLOSED_WORK_MAX;
+        while !self.closed.is_set() {
+            shard.sleep(limits::ABANDONED_CHECK_PAUSE).await;
+            if let Err(error) = self.gate.check_login() {
+                return error;
+            }
+            if has_response && shard.now() >= patient_until && self.peer_progress().is_closing {
+                break;
+            }
+        }
+        ConnectionError::Closed
     }
 
     /// Takes the memory for the next part of a body. `taken` bytes of the body are in memory already.
@@ -308,7 +355,9 @@ impl Connection {
                 ConnectionError::Idle
                     | ConnectionError::Superseded
                     | ConnectionError::SessionExpired
+                    | ConnectionError::CertificateExpired
                     | ConnectionError::Revoked
+                    | ConnectionError::CaChanged
             ) {
                 tracing::info!(shard, peer = %self.peer, fault = %error, "connection closed");
             } else {
@@ -319,6 +368,10 @@ impl Connection {
             self.transport.socket.abort();
         }
         self.end();
+    }
+
+    fn has_taken_slots(&self) -> bool {
+        self.slots.available() < limits::CONNECTION_REQUEST_COUNT_MAX || self.is_asking()
     }
 
     /// Stops sending responses and closes the socket.

@@ -34,17 +34,26 @@ pub(crate) enum ConnectionError {
     NoLogin,
     #[error("the client has not logged in again before its session expired")]
     SessionExpired,
+    #[error("the client's certificate has expired: give the client a new one")]
+    CertificateExpired,
     #[error("the password of the client's user was changed or deleted")]
     Revoked,
+    #[error("the node shows a certificate of another CA now: the client must connect again")]
+    CaChanged,
     /// The request may be a delayed one, which must not end the next transaction (rule X8).
     #[error("EndTxn came on a connection that its producer may have abandoned: a live producer will send it again")]
     Superseded,
+    #[error("a limit of connections is reached, and {0} holds the most: see `ouzel cluster usage`")]
+    Evicted(ouzel_protocol::holders::Holder),
     /// The client sent no request for too long.
     #[error("idle for too long")]
     Idle,
     /// The client was too slow.
     #[error("timed out: {0}")]
     Slow(&'static str),
+    /// A produce request has waited for its quota until its client has left or timed out.
+    #[error("a request has waited too long for producer_byte_rate: raise that quota, or send smaller requests")]
+    QuotaTimeout,
     /// The connection was closed while one of its requests waited. The reason is already logged.
     #[error("closed meanwhile")]
     Closed,

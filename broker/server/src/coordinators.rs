@@ -11,6 +11,7 @@ mod coordinator;
 mod error;
 mod load;
 mod machine;
+mod purge;
 mod snapshot;
 mod writer;
 

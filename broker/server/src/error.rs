@@ -100,7 +100,7 @@ pub enum StartError {
     #[error("cannot start the threads for logins: {0}")]
     SecurityThread(#[source] io::Error),
     #[error(
-        "this data directory belongs to a cluster that enforces security: give --token-file, or --secure if the first \
+        "this data directory belongs to a cluster that requires a token: give --token-file, or --secure if the first \
          start had that"
     )]
     TokenMissing,

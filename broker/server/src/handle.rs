@@ -22,6 +22,7 @@ pub use view::{SetSummary, View};
 
 pub use crate::change_log::Requester;
 pub use crate::coordinators::{CoordinatorError, partition_of};
+pub use crate::health::security::SecurityReports;
 pub use crate::health::survey::Reports;
 pub use crate::limits::{
     ACCEPT_RETRY_MS, ADMIN_QUEUE_COUNT_MAX, ADMIN_READ_BYTES_MAX, ADMIN_RESPONSE_MS_MAX, ADMIN_ROW_COUNT_MAX,
@@ -29,6 +30,7 @@ pub use crate::limits::{
 pub use crate::partition_requests::{PartitionRef, PartitionStatus};
 pub use crate::security::authorizer::{Authorizer, Denial};
 pub use crate::security::keys::Keys;
+pub use crate::security::logins::{LoginOrigin, TOO_MANY_FAILURES};
 pub use crate::security::node_security::{Security, SecurityMetrics, SecurityMode};
 pub use crate::security::violations::Lack;
 pub use crate::shard::leaders::Leaders;

@@ -35,6 +35,7 @@ mod metadata;
 pub(crate) mod names;
 mod oversized;
 mod produce;
+mod produce_quota;
 mod quorum;
 mod quotas;
 mod reassignments;
@@ -76,6 +77,7 @@ pub(crate) async fn read_requests(
     loop {
         let slot = connection.acquire_slot().await?;
         let Some(bytes) = frames.kafka_frame(&state.shard, connection.watch()).await? else { return Ok(()) };
+        connection.gate.count_request()?;
         // Kafka closes the connection too. Such a length is usually the beginning of another protocol.
         let max = if connection.gate.awaits_login() { LOGIN_FRAME_BYTES_MAX } else { FRAME_BYTES_MAX };
         if bytes > max {
@@ -84,6 +86,9 @@ pub(crate) async fn read_requests(
             } else {
                 ConnectionError::TooLarge { got: bytes, max }
             });
+        }
+        if bytes <= state.budget.frame_bytes_max {
+            produce_quota::pay(connection, frames, bytes).await?;
         }
         state.metrics.received(WireProtocol::Kafka, FRAME_LENGTH_BYTES + bytes);
         let started = state.shard.now();

@@ -74,7 +74,7 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 1024 * 1024;
 pub(crate) const MESSAGE_PART_COUNT_MAX: usize = 512;
 /// Memory that a sent message keeps for the next one.
 pub(crate) const MESSAGE_SPARE_BYTES: usize = 4096;
-/// Fetches of one shard's connections that hold memory while they wait for the disk. This is enough to keep the queues
+/// Fetches of one principal and shard that hold memory while they wait for the disk. This is enough to keep the queues
 /// of several shards busy, and takes a small part of the memory for records.
 pub(crate) const DISK_READER_COUNT_MAX: usize = 8;
 /// Time after which a fetch reads no more partitions of a shard. The client must get its response before it gives up,
@@ -86,18 +86,14 @@ pub(crate) const LARGE_READ_BYTES_MIN: usize = 2 * 1024 * 1024;
 pub(crate) const LARGE_READ_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Partitions of one fetch whose disk reads begin at once.
 pub(crate) const PREFETCH_COUNT_MAX: usize = 16;
-/// Time for which the records of a batch are inspected before other tasks run (rule Q2).
+/// Time for which the records of a request are inspected in the receive buffer.
 pub(crate) const INSPECTING_SLICE: Duration = Duration::from_micros(250);
 /// Largest compressed batch that is inspected in the receive buffer. Gzip decompresses this much within a slice.
 pub(crate) const INLINE_INSPECTION_BYTES_MAX: usize = 16 * 1024;
-/// Bytes that are inspected between two readings of the clock. With every codec, they take less than a tenth of a
-/// slice.
+/// Uncompressed bytes that are inspected there between two readings of the clock.
 pub(crate) const INSPECTING_CLOCK_BYTES: usize = 16 * 1024;
-/// Batches that take longer than a slice and are inspected at the same time. A shard also keeps this many codecs'
-/// memory for the next batches.
-pub(crate) const INSPECTING_COUNT_MAX: usize = 4;
-/// Decompressed bytes after which a batch waits until no other batch of this size is being inspected on its shard.
-pub(crate) const INSPECTING_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Partitions of a produce or fetch request that is handled in the receive buffer, which must happen in one turn.
+pub(crate) const INLINE_PARTITION_COUNT_MAX: usize = 4096;
 /// Memory of request bodies that a shard keeps for the next ones, in bytes.
 pub(crate) const SPARE_BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
 
@@ -105,14 +101,32 @@ pub(crate) const SPARE_BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
 pub(crate) const HELLO_WAIT_MS_MAX: u64 = 10_000;
 /// Largest frame of a client that has not logged in, in bytes.
 pub(crate) const LOGIN_FRAME_BYTES_MAX: usize = 64 * 1024;
+/// Requests of a connection without a valid login. Stock clients need up to five.
+pub(crate) const LOGIN_REQUEST_COUNT_MAX: u32 = 10;
+/// Time between two checks whether the client of a long computation is still there.
+pub(crate) const ABANDONED_CHECK_PAUSE: Duration = Duration::from_millis(250);
+/// Time for which a computation continues for a client that has closed its side. That client may still read.
+pub(crate) const HALF_CLOSED_WORK_MAX: Duration = Duration::from_secs(1);
 /// Connections of a shard that have not logged in, at most.
 pub(crate) const LOBBY_COUNT_MAX: usize = 512;
-/// Time before the response to a failed login. It slows guessing down.
+/// Descriptors for each shard's lobby that authenticated connections cannot take.
+pub(crate) const LOBBY_DESCRIPTOR_COUNT: usize = 64;
+/// Evicted connections that may exceed the descriptors for clients until they are closed. The process has spare ones.
+pub(crate) const EVICTED_CONNECTION_COUNT_MAX: usize = 4;
+/// Least time before the response to a failed login. `security/login_throttle.rs` lengthens it.
 pub(crate) const FAILED_LOGIN_PAUSE: Duration = Duration::from_millis(100);
 /// Longest time between that response and the end of the connection.
 pub(crate) const FAILED_LOGIN_LINGER: Duration = Duration::from_millis(500);
-/// Longest pause of a connection for its quota. The rest of the debt causes further pauses.
-pub(crate) const THROTTLE_PAUSE_MAX: Duration = Duration::from_secs(10);
+/// Largest `throttle_time_ms` of a produce response and of a fetch response. A client that obeys it learns of a raised
+/// quota only afterwards. A produce request that comes too early may time out, and a fetch cannot.
+pub(crate) const PRODUCE_THROTTLE_TIME_MAX: Duration = Duration::from_secs(60);
+pub(crate) const FETCH_THROTTLE_TIME_MAX: Duration = Duration::from_secs(10);
+/// Pause after which a request that waits for a quota checks the quota and the login again.
+pub(crate) const QUOTA_CHECK_PAUSE: Duration = Duration::from_millis(250);
+/// Longest wait for earlier responses before a connection closes whose request has timed out in the queue of a quota.
+pub(crate) const QUOTA_CLOSE_WAIT_MAX: Duration = Duration::from_secs(5);
+/// Longest wait of a produce request for its quota. With their default settings, all clients have given it up by then.
+pub(crate) const QUOTA_WAIT_MAX: Duration = Duration::from_secs(300);
 /// Default for the time in which a client must send a whole frame or take its responses. The time that follows from
 /// [`PEER_BYTES_PER_MS_MIN`] is added.
 pub(crate) const PEER_WAIT_MS_MAX: u64 = 30_000;
@@ -147,10 +161,10 @@ pub(crate) fn looking_pause(connections: usize) -> Duration {
 pub(crate) const LOG_LINE_COUNT_MAX: u32 = 10;
 /// Interval for [`LOG_LINE_COUNT_MAX`].
 pub(crate) const LOG_INTERVAL: Duration = Duration::from_secs(10);
-/// Requests for descriptions that a shard handles at once. The size of their responses is known only once they are
-/// made.
+/// Requests for descriptions that a shard handles at once for one principal. The size of their responses is known only
+/// once they are made.
 pub(crate) const DESCRIBING_COUNT_MAX: usize = 16;
-/// Requests for administrative changes that a shard handles at once.
+/// Requests for administrative changes that a shard handles at once for one principal.
 pub(crate) const CHANGING_COUNT_MAX: usize = 16;
 /// Requests for the health of the cluster that a shard handles at once.
 pub(crate) const SURVEYING_COUNT_MAX: usize = 4;
@@ -177,6 +191,16 @@ pub(crate) const PUBLISH_COUNT_MAX: usize = 64;
 pub(crate) const CONTROLLER_QUEUE_COUNT_MAX: usize = 1024;
 /// Metadata changes that one proposal may hold. More would delay the other clients of shard 0 for too long.
 pub(crate) const CHANGE_COUNT_MAX: usize = 128;
+/// Partitions of changed topics at which a proposal accepts no further change. Each shard applies it in one turn.
+pub(crate) const CHANGE_PARTITION_COUNT_MAX: usize = 4_096;
+/// Partitions of changed topics above which a proposal is decided off the shard.
+pub(crate) const INLINE_PLACEMENT_COUNT_MAX: usize = 256;
+/// Offsets or partitions of a request in one event of a coordinator. A larger request becomes several events.
+pub(crate) const EVENT_ROW_COUNT_MAX: usize = 2_048;
+/// Largest request that is decoded several times in one turn, and largest refusal that a shard encodes, in bytes.
+pub(crate) const UNPACED_BYTES_MAX: usize = 32 * 1024;
+/// Topics or partitions that one line of the log names.
+pub(crate) const LOGGED_ROW_COUNT_MAX: usize = 1_000;
 /// Partitions that a shard drops at once. Their journal entries share a commit.
 pub(crate) const DROP_COUNT_MAX: usize = 64;
 /// Producer ids that a shard takes at once. The metadata changes once for this many producers.
@@ -254,14 +278,12 @@ pub(crate) const COORDINATOR_SNAPSHOT_SLICE_RECORDS: usize = 512;
 /// Bytes of a snapshot that are written or read at once.
 pub(crate) const COORDINATOR_SNAPSHOT_BUFFER_BYTES: usize = 256 * 1024;
 /// Requests of the admin server in the mailbox of one shard. Further ones are refused at the sender.
-pub const ADMIN_QUEUE_COUNT_MAX: usize = 32;
+pub const ADMIN_QUEUE_COUNT_MAX: usize = 48;
 /// Time that the admin server waits for a shard before it reports that the shard does not respond.
 pub const ADMIN_RESPONSE_MS_MAX: u64 = 1_000;
 /// Partitions, groups or connections that a shard reads for the admin server before other tasks run. They take a
 /// fraction of a millisecond.
 pub(crate) const ADMIN_SLICE_COUNT: usize = 256;
-/// Groups of one coordinator that the admin server lists. If there are more, it only counts them.
-pub(crate) const ADMIN_COORDINATOR_GROUP_COUNT_MAX: usize = 10_000;
 /// Rows in one response of the admin server: topics, groups, connections or offsets.
 pub const ADMIN_ROW_COUNT_MAX: usize = 10_000;
 /// Bytes of batches that the admin server reads for one response. The first batch may be larger.
@@ -278,7 +300,7 @@ const _: () = assert!(WORK_FREE_BYTES < WORK_SMALL_BYTES_MAX && WORK_SMALL_BYTES
 const _: () = assert!(WORK_BYTES_MAX / TEXT_COPY_COUNT < ouzel_protocol::native::FRAME_BYTES_MAX);
 const _: () = assert!(SHORTAGE_MS_MAX < PEER_WAIT_MS_MAX && PEER_WAIT_MS_MAX < IDLE_MS_MAX);
 const _: () = assert!(SHORTAGE_BYTES_PER_MS_MIN < PEER_BYTES_PER_MS_MIN);
-const _: () = assert!(REQUEST_CREDIT_COUNT >= CONNECTION_REQUEST_COUNT_MAX);
+const _: () = assert!(REQUEST_CREDIT_COUNT / 4 >= CONNECTION_REQUEST_COUNT_MAX);
 const _: () = assert!(STOP_WAIT_MS_MAX > 2 * DRAIN_WAIT_MS_MAX);
 const _: () = assert!(COORDINATOR_SNAPSHOT_BUFFER_BYTES.is_multiple_of(ouzel_runtime::ALIGN));
 const _: () = assert!(COORDINATOR_SNAPSHOT_SLICE_RECORDS <= COORDINATOR_BATCH_RECORD_COUNT_MAX);

@@ -43,6 +43,16 @@ impl Lobby {
         Seat { lobby: Rc::clone(self), source, id }
     }
 
+    /// Closes the oldest connection of an address that has `count_max` here.
+    pub(crate) fn limit_source(&self, address: IpAddr, count_max: usize) {
+        let source = source_of(address);
+        let by_source = self.by_source.borrow();
+        let oldest =
+            by_source.get(&source).filter(|all| all.len() >= count_max).and_then(|all| all.keys().next().copied());
+        drop(by_source);
+        oldest.and_then(|id| self.remove(source, id)).inspect(Socket::shutdown);
+    }
+
     fn remove(&self, source: IpAddr, id: u64) -> Option<Socket> {
         let mut by_source = self.by_source.borrow_mut();
         let of_source = by_source.get_mut(&source)?;

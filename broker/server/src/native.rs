@@ -13,7 +13,9 @@ mod health;
 mod hello;
 mod metadata;
 mod produce;
+mod purge;
 
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -60,9 +62,10 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
         }
     }
     match request.header.api {
-        Api::Fetch => return fetch::handle(connection, request).await,
+        Api::Fetch => return connection.while_open(pin!(fetch::handle(connection, request))).await?,
         Api::Control => return control::handle(connection, request).await,
         Api::Health => return health::handle(connection, request).await,
+        Api::Purge => return Box::pin(purge::handle(connection, request)).await,
         Api::Metadata => await_elections(&connection.state).await,
         _ => {}
     }
@@ -72,9 +75,9 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
     let _one_of_few = state.describing.acquire(1).await;
     state.memory.responses_allowed().await;
     match request.header.api {
-        Api::Metadata => metadata::handle(connection, request).await,
+        Api::Metadata => connection.while_open(pin!(metadata::handle(connection, request))).await?,
         Api::DescribeTopic => describe_topic::handle(connection, request).await,
-        Api::Control | Api::Fetch | Api::Health | Api::Hello | Api::Produce => {
+        Api::Control | Api::Fetch | Api::Health | Api::Hello | Api::Produce | Api::Purge => {
             unreachable!("handled above, or where frames are read")
         }
     }
@@ -115,8 +118,9 @@ pub(crate) async fn read_requests(
             _ => {
                 let task = admit_task(connection).await;
                 let connection = Rc::clone(connection);
-                shard.spawn(async move {
+                shard.spawn_for(connection.gate.account(), async move {
                     let _task = task;
+                    connection.state.shard.name_turn(header.api.name());
                     if let Err(error) = handle(&connection, request).await {
                         connection.fail(&error);
                     }
@@ -200,10 +204,10 @@ async fn read_header(
     let shard = &connection.state.shard;
     let slot = connection.acquire_slot().await?;
     let Some(header) = frames.header(shard, connection.watch()).await? else { return Ok(None) };
-    let started = shard.now();
     if header.is_response() {
         return Err(ConnectionError::Protocol("a response was sent as a request"));
     }
+    connection.gate.count_request()?;
     // The Hello gets a response that says what the client lacks.
     if header.api != Api::Hello {
         connection.gate.admit(api_table::of_native(header.api))?;
@@ -216,6 +220,13 @@ async fn read_header(
     if header.frame_bytes() > frame_bytes_max {
         return Err(ConnectionError::TooLarge { got: header.frame_bytes(), max: frame_bytes_max });
     }
+    connection.begin_body(frames.position(), header.body_bytes());
+    let is_charged = header.api == Api::Produce && header.frame_bytes() <= connection.state.budget.frame_bytes_max;
+    if is_charged && !connection.try_pay_for_produce(header.frame_bytes()) {
+        Box::pin(connection.pay_for_produce(header.frame_bytes())).await?;
+    }
+
+    let started = shard.now();
     let mut resources = RequestResources::new(slot, &connection.state, started);
     if header.api != Api::Control {
         // A Control request is counted as the request of Kafka that it carries.

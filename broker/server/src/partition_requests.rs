@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::peer::{OwnerCall, OwnerResponse};
 use ouzel_protocol::{
     AbortedRange, BatchHeader, Durability, ErrorCode, IsolationLevel, LeaderEpoch, NodeId, Offset, PartitionIndex,
@@ -80,6 +81,8 @@ pub(crate) struct AppendRequest {
     pub(crate) protocol: Option<TransactionProtocol>,
     /// The earlier batches of the producer that the connection's shard has refused, if that is not the owner.
     pub(crate) refused_before: Option<RefusedBatches>,
+    /// The client, if the batch has a sequence.
+    pub(crate) holder: Holder,
 }
 
 /// A checked batch at its owner, with borrowed bytes. [`AppendRequest`] explains the fields.
@@ -87,6 +90,7 @@ pub(crate) struct AppendRequest {
 pub(crate) struct CheckedBatch<'a> {
     pub(crate) header: &'a BatchHeader,
     pub(crate) bytes: &'a [u8],
+    pub(crate) holder: &'a Holder,
     pub(crate) copies_min: usize,
     pub(crate) log_append_ms: i64,
     pub(crate) protocol: Option<TransactionProtocol>,
@@ -96,12 +100,28 @@ impl AppendRequest {
     /// Returns the request for a batch of the broker itself.
     pub(crate) fn internal(at: PartitionRef, header: BatchHeader, batch: Vec<u8>) -> Self {
         let batch = Bytes::from(batch);
-        Self { at, header, batch, copies_min: 1, log_append_ms: NO_STAMP, protocol: None, refused_before: None }
+        Self {
+            at,
+            header,
+            batch,
+            copies_min: 1,
+            log_append_ms: NO_STAMP,
+            protocol: None,
+            refused_before: None,
+            holder: Holder::UNKNOWN,
+        }
     }
 
     pub(crate) fn checked(&self) -> CheckedBatch<'_> {
         let Self { copies_min, log_append_ms, protocol, .. } = *self;
-        CheckedBatch { header: &self.header, bytes: &self.batch, copies_min, log_append_ms, protocol }
+        CheckedBatch {
+            header: &self.header,
+            bytes: &self.batch,
+            holder: &self.holder,
+            copies_min,
+            log_append_ms,
+            protocol,
+        }
     }
 }
 

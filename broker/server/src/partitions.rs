@@ -5,6 +5,7 @@ pub(crate) mod compacting;
 pub(crate) mod dispatched_batch;
 pub(crate) mod epoch_ends;
 pub(crate) mod fetch;
+mod inspection;
 pub(crate) mod leader;
 pub(crate) mod local_fetch;
 pub(crate) mod log;

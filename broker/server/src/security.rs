@@ -4,10 +4,15 @@
 
 pub(crate) mod audit;
 pub(crate) mod authorizer;
+pub(crate) mod bucket;
 pub(crate) mod buckets;
+pub(crate) mod ca_test;
 pub(crate) mod config;
 pub(crate) mod keys;
 pub(crate) mod login_thread;
+mod login_throttle;
+pub(crate) mod logins;
 pub(crate) mod node_security;
+pub(crate) mod shown_ca;
 pub(crate) mod upkeep;
 pub(crate) mod violations;

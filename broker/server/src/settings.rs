@@ -309,7 +309,7 @@ const OF_SECURITY: &[Setting] = &[
         .why("a first try on this host needs no secret"),
     Setting::of_node("security.mode", Kind::Choice(&["permissive", "insecure"]), "auto")
         .explain(
-            "With permissive, a node with a token still lets everybody in, until the cluster enforces security; with \
+            "With permissive, a node with a token still lets all clients in, until the cluster enforces security; with \
              insecure, a node without a token may listen to other hosts",
         )
         .why("auto enforces security with a token, and keeps a node without one on the loopback interface"),

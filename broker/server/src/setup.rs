@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, mpsc};
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use ouzel_runtime::sync::RemoteLock;
 use ouzel_storage::{ExcessLines, StoreConfig};
 
 use crate::budget::ConnectionBudget;
+use crate::connection_table::ConnectionTable;
 use crate::declared_topics::DeclaredTopic;
 use crate::descriptors::DescriptorNeeds;
 use crate::limits;
@@ -45,7 +46,7 @@ pub(crate) struct ShardSetup {
     pub(crate) settings: ClusterSettings,
     pub(crate) declared_topics: Arc<[DeclaredTopic]>,
     /// Connections of the whole node, over all shards.
-    pub(crate) connections: Arc<AtomicUsize>,
+    pub(crate) connections: Arc<Mutex<ConnectionTable>>,
     pub(crate) pools: NodePools,
     /// The lines in which the stores of all shards take turns for large batches.
     pub(crate) excess_lines: ExcessLines,
@@ -127,7 +128,7 @@ impl Default for TopicDefaults {
 /// Limits after which connections are refused or closed.
 #[derive(Clone, Copy, Debug)]
 pub struct ClientLimits {
-    /// Connections that the node has at once. Further ones are closed when they are accepted.
+    /// Connections that the node has at once. Beyond that, the largest holder loses one or is refused.
     pub count_max: usize,
     /// Connections from one address at each shard.
     pub count_per_source_max: usize,

@@ -9,7 +9,6 @@ pub(crate) mod controller_messages;
 pub(crate) mod forming;
 mod handovers;
 pub(crate) mod hold;
-pub(crate) mod inspector_pool;
 pub(crate) mod large_reads;
 pub(crate) mod leaders;
 pub(crate) mod loss_batch;

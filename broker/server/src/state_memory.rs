@@ -6,13 +6,14 @@
 mod takeover;
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use ouzel_broker_core::allowance::{Allowance, Ledger, NEWCOMER_QUARTERS, NodeHoldings};
 use ouzel_broker_core::metadata::internal::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use ouzel_broker_core::{MetadataImage, StateKind};
-use ouzel_groups::limits::NEWCOMER_QUARTERS;
-use ouzel_groups::{Footprint, Room};
+use ouzel_groups::Room;
 use ouzel_protocol::NodeId;
+use ouzel_protocol::holders::{Holder, Holdings};
 use ouzel_runtime::Instant;
 
 use crate::log_limit::LogLimit;
@@ -29,6 +30,10 @@ struct Account {
     used_bytes: AtomicUsize,
     /// The part of the used bytes that open transactions take.
     transaction_bytes: AtomicUsize,
+    /// The used bytes by holder.
+    holdings: NodeHoldings,
+    /// The bytes of open transactions by holder.
+    transaction_holdings: NodeHoldings,
     /// The coordinators that are loaded.
     led_count: AtomicUsize,
     /// See [`Takeover::own_count`].
@@ -85,20 +90,20 @@ impl StateMemory {
     /// Returns the room for the next event of a group. Events on other shards may take the same room at the same time,
     /// so each shard can exceed a limit by one event.
     pub(crate) fn room(&self) -> Room {
-        let groups = self.usage(StateKind::Groups);
-        let members = self.usage(StateKind::Members);
-        let used = Footprint { group_bytes: groups.used_bytes, member_bytes: members.used_bytes };
-        Room::new(used, Footprint { group_bytes: groups.bytes_max, member_bytes: members.bytes_max })
-            .with_pending_bytes(self.reserve_bytes(StateKind::Groups))
+        use StateKind::{Groups, Members};
+
+        Room::new(self.allowance(Groups), self.allowance(Members), self.transaction_allowance(Groups))
     }
 
     /// Returns the room for the next event of a transactional id.
     pub(crate) fn room_of_transactions(&self) -> ouzel_transactions::Room {
-        let StateUsage { kind, used_bytes, bytes_max, .. } = self.usage(StateKind::Transactions);
-        ouzel_transactions::Room {
-            id_bytes: (bytes_max / 4 * NEWCOMER_QUARTERS).saturating_sub(used_bytes),
-            transaction_bytes: bytes_max.saturating_sub(used_bytes).max(self.reserve_bytes(kind)),
-        }
+        let kind = StateKind::Transactions;
+        ouzel_transactions::Room { ids: self.allowance(kind), transactions: self.transaction_allowance(kind) }
+    }
+
+    /// Returns the largest holders with their bytes, the largest first. Topics have no holders here.
+    pub(crate) fn holders(&self, kind: StateKind) -> Vec<(Holder, u64)> {
+        locked(&self.account(kind).holdings).shown()
     }
 
     /// Counts the memory of the topics on this node, and the coordinators that the node may have to take over.
@@ -118,17 +123,32 @@ impl StateMemory {
     pub(crate) fn refused(&self, kind: StateKind, now: Instant) {
         let account = self.account(kind);
         account.refusals.fetch_add(1, Ordering::Relaxed);
-        if account.lines.lock().unwrap_or_else(PoisonError::into_inner).admits(now) {
+        if locked(&account.lines).admits(now) {
             let StateUsage { used_bytes, bytes_max, refusals, .. } = self.usage(kind);
             let name = kind.name();
-            tracing::warn!(used_bytes, bytes_max, refusals, "no memory left for more {name}: {}", kind.remedy());
+            let largest_holder = locked(&account.holdings).largest().map(|(holder, _)| holder.to_string());
+            tracing::warn!(
+                used_bytes,
+                bytes_max,
+                refusals,
+                largest_holder,
+                "no memory left for more {name}: {}",
+                kind.remedy()
+            );
         }
     }
 
+    fn allowance(&self, kind: StateKind) -> Allowance {
+        let StateUsage { used_bytes, bytes_max, .. } = self.usage(kind);
+        Allowance::new(used_bytes, bytes_max, Some(Arc::clone(&self.account(kind).holdings)))
+    }
+
     /// Returns the memory that open transactions may still add, however much the other state takes (rule X12).
-    fn reserve_bytes(&self, kind: StateKind) -> usize {
-        let reserve_bytes = self.usage(kind).bytes_max / 4 * (4 - NEWCOMER_QUARTERS);
-        reserve_bytes.saturating_sub(self.account(kind).transaction_bytes.load(Ordering::Relaxed))
+    fn transaction_allowance(&self, kind: StateKind) -> Allowance {
+        let account = self.account(kind);
+        let used_bytes = account.transaction_bytes.load(Ordering::Relaxed);
+        let bytes_max = self.usage(kind).bytes_max / 4 * (4 - NEWCOMER_QUARTERS);
+        Allowance::new(used_bytes, bytes_max, Some(Arc::clone(&account.transaction_holdings)))
     }
 
     fn account(&self, kind: StateKind) -> &Account {
@@ -140,6 +160,8 @@ impl StateMemory {
 pub(crate) struct Charge {
     memory: Arc<StateMemory>,
     parts: [Part; StateKind::ALL.len()],
+    /// The two ledgers of each kind, as the sums have them.
+    counted: [[Holdings; 2]; StateKind::ALL.len()],
 }
 
 /// One coordinator's part of the sums in an [`Account`].
@@ -152,12 +174,17 @@ struct Part {
 
 impl Charge {
     pub(crate) fn new(memory: &Arc<StateMemory>) -> Self {
-        Self { memory: Arc::clone(memory), parts: Default::default() }
+        Self { memory: Arc::clone(memory), parts: Default::default(), counted: Default::default() }
     }
 
-    /// Sets the memory of one kind, and the share of open transactions in it.
-    pub(crate) fn set(&mut self, kind: StateKind, used_bytes: usize, transaction_bytes: usize) {
-        self.replace(kind, Part { used_bytes, transaction_bytes, led_count: 1 });
+    /// Sets the memory of one kind. Takes the changes of its ledgers: of the entries, and of their open transactions.
+    pub(crate) fn set(&mut self, kind: StateKind, used_bytes: usize, entries: &mut Ledger, transactions: &mut Ledger) {
+        self.replace(kind, Part { used_bytes, transaction_bytes: transactions.total(), led_count: 1 });
+
+        let Account { holdings, transaction_holdings, .. } = self.memory.account(kind);
+        let [counted_entries, counted_transactions] = &mut self.counted[kind as usize];
+        count_changes(entries, counted_entries, &[holdings]);
+        count_changes(transactions, counted_transactions, &[holdings, transaction_holdings]);
     }
 
     /// Replaces the part of one kind. Writes to shared memory only if the part has changed.
@@ -179,6 +206,30 @@ impl Charge {
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        StateKind::ALL.into_iter().for_each(|kind| self.replace(kind, Part::default()));
+        for kind in StateKind::ALL {
+            self.replace(kind, Part::default());
+
+            let Account { holdings, transaction_holdings, .. } = self.memory.account(kind);
+            let [entries, transactions] = &self.counted[kind as usize];
+            for (sums, counted) in [(holdings, entries), (holdings, transactions), (transaction_holdings, transactions)]
+            {
+                counted.iter().for_each(|(holder, bytes)| locked(sums).remove(holder, bytes));
+            }
+        }
     }
+}
+
+/// Carries the changes of a ledger into the sums of the node. Takes a lock only for a part that has changed.
+fn count_changes(ledger: &mut Ledger, counted: &mut Holdings, sums: &[&NodeHoldings]) {
+    while let Some((holder, after)) = ledger.take_change() {
+        let before = counted.of(&holder);
+        if before != after {
+            counted.replace(&holder, before, after);
+            sums.iter().for_each(|sums| locked(sums).replace(&holder, before, after));
+        }
+    }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -8,6 +8,7 @@ mod markers;
 mod service;
 
 use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{ErrorCode, ProducerId, ProducerIdentity};
 use ouzel_runtime::Instant;
 use ouzel_transactions::{Action, ConnectionTime, Request, Response, TransactionCoordinator};
@@ -59,9 +60,10 @@ impl Transactions {
         id: &str,
         action: Action,
         opened: Instant,
+        holder: Holder,
     ) -> Result<ProducerIdentity, TransactionError> {
         let owned_id = id.to_owned();
-        let work = async move |coordinator| handle(&coordinator, hold, &owned_id, action, opened).await;
+        let work = async move |coordinator| handle(&coordinator, hold, &owned_id, action, opened, holder).await;
         match self.at_coordinator(hold, id, work).await.map_err(ErrorCode::from).flatten() {
             Ok(Response::Done(producer)) => Ok(producer),
             Ok(Response::OldConnection) => Err(TransactionError::OldConnection),
@@ -105,12 +107,13 @@ async fn handle(
     id: &str,
     action: Action,
     opened: Instant,
+    holder: Holder,
 ) -> Result<Response, ErrorCode> {
     let state = coordinator.state();
     let connection = ConnectionTime(opened.saturating_duration_since(state.serving_since).as_micros() as u64);
     let mut request = Request { action, connection, fresh_id: None };
     loop {
-        match coordinator.ask(|ids, now, waiter| ids.handle(now, waiter, id, request.clone())).await? {
+        match coordinator.ask(|ids, now, waiter| ids.used_by(&holder).handle(now, waiter, id, request.clone())).await? {
             Response::NeedsProducerId => {
                 let allocated = new_producer_id(state).await.map_err(|_| ErrorCode::CoordinatorLoadInProgress)?;
                 request.fresh_id = Some(ProducerId::transactional(allocated, coordinator.partition().partition));

@@ -10,6 +10,8 @@ pub(crate) struct WorkBudget {
     pub(crate) small_bytes: usize,
     /// The part for grants of any size.
     pub(crate) large_bytes: usize,
+    /// Further bytes in each of the two parts, for the principals that have not filled it.
+    pub(crate) reserve_bytes: usize,
     /// The most that one request may have. It follows from the memory of the node, not from the number of shards.
     pub(crate) request_bytes_max: usize,
     /// Tasks of native requests beyond [`limits::TASK_FREE_COUNT`] for each connection.
@@ -24,6 +26,7 @@ impl WorkBudget {
         Self {
             small_bytes: (4 * part).max(limits::WORK_SMALL_BYTES_MAX),
             large_bytes,
+            reserve_bytes: (2 * part).max(limits::WORK_SMALL_BYTES_MAX),
             request_bytes_max: large_bytes.saturating_mul(shards.into()).min(limits::WORK_BYTES_MAX),
             task_count: 2 * part / limits::TASK_BYTES,
         }

@@ -16,6 +16,7 @@ use ouzel_protocol::kafka::{
     KafkaError, OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic, OffsetFetchGroup,
     OffsetFetchRequest, OffsetFetchResponse,
 };
+use ouzel_protocol::native::{Api, PurgeRequest, PurgeResponse};
 use support::directory;
 use support::kafka::KafkaClient;
 use support::log;
@@ -155,6 +156,10 @@ fn neighbour(group: &str) -> String {
 fn restarted(data_dir: &Path, other: &str) -> (Option<i64>, Option<i64>) {
     let (broker, mut client) = start(data_dir);
     let found = (committed(&mut client, "readers"), committed(&mut client, other));
+    let request = PurgeRequest { holder: "Address:127.0.0.1".to_owned(), deletes: false };
+    let response = support::Client::connect(broker.addresses().native).call(Api::Purge, |out| request.encode(out));
+    let held = PurgeResponse::decode(&response).expect("a response").groups.names;
+    assert_eq!(held.iter().any(|name| name == "readers"), found.0.is_some(), "a loaded group has its holder");
     broker.stop().expect("it stops");
     found
 }

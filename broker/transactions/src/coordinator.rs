@@ -5,17 +5,22 @@
 //! which hides its entry in the table.
 
 mod connections;
+mod holder_numbers;
+mod holders;
 mod id_table;
 mod pages;
 mod producer;
+mod room;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::rc::Rc;
 
+use ouzel_broker_core::allowance::{Claimant, Ledger};
 use ouzel_broker_core::coordination::{MonotonicMs, Now, Waiter};
 use ouzel_broker_core::heap_bytes;
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::peer::{EnrolRequest, Enrolment, ResolveRequest};
 use ouzel_protocol::{ErrorCode, Marker, ProducerId, ProducerIdentity};
 
@@ -26,20 +31,12 @@ use id_table::{IdTable, PACKED_BYTES};
 use producer::{Context, PARTICIPANT_BYTES, Producer};
 
 pub use producer::TransactionCounts;
+pub use room::Room;
 
 /// Memory of a busy id without its name and its participants. It is in three trees, whose nodes may be half empty.
 const BUSY_BYTES: usize = 2 * (size_of::<Producer>() + 4 * size_of::<(TransactionalId, u64)>());
 /// Bytes of packed ids after which a slice ends. The work on a slice may grow with each byte of a name.
 const SLICE_BYTES: usize = 8_192;
-
-/// The memory that the next event may add, in bytes (rule X12).
-#[derive(Clone, Copy, Debug)]
-pub struct Room {
-    /// Memory for a new id.
-    pub id_bytes: usize,
-    /// Memory for the transaction of an id that exists.
-    pub transaction_bytes: usize,
-}
 
 /// The position of a walk through the ids of a coordinator.
 #[derive(Clone, Debug)]
@@ -77,8 +74,10 @@ pub struct TransactionCoordinator {
     alarms: BTreeSet<(MonotonicMs, TransactionalId)>,
     open_count: usize,
     ending_count: usize,
-    busy_bytes: usize,
+    busy_bytes: Ledger,
     room: Room,
+    /// The client of the present request, or the holder of the present record; otherwise unknown.
+    caller: Holder,
     /// Set if the last event was refused for want of memory.
     is_short: Cell<bool>,
     expiry_at: MonotonicMs,
@@ -102,8 +101,9 @@ impl TransactionCoordinator {
             alarms: BTreeSet::new(),
             open_count: 0,
             ending_count: 0,
-            busy_bytes: 0,
-            room: Room { id_bytes: usize::MAX, transaction_bytes: usize::MAX },
+            busy_bytes: Ledger::default(),
+            room: Room::default(),
+            caller: Holder::UNKNOWN,
             is_short: Cell::new(false),
             expiry_at: MonotonicMs::NEVER,
             expiry_from: 0,
@@ -114,13 +114,15 @@ impl TransactionCoordinator {
 
     /// Applies a record of the log, before the start.
     pub fn apply(&mut self, TransactionRecord { id, state }: TransactionRecord) {
+        let stored_holder = std::mem::take(&mut self.caller);
         if id.is_empty() {
             return self.retire_all();
         }
-        let was_busy = self.take_busy(&id).is_some();
+        let busy_holder = self.take_busy(&id).map(|busy| busy.holder);
         let Some(state) = state else { return self.table.remove(&id) };
-        let producer = Producer::new(id, state);
-        if !was_busy && !producer.is_idle() {
+        let mut producer = Producer::new(id, state);
+        producer.holder = if stored_holder == Holder::UNKNOWN { self.holder(&producer.id) } else { stored_holder };
+        if busy_holder.as_ref() != Some(&producer.holder) && !producer.is_idle() {
             self.table.set(&producer);
         }
         self.put(producer);
@@ -142,9 +144,10 @@ impl TransactionCoordinator {
         self.config = config;
     }
 
-    /// Sets the memory that the next event may add. Without a call, there is no limit.
+    /// Sets the memory that the next event may add, and forgets the caller. Without a call, there is no limit.
     pub fn set_room(&mut self, room: Room) {
         self.room = room;
+        self.caller = Holder::UNKNOWN;
         self.is_short.set(false);
     }
 
@@ -160,6 +163,7 @@ impl TransactionCoordinator {
             }
             _ => None,
         };
+        self.room.charge_to(&self.caller, &self.caller);
         let response = match (refusal, &request.action) {
             (Some(error), _) => Response::Refused(error),
             _ if self.busy.contains_key(id) || self.table.get(id).is_some() => {
@@ -167,13 +171,15 @@ impl TransactionCoordinator {
                 return effects;
             }
             (_, Action::Init { timeout_ms, known }) => match request.fresh_id {
-                _ if PACKED_BYTES + id.len() > self.room.id_bytes => {
+                _ if !self.room.ids.admits(Claimant::Newcomer, PACKED_BYTES + id.len()) => {
                     self.is_short.set(true);
                     Response::Refused(ErrorCode::CoordinatorNotAvailable)
                 }
                 None => Response::NeedsProducerId,
                 Some(fresh) => {
-                    self.put(Producer::first(id.into(), fresh, timeout_ms.unsigned_abs(), *known));
+                    let mut producer = Producer::first(id.into(), fresh, timeout_ms.unsigned_abs(), *known);
+                    producer.holder = self.caller.clone();
+                    self.put(producer);
                     let first = self.change(now, id, &mut effects, Producer::welcome);
                     Response::Done(first.expect("it was added"))
                 }
@@ -284,12 +290,7 @@ impl TransactionCoordinator {
 
     /// Returns the memory of the ids, in bytes.
     pub fn bytes(&self) -> usize {
-        self.table.bytes() + self.busy_bytes
-    }
-
-    /// Returns the part of that memory that is freed when all transactions have ended.
-    pub fn transaction_bytes(&self) -> usize {
-        self.busy_bytes
+        self.table.bytes() + self.busy_bytes.total()
     }
 
     /// Returns whether the last event has met the limit of memory.
@@ -354,10 +355,16 @@ impl TransactionCoordinator {
         change: impl FnOnce(&mut Producer, &mut Context<'_>) -> R,
     ) -> Option<R> {
         let mut producer = self.take_busy(id).or_else(|| self.table.get(id))?;
+        let may_pass = self.charge_id(&producer);
+        let record_count = effects.records.len();
         let Self { config, counts, room, is_short, loaded_at, .. } = &*self;
-        let room_bytes = room.transaction_bytes;
-        let mut ctx = Context { now, config, counts, room_bytes, is_short, loaded_at: *loaded_at, effects };
+        let mut ctx = Context { now, config, counts, room, is_short, loaded_at: *loaded_at, effects };
         let result = change(&mut producer, &mut ctx);
+        let is_refused = || effects.responses.iter().any(|(_, response)| matches!(response, Response::Refused(_)));
+        if may_pass && effects.records.len() > record_count && !is_refused() {
+            producer.holder = self.caller.clone();
+            self.table.set(&producer);
+        }
         self.put(producer);
         self.expiry_at = self.expiry_at.min(now.monotonic.after(self.config.expiry_pause_ms()));
         Some(result)
@@ -369,7 +376,7 @@ impl TransactionCoordinator {
         self.alarms.remove(&(producer.deadline(), producer.id.clone()));
         self.open_count -= usize::from(producer.state.open.is_some());
         self.ending_count -= usize::from(producer.state.ending.is_some());
-        self.busy_bytes -= bytes_of(&producer);
+        self.busy_bytes.replace(&producer.holder, bytes_of(&producer), 0);
         Some(producer)
     }
 
@@ -383,7 +390,7 @@ impl TransactionCoordinator {
         self.alarms.extend(Some(producer.deadline()).filter(|at| *at != MonotonicMs::NEVER).map(|at| (at, id.clone())));
         self.open_count += usize::from(producer.state.open.is_some());
         self.ending_count += usize::from(producer.state.ending.is_some());
-        self.busy_bytes += bytes_of(&producer);
+        self.busy_bytes.replace(&producer.holder, 0, bytes_of(&producer));
         self.busy.insert(id.clone(), producer);
     }
 }

@@ -35,6 +35,19 @@ class Authority:
         certificate = openssl("x509", "-req", "-CA", self.file, "-CAkey", self.key, "-days", days, *extensions, given=request)
         return self.stage.write(f"{name}.pem", certificate + contents(key))
 
+    def issue_for(self, name, seconds):
+        """Does the same as `issue`, for a certificate that expires after this many seconds."""
+        key, write = self.stage.path(f"{name}.key"), self.stage.write
+        request = write("request", openssl("req", "-new", *NEW_KEY, "-subj", f"/CN={name}", "-keyout", key))
+        files = f"database={write('issued', '')}\nserial={self.stage.path('serial')}"
+        config = write("ca.conf", f"[own]\n{files}\npolicy=names\n[names]\nCN=supplied\n")
+        certificate = openssl(
+            "ca", "-batch", "-notext", "-config", config, "-name", "own", "-cert", self.file, "-keyfile", self.key,
+            "-in", request, "-outdir", self.stage.directory, "-rand_serial", "-md", "sha256",
+            "-extfile", write("extensions", "subjectAltName=IP:127.0.0.1\n"),
+            "-enddate", time.strftime("%Y%m%d%H%M%SZ", time.gmtime(time.time() + seconds)))
+        return write(f"{name}.pem", certificate + contents(key))
+
 
 def showing(stage, identity):
     """Returns the TLS settings of a client that shows a certificate."""
@@ -77,7 +90,7 @@ class Provider(http.server.ThreadingHTTPServer):
 
     def __init__(self, *keys):
         super().__init__(("127.0.0.1", 0), KeySetHandler)
-        self.request_count = 0
+        self.request_count, self.authorization = 0, None
         self.publish(*keys)
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
@@ -97,6 +110,7 @@ class Provider(http.server.ThreadingHTTPServer):
 class KeySetHandler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         self.server.request_count += 1
+        self.server.authorization = self.headers["Authorization"]
         self.send_response(200)
         self.send_header("Content-Length", len(self.server.key_set))
         self.end_headers()

@@ -372,7 +372,7 @@ class Checks:
             browser.size(*LARGE_SCREEN)
             browser.scheme("light")
             cluster.nodes[2].kill()
-            there.page("cluster", "Node 3 is down", "Replica sets")
+            there.page("cluster", "Node 3 is down", "Replica sets", "Nodes without a report: 3.", "Address:127.0.0.1")
             browser.screenshot(f"{self.pictures}/cluster-down.png")
             there.page("topics/spread/messages", " is offline.", "Shown: 2.")
             self.page("overview")

@@ -35,6 +35,8 @@ def run(results, stage):
         rows.append([name, *(round_trip(results, node, name, client, mechanism, *found[mechanism]) for mechanism in MECHANISMS)])
         check_wrong_password(results, node, name, client, found[logins.SCRAM_256][0])
         client.end()
+        # The failures of this library must not delay the logins of the next one.
+        node.run("user", "password", WRITER, "--new-password-file", stage.write("password", password_of(WRITER)))
     print(table(rows))
 
 

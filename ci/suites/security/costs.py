@@ -15,6 +15,7 @@ import confluent_kafka
 
 from harness import brokers, hosts, kafka, logins, wire
 from harness.results import table
+from harness.security.stage import TOKEN_USER
 
 USER, TOPIC_PREFIX = "measured", "costs-"
 CPU_ROUNDS, RECORDS, RECORD_BYTES = 11, 16_384, 16_384
@@ -115,7 +116,8 @@ def measure_latency(results, stage):
         for _, (name, (attacker, mechanism)) in itertools.product(range(LATENCY_ROUNDS), floods.items()):
             attacker.start()
             if mechanism:
-                wrong = logins.Login(stage.authority_file, USER, "a-wrong-password", mechanism)
+                # Only this user's failures are not slowed down.
+                wrong = logins.Login(stage.authority_file, TOKEN_USER, "a-wrong-password", mechanism)
                 attacker.call("fail_logins", login=dataclasses.asdict(wrong), count=LOGINS_PER_S)
             time.sleep(WARM_UP_S)
             attacker.call("failed_logins")

@@ -49,7 +49,8 @@ def replace_disk(cluster):
 def shrink(cluster):
     node = cluster.nodes[2]
     cluster.let_leave(node)
-    cluster.order("remove", node.id)
+    if "ouzel token rotate" not in cluster.order("remove", node.id):
+        raise RuntimeError("the removal advises no rotation of the token")
     cluster.wait_until_whole()
 
 

@@ -17,7 +17,9 @@ SKIPPED_S, MEASURED_S = 2, 15
 BATCH = wire.batch(bytes(8000), timestamp=-1)
 # A few connections must reach their quota although each request waits for the disk.
 LARGE_BATCH = wire.batch(bytes(100_000), timestamp=-1)
-SOURCE, SINK = "source", "sink"
+SOURCE, SINK, BACKLOG = "source", "sink", "backlog"
+# One request of each of these connections is more than the quota of the whole run.
+CROWD = 80
 
 # `move(connection)` returns the bytes that it has moved, and `throttle_time_ms`.
 Load = collections.namedtuple("Load", "title user count move kind client_ids", defaults=[connections.Kafka, ["suites"]])
@@ -29,30 +31,45 @@ def run(results, stage):
     source, sink = (connections.native_id(admin.create_topic(topic)) + bytes(4) for topic in (SOURCE, SINK))
     for _ in range(3):
         until([], lambda: schemas.errors(admin.append(SOURCE, BATCH)))
+    admin.create_topic(BACKLOG)
+    for _ in range(100):
+        until([], lambda: schemas.errors(admin.append(BACKLOG, LARGE_BATCH)))
     loads = [Load("a producer with 1 connection", "producer-1", 1, produce_large),
              Load("a producer with 8 connections and client ids", "producer-8", 8, produce, client_ids=list("abcdefgh")),
              Load("a producer with 5 requests in flight", "hasty", 2, lambda connection: produce(connection, 5)),
              Load("a producer that reconnects for each request", "restless", 3, lambda _: produce_once(log_in(node, "restless"))),
              Load("a consumer with 1 connection", "consumer-1", 1, fetch), Load("a consumer with 8 connections", "consumer-8", 8, fetch),
+             Load(f"a producer with {CROWD} connections", "crowd", CROWD, produce_large),
+             Load("a consumer that reconnects for each request", "restless-consumer", 3, lambda _: fetch_once(log_in(node, "restless-consumer"))),
              Load("a native producer", "native-producer", 2, lambda connection: produce_natively(connection, sink), Native),
              Load("a native consumer", "native-consumer", 2, lambda connection: fetch_natively(connection, source), Native),
              Load("a client id with a quota", "shared", 2, produce_large, client_ids=["limited"])]
     admin.add_users("librdkafka", *(load.user for load in loads))
-    admin.grant(acl("*", "All", "Topic", "*"))
+    admin.grant(acl("*", "All", "Topic", "*"), acl("*", "All", "Group", "*"))
     set_quota(admin, "client-id", "limited", BYTES_PER_S)
     for user in ["librdkafka", *(load.user for load in loads[:-1])]:
         set_quota(admin, "user", user, BYTES_PER_S)
     clients = {load.title: [client(node, load, name) for name in itertools.islice(itertools.cycle(load.client_ids), load.count)] for load in loads}
+    assignments = []
+    members = [library_consumer(stage.librdkafka(node, "librdkafka"), group, assignments) for group in "ab"]
     start = time.monotonic() + SKIPPED_S
-    with concurrent.futures.ThreadPoolExecutor(sum(load.count for load in loads) + 1) as pool:
+    with concurrent.futures.ThreadPoolExecutor(sum(load.count for load in loads) + 3) as pool:
         running = {load.title: [pool.submit(measure, start, lambda one=one, load=load: load.move(one)) for one in clients[load.title]] for load in loads}
         running["a producer of librdkafka"] = [pool.submit(measure, start, library_producer(stage.librdkafka(node, "librdkafka")))]
+        running["a pair of librdkafka's consumers"] = [pool.submit(measure, start, move) for _, move in members]
         time.sleep(SKIPPED_S)
         results.equal("a user without a quota is not throttled meanwhile", [produce(admin, 20)[1] for _ in range(10)], [0] * 10)
+        time.sleep(max(0, start + MEASURED_S - time.monotonic()))
+        set_quota(admin, "user", "crowd", None)
+    for consumer, _ in members:
+        consumer.close()
+    results.equal("librdkafka's consumers stay in their groups", sorted(assignments), ["a", "b"])
     for title, futures in running.items():
         moved, throttles = zip(*(future.result() for future in futures))
         share = sum(moved) / MEASURED_S / BYTES_PER_S
         results.check(abs(share - 1) <= TOLERANCE, f"{title} gets its quota: {share:.0%}")
+        if 1 < len(moved) < CROWD and "reconnects" not in title:
+            results.check(min(moved) >= max(moved) / 2, f"and its connections take turns: {moved}")
         if "native" not in title:
             results.check(max(throttles) > 0, "and is told of its pauses in throttle_time_ms")
     removal(results, node, admin)
@@ -97,9 +114,14 @@ def produce_once(connection):
         return produce_large(connection)
 
 
-def fetch(connection):
-    response = connection.read(SOURCE, MaxWaitMs=500)
+def fetch(connection, topic=SOURCE):
+    response = connection.read(topic, MaxWaitMs=500)
     return sum(len(records or b"") for records in schemas.values(response, "Records")), response["ThrottleTimeMs"]
+
+
+def fetch_once(connection):
+    with connection:
+        return fetch(connection, BACKLOG)
 
 
 def produce_natively(connection, place):
@@ -124,6 +146,16 @@ def library_producer(settings):
         producer.poll(0.1)
         return sum(delivered), max(throttles, default=0)
     return move
+
+
+def library_consumer(settings, group, assignments):
+    """Returns a member of a group that has begun to read, and its `move`. Notes each of its assignments."""
+    throttles = []
+    consumer = confluent_kafka.Consumer({**settings, "log_level": 2, "group.id": group, "group.protocol": "consumer", "auto.offset.reset": "earliest",
+                                         "max.partition.fetch.bytes": len(LARGE_BATCH), "throttle_cb": lambda event: throttles.append(event.throttle_time)})
+    consumer.subscribe([BACKLOG], on_assign=lambda _, partitions: assignments.extend(group for _ in partitions))
+    consumer.poll(30)
+    return consumer, lambda: (len(consumer.poll(0.1) or b""), max(throttles, default=0))
 
 
 def removal(results, node, admin):

@@ -20,14 +20,15 @@ NAMES = {"topic": TOPIC, "group": GROUP, "partition": 0, "node": 77, "id": 1, "u
 NEW_ACLS = {"preset": {"role": "producer", "principal": "User:absent", "topics": [["literal", "other"]]}}
 
 ROUTES = [
-    *(Route("GET", path, "Describe Cluster") for path in ("/metrics", "/cluster", "/cluster/moves", "/history", "/shards", "/connections", "/security",
-                                                          "/users", "/acls", "/log")),
+    *(Route("GET", path, "Describe Cluster") for path in ("/metrics", "/cluster", "/cluster/moves", "/cluster/usage", "/cluster/usage/topics",
+                                                         "/history", "/shards",
+                                                          "/connections", "/security", "/users", "/acls", "/log")),
     *(Route(method, path, "Alter Cluster", body) for method, path, body in [
         ("POST", "/cluster/balance", {"dry_run": True}), ("POST", "/cluster/rescue", {"accept_loss": False}), ("POST", "/cluster/upgrade", {}),
         ("POST", "/cluster/nodes/{node}/departure", {"departure": None}), ("POST", "/verifications", {"topic": PUBLIC}),
         ("GET", "/verifications/{id}", None), ("POST", "/security/enforce", {"force": False}), ("PATCH", "/users/{user}", {"password": "new"}),
         ("DELETE", "/users/{user}", None), ("POST", "/users", {"user": "by-http", "password": "new"}), ("POST", "/acls", NEW_ACLS),
-        ("DELETE", "/acls", NEW_ACLS), ("POST", "/log", {"level": None})]),
+        ("DELETE", "/acls", NEW_ACLS), ("POST", "/log", {"level": None}), ("POST", "/security/test-ca", {"seconds": 1})]),
     *(Route(method, path, "") for method, path in [("GET", "/topics"), ("GET", "/groups"), ("GET", "/cluster/groups"), ("GET", "/session"),
                                                    ("POST", "/session"), ("GET", "/transactions")]),
     Route("POST", "/transactions/{id}/abort", "Alter Cluster", {}),

@@ -1,8 +1,11 @@
 """A running cluster becomes secure without downtime: open, then permissive, then enforcing."""
+import shutil
+
 import pytest
 
 from harness import brokers, kafka, logins, nodes, wire
 from harness.results import until
+from harness.security import peer_port
 from harness.security import stage as stages
 from harness.security.load import Load
 
@@ -22,11 +25,6 @@ class Cluster(nodes.Cluster):
 
 
 @pytest.fixture
-def stage(testbed):
-    return testbed.enter_context(stages.Stage(testbed.binary, testbed.directory, testbed.installed))
-
-
-@pytest.fixture
 def cluster(testbed, stage):
     """Three running nodes without a token."""
     cluster = Cluster(stage.binary, stage.path("cluster"), 3, stage=stage)
@@ -38,12 +36,15 @@ def cluster(testbed, stage):
 def test_a_cluster_under_load_becomes_secure_and_loses_no_record(cluster, stage):
     first = cluster.nodes[0]
     first.run("topic", "create", TOPIC, "--partitions", 3, login={})
+    plant_password(cluster, "intruder")
 
     with Load(OLD_CLIENT, TOPIC, {"bootstrap.servers": cluster.bootstrap}) as old:
         assert old.goes_on()
         for node in cluster.nodes:
+            assert open_peer_ports(cluster) == [1, 2, 3]
             restart(cluster, node, {"token.file": stage.token_file, "security.mode": "permissive"})
             assert old.goes_on(), f"after node {node.id} has got the token"
+        assert until([], lambda: open_peer_ports(cluster), WITHIN_S) == []
         check_permissive(first)
         assert old.goes_on()
 
@@ -57,17 +58,67 @@ def test_a_cluster_under_load_becomes_secure_and_loses_no_record(cluster, stage)
     with Load("new-client", TOPIC, stage.librdkafka(cluster, USER)) as new:
         assert new.goes_on()
         assert new.name not in [one["client_id"] for one in first.security_status()["violations"]]
+        assert first.security_status()["early_users"] == ["intruder"]
+        assert "passwords of intruder" in first.command_line("security", "enforce", "--force").stderr
+        first.run("user", "delete", "intruder")
         # The nodes still remember the plain client.
         first.run("security", "enforce", "--force")
         assert until(["enforcing"] * 3, first.security_modes, WITHIN_S) == ["enforcing"] * 3
         assert new.goes_on()
         check_enforcing(cluster, stage)
+        for node in cluster.nodes:
+            restart(cluster, node, {"token.file": stage.token_file})
         assert new.goes_on()
 
     admin = logins.Login(stage.authority_file, logins.ADMIN, stage.admin_password)
     reader = kafka.Client(cluster.bootstrap, login=admin.librdkafka())
     assert old.faults(reader) == []
     assert new.faults(reader) == []
+
+
+@pytest.mark.slow
+def test_the_peer_ports_of_a_permissive_cluster_never_open_again(cluster, stage):
+    permissive = {"token.file": stage.token_file, "security.mode": "permissive"}
+    first, second, third = cluster.nodes
+    for node in (first, second):
+        restart(cluster, node, permissive)
+    stage.create_user(first, USER)
+    while leader_of(cluster) is third:
+        restart(cluster, third, {})
+    assert b"only over a link with the cluster token" in plant_password(cluster, logins.ADMIN)
+    restart(cluster, third, permissive)
+    assert until([], lambda: open_peer_ports(cluster), WITHIN_S) == []
+
+    second.end()
+    shutil.rmtree(second.data)
+    cluster.start()
+    cluster.add().settings = permissive
+    cluster.start()
+    assert open_peer_ports(cluster) == [], "with a wiped node and a new one"
+
+    cluster.stop()
+    check_needs_token(third)
+    third.settings = permissive
+    third.spawn()
+    assert until(False, lambda: peer_port.is_open(third), WITHIN_S) is False, "alone after a restart"
+    cluster.start()
+    assert open_peer_ports(cluster) == []
+    assert second.security_status()["early_users"] == [USER]
+    follower = cluster.others(leader_of(cluster))[0]
+    follower.run("security", "enforce", "--force", "--keep-passwords")
+
+
+def open_peer_ports(cluster):
+    return [node.id for node in cluster.nodes if peer_port.is_open(node)]
+
+
+def leader_of(cluster):
+    return cluster.node(cluster.nodes[0].replica_sets()[nodes.METADATA_SET]["leader"])
+
+
+def plant_password(cluster, user):
+    leader = leader_of(cluster)
+    return peer_port.set_password(leader, cluster.others(leader)[0], user)
 
 
 def check_permissive(node):
@@ -89,14 +140,17 @@ def check_enforcing(cluster, stage):
 
     node = cluster.nodes[-1]
     node.end(is_clean=True)
+    check_needs_token(node)
+    restart(cluster, node, {"token.file": stage.token_file, "security.mode": "permissive"})
+    assert not serves_plain_client(node), "the setting `permissive` opens a node again"
+
+
+def check_needs_token(node):
     node.settings, logged = {}, len(node.logged())
     node.spawn()
     assert until(True, node.has_failed, WITHIN_S), "a node starts without a token"
     assert "--token-file" in node.logged()[logged:]
-
     node.process = None
-    restart(cluster, node, {"token.file": stage.token_file, "security.mode": "permissive"})
-    assert not serves_plain_client(node), "the setting `permissive` opens a node again"
 
 
 def restart(cluster, node, settings):

@@ -7,9 +7,10 @@ use std::fmt;
 use std::io::Write;
 
 use crc_fast::{CrcAlgorithm, Digest, checksum};
+use flate2::write::GzEncoder;
 use flate2::{Compression, Decompress, FlushDecompress, Status};
 
-use super::pieces::Step;
+use super::pieces::{Step, TAKEN_BYTES_MAX};
 use super::{Codec, CodecError};
 
 /// Bytes of a header without optional fields: magic, method, flags, time, extra flags, system.
@@ -25,13 +26,17 @@ const FLAG_COMMENT: u8 = 0x10;
 const CUT: &str = "a member is truncated";
 
 pub(super) fn compress(bytes: &[u8], level: Option<i32>, out: &mut Vec<u8>) -> Result<(), CodecError> {
+    let mut encoder = encoder(level, out)?;
+    encoder.write_all(bytes).and_then(|()| encoder.try_finish()).map_err(|error| Codec::Gzip.refused(error))
+}
+
+pub(super) fn encoder<W: Write>(level: Option<i32>, out: W) -> Result<GzEncoder<W>, CodecError> {
     let level = match level {
         None | Some(-1) => Compression::default(),
         Some(level @ 0..=9) => Compression::new(level.unsigned_abs()),
         Some(level) => return Err(Codec::Gzip.refused(format_args!("no level {level}"))),
     };
-    let mut encoder = flate2::write::GzEncoder::new(out, level);
-    encoder.write_all(bytes).and_then(|()| encoder.try_finish()).map_err(|error| Codec::Gzip.refused(error))
+    Ok(GzEncoder::new(out, level))
 }
 
 /// The state of a run of members between two pieces.
@@ -76,7 +81,8 @@ impl Stream {
             };
             let taken_before = inflate.total_in();
             let given_before = inflate.total_out();
-            let status = inflate.decompress(rest, piece, FlushDecompress::None);
+            let front = rest.get(..TAKEN_BYTES_MAX).unwrap_or(rest);
+            let status = inflate.decompress(front, piece, FlushDecompress::None);
             let status = status.map_err(|error| Codec::Gzip.malformed(error))?;
             taken += (inflate.total_in() - taken_before) as usize;
             let given = (inflate.total_out() - given_before) as usize;
@@ -90,12 +96,10 @@ impl Stream {
                 }
                 taken += TRAILER_BYTES;
                 self.member = None;
-            } else if given == 0 {
+            } else if given == 0 && inflate.total_in() == taken_before {
                 return Err(malformed(CUT));
             }
-            if given > 0 {
-                return Ok(Step::Piece { taken, given: 0..given });
-            }
+            return Ok(Step::Piece { taken, given: 0..given });
         }
     }
 }

@@ -33,8 +33,7 @@ const HISTORY_BYTES: usize = 64 * 1024;
 const CUT: &str = "the frame is truncated";
 
 pub(super) fn compress(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), CodecError> {
-    let info = FrameInfo::new().block_size(BlockSize::Max64KB).block_mode(BlockMode::Independent);
-    let mut encoder = FrameEncoder::with_frame_info(info, out);
+    let mut encoder = encoder(out);
     encoder.write_all(bytes).map_err(|error| Codec::Lz4.refused(error))?;
     // The encoder starts the frame with its first write, and an empty output is no valid frame.
     if bytes.is_empty() {
@@ -42,6 +41,11 @@ pub(super) fn compress(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), CodecError
     }
     encoder.finish().map_err(|error| Codec::Lz4.refused(error))?;
     Ok(())
+}
+
+pub(super) fn encoder<W: Write>(out: W) -> FrameEncoder<W> {
+    let info = FrameInfo::new().block_size(BlockSize::Max64KB).block_mode(BlockMode::Independent);
+    FrameEncoder::with_frame_info(info, out)
 }
 
 /// The state of a frame between two blocks.
@@ -72,45 +76,46 @@ impl Stream {
         self.history.clear();
     }
 
-    /// Decompresses the next block of `bytes` into `piece`, which grows to the frame's block size.
-    pub(super) fn next(&mut self, bytes: &[u8], piece: &mut Vec<u8>) -> Result<Step, CodecError> {
-        self.next_block(bytes, piece).map_err(|what| Codec::Lz4.malformed(what))
-    }
-
-    fn next_block(&mut self, bytes: &[u8], piece: &mut Vec<u8>) -> Result<Step, &'static str> {
+    /// Decompresses the next block of `bytes` into `piece`, which grows to the frame's block size or to `bytes_max`.
+    pub(super) fn next(&mut self, bytes: &[u8], piece: &mut Vec<u8>, bytes_max: usize) -> Result<Step, CodecError> {
+        let malformed = |what: &str| Codec::Lz4.malformed(what);
         if self.is_ended {
             return Ok(Step::End);
         }
         let mut rest = bytes;
         let frame = match &mut self.frame {
             Some(frame) => frame,
-            slot => slot.insert(Frame::read(&mut rest)?),
+            slot => slot.insert(Frame::read(&mut rest).map_err(malformed)?),
         };
-        if piece.len() < frame.block_bytes_max {
-            piece.resize(frame.block_bytes_max, 0);
+        let Some(block) = frame.block(&mut rest).map_err(malformed)? else {
+            if !rest.is_empty() {
+                return Err(malformed("the frame does not end where its bytes end"));
+            }
+            self.is_ended = true;
+            return Ok(Step::End);
+        };
+
+        // Some clients announce blocks of 4 MiB for every batch. So only a block that does not fit is too large.
+        let room = frame.block_bytes_max.min(bytes_max);
+        if piece.len() < room {
+            *piece = vec![0; room];
         }
-        loop {
-            let Some(block) = frame.block(&mut rest)? else {
-                if !rest.is_empty() {
-                    return Err("the frame does not end where its bytes end");
-                }
-                self.is_ended = true;
-                return Ok(Step::End);
-            };
-            let target = piece.get_mut(..frame.block_bytes_max).unwrap_or_default();
-            let given = block.decompress(&self.history, target)?;
-            let plain = target.get(..given).unwrap_or_default();
-            if frame.flags & FLAG_BLOCKS_INDEPENDENT == 0 {
-                remember(&mut self.history, plain);
-            }
-            frame.given += given as u64;
-            if frame.flags & FLAG_CONTENT_CHECKSUM != 0 {
-                frame.content_hash.write(plain);
-            }
-            if given > 0 {
-                return Ok(Step::Piece { taken: bytes.len() - rest.len(), given: 0..given });
-            }
+        let target = piece.get_mut(..room).unwrap_or_default();
+        let given = match block.decompress(&self.history, target) {
+            Ok(given) => given,
+            Err(_) if room < frame.block_bytes_max => return Err(Codec::Lz4.too_large(bytes_max)),
+            Err(what) => return Err(malformed(what)),
+        };
+
+        let plain = target.get(..given).unwrap_or_default();
+        if frame.flags & FLAG_BLOCKS_INDEPENDENT == 0 {
+            remember(&mut self.history, plain);
         }
+        frame.given += given as u64;
+        if frame.flags & FLAG_CONTENT_CHECKSUM != 0 {
+            frame.content_hash.write(plain);
+        }
+        Ok(Step::Piece { taken: bytes.len() - rest.len(), given: 0..given })
     }
 }
 

@@ -10,6 +10,10 @@ use super::{Codec, CodecError};
 /// Size of a piece in bytes, if the format leaves the choice. It is small enough for a core's cache.
 pub(super) const PIECE_BYTES: usize = 64 * 1024;
 
+/// Compressed bytes that gzip or zstd read in one step, unless a block of zstd is longer. Tiny blocks cost much time,
+/// and may give no output.
+pub(super) const TAKEN_BYTES_MAX: usize = 4 * 1024;
+
 /// Memory that a codec may keep from one run of bytes to the next. It fits the window of all but the highest levels of
 /// zstd.
 const KEPT_BYTES_MAX: usize = 9 * 1024 * 1024;
@@ -20,16 +24,16 @@ pub(super) enum Step {
     Piece {
         /// Number of compressed bytes that were read for the piece.
         taken: usize,
-        /// Position in the memory for pieces. Never empty.
+        /// Position in the memory for pieces. May be empty.
         given: Range<usize>,
     },
     /// The end of the bytes, at a position where they may end.
     End,
 }
 
-/// A decompressor for one run of bytes after the other, a piece at a time.
+/// A decompressor for one run of bytes after the other, a piece at a time. Each piece takes little time.
 #[derive(Debug, Default)]
-pub(crate) struct Decompressor {
+pub struct Decompressor {
     codec: Codec,
     bytes_max: usize,
     /// Compressed bytes up to the end of the last piece.
@@ -37,6 +41,9 @@ pub(crate) struct Decompressor {
     /// Decompressed bytes up to the end of the last piece.
     given: usize,
     piece: Vec<u8>,
+    /// The part of `piece` that was not returned yet.
+    unread: Range<usize>,
+    block_bytes_max: Option<usize>,
     #[cfg(feature = "gzip")]
     gzip: super::gzip::Stream,
     #[cfg(feature = "snappy")]
@@ -48,10 +55,16 @@ pub(crate) struct Decompressor {
 }
 
 impl Decompressor {
+    /// Makes a block of LZ4 or snappy above `bytes_max` fail with [`CodecError::TooLarge`]. A block is held whole.
+    pub fn limit_blocks(&mut self, bytes_max: usize) {
+        self.block_bytes_max = Some(bytes_max);
+    }
+
     /// Starts a run of bytes that may decompress to at most `bytes_max`.
-    pub(crate) fn begin(&mut self, codec: Codec, bytes_max: usize) {
+    pub fn begin(&mut self, codec: Codec, bytes_max: usize) {
         (self.codec, self.bytes_max, self.taken, self.given) = (codec, bytes_max, 0, 0);
-        if self.piece.len() < PIECE_BYTES {
+        self.unread = 0..0;
+        if codec != Codec::None && self.piece.len() < PIECE_BYTES {
             self.piece.resize(PIECE_BYTES, 0);
         }
         match codec {
@@ -72,14 +85,16 @@ impl Decompressor {
         self.given = 0;
     }
 
-    /// Returns the next piece of `bytes`; `None` after the last one. `bytes` must be the same in every call since
-    /// [`begin`](Self::begin).
+    /// Returns the next piece of `bytes`, which may be empty; `None` after the last one. `bytes` must be the same in
+    /// every call since [`begin`](Self::begin).
     ///
     /// # Errors
     /// The bytes are malformed or decompress to more than allowed; the sender is at fault.
-    pub(crate) fn next<'a>(&'a mut self, bytes: &'a [u8]) -> Result<Option<&'a [u8]>, CodecError> {
+    pub fn next_piece<'a>(&'a mut self, bytes: &'a [u8]) -> Result<Option<&'a [u8]>, CodecError> {
         let rest = bytes.get(self.taken..).unwrap_or_default();
+        let block_bytes_max = self.block_bytes_max.unwrap_or(usize::MAX);
         let step = match self.codec {
+            _ if !self.unread.is_empty() => Step::Piece { taken: 0, given: self.unread.clone() },
             Codec::None => {
                 let piece = rest.get(..PIECE_BYTES).unwrap_or(rest);
                 self.taken += piece.len();
@@ -93,15 +108,17 @@ impl Decompressor {
             #[cfg(feature = "gzip")]
             Codec::Gzip => self.gzip.next(rest, &mut self.piece)?,
             #[cfg(feature = "snappy")]
-            Codec::Snappy => self.snappy.next(rest, &mut self.piece, self.given, self.bytes_max)?,
+            Codec::Snappy => self.snappy.next(rest, &mut self.piece, self.given, self.bytes_max, block_bytes_max)?,
             #[cfg(feature = "lz4")]
-            Codec::Lz4 => self.lz4.next(rest, &mut self.piece)?,
+            Codec::Lz4 => self.lz4.next(rest, &mut self.piece, block_bytes_max)?,
             #[cfg(feature = "zstd")]
             Codec::Zstd => self.zstd.next(rest, &mut self.piece)?,
             #[cfg(not(all(feature = "gzip", feature = "lz4", feature = "snappy", feature = "zstd")))]
             codec => return Err(CodecError::Absent { codec }),
         };
         let Step::Piece { taken, given } = step else { return Ok(None) };
+        self.unread = given.end.min(given.start + PIECE_BYTES)..given.end;
+        let given = given.start..self.unread.start;
         self.taken += taken;
         self.given += given.len();
         if self.given > self.bytes_max {
@@ -139,7 +156,7 @@ impl Decompressor {
         let mut decompressor = Self::default();
         decompressor.begin(codec, bytes_max);
         let mut out = Vec::with_capacity(bytes.len().saturating_mul(4).min(bytes_max));
-        while let Some(piece) = decompressor.next(bytes)? {
+        while let Some(piece) = decompressor.next_piece(bytes)? {
             out.extend_from_slice(piece);
         }
         Ok(out)

@@ -14,7 +14,7 @@ use super::{Codec, CodecError};
 /// | 8..12 | version, i32 big-endian: 1 |
 /// | 12..16 | compatible version, i32 big-endian: 1 |
 /// | then, repeated | block length, i32 big-endian; a bare snappy block of that length |
-const STREAM_HEADER: [u8; 16] = *b"\x82SNAPPY\x00\x00\x00\x00\x01\x00\x00\x00\x01";
+pub(super) const STREAM_HEADER: [u8; 16] = *b"\x82SNAPPY\x00\x00\x00\x00\x01\x00\x00\x00\x01";
 
 /// The length of the magic, which distinguishes a stream from a bare block.
 const MAGIC_BYTES: usize = 8;
@@ -32,6 +32,11 @@ const BLOCK_RATIO_MAX: usize = 64;
 
 pub(super) fn compress(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), CodecError> {
     out.extend_from_slice(&STREAM_HEADER);
+    append_blocks(bytes, out)
+}
+
+/// Appends `bytes` to a stream whose header is written.
+pub(super) fn append_blocks(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), CodecError> {
     let mut encoder = snap::raw::Encoder::new();
     for block in bytes.chunks(BLOCK_BYTES) {
         let length_at = out.len();
@@ -127,6 +132,7 @@ impl Stream {
         piece: &mut Vec<u8>,
         before: usize,
         bytes_max: usize,
+        block_bytes_max: usize,
     ) -> Result<Step, CodecError> {
         let mut rest = bytes;
         loop {
@@ -143,6 +149,9 @@ impl Stream {
             let block = self.blocks.next(&mut rest).map_err(|what| Codec::Snappy.malformed(what))?;
             let Some(block) = block else { return Ok(Step::End) };
             let claimed = claimed_bytes(block, before, bytes_max)?;
+            if claimed > block_bytes_max {
+                return Err(Codec::Snappy.too_large(block_bytes_max));
+            }
             if claimed > STEP_BYTES_MAX {
                 let (large, behind) = LargeBlock::new(block, claimed);
                 // The bytes of the block count as read only when `LargeBlock` reads them.
@@ -156,9 +165,7 @@ impl Stream {
             }
             let given =
                 snap::raw::Decoder::new().decompress(block, piece).map_err(|error| Codec::Snappy.malformed(error))?;
-            if given > 0 {
-                return Ok(Step::Piece { taken: bytes.len() - rest.len(), given: 0..given });
-            }
+            return Ok(Step::Piece { taken: bytes.len() - rest.len(), given: 0..given });
         }
     }
 }

@@ -8,16 +8,23 @@
 
 use std::cell::RefCell;
 use std::fmt;
-use std::io::Cursor;
+use std::io::{self, Cursor};
 use std::mem;
 
 use zstd::bulk::{Compressor, Decompressor};
-use zstd::zstd_safe::{self, DCtx, InBuffer, OutBuffer, ResetDirective};
+use zstd::stream::write::Encoder;
+use zstd::zstd_safe::{self, CParameter, DCtx, InBuffer, OutBuffer, ResetDirective};
 
-use super::pieces::Step;
+use super::pieces::{Step, TAKEN_BYTES_MAX};
 use super::{Codec, CodecError};
 
 const LEVEL_DEFAULT: i32 = 3;
+
+/// The highest level whose own window and tables are within [`HIGH_LEVEL_SIZES`].
+const SMALL_LEVEL_MAX: i32 = 6;
+/// A window of 2 MiB and tables of 6 MiB. The library reduces them for a short input. Level 22 would take 700 MiB.
+const HIGH_LEVEL_SIZES: [CParameter; 3] =
+    [CParameter::WindowLog(21), CParameter::ChainLog(20), CParameter::HashLog(19)];
 
 /// Largest output that is tried as a guess. The next attempt gets the whole cap, whose pages cost nothing until they
 /// are written, while a failed guess has filled all of its own.
@@ -50,6 +57,17 @@ pub(super) fn compress(bytes: &[u8], level: Option<i32>, out: &mut Vec<u8>) -> R
         *out = target.into_inner();
         done.map(|_| ()).map_err(refused)
     })
+}
+
+/// Returns an encoder for exactly `bytes` bytes, with a context of its own.
+pub(super) fn encoder(level: Option<i32>, bytes: usize, out: Vec<u8>) -> io::Result<Encoder<'static, Vec<u8>>> {
+    let level = level.unwrap_or(LEVEL_DEFAULT);
+    let mut encoder = Encoder::new(out, level)?;
+    encoder.set_pledged_src_size(Some(bytes as u64))?;
+    if level > SMALL_LEVEL_MAX {
+        HIGH_LEVEL_SIZES.into_iter().try_for_each(|size| encoder.set_parameter(size))?;
+    }
+    Ok(encoder)
 }
 
 pub(super) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, CodecError> {
@@ -88,7 +106,7 @@ pub(super) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Code
 }
 
 /// Returns whether the output was too small. The `zstd` crate converts the library's error number to its text.
-fn is_out_of_capacity(error: &std::io::Error) -> bool {
+fn is_out_of_capacity(error: &io::Error) -> bool {
     error.to_string().contains("Destination buffer is too small")
 }
 
@@ -98,8 +116,8 @@ pub(super) struct Stream {
     /// Created for the first frame and then reused.
     context: Option<DCtx<'static>>,
     has_frame: bool,
-    /// Whether a frame has begun but is not complete.
-    is_in_frame: bool,
+    /// The compressed bytes that complete the next block; 0 between frames.
+    missing: usize,
 }
 
 impl fmt::Debug for Stream {
@@ -112,7 +130,7 @@ impl Stream {
     /// Resets the state for another run of bytes.
     pub(super) fn begin(&mut self) {
         self.has_frame = false;
-        self.is_in_frame = false;
+        self.missing = 0;
         if let Some(context) = &mut self.context
             && context.reset(ResetDirective::SessionOnly).is_err()
         {
@@ -138,27 +156,19 @@ impl Stream {
             Some(context) => context,
             slot => slot.insert(DCtx::try_create().ok_or_else(|| Codec::Zstd.malformed("no memory for a context"))?),
         };
-        let mut taken = 0;
-        loop {
-            let rest = bytes.get(taken..).unwrap_or_default();
-            if rest.is_empty() && self.has_frame && !self.is_in_frame {
-                return Ok(Step::End);
-            }
-            let mut input = InBuffer::around(rest);
-            let mut output = OutBuffer::around(&mut *piece);
-            let missing = context
-                .decompress_stream(&mut output, &mut input)
-                .map_err(|code| Codec::Zstd.malformed(zstd_safe::get_error_name(code)))?;
-            let given = output.pos();
-            taken += input.pos();
-            self.has_frame = true;
-            self.is_in_frame = missing != 0;
-            if given > 0 {
-                return Ok(Step::Piece { taken, given: 0..given });
-            }
-            if self.is_in_frame && taken == bytes.len() {
-                return Err(Codec::Zstd.malformed("a frame is truncated"));
-            }
+        if bytes.is_empty() && self.has_frame && self.missing == 0 {
+            return Ok(Step::End);
         }
+
+        let mut input = InBuffer::around(bytes.get(..self.missing.max(TAKEN_BYTES_MAX)).unwrap_or(bytes));
+        let mut output = OutBuffer::around(piece);
+        self.missing = context
+            .decompress_stream(&mut output, &mut input)
+            .map_err(|code| Codec::Zstd.malformed(zstd_safe::get_error_name(code)))?;
+        self.has_frame = true;
+        if output.pos() == 0 && self.missing > 0 && input.pos() == bytes.len() {
+            return Err(Codec::Zstd.malformed("a frame is truncated"));
+        }
+        Ok(Step::Piece { taken: input.pos(), given: 0..output.pos() })
     }
 }

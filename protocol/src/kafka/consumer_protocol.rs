@@ -10,7 +10,7 @@
 
 use super::array::Array;
 use super::field::{Field, write_prefixed};
-use super::limits::DATA_ELEMENTS_MAX;
+use super::limits::{DATA_ELEMENTS_MAX, REQUEST_ROW_COUNT_MAX};
 use super::reader::{DecodeError, DecodeProblem, Reader, Shape};
 use super::table::structures;
 use super::writer::EncodeError;
@@ -103,7 +103,7 @@ fn shape(version: i16) -> Shape {
 
 /// Reads a message and its version. Bytes after the last known field are ignored.
 fn read<'a, T: Field<'a>>(bytes: &'a [u8], name: &'static str) -> Result<(i16, T), DecodeError> {
-    let mut reader = Reader::new(name, bytes, shape(0), DATA_ELEMENTS_MAX);
+    let mut reader = Reader::new(name, bytes, shape(0), DATA_ELEMENTS_MAX).with_rows_max(REQUEST_ROW_COUNT_MAX);
     let version = i16::read(&mut reader, "version")?;
     if version < 0 {
         return Err(reader.error("version", DecodeProblem::Version { got: version }));

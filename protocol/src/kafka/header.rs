@@ -14,7 +14,7 @@
 
 use super::api::ApiKey;
 use super::field::Field;
-use super::limits::FEW_ELEMENTS_MAX;
+use super::limits::{FEW_ELEMENTS_MAX, HEADER_ROW_COUNT_MAX};
 use super::reader::{DecodeError, Reader, Shape};
 use super::writer::{EncodeError, Writer};
 
@@ -115,7 +115,7 @@ pub fn encode_response_header(api: ApiKey, version: i16, correlation_id: i32, ou
 const HEADER: Shape = Shape { version: 0, flexible: false };
 
 fn reader<'a>(message: &'static str, frame: &'a [u8]) -> Reader<'a> {
-    Reader::new(message, frame, HEADER, FEW_ELEMENTS_MAX)
+    Reader::new(message, frame, HEADER, FEW_ELEMENTS_MAX).with_rows_max(HEADER_ROW_COUNT_MAX)
 }
 
 fn writer<'o>(message: &'static str, out: &'o mut Vec<u8>) -> Writer<'o> {

@@ -24,6 +24,18 @@ pub(super) const ADMIN_ELEMENTS_MAX: usize = 65_536;
 /// The largest number of elements in one array of a request that has no list of its own.
 pub(super) const FEW_ELEMENTS_MAX: usize = 1024;
 
+/// The most rows of a whole request: the elements of all its arrays, and its tagged fields. One request can name all
+/// topics and partitions of the largest cluster. A message is decoded in one go, and this bounds the time for that.
+pub const REQUEST_ROW_COUNT_MAX: u32 = 393_216;
+
+/// Bytes of a string that count as one more row.
+pub const ROW_TEXT_BYTES: usize = 64;
+
+/// The most rows of a header.
+pub(super) const HEADER_ROW_COUNT_MAX: u32 = 1024;
+
+const _: () = assert!(DATA_ELEMENTS_MAX + ADMIN_ELEMENTS_MAX < REQUEST_ROW_COUNT_MAX as usize);
+const _: () = assert!(STRING_BYTES_MAX / ROW_TEXT_BYTES < HEADER_ROW_COUNT_MAX as usize);
 const _: () = assert!(TOPIC_NAME_BYTES_MAX <= STRING_BYTES_MAX);
 const _: () = assert!(BATCH_BYTES_MAX < FRAME_BYTES_MAX);
 const _: () = assert!(FRAME_BYTES_MAX <= i32::MAX as usize);

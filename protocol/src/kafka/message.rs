@@ -18,6 +18,8 @@ pub trait Message<'a>: Field<'a> {
     const API: ApiKey;
     /// The name of the message in errors.
     const NAME: &'static str;
+    /// The most rows of the whole message. Responses have no such limit.
+    const ROWS_MAX: u32 = u32::MAX;
 
     /// Reads a body. Allocates nothing: arrays and strings of the result refer to `body`, and all of them were checked.
     ///
@@ -57,7 +59,7 @@ pub trait Message<'a>: Field<'a> {
 
 fn read_from<'a, M: Message<'a>>(body: &'a [u8], version: i16) -> Result<(M, Reader<'a>), DecodeError> {
     let count_max = M::API.api().elements_max;
-    let mut reader = Reader::new(M::NAME, body, shape::<M>(version), count_max);
+    let mut reader = Reader::new(M::NAME, body, shape::<M>(version), count_max).with_rows_max(M::ROWS_MAX);
     if !M::API.api().versions.contains(&version) {
         return Err(reader.error("version", DecodeProblem::Version { got: version }));
     }

@@ -28,6 +28,7 @@ macro_rules! messages {
             impl<'a> Message<'a> for $request {
                 const API: ApiKey = ApiKey::$api;
                 const NAME: &'static str = concat!(stringify!($api), " request");
+                const ROWS_MAX: u32 = limits::REQUEST_ROW_COUNT_MAX;
             }
 
             impl<'a> Message<'a> for $response {

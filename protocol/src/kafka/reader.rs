@@ -4,7 +4,7 @@
 //! Integers are big-endian. Varints have seven bits per byte, the low bits first. In *flexible* versions, lengths are
 //! unsigned varints of length + 1, and every structure ends in tagged fields (Kafka's protocol guide, KIP-482).
 
-use super::limits::STRING_BYTES_MAX;
+use super::limits::{ROW_TEXT_BYTES, STRING_BYTES_MAX};
 
 /// An error in the layout of a message of either protocol. The peer that sent the message is at fault, and its
 /// connection is closed, as in Kafka.
@@ -37,6 +37,9 @@ pub enum DecodeProblem {
     /// A count or length exceeds its limit.
     #[error("expected at most {max}, got {got}")]
     TooMany { max: usize, got: usize },
+    /// The whole message has more rows than its limit.
+    #[error("too many elements and strings in one message; split the request")]
+    TooManyRows,
     #[error("expected UTF-8")]
     NotUtf8,
     /// The number has no meaning.
@@ -81,6 +84,8 @@ pub struct Reader<'a> {
     ends_at: usize,
     shape: Shape,
     count_max: u32,
+    /// Rows that the rest of the message may have.
+    rows_left: u32,
     /// The weight of the bytes that were read.
     weight: Weight,
 }
@@ -89,7 +94,21 @@ impl<'a> Reader<'a> {
     /// Creates a reader of `bytes`. None of its arrays may have more than `count_max` elements.
     pub(super) fn new(message: &'static str, bytes: &'a [u8], shape: Shape, count_max: usize) -> Reader<'a> {
         let count_max = u32::try_from(count_max).unwrap_or(u32::MAX);
-        Reader { message, rest: bytes, ends_at: bytes.len(), shape, count_max, weight: Weight::default() }
+        let weight = Weight::default();
+        Reader { message, rest: bytes, ends_at: bytes.len(), shape, count_max, rows_left: u32::MAX, weight }
+    }
+
+    /// Limits the rows of the whole message.
+    pub(super) fn with_rows_max(self, rows_left: u32) -> Self {
+        Self { rows_left, ..self }
+    }
+
+    /// Counts rows against the limit of the message, before they are read.
+    #[inline]
+    fn take_rows(&mut self, what: &'static str, count: usize) -> Result<(), DecodeError> {
+        let left = u32::try_from(count).ok().and_then(|count| self.rows_left.checked_sub(count));
+        self.rows_left = left.ok_or_else(|| self.error(what, DecodeProblem::TooManyRows))?;
+        Ok(())
     }
 
     /// Returns the weight of the bytes that were read.
@@ -216,6 +235,7 @@ impl<'a> Reader<'a> {
         if expected > self.rest.len() {
             return Err(self.error(what, DecodeProblem::Truncated { expected, got: self.rest.len() }));
         }
+        self.take_rows(what, count.unwrap_or(0))?;
         Ok(count)
     }
 
@@ -224,6 +244,7 @@ impl<'a> Reader<'a> {
     pub(super) fn string(&mut self, what: &'static str, flexible: bool) -> Result<Option<&'a str>, DecodeError> {
         let Some(length) = self.short_length(what, flexible)? else { return Ok(None) };
         let bytes = self.take(what, length)?;
+        self.take_rows(what, length / ROW_TEXT_BYTES)?;
         self.weight.text_bytes = self.weight.text_bytes.saturating_add(u32::try_from(length).unwrap_or(u32::MAX));
         match std::str::from_utf8(bytes) {
             Ok(text) => Ok(Some(text)),
@@ -240,6 +261,7 @@ impl<'a> Reader<'a> {
         const WHAT: &str = "tagged fields";
         let count = self.uvarint(WHAT)?;
         for _ in 0..count {
+            self.take_rows(WHAT, 1)?;
             let tag = self.uvarint(WHAT)?;
             let length = usize::try_from(self.uvarint(WHAT)?).unwrap_or(usize::MAX);
             let bytes = self.take(WHAT, length)?;
@@ -248,6 +270,7 @@ impl<'a> Reader<'a> {
             if known(tag, &mut value)? {
                 value.finish(WHAT)?;
                 self.weight = value.weight;
+                self.rows_left = value.rows_left;
             }
         }
         Ok(())
@@ -303,6 +326,22 @@ mod tests {
         assert_eq!(problem(&[0xff, 0xff, 0xff, 0xfe], FIXED), DecodeProblem::Negative { got: -2 });
         assert_eq!(reader(&[0xff; 4], FIXED).count("list", 8), Ok(None));
         assert_eq!(reader(&[0], FLEXIBLE).count("list", 8), Ok(None));
+    }
+
+    #[test]
+    fn elements_strings_and_tagged_fields_share_the_rows_of_a_message() {
+        let bytes = [&[3, 65][..], &[b'x'; 64], &[2, 0, 0, 0, 0]].concat();
+        let read = |rows_max| {
+            let mut reader = reader(&bytes, FLEXIBLE).with_rows_max(rows_max);
+            reader.count("list", 1)?;
+            reader.string("name", true)?;
+            reader.tags(&mut |_, _| Ok(false))
+        };
+        assert_eq!(read(5), Ok(()));
+        for (rows_max, what) in [(1, "list"), (2, "name"), (4, "tagged fields")] {
+            let error = read(rows_max).unwrap_err();
+            assert_eq!((error.what, error.problem), (what, DecodeProblem::TooManyRows));
+        }
     }
 
     #[test]

@@ -45,6 +45,8 @@ pub enum Api {
     Control = 21,
     /// Returns the health of the cluster, of its nodes and of its topics.
     Health = 22,
+    /// Finds or deletes the groups and transactional ids of one holder.
+    Purge = 23,
 }
 
 impl Api {

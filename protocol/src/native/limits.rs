@@ -11,7 +11,7 @@ pub const TEXT_BYTES_MAX: usize = 4096;
 /// Topics named in one request or response.
 pub const TOPICS_MAX: usize = 262_144;
 /// Partitions named in one request, one response, or one topic of a metadata response.
-pub const PARTITIONS_MAX: usize = 262_144;
+pub const PARTITIONS_MAX: usize = 278_528;
 /// Nodes of a cluster in a metadata response.
 pub const NODES_MAX: usize = 4096;
 /// Shards of one node.

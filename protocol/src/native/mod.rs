@@ -24,6 +24,7 @@ mod hello;
 pub mod limits;
 mod metadata;
 mod produce;
+mod purge;
 pub(crate) mod reader;
 pub(crate) mod table;
 #[cfg(test)]
@@ -50,4 +51,5 @@ pub use metadata::{MetadataRequest, MetadataResponse, NodeInfo, PartitionInfo, T
 pub use produce::{
     ProducePartition, ProducePartitionView, ProduceRequest, ProduceResponse, ProduceResult, ProduceView, StageTimings,
 };
+pub use purge::{HeldEntries, PurgeRequest, PurgeResponse};
 pub use reader::Reader;

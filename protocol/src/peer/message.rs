@@ -141,7 +141,9 @@ choices! {
         /// Has a [`MoveRequest`](super::MoveRequest). The response is a list of [`Extent`]s, which include the entries
         /// that the receiver has stored but not applied.
         20: Remains;
-        /// Is empty. The response is a [`SecurityReport`](super::SecurityReport).
+        /// Has the seconds of a test of the new CA (`u32`), or 0. The response is a
+        /// [`SecurityReport`](super::SecurityReport) and [`SecurityDetails`](super::SecurityDetails). A binary without
+        /// feature level 7 sends an empty request, and neither sends nor gets the details.
         21: Security;
         /// Has an [`OwnerCall`](super::OwnerCall). The response is an [`OwnerResponse`](super::OwnerResponse).
         22: Owner;

@@ -18,6 +18,33 @@ structures! {
         violations: Vec<Violation>;
     }
 
+    /// The facts that a binary with feature level 7 adds to its report.
+    #[derive(Default)]
+    SecurityDetails {
+        /// The fingerprint of the token whose CA the node shows to clients. Empty if it has no token.
+        ca: String;
+        /// Set if its peer ports accept only nodes with the token.
+        refuses_plain_links: bool;
+        /// The SHA-256 of its users, ACLs and quotas. Empty without a token, and once security is enforced.
+        access_digest: String;
+        /// The clients that it has seen since a rotation has left it with the CA of an old token.
+        ca_clients: Vec<CaClient>;
+        /// The IP addresses that have refused the new CA in the last test.
+        refusing_hosts: Vec<String>;
+    }
+
+    /// A client that has logged in after it has accepted a certificate of the cluster.
+    #[derive(PartialOrd, Ord)]
+    CaClient {
+        principal: String, cut TEXT_BYTES_MAX;
+        /// Set if the certificate was one of the new CA.
+        trusts_new_ca: bool;
+        /// Set if the client was seen only before the last test.
+        is_earlier: bool;
+        host: String, cut TEXT_BYTES_MAX;
+        client_id: String, cut TEXT_BYTES_MAX;
+    }
+
     /// One reason why a client would fail under enforcement.
     #[derive(PartialOrd, Ord)]
     Violation {

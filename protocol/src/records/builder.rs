@@ -76,14 +76,6 @@ impl BatchBuilder {
         }
     }
 
-    /// Allocates memory for records of `bytes` in one step.
-    pub(super) fn reserve(&mut self, bytes: usize) {
-        match &mut self.body {
-            Body::Kafka2(records) => records.reserve(bytes),
-            Body::Native(body) => body.columns.blob.reserve(bytes),
-        }
-    }
-
     /// Appends a record. `timestamp` is in ms.
     ///
     /// If the record would exceed a limit of the batch ([`BATCH_BYTES_MAX`], [`BATCH_RECORDS_MAX`]), it is dropped, and
@@ -259,20 +251,13 @@ impl BatchBuilder {
 }
 
 /// Compresses `raw` into `compressed` and returns the codec. Returns [`Codec::None`] if `raw` should stay uncompressed.
-pub(super) fn shrink(
-    codec: Codec,
-    level: Option<i32>,
-    raw: &[u8],
-    compressed: &mut Vec<u8>,
-) -> Result<Codec, BatchError> {
+fn shrink(codec: Codec, level: Option<i32>, raw: &[u8], compressed: &mut Vec<u8>) -> Result<Codec, BatchError> {
     if codec == Codec::None {
         return Ok(Codec::None);
     }
     compressed.clear();
     codec.compress_into(raw, level, compressed)?;
-    let smaller = compressed.len() < raw.len();
-    let honest = raw.len() <= DecodeLimits::default().cap(compressed.len());
-    Ok(if smaller && honest { codec } else { Codec::None })
+    Ok(if DecodeLimits::default().is_worth_compressing(raw.len(), compressed.len()) { codec } else { Codec::None })
 }
 
 impl NativeBody {

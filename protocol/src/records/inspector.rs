@@ -162,9 +162,10 @@ impl Inspector {
         match &mut self.task {
             Task::Done(inspected) => Ok(Some(*inspected)),
             Task::Kafka2(check) => {
-                let piece = self.decompressor.next(batch.get(BATCH_HEADER_BYTES..).unwrap_or_default())?;
+                let piece = self.decompressor.next_piece(batch.get(BATCH_HEADER_BYTES..).unwrap_or_default())?;
                 let is_last = piece.is_none();
                 let read = match piece {
+                    Some([]) => Ok(()),
                     Some(piece) => check.piece(piece),
                     None => check.end(),
                 };
@@ -174,7 +175,7 @@ impl Inspector {
             }
             &mut Task::NativeBlob { bytes, newest_timestamp, has_null_key } => {
                 let blob = native::ArchivedColumns::of(batch)?.blob();
-                let is_last = self.decompressor.next(blob)?.is_none();
+                let is_last = self.decompressor.next_piece(blob)?.is_none();
                 let got = self.decompressor.given();
                 if got > bytes || (is_last && got < bytes) {
                     return Err(CodecError::Length { expected: bytes, got }.into());
@@ -194,6 +195,11 @@ impl Inspector {
     #[must_use]
     pub fn held_bytes(&self) -> usize {
         self.decompressor.held_bytes()
+    }
+
+    /// Returns the decompressor, so that other work can use its memory between two inspections.
+    pub fn decompressor(&mut self) -> &mut Decompressor {
+        &mut self.decompressor
     }
 
     /// Frees the memory that only an unusual batch needs. Call it at the end of a batch.

@@ -8,7 +8,7 @@ mod builder;
 mod inspector;
 pub(crate) mod kafka2;
 pub(crate) mod native;
-mod recompress;
+mod payload;
 mod rewriter;
 mod rules;
 mod varint;
@@ -23,7 +23,7 @@ use crate::limits::{DECOMPRESSED_BYTES_MAX, DECOMPRESSED_RATIO_MAX};
 
 pub use builder::BatchBuilder;
 pub use inspector::{Inspection, Inspector, OffsetAndTimestamp, RecordQuery};
-pub use recompress::recompressed;
+pub use payload::Payload;
 pub use rewriter::BatchRewriter;
 pub use rules::{InvalidRecord, RecordFault, RecordRules};
 
@@ -53,7 +53,15 @@ impl Default for DecodeLimits {
 }
 
 impl DecodeLimits {
-    pub(crate) fn cap(&self, compressed_bytes: usize) -> usize {
+    /// Returns whether compression has shrunk `bytes`, but not so much that a reader would refuse the result.
+    #[must_use]
+    pub fn is_worth_compressing(&self, bytes: usize, compressed_bytes: usize) -> bool {
+        compressed_bytes < bytes && bytes <= self.cap(compressed_bytes)
+    }
+
+    /// Returns the size to which `compressed_bytes` may grow.
+    #[must_use]
+    pub fn cap(&self, compressed_bytes: usize) -> usize {
         decompressed_bytes_max(compressed_bytes, self.bytes_max, self.ratio_max)
     }
 }
@@ -186,13 +194,6 @@ impl<'a> DecodedBatch<'a> {
     #[must_use]
     pub fn header(&self) -> &BatchHeader {
         &self.header
-    }
-
-    /// Returns the size of the records without compression, in bytes. The columns of a native batch are not counted.
-    #[must_use]
-    pub fn unpacked_bytes(&self) -> usize {
-        let (Body::Kafka2(bytes) | Body::Native(_, bytes)) = &self.body;
-        bytes.len()
     }
 
     /// Iterates over the records in order, without an allocation. The iteration ends with the first error.

@@ -16,8 +16,8 @@ use crate::batch::{BATCH_HEADER_BYTES, BatchError, BatchHeader};
 use crate::ids::Offset;
 
 pub(crate) use check::check_archive;
-pub(crate) use root::ROOT_BYTES;
 use root::{FixedLayout, Root};
+pub(crate) use root::{ROOT_BYTES, resize_blob};
 
 /// The version of the layout below, in attribute bits 8 to 11 of the header.
 pub(crate) const LAYOUT_VERSION: u8 = 1;

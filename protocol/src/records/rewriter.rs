@@ -3,11 +3,8 @@
 //! Owns the layout of the new batch. Never decides which records stay. The new batch always has Kafka's dialect, since
 //! [`BatchBuilder`](super::BatchBuilder) writes native batches only without gaps between offsets. Any core.
 
-use super::builder::shrink;
 use super::{Record, kafka2};
-use crate::batch::{BATCH_HEADER_BYTES, BatchError, BatchHeader, Magic, attributes, batch_crc};
-use crate::codec::Codec;
-use crate::limits::BATCH_BYTES_MAX;
+use crate::batch::{BATCH_HEADER_BYTES, BatchHeader, Magic, attributes, with_attributes};
 
 /// A collector of the records that stay from one stored batch.
 ///
@@ -17,8 +14,8 @@ use crate::limits::BATCH_BYTES_MAX;
 pub struct BatchRewriter {
     /// The header of the new batch, without the fields that depend on its records.
     header: BatchHeader,
-    codec: Codec,
-    records: Vec<u8>,
+    /// Room for the header, and the records.
+    bytes: Vec<u8>,
     count: u32,
     max_timestamp: i64,
 }
@@ -26,11 +23,8 @@ pub struct BatchRewriter {
 impl BatchRewriter {
     /// Starts with the header of the old batch. `delete_horizon_ms` is the time from which its tombstones may be
     /// removed, in milliseconds since 1970. `None` keeps the time that the old batch has, if any.
-    ///
-    /// # Errors
-    /// The header names no codec.
-    pub fn new(old: &BatchHeader, delete_horizon_ms: Option<i64>) -> Result<Self, BatchError> {
-        let codec = old.codec()?;
+    #[must_use]
+    pub fn new(old: &BatchHeader, delete_horizon_ms: Option<i64>) -> Self {
         let kept = attributes::LOG_APPEND_TIME | attributes::TRANSACTIONAL | attributes::DELETE_HORIZON;
         let horizon = if delete_horizon_ms.is_some() { attributes::DELETE_HORIZON } else { 0 };
         let header = BatchHeader {
@@ -39,12 +33,12 @@ impl BatchRewriter {
             base_timestamp: delete_horizon_ms.unwrap_or(old.base_timestamp),
             ..*old
         };
-        Ok(Self { header, codec, records: Vec::new(), count: 0, max_timestamp: i64::MIN })
+        Self { header, bytes: vec![0; BATCH_HEADER_BYTES], count: 0, max_timestamp: i64::MIN }
     }
 
     /// Allocates memory for records of `bytes` in one step.
     pub fn reserve(&mut self, bytes: usize) {
-        self.records.reserve(bytes);
+        self.bytes.reserve(bytes);
     }
 
     /// Keeps a record. Push the records in the order of their offsets.
@@ -52,39 +46,23 @@ impl BatchRewriter {
         let offset_delta = record.offset.0.saturating_sub(self.header.base_offset.0) as u32;
         let timestamp_delta = record.timestamp.wrapping_sub(self.header.base_timestamp);
         let headers = record.headers.clone();
-        kafka2::put_record(&mut self.records, timestamp_delta, offset_delta, record.key, record.value, headers);
+        kafka2::put_record(&mut self.bytes, timestamp_delta, offset_delta, record.key, record.value, headers);
         self.count += 1;
         self.max_timestamp = self.max_timestamp.max(record.timestamp);
     }
 
-    /// Returns the new batch, or `None` if no record stays.
-    ///
-    /// # Errors
-    /// The batch would exceed [`BATCH_BYTES_MAX`], or the codec fails.
-    pub fn build(self) -> Result<Option<Vec<u8>>, BatchError> {
+    /// Returns the new batch without compression, or `None` if no record stays. Its size is not checked.
+    #[must_use]
+    pub fn build(mut self) -> Option<(BatchHeader, Vec<u8>)> {
         if self.count == 0 {
-            return Ok(None);
+            return None;
         }
-        let mut compressed = Vec::new();
-        let codec = shrink(self.codec, None, &self.records, &mut compressed)?;
-        let records = if codec == Codec::None { &self.records } else { &compressed };
-        let bytes = BATCH_HEADER_BYTES + records.len();
-        if bytes > BATCH_BYTES_MAX {
-            return Err(BatchError::TooLarge { max: BATCH_BYTES_MAX, got: bytes });
-        }
-        let mut header = BatchHeader {
-            batch_length: (bytes - 12) as u32,
-            attributes: self.header.attributes | u16::from(codec.to_wire()),
+        let header = BatchHeader {
+            batch_length: (self.bytes.len() - 12) as u32,
             max_timestamp: self.max_timestamp,
             record_count: self.count,
-            crc: 0,
             ..self.header
         };
-        let mut out = Vec::with_capacity(bytes);
-        out.extend_from_slice(&header.to_bytes());
-        out.extend_from_slice(records);
-        header.crc = batch_crc(&out);
-        out[..BATCH_HEADER_BYTES].copy_from_slice(&header.to_bytes());
-        Ok(Some(out))
+        Some((with_attributes(&header, &mut self.bytes, header.attributes), self.bytes))
     }
 }

@@ -81,9 +81,15 @@ pub fn explain_at_client(error: &Error) -> String {
 pub fn explain_at_broker(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
-            "the client's certificate is not from an authority in tls.client.ca.file".to_owned()
+            "the client's certificate is not from an authority in tls.client.ca.file; add its CA, which needs \
+             basicConstraints=CA:TRUE, or the certificate itself if it is self-signed"
+                .to_owned()
         }
         Error::InvalidCertificate(problem) => format!("the client's certificate {}", flaw(problem)),
+        Error::AlertReceived(AlertDescription::CertificateExpired) => {
+            "the client says that this node's certificate has expired; replace tls.cert.file, or set the clocks"
+                .to_owned()
+        }
         Error::AlertReceived(alert) if is_about_certificate(*alert) => format!(
             "the client refuses this node's certificate ({alert:?}); give it the authority that `ouzel profile export` \
              prints, and add the name that it connects to to tls.names"
@@ -102,6 +108,11 @@ fn flaw(problem: &CertificateError) -> String {
             "is not valid yet; set the clocks of both hosts".to_owned()
         }
         other if format!("{other:?}").contains("UnsupportedCertVersion") => format!("is {VERSION_1}"),
+        other if format!("{other:?}").contains("CaUsedAsEndEntity") => {
+            "is marked as a CA, which rustls refuses even if it is trusted; make a self-signed one again with `openssl \
+             req -x509 ... -addext basicConstraints=CA:FALSE`"
+                .to_owned()
+        }
         other => format!("is invalid: {other}"),
     }
 }

@@ -1,6 +1,6 @@
 //! Tests of the codecs: round trips, limits, and bytes that no encoder wrote.
 
-use ouzel_protocol::codec::decompressed_bytes_max;
+use ouzel_protocol::codec::{Decompressor, decompressed_bytes_max};
 use ouzel_protocol::{Codec, CodecError};
 
 const COMPRESSING: [Codec; 4] = [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
@@ -163,4 +163,29 @@ fn the_ratio_counts_past_the_free_allowance() {
     assert_eq!(decompressed_bytes_max(100_000, 1 << 30, 100), 10_000_000);
     assert_eq!(decompressed_bytes_max(usize::MAX, 1 << 30, 100), 1 << 30);
     assert_eq!(decompressed_bytes_max(10, 1000, 100), 1000);
+}
+
+#[test]
+fn frames_without_content_take_a_step_each() {
+    for codec in [Codec::Gzip, Codec::Zstd] {
+        let bytes = compress(codec, b"").repeat(1000);
+        let mut decompressor = Decompressor::default();
+        decompressor.begin(codec, 0);
+        let steps = std::iter::from_fn(|| decompressor.next_piece(&bytes).unwrap().map(<[u8]>::len));
+        assert_eq!(steps.collect::<Vec<_>>(), [0; 1000], "{codec}");
+    }
+}
+
+#[test]
+fn only_a_block_that_exceeds_the_limit_is_too_large() {
+    for codec in [Codec::Snappy, Codec::Lz4] {
+        let mut decompressor = Decompressor::default();
+        decompressor.limit_blocks(1000);
+        for (bytes, expected) in [(1000, Ok(Some(1000))), (1001, Err(CodecError::TooLarge { codec, bytes_max: 1000 }))]
+        {
+            decompressor.begin(codec, usize::MAX);
+            let compressed = compress(codec, &sample(bytes));
+            assert_eq!(decompressor.next_piece(&compressed).map(|piece| piece.map(<[u8]>::len)), expected);
+        }
+    }
 }

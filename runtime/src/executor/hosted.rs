@@ -19,7 +19,7 @@ use std::time::Duration;
 use glommio::io::PollableFd;
 use glommio::{LocalExecutorBuilder, Placement, TaskQueueHandle};
 
-use super::{Core, POLLS_PER_TURN};
+use super::{Core, POLLS_PER_ROUND, ROUND};
 use crate::ring::hosted::{Bell, BellEvent};
 use crate::ring::{RingDriver, fatal};
 use crate::wake::{TaskKey, TaskWaker};
@@ -44,6 +44,8 @@ pub(super) struct Host {
     runners: Cell<usize>,
     /// Polls since the last look at the ring.
     polls: Cell<usize>,
+    /// The time of these polls.
+    spent: Cell<Duration>,
 }
 
 /// Runs `main` and the core's tasks on a glommio executor until `main` is ready, then ends every task.
@@ -63,8 +65,8 @@ pub(crate) fn block_on<F: Future>(core: &Rc<Core>, ring: &Rc<RingDriver>, main: 
         let pump = glommio::spawn_local_into(pump(Rc::clone(core), Rc::clone(ring), bell, event), queue)
             .map_err(io::Error::from)?;
         // Tasks that were spawned before the run began are in the core's own queue.
-        let early = std::mem::take(&mut *core.ready.borrow_mut());
-        early.into_iter().for_each(|waker| core.start_runner(host, waker));
+        let mut early = std::mem::take(&mut *core.ready.borrow_mut());
+        std::iter::from_fn(|| early.pop()).for_each(|(waker, _)| core.start_runner(host, waker));
         let ending = TeardownGuard { core, host };
         let output = run_main(core, host, main).await;
         drop(ending);
@@ -98,9 +100,7 @@ async fn run_main<F: Future>(core: &Rc<Core>, host: &Host, mut main: Pin<&mut F>
     poll_fn(|cx| {
         host.main.borrow_mut().get_or_insert_with(|| cx.waker().clone());
         host.begin_poll(&task_waker);
-        let output = main.as_mut().poll(&mut Context::from_waker(&waker));
-        host.end_poll(core);
-        output
+        host.take_turn(core, || main.as_mut().poll(&mut Context::from_waker(&waker)))
     })
     .await
 }
@@ -112,6 +112,7 @@ async fn pump(core: Rc<Core>, ring: Rc<RingDriver>, bell: Bell, event: PollableF
     loop {
         core.look_around();
         host.polls.set(0);
+        host.spent.take();
         let idle = host.woken.get() == 0;
         if ring.look(idle) && bell.begin_sleep(core.next_deadline()) {
             if let Err(error) = event.readable().await {
@@ -126,7 +127,14 @@ async fn pump(core: Rc<Core>, ring: Rc<RingDriver>, bell: Bell, event: PollableF
 
 impl Host {
     fn new(queue: TaskQueueHandle) -> Self {
-        Self { queue, main: RefCell::default(), woken: Cell::new(0), runners: Cell::new(0), polls: Cell::new(0) }
+        Self {
+            queue,
+            main: RefCell::default(),
+            woken: Cell::new(0),
+            runners: Cell::new(0),
+            polls: Cell::new(0),
+            spent: Cell::default(),
+        }
     }
 
     /// Counts a task as woken before its runner is queued. Returns `false` if the task was counted already.
@@ -145,17 +153,23 @@ impl Host {
         }
     }
 
-    /// Counts a poll. After [`POLLS_PER_TURN`] polls, looks at the ring without waiting for the pump's turn, as often
-    /// as our own executor does.
-    fn end_poll(&self, core: &Core) {
+    /// Runs `poll` as a turn. After a round of turns, looks at the ring without waiting for the pump, as often as our
+    /// own executor does.
+    fn take_turn<T>(&self, core: &Core, poll: impl FnOnce() -> T) -> T {
+        core.lap();
+        let (output, time) = core.take_turn(poll);
+
         self.polls.set(self.polls.get() + 1);
-        if self.polls.get() >= POLLS_PER_TURN {
+        self.spent.set(self.spent.get() + time);
+        if self.polls.get() >= POLLS_PER_ROUND || self.spent.get() >= ROUND {
             self.polls.set(0);
+            self.spent.take();
             core.look_around();
             if let crate::driver::Driver::Ring(ring) = &core.driver {
                 ring.look(false);
             }
         }
+        output
     }
 }
 
@@ -221,8 +235,7 @@ impl Future for Runner {
         if alive.is_none() {
             return Poll::Ready(());
         }
-        self.core.poll_task(key);
-        self.host().end_poll(&self.core);
+        self.host().take_turn(&self.core, || self.core.poll_task(key));
         match self.core.with_task(key, |_| Some(())) {
             Some(()) => Poll::Pending,
             None => Poll::Ready(()),

@@ -1,9 +1,10 @@
-//! The run queue of one core: woken tasks in order, preferred ones first. Polls nothing.
+//! A run queue: woken tasks in order, preferred ones first. Polls nothing.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::account::Account;
 use crate::wake::TaskWaker;
 
 /// Preferred tasks that run in a row while another task is ready. The other tasks are slowed down but never starve.
@@ -18,17 +19,16 @@ pub(super) struct ReadyQueue {
 }
 
 impl ReadyQueue {
-    pub(super) fn len(&self) -> usize {
-        self.preferred.len() + self.others.len()
-    }
-
     pub(super) fn is_empty(&self) -> bool {
         self.preferred.is_empty() && self.others.is_empty()
     }
 
-    pub(super) fn clear(&mut self) {
-        self.preferred.clear();
-        self.others.clear();
+    /// Moves the tasks of an account to another queue, in their order.
+    pub(super) fn move_tasks_of(&mut self, account: Account, target: &mut Self) {
+        for (from, to) in [(&mut self.preferred, &mut target.preferred), (&mut self.others, &mut target.others)] {
+            to.extend(from.iter().filter(|waker| waker.account() == account).cloned());
+            from.retain(|waker| waker.account() != account);
+        }
     }
 
     /// Queues a task behind the ready tasks of its class.
@@ -58,25 +58,6 @@ impl ReadyQueue {
     }
 }
 
-impl Extend<Arc<TaskWaker>> for ReadyQueue {
-    fn extend<T: IntoIterator<Item = Arc<TaskWaker>>>(&mut self, wakers: T) {
-        wakers.into_iter().for_each(|waker| self.push(waker));
-    }
-}
-
-#[cfg(feature = "glommio")]
-impl IntoIterator for ReadyQueue {
-    type Item = Arc<TaskWaker>;
-    type IntoIter = std::iter::Chain<
-        std::collections::vec_deque::IntoIter<Arc<TaskWaker>>,
-        std::collections::vec_deque::IntoIter<Arc<TaskWaker>>,
-    >;
-
-    fn into_iter(self) -> Self::IntoIter {
-        self.preferred.into_iter().chain(self.others)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -92,10 +73,9 @@ mod tests {
             waker
         };
         let mut queue = ReadyQueue::default();
-        queue.extend((0..3).map(|index| entry(index, false)));
-        queue.extend((10..50).map(|index| entry(index, true)));
+        (0..3).for_each(|index| queue.push(entry(index, false)));
+        (10..50).for_each(|index| queue.push(entry(index, true)));
         queue.push_last(entry(99, true));
-        assert_eq!(queue.len(), 44);
         let order: Vec<u32> = std::iter::from_fn(|| queue.pop().map(|(waker, _)| waker.task.index)).collect();
         let first = (10..14).chain([0]).chain(14..18).chain([1]).chain(18..22).chain([2]);
         let expected = first.chain(22..26).chain([99]).chain(26..50);

@@ -162,6 +162,7 @@ impl Endpoint {
             received: self.receive.received,
             unsent: (self.send.written - self.send.sent) as u32,
             is_receive_full: self.receive.received - self.receive.read >= self.buffer_bytes / 2,
+            is_closing: false,
             round_trip_min: Duration::ZERO,
         }
     }

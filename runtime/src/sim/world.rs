@@ -14,6 +14,7 @@ use super::driver::{Pace, START, SharedEnvironment, SimMachine};
 use super::net::{Interface, Net};
 use super::trace::Trace;
 use super::wires::MachineId;
+use crate::account::Account;
 use crate::bound_listener::BoundListener;
 use crate::current;
 use crate::driver::Driver;
@@ -131,7 +132,7 @@ impl World {
         let core = Core::new(index, Driver::Sim(driver.clone()), ShardShared::simulated());
         let (sender, receiver) = oneshot::channel();
         let future = Box::pin(current::enter(&core, || main(Shard::of(&core))));
-        let main = Some(core.spawn(async move { drop(sender.send(future.await)) }));
+        let main = Some(core.spawn(Account::NODE, async move { drop(sender.send(future.await)) }));
         self.cores.push(WorldCore { index, machine, core, driver, main, timer_at: NEVER, disk_at: NEVER });
         receiver
     }

@@ -13,6 +13,8 @@ const RECEIVED_AT: usize = 128;
 const UNSENT_AT: usize = 144;
 const ROUND_TRIP_AT: usize = 148;
 const INFO_BYTES: usize = ROUND_TRIP_AT + mem::size_of::<u32>();
+/// `TCP_ESTABLISHED`, as a value of `tcpi_state`. That is the first byte of the struct.
+const ESTABLISHED: u8 = 1;
 
 /// `SO_MEMINFO` of include/uapi/asm-generic/socket.h, which the libc crate lacks.
 const SO_MEMINFO: libc::c_int = 55;
@@ -34,6 +36,8 @@ pub struct PeerProgress {
     /// Set if unread bytes take at least half of the receive buffer. The peer may then have more to send, without room
     /// for it here. (A peer that sends as much as it can fills the buffer.)
     pub is_receive_full: bool,
+    /// Set if either side has closed or reset the connection, even if bytes are still unread. Never in the simulator.
+    pub is_closing: bool,
     /// The shortest round trip of the last minutes.
     pub round_trip_min: Duration,
 }
@@ -47,6 +51,7 @@ pub(super) fn of(fd: &OwnedFd) -> io::Result<PeerProgress> {
         unsent: u32::from_ne_bytes(field(&info, UNSENT_AT)),
         is_receive_full: u32::from_ne_bytes(field(&memory, RECEIVE_USED_AT))
             >= u32::from_ne_bytes(field(&memory, RECEIVE_MAX_AT)) / 2,
+        is_closing: info[0] != ESTABLISHED,
         round_trip_min: Duration::from_micros(u32::from_ne_bytes(field(&info, ROUND_TRIP_AT)).into()),
     })
 }

@@ -131,7 +131,13 @@ impl Drop for Notified<'_> {
     fn drop(&mut self) {
         let Some(waiter) = self.waiter.take() else { return };
         match waiter.notification.get() {
-            Notification::Nothing => self.notify.waiters.borrow_mut().retain(|other| !Rc::ptr_eq(other, &waiter)),
+            Notification::Nothing => {
+                // Many waiters of one request are dropped in their order, so the search ends early.
+                let mut waiters = self.notify.waiters.borrow_mut();
+                if let Some(index) = waiters.iter().position(|other| Rc::ptr_eq(other, &waiter)) {
+                    waiters.remove(index);
+                }
+            }
             Notification::One => self.notify.notify_one(),
             Notification::All => {}
         }

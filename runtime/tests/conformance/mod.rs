@@ -7,6 +7,7 @@ mod foreign_wakes;
 mod mailboxes;
 mod sockets;
 mod tasks;
+mod turns;
 
 use ouzel_runtime::RunConfig;
 

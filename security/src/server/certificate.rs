@@ -6,7 +6,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
 use x509_parser::asn1_rs::{BmpString, ToDer};
 use x509_parser::parse_x509_certificate;
-use x509_parser::x509::AttributeTypeAndValue;
+use x509_parser::x509::{AttributeTypeAndValue, X509Version};
 
 /// The attributes that RFC 2253 names. Java writes all others as numbers, and Kafka's principals have that form.
 const KEYWORDS: [(&str, &str); 9] = [
@@ -36,6 +36,17 @@ pub fn subject(certificate: &[u8]) -> Option<String> {
 #[must_use]
 pub fn expiry(certificate: &[u8]) -> Option<i64> {
     Some(parse_x509_certificate(certificate).ok()?.1.validity().not_after.timestamp())
+}
+
+/// Returns the serial number as `openssl x509 -serial` prints it; `None` if the certificate is malformed.
+#[must_use]
+pub fn serial(certificate: &[u8]) -> Option<String> {
+    Some(hex(&parse_x509_certificate(certificate).ok()?.1.serial.to_bytes_be()).to_uppercase())
+}
+
+/// Returns whether a trusted certificate may sign others. As in Java, one of version 1 may: it cannot say so.
+pub(super) fn is_authority(certificate: &[u8]) -> bool {
+    parse_x509_certificate(certificate).is_ok_and(|(_, parsed)| parsed.is_ca() || parsed.version() == X509Version::V1)
 }
 
 /// Returns whether clients accept the certificate for this name or address.

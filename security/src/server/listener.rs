@@ -3,17 +3,19 @@
 use std::sync::Arc;
 
 use ouzel_protocol::security::tls::{NODE_NAME, provider};
+use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
-use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{RootCertStore, ServerConfig};
+
+use crate::server::client_verifier::verifier;
 
 /// The certificates of a node.
 #[derive(Clone, Debug)]
 pub struct Certificates {
-    /// The certificate of the cluster's authority.
+    /// The certificate of the token's CA.
     pub issued: Arc<CertifiedKey>,
-    /// The operator's certificate. All clients see it, except those that ask for [`NODE_NAME`].
+    /// The operator's certificate, or one of a kept CA. All clients see it, except those that ask for [`NODE_NAME`].
     pub own: Option<Arc<CertifiedKey>>,
 }
 
@@ -26,14 +28,11 @@ impl ResolvesServerCert for Certificates {
 
 /// Returns the settings of a listener. If there are `client_authorities`, a client may show a certificate of these.
 #[must_use]
-pub fn config(certificates: Certificates, client_authorities: Vec<CertificateDer<'_>>) -> Arc<ServerConfig> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(client_authorities);
-    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider()).allow_unauthenticated();
+pub fn config(certificates: Certificates, client_authorities: Vec<CertificateDer<'static>>) -> Arc<ServerConfig> {
     let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let mut config = builder
         .expect("the provider has these versions")
-        .with_client_cert_verifier(verifier.build().unwrap_or_else(|_| WebPkiClientVerifier::no_client_auth()))
+        .with_client_cert_verifier(verifier(client_authorities))
         .with_cert_resolver(Arc::new(certificates));
     config.ignore_client_order = true;
     // Connections live long, and a resumed session would skip the check of the client's certificate.

@@ -87,6 +87,16 @@ impl BuiltInUsers {
         }
     }
 
+    /// Returns a name of a password that reveals nothing about it: the fingerprint of its token, or of its salt.
+    #[must_use]
+    pub fn public_name(&self, credential: &ScramCredential) -> String {
+        let index = [&self.admin, &self.node].into_iter().find_map(|all| all.iter().position(|one| one == credential));
+        match index {
+            Some(index) => format!("token {}", self.keyring.tokens()[index / MECHANISMS.len()].fingerprint()),
+            None => format!("password {}", hex(&hash(ScramMechanism::Sha256, &credential.salt)[..4])),
+        }
+    }
+
     /// Returns a credential that no password fits. Its salt is the same at each attempt and on each node.
     fn decoy(&self, user: &str, mechanism: ScramMechanism) -> ScramCredential {
         let salt = sign(ScramMechanism::Sha256, &self.keyring.oldest().derive("decoy"), &format!("{mechanism} {user}"));

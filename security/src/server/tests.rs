@@ -196,20 +196,23 @@ fn shake_hands(ends: &mut [Connection; 2]) -> Result<(), rustls::Error> {
 
 #[test]
 fn clients_trust_only_fresh_certificates_of_their_cluster() {
-    let keyring = Keyring::from(Token::generate());
+    let old = Token::generate();
+    let keyring = Keyring::from(old.clone()).rotating().rotated();
     let connect = |token: &Token, name: &'static str, age: Duration| {
         let issued = Arc::new(
-            authority::issue(token, &["a.lan".to_owned(), "::1".to_owned()], SystemTime::now() - age).unwrap(),
+            authority::issue(&token.ca(), &["a.lan", "c.lan.", "::1"].map(str::to_owned), SystemTime::now() - age)
+                .unwrap(),
         );
         let server = ServerConnection::new(listener::config(Certificates { issued, own: None }, Vec::new())).unwrap();
         let client = ClientConnection::new(authority::token_client_config(&keyring), name.try_into().unwrap()).unwrap();
         shake_hands(&mut [client.into(), server.into()]).map_err(|error| tls::explain_at_client(&error))
     };
-    for name in ["a.lan", "::1", tls::NODE_NAME] {
+    for name in ["a.lan", "a.lan.", "c.lan", "c.lan.", "::1", tls::NODE_NAME] {
         assert_eq!(connect(keyring.oldest(), name, authority::RENEWAL_AGE), Ok(()));
     }
     assert!(connect(keyring.oldest(), "b.lan", Duration::ZERO).unwrap_err().contains("tls.names"));
     assert!(connect(keyring.oldest(), "a.lan", 2 * authority::LIFETIME).unwrap_err().contains("expired"));
+    assert!(connect(&old, tls::NODE_NAME, Duration::ZERO).unwrap_err().contains("does not trust"));
     assert!(connect(&Token::generate(), "a.lan", Duration::ZERO).unwrap_err().contains("does not trust"));
 }
 
@@ -218,7 +221,7 @@ fn a_proof_holds_only_for_its_token_its_role_and_its_connection() {
     let old = Keyring::from(Token::generate());
     let both = old.rotating();
     let new = Keyring::from(both.newest().clone());
-    let link = LinkTls::new(Arc::new(authority::issue(old.oldest(), &[], SystemTime::now()).unwrap()));
+    let link = LinkTls::new(Arc::new(authority::issue(&old.ca(), &[], SystemTime::now()).unwrap()));
     let connect = || {
         let mut ends = [link.dial(), ServerConnection::new(Arc::clone(&link.listener)).unwrap().into()];
         shake_hands(&mut ends).unwrap();

@@ -23,15 +23,15 @@
 
 mod keys;
 mod range;
+mod records;
 mod source;
 
 use std::rc::Rc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ouzel_protocol::batch::{attributes, with_attributes};
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::records::{BatchRewriter, DecodedBatch, Record};
-use ouzel_protocol::{BatchError, BatchHeader, Offset, PartitionId};
+use ouzel_protocol::{BatchHeader, Offset, PartitionId};
 use ouzel_runtime::Instant;
 
 use crate::cleanup::retention::clamp_times;
@@ -48,6 +48,7 @@ use crate::write::write_back::write_back_and_sync;
 
 use keys::LatestOffsets;
 use range::{CleanableRange, grouped};
+use records::{BatchOutcome, FilteredBatch, RecordFilter};
 use source::{BatchReader, StoredBatch};
 
 /// How long a run works before it lets others run.
@@ -155,14 +156,14 @@ pub(crate) async fn compact(
     };
     let mut cleaner = Cleaner::new(core, &handle, rules, (now_ms, dirty_bytes));
     let end = cleaner.note_keys(&segments, end).await?;
-    cleaner.end = end;
+    cleaner.filter.end = end;
     let concerned = segments.iter().take_while(|segment| segment.base < end).count();
     let segment_bytes = handle.borrow().config.segment_bytes;
     let groups = grouped(&segments[..concerned], segment_bytes, rules.span_ms_max);
     for (index, group) in groups.iter().enumerate() {
         cleaner.rewrite(group, index + 1 == groups.len()).await?;
     }
-    cleaner.result.keys = cleaner.latest.len() as u64;
+    cleaner.result.keys = cleaner.filter.latest().len() as u64;
     core.metrics.count(|stats| stats.compactions += 1);
     Ok(cleaner.result)
 }
@@ -173,13 +174,8 @@ struct Cleaner<'a> {
     handle: &'a SharedPartition,
     id: PartitionId,
     rules: Compaction,
-    now_ms: i64,
-    latest: LatestOffsets,
+    filter: RecordFilter,
     outcomes: Outcomes,
-    /// The keys of all records below this offset are noted, or were compacted before.
-    end: Offset,
-    /// The durable end when the run began. The batch that ends there keeps its last record.
-    log_end: Offset,
     /// The latest delete horizon of the tombstones that stay.
     delete_horizon_ms: Option<i64>,
     /// The offset of the first tombstone that stays and has a delete horizon.
@@ -211,19 +207,17 @@ impl<'a> Cleaner<'a> {
         rules.markers_end = rules.markers_end.min(handle.borrow().compacted_to);
         let id = handle.borrow().id;
         let log_end = handle.borrow().durable_end;
-        let latest = LatestOffsets::new(core.config.compaction_bytes_max);
+        let latest = Arc::new(Mutex::new(LatestOffsets::new(core.config.compaction_bytes_max)));
         let slice_ends = core.shard.now() + SLICE;
         let result = CompactionResult::default();
+        let Compaction { tombstone_ms, tombstones_end, .. } = rules;
         Self {
             core,
             handle,
             id,
             rules,
-            now_ms,
-            latest,
+            filter: RecordFilter { tombstone_ms, tombstones_end, now_ms, end: Offset::ZERO, log_end, latest },
             outcomes: Outcomes::new(id),
-            end: Offset::ZERO,
-            log_end,
             delete_horizon_ms: None,
             first_tombstone: None,
             slice_ends,
@@ -279,15 +273,9 @@ impl<'a> Cleaner<'a> {
                 {
                     continue;
                 }
-                for record in reader.decode(&batch).await?.records() {
-                    let record = record.map_err(|error| reader.damaged(&batch, &error))?;
-                    let is_noted = match record.key {
-                        Some(key) if record.offset >= from => self.latest.insert(key, record.offset),
-                        _ => true,
-                    };
-                    if !is_noted {
-                        return Ok(record.offset);
-                    }
+                let note = |workspace, batch| self.filter.clone().note_keys(workspace, batch, from);
+                if let Some(first_left) = reader.run(&batch, note).await? {
+                    return Ok(first_left);
                 }
                 // Other shards may wait for the lock of this batch.
                 drop(batch);
@@ -351,7 +339,7 @@ impl<'a> Cleaner<'a> {
             producers.transactions_mut().into_iter().for_each(|listed| listed.remove_below(unneeded_end));
         });
         if is_last {
-            partition.compacted_to = partition.compacted_to.max(self.end);
+            partition.compacted_to = partition.compacted_to.max(self.filter.end);
             partition.delete_horizon_ms = self.delete_horizon_ms;
             partition.first_tombstone = self.first_tombstone.unwrap_or_default();
         }
@@ -387,27 +375,39 @@ impl<'a> Cleaner<'a> {
     /// Decides which records of a batch stay.
     async fn judge(&mut self, batch: &StoredBatch, reader: &BatchReader) -> Result<BatchOutcome, StorageError> {
         let header = &batch.header;
-        if header.base_offset >= self.end {
+        if header.base_offset >= self.filter.end {
             return Ok(BatchOutcome::Stays);
         }
         if header.is_control() {
             return Ok(if self.is_marker_needed(header) { BatchOutcome::Stays } else { BatchOutcome::Goes });
         }
         if header.is_placeholder() {
-            return Ok(if header.end_offset() == self.log_end { BatchOutcome::Stays } else { BatchOutcome::Goes });
+            return Ok(if header.end_offset() == self.filter.log_end {
+                BatchOutcome::Stays
+            } else {
+                BatchOutcome::Goes
+            });
         }
         if self.outcomes.is_aborted(self.core, header).await? {
             self.result.records_removed += u64::from(header.record_count);
             return Ok(BatchOutcome::Goes);
         }
-        let decoded = reader.decode(batch).await?;
-        let outcome = self.judge_records(header, decoded).map_err(|error| reader.damaged(batch, &error))?;
-        let is_committed = header.is_transactional() && !Mutation::CommittedStaysTransactional.is_active();
-        Ok(match outcome {
-            BatchOutcome::Stays if is_committed => BatchOutcome::Changes(made_plain(batch.bytes.to_vec())),
-            BatchOutcome::Changes(bytes) if is_committed => BatchOutcome::Changes(made_plain(bytes)),
-            outcome => outcome,
-        })
+
+        let FilteredBatch { outcome, removed_count, tombstone } = loop {
+            let filtered = reader.run(batch, |workspace, batch| self.filter.clone().apply(workspace, batch)).await?;
+            if !matches!(&filtered.outcome, BatchOutcome::Changes(bytes) if reader.lacks_lock(batch, bytes.len())) {
+                break filtered;
+            }
+            // The new batch is much larger than the old one. The run waits without it.
+            drop(filtered);
+            reader.lock(&batch.guard).await?;
+        };
+        self.result.records_removed += removed_count as u64;
+        if let Some((offset, horizon_ms)) = tombstone {
+            self.delete_horizon_ms = self.delete_horizon_ms.max(Some(horizon_ms));
+            self.first_tombstone.get_or_insert(offset);
+        }
+        Ok(outcome)
     }
 
     /// Returns whether a replica may still have the batches of a marker, or needs it as its producer's last one. A
@@ -416,64 +416,8 @@ impl<'a> Cleaner<'a> {
         let producers = &self.handle.borrow().producers;
         let last = header.identity().and_then(|producer| producers.producer(producer.id)?.marker);
         header.base_offset >= self.rules.markers_end
-            || self.now_ms.saturating_sub(header.max_timestamp).max(0).cast_unsigned() < self.rules.tombstone_ms
-            || header.end_offset() == self.log_end
+            || self.filter.now_ms.saturating_sub(header.max_timestamp).max(0).cast_unsigned() < self.rules.tombstone_ms
+            || header.end_offset() == self.filter.log_end
             || last.is_some_and(|last| last.offset == header.base_offset)
     }
-
-    fn judge_records(&mut self, header: &BatchHeader, decoded: DecodedBatch<'_>) -> Result<BatchOutcome, BatchError> {
-        let has_horizon = header.attributes & attributes::DELETE_HORIZON != 0;
-        let is_over = has_horizon && header.base_timestamp <= self.now_ms;
-        let mut stays = Vec::with_capacity(header.record_count as usize);
-        let mut first_tombstone = None;
-        for (number, record) in (1..).zip(decoded.records()) {
-            let record = record?;
-            let is_over = is_over && record.value.is_none() && record.offset < self.rules.tombstones_end;
-            let is_kept = self.is_latest(&record) && !is_over;
-            first_tombstone = first_tombstone.or((is_kept && record.value.is_none()).then_some(record.offset));
-            stays.push(is_kept || (number == header.record_count && header.end_offset() == self.log_end));
-        }
-        let has_tombstone = first_tombstone.is_some();
-        let count = stays.iter().filter(|stays| **stays).count();
-        self.result.records_removed += (stays.len() - count) as u64;
-        // This run removes the older records of these keys, if it has noted all keys of the batch.
-        let needs_horizon = has_tombstone && !has_horizon && header.end_offset() <= self.end;
-        let horizon = needs_horizon.then(|| self.now_ms.saturating_add_unsigned(self.rules.tombstone_ms));
-        let old_horizon = (has_tombstone && has_horizon).then_some(header.base_timestamp);
-        self.delete_horizon_ms = self.delete_horizon_ms.max(horizon).max(old_horizon);
-        self.first_tombstone = self.first_tombstone.or(first_tombstone.filter(|_| has_horizon || needs_horizon));
-        if count == stays.len() && !needs_horizon {
-            return Ok(BatchOutcome::Stays);
-        }
-        let mut rewriter = BatchRewriter::new(header, horizon)?;
-        rewriter.reserve(decoded.unpacked_bytes());
-        for (record, _) in decoded.records().zip(stays).filter(|(_, stays)| *stays) {
-            rewriter.push(&record?);
-        }
-        drop(decoded);
-        Ok(rewriter.build()?.map_or(BatchOutcome::Goes, BatchOutcome::Changes))
-    }
-
-    /// Returns whether no later record has the same key. Records without a key are removed, because no later record
-    /// could replace them.
-    fn is_latest(&self, record: &Record<'_>) -> bool {
-        let later = |key| self.latest.get(key).is_some_and(|latest| latest > record.offset);
-        record.offset >= self.end || record.key.is_some_and(|key| !later(key))
-    }
-}
-
-/// Returns a committed batch as one that is no part of a transaction.
-fn made_plain(mut batch: Vec<u8>) -> Vec<u8> {
-    let header = ouzel_protocol::batch::parse_header(&batch).expect("it was read or built");
-    with_attributes(&header, &mut batch, header.attributes & !attributes::TRANSACTIONAL);
-    batch
-}
-
-/// The outcome for one batch.
-enum BatchOutcome {
-    /// All of its records stay.
-    Stays,
-    Goes,
-    /// The bytes of the batch that takes its place.
-    Changes(Vec<u8>),
 }

@@ -4,9 +4,12 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use ouzel_protocol::batch::check_batch;
 use ouzel_protocol::peer::{Digest, DigestResponse};
-use ouzel_protocol::{BatchHeader, DecodeLimits, DecodedBatch, Offset, PartitionId, batches};
+use ouzel_protocol::{BatchError, Offset, PartitionId, batches};
 
+use crate::codecs::workspace::Workspace;
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::read::large::scan_turn_at;
@@ -76,7 +79,7 @@ async fn read(
     let turn = core.background.turn().await;
     let plan = plan_check(&core.partitions.find(id)?.borrow(), offsets.start, turn.bytes(READ_BYTES_MAX))?;
     let mut parts = execute(core, plan).await?;
-    // Compaction may wait for a turn while it holds the lock of outsized batches.
+    // The records may wait long for a workspace.
     drop(turn);
     let bytes = if parts.len() == 1 { parts.remove(0) } else { parts.concat().into() };
     response.read_bytes = bytes.len() as u64;
@@ -94,7 +97,8 @@ async fn read(
             continue;
         }
         let room = DIGEST_COUNT_MAX + 1 - response.digests.len();
-        let records = if is_by_record { of_records(core, &header, batch, &wanted, room).await } else { None };
+        let job = |workspace| of_records(workspace, bytes.slice_ref(batch), wanted.clone(), room);
+        let records = if is_by_record { core.codecs.run(&header, job).await.ok() } else { None };
         let made = records.unwrap_or_else(|| vec![Digest::of_batch(wanted.start, &header, batch)]).into_iter();
         response.digests.extend(made.map(|one| if has_epoch { one.with_epoch(header.leader_epoch) } else { one }));
         if let Some(surplus) = response.digests.get(DIGEST_COUNT_MAX) {
@@ -110,24 +114,25 @@ async fn read(
     Ok(())
 }
 
-/// Returns the digests of up to `count_max` records of a batch; `None` if the records cannot be read. An outsized batch
-/// waits for the node's lock.
+/// Returns the digests of up to `count_max` records of a batch.
 async fn of_records(
-    core: &Core,
-    header: &BatchHeader,
-    batch: &[u8],
-    offsets: &Range<Offset>,
+    mut workspace: Workspace,
+    batch: Bytes,
+    offsets: Range<Offset>,
     count_max: usize,
-) -> Option<Vec<Digest>> {
-    let digests = |limits: DecodeLimits| {
-        let decoded = DecodedBatch::decode(batch, &limits).ok()?;
-        let wanted = decoded.records().filter(|record| !record.as_ref().is_ok_and(|it| !offsets.contains(&it.offset)));
-        wanted.take(count_max).map(|record| Some(Digest::of_record(header, &record.ok()?))).collect::<Option<Vec<_>>>()
-    };
-    let small = digests(DecodeLimits { bytes_max: core.config.outsized.free_bytes_max, ..DecodeLimits::default() });
-    if small.is_some() {
-        return small;
+) -> Result<Vec<Digest>, BatchError> {
+    let header = check_batch(&batch)?;
+    let unpacked = workspace.unpack(&header, &batch).await?;
+    let mut digests = Vec::new();
+    for record in unpacked.decode()?.records() {
+        let record = record?;
+        workspace.admit(&record).await?;
+        if offsets.contains(&record.offset) {
+            digests.push(Digest::of_record(&header, &record));
+        }
+        if digests.len() == count_max {
+            break;
+        }
     }
-    let _guard = core.config.outsized.compaction.lock().await;
-    digests(DecodeLimits::default())
+    Ok(digests)
 }

@@ -6,8 +6,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use ouzel_protocol::batch::BatchHeader;
-use ouzel_protocol::records::{Inspection, Inspector, OffsetAndTimestamp, RecordQuery};
+use ouzel_protocol::records::{Inspection, OffsetAndTimestamp, RecordQuery};
 use ouzel_protocol::{IsolationLevel, Offset, PartitionId};
 use ouzel_runtime::timeout_at;
 
@@ -27,7 +28,7 @@ pub(crate) async fn offset_for_timestamp(
     id: PartitionId,
     timestamp: i64,
 ) -> Result<Option<(Offset, i64)>, StorageError> {
-    let _search = core.searches.acquire(1).await;
+    let _search = core.searches.acquire(core.shard.account()).await;
     let handle = core.partitions.find(id)?;
     let (segments, log_start, end) = {
         let partition = handle.borrow();
@@ -85,7 +86,7 @@ async fn first_in_segment(
         let _place = scan_turn(core, header.total_bytes()).await;
         let bytes = view.bytes(position, position + header.total_bytes() as u64).await?;
         let query = RecordQuery { timestamp, offset: log_start };
-        if let Some(hit) = inspect(core, &header, &bytes, query).await.found {
+        if let Some(hit) = inspect(core, header, bytes.into(), query).await.found {
             return Ok(Some(hit));
         }
         *reached = header.end_offset();
@@ -120,7 +121,7 @@ pub(crate) async fn newest_record(
 /// Returns the highest timestamp of the records that are durable and not deleted. None of them has the timestamp
 /// `missing`. A segment that claims it may have lost that record in a recovery, so its batches are read.
 async fn newest_visible(core: &Rc<Core>, handle: &SharedPartition, missing: i64) -> Result<Option<i64>, StorageError> {
-    let _search = core.searches.acquire(1).await;
+    let _search = core.searches.acquire(core.shard.account()).await;
     let (segments, visible) = {
         let partition = handle.borrow();
         (partition.segments.iter().cloned().collect::<Vec<_>>(), (partition.log_start, partition.high_watermark()))
@@ -166,37 +167,22 @@ async fn newest_of_part(
         let batch = view.bytes(position, position + header.total_bytes() as u64).await?;
         // No record has this timestamp, so all of them are searched.
         let query = RecordQuery { timestamp: i64::MAX, offset: log_start };
-        newest = newest.max(Some(inspect(core, &header, &batch, query).await.newest_timestamp));
+        newest = newest.max(Some(inspect(core, header, batch.into(), query).await.newest_timestamp));
     }
     Ok(newest)
 }
 
 /// Searches a stored batch for a record. If the batch cannot be decoded, returns its own offset, so that at worst a
-/// reader begins one batch too early. Yields to other tasks between two pieces.
-pub(crate) async fn inspect(core: &Rc<Core>, header: &BatchHeader, batch: &[u8], query: RecordQuery) -> Inspection {
-    let outsized = &core.config.outsized;
-    let mut guard = None;
-    let mut inspector = Inspector::default();
-    let begin =
-        |inspector: &mut Inspector| inspector.begin(header, batch, Some(query)).and_then(|()| inspector.step(batch));
-    let mut step = begin(&mut inspector);
-    loop {
-        match step {
-            Ok(Some(inspected)) => return inspected,
-            Ok(None) if guard.is_none() && inspector.held_bytes() > outsized.free_bytes_max => {
-                // The search waits without its memory, and then begins again.
-                inspector = Inspector::default();
-                guard = Some(outsized.requests.lock().await);
-                step = begin(&mut inspector);
-                continue;
-            }
-            Ok(None) => core.shard.yield_now().await,
-            Err(_) => {
-                let newest_timestamp = header.max_timestamp;
-                let found = Some((header.base_offset.max(query.offset), newest_timestamp));
-                return Inspection { newest_timestamp, found, ..Inspection::default() };
-            }
+/// reader begins one batch too early.
+async fn inspect(core: &Core, header: BatchHeader, batch: Bytes, query: RecordQuery) -> Inspection {
+    let searched = core.codecs.run(&header, |mut workspace| {
+        let batch = batch.clone();
+        async move {
+            workspace.inspector().begin(&header, &batch, Some(query))?;
+            workspace.inspect(&header, &batch, usize::MAX).await
         }
-        step = inspector.step(batch);
-    }
+    });
+    let newest_timestamp = header.max_timestamp;
+    let found = Some((header.base_offset.max(query.offset), newest_timestamp));
+    searched.await.unwrap_or(Inspection { newest_timestamp, found, ..Inspection::default() })
 }

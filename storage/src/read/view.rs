@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use ouzel_protocol::Offset;
 use ouzel_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, parse_header};
+use ouzel_runtime::pace;
 
 use crate::core::Core;
 use crate::error::StorageError;
@@ -79,7 +80,10 @@ impl SegmentView {
         for slice in &self.unwritten {
             let end = start + slice.len() as u64;
             let within = |position: u64| (position.clamp(start, end) - start) as usize;
-            bytes.extend_from_slice(&slice[within(from)..within(to)]);
+            for piece in slice[within(from)..within(to)].chunks(WINDOW_BYTES as usize) {
+                bytes.extend_from_slice(piece);
+                pace().await;
+            }
             start = end;
         }
         Ok(bytes)
@@ -94,6 +98,7 @@ impl SegmentView {
         let data_end = self.segment.end - self.segment.start;
         let header_bytes = BATCH_HEADER_BYTES as u64;
         while position + header_bytes <= data_end {
+            pace().await;
             let window_at = position;
             let window = self.bytes(position, (position + WINDOW_BYTES).min(data_end)).await?;
             while let Some(rest) = window.get((position - window_at) as usize..) {

@@ -16,6 +16,7 @@
 
 mod admission;
 mod awaited;
+mod holders;
 mod transactions;
 
 use std::cmp::Reverse;
@@ -31,6 +32,8 @@ use crate::format::producers::{LastMarker, OpenTransaction, Producer, ProducerSn
 
 use admission::ProducerEntry;
 pub use admission::{Admission, LeaderState, MISSING_BATCH_WAIT_MS, RefusedBatches};
+use holders::Charges;
+pub(crate) use holders::ProducerHolders;
 pub use transactions::Transactions;
 
 /// Time and position of a batch that is about to be appended.
@@ -61,6 +64,8 @@ pub struct ProducerState {
     transactions: Option<Box<Transactions>>,
     /// The producers of a copy's source, until the log is durable up to their offset (`producers/awaited.rs`).
     awaited: Option<Box<ProducerSnapshot>>,
+    /// `None` until a producer is charged to its holder.
+    charges: Option<Box<Charges>>,
 }
 
 impl PartialEq for ProducerState {
@@ -101,8 +106,11 @@ impl ProducerState {
         state
     }
 
-    /// Orders the producers by age and the open ranges by offset anew.
+    /// Orders the producers by age and the open ranges by offset anew. Ends the charges of producers that are gone.
     fn reorder(&mut self) {
+        if let Some(charges) = &mut self.charges {
+            charges.0.retain(|id, _| self.producers.contains_key(id));
+        }
         self.by_age = self.producers.iter().map(|(id, producer)| Reverse((producer.last_offset(), *id))).collect();
         if let Some(transactions) = &mut self.transactions {
             let open = self.producers.iter().filter_map(|(id, producer)| Some((producer.open?.first_offset, *id)));
@@ -134,7 +142,7 @@ impl ProducerState {
     pub(crate) fn live_count(&self, step: usize, now_ms: i64, limits: ProducerLimits) -> usize {
         let sample = self.producers.values().step_by(step);
         let sample_count = sample.len().max(1);
-        let live = sample.filter(|producer| producer.open.is_some() || now_ms < retry_end_ms(producer, limits));
+        let live = sample.filter(|producer| is_live(producer, now_ms, limits));
         live.count() * self.len() / sample_count
     }
 
@@ -176,10 +184,14 @@ impl ProducerState {
 
     /// Frees the memory of forgotten producers, because other partitions take their room.
     fn shrink(&mut self) {
+        if self.pooled_count() == 0 {
+            self.charges = None;
+        }
         if self.by_age.capacity() > 4 * self.by_age.len() {
             self.producers.shrink_to_fit();
             self.by_age.shrink_to_fit();
             self.undo.shrink_to_fit();
+            self.charges.iter_mut().for_each(|charges| charges.0.shrink_to_fit());
         }
     }
 
@@ -342,6 +354,9 @@ impl ProducerState {
             }
         };
         self.by_age.extend(pinned);
+        if let Some(charges) = &mut self.charges {
+            charges.0.remove(&oldest?);
+        }
         self.producers.remove_entry(&oldest?)
     }
 
@@ -397,6 +412,10 @@ fn remembered(stamp: ProducerStamp, header: &BatchHeader, context: AppendContext
         last_offset_delta: header.last_offset_delta,
         journal_index: context.journal_index,
     }
+}
+
+fn is_live(producer: &Producer, now_ms: i64, limits: ProducerLimits) -> bool {
+    producer.open.is_some() || now_ms < retry_end_ms(producer, limits)
 }
 
 fn is_expired(producer: &Producer, now_ms: i64, limits: ProducerLimits) -> bool {

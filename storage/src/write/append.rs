@@ -6,6 +6,7 @@ use ouzel_protocol::batch::BatchHeader;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{Durability, LeaderEpoch, Offset};
 
+use crate::config::OWN_PRODUCER_COUNT;
 use crate::core::Core;
 use crate::core::producer_pool::RoomRequest;
 use crate::error::{ProducerError, StorageError};
@@ -133,7 +134,7 @@ pub(crate) fn admit_producer(
         Some(_) if header.is_transactional() => RoomRequest::Transactional,
         Some(_) => RoomRequest::Idempotent,
     };
-    let may_grow = core.make_room(partition, producer, request);
+    let may_grow = core.make_room(partition, producer, leader.holder, request);
 
     let now_ms = core.shard.wall_ms();
     let context = AppendContext { base_offset, journal_index: core.journal.next_index(), now_ms, may_grow };
@@ -143,8 +144,14 @@ pub(crate) fn admit_producer(
         return Ok(None);
     };
 
+    let count_max = partition.producers.len().max(OWN_PRODUCER_COUNT);
     match core.change_producers(partition, |producers| producers.admit(leader, stamp, header, context, limits)) {
-        Admission::Append => Ok(None),
+        Admission::Append => {
+            if let Some(holder) = leader.holder.filter(|_| partition.producers.len() > count_max) {
+                core.producer_holders.borrow_mut().charge(holder, &mut partition.producers, producer);
+            }
+            Ok(None)
+        }
         Admission::Duplicate(batch) => Ok(Some(batch)),
         Admission::Reject(reason) => {
             core.metrics.count(|stats| stats.producers_refused += u64::from(reason == ProducerError::NoRoom));

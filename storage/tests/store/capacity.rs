@@ -45,7 +45,7 @@ impl Sizes {
             remainder_percent_max: 62,
             allows_fillers: true,
             compaction_bytes_max: 0,
-            outsized: StoreConfig::default().outsized,
+            codec_memory: StoreConfig::default().codec_memory,
             background_bytes_per_second_max: None,
             segments_open_max: 64,
             syncs_apart_max: 64,

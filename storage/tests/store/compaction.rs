@@ -3,6 +3,7 @@
 //! every key.
 
 mod age;
+mod codecs;
 mod copied;
 mod returned;
 

@@ -35,7 +35,7 @@ fn small_config() -> StoreConfig {
         remainder_percent_max: 0,
         allows_fillers: true,
         compaction_bytes_max: 0,
-        outsized: StoreConfig::default().outsized,
+        codec_memory: StoreConfig::default().codec_memory,
         background_bytes_per_second_max: None,
         segments_open_max: 4,
         syncs_apart_max: 2,

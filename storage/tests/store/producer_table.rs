@@ -4,10 +4,12 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::records::{BatchBuilder, Dialect};
 use ouzel_protocol::*;
 use ouzel_runtime::Shard;
 use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
+use ouzel_storage::producers::LeaderState;
 use ouzel_storage::{PartitionConfig, ProducerError, ProducerLimits, StorageError, Store, StoreConfig};
 
 const POOL: u64 = 32;
@@ -18,10 +20,14 @@ const PAYMENTS: PartitionId = PartitionId(1);
 const RETRY: Duration = Duration::from_secs(5);
 
 fn with_store(work: impl AsyncFnOnce(&Shard, &Store)) {
+    with_limits(POOL as usize, ProducerLimits::default().partition_producers_max, work);
+}
+
+fn with_limits(producers_max: usize, partition_producers_max: usize, work: impl AsyncFnOnce(&Shard, &Store)) {
     let outcome = run_sim(1, SimDisk::new(1), async |shard| {
-        let producers = ProducerLimits { retry_ms: RETRY.as_millis() as u64, ..ProducerLimits::default() };
-        let config =
-            StoreConfig { producers_max: POOL as usize, producers, ..StoreConfig::for_shard(8 << 20, 32 << 20) };
+        let producers =
+            ProducerLimits { retry_ms: RETRY.as_millis() as u64, partition_producers_max, ..ProducerLimits::default() };
+        let config = StoreConfig { producers_max, producers, ..StoreConfig::for_shard(8 << 20, 32 << 20) };
         let data = Path::new("/data");
         shard.fs().create_dir_all(data).await.expect("created");
         let store = Store::create(&shard, data, ShardIndex(0), Incarnation(1), 1, config, Vec::new());
@@ -46,11 +52,16 @@ fn batch(store: &Store, id: PartitionId, producer: u64, sequence: i32) -> (Batch
 
 /// Appends one batch of each producer. Returns the number of those that found room.
 async fn send(store: &Store, id: PartitionId, producers: Range<u64>, sequence: i32) -> u64 {
+    send_as(store, None, id, producers, sequence).await
+}
+
+async fn send_as(store: &Store, holder: Option<&Holder>, id: PartitionId, producers: Range<u64>, sequence: i32) -> u64 {
+    let leader = LeaderState { holder, ..LeaderState::default() };
     let mut count = 0;
     for producer in producers {
         let (header, batch) = batch(store, id, producer, sequence);
         let reservation = store.reserve(batch.len()).await.expect("reserved");
-        match store.append(reservation, id, LeaderEpoch(1), &header, &batch) {
+        match store.append_to(reservation, &store.find(id).expect("open"), LeaderEpoch(1), &leader, &header, &batch) {
             Ok(appended) => count += appended.ack.await.map(|_| 1).expect("acknowledged"),
             Err(StorageError::Producer { reason: ProducerError::NoRoom, .. }) => {}
             Err(error) => panic!("{error}"),
@@ -77,7 +88,7 @@ fn the_oldest_producers_of_the_shard_make_room_for_those_of_another_partition() 
         assert_eq!(remembered(store, JOBS), Vec::from_iter((100..101).chain(121..CROWD.end)));
         let stats = store.stats();
         assert_eq!((stats.producers_pooled, stats.producers_forgotten_early), (POOL, 0));
-        assert_eq!(store.live_producer_count(), 20, "dead producers do not count");
+        assert_eq!(store.live_producers().total(), 20, "dead producers do not count");
     });
 }
 
@@ -86,13 +97,33 @@ fn a_new_producer_is_refused_until_an_old_one_cannot_retry_any_more() {
     with_store(async |shard, store| {
         send(store, JOBS, CROWD.start..CROWD.end + 10, 0).await;
         assert_eq!(remembered(store, JOBS), Vec::from_iter(CROWD));
-        assert_eq!((store.stats().producers_refused, store.live_producer_count()), (10, POOL));
+        assert_eq!((store.stats().producers_refused, store.live_producers().total()), (10, POOL));
         assert_eq!(send(store, PAYMENTS, 0..10, 0).await, 3 + POOL / 4 / 2, "its own entries and its reserve");
 
         shard.sleep(RETRY).await;
         assert_eq!(send(store, JOBS, 200..210, 0).await, 10);
         assert_eq!(store.stats().producers_pooled, POOL, "the reserve is free again");
     });
+}
+
+#[test]
+fn three_users_that_fill_the_pool_or_a_partition_leave_room_for_a_fourth() {
+    for (pool, of_partition, alone) in [(32, 1_000, 35), (1_000, 360, 320)] {
+        with_limits(pool, of_partition, async |shard, store| {
+            let users = ["a", "b", "c", "shop"].map(Holder::user);
+            for (user, first) in users.iter().zip([0, 1_000, 2_000, 3_000]) {
+                let count = send_as(store, Some(user), JOBS, first..first + 400, 0).await;
+                assert!(if first == 0 { count == alone } else { (1..alone / 2).contains(&count) }, "{user}: {count}");
+            }
+            assert_eq!(store.live_producers().largest(), Some((&users[0], alone - 3)));
+
+            shard.sleep(RETRY).await;
+            send_as(store, Some(&users[0]), JOBS, 0..alone, 1).await;
+            send_as(store, Some(&users[0]), JOBS, 500..600, 0).await;
+            assert!(remembered(store, JOBS).len() as u64 <= alone + 2, "the largest holder does not get the reserve");
+            assert_eq!(store.stats().producers_forgotten_early, 0);
+        });
+    }
 }
 
 #[test]

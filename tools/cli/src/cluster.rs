@@ -10,6 +10,7 @@ pub(crate) mod replication;
 pub(crate) mod rescue;
 pub(crate) mod settings;
 pub(crate) mod trial;
+pub(crate) mod usage;
 pub(crate) mod verify;
 
 use std::time::{Duration, Instant};

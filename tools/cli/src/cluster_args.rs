@@ -20,6 +20,9 @@ pub(crate) enum ClusterCommand {
     #[command(after_help = "Examples:\n  ouzel cluster status\n  ouzel cluster status --wait 60\n  \
                             ouzel cluster status --admin 10.0.0.7:9191 --json")]
     Status(StatusArgs),
+    /// Show the use of each shared limit, and the users or addresses that hold most of it
+    #[command(after_help = "Examples:\n  ouzel cluster usage\n  ouzel cluster usage --topics --json")]
+    Usage(UsageArgs),
     /// Show or change the settings that all nodes share, such as the defaults of topics
     #[command(
         after_help = "Examples:\n  ouzel cluster config\n  ouzel cluster config num.partitions=6 log.retention.ms=3d"
@@ -147,6 +150,16 @@ pub(crate) struct StatusArgs {
     /// Wait up to this long until all is well, also for a node that does not listen yet
     #[arg(long, default_value_t = 0, value_name = "SECONDS")]
     pub(crate) wait: u32,
+}
+
+/// `ouzel cluster usage`.
+#[derive(Debug, Args)]
+pub(crate) struct UsageArgs {
+    #[command(flatten)]
+    pub(crate) port: AdminArgs,
+    /// Show each topic with its holder instead
+    #[arg(long)]
+    pub(crate) topics: bool,
 }
 
 /// `ouzel cluster config`.

@@ -27,6 +27,7 @@ pub(crate) use self::security::Exposure;
 pub(crate) use self::warnings::unknown_variables;
 use crate::args::SettingArgs;
 use crate::units::parse_bytes;
+use crate::urls;
 
 /// Variables that begin with `OUZEL_` and are not settings: flags of the command line, and variables of the tools
 /// around the binary.
@@ -61,6 +62,13 @@ pub(crate) struct Value {
     pub(crate) text: String,
     pub(crate) source: String,
     layer: Layer,
+}
+
+impl Value {
+    /// Returns the text without the secrets of a URL.
+    pub(crate) fn shown(&self) -> String {
+        urls::hide_in_value(&self.text)
+    }
 }
 
 /// The kinds of sources. Each overrides those before it.

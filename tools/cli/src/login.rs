@@ -199,7 +199,7 @@ impl LoginArgs {
             return Ok(Some(Tls::new(tls::client_config(authorities, identity))));
         }
         if let Some(keyring) = self.keyring()? {
-            let config = tls::client_config(authority::certificates(&keyring), identity);
+            let config = tls::client_config(authority::token_certificates(&keyring), identity);
             return Ok(Some(Tls::new(config).with_server_name(tls::NODE_NAME)));
         }
         let is_wanted = self.tls || identity.is_some() || self.bearer_file.is_some() || self.mechanism()?.needs_tls();

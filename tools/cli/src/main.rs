@@ -17,7 +17,7 @@
 //! | `migration` | Starts the comparison of a Kafka cluster with its copy. |
 //! | `bench` | Starts the load generator. |
 //! | `completions`, `man` | Print shell completions and man pages. |
-//! | `output`, `refusal`, `logging` | Print tables, JSON, errors and the log. |
+//! | `output`, `refusal`, `logging`, `urls` | Print tables, JSON, errors and the log, without the passwords of URLs. |
 #![forbid(unsafe_code)]
 
 mod acl;
@@ -69,6 +69,7 @@ mod topic_args;
 mod transaction;
 mod transaction_args;
 mod units;
+mod urls;
 mod user;
 mod version;
 mod watchdog;
@@ -130,6 +131,7 @@ fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Cluster(ClusterCommand::Remove(args)) => cluster::moves::remove(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Shrink(args)) => cluster::moves::shrink(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Balance(args)) => cluster::moves::balance(&args, cli.global.json),
+        Command::Cluster(ClusterCommand::Usage(args)) => cluster::usage::run(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Moves(args)) => cluster::moves::list(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Rescue(args)) => cluster::rescue::run(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Recover(args)) => cluster::recover::run(&args, cli.global.json),

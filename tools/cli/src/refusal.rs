@@ -13,6 +13,7 @@ use ouzel_client::ClientError;
 use serde_json::json;
 
 use crate::output::print_note;
+use crate::urls;
 pub(crate) use remedy::{LOGIN_FLAGS, explained};
 
 /// Exit code for an invalid command line.
@@ -90,7 +91,7 @@ impl std::fmt::Display for StdoutClosed {
 }
 
 fn print_error(text: &str, json: bool) {
-    let text = text.strip_prefix("error: ").unwrap_or(text);
+    let text = urls::hide_in_text(text.strip_prefix("error: ").unwrap_or(text));
     let line = text.split('\n').map(str::trim).filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ");
     print_note(&if json { json!({ "error": line }).to_string() } else { format!("error: {line}") });
 }

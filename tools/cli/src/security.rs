@@ -1,20 +1,25 @@
-//! `ouzel security`: shows the security of a cluster, and enforces it. This module only formats; the broker finds the
-//! clients that would fail, and decides whether it can enforce. Runs on the CLI's main thread.
+//! `ouzel security`: shows the security of a cluster, enforces it, and replaces its CA. The broker finds the clients
+//! that would fail, and decides whether it can enforce. Runs on the CLI's main thread.
 
-use anyhow::{Context, Result, bail};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
 use ouzel_bench::admin_port::{Http, HttpError};
 use ouzel_protocol::units::counted;
-use serde::Deserialize;
+use ouzel_security::Keyring;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::connect::block_on;
-use crate::output::{print_json, print_line, table};
+use crate::connect::{admin_port, block_on};
+use crate::output::{print_json, print_line, print_note, table};
 use crate::printable::printable;
-use crate::security_args::SecurityCommand;
+use crate::security_args::{ReplaceCaArgs, SecurityCommand};
+use crate::token::{copy_step, print_steps};
 use crate::units::human_age;
 
 const STATUS_PATH: &str = "/api/v1/security";
 const ENFORCE_PATH: &str = "/api/v1/security/enforce";
+const TEST_CA_PATH: &str = "/api/v1/security/test-ca";
 const ENFORCE: &str = "`ouzel security enforce --token-file FILE`";
 const DIFFERENT: &str = "the broker has a different version";
 
@@ -23,7 +28,9 @@ const DIFFERENT: &str = "the broker has a different version";
 struct Status {
     /// Whether the metadata requires security for good.
     is_enforced: bool,
+    has_old_ca: bool,
     nodes: Vec<Node>,
+    unready_clients: Vec<UnreadyClient>,
     violations: Vec<Violation>,
     /// The reasons for which the broker would refuse to enforce.
     obstacles: Vec<String>,
@@ -36,6 +43,8 @@ struct Node {
     node: u32,
     mode: String,
     tokens: Vec<String>,
+    ca: Option<String>,
+    refuses_plain_links: Option<bool>,
     certificate_seconds_left: Option<i64>,
     warnings: Vec<String>,
 }
@@ -52,11 +61,24 @@ struct Violation {
     seconds_ago: u64,
 }
 
+/// A client that is not known to trust the new CA.
+#[derive(Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+struct UnreadyClient {
+    host: String,
+    client_id: String,
+    principal: String,
+    has_refused: bool,
+}
+
 pub(crate) fn run(command: &SecurityCommand, json: bool) -> Result<()> {
     block_on(async {
         match command {
             SecurityCommand::Status(port) => status(&mut port.http()?, json).await,
-            SecurityCommand::Enforce { force, port } => enforce(&mut port.http()?, *force, json).await,
+            SecurityCommand::Enforce { force, keep_passwords, port } => {
+                enforce(&mut port.http()?, *force, *keep_passwords, json).await
+            }
+            SecurityCommand::ReplaceCa(args) => Box::pin(replace_ca(args, json)).await,
         }
     })
 }
@@ -69,8 +91,11 @@ async fn status(http: &mut Http, json: bool) -> Result<()> {
     if json { print_json(&object) } else { print_line(&status.text()) }
 }
 
-async fn enforce(http: &mut Http, force: bool, json: bool) -> Result<()> {
-    match http.post(ENFORCE_PATH, json!({ "force": force }).to_string()).await {
+async fn enforce(http: &mut Http, force: bool, keep_passwords: bool, json: bool) -> Result<()> {
+    // An older broker refuses an unknown field.
+    let body =
+        if keep_passwords { json!({ "force": force, "keep_passwords": true }) } else { json!({ "force": force }) };
+    match http.post(ENFORCE_PATH, body.to_string()).await {
         Err(HttpError::Refused { status, said, .. }) if status.as_u16() == 409 => bail!("{said}"),
         response => response?,
     };
@@ -80,6 +105,77 @@ async fn enforce(http: &mut Http, force: bool, json: bool) -> Result<()> {
     print_line("security is enforced, for good: every client needs TLS, a login and its ACLs")
 }
 
+async fn replace_ca(args: &ReplaceCaArgs, json: bool) -> Result<()> {
+    let keyring = Keyring::read(&args.file)?;
+    let path = args.file.display();
+    ensure!(keyring.tokens().len() == 1, "{path} has two tokens; first run `ouzel token rotate {path} --finish`");
+    ensure!(keyring.kept_ca().is_some(), "{path} has no old CA; a new CA comes with `ouzel token rotate {path}`");
+
+    let unready = if args.force { Vec::new() } else { test_ca(args, &keyring).await? };
+    let is_replaced = unready.is_empty() && !args.dry_run;
+    if is_replaced {
+        ensure!(Keyring::read(&args.file)? == keyring, "{path} has changed during the test; run the command again");
+        let written = ouzel_broker::write_token_file(&args.file, &keyring.newest().clone().into());
+        written.with_context(|| format!("cannot write {path}"))?;
+    }
+
+    if json {
+        print_json(&json!({ "file": path.to_string(), "replaced": is_replaced, "unready_clients": unready }))?;
+    } else if is_replaced {
+        let steps = [
+            copy_step(&args.file),
+            format!("Give the clients only the new CA, which `ouzel token authority {path}` prints, and restart them."),
+            "If the old token was stolen, replace the passwords that clients have used until then.".to_owned(),
+        ];
+        print_steps(&format!("dropped the CA of token {} from {path}", keyring.ca().fingerprint()), &steps)?;
+    } else if unready.is_empty() {
+        print_line("all clients that the nodes have seen trust the new CA; the file is unchanged")?;
+    } else {
+        print_line(&unready_table(&unready))?;
+    }
+    ensure!(
+        unready.is_empty(),
+        "the old CA stays: give these clients the CAs that `ouzel token authority {path}` prints and restart them, \
+         give idle ones a longer --wait, or lock them out with --force"
+    );
+    Ok(())
+}
+
+/// Lets the nodes show the new CA for a while. Returns the clients that have not accepted it.
+async fn test_ca(args: &ReplaceCaArgs, keyring: &Keyring) -> Result<Vec<UnreadyClient>> {
+    let mut target = args.port.target()?;
+    target.login.token_file.get_or_insert_with(|| args.file.clone());
+    let mut http = admin_port(&target.address, &target.login.security()?);
+    let has_file =
+        |node: &Node| node.tokens == [keyring.newest().fingerprint()] && node.ca == Some(keyring.ca().fingerprint());
+    let unready_clients = async |http: &mut Http| -> Result<_> {
+        let status: Status = serde_json::from_slice(&http.get(STATUS_PATH).await?).context(DIFFERENT)?;
+        if let Some(Node { node, .. }) = status.nodes.iter().find(|node| !has_file(node)) {
+            bail!("node {node} is down, or has another token file; start it with a copy of {}", args.file.display());
+        }
+        Ok(status.unready_clients)
+    };
+
+    unready_clients(&mut http).await?;
+    http.post(TEST_CA_PATH, json!({ "seconds": args.wait }).to_string()).await?;
+    print_note(&format!("testing for {} s; clients of the admin port, such as Prometheus, are not tested", args.wait));
+    tokio::time::sleep(Duration::from_secs(args.wait.into())).await;
+    unready_clients(&mut http).await
+}
+
+fn unready_table(clients: &[UnreadyClient]) -> String {
+    let rows = clients.iter().map(|one| {
+        let reason = if one.has_refused { "its host has refused it" } else { "has not connected during a test" };
+        [one.host.clone(), one.client_id.clone(), one.principal.clone(), reason.to_owned()].map(or_dash).into()
+    });
+    let clients = table(&["host", "client id", "principal", "reason"], &[], rows);
+    format!("Clients that are not known to trust the new CA:\n{clients}")
+}
+
+fn or_dash(text: String) -> String {
+    if text.is_empty() { "-".to_owned() } else { text }
+}
+
 impl Status {
     /// Returns the state and the next step.
     fn verdict(&self) -> String {
@@ -87,7 +183,9 @@ impl Status {
         let (open, unknown) = (count("open"), count("unknown"));
         if self.is_enforced {
             let silent = format!("; the mode of {} is unknown, see `ouzel cluster status`", counted(unknown, "node"));
-            return format!("secure: every client needs TLS and a login{}", if unknown > 0 { &silent } else { "" });
+            let is_rotating = self.has_old_ca || self.nodes.iter().any(|node| node.tokens.len() > 1);
+            let state = if is_rotating { "secure, except against the old token" } else { "secure" };
+            return format!("{state}: every client needs TLS and a login{}", if unknown > 0 { &silent } else { "" });
         }
         let state = if count("enforcing") == self.nodes.len() { "secure, but not for good" } else { "not secure" };
         let next = if open > 0 {
@@ -109,17 +207,26 @@ impl Status {
     }
 
     fn text(&self) -> String {
-        let or_dash = |text: String| if text.is_empty() { "-".to_owned() } else { text };
         let nodes = self.nodes.iter().map(|node| {
             let left = node.certificate_seconds_left.map(|seconds| match u64::try_from(seconds) {
                 Ok(seconds @ 1..) => format!("in {}", human_age(seconds.saturating_mul(1_000))),
                 _ => "expired".to_owned(),
             });
-            [node.node.to_string(), node.mode.clone(), node.tokens.join(","), left.unwrap_or_default()]
-                .map(or_dash)
-                .into()
+            let links = node.refuses_plain_links.map_or("", |refuses| if refuses { "refused" } else { "accepted" });
+            let ca = node.ca.clone().unwrap_or_default();
+            [
+                node.node.to_string(),
+                node.mode.clone(),
+                links.to_owned(),
+                node.tokens.join(","),
+                ca,
+                left.unwrap_or_default(),
+            ]
+            .map(or_dash)
+            .into()
         });
-        let mut parts = vec![table(&["node", "mode", "tokens", "certificate expires"], &[0], nodes)];
+        let mut parts =
+            vec![table(&["node", "mode", "plain links", "tokens", "CA", "certificate expires"], &[0], nodes)];
         if !self.violations.is_empty() {
             let rows = self.violations.iter().map(|one| {
                 let seen = format!("{} ago", human_age(one.seconds_ago.saturating_mul(1_000)));
@@ -132,6 +239,7 @@ impl Status {
             let clients = table(&["host", "client id", "principal", "lacks", "node", "seen"], &[4], rows);
             parts.push(format!("Clients that would fail under enforcement:\n{clients}"));
         }
+        parts.extend((!self.unready_clients.is_empty()).then(|| unready_table(&self.unready_clients)));
         let of_nodes = self
             .nodes
             .iter()

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use clap::{Arg, ArgGroup, Args, Subcommand};
 use ouzel_admin::presets::Preset;
 use ouzel_protocol::access::{Operation, USER_PREFIX};
+use ouzel_protocol::holders::Holder;
+use ouzel_protocol::native::limits::TEXT_BYTES_MAX;
 
 use crate::cluster_args::AdminArgs;
 use crate::units::parse_bytes;
@@ -24,12 +26,15 @@ pub(crate) enum TokenCommand {
         /// The token file
         #[arg(value_name = "FILE")]
         file: PathBuf,
-        /// Drop the old token, after all nodes have both and all clients trust both authorities
+        /// Drop the old token, after all nodes have both; its CA stays until `ouzel security replace-ca`
         #[arg(long)]
         finish: bool,
     },
     /// Print the certificate authority that clients must trust, in PEM; it is no secret
-    #[command(after_help = "Example:\n  ouzel token authority token > ca.pem")]
+    #[command(
+        after_help = "This CA can sign for any name, so keep it out of browsers and of a system's trust store.\n\n\
+                            Example:\n  ouzel token authority token > ca.pem"
+    )]
     Authority {
         /// The token file
         #[arg(value_name = "FILE")]
@@ -57,6 +62,16 @@ pub(crate) enum UserCommand {
         /// Name of the user
         #[arg(value_name = "NAME", value_parser = parse_user)]
         name: String,
+    },
+    /// Show or delete the idle groups and transactional ids that a user holds, also a deleted user
+    #[command(after_help = "Examples:\n  ouzel user purge alice\n  ouzel user purge Address:10.0.0.7 --execute")]
+    Purge {
+        /// Name of the user, or a holder as `ouzel cluster usage` shows it
+        #[arg(value_name = "NAME", value_parser = parse_holder)]
+        holder: Holder,
+        /// Delete them, with their committed offsets
+        #[arg(long)]
+        execute: bool,
     },
 }
 
@@ -216,9 +231,37 @@ pub(crate) enum SecurityCommand {
         /// Enforce even though some clients will fail
         #[arg(long)]
         force: bool,
+        /// Trust the passwords that were set before all nodes had the token, when a stranger could set them too
+        #[arg(long)]
+        keep_passwords: bool,
         #[command(flatten)]
         port: AdminArgs,
     },
+    /// After a rotation, test which clients trust the new CA, and drop the old one from the token file if all do
+    #[command(after_help = "The test makes all clients connect again. One that lacks the new CA sees a failed \
+                            handshake.\n\nExamples:\n  ouzel security replace-ca token --dry-run\n  \
+                            ouzel security replace-ca token")]
+    ReplaceCa(ReplaceCaArgs),
+}
+
+/// `ouzel security replace-ca`.
+#[derive(Debug, Args)]
+pub(crate) struct ReplaceCaArgs {
+    /// The token file; also the login, unless another one is given
+    #[arg(value_name = "FILE")]
+    pub(crate) file: PathBuf,
+    /// Duration of the test, in which each client must connect
+    // A node looks at its idle connections every 5 s.
+    #[arg(long, default_value_t = 30, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(6..))]
+    pub(crate) wait: u32,
+    /// Only test, and leave the file as it is
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Drop the old CA without a test; clients that lack the new one fail at once
+    #[arg(long, conflicts_with = "dry_run")]
+    pub(crate) force: bool,
+    #[command(flatten)]
+    pub(crate) port: AdminArgs,
 }
 
 /// Leaves the login only the flag `--login-user`, for commands in which `--user` names their subject.
@@ -230,6 +273,15 @@ fn parse_user(text: &str) -> Result<String, &'static str> {
     match text.strip_prefix(USER_PREFIX).unwrap_or(text) {
         "" => Err("expected the name of a user"),
         name => Ok(name.to_owned()),
+    }
+}
+
+fn parse_holder(text: &str) -> Result<Holder, &'static str> {
+    match text {
+        _ if text.len() > TEXT_BYTES_MAX => Err("expected a shorter name"),
+        _ if text == Holder::UNKNOWN.to_string() => Ok(Holder::UNKNOWN),
+        _ if text.starts_with("Address:") => Ok(Holder::named(text)),
+        _ => parse_user(text).map(|name| Holder::user(&name)),
     }
 }
 

@@ -64,9 +64,9 @@ fn warn_of_cluster(config: &mut BrokerConfig) -> Result<()> {
 
 /// Formats a value as given. If the effective value is another one, it follows in brackets: `auto (2)`.
 fn shown(setting: &Setting, effective: &EffectiveSettings, config: &BrokerConfig) -> String {
-    let given = &effective.value(setting.key).text;
+    let given = effective.value(setting.key).shown();
     let comes_to = effective.comes_to(setting.key, config);
-    if *given == comes_to { comes_to } else { format!("{given} ({comes_to})") }
+    if given == comes_to { comes_to } else { format!("{given} ({comes_to})") }
 }
 
 /// Formats a setting as a paragraph. A table would have more columns than fit on a terminal.
@@ -90,7 +90,7 @@ fn as_json(effective: &EffectiveSettings, config: &BrokerConfig, explain: bool) 
     let entries = SETTINGS.iter().map(|setting| {
         let value = effective.value(setting.key);
         let mut entry = json!({
-            "value": value.text,
+            "value": value.shown(),
             "effective": effective.comes_to(setting.key, config),
             "source": value.source,
             "default": setting.default,

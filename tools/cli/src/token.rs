@@ -47,24 +47,31 @@ fn rotate(file: &Path, finish: bool, json: bool) -> Result<()> {
     let is_rotating = before.tokens().len() > 1;
     ensure!(finish || !is_rotating, "{path} has two tokens already; end that rotation with --finish");
     ensure!(!finish || is_rotating, "{path} has only one token; begin with `ouzel token rotate {path}`");
-    let after = if finish { Keyring::from(before.newest().clone()) } else { before.rotating() };
+    let after = if finish { before.rotated() } else { before.rotating() };
     ouzel_broker::write_token_file(file, &after).with_context(|| format!("cannot write {path}"))?;
     let (old, new) = (before.oldest().fingerprint(), after.newest().fingerprint());
-    let copy = format!("Copy {path} to every host. Each node reads it within a second.");
+    let copy = copy_step(file);
     let (done, steps) = if finish {
         let steps = vec![
             copy,
             format!("Check that `ouzel security status` shows only {new} for every node."),
-            format!("Give the clients only the new authority, which `ouzel token authority {path}` prints."),
             "Unless admin has a stored password, its password has changed: export its settings again.".to_owned(),
-            "If the old token was stolen, also replace all passwords, and check the users and the ACLs.".to_owned(),
+            "If the old token was stolen, replace all stored passwords, also that of admin, and check the nodes, the \
+             users and the ACLs."
+                .to_owned(),
+            format!("Give the clients both CAs, which `ouzel token authority {path}` prints, and restart them."),
+            format!("Run `ouzel security replace-ca {path}`."),
         ];
-        (format!("dropped token {old} from {path}; it now has only {new}"), steps)
+        let done = format!(
+            "dropped token {old} from {path}; it now has only {new}\nClients keep their CA, so token {} can still pose \
+             as a node towards them.",
+            after.ca().fingerprint()
+        );
+        (done, steps)
     } else {
         let steps = vec![
             copy,
             "Check that `ouzel security status` shows both tokens for every node.".to_owned(),
-            format!("Give the clients both authorities, which `ouzel token authority {path}` prints."),
             format!("Run `ouzel token rotate {path} --finish`."),
         ];
         (format!("added token {new} to {path}; token {old} stays valid"), steps)
@@ -73,6 +80,19 @@ fn rotate(file: &Path, finish: bool, json: bool) -> Result<()> {
         let tokens = fingerprints(&after);
         return print_json(&json!({ "file": path.to_string(), "tokens": tokens, "finished": finish, "next": steps }));
     }
+    print_steps(&done, &steps)
+}
+
+/// Returns the step that follows each change of a token file.
+pub(crate) fn copy_step(file: &Path) -> String {
+    format!(
+        "Copy {} to every host. Each node reads it within a second; under systemd or Compose, restart them in turn.",
+        file.display()
+    )
+}
+
+/// Prints an outcome, and the numbered steps that follow it.
+pub(crate) fn print_steps(done: &str, steps: &[String]) -> Result<()> {
     let steps: Vec<String> = (1..).zip(steps).map(|(number, step)| format!("  {number}. {step}")).collect();
     print_line(&format!("{done}\n\nNext:\n{}", steps.join("\n")))
 }

@@ -1,9 +1,11 @@
-//! `ouzel user`: creates, lists and deletes users, and changes their passwords. The broker gets only salted keys,
-//! never a password. Runs on the CLI's main thread.
+//! `ouzel user`: creates, lists, deletes and purges users, and changes their passwords. The broker gets only salted
+//! keys, never a password. Runs on the CLI's main thread.
 
 use anyhow::{Result, ensure};
 use ouzel_client::{Admin, Secret};
 use ouzel_protocol::access::{ADMIN_USER, ScramMechanism, TOKEN_USER};
+use ouzel_protocol::holders::Holder;
+use ouzel_protocol::native::PurgeRequest;
 use serde_json::{Value, json};
 
 use crate::args::BrokerArgs;
@@ -19,6 +21,7 @@ pub(crate) fn run(command: UserCommand, broker: &BrokerArgs, json: bool) -> Resu
             UserCommand::Create(args) => set_password(&admin, &args, true, json).await,
             UserCommand::Password(args) => set_password(&admin, &args, false, json).await,
             UserCommand::Delete { name } => delete(&admin, &name, json).await,
+            UserCommand::Purge { holder, execute } => purge(&admin, &holder, execute, json).await,
         }
     })
 }
@@ -84,8 +87,36 @@ async fn delete(admin: &Admin, name: &str, json: bool) -> Result<()> {
     match name {
         _ if json => print_json(&json!({ "user": name, "deleted": true })),
         ADMIN_USER => print_line(&format!("deleted the stored password of {name}; that of the token is valid again")),
-        _ => print_line(&format!("deleted user {name}; its ACLs stay until `ouzel acl delete --user {name}`")),
+        _ => print_line(&format!(
+            "deleted user {name}; its ACLs stay until `ouzel acl delete --user {name}`, and its groups until \
+             `ouzel user purge {name}`; its quotas and topics stay too"
+        )),
     }
+}
+
+async fn purge(admin: &Admin, holder: &Holder, execute: bool, json: bool) -> Result<()> {
+    let found = admin.purge(&PurgeRequest { holder: holder.as_str().to_owned(), deletes: execute }).await?;
+    let kinds = [("groups", found.groups), ("transactional ids", found.transactional_ids)];
+    if json {
+        let [groups, ids] = kinds
+            .map(|(_, held)| json!({ "idle": held.idle_count, "in_use": held.busy_count, "examples": held.names }));
+        let holder = holder.to_string();
+        return print_json(
+            &json!({ "holder": holder, "executed": execute, "groups": groups, "transactional_ids": ids }),
+        );
+    }
+
+    let done = match kinds.iter().all(|(_, held)| held.idle_count == 0) {
+        true => format!("{holder} holds nothing that is idle; `ouzel cluster usage` names the largest holders"),
+        false if execute => {
+            format!("deleted the idle groups and transactional ids of {holder}; repeat this for any in use")
+        }
+        false => "nothing was deleted; add --execute to delete the idle ones, with their offsets".to_owned(),
+    };
+    let rows = kinds.into_iter().map(|(kind, held)| {
+        vec![kind.to_owned(), held.idle_count.to_string(), held.busy_count.to_string(), held.names.join(" ")]
+    });
+    print_line(&format!("{}\n\n{done}", table(&["kind", "idle", "in use", "examples"], &[1, 2], rows)))
 }
 
 /// Returns whether the cluster stores a password of this user. Refuses the user of the token, which never has one.

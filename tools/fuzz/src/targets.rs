@@ -16,7 +16,6 @@ mod transactions;
 
 use std::sync::LazyLock;
 
-use ouzel_broker_core::Command;
 use ouzel_protocol::kafka::ApiKey;
 use ouzel_protocol::peer::{
     CompactedRequest, CopyRequest, DigestResponse, ListRequest, Manifest, NodeReport, OwnerCall, OwnerResponse,
@@ -75,12 +74,14 @@ const OTHERS: &[Target] = &[
     target("describe-topic-response", messages::describe_topic_response, PARSE),
     target("health-request", messages::health_request, PARSE),
     target("health-response", messages::health_response, PARSE),
+    target("purge-request", messages::purge_request, PARSE),
+    target("purge-response", messages::purge_response, PARSE),
     target("error-response", messages::error_response, PARSE),
     target("peer-frame", |bytes| both(peers::frame, bytes, &reseal::peer_frame(bytes)), PARSE),
     target("peer-compacted-request", peers::body::<CompactedRequest>, PARSE),
     target("peer-digests", peers::body::<DigestResponse>, PARSE),
     target("peer-operations", peers::operations, PARSE),
-    target("peer-commands", peers::body::<Vec<Command>>, PARSE),
+    target("peer-commands", peers::commands, PARSE),
     target("peer-manifest", peers::body::<Manifest>, PARSE),
     target("peer-list-request", peers::body::<ListRequest>, PARSE),
     target("peer-copy-request", peers::body::<CopyRequest>, PARSE),

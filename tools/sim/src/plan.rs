@@ -74,7 +74,7 @@ impl RoundPlan {
             remainder_percent_max: [0, 62][seed as usize / 3 % 2],
             allows_fillers: !seed.is_multiple_of(5),
             compaction_bytes_max: 0,
-            outsized: StoreConfig::default().outsized,
+            codec_memory: StoreConfig::default().codec_memory,
             background_bytes_per_second_max: None,
             segments_open_max: rng.random_range(2..=16),
             syncs_apart_max: [0, 2, usize::MAX][rng.random_range(0..3usize)],

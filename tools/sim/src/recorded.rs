@@ -185,7 +185,7 @@ fn plan() -> RoundPlan {
         remainder_percent_max: 0,
         allows_fillers: true,
         compaction_bytes_max: 0,
-        outsized: StoreConfig::default().outsized,
+        codec_memory: StoreConfig::default().codec_memory,
         background_bytes_per_second_max: None,
         segments_open_max: 2,
         syncs_apart_max: 1,

@@ -1,4 +1,4 @@
-// The verdict on the cluster, its nodes, its moves, and its replica sets as this node sees them.
+// The verdict on the cluster, its nodes, moves and replica sets as seen from here, and the holders of its tables.
 
 import { get, sentence } from "./api.js";
 import { badge, command, el, empty, fill, notice, pending } from "./dom.js";
@@ -12,7 +12,7 @@ const DISK_SHARE_HIGH = 0.9;
 
 export function cluster() {
   const node = pending("the cluster");
-  const refresh = async () => fill(node, described(...await Promise.all([get("cluster"), get("cluster", "moves")])));
+  const refresh = async () => fill(node, described(...await Promise.all([get("cluster"), get("cluster", "moves"), get("cluster", "usage")])));
   return { title: "Cluster", node, refresh, every_ms: EVERY_MS };
 }
 
@@ -77,7 +77,25 @@ function moving({ count: moveCount, moves, seconds_left: secondsLeft }) {
   ];
 }
 
-function described(shown, moves) {
+/** Returns the shared tables that are in use, each with its largest holders. */
+function shared({ tables, missing_nodes: missing }) {
+  const amount = (unit, value) => (unit === "bytes" ? bytes(value) : count(value));
+  const holding = ({ unit, holders }) => holders.map(({ holder, held }) => `${holder} (${amount(unit, held)})`).join(", ");
+  const inUse = tables.filter(({ used }) => used > 0);
+  return [
+    el("h2", {}, "Usage"),
+    missing.length === 0 ? [] : el("p", {}, `Nodes without a report: ${missing.join(", ")}.`),
+    inUse.length === 0 ? el("p", {}, "No shared table is in use.") : table("Usage", [
+      { name: "Table", of: (row) => row.table },
+      { name: "Of", of: ({ node }) => (node === null ? "cluster" : `node ${node}`) },
+      { name: "Used", kind: "number", by: ({ used, limit }) => used / limit, of: ({ unit, used, limit }) =>
+        `${amount(unit, used)} of ${amount(unit, limit)}` },
+      { name: "Largest holders", kind: "prose", of: (row) => holding(row) || "–" },
+    ], inUse),
+  ];
+}
+
+function described(shown, moves, usage) {
   const { nodes, replica_sets: sets } = shown;
   const consoleOf = ({ id, admin }) => (id === nodes[0].id ? "this one" : admin);
   const share = (id) => moves.nodes.find((node) => node.id === id);
@@ -107,5 +125,6 @@ function described(shown, moves) {
         { name: "Lag in entries", kind: "number", of: ({ lag_entries }) => count(lag_entries) },
         { name: "Partitions", kind: "number", of: ({ partitions }) => count(partitions) },
       ], sets),
+    shared(usage),
   ];
 }

@@ -32,10 +32,10 @@ The admin port serves these metrics at `/metrics`, in Prometheus' text format. T
 of the broker. This page is generated from `broker/admin/src/metrics/table.rs`, and a test keeps the two in sync. For usage, see
 [operations.md](operations.md).
 
-The number of series is bounded. The thousand oldest topics have series of their own, all others share `topic=\"(other)\"`, whose counters
+The number of series is bounded. A thousand topics, the oldest first, have series of their own, all others share `topic=\"(other)\"`, whose counters
 keep the counts of deleted topics. Each shard
 shows its share of a thousand groups and of five thousand partitions of groups, in the order of the partitions of `__consumer_offsets`
-and of names; a coordinator of more than ten thousand groups shows none. `ouzel_series_left_out` says how many are missing.
+and of names. Only the largest [holders](limits.md#holders) lose series. `ouzel_series_left_out` says how many are missing.
 
 | Metric | Type | Labels | Meaning |
 |---|---|---|---|

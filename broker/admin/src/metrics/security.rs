@@ -12,4 +12,5 @@ pub(super) fn write(text: &mut Text, metrics: SecurityMetrics) {
     if let Some(expiry) = metrics.certificate_expiry {
         text.family(&table::CERTIFICATE_EXPIRY).sample(&[], expiry);
     }
+    text.family(&table::OLD_CA).sample(&[], u64::from(metrics.has_old_ca));
 }

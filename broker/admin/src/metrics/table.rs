@@ -88,6 +88,7 @@ metrics! {
     THROTTLED = Counter "ouzel_quota_throttled_seconds_total" [] "Sum of the pauses that quotas have imposed on clients.";
     CERTIFICATE_EXPIRY = Gauge "ouzel_certificate_expiry_time_seconds" []
         "When the first certificate of the node expires, in seconds since 1970. Absent without a token.";
+    OLD_CA = Gauge "ouzel_old_ca_kept" [] "1 from a rotation of the token until `ouzel security replace-ca`.";
 
     PROCESS_CPU = Counter "process_cpu_seconds_total" [] "CPU time of the process, user and system.";
     PROCESS_RESIDENT = Gauge "process_resident_memory_bytes" [] "Resident memory of the process.";
@@ -102,7 +103,8 @@ metrics! {
     STATE_REFUSALS = Counter "ouzel_state_refusals_total" ["kind"] "Requests and assignments that were refused because that memory is used up.";
 
     TABLE_USED = Gauge "ouzel_table_used" ["table"] "Use of a bounded table of docs/limits.md, without dead entries that make room on demand. In bytes for a memory, else in entries.";
-    TABLE_LIMIT = Gauge "ouzel_table_limit" ["table"] "Use at which the table refuses newcomers.";
+    TABLE_LIMIT = Gauge "ouzel_table_limit" ["table"] "Use at which the table refuses its largest holder.";
+    TABLE_HELD = Gauge "ouzel_table_held" ["table", "holder"] "Part of ouzel_table_used that one principal holds, or one address without authentication. Only for the ten largest holders.";
     TABLE_REFUSALS = Counter "ouzel_table_refusals_total" ["table"] "Refusals because the table was full. Absent for the tables of the whole cluster.";
 
     SHARD_UP = Gauge "ouzel_shard_up" ["shard"] "Whether the shard responded to this scrape in time: 1 or 0. If it \
@@ -117,10 +119,13 @@ metrics! {
     CONNECTIONS_REFUSED = Counter "ouzel_connections_refused_total" ["shard"] "Connections that were refused because a connection limit was reached.";
     REQUESTS_IN_FLIGHT = Gauge "ouzel_requests_in_flight" ["shard"] "Requests that have no response yet, including long polls.";
     QUEUE_LENGTH = Gauge "ouzel_queue_length" ["shard", "lane"] "Queued messages from other shards and from the admin server.";
+    STALLS = Counter "ouzel_shard_stalls_total" ["shard"] "Turns in which one task used over 10 ms of CPU time, while all other tasks of the shard waited.";
+    STALL_TIME = Counter "ouzel_shard_stall_seconds_total" ["shard"] "CPU time of the turns that stalled the shard.";
+    LONGEST_TURN = Gauge "ouzel_shard_longest_turn_seconds" ["shard"] "CPU time of the longest turn of a task since the start.";
     HOPS = Counter "ouzel_shard_hops_total" ["shard"] "Parts of produce and fetch requests forwarded to another shard, counted at the connection's shard.";
     RECEIVED_BYTES = Counter "ouzel_network_received_bytes_total" ["shard", "protocol"] "Bytes of requests.";
     SENT_BYTES = Counter "ouzel_network_sent_bytes_total" ["shard", "protocol"] "Bytes of responses passed to the kernel.";
-    CONNECTION_MEMORY = Gauge "ouzel_connection_memory_bytes" ["shard"] "Memory of requests, responses and fetch sessions.";
+    CONNECTION_MEMORY = Gauge "ouzel_connection_memory_bytes" ["shard"] "Memory of requests, responses, fetch sessions and codecs.";
 
     REQUESTS = Counter "ouzel_requests_total" ["protocol", "api"] "Requests taken.";
     REQUEST_TIME = SecondsHistogram "ouzel_request_seconds" ["protocol", "api"] "Time from the first byte of a \

@@ -15,10 +15,10 @@ use axum::body::Body;
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::super::open_connections::RequestGuard;
+use super::turns::Turn;
 
 /// Bytes of a response that are passed to the socket at once.
 const PART_BYTES: usize = 64 * 1024;
@@ -28,7 +28,7 @@ pub(super) const PART_MS_MAX: u64 = 10_000;
 const RESPONSE_MS_MAX: u64 = 60_000;
 
 /// The guards that are kept until a response is written. A short response has none.
-pub(super) type ResponseGuards = Option<(OwnedSemaphorePermit, RequestGuard)>;
+pub(super) type ResponseGuards = Option<(Turn, RequestGuard)>;
 
 /// The channel on which a body passes its guards to the socket.
 pub(super) type GuardSender = Sender<ResponseGuards>;

@@ -1,8 +1,10 @@
-//! The ACLs by resource, and Kafka's rules for them. A deny wins. Without a matching allow, the result is a denial.
-//! Superusers are the caller's business.
+//! The ACLs by principal and resource, and Kafka's rules for them. A deny wins. Without a matching allow, the result is
+//! a denial. Superusers are the caller's business.
 
 use std::fmt;
 use std::net::IpAddr;
+use std::ops::Bound::{Included, Unbounded};
+use std::sync::Arc;
 
 use ouzel_protocol::access::{AclBinding, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType, WILDCARD};
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
@@ -50,21 +52,24 @@ impl fmt::Display for Resource<'_> {
     }
 }
 
-type ByName = RedBlackTreeMapSync<String, RedBlackTreeSetSync<AclBinding>>;
+type Rule = Arc<AclBinding>;
+type ByName = RedBlackTreeMapSync<String, RedBlackTreeSetSync<Rule>>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Acls {
-    by_pattern: RedBlackTreeMapSync<(ResourceType, PatternType), ByName>,
+    all: RedBlackTreeSetSync<Rule>,
+    /// The same rules. The time of a check does not depend on the rules of other principals.
+    by_principal: RedBlackTreeMapSync<String, RedBlackTreeMapSync<(ResourceType, PatternType), ByName>>,
     pub(super) count: usize,
 }
 
 impl Acls {
     pub(super) fn iter(&self) -> impl Iterator<Item = &AclBinding> {
-        self.by_pattern.values().flat_map(|by_name| by_name.values().flatten())
+        self.all.iter().map(|rule| &**rule)
     }
 
     pub(super) fn get(&self, acl: &AclBinding) -> Option<&AclBinding> {
-        self.by_pattern.get(&(acl.resource_type, acl.pattern_type))?.get(&acl.name)?.get(acl)
+        self.all.get(acl).map(|rule| &**rule)
     }
 
     pub(super) fn contains(&self, acl: &AclBinding) -> bool {
@@ -74,48 +79,89 @@ impl Acls {
     /// Adds a rule or removes it. Leaves no empty map behind, so that equal rules make equal values.
     pub(super) fn set(&mut self, acl: &AclBinding, is_present: bool) {
         let key = (acl.resource_type, acl.pattern_type);
-        let mut by_name = self.by_pattern.get(&key).cloned().unwrap_or_default();
-        let before = by_name.get(&acl.name).cloned().unwrap_or_default();
-        let after = if is_present { before.insert(acl.clone()) } else { before.remove(acl) };
-        self.count = self.count + after.size() - before.size();
-        if after.is_empty() {
-            by_name.remove_mut(&acl.name);
+        let mut by_pattern = self.by_principal.get(&acl.principal).cloned().unwrap_or_default();
+        let mut by_name = by_pattern.get(&key).cloned().unwrap_or_default();
+        let mut rules = by_name.get(&acl.name).cloned().unwrap_or_default();
+        if is_present {
+            let rule = Arc::new(acl.clone());
+            rules.insert_mut(Arc::clone(&rule));
+            self.all.insert_mut(rule);
         } else {
-            by_name.insert_mut(acl.name.clone(), after);
+            rules.remove_mut(acl);
+            self.all.remove_mut(acl);
         }
-        if by_name.is_empty() {
-            self.by_pattern.remove_mut(&key);
-        } else {
-            self.by_pattern.insert_mut(key, by_name);
-        }
+
+        self.count = self.all.size();
+        put(&mut by_name, &acl.name, (!rules.is_empty()).then_some(rules));
+        put(&mut by_pattern, &key, (!by_name.is_empty()).then_some(by_name));
+        put(&mut self.by_principal, &acl.principal, (!by_pattern.is_empty()).then_some(by_pattern));
     }
 
-    /// Returns the rules that apply to a resource.
-    fn covering<'a>(&'a self, Resource(kind, name): Resource<'a>) -> impl Iterator<Item = &'a AclBinding> {
-        let literal = self.by_pattern.get(&(kind, PatternType::Literal));
-        let literal = literal.into_iter().flat_map(move |by_name| [name, WILDCARD].map(|name| by_name.get(name)));
-        let prefixes = (1..=name.len().min(ACCESS_NAME_BYTES_MAX)).filter_map(|length| name.get(..length));
-        let prefixed = self.by_pattern.get(&(kind, PatternType::Prefixed));
-        let prefixed = prefixed.into_iter().flat_map(move |by_name| prefixes.clone().map(|name| by_name.get(name)));
-        literal.chain(prefixed).flatten().flatten()
+    /// Returns the rules of one resource type and pattern type that may apply to a client.
+    fn of(&self, subject: Subject<'_>, kind: ResourceType, pattern: PatternType) -> [Option<&ByName>; 2] {
+        [subject.principal, EVERYBODY].map(|principal| self.by_principal.get(principal)?.get(&(kind, pattern)))
     }
 
-    fn of_type(&self, kind: ResourceType) -> impl Iterator<Item = &AclBinding> {
-        let maps = self.by_pattern.iter().filter(move |((of, _), _)| *of == kind);
-        maps.flat_map(|(_, by_name)| by_name.values().flatten())
+    /// Returns the rules for a client that cover a resource.
+    fn covering<'a>(
+        &'a self,
+        subject: Subject<'a>,
+        Resource(kind, name): Resource<'a>,
+    ) -> impl Iterator<Item = &'a Rule> {
+        let literal = self.of(subject, kind, PatternType::Literal).into_iter().flatten();
+        let literal = literal.flat_map(move |by_name| [name, WILDCARD].map(|name| by_name.get(name))).flatten();
+        let prefixed = self.of(subject, kind, PatternType::Prefixed).into_iter().flatten();
+        literal.chain(prefixed.flat_map(move |by_name| of_prefixes(by_name, name))).flatten()
     }
+
+    /// Returns the rules for a client whose names begin with a prefix.
+    fn inside<'a>(
+        &'a self,
+        subject: Subject<'a>,
+        Resource(kind, prefix): Resource<'a>,
+    ) -> impl Iterator<Item = &'a Rule> {
+        let maps = [PatternType::Literal, PatternType::Prefixed].map(|pattern| self.of(subject, kind, pattern));
+        maps.into_iter().flatten().flatten().flat_map(move |by_name| {
+            let later = by_name.range::<str, _>((Included(prefix), Unbounded));
+            later.take_while(move |(name, _)| name.starts_with(prefix)).flat_map(|(_, rules)| rules)
+        })
+    }
+}
+
+/// Sets or removes the value of a key.
+fn put<K: Ord + Clone, V>(map: &mut RedBlackTreeMapSync<K, V>, key: &K, value: Option<V>) {
+    match value {
+        Some(value) => map.insert_mut(key.clone(), value),
+        None => _ = map.remove_mut(key),
+    }
+}
+
+/// Returns the rules whose names are prefixes of `name`. Each search skips the lengths that no rule can have.
+fn of_prefixes<'a>(by_name: &'a ByName, mut name: &'a str) -> impl Iterator<Item = &'a RedBlackTreeSetSync<Rule>> {
+    std::iter::from_fn(move || {
+        while !name.is_empty() {
+            let (nearest, rules) = by_name.range::<str, _>((Unbounded, Included(name))).next_back()?;
+            let common_bytes = nearest.bytes().zip(name.bytes()).take_while(|(one, other)| one == other).count();
+            let is_prefix = common_bytes == nearest.len();
+            name = &name[..name.floor_char_boundary(common_bytes.checked_sub(is_prefix.into())?)];
+            if is_prefix {
+                return Some(rules);
+            }
+        }
+        None
+    })
 }
 
 impl Access {
     /// Returns whether the ACLs allow an operation on a resource.
     pub fn allows(&self, subject: Subject<'_>, operation: Operation, resource: Resource<'_>) -> bool {
-        let effects = self.acls.covering(resource).filter_map(|acl| effect(acl, subject, operation));
+        let effects = self.acls.covering(subject, resource).filter_map(|acl| effect(acl, subject, operation));
         effects.min() == Some(Permission::Allow)
     }
 
     /// Returns whether the ACLs allow an operation on at least one possible resource of a type.
     pub fn allows_any(&self, subject: Subject<'_>, operation: Operation, kind: ResourceType) -> bool {
-        let mut allowing = self.acls.of_type(kind);
+        let mut allowing = self.acls.inside(subject, Resource(kind, ""));
         allowing.any(|acl| {
             let is_one = acl.pattern_type == PatternType::Literal;
             effect(acl, subject, operation) == Some(Permission::Allow)
@@ -129,7 +175,7 @@ impl Access {
 
     /// Returns whether the ACLs allow an operation on every possible resource whose name begins with `prefix`.
     pub fn allows_all(&self, subject: Subject<'_>, operation: Operation, Resource(kind, prefix): Resource<'_>) -> bool {
-        let mut inside = self.acls.of_type(kind).filter(|acl| acl.name.starts_with(prefix));
+        let mut inside = self.acls.inside(subject, Resource(kind, prefix));
         self.allows(subject, operation, Resource(kind, &below(prefix)))
             && !inside.any(|acl| effect(acl, subject, operation) == Some(Permission::Deny))
     }
@@ -140,7 +186,7 @@ fn below(prefix: &str) -> String {
     format!("{prefix}\0")
 }
 
-/// Returns the effect of a rule on an operation of a client. An allow implies other operations, and a deny does not.
+/// Returns the effect of a client's rule on an operation. An allow implies other operations, and a deny does not.
 fn effect(acl: &AclBinding, subject: Subject<'_>, operation: Operation) -> Option<Permission> {
     use Operation::*;
     let is_implied = match operation {
@@ -149,8 +195,8 @@ fn effect(acl: &AclBinding, subject: Subject<'_>, operation: Operation) -> Optio
         _ => false,
     };
     let is_host = |host: IpAddr| host.to_canonical() == subject.host.to_canonical();
-    let applies = (acl.principal == subject.principal || acl.principal == EVERYBODY)
-        && (acl.operation == operation || acl.operation == All || (is_implied && acl.permission == Permission::Allow))
-        && (acl.host == WILDCARD || acl.host.parse().is_ok_and(is_host));
+    let applies =
+        (acl.operation == operation || acl.operation == All || (is_implied && acl.permission == Permission::Allow))
+            && (acl.host == WILDCARD || acl.host.parse().is_ok_and(is_host));
     applies.then_some(acl.permission)
 }

@@ -9,6 +9,7 @@ use ouzel_protocol::access::{
     TOKEN_USER, USER_PREFIX, WILDCARD,
 };
 use ouzel_protocol::native::{DecodeError, Field, Reader};
+use rpds::RedBlackTreeSetSync;
 
 use super::Access;
 use crate::error::MetadataError;
@@ -21,6 +22,8 @@ use crate::tagged::variants;
 pub enum AccessChange {
     /// Gives up plain connections for good.
     Enforce,
+    /// Notes that all nodes have the token. Only a single node without peers takes that back.
+    RequireToken { is_required: bool },
     /// Sets credentials of a user. The first one creates the user.
     SetCredentials { user: String, credentials: Vec<ScramCredential> },
     /// Deletes credentials of a user. The last one deletes the user. Its ACLs and quotas stay, as in Kafka.
@@ -41,6 +44,7 @@ variants! {
         4 AddAcl: acl;
         5 DeleteAcl: acl;
         6 SetQuotas: entity, rates;
+        7 RequireToken: is_required;
     }
 }
 
@@ -49,7 +53,7 @@ impl AccessChange {
     pub fn check_form(&self) -> Result<(), MetadataError> {
         let invalid = |detail| MetadataError::InvalidAccess { detail };
         match self {
-            Self::Enforce => Ok(()),
+            Self::Enforce | Self::RequireToken { .. } => Ok(()),
             Self::SetCredentials { user, credentials } => {
                 check_user(user, credentials.len())?;
                 let detail = "the iterations must be 4096 to 16384, and the salt and the keys must fit".to_owned();
@@ -105,6 +109,8 @@ impl fmt::Display for AccessChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Enforce => write!(f, "enforce security"),
+            Self::RequireToken { is_required: true } => write!(f, "require the token of all nodes"),
+            Self::RequireToken { is_required: false } => write!(f, "run without a token again"),
             Self::SetCredentials { user, .. } => write!(f, "set the password of user {user}"),
             Self::DeleteCredentials { user, mechanisms } => {
                 write!(f, "delete the password of user {user}")?;
@@ -139,7 +145,9 @@ impl Access {
                 Err(MetadataError::UnknownUser { user: user.clone() })
             }
             AccessChange::AddAcl { acl } if !self.acls.contains(acl) => within(self.acls.count, ACL_COUNT_MAX, "ACLs"),
-            AccessChange::SetQuotas { entity, .. } if !self.quotas.contains_key(entity) => {
+            AccessChange::SetQuotas { entity, .. }
+                if !self.quotas.contains_key(entity) && self.is_changed_by(change) =>
+            {
                 within(self.quotas.size(), QUOTA_COUNT_MAX, "entities with quotas")
             }
             _ => Ok(()),
@@ -150,8 +158,13 @@ impl Access {
     pub(crate) fn is_changed_by(&self, change: &AccessChange) -> bool {
         match change {
             AccessChange::Enforce => !self.is_enforced,
+            AccessChange::RequireToken { is_required } => *is_required != self.is_token_required,
             AccessChange::AddAcl { acl } => !self.acls.contains(acl),
             AccessChange::DeleteAcl { acl } => self.acls.contains(acl),
+            AccessChange::SetQuotas { entity, rates } => {
+                let present = self.quotas.get(entity);
+                rates.iter().any(|(key, rate)| present.and_then(|present| present.get(key)) != rate.as_ref())
+            }
             _ => true,
         }
     }
@@ -160,8 +173,15 @@ impl Access {
     pub fn apply(&mut self, change: &AccessChange) -> Result<(), MetadataError> {
         self.check(change)?;
         match change {
-            AccessChange::Enforce => self.is_enforced = true,
+            AccessChange::Enforce => {
+                self.is_enforced = true;
+                self.early_credentials = RedBlackTreeSetSync::default();
+            }
+            AccessChange::RequireToken { is_required } => self.require_token(*is_required),
             AccessChange::SetCredentials { user, credentials } => {
+                for credential in credentials {
+                    self.early_credentials.remove_mut(&(user.clone(), credential.mechanism));
+                }
                 let mut all = [credentials, self.credentials(user)].concat();
                 // The sort is stable, so the new credentials stay.
                 all.sort_by_key(|credential| credential.mechanism);
@@ -169,6 +189,9 @@ impl Access {
                 self.users.insert_mut(user.clone(), all);
             }
             AccessChange::DeleteCredentials { user, mechanisms } => {
+                for mechanism in mechanisms {
+                    self.early_credentials.remove_mut(&(user.clone(), *mechanism));
+                }
                 let mut left = self.credentials(user).to_vec();
                 left.retain(|credential| !mechanisms.contains(&credential.mechanism));
                 self.users =
@@ -189,12 +212,26 @@ impl Access {
         Ok(())
     }
 
+    fn require_token(&mut self, is_required: bool) {
+        if std::mem::replace(&mut self.is_token_required, is_required) == is_required {
+            return;
+        }
+        let early_users = self.users.iter().filter(|_| is_required && !self.is_enforced);
+        let early = early_users.flat_map(|(user, all)| all.iter().map(|one| (user.clone(), one.mechanism)));
+        self.early_credentials = early.collect();
+    }
+
     /// Returns the changes that lead from nothing to this value. A snapshot stores them.
-    pub(crate) fn as_changes(&self) -> Vec<AccessChange> {
-        let users = self.users.iter().map(|(user, credentials)| AccessChange::SetCredentials {
-            user: user.clone(),
-            credentials: credentials.clone(),
-        });
+    pub fn as_changes(&self) -> Vec<AccessChange> {
+        let credentials = |are_early: bool| {
+            self.users.iter().filter_map(move |(user, all)| {
+                let mut credentials = all.clone();
+                credentials.retain(|one| self.early_credentials.contains(&(user.clone(), one.mechanism)) == are_early);
+                (!credentials.is_empty()).then(|| AccessChange::SetCredentials { user: user.clone(), credentials })
+            })
+        };
+        let required = self.is_token_required.then_some(AccessChange::RequireToken { is_required: true });
+        let users = credentials(true).chain(required).chain(credentials(false));
         let acls = self.acls().map(|acl| AccessChange::AddAcl { acl: acl.clone() });
         let quotas = self.quotas().map(|(entity, rates)| AccessChange::SetQuotas {
             entity: entity.clone(),

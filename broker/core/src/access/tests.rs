@@ -116,6 +116,17 @@ fn no_order_of_changes_loses_a_rule() {
 }
 
 #[test]
+fn a_full_table_accepts_the_removal_of_a_quota_that_it_lacks() {
+    let mut access = Access::default();
+    for number in 0..crate::limits::QUOTA_COUNT_MAX {
+        access.apply(&quota(Some(Some(&number.to_string())), None, Some(1))).unwrap();
+    }
+    let removal = quota(Some(Some("absent")), None, None);
+    assert!(access.check(&removal).is_ok() && !access.is_changed_by(&removal));
+    assert!(access.check(&quota(Some(Some("absent")), None, Some(1))).is_err());
+}
+
+#[test]
 fn the_most_specific_quota_applies() {
     let parts = |name| [Some(Some(name)), Some(None), None];
     let entities: Vec<_> =
@@ -177,4 +188,46 @@ fn access_survives_the_log_and_a_snapshot() {
     }
     let keys = |(user, all): (_, &[ScramCredential])| (user, Vec::from_iter(all.iter().map(|one| one.stored_key[0])));
     assert_eq!(Vec::from_iter(image.access().users().map(keys)), [("alice", vec![2, 3])]);
+}
+
+#[test]
+fn the_search_for_prefixes_finds_the_same_rules_as_a_scan() {
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);
+    let mut name = || (0..rng.random_range(1..6)).map(|_| ['a', 'ä', 'ö'][rng.random_range(0..3)]).collect::<String>();
+    for _ in 0..200 {
+        let rules = [allow, allow, allow, allow, deny, deny].map(|rule| rule(Read, &(name() + "+")));
+        let mut access = Access::default();
+        rules.iter().for_each(|rule| access.acls.set(rule, true));
+        for topic in std::iter::repeat_with(&mut name).take(20) {
+            let strongest = rules.iter().filter(|rule| rule.covers(&topic)).map(|rule| rule.permission).min();
+            let is_allowed = access.allows(ALICE, Read, Resource::topic(&topic));
+            assert_eq!(is_allowed, strongest == Some(Permission::Allow), "{topic}: {rules:?}");
+        }
+    }
+}
+
+#[test]
+fn a_user_is_early_until_each_of_its_credentials_is_newer_than_the_token() {
+    let require = |is_required| AccessChange::RequireToken { is_required };
+    let mut image = MetadataImage::new();
+    assert!(image.propose(Command::AlterAccess { change: require(true) }).is_err(), "older binaries cannot read it");
+    image.apply(&Record::LevelRaised { level: ouzel_protocol::FeatureLevel::HISTORY }).unwrap();
+    for (change, expected) in [
+        (password("alice", ScramMechanism::Sha512, 1), "alice"),
+        (password("bob", ScramMechanism::Sha256, 2), "alice bob"),
+        (require(true), "alice bob"),
+        (password("carol", ScramMechanism::Sha256, 3), "alice bob"),
+        (require(true), "alice bob"),
+        (password("alice", ScramMechanism::Sha256, 4), "alice bob"),
+        (password("alice", ScramMechanism::Sha512, 5), "bob"),
+        (AccessChange::DeleteCredentials { user: "bob".to_owned(), mechanisms: vec![ScramMechanism::Sha256] }, ""),
+        (require(false), "alice carol"),
+        (require(true), "alice carol"),
+        (AccessChange::Enforce, ""),
+    ] {
+        let record = image.propose(Command::AlterAccess { change }).unwrap();
+        image.apply(&Record::decode(&record.encode()).unwrap()).unwrap();
+        assert_eq!(image.access().early_users().join(" "), expected, "{record:?}");
+        assert_eq!(MetadataImage::decode_snapshot(&image.encode_snapshot()).as_ref(), Ok(&image));
+    }
 }

@@ -111,6 +111,10 @@ fn problem(node: NodeId, fault: &Fault) -> Option<(String, &'static str)> {
         Fault::ReplicaFailed(_) => {
             (format!("node {node} has a replica that is out of service"), "its log names the remedy")
         }
+        Fault::CertificateExpired => (
+            format!("a certificate of node {node} has expired"),
+            "clients refuse new connections; replace tls.cert.file, and the node loads it",
+        ),
         // `lag`, `ports`, `warn`, `judge` and the module `topics` describe these.
         Fault::Starting
         | Fault::MetadataBehind

@@ -144,6 +144,7 @@ fn each_fault_of_any_node_is_a_problem() {
             (Fault::ShardSilent(ShardIndex(1)), format!("shard 1 of node {node} does not respond")),
             (Fault::MetadataBehind, format!("node {node} lacks the newest metadata")),
             (Fault::DiskFull, format!("the disk of node {node} is full")),
+            (Fault::CertificateExpired, format!("a certificate of node {node} has expired")),
             (Fault::DiskHangs, format!("the disk of node {node} hangs")),
             (Fault::DiskFails(Reason::from(&"EIO")), format!("the disk of node {node} fails: EIO")),
             (

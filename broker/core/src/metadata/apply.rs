@@ -49,7 +49,7 @@ impl MetadataImage {
                 self.apply_start(*node, *incarnation, *shards, moves)?;
                 self.distrust_moves(*node, next_version);
             }
-            Record::TopicCreated { topic_id, name, replication_factor, config, leader_epoch, partitions } => {
+            Record::TopicCreated { topic_id, name, replication_factor, config, leader_epoch, partitions, holder } => {
                 let partitions = self.new_partitions(partitions, *leader_epoch)?;
                 let name = name.clone();
                 let config = config.clone().following(&self.topic_defaults);
@@ -59,6 +59,7 @@ impl MetadataImage {
                     topic_id: *topic_id,
                     replication_factor: if is_named { *replication_factor } else { copies },
                     has_default_factor: !is_named || internal::is_internal(&name),
+                    holder: self.shares.interned(holder),
                     name,
                     config,
                     partitions,
@@ -224,7 +225,7 @@ impl MetadataImage {
             return Err(self.does_not_fit(format!("topic {} cannot be created", topic.name)));
         }
         self.add_partitions(&topic.partitions);
-        self.topic_bytes += topic.own_bytes();
+        self.shares.add(&topic.holder, topic.share());
         self.index.add(topic.topic_id, topic.partition_ids());
         self.names.insert_mut(Arc::from(&*topic.name), topic.topic_id);
         self.topics.insert_mut(topic.topic_id, Arc::new(topic));
@@ -235,8 +236,7 @@ impl MetadataImage {
         let Some(topic) = self.topics.get(&topic_id).cloned() else { return Err(self.unknown(topic_id)) };
         self.topics.remove_mut(&topic_id);
         self.names.remove_mut(&*topic.name);
-        self.partition_count -= topic.partitions.len();
-        self.topic_bytes -= topic.own_bytes();
+        self.shares.remove(&topic.holder, topic.share());
         for partition in &topic.partitions {
             let above = LeaderEpoch(partition.leader_epoch.0 + 1).min(limits::FIRST_LEADER_EPOCH_MAX);
             self.first_leader_epoch = self.first_leader_epoch.max(above);
@@ -257,10 +257,10 @@ impl MetadataImage {
         let config = config.clone().following(&self.topic_defaults);
         let Some(topic) = self.topics.get_mut(&topic_id) else { return Err(missing) };
         let topic = Arc::make_mut(topic);
-        self.topic_bytes -= topic.own_bytes();
+        self.shares.remove(&topic.holder, topic.share());
         topic.config = config;
-        self.topic_bytes += topic.own_bytes();
         topic.partitions.extend(&added);
+        self.shares.add(&topic.holder, topic.share());
         if !added.is_empty() {
             self.index.add(topic_id, topic.partition_ids());
         }
@@ -271,7 +271,6 @@ impl MetadataImage {
     /// Counts new partitions from [`Self::new_partitions`] and marks their ids as used.
     fn add_partitions(&mut self, added: &[Partition]) {
         self.next_partition_id += added.len() as u64;
-        self.partition_count += added.len();
         self.count_in(added);
     }
 

@@ -1,6 +1,7 @@
 //! Commands that change the metadata. Owns their fields, and their bytes on the way to the leader of the metadata.
 //! Their rules are in `propose.rs`.
 
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::{
     ClusterId, FeatureLevel, Incarnation, LeaderEpoch, MetadataVersion, NodeId, PartitionId, ReplicaId, SetId, TopicId,
@@ -9,9 +10,13 @@ use ouzel_protocol::{
 use super::batch_limits::BatchLimits;
 use super::cluster::Registration;
 use super::settings::level_of_setting;
-use super::{Cause, Departure, Home};
+use super::{Cause, Departure, Home, MetadataImage, internal};
+use crate::ClusterKey;
 use crate::access::AccessChange;
 use crate::limits::{MOVE_COUNT_MAX, NODE_COUNT_MAX, TOPIC_PARTITION_COUNT_MAX};
+
+/// The kind of [`Command::ChargedTo`].
+const CHARGED_TO: u8 = 40;
 
 /// A request to change the metadata. The caller supplies newly drawn ids and facts about its host. In `configs`, `None`
 /// returns a setting to its default.
@@ -84,18 +89,52 @@ pub enum Command {
     Rescue { from: Home, homes: Vec<(PartitionId, NodeId)>, term_max: u64 },
     /// Changes users, ACLs or quotas.
     AlterAccess { change: AccessChange },
+    /// Creates a topic, and charges it to a holder. See [`Command::charged_to`].
+    ChargedTo { holder: Holder, command: Box<Command> },
 }
 
 impl Command {
+    /// Returns the command with its client, if it creates a topic and a cluster of this level records holders.
+    #[must_use]
+    pub fn charged_to(self, holder: &Holder, level: FeatureLevel) -> Self {
+        let (Self::CreateTopic { name, .. } | Self::CreateAssigned { name, .. }) = &self else { return self };
+        if level < FeatureLevel::HISTORY || *holder == Holder::UNKNOWN || internal::is_internal(name) {
+            return self;
+        }
+        Self::ChargedTo { holder: holder.clone(), command: Box::new(self) }
+    }
+
+    /// Returns the command without its holder.
+    pub fn uncharged(&self) -> &Self {
+        if let Self::ChargedTo { command, .. } = self { command } else { self }
+    }
+
     /// Returns whether the command adds partitions.
     pub fn adds_partitions(&self) -> bool {
         matches!(
-            self,
+            self.uncharged(),
             Self::CreateTopic { .. }
                 | Self::AlterTopic { partitions: Some(_), .. }
                 | Self::CreateAssigned { .. }
                 | Self::AddAssigned { .. }
         )
+    }
+
+    /// Returns the partitions of the topic that the command creates, changes or deletes. Its time grows with them.
+    pub fn partition_count(&self, image: &MetadataImage) -> usize {
+        let count = match self.uncharged() {
+            Self::CreateTopic { partitions: 0, .. } => image.setting(ClusterKey::Partitions) as usize,
+            Self::CreateTopic { partitions, .. }
+            | Self::AlterTopic { partitions: Some(partitions), .. }
+            | Self::AddAssigned { partitions, .. } => *partitions as usize,
+            Self::CreateAssigned { replicas, .. } => replicas.len(),
+            Self::AlterTopic { name, .. } | Self::DeleteTopic { name } | Self::SetFactor { name, .. } => {
+                image.topic_named(name).map_or(0, |topic| topic.partitions.len())
+            }
+            Self::DeleteTopicById { topic_id } => image.topic(*topic_id).map_or(0, |topic| topic.partitions.len()),
+            _ => 0,
+        };
+        count.min(TOPIC_PARTITION_COUNT_MAX as usize)
     }
 
     /// Returns the lowest feature level whose binaries can read the record of the command.
@@ -105,6 +144,8 @@ impl Command {
                 let names = configs.iter().filter(|(_, text)| text.is_some()).map(|(name, _)| name);
                 names.map(|name| level_of_setting(name)).fold(FeatureLevel::OLDEST, FeatureLevel::max)
             }
+            Self::ChargedTo { .. } => FeatureLevel::HISTORY,
+            Self::AlterAccess { change: AccessChange::RequireToken { .. } } => FeatureLevel::HISTORY,
             _ => FeatureLevel::OLDEST,
         }
     }
@@ -138,7 +179,7 @@ impl Command {
             replicas.len() <= TOPIC_PARTITION_COUNT_MAX as usize
                 && replicas.iter().all(|nodes| nodes.len() <= NODE_COUNT_MAX)
         };
-        match self {
+        match self.uncharged() {
             Self::CreateTopic { name, configs, .. } => fits(name) && pairs_fit(configs),
             Self::CreateAssigned { name, replicas, configs, .. } => {
                 fits(name) && lists_fit(replicas) && pairs_fit(configs)
@@ -157,11 +198,15 @@ impl Command {
 macro_rules! encodings {
     ($($number:literal $kind:ident: $($field:ident),*;)*) => {
         impl Field for Command {
-            const BYTES_MIN: usize = 3;
+            const BYTES_MIN: usize = 1;
             const LIST_MAX: usize = crate::limits::ENTRY_RECORD_COUNT_MAX;
 
             fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
-                match reader.read::<u8>(what)? {
+                let (holder, kind): (Option<Holder>, u8) = match reader.read(what)? {
+                    CHARGED_TO => (Some(reader.read("holder")?), reader.read(what)?),
+                    kind => (None, kind),
+                };
+                let command = match kind {
                     $($number => Ok(Self::$kind { $($field: reader.read(stringify!($field))?),* }),)*
                     // The first layout of a registration. It names no member, so it replaces none.
                     9 => {
@@ -169,14 +214,25 @@ macro_rules! encodings {
                         Ok(Self::RegisterNode { node, registration, replaces: None, may_lose: false })
                     }
                     got => Err(reader.unknown(what, "a kind of command", got)),
-                }
+                }?;
+                Ok(match holder {
+                    Some(holder) => Self::ChargedTo { holder, command: Box::new(command) },
+                    None => command,
+                })
             }
 
             fn write(&self, out: &mut Vec<u8>) {
-                match self {$(Self::$kind { $($field),* } => {
-                    out.push($number);
-                    $($field.write(out);)*
-                })*}
+                match self {
+                    $(Self::$kind { $($field),* } => {
+                        out.push($number);
+                        $($field.write(out);)*
+                    })*
+                    Self::ChargedTo { holder, command } => {
+                        out.push(CHARGED_TO);
+                        holder.write(out);
+                        command.write(out);
+                    }
+                }
             }
         }
     };

@@ -105,6 +105,7 @@ mod tests {
                 config: config.clone(),
                 leader_epoch,
                 partitions: Vec::new(),
+                holder: Default::default(),
             },
             Record::TopicDeleted { topic_id },
             Record::TopicAltered { topic_id, config, leader_epoch, added: Vec::new() },

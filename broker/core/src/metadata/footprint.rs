@@ -2,7 +2,9 @@
 //! the estimates. Changes nothing.
 
 use ouzel_protocol::NodeId;
+use ouzel_protocol::holders::Holdings;
 
+use super::shares::Share;
 use super::{MetadataImage, Partition, Record, Topic, internal};
 use crate::error::MetadataError;
 use crate::state_kind::heap_bytes;
@@ -20,38 +22,60 @@ const COPY_BYTES: usize = 1024 - PARTITION_BYTES;
 impl MetadataImage {
     /// Returns the memory that topics and partitions take on `node`, in bytes.
     pub fn memory_bytes(&self, node: NodeId) -> usize {
-        self.topic_bytes + self.partition_count * PARTITION_BYTES + self.copy_count(node) * COPY_BYTES
+        self.memory_on(node)(&self.shares.total)
     }
 
-    /// Checks that a proposed record leaves [`memory_bytes`](Self::memory_bytes) within `bytes_max` on every node.
-    /// Assumes that the fullest node gets a copy of each new partition. A record that adds nothing always passes.
+    /// Returns the part of each holder in [`memory_bytes`](Self::memory_bytes).
+    pub fn memory_holdings(&self, node: NodeId) -> Holdings {
+        self.shares.holdings(self.memory_on(node))
+    }
+
+    /// Checks that a proposed record leaves [`memory_bytes`](Self::memory_bytes) within `bytes_max` on every node, or
+    /// within the reserve for smaller holders. Assumes that the fullest node gets a copy of each new partition. A
+    /// record that adds nothing always passes.
     pub fn check_memory(&self, record: &Record, bytes_max: usize) -> Result<(), MetadataError> {
         let partition_bytes = |count: usize| count * (PARTITION_BYTES + COPY_BYTES);
-        let needed = match record {
-            // Without this topic, no group works.
-            Record::TopicCreated { name, .. } if internal::is_internal(name) => 0,
-            Record::TopicCreated { name, config, partitions, .. } => {
-                topic_bytes(name, config) + partition_bytes(partitions.len())
+        let (holder, needed) = match record {
+            // Without its internal topic, no group works.
+            Record::TopicCreated { name, config, partitions, holder, .. } if !internal::is_internal(name) => {
+                (holder, topic_bytes(name, config) + partition_bytes(partitions.len()))
             }
             Record::TopicAltered { topic_id, config, added, .. } => {
-                let before = self.topic(*topic_id).map_or(0, |topic| settings_bytes(&topic.config));
-                settings_bytes(config).saturating_sub(before) + partition_bytes(added.len())
+                let topic = self.topic(*topic_id).ok_or(MetadataError::UnknownTopicId { topic_id: *topic_id })?;
+                let before = settings_bytes(&topic.config);
+                (&topic.holder, settings_bytes(config).saturating_sub(before) + partition_bytes(added.len()))
             }
-            _ => 0,
+            _ => return Ok(()),
         };
-        if needed == 0 {
+
+        let fullest = self.nodes.keys().map(|node| (self.memory_bytes(*node), *node)).max();
+        let (used, node) = fullest.ok_or(MetadataError::NoNode)?;
+        if needed <= bytes_max.saturating_sub(used) {
             return Ok(());
         }
-        let used = self.nodes.keys().map(|node| self.memory_bytes(*node)).max().unwrap_or(0);
-        let left = bytes_max.saturating_sub(used);
+        let left = self.shares.room(holder, used, bytes_max, self.memory_on(node));
         if needed <= left { Ok(()) } else { Err(MetadataError::MemoryFull { needed, left }) }
+    }
+
+    /// Returns the measure for the memory of a share on a node. Assumes that each holder's copies are spread alike.
+    fn memory_on(&self, node: NodeId) -> impl Fn(&Share) -> usize {
+        let copy_bytes = self.copy_count(node) * COPY_BYTES;
+        let count = self.partition_count().max(1);
+        move |share: &Share| {
+            share.own_bytes + share.partition_count * PARTITION_BYTES + copy_bytes * share.partition_count / count
+        }
     }
 }
 
 impl Topic {
-    /// Returns the memory of the topic without its partitions, in bytes.
-    pub(super) fn own_bytes(&self) -> usize {
-        topic_bytes(&self.name, &self.config)
+    /// Returns the part of the topic in the limits that all holders share.
+    pub(super) fn share(&self) -> Share {
+        Share {
+            topic_count: 1,
+            partition_count: self.partitions.len(),
+            own_bytes: topic_bytes(&self.name, &self.config),
+            long_list_bytes: self.config.long_list_bytes(),
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{FeatureLevel, Incarnation, NodeId, PartitionId, ReplicaId, TopicId, check_topic_name};
 
@@ -34,15 +35,17 @@ impl MetadataImage {
     /// record durable and then applies it to this same version, or to the next one if the command has a
     /// [`prerequisite`](Self::prerequisite).
     pub fn propose_without(&self, command: Command, down: &BTreeSet<NodeId>) -> Result<Record, MetadataError> {
-        let Some(prerequisite) = self.prerequisite(&command, down) else { return self.decide(command, down) };
+        let Some(prerequisite) = self.prerequisite(&command, down) else {
+            return self.decide(command, Holder::UNKNOWN, down);
+        };
         let mut next = self.clone();
         next.apply(&prerequisite)?;
-        next.decide(command, down)
+        next.decide(command, Holder::UNKNOWN, down)
     }
 
     /// Returns a record that must be applied before that of `command`: the replica sets that its partitions lack.
     pub fn prerequisite(&self, command: &Command, down: &BTreeSet<NodeId>) -> Option<Record> {
-        let size = match command {
+        let size = match command.uncharged() {
             Command::CreateTopic { name, replication_factor, .. } => self.replication_factor(name, *replication_factor),
             Command::AlterTopic { name, partitions: Some(_), .. } => {
                 self.replication_factor(name, self.topic_named(name)?.replication_factor)
@@ -56,7 +59,7 @@ impl MetadataImage {
         Groups::of(self, size.ok().filter(|size| *size > 1)?.into(), down).missing()
     }
 
-    fn decide(&self, command: Command, down: &BTreeSet<NodeId>) -> Result<Record, MetadataError> {
+    fn decide(&self, command: Command, holder: Holder, down: &BTreeSet<NodeId>) -> Result<Record, MetadataError> {
         if self.version.0 == u64::MAX {
             return Err(MetadataError::LimitReached { what: "metadata versions", limit: usize::MAX });
         }
@@ -67,15 +70,17 @@ impl MetadataImage {
             return Err(MetadataError::LimitReached { what: "moves in one change", limit: limits::MOVE_COUNT_MAX });
         }
         match command {
+            Command::ChargedTo { holder, command } => self.decide(*command, holder, down),
             Command::RegisterNode { node, registration, replaces, may_lose } => {
                 self.propose_member(node, registration, replaces, may_lose)
             }
             Command::CreateTopic { name, topic_id, partitions, replication_factor, configs } => {
-                self.propose_create(name, topic_id, (partitions, replication_factor), &configs, Choice::Avoiding(down))
+                let counts = (partitions, replication_factor);
+                self.propose_create(name, topic_id, holder, counts, &configs, Choice::Avoiding(down))
             }
             Command::CreateAssigned { name, topic_id, replicas, configs } => {
                 let counts = (replicas.len() as u32, replicas.first().map_or(1, Vec::len) as u16);
-                self.propose_create(name, topic_id, counts, &configs, Choice::Assigned(&replicas))
+                self.propose_create(name, topic_id, holder, counts, &configs, Choice::Assigned(&replicas))
             }
             Command::AddAssigned { name, partitions, replicas } => {
                 self.propose_alter(&name, Some(partitions), &[], Choice::Assigned(&replicas))
@@ -187,6 +192,7 @@ impl MetadataImage {
         &self,
         name: String,
         topic_id: TopicId,
+        holder: Holder,
         (partitions, requested): (u32, u16),
         configs: &[(String, String)],
         choice: Choice<'_>,
@@ -201,12 +207,10 @@ impl MetadataImage {
         if self.topics.contains_key(&topic_id) {
             return Err(MetadataError::TopicIdTaken { topic_id });
         }
-        if self.topics.size() >= limits::TOPIC_COUNT_MAX {
-            return Err(MetadataError::LimitReached { what: "topics", limit: limits::TOPIC_COUNT_MAX });
-        }
+        self.shares.check(&holder, 1, (limits::TOPIC_COUNT_MAX, "topics"), |share| share.topic_count)?;
         check_config_count(configs.len())?;
         let config = TopicConfig::from_entries(configs.iter().map(|(key, value)| (key.as_str(), value.as_str())))?;
-        self.check_long_lists(0, &config)?;
+        self.check_long_lists(&holder, 0, &config)?;
         if self.nodes.is_empty() {
             return Err(MetadataError::NoNode);
         }
@@ -218,10 +222,10 @@ impl MetadataImage {
             0 => self.setting(ClusterKey::Partitions) as u32,
             requested => requested,
         };
-        let partitions = self.place_partitions(None, factor, count, choice)?;
+        let partitions = self.place_partitions(None, &holder, factor, count, choice)?;
         let replication_factor = if self.is_default_factor(&name, requested) { 0 } else { factor };
         let leader_epoch = self.first_leader_epoch;
-        Ok(Record::TopicCreated { topic_id, name, replication_factor, config, leader_epoch, partitions })
+        Ok(Record::TopicCreated { topic_id, name, replication_factor, config, leader_epoch, partitions, holder })
     }
 
     fn propose_alter(
@@ -238,12 +242,12 @@ impl MetadataImage {
         for (key, value) in configs {
             config.set(key, value.as_deref())?;
         }
-        self.check_long_lists(topic.config.long_list_bytes(), &config)?;
+        self.check_long_lists(&topic.holder, topic.config.long_list_bytes(), &config)?;
         let added = match partitions {
             None => Vec::new(),
             Some(requested) => {
                 let replicas = self.replication_factor(name, topic.replication_factor)?;
-                self.place_partitions(Some(topic), replicas, requested, choice)?
+                self.place_partitions(Some(topic), &topic.holder, replicas, requested, choice)?
             }
         };
         let leader_epoch = self.first_leader_epoch;
@@ -251,20 +255,17 @@ impl MetadataImage {
     }
 
     /// Checks that the metadata has room for the long lists of a topic, which had `old_bytes` of them so far.
-    fn check_long_lists(&self, old_bytes: usize, config: &TopicConfig) -> Result<(), MetadataError> {
+    fn check_long_lists(&self, holder: &Holder, old_bytes: usize, config: &TopicConfig) -> Result<(), MetadataError> {
         let added = config.long_list_bytes().saturating_sub(old_bytes);
-        let stored = || self.topics().map(|topic| topic.config.long_list_bytes()).sum::<usize>();
-        if added > 0 && stored() + added > limits::LONG_LIST_BYTES_MAX {
-            let what = "bytes in lists of throttled replicas";
-            return Err(MetadataError::LimitReached { what, limit: limits::LONG_LIST_BYTES_MAX });
-        }
-        Ok(())
+        let limit = (limits::LONG_LIST_BYTES_MAX, "bytes in lists of throttled replicas");
+        self.shares.check(holder, added, limit, |share| share.long_list_bytes)
     }
 
     /// Places new partitions until the topic has `requested` of them.
     fn place_partitions(
         &self,
         topic: Option<&Topic>,
+        holder: &Holder,
         replicas: u16,
         requested: u32,
         choice: Choice<'_>,
@@ -275,9 +276,8 @@ impl MetadataImage {
             return Err(MetadataError::InvalidPartitions { got: requested, min: present + 1, max });
         }
         let missing = requested - present;
-        if self.partition_count + missing as usize > limits::PARTITION_COUNT_MAX {
-            return Err(MetadataError::LimitReached { what: "partitions", limit: limits::PARTITION_COUNT_MAX });
-        }
+        let limit = (limits::PARTITION_COUNT_MAX, "partitions");
+        self.shares.check(holder, missing as usize, limit, |share| share.partition_count)?;
         if limits::PARTITION_ID_MAX.saturating_sub(self.next_partition_id) < u64::from(missing) {
             return Err(MetadataError::LimitReached {
                 what: "partition ids",

@@ -5,7 +5,7 @@
 //! | Field | Type | Meaning |
 //! |---|---|---|
 //! | version | u16 | 2 |
-//! | kind | u8 | 1 node started, 2 topic created, 3 topic deleted, 4 topic altered, 5 producer ids taken, 6 cluster named, 9 node registered, 10 replica sets founded, 11 batch limits set, 12 settings founded, 13 cluster configured, 14 level raised, 15 factor set, 16 node altered, 17 node removed, 18 moves, 19 access altered; 7 is an entry of several records, and 8 is unused |
+//! | kind | u8 | 1 node started, 2 topic created, 3 topic deleted, 4 topic altered, 5 producer ids taken, 6 cluster named, 9 node registered, 10 replica sets founded, 11 batch limits set, 12 settings founded, 13 cluster configured, 14 level raised, 15 factor set, 16 node altered, 17 node removed, 18 moves, 19 access altered, 20 topic created by a holder; 7 is an entry of several records, and 8 is unused |
 //! | node, incarnation, shards, moves | u32, u64, u16, u32 x (partition id u64, shard u16) | kind 1 |
 //! | topic id, name, replication factor, configs, leader epoch, partitions | u128, text, u16, configs, u32, placements | kind 2 |
 //! | topic id | u128 | kind 3 |
@@ -22,12 +22,14 @@
 //! | node | u32 | kind 17 |
 //! | step | see `moves.rs` | kind 18 |
 //! | change | see `access/change.rs` | kind 19 |
+//! | the fields of kind 2, holder | as above, text | kind 20 |
 //!
 //! text = u16 length and UTF-8. configs = u32 x (key text, value text), all overrides of the topic. placements = u32 x
 //! (partition id u64, shard u16, leader u32 with `u32::MAX` for none). In the placement of a replicated partition, the
 //! shard is `u16::MAX`, and the replica set stands in place of the leader. Bit 14 of the shard is inverted for a pinned
 //! partition, and the replication factor 0 stands for the default. Nothing may follow the last field.
 
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::native::{Field, Reader, write_text};
 use ouzel_protocol::{
     ClusterId, FeatureLevel, Incarnation, LeaderEpoch, NodeId, PartitionId, ProducerId, SetId, ShardIndex, TopicId,
@@ -63,6 +65,7 @@ const NODE_ALTERED: u8 = 16;
 const NODE_REMOVED: u8 = 17;
 const MOVED: u8 = 18;
 const ACCESS_ALTERED: u8 = 19;
+const HELD_TOPIC_CREATED: u8 = 20;
 const PINNED: u16 = 1 << 14;
 const REPLICATED: ShardIndex = ShardIndex(u16::MAX);
 const NO_NODE: u32 = u32::MAX;
@@ -87,6 +90,7 @@ pub enum Record {
         /// Leader epoch of its partitions: above every epoch that a deleted topic of the same name had.
         leader_epoch: LeaderEpoch,
         partitions: Vec<Placement>,
+        holder: Holder,
     },
     /// A topic and its partitions were deleted.
     TopicDeleted { topic_id: TopicId },
@@ -194,14 +198,18 @@ impl Record {
                     entry.shard.write(out);
                 }
             }
-            Self::TopicCreated { topic_id, name, replication_factor, config, leader_epoch, partitions } => {
-                TOPIC_CREATED.write(out);
+            Self::TopicCreated { topic_id, name, replication_factor, config, leader_epoch, partitions, holder } => {
+                let is_held = *holder != Holder::UNKNOWN;
+                out.push(if is_held { HELD_TOPIC_CREATED } else { TOPIC_CREATED });
                 topic_id.write(out);
                 name.write(out);
                 replication_factor.write(out);
                 write_config(config, out);
                 leader_epoch.write(out);
                 write_placements(partitions, out);
+                if is_held {
+                    holder.write(out);
+                }
             }
             Self::TopicDeleted { topic_id } => {
                 TOPIC_DELETED.write(out);
@@ -274,7 +282,7 @@ impl Record {
                 let node: NodeId = reader.read("node")?;
                 let incarnation = reader.read("incarnation")?;
                 let shards: u16 = reader.read("shards")?;
-                let count = reader.count("moves", MOVE_BYTES, limits::PARTITION_COUNT_MAX)?;
+                let count = reader.count("moves", MOVE_BYTES, limits::with_reserve(limits::PARTITION_COUNT_MAX))?;
                 let mut moves = Vec::with_capacity(count);
                 for _ in 0..count {
                     moves.push(ShardMove { partition_id: reader.read("partition id")?, shard: reader.read("shard")? });
@@ -284,13 +292,14 @@ impl Record {
                 }
                 Self::NodeStarted { node, incarnation, shards, moves }
             }
-            TOPIC_CREATED => Self::TopicCreated {
+            kind @ (TOPIC_CREATED | HELD_TOPIC_CREATED) => Self::TopicCreated {
                 topic_id: reader.read("topic id")?,
                 name: read_name(&mut reader)?,
                 replication_factor: reader.read("replication factor")?,
                 config: read_config(&mut reader)?,
                 leader_epoch: reader.read("leader epoch")?,
                 partitions: read_placements(&mut reader)?,
+                holder: if kind == TOPIC_CREATED { Holder::UNKNOWN } else { read_holder(&mut reader)? },
             },
             TOPIC_DELETED => Self::TopicDeleted { topic_id: reader.read("topic id")? },
             TOPIC_ALTERED => Self::TopicAltered {
@@ -330,6 +339,12 @@ pub(super) fn read_name(reader: &mut Reader<'_>) -> Result<String, MetadataError
         Ok(()) => Ok(name.to_owned()),
         Err(refusal) => Err(malformed(reader, format!("illegal topic name {name:?}: {refusal}"))),
     }
+}
+
+/// Reads a holder. An unknown one is never written.
+pub(super) fn read_holder(reader: &mut Reader<'_>) -> Result<Holder, MetadataError> {
+    let holder: Holder = reader.read("holder")?;
+    if holder == Holder::UNKNOWN { Err(malformed(reader, "the holder has no name")) } else { Ok(holder) }
 }
 
 pub(super) fn write_config(config: &TopicConfig, out: &mut Vec<u8>) {
@@ -462,6 +477,7 @@ mod tests {
                     config,
                     leader_epoch: LeaderEpoch(6),
                     partitions: vec![placement, Placement { leader: None, ..placement }],
+                    holder: Holder::UNKNOWN,
                 },
                 "0200 02 22110000000000000000000000000000 0200 6162 0100 \
                  01000000 0d00 7365676d656e742e6279746573 0700 31303438353736 \

@@ -20,21 +20,23 @@
 //! | topics with the default factor, removed members | u32 x topic id, u32 x replica id |
 //! | traits, changes of sets, moves | u32 x (node, traits), u32 x (set, version), u32 x (partition id, move) |
 //! | users, ACLs, quotas | u32 x change (`access/change.rs`) |
+//! | holders of topics | u32 x (holder text, u32 x topic id); only if a topic has one |
 //!
 //! `record.rs` describes text, configs and leader. A snapshot that contradicts itself is refused: ids out of order, a
 //! repeated name or partition id, a partition on a shard that does not exist. Nothing may follow the last field.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::native::{Field, Reader};
 use ouzel_protocol::{FeatureLevel, NodeId, PartitionId, ReplicaId, SetId, TopicId};
 
 use super::batch_limits::BatchLimits;
 use super::cluster::Member;
 use super::record::{
-    Placement, read_cluster_id, read_config, read_name, read_placement, read_settings, read_topic_defaults,
-    write_config, write_placement, write_settings, write_topic_defaults,
+    Placement, read_cluster_id, read_config, read_holder, read_name, read_placement, read_settings,
+    read_topic_defaults, write_config, write_placement, write_settings, write_topic_defaults,
 };
 use super::{MetadataImage, NodeState, NodeTraits, Partition, Topic, level};
 use crate::access::Access;
@@ -101,6 +103,7 @@ impl MetadataImage {
         }
         write_moves(self, out);
         self.access.as_changes().write(out);
+        write_holders(self, out);
         bytes
     }
 
@@ -147,7 +150,7 @@ impl MetadataImage {
             read_members(&mut reader, &mut image)?;
         }
         set_batch_limits(&reader, &mut image, batch_limits)?;
-        let count = reader.count("topics", TOPIC_BYTES_MIN, limits::TOPIC_COUNT_MAX)?;
+        let count = reader.count("topics", TOPIC_BYTES_MIN, limits::with_reserve(limits::TOPIC_COUNT_MAX))?;
         let mut partition_ids = BTreeSet::new();
         for _ in 0..count {
             let topic = read_topic(&mut reader, &image, &mut partition_ids)?;
@@ -157,8 +160,6 @@ impl MetadataImage {
             if image.names.contains_key(&*topic.name) {
                 return Err(malformed(&reader, format!("topic name {} appears twice", topic.name)));
             }
-            image.partition_count += topic.partitions.len();
-            image.topic_bytes += topic.own_bytes();
             image.count_in(&topic.partitions);
             image.index.add(topic.topic_id, topic.partition_ids());
             image.names.insert_mut(Arc::from(&*topic.name), topic.topic_id);
@@ -166,6 +167,10 @@ impl MetadataImage {
         }
         read_moves(&mut reader, &mut image)?;
         image.access = Arc::new(read_access(&mut reader)?);
+        if reader.location().1 < bytes.len() {
+            read_holders(&mut reader, &mut image)?;
+        }
+        image.topics.values().for_each(|topic| image.shares.add(&topic.holder, topic.share()));
         reader.finish()?;
         Ok(image)
     }
@@ -201,6 +206,31 @@ fn read_moves(reader: &mut Reader<'_>, image: &mut MetadataImage) -> Result<(), 
             return Err(malformed(reader, format!("the move of partition {id} is invalid")));
         }
         image.moves.put(id, moving);
+    }
+    Ok(())
+}
+
+fn write_holders(image: &MetadataImage, out: &mut Vec<u8>) {
+    let mut by_holder = BTreeMap::<Holder, Vec<TopicId>>::new();
+    for topic in image.topics.values().filter(|topic| topic.holder != Holder::UNKNOWN) {
+        by_holder.entry(topic.holder.clone()).or_default().push(topic.topic_id);
+    }
+    if !by_holder.is_empty() {
+        Vec::from_iter(by_holder).write(out);
+    }
+}
+
+fn read_holders(reader: &mut Reader<'_>, image: &mut MetadataImage) -> Result<(), MetadataError> {
+    let count: usize = reader.read("holders")?;
+    if count == 0 {
+        return Err(malformed(reader, "the list of holders is empty"));
+    }
+    for _ in 0..count {
+        let holder = read_holder(reader)?;
+        for topic_id in reader.read::<Vec<TopicId>>("topics of a holder")? {
+            let topic = image.topics.get_mut(&topic_id).ok_or_else(|| malformed(reader, "the topic does not exist"))?;
+            Arc::make_mut(topic).holder = holder.clone();
+        }
     }
     Ok(())
 }
@@ -285,7 +315,15 @@ fn read_topic(
         }
         partitions.push(partition);
     }
-    Ok(Topic { topic_id, name, replication_factor, has_default_factor: false, config, partitions })
+    Ok(Topic {
+        topic_id,
+        name,
+        replication_factor,
+        has_default_factor: false,
+        holder: Holder::UNKNOWN,
+        config,
+        partitions,
+    })
 }
 
 #[cfg(test)]

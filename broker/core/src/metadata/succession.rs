@@ -72,8 +72,7 @@ impl MetadataImage {
             nodes: survivors.keys().map(|node| (*node, unstarted)).collect(),
             names: self.names.clone(),
             index: self.index.clone(),
-            partition_count: self.partition_count,
-            topic_bytes: self.topic_bytes,
+            shares: self.shares.clone(),
             access: Arc::clone(&self.access),
             ..Self::default()
         };

@@ -6,12 +6,14 @@
 //! most partitions gives one to the reader with the fewest, as long as that helps. Some loads cannot be improved by a
 //! single move. A search finds the shortest chain of moves for them: A gives a partition to B, and B gives another one
 //! to C. When no chain is left, no other assignment is more even (Harvey et al., "Semi-matchings for bipartite graphs
-//! and load balancing", 2003). Every move reduces the sum of the squares of the loads, so the search ends.
+//! and load balancing", 2003). Every move reduces the sum of the squares of the loads, so the search ends. It
+//! also ends after [`SEARCH_STEP_COUNT_MAX`] steps.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BTreeMap, BinaryHeap};
 
 use super::{AssignmentInput, MemberIndex, TopicIndex};
+use crate::limits::SEARCH_STEP_COUNT_MAX;
 
 /// Largest number of rounds over the topics with single moves, before the search for chains.
 const ROUNDS_MAX: usize = 4;
@@ -29,7 +31,8 @@ pub(super) fn assign(input: &AssignmentInput) -> Vec<MemberIndex> {
             break;
         }
     }
-    while state.even_out_by_chains() {}
+    let mut search = Search::new(input.members.len(), input.topics.len());
+    while state.even_out_by_chains(&mut search) {}
     state.owners()
 }
 
@@ -41,7 +44,7 @@ struct State<'q> {
     /// Partitions of each topic that have no owner.
     open: Vec<Vec<usize>>,
     /// For each member, its topics in ascending order, with its partitions of each.
-    assignments: Vec<Vec<(TopicIndex, Vec<usize>)>>,
+    assignments: Vec<BTreeMap<TopicIndex, Vec<usize>>>,
     /// Number of partitions of each member.
     load: Vec<usize>,
 }
@@ -55,7 +58,7 @@ impl<'q> State<'q> {
             starts: input.starts(),
             readers: input.readers(),
             open: vec![Vec::new(); input.topics.len()],
-            assignments: vec![Vec::new(); member_count],
+            assignments: vec![BTreeMap::new(); member_count],
             load: vec![0; member_count],
         };
         for topic in (0..input.topics.len() as u32).map(TopicIndex) {
@@ -75,28 +78,24 @@ impl<'q> State<'q> {
     }
 
     fn give(&mut self, member: MemberIndex, topic: TopicIndex, partition: usize) {
-        let assignments = &mut self.assignments[member.index()];
-        match assignments.binary_search_by_key(&topic, |(topic, _)| *topic) {
-            Ok(at) => assignments[at].1.push(partition),
-            Err(at) => assignments.insert(at, (topic, vec![partition])),
-        }
+        self.assignments[member.index()].entry(topic).or_default().push(partition);
         self.load[member.index()] += 1;
     }
 
     /// Takes the partition of the topic that the member got last.
     fn take(&mut self, member: MemberIndex, topic: TopicIndex) -> usize {
         let assignments = &mut self.assignments[member.index()];
-        let at = assignments.binary_search_by_key(&topic, |(topic, _)| *topic).expect("it has partitions of the topic");
-        let partition = assignments[at].1.pop().expect("topics without partitions are not kept");
-        if assignments[at].1.is_empty() {
-            assignments.remove(at);
+        let partitions = assignments.get_mut(&topic).expect("it has partitions of the topic");
+        let partition = partitions.pop().expect("topics without partitions are not kept");
+        if partitions.is_empty() {
+            assignments.remove(&topic);
         }
         self.load[member.index()] -= 1;
         partition
     }
 
     fn holds(&self, member: MemberIndex, topic: TopicIndex) -> bool {
-        self.assignments[member.index()].binary_search_by_key(&topic, |(topic, _)| *topic).is_ok()
+        self.assignments[member.index()].contains_key(&topic)
     }
 
     /// Gives the partitions without an owner to the readers with the fewest partitions.
@@ -154,17 +153,16 @@ impl<'q> State<'q> {
 
     /// Searches for chains from every member, beginning with those that have the most partitions. Returns whether it
     /// found any.
-    fn even_out_by_chains(&mut self) -> bool {
+    fn even_out_by_chains(&mut self, search: &mut Search) -> bool {
         let mut order: Vec<MemberIndex> = (0..self.load.len() as u32).map(MemberIndex).collect();
         order.sort_by_key(|member| (Reverse(self.load[member.index()]), *member));
         let mut settled = vec![false; order.len()];
-        let mut search = Search::new(order.len(), self.input.topics.len());
         let mut moved = false;
         for member in order {
-            while !settled[member.index()] {
+            while !settled[member.index()] && search.step_count < SEARCH_STEP_COUNT_MAX {
                 match search.run(self, member) {
                     Some(end) => {
-                        self.shift(&search, member, end);
+                        self.shift(search, member, end);
                         moved = true;
                     }
                     // All members that this member reaches have at least its load less one. If one of them has no more
@@ -195,7 +193,7 @@ impl<'q> State<'q> {
     fn owners(self) -> Vec<MemberIndex> {
         let mut owners = vec![MemberIndex::NONE; self.input.partition_count()];
         for (member, assignments) in (0..).map(MemberIndex).zip(&self.assignments) {
-            for &partition in assignments.iter().flat_map(|(_, partitions)| partitions) {
+            for &partition in assignments.values().flatten() {
                 owners[partition] = member;
             }
         }
@@ -210,11 +208,18 @@ struct Search {
     came_from: Vec<Option<(MemberIndex, TopicIndex)>>,
     reached: Vec<MemberIndex>,
     topic_done: Vec<bool>,
+    /// Members and topics that all searches so far have looked at.
+    step_count: usize,
 }
 
 impl Search {
     fn new(member_count: usize, topic_count: usize) -> Search {
-        Search { came_from: vec![None; member_count], reached: Vec::new(), topic_done: vec![false; topic_count] }
+        Search {
+            came_from: vec![None; member_count],
+            reached: Vec::new(),
+            topic_done: vec![false; topic_count],
+            step_count: 0,
+        }
     }
 
     fn run(&mut self, state: &State<'_>, start: MemberIndex) -> Option<MemberIndex> {
@@ -227,10 +232,12 @@ impl Search {
             let end = self.reached.len();
             for at in layer..end {
                 let from = self.reached[at];
-                for &(topic, _) in &state.assignments[from.index()] {
+                self.step_count += state.assignments[from.index()].len();
+                for &topic in state.assignments[from.index()].keys() {
                     if std::mem::replace(&mut self.topic_done[topic.index()], true) {
                         continue;
                     }
+                    self.step_count += state.readers[topic.index()].len();
                     for &to in &state.readers[topic.index()] {
                         if self.came_from[to.index()].is_none() {
                             self.came_from[to.index()] = Some((from, topic));

@@ -3,6 +3,10 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::Arc;
+
+use ouzel_broker_core::limits::TOPIC_COUNT_MAX;
+use ouzel_protocol::kafka::consumer_protocol::subscribed_topics;
 
 /// A set of topic names.
 #[derive(Clone, Debug, Default)]
@@ -13,7 +17,27 @@ pub(super) struct TopicSet {
 }
 
 impl TopicSet {
-    pub(super) fn new(topics: &BTreeSet<&str>) -> Self {
+    /// Returns the topics in the metadata of members; `None` if one is no subscription, or if the different lists
+    /// together name more topics than a cluster can have.
+    pub(super) fn of(subscriptions: &[Arc<[u8]>]) -> Option<Self> {
+        let mut topics = BTreeSet::new();
+        let mut names_left = TOPIC_COUNT_MAX;
+        let mut lists = BTreeSet::<&[u8]>::new();
+        for subscription in subscriptions.iter().map(|bytes| &**bytes) {
+            if lists.range::<&[u8], _>(..=subscription).next_back().is_some_and(|list| subscription.starts_with(list)) {
+                continue;
+            }
+            let names = subscribed_topics(subscription).ok()?;
+            names_left = names_left.checked_sub(names.len())?;
+            topics.extend(&names);
+            // The version, the count, and each name with its length.
+            let name_bytes: usize = names.iter().map(|name| size_of::<i16>() + name.len()).sum();
+            lists.insert(subscription.get(..size_of::<i16>() + size_of::<i32>() + name_bytes)?);
+        }
+        Some(Self::new(&topics))
+    }
+
+    fn new(topics: &BTreeSet<&str>) -> Self {
         let mut text = String::with_capacity(topics.iter().map(|topic| topic.len()).sum());
         let end = |text: &String| u32::try_from(text.len()).expect("the metadata of a group fits into a batch");
         let append = |topic: &&str| {

@@ -12,7 +12,7 @@ use ouzel_protocol::kafka::{ConsumerProtocolAssignment, ConsumerProtocolSubscrip
 
 use super::footprint::{decoded_topic_bytes, topic_bytes};
 use super::heartbeat::{HeartbeatSender, reads_other};
-use super::member::{Member, sorted};
+use super::member::{Member, check_topic_count, sorted};
 use super::record::{ClassicSubscription, Subscription};
 use super::{ConsumerContext, ConsumerGroup, MemberState};
 use crate::classic::new_member_id;
@@ -91,6 +91,7 @@ impl ConsumerGroup {
         let first = request.protocols.first().ok_or(GroupError::InconsistentProtocol)?;
         let decoded = ConsumerProtocolSubscription::decode(&first.metadata);
         let (_, subscription) = decoded.map_err(|_| GroupError::InconsistentProtocol)?;
+        check_topic_count(&subscription.topics)?;
         let owned = partitions(subscription.owned_partitions.iter(), ctx.topics);
         let protocol = Arc::clone(&first.name);
 
@@ -103,8 +104,7 @@ impl ConsumerGroup {
         let is_changed = reads_other(before.as_deref(), &after);
         let after = (before.as_ref() != Some(&after)).then_some(after);
         let member_id = self.seat(sender, before, after, effects);
-        self.refresh(ctx, is_changed, effects);
-        self.assign(ctx, effects);
+        self.assign(ctx, is_changed, effects);
         self.step(ctx.now.monotonic, &member_id, Some(&owned), effects);
 
         let member = self.members.get_mut(member_id.as_str()).expect("it was seated");

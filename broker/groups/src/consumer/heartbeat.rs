@@ -16,9 +16,7 @@ use crate::assignor::Assignor;
 use crate::effects::Effects;
 use crate::error::GroupError;
 use crate::ids::{Generation, MemberId};
-use crate::limits::PATTERN_COUNT_MAX;
 use crate::partition_set::{PartitionSet, TopicPartition};
-use crate::subscription_pattern::SubscriptionPattern;
 
 /// The response to a heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +27,7 @@ pub struct HeartbeatOutcome {
     pub epoch: Generation,
     /// Time until the next heartbeat, in ms.
     pub interval_ms: u32,
-    /// Whether the member waits for partitions that others have.
+    /// Whether the member waits for partitions that others have, or for the assignment of a large group.
     pub is_waiting: bool,
     /// All partitions of the member; `None` if the member knows them already.
     pub assignment: Option<PartitionSet>,
@@ -71,12 +69,14 @@ impl ConsumerGroup {
         let before = known.map(|member| Arc::clone(&member.subscription));
         let after = updated(before.as_deref(), request, caller)?.map(Arc::new);
         after.as_deref().map_or(Ok(()), |after| self.admit(ctx.room, &sender, after))?;
-        self.check_pattern(ctx, before.as_deref(), after.as_deref())?;
+        let matches = self.check_pattern(ctx, before.as_deref(), after.as_deref(), caller.matches)?;
 
         let is_changed = after.as_deref().is_some_and(|after| reads_other(before.as_deref(), after));
         let member_id = self.seat(sender, before, after, effects);
-        self.refresh(ctx, is_changed, effects);
-        self.assign(ctx, effects);
+        if let Some((pattern, resolved)) = matches {
+            self.set_matches(pattern, resolved, effects);
+        }
+        let awaits_job = self.assign(ctx, is_changed, effects);
         let has_changed = self.reconcile(ctx, &member_id, request, effects);
         self.renew(&member_id, ctx.now.monotonic.after(ctx.config.session_timeout_ms));
 
@@ -89,7 +89,7 @@ impl ConsumerGroup {
         Ok(HeartbeatOutcome {
             epoch: current.epoch,
             interval_ms: ctx.config.heartbeat_interval_ms,
-            is_waiting: current.state == MemberState::Unreleased,
+            is_waiting: awaits_job || current.state == MemberState::Unreleased,
             assignment: sends_assignment.then(|| current.assigned.clone()),
             member_id,
         })
@@ -157,31 +157,6 @@ impl ConsumerGroup {
         }
     }
 
-    /// Checks that the new pattern of a member is valid, and that the group may have one more.
-    fn check_pattern(
-        &self,
-        ctx: ConsumerContext<'_>,
-        before: Option<&Subscription>,
-        after: Option<&Subscription>,
-    ) -> Result<(), GroupError> {
-        let Some(pattern) = after.and_then(|after| after.pattern.as_ref()) else { return Ok(()) };
-        if before.and_then(|before| before.pattern.as_ref()) == Some(pattern) || self.patterns.contains_key(pattern) {
-            return Ok(());
-        }
-        ctx.room.check_members()?;
-        let mut pace = ctx.pattern_pace.get();
-        if !pace.has_capacity(ctx.now.monotonic) {
-            return Err(GroupError::PatternsBusy);
-        }
-        // Parsing costs time even if the pattern is not valid.
-        pace.spend(ctx.now.monotonic, 0);
-        ctx.pattern_pace.set(pace);
-        SubscriptionPattern::parse(pattern)?;
-        let got = self.patterns.len() + 1;
-        let max = PATTERN_COUNT_MAX;
-        if got > max { Err(GroupError::TooLarge { what: "set of patterns", got, max }) } else { Ok(()) }
-    }
-
     /// Adds or updates a member and writes its subscription. Returns its id.
     pub(super) fn seat(
         &mut self,
@@ -239,6 +214,7 @@ impl ConsumerGroup {
         current.epoch = Generation(0);
         current.previous_epoch = Generation(0);
         current.since = AssignmentEpochs::default();
+        self.is_job_outdated = true;
         self.remove(before, effects);
         self.members.insert(member_id.clone(), Member::new(subscription, CurrentAssignment::new()));
         self.set_current(member_id, current.clone());

@@ -77,7 +77,6 @@ impl ConsumerGroup {
     /// Starts the group after the log was read. Every member has one session timeout to send a heartbeat. Removes
     /// members whose records contradict each other, which no coordinator writes. These members join again.
     pub(crate) fn start(&mut self, now: Now, config: &ConsumerGroupConfig, effects: &mut Effects) {
-        self.seen = None;
         self.hashed = None;
         if !EPOCHS.contains(&self.epoch.0) {
             self.epoch = Generation(0);

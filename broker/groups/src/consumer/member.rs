@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use ouzel_broker_core::coordination::MonotonicMs;
+use ouzel_broker_core::limits::TOPIC_COUNT_MAX;
 use ouzel_protocol::kafka::{Array, ConsumerGroupHeartbeatRequest};
 
 use super::reconcile::CurrentAssignment;
@@ -11,6 +12,7 @@ use super::record::Subscription;
 use crate::error::GroupError;
 use crate::ids::{InstanceId, TopicName};
 use crate::limits::{MEMBER_METADATA_BYTES_MAX, NAME_BYTES_MAX};
+use crate::subscription_pattern::PatternMatches;
 
 /// A member with its subscription, its current assignment and its deadlines.
 #[derive(Clone, Debug)]
@@ -58,6 +60,8 @@ pub struct HeartbeatCaller<'a> {
     pub drawn: u128,
     /// Whether the member must send an id of its own (version 1, KIP-1082).
     pub makes_its_id: bool,
+    /// The matches of the pattern that [`due_pattern`](crate::GroupCoordinator::due_pattern) has named.
+    pub matches: Option<&'a PatternMatches>,
 }
 
 /// Returns the subscription of a member after a heartbeat; `None` if the heartbeat does not change it. Allocates only
@@ -126,6 +130,7 @@ fn check_sizes(request: &ConsumerGroupHeartbeatRequest<'_>, caller: HeartbeatCal
             return Err(GroupError::TooLarge { what, got, max: NAME_BYTES_MAX });
         }
     }
+    request.subscribed_topic_names.as_ref().map_or(Ok(()), check_topic_count)?;
     let topics = || request.subscribed_topic_names.as_ref().into_iter().flat_map(|names| names.iter().map(str::len));
     let got = topics().max().unwrap_or(0);
     if got > NAME_BYTES_MAX {
@@ -138,6 +143,13 @@ fn check_sizes(request: &ConsumerGroupHeartbeatRequest<'_>, caller: HeartbeatCal
     Ok(())
 }
 
+/// Checks that a subscription names no more topics than a cluster can have.
+pub(super) fn check_topic_count(names: &Array<'_, &str>) -> Result<(), GroupError> {
+    let got = names.len();
+    let max = TOPIC_COUNT_MAX;
+    if got > max { Err(GroupError::TooMany { what: "subscribed topics", got, max }) } else { Ok(()) }
+}
+
 /// Returns the rebalance timeout in ms; `None` if the request does not change it.
 fn timeout(request: &ConsumerGroupHeartbeatRequest<'_>) -> Option<u32> {
     u32::try_from(request.rebalance_timeout_ms).ok()
@@ -145,7 +157,6 @@ fn timeout(request: &ConsumerGroupHeartbeatRequest<'_>) -> Option<u32> {
 
 fn are_same(names: &Array<'_, &str>, topics: &[TopicName]) -> bool {
     names.len() == topics.len() && names.iter().zip(topics).all(|(name, topic)| name == topic.as_str())
-        || sorted(names).as_ref() == topics
 }
 
 /// Returns the names in ascending order, without repetitions.

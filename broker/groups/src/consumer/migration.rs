@@ -17,6 +17,7 @@ use crate::classic::ClassicGroup;
 use crate::effects::Effects;
 use crate::error::GroupError;
 use crate::ids::Generation;
+use crate::limits::UPGRADE_BYTES_MAX;
 use crate::partition_set::PartitionSet;
 use crate::record::{ClassicGroupState, ClassicMemberState};
 use crate::request::{ClassicProtocol, JoinRequest};
@@ -42,9 +43,15 @@ impl ConsumerGroup {
             return Err(GroupError::UnknownGroup);
         }
         let mut assignments = Vec::new();
+        let mut got = 0;
         for (state, protocols) in classic.members_with_protocols() {
             let metadata = protocols.first().map_or(&[][..], |first| &first.metadata);
             let decoded_bytes = decoded_topic_bytes(metadata) + decoded_partition_bytes(metadata, &state.assignment);
+            got += decoded_bytes;
+            if got > UPGRADE_BYTES_MAX {
+                let what = "for a change of its protocol while it has members, a classic group";
+                return Err(GroupError::TooLarge { what, got, max: UPGRADE_BYTES_MAX });
+            }
             ctx.room.grow_members(Claimant::Resident, decoded_bytes)?;
             let (member, owned) = upgraded(&state, protocols, classic.generation(), ctx.topics)?;
             for partition in member.current.owned() {

@@ -316,48 +316,20 @@ fn wanting<'a>(epoch: i32, pattern: &'a str) -> ouzel_protocol::kafka::ConsumerG
 }
 
 #[test]
-fn a_member_that_changes_its_pattern_too_often_must_wait() {
+fn a_pattern_is_due_only_if_it_is_new_or_its_matches_are_old() {
     use ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest as Request;
-    let mut scene = Scene::new(&[("metrics.a", 1)]);
-    let mut epoch = scene.hear(&Request { topic_partitions: Some(Array::EMPTY), ..wanting(0, "m.*") }).unwrap().epoch.0;
-    let mut heard = 0;
-    loop {
-        let pattern = format!("metrics.*|x{heard}");
-        match scene.hear(&wanting(epoch, &pattern)) {
-            Ok(outcome) => epoch = outcome.epoch.0,
-            Err(error) => {
-                assert_eq!(error, GroupError::PatternsBusy);
-                break;
-            }
-        }
-        heard += 1;
-        assert!(heard < 1_000, "somewhere there is an end");
-    }
-    let invalid = scene.hear(&wanting(epoch, "(a"));
-    assert_eq!(invalid, Err(GroupError::PatternsBusy), "to find that out is work as well");
-    // The member is still a member, and a known pattern costs nothing.
-    assert_eq!(scene.hear(&beat("one", epoch)).unwrap().epoch.0, epoch);
-    let known = format!("metrics.*|x{}", heard - 1);
-    assert!(scene.hear(&wanting(epoch, &known)).is_ok());
-    scene.now += 1_000;
-    assert!(scene.hear(&wanting(epoch, "metrics.*|later")).is_ok());
-}
-
-#[test]
-fn known_patterns_are_matched_against_new_topics_when_there_is_time() {
-    use ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest as Request;
+    let due = |scene: &Scene, request: Request<'_>| scene.group.due_pattern(at(scene.now), &scene.topics, &request);
     let mut scene = Scene::new(&[("metrics.a", 1)]);
     scene.hear(&Request { topic_partitions: Some(Array::EMPTY), ..wanting(0, "metrics.*") }).unwrap();
-    scene.topics.set("metrics.b", 1);
+    scene.hear(&join("two", &["metrics.a"])).unwrap();
     scene.now += u64::from(PATTERN_REFRESH_INTERVAL_MS);
-    let mut pace = scene.pattern_pace.get();
-    pace.spend(at(scene.now).monotonic, 10 * 131_072);
-    scene.pattern_pace.set(pace);
-    assert_eq!(scene.hear(&beat("one", 1)).unwrap().assignment, None, "others were first");
-    scene.now += 5_000;
-    assert_eq!(scene.hear(&beat("one", 1)).unwrap().assignment, None);
-    scene.now += 5_000;
-    assert_eq!(scene.hear(&beat("one", 1)).unwrap().assignment.unwrap().len(), 2);
+    assert_eq!(due(&scene, wanting(1, "metrics.*")), None);
+    assert_eq!(due(&scene, wanting(1, "m.*")).as_deref(), Some("m.*"));
+
+    scene.topics.set("metrics.b", 1);
+    assert_eq!(due(&scene, beat("one", 1)).as_deref(), Some("metrics.*"));
+    assert_eq!(due(&scene, beat("one", -1)), None);
+    assert_eq!(due(&scene, beat("two", 2)), None, "a member does not pay for the patterns of others");
 }
 
 #[test]

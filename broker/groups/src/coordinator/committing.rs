@@ -1,7 +1,9 @@
 //! Commits and deletions of offsets, and deletions of groups. Owns the checks that are the same for every kind of
 //! group. Lives on the shard that owns the partition.
 
+use ouzel_broker_core::allowance::Share;
 use ouzel_broker_core::coordination::{Now, Waiter, WallMs};
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{PartitionIndex, ProducerId};
 
 use super::pending::PendingOffsets;
@@ -38,6 +40,7 @@ impl GroupCoordinator {
         request: OffsetCommitRequest<'_>,
     ) -> Effects {
         let mut effects = Effects::new();
+        let may_pass = self.charge_group(group_id, true);
         let claimant = if self.groups.contains_key(group_id) { Claimant::Resident } else { Claimant::Newcomer };
         if let Err(error) = self.check_commit(now, group_id, &request, producer.is_some()) {
             effects.respond(waiter, Response::OffsetCommit(Err(error)));
@@ -45,6 +48,8 @@ impl GroupCoordinator {
             return effects;
         }
         let key = self.groups.get_key_value(group_id).expect("a commit that may be finds its group").0.clone();
+        let holder = if may_pass { self.room.caller.clone() } else { self.holder(group_id) };
+        let count_max = self.offset_count_max(&holder, &request);
         let expires_at = request.retention_ms.map(|ms| WallMs(now.wall.0.saturating_add_unsigned(ms)));
         let mut results = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {
@@ -60,7 +65,9 @@ impl GroupCoordinator {
                     topic_id: topic.topic_id,
                 };
                 let partition = requested.partition;
-                let outcome = check_metadata(&commit).and_then(|()| match producer {
+                let checked =
+                    check_metadata(&commit).and_then(|()| self.check_count(count_max, &key, &name, partition));
+                let outcome = checked.and_then(|()| match producer {
                     Some(producer) => {
                         let bytes = PendingOffsets::growth(&key, &name, Some(&commit));
                         let offsets = &self.groups[&key].offsets;
@@ -69,7 +76,7 @@ impl GroupCoordinator {
                         } else {
                             self.room.grow_pending(bytes)?;
                         }
-                        self.pending.add(producer, &key, (name.clone(), partition), Some(commit.clone()));
+                        self.pending.add(producer, &holder, &key, (name.clone(), partition), Some(commit.clone()));
                         let topic = name.clone();
                         effects.record(GroupRecord::OffsetCommit { group_id: key.clone(), topic, partition, commit });
                         Ok(())
@@ -79,6 +86,9 @@ impl GroupCoordinator {
                 partitions.push(PartitionOutcome { partition, outcome });
             }
             results.push(TopicOutcomes { topic: name, partitions });
+        }
+        if may_pass && !effects.records.is_empty() {
+            self.pass_to_caller(group_id);
         }
         effects.respond(waiter, Response::OffsetCommit(Ok(results)));
         self.settle(group_id);
@@ -99,7 +109,7 @@ impl GroupCoordinator {
         }
         // Producers from before KIP-447 name no member. Others may commit between a join and its sync.
         let is_nameless = caller.generation.0 < 0 && caller.member_id.is_empty() && caller.instance_id.is_none();
-        match &mut find_or_create(&mut self.groups, &self.room, group_id, now)?.kind {
+        match &mut find_or_create(&mut self.groups, &self.ledgers, &self.room, group_id, now)?.kind {
             _ if is_transactional && is_nameless => Ok(()),
             GroupKind::Classic(group) => match group.check_commit(caller, now) {
                 Err(GroupError::RebalanceInProgress) if is_transactional => Ok(()),
@@ -107,6 +117,30 @@ impl GroupCoordinator {
             },
             GroupKind::Consumer(group) => group.check_commit(caller.member_id, caller.generation, &request.topics),
         }
+    }
+
+    /// Returns the number of offsets up to which a request may fill the coordinator.
+    fn offset_count_max(&self, holder: &Holder, request: &OffsetCommitRequest<'_>) -> usize {
+        let requested_count: usize = request.topics.iter().map(|topic| topic.partitions.len()).sum();
+        if self.offset_count + requested_count <= OFFSET_COUNT_MAX {
+            return OFFSET_COUNT_MAX;
+        }
+        let share = Share::of(&self.ledgers.offset_counts, holder);
+        self.offset_count + share.room(Claimant::Resident, self.offset_count, OFFSET_COUNT_MAX)
+    }
+
+    fn check_count(
+        &self,
+        count_max: usize,
+        group_id: &GroupId,
+        topic: &TopicName,
+        partition: PartitionIndex,
+    ) -> Result<(), GroupError> {
+        // A commit that replaces an earlier one always has room: a consumer that reads on must be able to commit.
+        if self.offset_count >= count_max && !self.groups[group_id].offsets.has(topic, partition) {
+            return Err(GroupError::LimitReached { what: "committed offsets", limit: OFFSET_COUNT_MAX });
+        }
+        Ok(())
     }
 
     fn commit_one(
@@ -119,10 +153,6 @@ impl GroupCoordinator {
         effects: &mut Effects,
     ) -> Result<(), GroupError> {
         let offsets = &self.groups[group_id].offsets;
-        // A commit that replaces an earlier one always has room: a consumer that reads on must be able to commit.
-        if self.offset_count >= OFFSET_COUNT_MAX && !offsets.has(topic, partition) {
-            return Err(GroupError::LimitReached { what: "committed offsets", limit: OFFSET_COUNT_MAX });
-        }
         self.room.grow_group(claimant, offsets.growth(topic, partition, &commit))?;
         self.pending.supersede(group_id, topic, partition);
         let topic = self.share_name(topic);
@@ -260,5 +290,20 @@ mod tests {
         assert_eq!(commit(OFFSET_COUNT_MAX, 0, 9), (Ok(()), Some(9), 1));
         assert_eq!(commit(OFFSET_COUNT_MAX, 0, -2), (Ok(()), Some(-2), 1));
         assert_eq!(groups.offset_count, OFFSET_COUNT_MAX);
+    }
+
+    #[test]
+    fn at_the_limit_of_offsets_only_the_largest_holder_is_refused() {
+        let mut groups = GroupCoordinator::new(GroupConfig::default());
+        groups.offset_count = OFFSET_COUNT_MAX;
+        groups.ledgers.offset_counts.add(&Holder::user("tenant"), OFFSET_COUNT_MAX as u64);
+        let record_counts = ["tenant", "shop"].map(|user| {
+            let row = CommitPartition { partition: PartitionIndex(0), offset: 7, leader_epoch: None, metadata: "" };
+            let topics = vec![CommitTopic { topic: "orders", topic_id: None, partitions: vec![row] }];
+            let caller = Caller { member_id: "", instance_id: None, generation: Generation::NONE };
+            let request = OffsetCommitRequest { caller, retention_ms: None, topics };
+            groups.used_by(&Holder::user(user)).commit_offsets(Now::default(), Waiter(0), user, request).records.len()
+        });
+        assert_eq!(record_counts, [0, 1]);
     }
 }

@@ -9,7 +9,8 @@ use ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest;
 use super::{Group, GroupCoordinator, GroupKind, check_group_id, find_or_create};
 use crate::classic::{ClassicGroup, Context};
 use crate::consumer::{
-    ConsumerContext, ConsumerGroup, ConsumerGroupDescription, ConsumerRecord, HeartbeatCaller, HeartbeatOutcome,
+    Assignment, AssignmentJob, ConsumerContext, ConsumerGroup, ConsumerGroupDescription, ConsumerRecord,
+    HeartbeatCaller, HeartbeatOutcome,
 };
 use crate::effects::{Effects, Response};
 use crate::error::GroupError;
@@ -30,7 +31,11 @@ impl GroupCoordinator {
         effects: &mut Effects,
     ) {
         let record_count = effects.records.len();
+        let may_pass = self.charge_group(request.group_id, request.member_epoch == 0);
         let outcome = self.hear_consumer(now, request, caller, effects);
+        if may_pass && outcome.is_ok() {
+            self.pass_to_caller(request.group_id);
+        }
         // Only a leave can remove the last member that is not a classic one.
         if request.member_epoch < 0
             && let Some(group) = self.groups.get_mut(request.group_id)
@@ -56,9 +61,9 @@ impl GroupCoordinator {
         check_group_id(request.group_id, 1)?;
         let config = &self.config.consumer;
         let topics = &*self.topics;
-        let ctx = ConsumerContext { now, config, topics, pattern_pace: &self.pattern_pace, room: &self.room };
+        let ctx = ConsumerContext { now, config, topics, room: &self.room };
         let group = match request.member_epoch {
-            0 => find_or_create(&mut self.groups, &self.room, request.group_id, now)?,
+            0 => find_or_create(&mut self.groups, &self.ledgers, &self.room, request.group_id, now)?,
             _ => self.groups.get_mut(request.group_id).ok_or(GroupError::UnknownGroup)?,
         };
         match &mut group.kind {
@@ -76,6 +81,35 @@ impl GroupCoordinator {
                 Ok(outcome)
             }
         }
+    }
+
+    /// Returns the pattern whose matches a heartbeat needs in its [`HeartbeatCaller`].
+    pub fn due_pattern(&self, now: Now, request: &ConsumerGroupHeartbeatRequest<'_>) -> Option<Arc<str>> {
+        match self.groups.get(request.group_id).map(|group| &group.kind) {
+            Some(GroupKind::Consumer(group)) => group.due_pattern(now, &*self.topics, request),
+            _ => request
+                .subscribed_topic_regex
+                .filter(|text| request.member_epoch == 0 && !text.is_empty())
+                .map(Arc::from),
+        }
+    }
+
+    /// Returns the work that a heartbeat or a join has left in a large KIP-848 group. The group gives out no other job
+    /// until this one is dropped, or its result is passed to [`Self::finish_assignment`].
+    pub fn begin_assignment(&mut self, group_id: &str) -> Option<AssignmentJob> {
+        let GroupKind::Consumer(group) = &mut self.groups.get_mut(group_id)?.kind else { return None };
+        group.begin_assignment(&*self.topics)
+    }
+
+    /// Takes over the result of a job, unless it is outdated.
+    pub fn finish_assignment(&mut self, group_id: &str, assignment: Assignment) -> Effects {
+        self.charge_group(group_id, false);
+        let mut effects = Effects::new();
+        if let Some(GroupKind::Consumer(group)) = self.groups.get_mut(group_id).map(|group| &mut group.kind) {
+            group.finish_assignment(&self.room, assignment, &mut effects);
+            self.settle_members(group_id);
+        }
+        effects
     }
 
     /// Returns the description of a KIP-848 group; `None` if there is no such group.

@@ -1,8 +1,10 @@
 //! The count of the memory that the groups of a coordinator take. Owns the sums; each kind of group estimates its own
 //! part. Lives on the shard that owns the partition.
 
+use ouzel_broker_core::allowance::Ledger;
 use ouzel_broker_core::heap_bytes;
 
+use super::ledgers::{GroupSize, Ledgers};
 use super::{Group, GroupCoordinator, GroupKind};
 use crate::consumer::ConsumerGroup;
 use crate::ids::{GroupId, TopicName};
@@ -11,15 +13,17 @@ use crate::room::{Footprint, Room};
 impl GroupCoordinator {
     /// Returns the memory that the groups take. Loaded groups count from [`GroupCoordinator::start`] on.
     pub fn footprint(&self) -> Footprint {
-        self.footprint + Footprint { group_bytes: self.name_bytes + self.pending.bytes(), member_bytes: 0 }
+        let group_bytes = self.ledgers.group_bytes.total() + self.name_bytes + self.pending.ledger.total();
+        Footprint { group_bytes, member_bytes: self.ledgers.member_bytes.total() }
     }
 
-    /// Returns the part of the groups' memory that pending offsets take.
-    pub fn pending_bytes(&self) -> usize {
-        self.pending.bytes()
+    /// Returns the memory by holder: of groups with their committed offsets, of pending offsets, and of members. The
+    /// shared names of topics have no holder.
+    pub fn ledgers(&mut self) -> [&mut Ledger; 3] {
+        [&mut self.ledgers.group_bytes, &mut self.pending.ledger, &mut self.ledgers.member_bytes]
     }
 
-    /// Sets the memory that the next events may add. Without a call, there is no limit.
+    /// Sets the memory that the next events may add, and forgets the caller. Without a call, there is no limit.
     pub fn set_room(&mut self, room: Room) {
         self.room = room;
     }
@@ -36,16 +40,16 @@ impl GroupCoordinator {
             GroupKind::Classic(group) => group.shrink(),
             GroupKind::Consumer(group) => group.shrink(),
         }
-        let counted = Footprint { member_bytes: group.member_bytes(), ..group.counted };
-        group.count(counted, &mut self.footprint);
+        let footprint = Footprint { member_bytes: group.member_bytes(), ..group.counted.footprint };
+        group.count(footprint, &mut self.ledgers);
         self.settle(group_id);
     }
 
     /// Counts the memory of a group and its offsets anew.
     pub(super) fn recount(&mut self, group_id: &str) {
         let Some(group) = self.groups.get_mut(group_id) else { return };
-        let counted = Footprint { group_bytes: group.group_bytes(group_id), ..group.counted };
-        group.count(counted, &mut self.footprint);
+        let footprint = Footprint { group_bytes: group.group_bytes(group_id), ..group.counted.footprint };
+        group.count(footprint, &mut self.ledgers);
     }
 
     /// Lets all groups share the name of a topic. Returns the shared name.
@@ -65,14 +69,15 @@ impl GroupCoordinator {
     }
 
     pub(super) fn assert_counted(&self) {
-        let mut sum = Footprint::default();
+        let mut sums = Ledgers::default();
         for (group_id, group) in &self.groups {
             let group_bytes = group.group_bytes(group_id.as_str());
-            let measured = Footprint { group_bytes, member_bytes: group.member_bytes() };
+            let footprint = Footprint { group_bytes, member_bytes: group.member_bytes() };
+            let measured = GroupSize { footprint, offset_count: group.offsets.count() };
             assert_eq!(group.counted, measured, "the memory of {group_id} is counted");
-            sum = sum + measured;
+            sums.replace(&group.holder, GroupSize::default(), measured);
         }
-        assert_eq!(self.footprint, sum, "the memory of all groups is counted");
+        assert_eq!(self.ledgers.holdings(), sums.holdings(), "the memory of all groups is counted");
     }
 }
 
@@ -94,9 +99,10 @@ impl Group {
         }
     }
 
-    /// Replaces this group's part of `sum`.
-    fn count(&mut self, counted: Footprint, sum: &mut Footprint) {
-        *sum = *sum - self.counted + counted;
+    /// Replaces this group's part of the ledgers.
+    fn count(&mut self, footprint: Footprint, ledgers: &mut Ledgers) {
+        let counted = GroupSize { footprint, offset_count: self.offsets.count() };
+        ledgers.replace(&self.holder, self.counted, counted);
         self.counted = counted;
     }
 }

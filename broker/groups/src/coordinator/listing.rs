@@ -2,8 +2,10 @@
 //! the partition.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
+use ouzel_protocol::holders::Holdings;
 use ouzel_protocol::kafka::consumer_protocol::PROTOCOL_TYPE;
 
 use super::{Group, GroupCoordinator, GroupKind};
@@ -74,6 +76,22 @@ impl GroupCoordinator {
             *verdicts.entry((state, kind)).or_insert_with(|| names(states, state) && names(kinds, kind))
         };
         listings.filter(passes).collect()
+    }
+
+    /// Returns the groups behind `last`, or all groups, ordered by id.
+    pub fn groups_after(&self, last: Option<GroupId>) -> impl Iterator<Item = (GroupListing, &Group)> {
+        let range = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        self.groups.range::<GroupId, _>(range).map(|(group_id, group)| (group.listing(group_id), group))
+    }
+
+    /// Returns the number of groups of each holder.
+    pub fn group_counts(&self) -> &Holdings {
+        &self.ledgers.group_counts
+    }
+
+    /// Returns the number of committed offsets of each holder.
+    pub fn offset_counts(&self) -> &Holdings {
+        &self.ledgers.offset_counts
     }
 
     /// Returns the description of a classic group; `None` if there is none. Kafka describes such a group as dead.

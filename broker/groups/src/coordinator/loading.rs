@@ -16,6 +16,7 @@ impl GroupCoordinator {
     /// key counts. Limits are not checked, because stored records were accepted. A record that contradicts itself
     /// changes nothing.
     pub fn apply(&mut self, record: GroupRecord) -> Result<(), StoredGroupError> {
+        let changed = record.group_id().clone();
         match record {
             GroupRecord::OffsetCommit { group_id, topic, partition, commit } => {
                 self.pending.supersede(&group_id, &topic, partition);
@@ -39,6 +40,7 @@ impl GroupCoordinator {
             }
             GroupRecord::Consumer { group_id, record } => self.apply_consumer(&group_id, record),
         }
+        self.pass_to_caller(changed.as_str());
         Ok(())
     }
 

@@ -7,7 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ouzel_broker_core::allowance::Ledger;
 use ouzel_broker_core::heap_bytes;
+use ouzel_protocol::holders::{Holder, Holdings};
 use ouzel_protocol::{Outcome, PartitionIndex, ProducerId};
 
 use super::GroupCoordinator;
@@ -24,23 +26,34 @@ type Writes = Vec<Write>;
 #[derive(Clone, Debug)]
 struct Write {
     producer: ProducerId,
+    /// The holder of the group at that time.
+    holder: Holder,
     /// `None` deletes the committed offset. Only logs of earlier versions have that in a transaction.
     commit: Option<CommittedOffset>,
     /// Set if a later offset is committed.
     is_replaced: bool,
 }
 
+/// The part of an open transaction in this coordinator.
+#[derive(Clone, Debug, Default)]
+struct Transaction {
+    written: BTreeSet<(GroupId, TopicPartition)>,
+    /// The memory that was counted for it.
+    bytes: Holdings,
+}
+
 #[derive(Clone, Debug, Default)]
 pub(super) struct PendingOffsets {
     groups: BTreeMap<GroupId, BTreeMap<TopicPartition, Writes>>,
-    /// The partitions that each open transaction has written to, and the memory that was counted for it.
-    producers: BTreeMap<ProducerId, (BTreeSet<(GroupId, TopicPartition)>, usize)>,
-    bytes: usize,
+    producers: BTreeMap<ProducerId, Transaction>,
+    /// The memory of all transactions.
+    pub(super) ledger: Ledger,
 }
 
 impl PendingOffsets {
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
+    /// Returns the holder of one of a group's pending offsets.
+    pub(super) fn holder(&self, group_id: &str) -> Option<&Holder> {
+        Some(&self.groups.get(group_id)?.values().next()?.last()?.holder)
     }
 
     /// Returns the memory of one more pending offset.
@@ -61,6 +74,7 @@ impl PendingOffsets {
     pub(super) fn add(
         &mut self,
         producer: ProducerId,
+        holder: &Holder,
         group_id: &GroupId,
         at: TopicPartition,
         commit: Option<CommittedOffset>,
@@ -70,11 +84,12 @@ impl PendingOffsets {
         let replaced = writes.extract_if(.., |write| write.producer == producer).next();
         let growth =
             growth.saturating_sub(replaced.map_or(0, |old| Self::growth(group_id, &at.0, old.commit.as_ref())));
-        writes.push(Write { producer, commit, is_replaced: false });
-        let (written, bytes) = self.producers.entry(producer).or_default();
+        writes.reserve_exact(1);
+        writes.push(Write { producer, holder: holder.clone(), commit, is_replaced: false });
+        let Transaction { written, bytes } = self.producers.entry(producer).or_default();
         written.insert((group_id.clone(), at));
-        *bytes += growth;
-        self.bytes += growth;
+        bytes.add(holder, growth as u64);
+        self.ledger.replace(holder, 0, growth);
     }
 
     /// Notes that a plain commit follows the pending offsets of a partition.
@@ -122,12 +137,13 @@ impl GroupCoordinator {
     /// Applies a record of a transaction in the log, as [`GroupCoordinator::apply`] does. Returns false for a record
     /// that is not about an offset.
     pub fn apply_pending(&mut self, producer: ProducerId, record: GroupRecord) -> bool {
+        self.pass_to_caller(record.group_id().as_str());
         match record {
             GroupRecord::OffsetCommit { group_id, topic, partition, commit } => {
-                self.pending.add(producer, &group_id, (topic, partition), Some(commit));
+                self.pending.add(producer, &self.room.caller, &group_id, (topic, partition), Some(commit));
             }
             GroupRecord::OffsetTombstone { group_id, topic, partition } => {
-                self.pending.add(producer, &group_id, (topic, partition), None);
+                self.pending.add(producer, &self.room.caller, &group_id, (topic, partition), None);
             }
             _ => return false,
         }
@@ -136,8 +152,8 @@ impl GroupCoordinator {
 
     /// Commits or drops the pending offsets of a producer. The caller writes the marker, or has read it.
     pub fn end_transaction(&mut self, producer: ProducerId, outcome: Outcome) {
-        let Some((written, bytes)) = self.pending.producers.remove(&producer) else { return };
-        self.pending.bytes -= bytes;
+        let Some(Transaction { written, bytes }) = self.pending.producers.remove(&producer) else { return };
+        bytes.iter().for_each(|(holder, bytes)| self.pending.ledger.replace(holder, bytes as usize, 0));
         for (group_id, at) in written {
             let take_own = |writes: &mut Writes| {
                 let own = writes.iter().position(|write| write.producer == producer)?;
@@ -146,11 +162,15 @@ impl GroupCoordinator {
                 }
                 Some(writes.remove(own))
             };
-            let Some(Write { commit, is_replaced, .. }) = self.pending.change(&group_id, &at, take_own).flatten()
+            let Some(Write { holder, commit, is_replaced, .. }) =
+                self.pending.change(&group_id, &at, take_own).flatten()
             else {
                 continue;
             };
             if outcome == Outcome::Commit && !is_replaced {
+                if !self.groups.contains_key(&group_id) {
+                    self.loaded(&group_id).holder = holder;
+                }
                 self.set_offset(&group_id, &at.0, at.1, commit);
                 self.settle(group_id.as_str());
             }

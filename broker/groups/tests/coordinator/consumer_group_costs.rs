@@ -45,7 +45,7 @@ fn hear(
     request: &ConsumerGroupHeartbeatRequest<'_>,
 ) -> HeartbeatOutcome {
     let mut effects = Effects::new();
-    let caller = HeartbeatCaller { client_id: "c", client_host: "/h", drawn: 0, makes_its_id: true };
+    let caller = HeartbeatCaller { client_id: "c", client_host: "/h", drawn: 0, makes_its_id: true, matches: None };
     groups.consumer_heartbeat(at(0), Waiter(0), request, caller, &mut effects);
     log.append(&mut effects.records);
     match effects.responses.pop() {
@@ -105,7 +105,7 @@ fn a_large_group_settles_and_its_heartbeats_do_not_allocate() {
 
     let mut effects = Effects::new();
     effects.responses.reserve(MEMBERS);
-    let caller = HeartbeatCaller { client_id: "c", client_host: "/h", drawn: 0, makes_its_id: true };
+    let caller = HeartbeatCaller { client_id: "c", client_host: "/h", drawn: 0, makes_its_id: true, matches: None };
     let requests: Vec<_> = ids.iter().zip(&outcomes).map(|(id, last)| beat(id, last.epoch.0, None)).collect();
     let start = Instant::now();
     let taken = allocation_counter::measure(|| {

@@ -192,8 +192,13 @@ fn ask(groups: &mut GroupCoordinator, now: Now, any: &mut Generator, waiter: &mu
                 topic_partitions: any.maybe(|_| [].into_iter().collect()),
                 ..ConsumerGroupHeartbeatRequest::default()
             };
-            let caller =
-                HeartbeatCaller { client_id: "c", client_host: "/h", drawn: any.0.random(), makes_its_id: false };
+            let caller = HeartbeatCaller {
+                client_id: "c",
+                client_host: "/h",
+                drawn: any.0.random(),
+                makes_its_id: false,
+                matches: None,
+            };
             let mut effects = Effects::new();
             groups.consumer_heartbeat(now, Waiter(*waiter), &request, caller, &mut effects);
             effects

@@ -1,14 +1,18 @@
 //! Tests of the memory of groups. Each way to pile up state is repeated until it is refused, and the allocator says how
 //! much memory has stayed.
 
+mod holders;
+
 use std::sync::Arc;
 
 use ouzel_broker_core::StateKind;
+use ouzel_broker_core::allowance::{Allowance, Ledger};
 use ouzel_groups::{
     ClassicProtocol, CommitPartition, CommitTopic, Effects, Footprint, GroupConfig, GroupCoordinator, GroupError,
-    HeartbeatCaller, JoinOutcome, JoinRefusal, JoinRequest, LeavingMember, Now, OffsetCommitRequest, Response, Room,
-    SyncRequest, TopicView, Topics, Waiter,
+    HeartbeatCaller, JoinOutcome, JoinRefusal, JoinRequest, LeavingMember, Now, OffsetCommitRequest, PatternMatches,
+    Response, Room, SyncRequest, TopicView, Topics, Waiter,
 };
+use ouzel_protocol::holders::{Holder, Holdings};
 use ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest;
 use ouzel_protocol::{MetadataVersion, PartitionIndex, ProducerId, TopicId};
 
@@ -52,10 +56,12 @@ impl Topics for Numbered {
 /// A node with one coordinator, which keeps no log.
 struct Node {
     groups: GroupCoordinator,
+    topics: Arc<Numbered>,
     limit: Footprint,
     /// The producer in whose transaction offsets are committed.
     producer: Option<ProducerId>,
-    /// Number of events so far. Each takes 10 ms, so that patterns never wait.
+    caller: Holder,
+    /// Number of events so far. Each takes 10 ms.
     event_count: u64,
 }
 
@@ -67,17 +73,43 @@ impl Node {
         config.consumer.member_count_max = 10_000;
         let mut groups = GroupCoordinator::new(config);
         groups.set_topics(Numbered::shared(20));
-        Self { groups, limit: LIMIT, producer: None, event_count: 0 }
+        Self {
+            groups,
+            topics: Numbered::shared(20),
+            limit: LIMIT,
+            producer: None,
+            caller: Holder::UNKNOWN,
+            event_count: 0,
+        }
+    }
+
+    fn set_topic_count(&mut self, count: usize) {
+        self.topics = Numbered::shared(count);
+        self.groups.set_topics(Numbered::shared(count));
     }
 
     /// Handles an event as a shard does. Returns its response, unless it waits for other members.
     fn ask(&mut self, event: impl FnOnce(&mut GroupCoordinator, Now, Waiter) -> Effects) -> Option<Response> {
         self.event_count += 1;
-        let pending_bytes = (self.limit.group_bytes / 4).saturating_sub(self.groups.pending_bytes());
-        self.groups.set_room(Room::new(self.groups.footprint(), self.limit).with_pending_bytes(pending_bytes));
+        let room = self.room();
+        self.groups.set_room(room);
         let waiter = Waiter(self.event_count);
-        let effects = event(&mut self.groups, at(10 * self.event_count), waiter);
+        let effects = event(self.groups.used_by(&self.caller), at(10 * self.event_count), waiter);
         effects.responses.into_iter().find(|(to, _)| *to == waiter).map(|(_, response)| response)
+    }
+
+    fn room(&mut self) -> Room {
+        let used = self.groups.footprint();
+        let [groups, pending, members] = self.groups.ledgers().map(|ledger| &*ledger);
+        let shared = |ledgers: &[&Ledger]| {
+            let holdings: Holdings = ledgers.iter().flat_map(|ledger| ledger.holdings().iter()).collect();
+            (self.caller != Holder::UNKNOWN).then(|| Arc::new(holdings.into()))
+        };
+        Room::new(
+            Allowance::new(used.group_bytes, self.limit.group_bytes, shared(&[groups, pending])),
+            Allowance::new(used.member_bytes, self.limit.member_bytes, shared(&[members])),
+            Allowance::new(pending.total(), self.limit.group_bytes / 4, shared(&[pending])),
+        )
     }
 
     fn commit(&mut self, group_id: &str, topic: &str, partition: u32, metadata: &str) -> Outcome {
@@ -137,8 +169,11 @@ impl Node {
 
     /// Sends a heartbeat of a KIP-848 member. Returns its epoch.
     fn hear(&mut self, group_id: &str, request: ConsumerGroupHeartbeatRequest<'_>) -> Result<i32, GroupError> {
-        let caller = HeartbeatCaller { client_id: "c", client_host: "/h", drawn: 1, makes_its_id: true };
+        let caller = HeartbeatCaller { client_id: "c", client_host: "/h", drawn: 1, makes_its_id: true, matches: None };
         let request = ConsumerGroupHeartbeatRequest { group_id, ..request };
+        let due = self.groups.due_pattern(at(10 * self.event_count), &request);
+        let matches = due.map(|pattern| PatternMatches::find(pattern, &*self.topics));
+        let caller = HeartbeatCaller { matches: matches.as_ref(), ..caller };
         let response = self.ask(|groups, now, waiter| {
             let mut effects = Effects::new();
             groups.consumer_heartbeat(now, waiter, &request, caller, &mut effects);
@@ -286,11 +321,11 @@ fn requests_that_store_nothing_leave_nothing_behind() {
 #[test]
 fn topics_that_appear_later_are_assigned_only_while_there_is_room() {
     let mut node = Node::new();
-    node.groups.set_topics(Numbered::shared(0));
+    node.set_topic_count(0);
     let names: Vec<String> = (0..50).map(|number| number.to_string()).collect();
     let join = |name: &String| node.hear(name, matching("m", "t.*")).expect("there is room");
     let epochs: Vec<i32> = names.iter().map(join).collect();
-    node.groups.set_topics(Numbered::shared(20));
+    node.set_topic_count(20);
     node.event_count += 1_000;
     let assigned_count = |node: &mut Node| {
         let renewed = names.iter().zip(&epochs).map(|(name, epoch)| (node.hear(name, matching("m", "t.*")), epoch));
@@ -335,7 +370,8 @@ fn beyond_the_limit_transactions_replace_offsets_within_their_reserve() {
     assert_eq!(node.commit("old", "t1", 0, ""), Err(GroupError::MemoryFull { kind: StateKind::Groups }));
 
     let count = (0..1_000).take_while(|partition| node.commit("old", "t0", *partition, "").is_ok()).count();
-    assert!(count > 0 && node.groups.pending_bytes() <= node.limit.group_bytes / 4, "{count} pending offsets");
+    let [_, pending, _] = node.groups.ledgers();
+    assert!(count > 0 && pending.total() <= node.limit.group_bytes / 4, "{count} pending offsets");
 }
 
 #[test]

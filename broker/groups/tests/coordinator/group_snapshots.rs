@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use ouzel_groups::{
     Caller, CommitPartition, CommitTopic, DeleteTopicOffsets, Effects, Generation, GroupConfig, GroupRecord,
-    HeartbeatCaller, LeavingMember, OffsetCommitRequest, Response, SnapshotCursor, SyncRequest, TopicView, Topics,
+    HeartbeatCaller, LeavingMember, OffsetCommitRequest, PatternMatches, Response, SnapshotCursor, SyncRequest,
+    TopicView, Topics,
 };
 use ouzel_protocol::kafka::{Array, ConsumerGroupHeartbeatRequest, MemberTopic};
 use ouzel_protocol::{MetadataVersion, PartitionIndex, TopicId};
@@ -171,7 +172,10 @@ impl Schedule {
             topic_partitions: Some(owned.iter().cloned().collect()),
             ..Default::default()
         };
-        let caller = HeartbeatCaller { client_id: "new", client_host: "/host", drawn: 0, makes_its_id: true };
+        let due = self.scene.coordinator.due_pattern(self.scene.now, &request);
+        let matches = due.map(|pattern| PatternMatches::find(pattern, &World));
+        let matches = matches.as_ref();
+        let caller = HeartbeatCaller { client_id: "new", client_host: "/host", drawn: 0, makes_its_id: true, matches };
         let mut effects = Effects::new();
         self.scene.coordinator.consumer_heartbeat(self.scene.now, waiter, &request, caller, &mut effects);
         self.scene.take(effects);

@@ -14,6 +14,7 @@ mod group_memory;
 mod group_migration;
 mod group_schedules;
 mod group_snapshots;
+mod large_groups;
 mod late_reports;
 mod static_members;
 mod transactional_offsets;

@@ -25,7 +25,8 @@ pub fn beat(member_id: &str, member_epoch: i32) -> ConsumerGroupHeartbeatRequest
 /// Sends a heartbeat and returns its outcome.
 pub fn hear(scene: &mut Scene, request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<HeartbeatOutcome, GroupError> {
     let waiter = scene.waiter();
-    let caller = HeartbeatCaller { client_id: "new", client_host: "/host", drawn: 1, makes_its_id: true };
+    let caller =
+        HeartbeatCaller { client_id: "new", client_host: "/host", drawn: 1, makes_its_id: true, matches: None };
     let mut effects = Default::default();
     scene.coordinator.consumer_heartbeat(scene.now, waiter, request, caller, &mut effects);
     scene.take(effects);

@@ -112,7 +112,7 @@ async fn respond_before_link(
         }
         Message::Testimony(Testimony { replica, .. }) => history::testify(member, replica),
         Message::Request(Request { id, call: Call::Join, body }) => {
-            response(id, join::admit(member, greeted, wire.peer(), body.bytes()).await)
+            response(id, join::admit(member, greeted, wire, body.bytes()).await)
         }
         _ => return Err(io::ErrorKind::InvalidData.into()),
     };
@@ -357,8 +357,9 @@ fn handle(member: &Rc<Member>, peer: Peer, session: &Rc<Session>, message: Messa
             let session = Rc::clone(session);
             member.state.shard.clone().spawn(async move {
                 let malformed = |error: DecodeError| Err((ErrorCode::InvalidRequest, error.to_string()));
+                let is_plain = session.is_plain();
                 let responded = match call {
-                    Call::Propose => proposing::handle(&member, body.bytes()).await.unwrap_or_else(malformed),
+                    Call::Propose => proposing::handle(&member, body.bytes(), is_plain).await.unwrap_or_else(malformed),
                     Call::Metadata => metadata_copy::handle(&member.state.topics.image(), body.bytes()),
                     Call::Repair => others::handle(&member.state, body.bytes()).await.unwrap_or_else(malformed),
                     Call::Compacted => tombstones::handle(&member.state, body.bytes()).unwrap_or_else(malformed),
@@ -371,9 +372,9 @@ fn handle(member: &Rc<Member>, peer: Peer, session: &Rc<Session>, message: Messa
                     Call::List => member.changes.handle(&member.state, peer.0, body.bytes()).unwrap_or_else(malformed),
                     Call::Report => health::node::handle(&member.state, body.bytes()).await.unwrap_or_else(malformed),
                     Call::Owner => owner_calls::handle(&member.state, body.bytes()).await.unwrap_or_else(malformed),
-                    Call::Security => health::security::handle(&member.state),
+                    Call::Security => health::security::handle(&member.state, body.bytes()).await,
                     Call::LogStarts => log_starts::handle(&member.state.store, body.bytes()).unwrap_or_else(malformed),
-                    Call::Relay => relay::handle(&member, body.bytes()).await.unwrap_or_else(malformed),
+                    Call::Relay => relay::handle(&member, body.bytes(), is_plain).await.unwrap_or_else(malformed),
                     Call::Digests | Call::EpochDigests | Call::Verdict => {
                         comparing::replica::handle(&member.state, call, body.bytes()).await
                     }

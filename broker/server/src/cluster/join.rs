@@ -1,7 +1,6 @@
 //! Makes a data directory a member of a cluster, and tells the cluster of each start. Lives on shard 0.
 
 use std::io;
-use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -210,19 +209,14 @@ impl Applicant<'_> {
 ///
 /// `greeted` is the metadata from before this node's hello. The joining process still ran after that hello. It may have
 /// ended since, so a member that is newer than `greeted` may be its successor, and is not replaced.
-pub(super) async fn admit(
-    member: &Member,
-    greeted: &MetadataImage,
-    caller: SocketAddr,
-    request: &[u8],
-) -> PeerResponse {
+pub(super) async fn admit(member: &Member, greeted: &MetadataImage, caller: &Wire, request: &[u8]) -> PeerResponse {
     let state = &member.state;
     let read = Reader::new("request to join", request).read("node");
     let ((node, registration), (may_lose, limits)) =
         read.map_err(|error| (ErrorCode::InvalidRequest, error.to_string()))?;
     let flaw = loopback::flaw_of_join(node, &registration, greeted);
     if let Some(flaw) = flaw.or_else(|| loopback::flaw_of_node(state.node, &state.addresses))
-        && loopback::is_another_host(caller)
+        && loopback::is_another_host(caller.peer())
     {
         return Err((ErrorCode::PolicyViolation, flaw));
     }
@@ -251,7 +245,11 @@ pub(super) async fn admit(
         }
     }
     let replaces = greeted.members().get(&node).map(|known| known.id);
-    propose(state, Command::RegisterNode { node, registration, replaces, may_lose }).await?;
+    let outcome = propose(state, Command::RegisterNode { node, registration, replaces, may_lose }).await;
+    if matches!(outcome, Ok(_) | Err((ErrorCode::RequestTimedOut, _))) {
+        state.security.node_joined(node, caller.peer(), caller.token.as_ref(), outcome.is_ok());
+    }
+    outcome?;
     Ok(state.topics.image().encode_snapshot().into())
 }
 

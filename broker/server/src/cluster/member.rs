@@ -96,6 +96,7 @@ impl Member {
     }
 
     /// Starts a task that runs until the stop, ahead of the tasks that read new requests of clients.
+    #[track_caller]
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
         let shard = self.state.shard.clone();
         self.tasks.borrow_mut().push(self.state.shard.spawn(async move {
@@ -105,6 +106,7 @@ impl Member {
     }
 
     /// Starts a task that runs until the stop, and takes turns with clients.
+    #[track_caller]
     pub(super) fn spawn_in_background(&self, task: impl Future<Output = ()> + 'static) {
         self.tasks.borrow_mut().push(self.state.shard.spawn(task));
     }
@@ -129,8 +131,8 @@ impl Member {
         if image.members().get(&node).is_none_or(|member| member.id != self.id) {
             return Some(REPLACED);
         }
-        let lacks_token = image.access().is_enforced() && self.state.security.keys().is_none();
-        lacks_token.then_some("the cluster enforces security; start this node with --token-file")
+        let lacks_token = image.needs_token() && self.state.security.keys().is_none();
+        lacks_token.then_some("the cluster requires its token; start this node with --token-file")
     }
 
     /// Stops the broker, because it must not take part any more. After a removal, that is no failure, so that a service

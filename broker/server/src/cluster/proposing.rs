@@ -15,12 +15,12 @@ use ouzel_protocol::{ErrorCode, FeatureLevel, MetadataVersion, SetId};
 use ouzel_runtime::{Inbox, timeout_at};
 
 use super::member::Member;
-use super::relay;
+use super::{plain_links, relay};
+use crate::error_map;
 use crate::peers::link::PeerResponse;
 use crate::shard::controller::Draft;
 use crate::shard::controller_messages::{AppliedChange, ControllerMessage, ProposeError};
 use crate::shard::hold::Hold;
-use crate::{error_map, limits};
 
 /// Longest wait for a leader.
 const LEADER_WAIT: Duration = Duration::from_secs(3);
@@ -118,11 +118,11 @@ fn read_outcomes(response: &[u8], count: usize) -> Result<(MetadataVersion, Outc
 }
 
 /// Handles the request of another node.
-pub(super) async fn handle(member: &Rc<Member>, request: &[u8]) -> Result<PeerResponse, DecodeError> {
-    let mut reader = Reader::new("proposal", request);
-    let count = reader.count("commands", Command::BYTES_MIN, limits::CHANGE_COUNT_MAX)?;
-    let commands = (0..count).map(|_| reader.read("command")).collect::<Result<_, _>>()?;
-    Ok(decide(member, commands).await)
+pub(super) async fn handle(member: &Rc<Member>, request: &[u8], is_plain: bool) -> Result<PeerResponse, DecodeError> {
+    Ok(match plain_links::read_commands(&member.state, request, is_plain)? {
+        Ok(commands) => decide(member, commands).await,
+        Err(refusal) => Err(refusal),
+    })
 }
 
 /// Decides commands as the leader, and commits their records as one entry. Cancel-safe.
@@ -143,7 +143,13 @@ async fn decide(member: &Member, commands: Vec<Command>) -> PeerResponse {
     let base = state.topics.version();
     let mut draft = Draft::of(&state.topics.image());
     let term_max = state.topics.leaders().term_max();
-    let mut decided = draft.decide_all(state, commands.collect(), term_max).into_iter();
+    let term = replica.state().term();
+    let mut decided = draft.decide_all(state, commands.collect(), term_max).await.into_iter();
+    // Another leader may have changed the metadata meanwhile (rule Q3).
+    if (replica.state().term(), state.topics.version()) != (term, base) {
+        return Err(leaderless());
+    }
+
     let version = draft.image.version();
     if !draft.records.is_empty() {
         let write = |body: &mut Vec<u8>| {

@@ -11,6 +11,7 @@ use ouzel_protocol::{ErrorCode, NodeId, SetId, ShardIndex};
 use ouzel_runtime::Instant;
 
 use super::member::Member;
+use super::plain_links;
 use crate::peers::link::{Detour, PeerResponse};
 
 /// Time between two messages with gossip on a detour. They replace the pings of a link.
@@ -94,13 +95,19 @@ pub(super) async fn call(member: &Member, node: NodeId, call: Call, body: Vec<u8
 }
 
 /// Handles a call for another node.
-pub(super) async fn handle(member: &Member, request: &[u8]) -> Result<PeerResponse, DecodeError> {
+pub(super) async fn handle(member: &Member, request: &[u8], is_plain: bool) -> Result<PeerResponse, DecodeError> {
     let mut reader = Reader::new("relayed call", request);
     let node: NodeId = reader.read("node")?;
     let call: Call = reader.read("call")?;
     let body = request.get(NodeId::BYTES_MIN + Call::BYTES_MIN..).unwrap_or_default();
     if call == Call::Relay {
         return Ok(Err((ErrorCode::InvalidRequest, "a call is relayed only once".to_owned())));
+    }
+    // The leader sees only the link from this node.
+    if call == Call::Propose
+        && let Err(refusal) = plain_links::read_commands(&member.state, body, is_plain)?
+    {
+        return Ok(Err(refusal));
     }
     if !member.state.topics.leaders().linked.contains(&node) {
         return Ok(Err((ErrorCode::RequestTimedOut, format!("node {} has no link to node {node}", member.state.node))));

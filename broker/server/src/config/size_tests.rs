@@ -85,7 +85,7 @@ fn assert_sane(config: &BrokerConfig) {
         ("cache", store.cache_bytes_max, 10_240 * KIB),
         ("keys of a compaction", store.compaction_bytes_max, 4096 * KIB),
         ("producers", store.producers_max, 2048),
-        ("producers of a partition", store.producers.partition_producers_max, 1536),
+        ("producers of a partition", store.producers.partition_limit(), 1536),
         ("commit", store.commit_bytes_max, 512 * KIB),
         ("open segments", store.segments_open_with(config.descriptor_needs().divide(1024, 0).segments), 2),
     ] {

@@ -5,18 +5,20 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::rc::Rc;
-use std::sync::Arc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use futures_util::future::select_all;
+use futures_util::future::{select, select_all};
+use ouzel_protocol::holders::Holder;
 use ouzel_runtime::Socket;
 use ouzel_runtime::sync::Notify;
 
 use crate::connection::Connection;
-use crate::connection::count::{ConnectionCount, TooManyConnections};
+use crate::connection::admission::{self, Admission};
+use crate::connection_error::ConnectionError;
+use crate::connection_table::{ConnectionId, TooManyConnections};
 use crate::limits;
-use crate::lobby::{Lobby, Seat};
+use crate::lobby::Lobby;
 use crate::security::node_security::SecurityMode;
 use crate::shard::state::ShardState;
 use crate::wire_protocol::WireProtocol;
@@ -24,55 +26,40 @@ use crate::wire_protocol::WireProtocol;
 /// The open connections of one shard, with their limits.
 pub(crate) struct Connections {
     state: Rc<ShardState>,
-    count: ConnectionCount,
-    /// Connections by an id of this shard. `None` until a connection is served.
-    open: RefCell<BTreeMap<u64, Option<Rc<Connection>>>>,
-    next_id: Cell<u64>,
+    /// The connections. `None` until a connection is served.
+    open: RefCell<BTreeMap<ConnectionId, Option<Rc<Connection>>>>,
     changed: Notify,
     lobby: Rc<Lobby>,
 }
 
 impl Connections {
     /// Creates an empty list.
-    pub(crate) fn new(state: &Rc<ShardState>) -> Self {
-        Self {
-            state: Rc::clone(state),
-            count: ConnectionCount::new(Arc::clone(&state.node_connection_count), state.limits),
-            open: RefCell::default(),
-            next_id: Cell::new(0),
-            changed: Notify::new(),
-            lobby: Rc::default(),
-        }
+    pub(crate) fn new(state: &Rc<ShardState>) -> Rc<Self> {
+        Rc::new_cyclic(|own: &Weak<Self>| {
+            let own = Weak::clone(own);
+            let evict = move |id| own.upgrade().into_iter().for_each(|connections| connections.evict(id));
+            assert!(state.evict_connection.set(Box::new(evict)).is_ok(), "a shard has one list of connections");
+            Self { state: Rc::clone(state), open: RefCell::default(), changed: Notify::new(), lobby: Rc::default() }
+        })
     }
 
     /// Counts a connection until the guard is dropped. Returns `None` if there are too many.
     pub(crate) fn open(self: &Rc<Self>, source: IpAddr, protocol: WireProtocol) -> Option<ConnectionGuard> {
         let state = &self.state;
-        let descriptors = state.descriptors.get().client_connections;
-        if let Err(TooManyConnections { of_node, of_source }) = self.count.enter(source, descriptors) {
-            state.metrics.connection_refused();
-            if state.lines.refused.admits(state.shard.now()) {
-                let shard = state.index.0;
-                tracing::warn!(
-                    shard, %source, of_node, of_source, descriptors,
-                    "a connection was refused: there are too many. If of_node has reached descriptors, raise the \
-                     limit of open files; otherwise connections.max or connections.per.source.max"
-                );
-            }
+        let open_max = state.descriptors.get().client_connections.saturating_add(limits::EVICTED_CONNECTION_COUNT_MAX);
+        let opened = state.connection_table().open(state.index, source, open_max);
+        let Some(id) = opened else {
+            admission::note_refusal(state, source, &Holder::address(source), TooManyConnections::OfNode);
+            return None;
+        };
+        if state.security.mode() == SecurityMode::Open && !admission::admit(state, id, &Holder::address(source)) {
+            state.connection_table().close(id);
             return None;
         }
-        state.metrics.connection_opened(protocol);
-        let id = self.next_id.replace(self.next_id.get() + 1);
-        self.open.borrow_mut().insert(id, None);
-        Some(ConnectionGuard { connections: Rc::clone(self), id, source, protocol })
-    }
 
-    /// Seats a new connection in the lobby, if the node has logins. Strangers get at most half of all connections.
-    pub(crate) fn seat(&self, socket: &Socket) -> Option<Seat> {
-        let state = &self.state;
-        let of_node = state.limits.count_max.min(state.descriptors.get().client_connections) / 2;
-        let count_max = (of_node / state.links.len()).min(limits::LOBBY_COUNT_MAX);
-        (state.security.mode() != SecurityMode::Open).then(|| self.lobby.enter(socket, count_max))
+        state.metrics.connection_opened(protocol);
+        self.open.borrow_mut().insert(id, None);
+        Some(ConnectionGuard { connections: Rc::clone(self), id, protocol })
     }
 
     /// Returns the connections that are served now.
@@ -86,17 +73,40 @@ impl Connections {
             self.changed.notified().await;
         }
     }
+
+    /// Closes a connection. One that is not served yet leaves the list instead, and closes when it is served.
+    fn evict(&self, id: ConnectionId) {
+        let served = self.open.borrow().get(&id).cloned().flatten();
+        match served {
+            Some(connection) => connection.fail(&ConnectionError::Evicted(connection.gate.holder())),
+            None => drop(self.open.borrow_mut().remove(&id)),
+        }
+    }
 }
 
 /// Counts one connection as open until it is dropped.
 pub(crate) struct ConnectionGuard {
     connections: Rc<Connections>,
-    id: u64,
-    source: IpAddr,
+    id: ConnectionId,
     protocol: WireProtocol,
 }
 
 impl ConnectionGuard {
+    /// Seats the connection in the lobby, if the node has logins. The lobbies get half of the free descriptors, because
+    /// a connection that loses its seat needs a moment to close.
+    pub(crate) fn seat(&self, socket: &Socket) -> Option<Admission> {
+        let Connections { state, lobby, .. } = &*self.connections;
+        if state.security.mode() == SecurityMode::Open {
+            return None;
+        }
+
+        let admitted = state.connection_table().holdings().total() as usize;
+        let free = state.descriptors.get().client_connections.saturating_sub(admitted);
+        lobby.limit_source(self.id.source, state.limits.count_per_source_max);
+        let seat = lobby.enter(socket, (free / 2 / state.links.len()).min(limits::LOBBY_COUNT_MAX));
+        Some(Admission { id: self.id, socket: socket.clone(), seat: Cell::new(Some(seat)) })
+    }
+
     /// Adds the connection to [`Connections::all`], and counts it for its protocol.
     pub(crate) fn serves(&mut self, connection: &Rc<Connection>) {
         if connection.protocol != self.protocol {
@@ -104,7 +114,10 @@ impl ConnectionGuard {
             metrics.connection_closed(std::mem::replace(&mut self.protocol, connection.protocol));
             metrics.connection_opened(self.protocol);
         }
-        self.connections.open.borrow_mut().insert(self.id, Some(Rc::clone(connection)));
+        if self.connections.open.borrow_mut().insert(self.id, Some(Rc::clone(connection))).is_none() {
+            // The connection was evicted before it was served.
+            self.connections.evict(self.id);
+        }
     }
 }
 
@@ -112,7 +125,7 @@ impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         let connection = self.connections.open.borrow_mut().remove(&self.id);
         drop(connection);
-        self.connections.count.leave(self.source);
+        self.connections.state.connection_table().close(self.id);
         self.connections.state.metrics.connection_closed(self.protocol);
         self.connections.changed.notify_all();
     }
@@ -122,6 +135,7 @@ impl Drop for ConnectionGuard {
 pub(crate) async fn watchman(connections: Rc<Connections>) {
     let state = &connections.state;
     let limits = state.limits;
+    state.shard.spawn(follow_codecs(Rc::clone(state)));
     while !state.stopping.is_set() {
         let shortage = state.shortage();
         let pause = if shortage.is_any() { limits.shortage_ms / limits::LOOKS_PER_WAIT } else { limits.look_ms() };
@@ -136,9 +150,19 @@ pub(crate) async fn watchman(connections: Rc<Connections>) {
             waking.push(Box::pin(state.work.changed.notified()));
         }
         select_all(waking).await;
+        state.codecs().trim();
         state.memory_changed();
         look(&connections).await;
         state.lines.report_left_out(state.index.0, state.shard.now());
+    }
+}
+
+/// Shrinks the cache of records as soon as a codec of any shard takes much memory, until the broker stops.
+async fn follow_codecs(state: Rc<ShardState>) {
+    while !state.stopping.is_set() {
+        let growth = state.codecs().memory().growth();
+        state.memory_changed();
+        select(growth, Box::pin(state.stopping.wait())).await;
     }
 }
 
@@ -147,7 +171,8 @@ pub(crate) async fn watchman(connections: Rc<Connections>) {
 /// connection was just closed: other requests may be waiting for the memory that the next one frees.
 async fn look(connections: &Connections) {
     let state = &connections.state;
-    let shortage = state.shortage();
+    // The shortage of an account is read once, so that all of its stalled clients are closed together.
+    let mut shortages = BTreeMap::new();
     let now = state.shard.now();
     let all = connections.all();
     let pause = limits::looking_pause(all.len());
@@ -162,6 +187,8 @@ async fn look(connections: &Connections) {
             }
             slice_ends = state.shard.now() + limits::LOOKING_SLICE;
         }
+        let account = connection.gate.account();
+        let shortage = *shortages.entry(account).or_insert_with(|| state.shortage_of(Some(account)));
         let progress = || connection.peer_progress();
         let is_asking = connection.is_asking();
         let is_slow = || connection.watch().judge(now, is_asking, &state.limits, shortage, progress);

@@ -141,6 +141,19 @@ impl FrameReader {
         self.chunk.as_ref()?.get(..body_bytes)
     }
 
+    /// Waits until the next `bytes` are in the receive buffer. They must be few.
+    pub(crate) async fn receive_ahead(&mut self, bytes: usize) -> Result<(), ConnectionError> {
+        while self.here() < bytes {
+            let next =
+                self.transport.recv().await?.ok_or(ConnectionError::Cut { expected: bytes, got: self.here() })?;
+            self.chunk = Some(match self.chunk.take() {
+                Some(first) => first.joined(next),
+                None => next,
+            });
+        }
+        Ok(())
+    }
+
     /// Waits until a byte of the body has arrived. Returns false if the client ended the connection instead.
     pub(crate) async fn begins(&mut self) -> Result<bool, ConnectionError> {
         Ok(self.chunk().await?.is_some())

@@ -1,5 +1,5 @@
 //! The gate of one connection. Every request of both protocols passes it: the gate knows who the client is, whether its
-//! login still holds, what it may do, and how long its quotas make it wait. Lives on the connection's shard.
+//! login still holds, what it may do, and which quotas it has. Lives on the connection's shard.
 //!
 //! All of that follows the newest metadata of the shard, so a change applies to the next request, and to a request
 //! that waits (rule Q3).
@@ -9,22 +9,24 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ouzel_broker_core::access::Resource;
 use ouzel_protocol::access::{Operation, QuotaKey};
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{ErrorCode, MetadataVersion, TopicId};
-use ouzel_runtime::Instant;
+use ouzel_runtime::{Account, Instant};
 use ouzel_security::server::login::Identity;
 
 use crate::api_table::Need;
+use crate::connection::admission::Admission;
 use crate::connection_error::ConnectionError;
-use crate::limits::{CLIENT_NAME_BYTES_MAX, THROTTLE_PAUSE_MAX};
-use crate::lobby::Seat;
+use crate::limits::{CLIENT_NAME_BYTES_MAX, LOGIN_REQUEST_COUNT_MAX};
 use crate::security::authorizer::Authorizer;
-use crate::security::buckets::Bucket;
+use crate::security::bucket::Sharer;
+use crate::security::login_thread::source_of;
 use crate::security::node_security::SecurityMode;
+use crate::security::shown_ca::ShownCa;
 use crate::security::violations::Lack;
 use crate::shard::state::ShardState;
 
@@ -38,15 +40,21 @@ pub(crate) struct Gate {
     state: Rc<ShardState>,
     peer: SocketAddr,
     pub(crate) has_tls: bool,
-    /// The place of a client that must still log in.
-    seat: RefCell<Option<Seat>>,
+    /// `None` unless the client relies on the CA that the cluster shows to clients.
+    pub(crate) shown_ca: Option<Box<ShownCa>>,
+    /// `None` on a node without a token.
+    admission: Option<Admission>,
     login_deadline: Instant,
+    /// The requests that have come without a valid login.
+    unauthenticated_count: Cell<u32>,
+    account: Cell<Account>,
     /// The time after which the client must log in again.
     expires: Cell<Option<Instant>>,
+    /// Set if the login is a certificate. Only a new connection can renew that.
+    has_certificate: Cell<bool>,
     standing: RefCell<Standing>,
-    /// The time until which no request is read.
-    paused_until: Cell<Option<Instant>>,
-    has_produced: Cell<bool>,
+    /// Set if the session has expired while the next request waited for its quota.
+    is_expiry_excused: Cell<bool>,
     /// The time at which a permissive node notes violations next.
     violations_due: Cell<Instant>,
 }
@@ -59,8 +67,8 @@ struct Standing {
     is_revoked: bool,
     /// Whether each operation on each topic is allowed.
     decisions: BTreeMap<(TopicId, Operation), bool>,
-    /// The account of each [`QuotaKey`].
-    buckets: [Option<Arc<Bucket>>; 2],
+    /// The use of the account of each [`QuotaKey`].
+    sharers: [Option<Rc<Sharer>>; 2],
 }
 
 impl Gate {
@@ -69,23 +77,26 @@ impl Gate {
         state: &Rc<ShardState>,
         peer: SocketAddr,
         has_tls: bool,
-        seat: Option<Seat>,
+        admission: Option<Admission>,
         accepted: Instant,
     ) -> Self {
         let authorizer =
             Authorizer::new(&state.security, Arc::clone(state.topics.image().access()), peer, None, String::new());
         let standing =
-            Standing { authorizer, basis: None, is_revoked: false, decisions: BTreeMap::new(), buckets: [None, None] };
+            Standing { authorizer, basis: None, is_revoked: false, decisions: BTreeMap::new(), sharers: [None, None] };
         Self {
             state: Rc::clone(state),
             peer,
             has_tls,
-            seat: RefCell::new(seat),
+            shown_ca: None,
+            admission,
             login_deadline: accepted + Duration::from_millis(state.limits.hello_ms),
+            unauthenticated_count: Cell::new(0),
+            account: Cell::new(Account::of(source_of(peer.ip()))),
             expires: Cell::new(None),
+            has_certificate: Cell::new(false),
             standing: RefCell::new(standing),
-            paused_until: Cell::new(None),
-            has_produced: Cell::new(false),
+            is_expiry_excused: Cell::new(false),
             violations_due: Cell::new(accepted),
         }
     }
@@ -97,15 +108,25 @@ impl Gate {
         *authorizer =
             Authorizer::new(&self.state.security, access, self.peer, Some(identity), authorizer.client_id.clone());
         *basis = None;
+        self.unauthenticated_count.set(0);
+        self.account.set(Account::of(authorizer.user()));
+        self.has_certificate.set(false);
         self.expires.set(lifetime.map(|lifetime| self.state.shard.now() + lifetime));
-        self.seat.take();
+        self.count_as(authorizer.holder());
+    }
+
+    /// Notes a login by a certificate, which expires after `lifetime`.
+    pub(crate) fn log_in_by_certificate(&self, identity: Identity, lifetime: Duration) {
+        self.log_in(identity, Some(lifetime));
+        self.has_certificate.set(true);
     }
 
     /// Notes the name that the client gives itself.
     pub(crate) fn set_client_id(&self, client_id: &str) {
         let client_id = &client_id[..client_id.floor_char_boundary(CLIENT_NAME_BYTES_MAX)];
         let mut standing = self.standing.borrow_mut();
-        if standing.authorizer.client_id != client_id {
+        let has_accepted_ca = self.shown_ca.as_deref().is_some_and(ShownCa::accept);
+        if has_accepted_ca || standing.authorizer.client_id != client_id {
             client_id.clone_into(&mut standing.authorizer.client_id);
             standing.basis = None;
         }
@@ -121,6 +142,19 @@ impl Gate {
         !self.has_tls && self.is_enforcing()
     }
 
+    /// Returns the account that pays for the connection's time: its user, or its address if it has not logged in.
+    pub(crate) fn account(&self) -> Account {
+        self.account.get()
+    }
+
+    /// Counts a frame of any kind. Fails if too many have come without a valid login.
+    pub(crate) fn count_request(&self) -> Result<(), ConnectionError> {
+        self.check_login().or_else(|error| {
+            self.unauthenticated_count.update(|count| count + 1);
+            if self.unauthenticated_count.get() > LOGIN_REQUEST_COUNT_MAX { Err(error) } else { Ok(()) }
+        })
+    }
+
     /// Checks that a request may be handled at all. Its handler checks the permissions.
     pub(crate) fn admit(&self, need: Need) -> Result<(), ConnectionError> {
         match self.state.security.mode() {
@@ -129,13 +163,13 @@ impl Gate {
             SecurityMode::Permissive => self.note_violations(),
             SecurityMode::Enforcing => {}
         }
-        if self.is_expired() {
+        if !self.has_certificate.get() && self.is_expired() && !self.is_expiry_excused.take() {
             return Err(ConnectionError::SessionExpired);
         }
         self.check_login()
     }
 
-    /// Checks that the client is logged in, as far as the node demands that, and that its password is still valid.
+    /// Checks that the client is logged in, as far as the node demands that, and that its credential is valid.
     pub(crate) fn check_login(&self) -> Result<(), ConnectionError> {
         if self.state.security.mode() == SecurityMode::Open {
             Ok(())
@@ -145,6 +179,10 @@ impl Gate {
             Err(ConnectionError::NoLogin)
         } else if self.standing().is_revoked {
             Err(ConnectionError::Revoked)
+        } else if self.shown_ca.as_deref().is_some_and(ShownCa::is_outdated) {
+            Err(ConnectionError::CaChanged)
+        } else if self.has_certificate.get() && self.is_expired() {
+            Err(ConnectionError::CertificateExpired)
         } else {
             Ok(())
         }
@@ -163,6 +201,11 @@ impl Gate {
             drop(self.standing());
         }
         Ref::map(self.standing.borrow(), |standing| &standing.authorizer)
+    }
+
+    /// Returns the holder to which shared tables charge the client's entries.
+    pub(crate) fn holder(&self) -> Holder {
+        self.standing.borrow().authorizer.holder().clone()
     }
 
     /// Checks an operation on the topic with this id. An unknown topic passes, and its lookup fails later.
@@ -184,53 +227,26 @@ impl Gate {
         if is_allowed { Ok(()) } else { Err(ErrorCode::TopicAuthorizationFailed) }
     }
 
-    /// Charges bytes to the client's quota, if it has one. Returns the pause that follows, in milliseconds (KIP-219).
-    pub(crate) fn charge(&self, key: QuotaKey, bytes: usize) -> i32 {
-        self.has_produced.update(|before| before || key == QuotaKey::ProducerByteRate);
-        let standing = self.standing();
-        let Some(bucket) = &standing.buckets[key as usize] else { return 0 };
-        let now = self.state.shard.now();
-        bucket.charge(bytes, now);
-        let pause = bucket.debt(now).min(THROTTLE_PAUSE_MAX);
-        if !pause.is_zero() {
-            self.paused_until.set(self.paused_until.get().max(Some(now + pause)));
-        }
-        pause.as_nanos().div_ceil(1_000_000) as i32
+    /// Returns the client's use of its quota, if it has one.
+    pub(crate) fn sharer(&self, key: QuotaKey) -> Option<Rc<Sharer>> {
+        self.standing().sharers[key as usize].clone()
     }
 
-    /// Returns the bytes of records that the client's quota allows in one response: none while it is in debt.
-    /// A long poll that outlasts its session gets none either. Its client logs in again before the next one.
-    pub(crate) fn fetch_bytes_max(&self) -> usize {
-        if self.is_expired() {
-            return 0;
-        }
-        match &self.standing().buckets[QuotaKey::ConsumerByteRate as usize] {
-            None => usize::MAX,
-            Some(bucket) if bucket.debt(self.state.shard.now()).is_zero() => bucket.bytes_per_second as usize,
-            Some(_) => 0,
-        }
-    }
-
-    /// Returns the pause before the connection's first batch, if its quota is in debt. Otherwise a client would escape
-    /// each pause with a new connection.
-    pub(crate) fn first_batch_pause(&self) -> Option<Duration> {
-        if self.has_produced.get() {
-            return None;
-        }
-        let debt = self.standing().buckets[QuotaKey::ProducerByteRate as usize].as_ref()?.debt(self.state.shard.now());
-        (!debt.is_zero()).then(|| debt.min(THROTTLE_PAUSE_MAX))
-    }
-
-    /// Takes the rest of the pause for the client's quotas, if there is one.
-    pub(crate) fn take_pause(&self) -> Option<Duration> {
-        let pause = self.paused_until.take()?.saturating_duration_since(self.state.shard.now());
-        self.state.security.throttled_ms.fetch_add(pause.as_millis() as u64, Ordering::Relaxed);
-        Some(pause)
+    /// Admits the next request even if the session has expired by now. Call it for a request that arrived in time.
+    pub(crate) fn excuse_expiry(&self) {
+        self.is_expiry_excused.set(self.is_expired());
     }
 
     /// Returns whether the client must log in again.
     pub(crate) fn is_expired(&self) -> bool {
         self.expires.get().is_some_and(|expires| self.state.shard.now() > expires)
+    }
+
+    /// Charges the connection to a holder, or closes it.
+    fn count_as(&self, holder: &Holder) {
+        if let Some(admission) = &self.admission {
+            admission.complete(&self.state, holder);
+        }
     }
 
     fn is_enforcing(&self) -> bool {
@@ -245,13 +261,16 @@ impl Gate {
         let basis = Some(self.basis());
         let mut standing = self.standing.borrow_mut();
         if standing.basis != basis {
-            let Standing { authorizer, is_revoked, decisions, buckets, .. } = &mut *standing;
+            let Standing { authorizer, is_revoked, decisions, sharers, .. } = &mut *standing;
             authorizer.access = Arc::clone(self.state.topics.image().access());
             *is_revoked = authorizer.is_revoked();
+            self.shown_ca.iter().for_each(|shown_ca| shown_ca.follow(authorizer));
             decisions.clear();
-            *buckets = [QuotaKey::ProducerByteRate, QuotaKey::ConsumerByteRate].map(|key| {
+            *sharers = [QuotaKey::ProducerByteRate, QuotaKey::ConsumerByteRate].map(|key| {
                 let quota = authorizer.access.quota(authorizer.user(), &authorizer.client_id, key)?;
-                Some(self.state.security.buckets.of(key, quota, self.state.shard.now()))
+                let bucket = self.state.security.buckets.of(key, quota, authorizer.holder(), self.state.shard.now());
+                let kept = sharers[key as usize].take().filter(|sharer| Arc::ptr_eq(&sharer.bucket, &bucket));
+                Some(kept.unwrap_or_else(|| Rc::new(Sharer::new(bucket))))
             });
             standing.basis = basis;
         }
@@ -264,7 +283,7 @@ impl Gate {
             return;
         }
         self.violations_due.set(now + VIOLATION_PAUSE);
-        self.seat.take();
+        self.count_as(&self.holder());
         let mut standing = self.standing();
         // The missing ACLs are noted when they are checked.
         standing.decisions.clear();

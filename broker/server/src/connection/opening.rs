@@ -3,24 +3,30 @@
 use std::io;
 use std::pin::pin;
 use std::rc::Rc;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use futures_util::future::{Either, select};
 use ouzel_runtime::{PoolBuf, Socket, timeout_at};
-use ouzel_security::rustls::ServerConnection;
+use ouzel_security::rustls::{Connection, ServerConnection};
 use ouzel_security::server::certificate;
 use ouzel_security::server::login::Identity;
-use ouzel_security::tls::explain_at_broker;
+use ouzel_security::tls::{NODE_NAME, explain_at_broker};
 
+use crate::connection::admission::Admission;
 use crate::connection::gate::Gate;
-use crate::lobby::Seat;
+use crate::security::logins::LoginOrigin;
 use crate::security::node_security::Security;
+use crate::security::shown_ca::ShownCa;
 use crate::shard::state::ShardState;
 use crate::tls_stream::{TlsStream, tls_error};
 use crate::transport::{Transport, first_bytes};
+use crate::wire_protocol::WireProtocol;
 
 /// The name of a login by a certificate in the audit log.
 const MECHANISM: &str = "TLS";
+/// Longest session by a certificate, in seconds. A certificate may name the year 9999, which the clock cannot hold.
+const LIFETIME_S_MAX: i64 = 10 * 365 * 24 * 3600;
 
 /// A connection whose frames can be read.
 pub(crate) struct Opening {
@@ -30,13 +36,39 @@ pub(crate) struct Opening {
     pub(crate) gate: Gate,
 }
 
+/// The outcome of the first bytes of a connection.
+struct Negotiated {
+    transport: Transport,
+    first: Option<PoolBuf>,
+    certificate: Option<ClientCertificate>,
+    shown_ca: Option<Box<ShownCa>>,
+}
+
+impl Negotiated {
+    fn plain(socket: Socket, first: Option<PoolBuf>) -> Self {
+        Self { transport: Transport::plain(socket), first, certificate: None, shown_ca: None }
+    }
+}
+
+/// A client certificate that rustls has verified, and that names a user.
+struct ClientCertificate {
+    identity: Identity,
+    serial: String,
+    lifetime: Duration,
+}
+
 /// Opens a connection. A node with a token gives it a `seat`. Returns `None` if the connection has failed, took too
 /// long, or the broker stops. A failure of TLS is in the audit log then.
-pub(crate) async fn open(state: &Rc<ShardState>, socket: Socket, seat: Option<Seat>) -> Option<Opening> {
+pub(crate) async fn open(
+    state: &Rc<ShardState>,
+    socket: Socket,
+    seat: Option<Admission>,
+    protocol: WireProtocol,
+) -> Option<Opening> {
     let peer = socket.peer();
     let accepted = state.shard.now();
-    let (transport, first, identity) = if seat.is_none() {
-        (Transport::plain(socket), None, None)
+    let Negotiated { transport, first, certificate, shown_ca } = if seat.is_none() {
+        Negotiated::plain(socket, None)
     } else {
         let deadline = accepted + Duration::from_millis(state.limits.hello_ms);
         let negotiation = Box::pin(timeout_at(&state.shard, deadline, negotiate(&state.security, socket)));
@@ -49,33 +81,57 @@ pub(crate) async fn open(state: &Rc<ShardState>, socket: Socket, seat: Option<Se
             })
             .ok()?
     };
-    let gate = Gate::new(state, peer, transport.has_tls(), seat, accepted);
-    identity.into_iter().for_each(|identity| gate.log_in(identity, None));
+    let mut gate = Gate::new(state, peer, transport.has_tls(), seat, accepted);
+    gate.shown_ca = shown_ca;
+    if let Some(ClientCertificate { identity, serial, lifetime }) = certificate {
+        let origin = LoginOrigin { address: peer, client_id: "", mechanism: MECHANISM, port: protocol.into() };
+        state.security.logged_in_with(origin, &identity.user, &format!("certificate {serial}"));
+        gate.log_in_by_certificate(identity, lifetime);
+    }
     Some(Opening { transport, first, gate })
 }
 
-async fn negotiate(security: &Security, socket: Socket) -> io::Result<(Transport, Option<PoolBuf>, Option<Identity>)> {
+async fn negotiate(security: &Arc<Security>, socket: Socket) -> io::Result<Negotiated> {
     let (first, is_tls) = first_bytes(&socket).await?;
     let Some(keys) = security.keys().filter(|_| is_tls) else {
-        return Ok((Transport::plain(socket), Some(first), None));
+        return Ok(Negotiated::plain(socket, Some(first)));
     };
     let received = first.to_vec();
     drop(first);
-    let session = ServerConnection::new(keys.clients.clone()).map_err(io::Error::other)?;
-    let stream = TlsStream::handshake(socket, session.into(), received, Some(security)).await?;
-    let identity = identity_of(security, &stream);
-    Ok((Transport::tls(stream), None, identity))
+    let (config, mut shown_ca) = ShownCa::choose(security, &keys, socket.peer().ip());
+    let session = ServerConnection::new(config).map_err(io::Error::other)?;
+    let handshake = TlsStream::handshake(socket, session.into(), received, Some(security)).await;
+    if handshake.as_ref().is_err_and(|error| tls_error(error).is_some()) {
+        shown_ca.iter().for_each(|shown_ca| shown_ca.refuse());
+    }
+    let stream = handshake?;
+    // A client with the token has seen the CA of the token.
+    if matches!(&*stream.session.borrow(), Connection::Server(session) if session.server_name() == Some(NODE_NAME))
+        && let Some(unused) = shown_ca.take()
+    {
+        unused.accept();
+    }
+    let certificate = certificate_of(security, &stream);
+    Ok(Negotiated { transport: Transport::tls(stream), first: None, certificate, shown_ca })
 }
 
-/// Returns the user of the client's certificate. A client without one, or with one that names no user, can use SASL.
-fn identity_of(security: &Security, stream: &TlsStream) -> Option<Identity> {
+/// Returns the client's certificate. A client without one, or with one that names no user, can use SASL.
+fn certificate_of(security: &Security, stream: &TlsStream) -> Option<ClientCertificate> {
     let session = stream.session.borrow();
-    let subject = certificate::subject(session.peer_certificates()?.first()?)?;
+    let (own, issuers) = session.peer_certificates()?.split_first()?;
+    let subject = certificate::subject(own)?;
     let identity = match security.config.mapping_rules.user(&subject) {
         Some(user) => Identity::external(user, None).map_err(|error| error.to_string()),
         None => Err("no rule of ssl.principal.mapping.rules matches the subject".to_owned()),
     };
-    identity
+    let identity = identity
         .inspect_err(|reason| security.login_failed(stream.socket.peer(), "", MECHANISM, Some(&subject), reason))
-        .ok()
+        .ok()?;
+
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed();
+    // An issuer that has expired already is no part of the verified path.
+    let of_issuers = issuers.iter().filter_map(|issuer| certificate::expiry(issuer)).filter(|expiry| *expiry >= now);
+    let expiry = of_issuers.fold(certificate::expiry(own)?, i64::min);
+    let lifetime = Duration::from_secs((expiry - now).clamp(0, LIFETIME_S_MAX).cast_unsigned());
+    Some(ClientCertificate { identity, serial: certificate::serial(own)?, lifetime })
 }

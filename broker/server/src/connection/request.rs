@@ -5,9 +5,10 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use ouzel_protocol::native::FrameHeader;
-use ouzel_runtime::Instant;
 use ouzel_runtime::sync::Permit;
+use ouzel_runtime::{Account, Instant};
 
+use crate::fair_semaphore::FairPermit;
 use crate::shard::memory::BodyGrant;
 use crate::shard::state::{RequestInFlight, ShardState};
 use crate::shard::work_memory::WorkGrant;
@@ -21,7 +22,7 @@ pub(crate) struct RequestResources {
     /// Permits for the bytes of the body, from the connection and from the shard. Released early if the body is.
     pub(crate) body: Option<BodyPermits>,
     /// Permits for the records of the response, from the connection and from the shard.
-    pub(crate) records: Option<(Permit, Permit)>,
+    pub(crate) records: Option<(Permit, FairPermit)>,
     /// The memory in which the request is handled. Later it covers the response without its records.
     pub(crate) work: WorkGrant,
     /// Counts the bytes of a response that are neither records nor covered by `work`.
@@ -51,6 +52,7 @@ impl RequestResources {
 
     /// Sets the API of the request. Counts the request the first time.
     pub(crate) fn asks(&mut self, kind: RequestKind) {
+        self.in_flight.state().shard.name_turn(kind.name());
         if self.kind.replace(kind).is_none() {
             self.in_flight.state().metrics.taken(kind);
         }
@@ -79,19 +81,21 @@ pub(crate) struct BodyPermits {
 /// Bytes of a response without records, counted until it is sent.
 struct ResponseBytes {
     state: Rc<ShardState>,
+    account: Account,
     bytes: usize,
 }
 
 impl ResponseBytes {
     fn of(state: &Rc<ShardState>, bytes: usize) -> Self {
-        state.memory.response_changed(0, bytes);
-        Self { state: Rc::clone(state), bytes }
+        let account = Account::current();
+        state.memory.response_changed(account, 0, bytes);
+        Self { state: Rc::clone(state), account, bytes }
     }
 }
 
 impl Drop for ResponseBytes {
     fn drop(&mut self) {
-        self.state.memory.response_changed(self.bytes, 0);
+        self.state.memory.response_changed(self.account, self.bytes, 0);
     }
 }
 

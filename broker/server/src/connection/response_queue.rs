@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use ouzel_runtime::sync::Notify;
 use ouzel_runtime::{Outgoing, Shard};
 
+use crate::connection::gate::Gate;
 use crate::connection::request::RequestResources;
 use crate::connection::watch::Watch;
 use crate::connection_error::ConnectionError;
@@ -86,6 +87,7 @@ impl ResponseQueue {
         protocol: WireProtocol,
         transport: &Transport,
         watch: &Watch,
+        gate: &Gate,
     ) -> Result<(), ConnectionError> {
         let ShardState { shard, metrics, .. } = state;
         while !self.is_closed.get() {
@@ -100,6 +102,7 @@ impl ResponseQueue {
             watch.sending(None);
             self.sent_count.set(self.sent_count.get().saturating_add(1));
             self.rank_task(shard);
+            shard.charge_to(gate.account());
             metrics.sent(protocol, bytes);
             let now = shard.now();
             resources.iter().for_each(|resources| resources.responded(now));

@@ -8,7 +8,8 @@
 //! has acknowledged, as the kernel counts them. Progress is measured from the first byte of a frame, whether the frame
 //! has its memory yet or not. So one check closes all clients that have stopped, however many they are. If a frame
 //! waits for memory, its client may be unable to send more, because the frame has arrived or the socket's buffer is
-//! full. Such a client is not closed.
+//! full. Such a client is not closed. A principal that waits only for its own share of the memory puts only its own
+//! clients under this rule.
 
 use std::cell::Cell;
 use std::time::Duration;

@@ -4,6 +4,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 
+use ouzel_runtime::pace;
 use ouzel_runtime::sync::Notify;
 
 /// The items that wait for the task.
@@ -40,6 +41,9 @@ impl<T> WorkQueue<T> {
 
     /// Waits for the next item. Returns `None` once the queue is closed. Cancel-safe.
     pub(crate) async fn next(&self) -> Option<T> {
+        if !self.waiting.borrow().is_empty() {
+            pace().await;
+        }
         while !self.is_closed.get() {
             let item = self.waiting.borrow_mut().pop_front();
             if item.is_some() {

@@ -1,12 +1,16 @@
 //! Packs the records of a coordinator into batches, for its log and for its snapshots. Any core.
 
 use ouzel_broker_core::coordination::WallMs;
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::kafka::EncodeError;
-use ouzel_protocol::records::{BatchBuilder, Dialect};
+use ouzel_protocol::records::{BatchBuilder, Dialect, Record};
 use ouzel_protocol::{BatchError, Codec, LeaderEpoch, Marker, ProducerIdentity};
 
 use super::machine::StateMachine;
 use crate::limits;
+
+/// Key of the record header that names the holder. Kafka's tools and older binaries ignore it.
+const HOLDER_HEADER: &str = "holder";
 
 /// The place of an event's records in the transactions of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,11 +34,17 @@ pub(super) enum RecordError {
     Field(#[from] EncodeError),
 }
 
+/// Returns the name of the holder that is stored with a record; empty if there is none.
+pub(super) fn stored_holder<'a>(record: &Record<'a>) -> &'a str {
+    let header = record.headers.clone().find(|header| header.key == HOLDER_HEADER.as_bytes());
+    header.and_then(|header| str::from_utf8(header.value?).ok()).unwrap_or_default()
+}
+
 /// Encodes records as batches, in the same order, one at a time. A batch accepts no further record once it has
 /// `bytes_max`. Records repeat their ids, so all batches together can be far larger than the state. With a `producer`,
 /// the batches are part of its transaction.
 pub(super) fn encode<'a, M: StateMachine>(
-    records: impl Iterator<Item = &'a M::Record>,
+    records: impl Iterator<Item = (&'a M::Record, Holder)>,
     (now, producer): (WallMs, Option<ProducerIdentity>),
     bytes_max: usize,
 ) -> impl Iterator<Item = Result<Vec<u8>, RecordError>> {
@@ -45,7 +55,7 @@ pub(super) fn encode<'a, M: StateMachine>(
 }
 
 fn next_batch<'a, M: StateMachine>(
-    records: impl Iterator<Item = &'a M::Record>,
+    records: impl Iterator<Item = (&'a M::Record, Holder)>,
     (now, producer): (WallMs, Option<ProducerIdentity>),
     bytes_max: usize,
 ) -> Result<Vec<u8>, RecordError> {
@@ -57,11 +67,13 @@ fn next_batch<'a, M: StateMachine>(
     }
     let mut key = Vec::new();
     let mut value = Vec::new();
-    for record in records.take(limits::COORDINATOR_BATCH_RECORD_COUNT_MAX) {
+    for (record, holder) in records.take(limits::COORDINATOR_BATCH_RECORD_COUNT_MAX) {
         key.clear();
         value.clear();
         let has_value = M::encode(record, &mut key, &mut value)?;
-        builder.push(now.0, Some(&key), has_value.then_some(&value), &[]);
+        let header =
+            (has_value && holder != Holder::UNKNOWN).then_some((HOLDER_HEADER, Some(holder.as_str().as_bytes())));
+        builder.push(now.0, Some(&key), has_value.then_some(&value), header.as_slice());
         if builder.bytes_estimate() >= bytes_max {
             break;
         }

@@ -16,6 +16,7 @@ use std::time::Duration;
 use ouzel_broker_core::coordination::{Effects, MonotonicMs, Now, Waiter};
 use ouzel_broker_core::{MetadataImage, Topic};
 use ouzel_protocol::LeaderEpoch;
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_runtime::sync::{Event, oneshot};
 use ouzel_runtime::{Instant, timeout_at};
@@ -383,6 +384,11 @@ impl<M: StateMachine> CoordinatorRef<M> {
         }
     }
 
+    /// Returns the holder to store with a record.
+    pub(super) fn holder_of(&self, record: &M::Record) -> Holder {
+        self.look(|machine| machine.holder_of(record)).unwrap_or_default()
+    }
+
     /// Handles the deadlines that have passed. Returns the next deadline.
     pub(super) fn tick(&self, now: Now) -> MonotonicMs {
         if self.refuses_appends() {
@@ -431,7 +437,8 @@ impl<M: StateMachine> CoordinatorRef<M> {
             }
             let events: Vec<_> = batch.iter().map(|one| (one.framing, one.effects.records.as_slice())).collect();
             let at = (self.partition(), self.epoch());
-            let written = writer::append::<M>(self.state(), at, &events, self.host.batch_bytes_max).await;
+            let holder_of = |record: &M::Record| self.holder_of(record);
+            let written = writer::append::<M>(self.state(), at, &events, holder_of, self.host.batch_bytes_max).await;
             if let Err(error) = written.map(|bytes| snapshot::grown(self, bytes)) {
                 let shard = self.state().index.0;
                 let partition = self.coordinator.at.partition.0;

@@ -5,11 +5,13 @@ use std::collections::BTreeSet;
 
 use ouzel_broker_core::{LogEnd, Partition};
 use ouzel_protocol::batch::{batches, check_batch};
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::records::{DecodeLimits, DecodedBatch};
 use ouzel_protocol::{BatchError, BatchHeader, ErrorCode, Offset, Outcome, PartitionId, ProducerId, SetId};
 use ouzel_storage::format::FormatError;
 use ouzel_storage::{LogOffsets, StorageError};
 
+use super::batches::stored_holder;
 use super::machine::StateMachine;
 use super::snapshot::{self, SnapshotError, SnapshotReader};
 use crate::cluster::repair::others::{FailedRead, read_instead};
@@ -243,9 +245,15 @@ impl<M: StateMachine> LoadedState<M> {
         let producer = header.transaction().map(|producer| producer.id);
         self.unmarked.extend(producer);
         let decoded = DecodedBatch::decode_checked(header, batch, &DecodeLimits::default())?;
+        let mut holder = Holder::UNKNOWN;
         for record in decoded.records() {
             let record = record?;
             self.record_count += 1;
+            let name = stored_holder(&record);
+            if name != holder.as_str() {
+                holder = Holder::named(name);
+            }
+            self.machine.replay_holder(&holder);
             let has_meaning = record.key.is_some_and(|key| match producer {
                 Some(producer) => self.machine.replay_pending(producer, key, record.value),
                 None => self.machine.replay(key, record.value),

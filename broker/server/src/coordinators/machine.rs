@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use ouzel_broker_core::coordination::{Effects, MonotonicMs, Now, Waiter};
 use ouzel_broker_core::{MetadataImage, StateKind, Topic};
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::kafka::EncodeError;
+use ouzel_protocol::native::{HeldEntries, PurgeRequest};
 use ouzel_protocol::{Outcome, ProducerId};
 
 use crate::state_memory::{Charge, StateMemory};
@@ -25,12 +27,20 @@ pub(crate) trait StateMachine: Sized + 'static {
     type Shared;
     /// The position of a snapshot. The default is the start.
     type SnapshotCursor: Default;
+    /// The position of a purge. The default is the start.
+    type PurgeCursor: Default;
 
     /// Creates the state of an empty log.
     fn empty(shared: &Self::Shared, image: &MetadataImage) -> Self;
 
     /// Appends the bytes of a record to `key` and `value`. Returns false for a tombstone, which has no value.
     fn encode(record: &Self::Record, key: &mut Vec<u8>, value: &mut Vec<u8>) -> Result<bool, EncodeError>;
+
+    /// Returns the present holder of the entry that a record is about. It is stored with the record.
+    fn holder_of(&self, record: &Self::Record) -> Holder;
+
+    /// Names the holder that is stored with the next record of the replay.
+    fn replay_holder(&mut self, holder: &Holder);
 
     /// Applies a record of a snapshot or of the log, before the start. Returns whether the record had a meaning.
     fn replay(&mut self, key: &[u8], value: Option<&[u8]>) -> bool;
@@ -91,9 +101,17 @@ pub(crate) trait StateMachine: Sized + 'static {
     /// Forgets the topics that the metadata lacks. The caller has made sure that the metadata is current.
     fn forget_unknown_topics(&mut self);
 
+    /// Does the next slice of a purge, and adds its entries to `found`. Returns whether entries may be left.
+    fn purge(
+        &mut self,
+        request: &PurgeRequest,
+        cursor: &mut Self::PurgeCursor,
+        found: &mut HeldEntries,
+    ) -> (bool, EffectsOf<Self>);
+
     /// Limits the growth of the next event to the memory that the node has left.
     fn limit_growth(&mut self, memory: &StateMemory);
 
     /// Charges the memory of the state after an event. Returns the kind of state whose growth the event was refused.
-    fn charge(&self, charge: &mut Charge) -> Option<StateKind>;
+    fn charge(&mut self, charge: &mut Charge) -> Option<StateKind>;
 }

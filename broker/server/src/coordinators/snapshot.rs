@@ -156,7 +156,8 @@ async fn write_state<M: StateMachine>(
         }
         let slice = at.look(|machine| machine.next_slice(&mut cursor, limits::COORDINATOR_SNAPSHOT_SLICE_RECORDS));
         let Some(slice) = slice.map_err(|_| SnapshotError::Gone)? else { return Ok(()) };
-        for batch in batches::encode::<M>(slice.iter(), (clock::now(state).wall, None), at.host.batch_bytes_max) {
+        let records = slice.iter().map(|record| (record, at.holder_of(record)));
+        for batch in batches::encode::<M>(records, (clock::now(state).wall, None), at.host.batch_bytes_max) {
             writer.write(&batch.map_err(SnapshotError::Record)?).await?;
         }
         state.shard.yield_now().await;

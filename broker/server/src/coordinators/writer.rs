@@ -5,7 +5,9 @@ use std::rc::Rc;
 
 use ouzel_broker_core::coordination::WallMs;
 use ouzel_protocol::batch::check_batch;
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{ErrorCode, LeaderEpoch};
+use ouzel_runtime::pace;
 
 use super::batches::{self, Framing};
 use super::machine::StateMachine;
@@ -15,11 +17,12 @@ use crate::partitions::owner;
 use crate::shard::state::ShardState;
 
 /// Appends the records of events in order, in the leader epoch of their coordinator. Neighbours with the same framing
-/// share a batch, and all batches share a commit. Returns their bytes when they are durable.
+/// share a batch, and the batches of one turn share a commit. Returns their bytes when they are durable.
 pub(super) async fn append<M: StateMachine>(
     state: &Rc<ShardState>,
     to: (PartitionRef, LeaderEpoch),
     events: &[(Framing, &[M::Record])],
+    holder_of: impl Fn(&M::Record) -> Holder,
     batch_bytes_max: usize,
 ) -> Result<u64, ErrorCode> {
     let now = WallMs(state.shard.wall_ms());
@@ -32,10 +35,12 @@ pub(super) async fn append<M: StateMachine>(
             Framing::Marker(marker, coordinator_epoch) => (None, Some(marker.to_batch(coordinator_epoch, now.0).1)),
         };
         let records = without_replaced::<M>(run.iter().flat_map(|(_, records)| *records));
-        for batch in batches::encode::<M>(records.into_iter(), (now, producer), batch_bytes_max).chain(marker.map(Ok)) {
+        let records = records.into_iter().map(|record| (record, holder_of(record)));
+        for batch in batches::encode::<M>(records, (now, producer), batch_bytes_max).chain(marker.map(Ok)) {
             let batch = batch.map_err(|_| ErrorCode::MessageTooLarge)?;
             bytes += batch.len() as u64;
             dispatched.push(dispatch(state, to, batch).await?);
+            pace().await;
         }
     }
     produced(state, &mut dispatched).await;

@@ -21,14 +21,14 @@ pub(crate) fn of_group(error: &GroupError) -> KafkaError {
         GroupError::GroupFull { .. } => KafkaError::GROUP_MAX_SIZE_REACHED,
         GroupError::InconsistentProtocol => KafkaError::INCONSISTENT_GROUP_PROTOCOL,
         GroupError::InvalidSessionTimeout { .. } => KafkaError::INVALID_SESSION_TIMEOUT,
-        GroupError::TooLarge { .. } | GroupError::InvalidRequest { .. } => KafkaError::INVALID_REQUEST,
+        GroupError::TooMany { .. } | GroupError::TooLarge { .. } | GroupError::InvalidRequest { .. } => {
+            KafkaError::INVALID_REQUEST
+        }
         GroupError::FencedMemberEpoch { .. } => KafkaError::FENCED_MEMBER_EPOCH,
         GroupError::StaleMemberEpoch { .. } => KafkaError::STALE_MEMBER_EPOCH,
         GroupError::UnreleasedInstance { .. } => KafkaError::UNRELEASED_INSTANCE_ID,
         GroupError::UnsupportedAssignor => KafkaError::UNSUPPORTED_ASSIGNOR,
         GroupError::InvalidPattern { .. } => KafkaError::INVALID_REGULAR_EXPRESSION,
-        // Clients know this code as a temporary state, and ask the same coordinator again.
-        GroupError::PatternsBusy => KafkaError::COORDINATOR_LOAD_IN_PROGRESS,
         GroupError::OffsetMetadataTooLarge { .. } => KafkaError::OFFSET_METADATA_TOO_LARGE,
         GroupError::NonEmptyGroup => KafkaError::NON_EMPTY_GROUP,
         GroupError::SubscribedToTopic => KafkaError::GROUP_SUBSCRIBED_TO_TOPIC,
@@ -87,12 +87,12 @@ mod tests {
             E::GroupFull { .. } => E::GroupFull { max: 1 }, false;
             E::InconsistentProtocol => E::InconsistentProtocol, false;
             E::InvalidSessionTimeout { .. } => E::InvalidSessionTimeout { got: 0, min: 1, max: 2 }, false;
+            E::TooMany { .. } => E::TooMany { what: "x", got: 2, max: 1 }, false;
             E::TooLarge { .. } => E::TooLarge { what: "x", got: 2, max: 1 }, false;
             E::OffsetMetadataTooLarge { .. } => E::OffsetMetadataTooLarge { got: 2, max: 1 }, false;
             E::NonEmptyGroup => E::NonEmptyGroup, false;
             E::SubscribedToTopic => E::SubscribedToTopic, false;
             E::InvalidPattern { .. } => E::InvalidPattern { reason: String::new() }, false;
-            E::PatternsBusy => E::PatternsBusy, true;
             E::InvalidRequest { .. } => E::InvalidRequest { reason: "x" }, false;
             E::FencedMemberEpoch { .. } => E::FencedMemberEpoch { expected, got }, false;
             E::StaleMemberEpoch { .. } => E::StaleMemberEpoch { expected, got }, false;

@@ -2,9 +2,11 @@
 //! shard.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use ouzel_groups::GroupListing;
 use ouzel_protocol::ShardIndex;
+use ouzel_runtime::pace;
 
 use super::{Groups, offsets_topic};
 use crate::coordinators::CoordinatorError;
@@ -18,8 +20,8 @@ const LISTING_BYTES: usize = 288;
 /// returns an error if groups may be missing. The list and its response may take `room` bytes.
 pub(crate) async fn list(
     groups: &Rc<Groups>,
-    states: &[String],
-    kinds: &[String],
+    states: &Arc<[String]>,
+    kinds: &Arc<[String]>,
     room: usize,
 ) -> Fitted<(Vec<GroupListing>, Option<CoordinatorError>)> {
     let mut listed = Vec::new();
@@ -31,8 +33,8 @@ pub(crate) async fn list(
     let mut failed = is_partial.then_some(CoordinatorError::Failed);
     for shard in 0..groups.state.links.len() {
         let shard = ShardIndex(u16::try_from(shard).unwrap_or(u16::MAX));
-        let states = states.to_vec();
-        let kinds = kinds.to_vec();
+        let states = Arc::clone(states);
+        let kinds = Arc::clone(kinds);
         let of_shard = groups.at_shard(shard, async move |groups| {
             let states: Vec<&str> = states.iter().map(String::as_str).collect();
             let kinds: Vec<&str> = kinds.iter().map(String::as_str).collect();
@@ -47,6 +49,7 @@ pub(crate) async fn list(
                     }
                 });
                 read.await?;
+                pace().await;
             }
             Ok((listed, bytes))
         });

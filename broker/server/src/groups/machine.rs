@@ -3,11 +3,14 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
+use ouzel_broker_core::allowance::Ledger;
 use ouzel_broker_core::coordination::{MonotonicMs, Now, Waiter};
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_broker_core::{MetadataImage, StateKind, Topic};
-use ouzel_groups::{GroupConfig, GroupCoordinator, GroupRecord, HeartbeatPace, Response, SnapshotCursor};
+use ouzel_groups::{GroupConfig, GroupCoordinator, GroupId, GroupRecord, HeartbeatPace, Response, SnapshotCursor};
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::kafka::{EncodeError, StoredGroupRecord};
+use ouzel_protocol::native::{HeldEntries, PurgeRequest};
 use ouzel_protocol::{Outcome, ProducerId};
 
 use super::records;
@@ -36,6 +39,7 @@ impl StateMachine for GroupCoordinator {
     type Response = Response;
     type Shared = SharedByGroups;
     type SnapshotCursor = SnapshotCursor;
+    type PurgeCursor = Option<GroupId>;
 
     fn empty(shared: &SharedByGroups, image: &MetadataImage) -> Self {
         Self::new(cluster_values::of_groups(image, shared.node_config))
@@ -45,6 +49,14 @@ impl StateMachine for GroupCoordinator {
         let stored = records::stored(record);
         stored.encode_key(key)?;
         stored.encode_value(value)
+    }
+
+    fn holder_of(&self, record: &GroupRecord) -> Holder {
+        self.holder(record.group_id().as_str())
+    }
+
+    fn replay_holder(&mut self, holder: &Holder) {
+        self.used_by(holder);
     }
 
     fn replay(&mut self, key: &[u8], value: Option<&[u8]>) -> bool {
@@ -101,14 +113,24 @@ impl StateMachine for GroupCoordinator {
         self.drop_unknown_topics();
     }
 
+    fn purge(
+        &mut self,
+        request: &PurgeRequest,
+        cursor: &mut Option<GroupId>,
+        found: &mut HeldEntries,
+    ) -> (bool, EffectsOf<Self>) {
+        self.purge_slice(request, cursor, found)
+    }
+
     fn limit_growth(&mut self, memory: &StateMemory) {
         self.set_room(memory.room());
     }
 
-    fn charge(&self, charge: &mut Charge) -> Option<StateKind> {
+    fn charge(&mut self, charge: &mut Charge) -> Option<StateKind> {
         let footprint = self.footprint();
-        charge.set(StateKind::Groups, footprint.group_bytes, self.pending_bytes());
-        charge.set(StateKind::Members, footprint.member_bytes, 0);
+        let [groups, pending, members] = self.ledgers();
+        charge.set(StateKind::Groups, footprint.group_bytes, groups, pending);
+        charge.set(StateKind::Members, footprint.member_bytes, members, &mut Ledger::default());
         self.room().refused()
     }
 }

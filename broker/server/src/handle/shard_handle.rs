@@ -8,7 +8,7 @@ use futures_util::future::join;
 use ouzel_broker_core::Command;
 use ouzel_broker_core::outlook::Copies;
 use ouzel_broker_core::rescue::{Rescue, RescueScope};
-use ouzel_protocol::peer::{DiskUse, MoveOutlook, SecurityReport};
+use ouzel_protocol::peer::{DiskUse, MoveOutlook};
 use ouzel_protocol::{ErrorCode, IsolationLevel, NodeId};
 use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_runtime::{Mailbox, SendError};
@@ -167,9 +167,10 @@ impl ShardHandle {
         self.send(Call::<ShardParts>::in_task(async |here| metadata_changes::catch_up(&here.state).await))
     }
 
-    /// Requests the report of each node on its security; `None` for a silent one. Only shard 0 has links to all nodes.
-    pub fn security_reports(&self) -> PendingResponse<BTreeMap<NodeId, Option<SecurityReport>>> {
-        self.send(Call::<ShardParts>::in_task(async |here| security::reports(&here.state).await))
+    /// Requests the report of each node on its security. Unless `ca_test_s` is 0, each node first begins a test of the
+    /// new CA. Only shard 0 has links to all nodes.
+    pub fn security_reports(&self, ca_test_s: u32) -> PendingResponse<security::SecurityReports> {
+        self.send(Call::<ShardParts>::in_task(async move |here| security::reports(&here.state, ca_test_s).await))
     }
 
     /// Requests the progress of each new copy of a move, and that of all moves. Only shard 0 has links to all nodes.

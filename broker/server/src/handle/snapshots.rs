@@ -9,8 +9,8 @@
 //! other shards, gets a task of its own. The admin server's limit on concurrent requests bounds the number of these
 //! tasks.
 //!
-//! Walks over partitions, groups or connections yield to other tasks every few hundred steps. The list for a walk is
-//! made in one turn: the names of a coordinator's groups, or a handle of each connection.
+//! Walks over partitions, groups or connections yield to other tasks every few hundred steps. The list of all
+//! connections is made in one turn.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -21,9 +21,10 @@ use std::time::Duration;
 
 use ouzel_broker_core::tables::TableUsage;
 use ouzel_broker_core::{MetadataImage, StateKind};
-use ouzel_groups::{GroupCoordinator, GroupKind, GroupListing, TopicName};
+use ouzel_groups::{GroupCoordinator, GroupId, GroupKind, GroupListing, TopicName};
+use ouzel_protocol::holders::Holdings;
 use ouzel_protocol::{GroupDescription, MetadataVersion, Offset, PartitionIndex, TopicId};
-use ouzel_runtime::{Shard, timeout_at};
+use ouzel_runtime::{Shard, Stalls, timeout_at};
 use ouzel_storage::{StoreMeasures, StoreStats};
 use serde::Serialize;
 
@@ -83,6 +84,7 @@ pub struct ShardSnapshot {
     pub stats: StoreStats,
     pub store: StoreMeasures,
     pub requests: MetricsSnapshot,
+    pub stalls: Stalls,
     pub requests_in_flight: u64,
     pub connection_bytes: u64,
     pub compared_bytes: u64,
@@ -263,6 +265,7 @@ pub(crate) async fn shard(here: Rc<ShardParts>) -> Box<ShardSnapshot> {
         stats: state.store.stats(),
         store: state.store.measures(),
         requests: state.metrics.snapshot(),
+        stalls: state.shard.stalls(),
         requests_in_flight: state.request_in_flight_count() as u64,
         set_aside_bytes: state.topics.set_aside.bytes(),
         compared_bytes: state.comparisons.read_bytes.get(),
@@ -335,50 +338,62 @@ pub(crate) async fn partitions(here: Rc<ShardParts>, partitions: Vec<PartitionRe
     statuses
 }
 
-/// Returns the shard's groups and their committed offsets, up to these numbers.
+/// Returns the shard's groups and their offsets, up to these numbers. Leaves out those of the largest holders.
 pub(crate) async fn all_groups(here: Rc<ShardParts>, count_max: usize, offset_count_max: usize) -> GroupsSnapshot {
-    let ShardParts { state, groups, .. } = &*here;
     let mut found = GroupsSnapshot::default();
-    let mut offsets_left = offset_count_max;
-    for coordinator in groups.existing() {
-        let count_left = count_max - found.groups.len();
-        match coordinator.look(|groups| (groups.group_count(), some_groups(groups, count_left))) {
-            Ok((group_count, listed)) => {
-                found.group_count += group_count;
-                state.shard.yield_now().await;
-                for page in listed.chunks(limits::ADMIN_SLICE_COUNT) {
-                    // Groups and coordinators that have disappeared since the list was made are skipped.
-                    let _ = coordinator.look(|groups| {
-                        page.iter().for_each(|listing| found.note(groups, listing, &mut offsets_left));
-                    });
-                    state.shard.yield_now().await;
-                }
-            }
-            Err(_) => found.unread_count += 1,
+    let mut group_counts = Holdings::default();
+    let mut offset_counts = Holdings::default();
+    for coordinator in here.groups.existing() {
+        let counted = coordinator.look(|groups| {
+            found.group_count += groups.group_count();
+            groups.group_counts().iter().for_each(|(holder, count)| group_counts.add(holder, count));
+            groups.offset_counts().iter().for_each(|(holder, count)| offset_counts.add(holder, count));
+        });
+        found.unread_count += usize::from(counted.is_err());
+        here.state.shard.yield_now().await;
+    }
+
+    let mut groups_left = group_counts.cut_to(count_max as u64);
+    let mut offsets_left = offset_counts.cut_to(offset_count_max as u64);
+    for coordinator in here.groups.existing() {
+        let mut last = None;
+        loop {
+            let page = coordinator.look(|groups| found.note_page(groups, last, &mut groups_left, &mut offsets_left));
+            here.state.shard.yield_now().await;
+            // A coordinator may have disappeared meanwhile.
+            let Ok(Some(end)) = page else { break };
+            last = Some(end);
         }
-        state.shard.yield_now().await;
     }
     found
 }
 
-/// Lists the first groups of one coordinator. Reads neither members nor offsets, so that one turn is enough. Lists none
-/// if there are more than [`limits::ADMIN_COORDINATOR_GROUP_COUNT_MAX`] groups.
-fn some_groups(groups: &GroupCoordinator, count_max: usize) -> Vec<GroupListing> {
-    if count_max == 0 || groups.group_count() > limits::ADMIN_COORDINATOR_GROUP_COUNT_MAX {
-        return Vec::new();
-    }
-    let mut listed = groups.list(&[], &[]);
-    listed.truncate(count_max);
-    listed
-}
-
 impl GroupsSnapshot {
-    /// Adds one group, with as many of its offsets as `offsets_left` allows.
-    fn note(&mut self, groups: &GroupCoordinator, listing: &GroupListing, offsets_left: &mut usize) {
+    /// Adds those of the groups behind `last` whose holders have some left. Returns the end of the page, if a further
+    /// page may add more.
+    fn note_page(
+        &mut self,
+        groups: &GroupCoordinator,
+        last: Option<GroupId>,
+        groups_left: &mut Holdings,
+        offsets_left: &mut Holdings,
+    ) -> Option<GroupId> {
+        let mut end = None;
+        for (listing, group) in groups.groups_after(last).take(limits::ADMIN_SLICE_COUNT) {
+            if groups_left.take(group.holder(), 1) > 0 {
+                let offset_count = offsets_left.take(group.holder(), group.offsets().count() as u64);
+                self.note(groups, &listing, offset_count as usize);
+            }
+            end = Some(listing.group_id);
+        }
+        end.filter(|_| groups_left.iter().any(|(holder, _)| groups.group_counts().of(holder) > 0))
+    }
+
+    /// Adds one group, with the first of its offsets.
+    fn note(&mut self, groups: &GroupCoordinator, listing: &GroupListing, offset_count: usize) {
         let Some(group) = groups.group(listing.group_id.as_str()) else { return };
-        let committed = committed(groups, listing.group_id.as_str(), *offsets_left);
-        self.offsets_left_out += group.offsets().count().saturating_sub(*offsets_left);
-        *offsets_left = offsets_left.saturating_sub(group.offsets().count());
+        let committed = committed(groups, listing.group_id.as_str(), offset_count);
+        self.offsets_left_out += group.offsets().count() - offset_count;
         self.groups.push(GroupSnapshot {
             group_id: listing.group_id.to_string(),
             kind: listing.kind,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
-use ouzel_broker_core::tables::TableUsage;
+use ouzel_broker_core::tables::{TableReport, TableUsage};
 use ouzel_protocol::native::limits::PARTITIONS_MAX;
 use ouzel_protocol::native::{DecodeError, Field, Finding, Reader};
 use ouzel_protocol::peer::{Fault, NodeReport, ReportRequest};
@@ -13,6 +13,7 @@ use ouzel_runtime::timeout_at;
 
 use super::{set_aside, shard};
 use crate::peers::link::PeerResponse;
+use crate::security::node_security::CertificateExpiry;
 use crate::shard::probes::PROBE_WAIT;
 use crate::shard::state::ShardState;
 
@@ -22,8 +23,8 @@ pub(super) const SHARD_WAIT: Duration = PROBE_WAIT.saturating_add(Duration::from
 /// The byte behind a request that asks for a [`FullReport`]. Older binaries neither send nor accept it (decision 55).
 pub(super) const WITH_WARNINGS: u8 = 1;
 
-/// The report of a node, and its warnings.
-pub(super) type FullReport = (NodeReport, Vec<Finding>);
+/// The report of a node, its warnings, and its tables. An older binary reports no tables.
+pub(super) type FullReport = (NodeReport, Vec<Finding>, Vec<TableReport>);
 
 /// Handles the request of another node.
 pub(crate) async fn handle(state: &ShardState, body: &[u8]) -> Result<PeerResponse, DecodeError> {
@@ -32,11 +33,12 @@ pub(crate) async fn handle(state: &ShardState, body: &[u8]) -> Result<PeerRespon
     let wants_warnings = reader.read::<u8>("form").is_ok_and(|form| form == WITH_WARNINGS);
     reader.finish()?;
 
-    let (report, warnings) = report(state, request).await;
+    let (mut report, warnings, tables) = report(state, request).await;
+    report.faults.retain(|fault| wants_warnings || *fault != Fault::CertificateExpired);
     let mut encoded = Vec::new();
     report.encode(&mut encoded);
     if wants_warnings {
-        warnings.write(&mut encoded);
+        (warnings, tables).write(&mut encoded);
     }
     Ok(Ok(Bytes::from(encoded)))
 }
@@ -72,11 +74,20 @@ pub(crate) async fn report(state: &ShardState, request: ReportRequest) -> FullRe
             report.faults.push(Fault::ShardSilent(index));
         }
     }
+    match state.security.certificate_expiry() {
+        Some(CertificateExpiry::Past) => report.faults.push(Fault::CertificateExpired),
+        Some(soon @ CertificateExpiry::Soon) => warnings.push(Finding {
+            what: format!("a certificate of node {} {soon}", state.node),
+            advice: "replace tls.cert.file, and the node loads it".to_owned(),
+        }),
+        None => {}
+    }
     // A busy disk may delay the probe.
     report.faults.extend(disk_fault.filter(|fault| !(has_synced && *fault == Fault::DiskHangs)));
     report.faults.sort_by_key(|fault| matches!(fault, Fault::Damaged(_) | Fault::Differs(_)));
     report.faults.truncate(PARTITIONS_MAX);
-    warnings.extend(TableUsage::of_node(tables).iter().filter_map(|usage| usage.warning(Some(state.node))));
+    let tables = TableUsage::of_node(tables);
+    warnings.extend(tables.iter().filter_map(|usage| usage.warning(Some(state.node))));
     warnings.extend(set_aside::warnings(state.node, directories));
-    (report, warnings)
+    (report, warnings, tables.into_iter().map(TableReport::from).collect())
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::{join_all, join3};
 use ouzel_broker_core::MetadataImage;
 use ouzel_broker_core::health::{Survey, judge};
+use ouzel_broker_core::tables::TableReport;
 use ouzel_protocol::native::{Field, Finding, Health, Reader};
 use ouzel_protocol::peer::{Call, MoveOutlook, NodeReport, ReportRequest};
 use ouzel_protocol::{ErrorCode, MetadataVersion, NodeId, SetId};
@@ -38,6 +39,8 @@ pub struct Reports {
     linked: BTreeSet<NodeId>,
     reports: BTreeMap<NodeId, NodeReport>,
     node_warnings: Vec<Finding>,
+    /// The tables of the nodes that have reported.
+    pub tables: BTreeMap<NodeId, Vec<TableReport>>,
     /// The progress of the moves, if there are any and the leader of the metadata has reported it.
     pub outlook: Option<MoveOutlook>,
 }
@@ -45,7 +48,7 @@ pub struct Reports {
 impl Reports {
     /// Returns the health of the cluster. The work grows with the partitions, so any thread can do it.
     pub fn judge(&self) -> Health {
-        let Self { node, image, leaders, linked, reports, node_warnings, outlook } = self;
+        let Self { node, image, leaders, linked, reports, node_warnings, outlook, .. } = self;
         let outlook = outlook.as_ref();
         judge(Survey { node: *node, image, linked, heard: &leaders.statuses, reports, node_warnings, outlook })
     }
@@ -72,7 +75,7 @@ async fn gather(state: Rc<ShardState>, request: ReportRequest) -> Reports {
     }));
     let (own, others, outlook) = join3(node::report(&state, request), others, outlook(&state)).await;
     let reports: BTreeMap<_, _> = others.into_iter().flatten().chain([(state.node, own)]).collect();
-    let newest = reports.values().map(|(report, _)| report.version).max().unwrap_or_default();
+    let newest = reports.values().map(|(report, ..)| report.version).max().unwrap_or_default();
     // The verdict notices if the metadata does not arrive.
     let _ = timeout_at(&state.shard, state.shard.now() + METADATA_WAIT, state.topics.reached(newest)).await;
     Reports { outlook, ..with_knowledge(&state, linked, reports) }
@@ -94,8 +97,12 @@ async fn ask(link: &Link, request: ReportRequest) -> Option<FullReport> {
     let mut body = Vec::new();
     (request, WITH_WARNINGS).write(&mut body);
     match link.call(Call::Report, body).await {
-        Ok(response) => Reader::new("report of a node", &response).read("report").ok(),
-        Err((ErrorCode::InvalidRequest, _)) => Some((ask_older_binary(link, request).await?, Vec::new())),
+        Ok(response) => {
+            let mut reader = Reader::new("report of a node", &response);
+            let (report, warnings) = reader.read("report").ok()?;
+            Some((report, warnings, reader.read("tables").unwrap_or_default()))
+        }
+        Err((ErrorCode::InvalidRequest, _)) => Some((ask_older_binary(link, request).await?, Vec::new(), Vec::new())),
         Err(_) => None,
     }
 }
@@ -109,7 +116,17 @@ async fn ask_older_binary(link: &Link, request: ReportRequest) -> Option<NodeRep
 fn with_knowledge(state: &ShardState, mut linked: BTreeSet<NodeId>, reports: BTreeMap<NodeId, FullReport>) -> Reports {
     let leaders = state.topics.leaders();
     linked.extend(&leaders.linked);
-    let node_warnings = reports.values().flat_map(|(_, warnings)| warnings).cloned().collect();
-    let reports = reports.into_iter().map(|(node, (report, _))| (node, report)).collect();
-    Reports { node: state.node, image: state.topics.image(), leaders, linked, reports, node_warnings, outlook: None }
+    let node_warnings = reports.values().flat_map(|(_, warnings, _)| warnings).cloned().collect();
+    let (reports, tables) =
+        reports.into_iter().map(|(node, (report, _, tables))| ((node, report), (node, tables))).unzip();
+    Reports {
+        node: state.node,
+        image: state.topics.image(),
+        leaders,
+        linked,
+        reports,
+        node_warnings,
+        tables,
+        outlook: None,
+    }
 }

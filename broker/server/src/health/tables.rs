@@ -1,10 +1,8 @@
 //! Reads the use of the bounded tables, for the status and the metrics. Runs on every shard.
 
-use std::sync::atomic::Ordering;
-
 use ouzel_broker_core::StateKind;
+use ouzel_broker_core::allowance::NEWCOMER_QUARTERS;
 use ouzel_broker_core::tables::{Table, TableUsage};
-use ouzel_groups::limits::NEWCOMER_QUARTERS;
 use ouzel_protocol::ShardIndex;
 
 use crate::shard::state::ShardState;
@@ -21,20 +19,24 @@ pub(crate) fn of_shard(state: &ShardState) -> Vec<TableUsage> {
 
 fn producers(state: &ShardState) -> TableUsage {
     let stats = state.store.stats();
+    let live = state.store.live_producers();
     TableUsage {
         table: Table::Producers,
-        used: state.store.live_producer_count(),
+        used: live.total(),
         limit: stats.producers_max,
         refusals: Some(stats.producers_refused),
+        holders: live.shown(),
     }
 }
 
 fn connections(state: &ShardState) -> TableUsage {
+    let table = state.connection_table();
     TableUsage {
         table: Table::Connections,
-        used: state.node_connection_count.load(Ordering::Relaxed) as u64,
-        limit: state.limits.count_max.min(state.descriptors.get().client_connections) as u64,
+        used: table.holdings().total(),
+        limit: state.connection_count_max() as u64,
         refusals: Some(state.metrics.refused_connection_count()),
+        holders: table.holdings().shown(),
     }
 }
 
@@ -46,5 +48,9 @@ fn state_memory(state: &ShardState, kind: StateKind) -> TableUsage {
         used: usage.used_bytes as u64,
         limit: (usage.bytes_max / 4 * quarters) as u64,
         refusals: Some(usage.refusals),
+        holders: match kind {
+            StateKind::Topics => state.topics.image().memory_holdings(state.node).shown(),
+            _ => state.state_memory.holders(kind),
+        },
     }
 }

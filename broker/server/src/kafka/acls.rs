@@ -8,12 +8,14 @@ use ouzel_protocol::kafka::{
     DeleteAclsResponse, DescribeAclsRequest, DescribeAclsResponse, DescribedAcl, DescribedAcls, KafkaError,
     MatchingAcl,
 };
+use ouzel_runtime::pace;
 
 use super::refusal::{Refusal, change_all, error_code, error_message};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::limits::TEXT_COPY_COUNT;
+use crate::paced::Paced;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::work_memory::{Growth, WorkGrant};
 
@@ -38,15 +40,14 @@ pub(super) async fn describe(
     };
     refresh(&connection.state).await;
     let image = connection.state.topics.image();
-    let matching = || image.access().acls().filter(|acl| filter.matches(acl));
-    if let Err(error) = ticket.claim(connection, matching().map(|acl| DESCRIBED_BYTES + text_bytes(acl)).sum()).await {
+    let acls = image.access().acls().filter_paced(|acl| filter.matches(acl)).await;
+    if let Err(error) = ticket.claim(connection, acls.iter().map(|acl| DESCRIBED_BYTES + text_bytes(acl)).sum()).await {
         return refuse(connection, request, ticket, error).await;
     }
-    let acls: Vec<&AclBinding> = matching().collect();
     let by_resource = acls.chunk_by(|one, next| {
         (one.resource_type, one.pattern_type, &one.name) == (next.resource_type, next.pattern_type, &next.name)
     });
-    let resources = by_resource.map(|acls| DescribedAcls {
+    let resources = by_resource.collect_paced().await.into_iter().map(|acls| DescribedAcls {
         resource_type: acls[0].resource_type as i8,
         resource_name: &acls[0].name,
         pattern_type: acls[0].pattern_type as i8,
@@ -60,10 +61,13 @@ pub(super) async fn describe(
             })
             .collect(),
     });
-    ticket.respond(
-        connection,
-        &DescribeAclsResponse { error_message: None, resources: resources.collect(), ..Default::default() },
-    )
+    ticket
+        .respond_paced(connection, resources, |resources| DescribeAclsResponse {
+            resources,
+            error_message: None,
+            ..Default::default()
+        })
+        .await
 }
 
 pub(super) async fn create(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
@@ -72,11 +76,11 @@ pub(super) async fn create(connection: &KafkaConnection, request: &KafkaRequest,
         .creations
         .iter()
         .map(|creation| command(AccessChange::AddAcl { acl: creation.parse().ok_or_else(unknown_number)? }));
-    let outcomes = change_all(&connection.state, request.requester(connection), changes.collect(), false).await;
+    let outcomes = change_all(&connection.state, request.requester(connection), changes, false).await;
     let results = outcomes
         .iter()
         .map(|outcome| CreatedAcl { error_code: error_code(outcome), error_message: error_message(outcome) });
-    ticket.respond(connection, &CreateAclsResponse { results: results.collect(), ..CreateAclsResponse::default() })
+    ticket.respond_paced(connection, results, |results| CreateAclsResponse { results, ..Default::default() }).await
 }
 
 pub(super) async fn delete(connection: &KafkaConnection, request: &KafkaRequest, mut ticket: Ticket) -> HandlerResult {
@@ -84,11 +88,12 @@ pub(super) async fn delete(connection: &KafkaConnection, request: &KafkaRequest,
     let state = &connection.state;
     refresh(state).await;
     let image = state.topics.image();
+    let access = image.access();
     let mut broad_count = 0;
-    let mut select = |filter: AclFilter<'_>| -> Result<Vec<&AclBinding>, Refusal> {
+    let mut select = async move |filter: AclFilter<'_>| -> Result<Vec<&AclBinding>, Refusal> {
         let filter: AclBindingFilter = filter.parse().ok_or_else(unknown_number)?;
         if let Some(acl) = filter.exact() {
-            return Ok(Vec::from_iter(image.access().acl(&acl)));
+            return Ok(Vec::from_iter(access.acl(&acl)));
         }
         broad_count += 1;
         if broad_count > BROAD_FILTER_COUNT_MAX {
@@ -97,19 +102,25 @@ pub(super) async fn delete(connection: &KafkaConnection, request: &KafkaRequest,
                 "Too many filters with wildcards: send the rest again.",
             ));
         }
-        Ok(image.access().acls().filter(|acl| filter.matches(acl)).collect())
+        Ok(access.acls().filter_paced(|acl| filter.matches(acl)).await)
     };
-    let selected: Vec<_> = body.filters.iter().map(&mut select).collect();
-    let acls = || selected.iter().flatten().flatten();
-    let bytes =
-        body.filters.len() * DELETED_BYTES + acls().map(|acl| DELETED_BYTES + 2 * text_bytes(acl)).sum::<usize>();
+    let mut selected = Vec::with_capacity(body.filters.len());
+    let mut bytes = body.filters.len() * DELETED_BYTES;
+    for filter in &body.filters {
+        let acls = select(filter).await;
+        bytes += acls.iter().flatten().map(|acl| DELETED_BYTES + 2 * text_bytes(acl)).sum::<usize>();
+        selected.push(acls);
+        pace().await;
+    }
+
     // The grant of a change cannot grow.
     ticket.resources.work = WorkGrant::default();
     match state.work.grant(bytes, Growth::Fixed).await {
         Ok(work) => ticket.resources.work = work,
         Err(error) => return refuse(connection, request, ticket, error).await,
     }
-    let changes = acls().map(|acl| command(AccessChange::DeleteAcl { acl: AclBinding::clone(acl) })).collect();
+    let acls = selected.iter().flatten().flatten().collect_paced().await;
+    let changes = acls.into_iter().map(|acl| command(AccessChange::DeleteAcl { acl: AclBinding::clone(acl) }));
     let outcomes = change_all(state, request.requester(connection), changes, false).await;
     let mut outcomes = outcomes.iter();
     let filter_results = selected.iter().map(|selected| AclFilterResult {
@@ -126,10 +137,12 @@ pub(super) async fn delete(connection: &KafkaConnection, request: &KafkaRequest,
             })
             .collect(),
     });
-    ticket.respond(
-        connection,
-        &DeleteAclsResponse { filter_results: filter_results.collect(), ..DeleteAclsResponse::default() },
-    )
+    ticket
+        .respond_paced(connection, filter_results, |filter_results| DeleteAclsResponse {
+            filter_results,
+            ..Default::default()
+        })
+        .await
 }
 
 /// Returns the command for a change. An illegal change is refused here, so that it does not fail the others.

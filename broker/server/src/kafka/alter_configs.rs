@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use ouzel_broker_core::limits::CONFIG_ENTRY_COUNT_MAX;
 use ouzel_broker_core::{ClusterSettings, Command, ConfigKind, TopicConfig, TopicSetting};
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{
@@ -12,7 +13,9 @@ use ouzel_protocol::kafka::{
     resource_type,
 };
 
-use super::refusal::{Refusal, change_all, error_code, error_message, known_topic, repeated};
+use super::refusal::{
+    Refusal, change_all, check_count, error_code, error_message, known_topic, repeated, repeated_paced,
+};
 use super::{config_resources, metadata};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
@@ -37,48 +40,52 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let body: AlterConfigsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
-    let repeated = repeated(body.resources.iter().map(|resource| (resource.resource_type, resource.resource_name)));
+    let repeated =
+        repeated_paced(body.resources.iter().map(|resource| (resource.resource_type, resource.resource_name))).await;
     let commands = body.resources.iter().map(|resource| {
         let named = (resource.resource_type, resource.resource_name);
         to_alter(connection, named, &repeated, |subject| whole(subject, &resource)).map(|command| ((), command))
     });
-    let outcomes = change_all(state, request.requester(connection), commands.collect(), body.validate_only).await;
+    let outcomes = change_all(state, request.requester(connection), commands, body.validate_only).await;
     let named = body.resources.iter().map(|resource| (resource.resource_type, resource.resource_name));
     let outcomes: Vec<_> = named.zip(outcomes).collect();
-    ticket.respond(
-        connection,
-        &AlterConfigsResponse { responses: responses(&outcomes), ..AlterConfigsResponse::default() },
-    )
+    ticket
+        .respond_paced(connection, responses(&outcomes), |responses| AlterConfigsResponse {
+            responses,
+            ..Default::default()
+        })
+        .await
 }
 
 pub(super) async fn incremental(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let body: IncrementalAlterConfigsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
-    let repeated = repeated(body.resources.iter().map(|resource| (resource.resource_type, resource.resource_name)));
+    let repeated =
+        repeated_paced(body.resources.iter().map(|resource| (resource.resource_type, resource.resource_name))).await;
     let commands = body.resources.iter().map(|resource| {
         let named = (resource.resource_type, resource.resource_name);
         to_alter(connection, named, &repeated, |subject| one_by_one(subject, &resource.configs))
             .map(|command| ((), command))
     });
-    let outcomes = change_all(state, request.requester(connection), commands.collect(), body.validate_only).await;
+    let outcomes = change_all(state, request.requester(connection), commands, body.validate_only).await;
     let named = body.resources.iter().map(|resource| (resource.resource_type, resource.resource_name));
     let outcomes: Vec<_> = named.zip(outcomes).collect();
-    let response = IncrementalAlterConfigsResponse {
-        responses: responses(&outcomes),
-        ..IncrementalAlterConfigsResponse::default()
-    };
-    ticket.respond(connection, &response)
+    ticket
+        .respond_paced(connection, responses(&outcomes), |responses| IncrementalAlterConfigsResponse {
+            responses,
+            ..Default::default()
+        })
+        .await
 }
 
-fn responses<'a>(outcomes: &'a [AlterResult<'a>]) -> Array<'a, AlteredResource<'a>> {
-    let results = outcomes.iter().map(|((resource_type, resource_name), outcome)| AlteredResource {
+fn responses<'a>(outcomes: &'a [AlterResult<'a>]) -> impl ExactSizeIterator<Item = AlteredResource<'a>> {
+    outcomes.iter().map(|((resource_type, resource_name), outcome)| AlteredResource {
         error_code: error_code(outcome),
         error_message: error_message(outcome),
         resource_type: *resource_type,
         resource_name,
-    });
-    results.collect()
+    })
 }
 
 /// The settings that a request changes: those of a topic or of one broker, or the cluster-wide defaults.
@@ -199,7 +206,8 @@ fn whole(subject: &Subject, resource: &AlterConfigsResource<'_>) -> Result<Chang
     Ok(changes)
 }
 
-fn check_distinct<'a>(keys: impl Iterator<Item = &'a str>) -> Result<(), Refusal> {
+fn check_distinct<'a>(keys: impl ExactSizeIterator<Item = &'a str>) -> Result<(), Refusal> {
+    check_count("settings", keys.len(), CONFIG_ENTRY_COUNT_MAX, KafkaError::POLICY_VIOLATION)?;
     if !repeated(keys).is_empty() {
         return Err(Refusal::new(KafkaError::INVALID_REQUEST, "Error due to duplicate config keys"));
     }

@@ -12,6 +12,7 @@ use crate::kafka::connection::KafkaConnection;
 use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::limits::TEXT_COPY_COUNT;
+use crate::paced::Paced;
 use crate::security::authorizer::Denial;
 use crate::shard::metadata_changes::refresh;
 
@@ -41,21 +42,25 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     refresh(state).await;
     let image = state.topics.image();
     let bytes = image.topics().map(|topic| 2 * size_of::<ConfigResource<'_>>() + topic.name.len() * TEXT_COPY_COUNT);
-    if let Err(error) = ticket.claim(connection, bytes.sum()).await {
+    if let Err(error) = ticket.claim(connection, bytes.collect_paced().await.into_iter().sum()).await {
         return refuse(connection, request, ticket, error).await;
     }
     let nodes: Vec<String> =
         advertised_nodes(connection).iter().map(|advertised| metadata::node(advertised.id).to_string()).collect();
     let resource = |resource_type, resource_name| ConfigResource { resource_name, resource_type };
-    let topics = image.topics().filter(|_| is_wanted(resource_type::TOPIC));
-    let topics = topics.map(|topic| resource(resource_type::TOPIC, &topic.name));
-    let brokers = nodes.iter().filter(|_| is_wanted(resource_type::BROKER));
-    let brokers = brokers.map(|node| resource(resource_type::BROKER, node));
-    let config_resources = topics.chain(brokers).collect();
-    ticket.respond(
-        connection,
-        &ListConfigResourcesResponse { config_resources, ..ListConfigResourcesResponse::default() },
-    )
+    let mut rows = Vec::new();
+    if is_wanted(resource_type::TOPIC) {
+        rows = image.topics().map(|topic| resource(resource_type::TOPIC, &topic.name)).collect_paced().await;
+    }
+    if is_wanted(resource_type::BROKER) {
+        rows.extend(nodes.iter().map(|node| resource(resource_type::BROKER, node)));
+    }
+    ticket
+        .respond_paced(connection, rows.into_iter(), |config_resources| ListConfigResourcesResponse {
+            config_resources,
+            ..Default::default()
+        })
+        .await
 }
 
 /// Checks an operation on the settings of a resource. Those of brokers belong to the cluster.

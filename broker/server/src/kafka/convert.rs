@@ -6,13 +6,20 @@
 //! without records. Only if there are no records at all, the last placeholder batch moves the client on.
 
 use bytes::Bytes;
-use ouzel_protocol::batch::{Magic, attributes};
+use ouzel_protocol::batch::{Magic, attributes, check_batch};
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::records::{BatchRewriter, DecodeLimits, DecodedBatch};
+use ouzel_protocol::records::BatchRewriter;
 use ouzel_protocol::{BatchError, BatchHeader};
-use ouzel_runtime::Shard;
+use ouzel_runtime::Instant;
+use ouzel_storage::Workspace;
 
 use crate::batch_walk::Walk;
+use crate::limits::READ_TIME_MAX;
+use crate::shard::large_reads::ReadLoan;
+use crate::shard::state::ShardState;
+
+/// Bytes by which the converted batches of a response may exceed twice their stored size, without a loan from the node.
+const GROWTH_BYTES_MAX: usize = 256 * 1024;
 
 /// Returns whether any batch has the native dialect, or is a placeholder.
 pub(super) fn is_needed(pieces: &[impl AsRef<[u8]>]) -> bool {
@@ -26,45 +33,83 @@ pub(super) fn is_needed(pieces: &[impl AsRef<[u8]>]) -> bool {
     false
 }
 
-/// Converts records for a client of the Kafka protocol. Lets other tasks run after each conversion.
-pub(super) async fn for_kafka(shard: &Shard, pieces: Vec<Bytes>) -> Result<Vec<Bytes>, BatchError> {
-    if !is_needed(&pieces) {
-        return Ok(pieces);
-    }
-    let mut out = Vec::new();
-    let mut last_placeholder = None;
-    let mut walk = Walk::new(&pieces);
-    while let Some(header) = walk.header() {
-        let Some(batch) = walk.peek(header.total_bytes()) else { break };
-        if header.is_placeholder() {
-            last_placeholder = Some(batch);
-        } else if header.magic == Magic::Kafka2 {
-            out.push(batch);
-        } else {
-            out.extend(converted(&header, &batch)?.map(Bytes::from));
-            shard.yield_now().await;
-        }
-        walk.advance(header.total_bytes());
-    }
-    Ok(if out.is_empty() { last_placeholder.into_iter().collect() } else { out })
+/// The conversions of one response. If they take too long or too much memory, the client's next fetch gets the rest.
+#[derive(Default)]
+pub(super) struct Conversion {
+    /// Set by the first conversion.
+    deadline: Option<Instant>,
+    growth_bytes: usize,
 }
 
-/// Rewrites a native batch. Consumers need its producer and its attributes to skip aborted records, and to tell the
-/// kind of its timestamps.
-fn converted(header: &BatchHeader, batch: &[u8]) -> Result<Option<Vec<u8>>, BatchError> {
-    let decoded = DecodedBatch::decode(batch, &DecodeLimits::default())?;
-    let dropped = if Mutation::ConversionDropsTransaction.is_active() { attributes::TRANSACTIONAL } else { 0 };
-    let mut rewriter = BatchRewriter::new(&BatchHeader { attributes: header.attributes & !dropped, ..*header }, None)?;
-    for record in decoded.records() {
-        rewriter.push(&record?);
+impl Conversion {
+    /// Converts the records of one partition, or the first of them.
+    pub(super) async fn for_kafka(&mut self, state: &ShardState, pieces: Vec<Bytes>) -> Result<Vec<Bytes>, BatchError> {
+        let mut out = Vec::new();
+        let mut last_placeholder = None;
+        let mut walk = Walk::new(&pieces);
+        while let Some(header) = walk.header() {
+            let Some(batch) = walk.peek(header.total_bytes()).await else { break };
+            if header.is_placeholder() {
+                last_placeholder = Some(batch);
+            } else if header.magic == Magic::Kafka2 {
+                out.push(batch);
+            } else if !self.convert(state, (&header, &batch), &mut out).await? {
+                break;
+            }
+            walk.advance(header.total_bytes());
+        }
+        Ok(if out.is_empty() { last_placeholder.into_iter().collect() } else { out })
     }
-    rewriter.build()
+
+    /// Appends a native batch to `out` in Kafka's dialect. Returns false if the batch is left for a later response.
+    async fn convert(
+        &mut self,
+        state: &ShardState,
+        (header, batch): (&BatchHeader, &Bytes),
+        out: &mut Vec<Bytes>,
+    ) -> Result<bool, BatchError> {
+        let is_first = self.deadline.is_none();
+        let now = state.shard.now();
+        if now > *self.deadline.get_or_insert(now + READ_TIME_MAX) || self.growth_bytes > GROWTH_BYTES_MAX {
+            return Ok(false);
+        }
+
+        let run = || state.codecs().run(header, |workspace| converted(workspace, batch.clone()));
+        let Some(made) = run().await? else { return Ok(true) };
+        let bytes = made.len();
+        self.growth_bytes += bytes.saturating_sub(2 * batch.len());
+        if self.growth_bytes <= GROWTH_BYTES_MAX {
+            out.push(made);
+            return Ok(true);
+        }
+
+        // The fetch waits for the memory without the new batch.
+        drop(made);
+        let loan = if is_first { ReadLoan::of(state, bytes).await } else { None };
+        let Some(loan) = loan else { return Ok(false) };
+        out.extend(loan.attach(run().await?.into_iter().collect()));
+        Ok(true)
+    }
+}
+
+async fn converted(mut workspace: Workspace, batch: Bytes) -> Result<Option<Bytes>, BatchError> {
+    let header = check_batch(&batch)?;
+    let codec = header.codec()?;
+    let unpacked = workspace.unpack(&header, &batch).await?;
+    workspace.rewrite(unpacked, rewriter(&header), codec, |_| true).await
+}
+
+/// Returns the rewriter for a native batch. Consumers need its producer and its attributes to skip aborted records, and
+/// to tell the kind of its timestamps.
+fn rewriter(header: &BatchHeader) -> BatchRewriter {
+    let dropped = if Mutation::ConversionDropsTransaction.is_active() { attributes::TRANSACTIONAL } else { 0 };
+    BatchRewriter::new(&BatchHeader { attributes: header.attributes & !dropped, ..*header }, None)
 }
 
 #[cfg(test)]
 mod tests {
-    use ouzel_protocol::batch::{BATCH_HEADER_BYTES, batch_crc, check_batch, parse_header};
-    use ouzel_protocol::records::{BatchBuilder, Dialect};
+    use ouzel_protocol::batch::{BATCH_HEADER_BYTES, batch_crc, parse_header};
+    use ouzel_protocol::records::{BatchBuilder, DecodeLimits, DecodedBatch, Dialect};
     use ouzel_protocol::{Codec, LeaderEpoch, Offset};
 
     use super::*;
@@ -89,7 +134,10 @@ mod tests {
     fn a_converted_batch_equals_that_of_a_kafka_producer() {
         for flags in [0, attributes::LOG_APPEND_TIME, attributes::TRANSACTIONAL] {
             let (header, native) = stored(Dialect::Native, flags);
-            assert_eq!(converted(&header, &native), Ok(Some(stored(Dialect::Kafka2, flags).1)), "{flags:#x}");
+            let decoded = DecodedBatch::decode(&native, &DecodeLimits::default()).expect("it is whole");
+            let mut rewriter = rewriter(&header);
+            decoded.records().for_each(|record| rewriter.push(&record.expect("it is a record")));
+            assert_eq!(rewriter.build(), Some(stored(Dialect::Kafka2, flags)), "{flags:#x}");
         }
     }
 }

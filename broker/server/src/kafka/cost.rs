@@ -1,4 +1,4 @@
-//! The work memory that a request of Kafka's protocol needs for its own rows and strings. Values only. A handler claims
+//! The work memory that a request of Kafka's protocol needs for its own rows and strings. A handler claims
 //! more for the state that it describes. The fuzz target `request-memory` checks these figures against the allocator.
 
 use ouzel_protocol::kafka::{
@@ -7,11 +7,17 @@ use ouzel_protocol::kafka::{
 };
 use ouzel_protocol::limits::TOPIC_NAME_BYTES_MAX;
 
+use crate::limits::UNPACED_BYTES_MAX;
 use crate::limits::{FETCH_PARTITION_BYTES, PRODUCE_PARTITION_BYTES, STATUS_PARTITION_BYTES, TEXT_COPY_COUNT};
+use crate::paced::Paced;
 
 /// Checks the body of a request, and returns the bytes that it needs.
-pub(super) fn of_request(api: ApiKey, version: i16, body: &[u8]) -> Result<usize, DecodeError> {
-    Ok(of_weight(api, weigh_request(api, version, body)?) + of_offset_keys(api, version, body)?)
+pub(super) async fn of_request(api: ApiKey, version: i16, body: &[u8]) -> Result<usize, DecodeError> {
+    let weight = weigh_request(api, version, body)?;
+    if body.len() > UNPACED_BYTES_MAX {
+        ouzel_runtime::pace().await;
+    }
+    Ok(of_weight(api, weight) + of_offset_keys(api, version, body).await?)
 }
 
 /// Returns the bytes that a request with this weight needs.
@@ -59,21 +65,32 @@ fn row_bytes(api: ApiKey) -> (usize, usize) {
 }
 
 /// Returns the bytes of the names that the log of groups repeats: each offset is a record with group and topic.
-fn of_offset_keys(api: ApiKey, version: i16, body: &[u8]) -> Result<usize, DecodeError> {
+async fn of_offset_keys(api: ApiKey, version: i16, body: &[u8]) -> Result<usize, DecodeError> {
     let keys = |group: &str, topic: &str, count: usize| count * (group.len() + topic.len().min(TOPIC_NAME_BYTES_MAX));
-    Ok(match api {
+    let mut bytes = 0;
+    match api {
         ApiKey::OffsetCommit => {
             let body = OffsetCommitRequest::decode_from(body, version)?;
-            body.topics.iter().map(|topic| 2 * keys(body.group_id, topic.name, topic.partitions.len())).sum()
+            body.topics
+                .iter()
+                .for_each_paced(|topic| bytes += 2 * keys(body.group_id, topic.name, topic.partitions.len()))
+                .await;
         }
         ApiKey::TxnOffsetCommit => {
             let body = TxnOffsetCommitRequest::decode_from(body, version)?;
-            body.topics.iter().map(|topic| 2 * keys(body.group_id, topic.name, topic.partitions.len())).sum()
+            body.topics
+                .iter()
+                .for_each_paced(|topic| bytes += 2 * keys(body.group_id, topic.name, topic.partitions.len()))
+                .await;
         }
         ApiKey::OffsetDelete => {
             let body = OffsetDeleteRequest::decode_from(body, version)?;
-            body.topics.iter().map(|topic| 2 * keys(body.group_id, topic.name, topic.partitions.len())).sum()
+            body.topics
+                .iter()
+                .for_each_paced(|topic| bytes += 2 * keys(body.group_id, topic.name, topic.partitions.len()))
+                .await;
         }
-        _ => 0,
-    })
+        _ => {}
+    }
+    Ok(bytes)
 }

@@ -3,12 +3,13 @@
 
 use ouzel_broker_core::Command;
 use ouzel_broker_core::access::Resource;
+use ouzel_broker_core::limits::TOPIC_PARTITION_COUNT_MAX;
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsResult, CreatePartitionsTopic, KafkaError,
 };
 
-use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
+use super::refusal::{Refusal, change_all, check_count, error_code, error_message, repeated_paced};
 use super::replicas;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
@@ -20,7 +21,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let body: CreatePartitionsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
-    let repeated = repeated(body.topics.iter().map(|topic| topic.name));
+    let repeated = repeated_paced(body.topics.iter().map(|topic| topic.name)).await;
     let to_change = |topic: CreatePartitionsTopic<'_>| {
         if repeated.contains(topic.name) {
             return Err(Refusal::new(KafkaError::INVALID_REQUEST, "Duplicate topic name."));
@@ -28,15 +29,16 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         connection.gate.authorizer().check(Operation::Alter, Resource::topic(topic.name))?;
         Ok(((), to_add(state, &topic)?))
     };
-    let changes = body.topics.iter().map(to_change).collect();
+    let changes = body.topics.iter().map(to_change);
     let outcomes = change_all(state, request.requester(connection), changes, body.validate_only).await;
     let results = body.topics.iter().zip(&outcomes).map(|(topic, outcome)| CreatePartitionsResult {
         name: topic.name,
         error_code: error_code(outcome),
         error_message: error_message(outcome),
     });
-    let response = CreatePartitionsResponse { results: results.collect(), ..CreatePartitionsResponse::default() };
-    ticket.respond(connection, &response)
+    ticket
+        .respond_paced(connection, results, |results| CreatePartitionsResponse { results, ..Default::default() })
+        .await
 }
 
 fn to_add(state: &ShardState, topic_request: &CreatePartitionsTopic<'_>) -> Result<Command, Refusal> {
@@ -70,6 +72,7 @@ fn to_add(state: &ShardState, topic_request: &CreatePartitionsTopic<'_>) -> Resu
             );
             return refused(KafkaError::INVALID_REPLICA_ASSIGNMENT, message);
         }
+        check_count("partitions", wanted, TOPIC_PARTITION_COUNT_MAX as usize, KafkaError::INVALID_PARTITIONS)?;
         let replicas = assignments.iter().map(|assignment| replicas::check(state, &assignment.broker_ids, &[]));
         let replicas: Vec<_> = replicas.collect::<Result<_, _>>()?;
         if replicas.iter().any(|nodes| nodes.len() != usize::from(topic.replication_factor)) {

@@ -4,15 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ouzel_broker_core::access::Resource;
+use ouzel_broker_core::limits::{CONFIG_ENTRY_COUNT_MAX, TOPIC_PARTITION_COUNT_MAX};
 use ouzel_broker_core::{ClusterKey, Command, ConfigEntry, TopicConfig};
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{
     CreatableTopic, CreateTopicsRequest, CreateTopicsResponse, CreatedConfig, CreatedTopic, KafkaError, RowWriter,
 };
 use ouzel_protocol::{NodeId, TopicId, check_topic_name};
+use ouzel_runtime::pace;
 
 use super::metadata::creates_on_first_use;
-use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
+use super::refusal::{Refusal, change_all, check_count, error_code, error_message, repeated_paced};
 use super::{config_keys, replicas};
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
@@ -43,7 +45,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let changes = once_formed(connection, &body).await;
     let outcomes = change_all(state, request.requester(connection), changes, body.validate_only).await;
     if !body.validate_only {
-        warn_of_surprises(state, &body, &outcomes);
+        warn_of_surprises(state, &body, &outcomes).await;
     }
     // Each row has all settings of a topic, so only one row exists at a time.
     let unspeakable = |error| unspeakable(request.api, &error);
@@ -54,6 +56,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         let configs = outcome.as_ref().map(|created| created.config.describe()).unwrap_or_default();
         let sees_configs = connection.gate.authorizer().allows(Operation::DescribeConfigs, Resource::topic(topic.name));
         writer.push(&topic_response(topic.name, &outcome, sees_configs.then_some(&configs))).map_err(unspeakable)?;
+        pace().await;
     }
     ticket.respond_rows(connection, writer)
 }
@@ -66,13 +69,17 @@ async fn once_formed(
     let state = &connection.state;
     let wait_ms = request.timeout_ms.clamp(FORMING_WAIT_MS.0, FORMING_WAIT_MS.1);
     let deadline = state.shard.now() + Duration::from_millis(wait_ms.unsigned_abs().into());
-    let repeated = repeated(request.topics.iter().map(|topic| topic.name));
+    let repeated = repeated_paced(request.topics.iter().map(|topic| topic.name)).await;
     loop {
         let to_change = |topic: CreatableTopic<'_>| {
             connection.gate.authorizer().check_cluster_or_topic(Operation::Create, topic.name)?;
             to_create(state, &topic, &repeated, request.validate_only)
         };
-        let changes: Vec<_> = request.topics.iter().map(to_change).collect();
+        let mut changes = Vec::with_capacity(request.topics.len());
+        for topic in &request.topics {
+            changes.push(to_change(topic));
+            pace().await;
+        }
         let is_forming = changes.iter().any(|change| error_code(change) == KafkaError::NOT_CONTROLLER);
         if !is_forming || state.shard.now() >= deadline || state.stops_within(FORMING_PAUSE).await {
             return changes;
@@ -82,9 +89,14 @@ async fn once_formed(
 
 /// Logs the topics that have not become what their creator asked for. A program may ignore the response, as MirrorMaker
 /// does. Only the first refusal of a request is logged.
-fn warn_of_surprises(state: &ShardState, request: &CreateTopicsRequest<'_>, outcomes: &[Result<NewTopic, Refusal>]) {
+async fn warn_of_surprises(
+    state: &ShardState,
+    request: &CreateTopicsRequest<'_>,
+    outcomes: &[Result<NewTopic, Refusal>],
+) {
     let mut has_warned = false;
     for (topic, outcome) in request.topics.iter().zip(outcomes) {
+        pace().await;
         let listed = topic.assignments.iter().next().and_then(|first| i16::try_from(first.broker_ids.len()).ok());
         let requested = listed.unwrap_or(topic.replication_factor);
         match outcome {
@@ -195,6 +207,8 @@ fn assigned(state: &ShardState, topic_request: &CreatableTopic<'_>) -> Result<Ve
             return refused(KafkaError::INVALID_REQUEST, message);
         }
     }
+    let count = topic_request.assignments.len();
+    check_count("partitions", count, TOPIC_PARTITION_COUNT_MAX as usize, KafkaError::INVALID_PARTITIONS)?;
     let mut indices = BTreeMap::new();
     for assignment in &topic_request.assignments {
         if indices.insert(assignment.partition_index, replicas::check(state, &assignment.broker_ids, &[])?).is_some() {
@@ -211,6 +225,7 @@ fn assigned(state: &ShardState, topic_request: &CreatableTopic<'_>) -> Result<Ve
 }
 
 fn configs(topic_request: &CreatableTopic<'_>) -> Result<Vec<(String, String)>, Refusal> {
+    check_count("settings", topic_request.configs.len(), CONFIG_ENTRY_COUNT_MAX, KafkaError::POLICY_VIOLATION)?;
     let mut configs = Vec::with_capacity(topic_request.configs.len());
     for config in &topic_request.configs {
         let Some(value) = config.value else {

@@ -6,12 +6,15 @@ use ouzel_protocol::kafka::{
     DeleteRecordsPartitionResponse, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopicResponse, KafkaError,
 };
 use ouzel_protocol::{ErrorCode, Offset};
+use ouzel_runtime::pace;
 
 use crate::change_log::Requester;
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::limits::LOGGED_ROW_COUNT_MAX;
+use crate::paced::Paced;
 use crate::partitions::owner;
 use crate::partitions::owners::of_owners;
 
@@ -24,6 +27,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     names::look_up(state, body.topics.iter().map(|topic| topic.name)).await;
     let mut requests = Vec::new();
     for topic in &body.topics {
+        request.pace().await;
         let topic_id = names::topic_id(connection, Operation::Delete, topic.name);
         requests.extend(topic.partitions.iter().map(|partition| {
             let to = match partition.offset {
@@ -35,7 +39,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         }));
     }
     let outcomes = of_owners(state, &requests, Err, owner::delete_records).await;
-    log(&request.requester(connection), &body, &outcomes);
+    log(&request.requester(connection), &body, &outcomes).await;
     let mut outcomes = outcomes.into_iter();
     let topics = body.topics.iter().map(|topic| DeleteRecordsTopicResponse {
         name: topic.name,
@@ -50,23 +54,26 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
             })
             .collect(),
     });
-    let response = DeleteRecordsResponse { topics: topics.collect(), ..DeleteRecordsResponse::default() };
-    ticket.respond(connection, &response)
+    ticket.respond_paced(connection, topics, |topics| DeleteRecordsResponse { topics, ..Default::default() }).await
 }
 
-/// Logs one line for each topic, because a request may have very many partitions.
-fn log(requester: &Requester, request: &DeleteRecordsRequest<'_>, outcomes: &[Result<Offset, ErrorCode>]) {
+/// Logs many partitions of a topic in one line, because a request may have very many partitions.
+async fn log(requester: &Requester, request: &DeleteRecordsRequest<'_>, outcomes: &[Result<Offset, ErrorCode>]) {
     let mut outcomes = outcomes.iter();
     for topic in &request.topics {
-        let of_topic: Vec<_> = topic.partitions.iter().zip(&mut outcomes).collect();
-        for error in [None, Some(ErrorCode::RequestTimedOut)] {
-            let alike = of_topic.iter().filter(|(_, outcome)| outcome.err() == error);
+        pace().await;
+        let of_topic: Vec<_> = topic.partitions.iter().zip(&mut outcomes).collect_paced().await;
+        let chunks = of_topic.chunks(LOGGED_ROW_COUNT_MAX);
+        for (some, error) in chunks.flat_map(|some| [(some, None), (some, Some(ErrorCode::RequestTimedOut))]) {
+            let alike = some.iter().filter(|(_, outcome)| outcome.err() == error);
             let starts: String = alike
                 .map(|(partition, outcome)| match outcome {
                     Ok(start) => format!(", partition {} before offset {start}", partition.partition_index),
                     Err(_) => format!(", partition {}", partition.partition_index),
                 })
-                .collect();
+                .collect_paced()
+                .await
+                .concat();
             if !starts.is_empty() {
                 requester.log_outcome(format_args!("delete records of topic {}{starts}", topic.name), error);
             }

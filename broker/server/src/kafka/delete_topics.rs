@@ -6,9 +6,10 @@ use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{DeletableTopic, DeleteTopicsRequest, DeleteTopicsResponse, DeletedTopic, KafkaError};
 use ouzel_protocol::{ErrorCode, TopicId};
 
-use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
+use super::refusal::{Refusal, change_all, error_code, error_message, repeated_paced};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::paced::Paced;
 use crate::shard::metadata_changes::refresh;
 
 /// First version with the field `topics` instead of `topic_names`.
@@ -31,26 +32,25 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         body.topic_names.iter().map(by_name).collect()
     };
     refresh(state).await;
-    let named: Vec<_> = topics.iter().map(|topic| named(connection, topic)).collect();
-    let repeated = repeated(named.iter().flatten().map(|(_, topic_id)| *topic_id));
+    let named: Vec<_> = topics.iter().map(|topic| named(connection, topic)).collect_paced().await;
+    let repeated = repeated_paced(named.iter().flatten().map(|(_, topic_id)| *topic_id)).await;
     let to_change = |(topic, named): (&DeletableTopic<'_>, &TopicLookup)| match named {
         Ok((_, topic_id)) if repeated.contains(topic_id) => Err(duplicate(topic)),
         Ok((name, topic_id)) => Ok(((), to_delete(topic, name, *topic_id))),
         Err(refusal) => Err(refusal.clone()),
     };
-    let changes = topics.iter().zip(&named).map(to_change).collect();
+    let changes = topics.iter().zip(&named).map(to_change);
     let outcomes = change_all(state, request.requester(connection), changes, false).await;
-    let results: Vec<DeleteResult<'_>> = topics.iter().zip(&named).zip(outcomes).map(deleted).collect();
+    let results: Vec<DeleteResult<'_>> = topics.iter().zip(&named).zip(outcomes).map(deleted).collect_paced().await;
     let responses = results.iter().map(|DeleteResult { name, topic_id, outcome }| DeletedTopic {
         name: *name,
         topic_id: *topic_id,
         error_code: error_code(outcome),
         error_message: error_message(outcome),
     });
-    ticket.respond(
-        connection,
-        &DeleteTopicsResponse { responses: responses.collect(), ..DeleteTopicsResponse::default() },
-    )
+    ticket
+        .respond_paced(connection, responses, |responses| DeleteTopicsResponse { responses, ..Default::default() })
+        .await
 }
 
 /// Finds the topic that a request means. Returns its name and id.

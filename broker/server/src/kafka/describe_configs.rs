@@ -9,11 +9,12 @@ use ouzel_protocol::kafka::{
 };
 
 use super::config_keys::{ConfigEntry, broker_entries, cluster_entries, topic_entries};
-use super::refusal::{Refusal, error_code, error_message, known_topic, repeated};
+use super::refusal::{Refusal, error_code, error_message, known_topic, repeated_paced};
 use super::{config_resources, metadata};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::kafka::row_response::RowResponse;
+use crate::paced::Paced;
 use crate::shard::metadata_changes::refresh;
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
@@ -21,11 +22,12 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let state = &connection.state;
     refresh(state).await;
     // A resource may appear only once, because a response is many times as long as its request.
-    let repeated = repeated(body.resources.iter().map(|resource| (resource.resource_type, resource.resource_name)));
+    let repeated =
+        repeated_paced(body.resources.iter().map(|resource| (resource.resource_type, resource.resource_name))).await;
     let head = |results| DescribeConfigsResponse { results, ..DescribeConfigsResponse::default() };
     let mut response = RowResponse::begin(connection, request, ticket, body.resources.len(), head)?;
     for resource in &body.resources {
-        let outcome = describe(connection, &resource, &repeated);
+        let outcome = describe(connection, &resource, &repeated).await;
         let result = DescribedResource {
             error_code: error_code(&outcome),
             error_message: error_message(&outcome),
@@ -40,7 +42,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     response.send().await
 }
 
-fn describe(
+async fn describe(
     connection: &KafkaConnection,
     resource: &DescribeConfigsResource<'_>,
     repeated: &BTreeSet<(i8, &str)>,
@@ -70,8 +72,9 @@ fn describe(
         other => return refused(KafkaError::INVALID_REQUEST, format!("Unsupported resource type: {other}")),
     };
     if let Some(keys) = resource.configuration_keys.as_ref().filter(|keys| !keys.is_empty()) {
-        let wanted: BTreeSet<&str> = keys.iter().collect();
-        entries.retain(|entry| wanted.contains(entry.name));
+        let mut unwanted: BTreeSet<&str> = entries.iter().map(|entry| entry.name).collect();
+        keys.iter().for_each_paced(|key| _ = unwanted.remove(key)).await;
+        entries.retain(|entry| !unwanted.contains(entry.name));
     }
     Ok(entries)
 }

@@ -7,6 +7,7 @@ use ouzel_protocol::kafka::{
     ActiveProducer, DescribeProducersRequest, DescribeProducersResponse, KafkaError, ProducersPartition,
     ProducersTopicResponse,
 };
+use ouzel_runtime::pace;
 
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
@@ -30,6 +31,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     names::look_up(state, body.topics.iter().map(|topic| topic.name)).await;
     let mut requests = Vec::new();
     for topic in &body.topics {
+        request.pace().await;
         let topic_id = names::topic_id(connection, Operation::Read, topic.name);
         requests.extend(topic.partition_indexes.iter().map(|index| (names::partition_ref(topic_id, index), ())));
     }
@@ -44,8 +46,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
             .map(|(index, outcome)| partition(index, outcome))
             .collect(),
     });
-    let response = DescribeProducersResponse { topics: topics.collect(), ..DescribeProducersResponse::default() };
-    ticket.respond(connection, &response)
+    ticket.respond_paced(connection, topics, |topics| DescribeProducersResponse { topics, ..Default::default() }).await
 }
 
 /// Asks the replicas for the producers of a few partitions at a time, until the response is full.
@@ -58,6 +59,7 @@ async fn find(
     let mut outcomes = Vec::with_capacity(requests.len());
     let mut found = 0;
     for some in requests.chunks(CONCURRENT_COUNT_MAX) {
+        pace().await;
         if found >= PRODUCER_COUNT_MAX {
             outcomes.extend(some.iter().map(|_| Err(ErrorCode::PolicyViolation)));
             continue;

@@ -8,11 +8,12 @@ use std::time::Duration;
 use ouzel_broker_core::{MetadataImage, Partition};
 use ouzel_protocol::PartitionId;
 use ouzel_protocol::kafka::{ElectLeadersRequest, ElectLeadersResponse, ElectionResult, ElectionResults, KafkaError};
-use ouzel_runtime::timeout_at;
+use ouzel_runtime::{pace, timeout_at};
 
 use super::reassignments::find;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::paced::Paced;
 use crate::shard::leaders::Leaders;
 use crate::shard::topic_table::TopicTable;
 
@@ -36,41 +37,55 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         find(&image, name, index).map(|partition| judge(&image, &before, partition, body.election_type))
     };
     let named: Vec<(&str, Vec<i32>)> = match &body.topic_partitions {
-        Some(topics) => topics.iter().map(|topic| (topic.topic, topic.partitions.iter().collect())).collect(),
+        Some(topics) => {
+            topics.iter().map(|topic| (topic.topic, topic.partitions.iter().collect())).collect_paced().await
+        }
         // As in Kafka, the partitions that need no election are left out.
         None => {
-            let needed = |name, count| {
-                (0..count)
-                    .filter(|index| first(name, *index) != Ok(KafkaError::ELECTION_NOT_NEEDED))
-                    .collect::<Vec<_>>()
-            };
-            let all = image.topics().map(|topic| (&*topic.name, needed(&topic.name, topic.partitions.len() as i32)));
-            all.filter(|(_, indexes)| !indexes.is_empty()).collect()
+            let mut named = Vec::new();
+            for topic in image.topics() {
+                let is_needed = |index: &i32| first(&topic.name, *index) != Ok(KafkaError::ELECTION_NOT_NEEDED);
+                let indexes = (0..topic.partitions.len() as i32).filter_paced(is_needed).await;
+                named.extend((!indexes.is_empty()).then_some((&*topic.name, indexes)));
+                pace().await;
+            }
+            named
         }
     };
     let outcome = |name: &str, index| match (first(name, index), find(&image, name, index)) {
         (Ok(KafkaError::NONE), Ok(partition)) => progress(&state.topics, partition.partition_id),
         (first, _) => first.unwrap_or_else(|refusal| refusal.error),
     };
-    let waits = |(name, indexes): &(&str, Vec<i32>)| {
-        indexes.iter().any(|index| outcome(name, *index) == KafkaError::REQUEST_TIMED_OUT)
+    let all_elected = async {
+        for (name, index) in named.iter().flat_map(|(name, indexes)| indexes.iter().map(move |index| (*name, *index))) {
+            state.topics.until(|| outcome(name, index) != KafkaError::REQUEST_TIMED_OUT).await;
+            pace().await;
+        }
     };
     let deadline =
         state.shard.now() + Duration::from_millis(body.timeout_ms.clamp(0, WAIT_MS_MAX).unsigned_abs().into());
     // After the time-out, the response names the partitions that still wait.
-    let _ = timeout_at(&state.shard, deadline, state.topics.until(|| !named.iter().any(waits))).await;
-    let of_topic = |&(name, ref indexes): &(_, Vec<i32>)| {
+    let _ = timeout_at(&state.shard, deadline, all_elected).await;
+
+    let mut results = Vec::with_capacity(named.len());
+    for (name, indexes) in &named {
         let row = |index: &i32| ElectionResult {
             partition_id: *index,
             error_code: outcome(name, *index),
             error_message: None,
         };
-        ElectionResults { topic: name, partition_result: indexes.iter().map(row).collect() }
-    };
-    ticket.respond(
-        connection,
-        &ElectLeadersResponse { replica_election_results: named.iter().map(of_topic).collect(), ..Default::default() },
-    )
+        results.push(ElectionResults {
+            topic: name,
+            partition_result: indexes.iter().map(row).collect_paced().await.into(),
+        });
+        pace().await;
+    }
+    ticket
+        .respond_paced(connection, results.into_iter(), |replica_election_results| ElectLeadersResponse {
+            replica_election_results,
+            ..Default::default()
+        })
+        .await
 }
 
 /// Returns the reason why an election cannot or need not happen, or no error.

@@ -3,18 +3,22 @@
 //! connection keeps its session, and the memory that the session takes from the shard. Lives on the connection's shard.
 
 use std::cell::RefCell;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ouzel_protocol::IsolationLevel;
 use ouzel_protocol::access::{Operation, QuotaKey};
-use ouzel_protocol::kafka::{FetchRequest, FetchResponse, FetchTopicResponse, KafkaError};
+use ouzel_protocol::kafka::{
+    FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopic, FetchTopicResponse, KafkaError,
+};
+use ouzel_protocol::{ErrorCode, IsolationLevel};
 use ouzel_runtime::sync::Permit;
 use ouzel_runtime::{Instant, Outgoing};
 use ouzel_storage::LogOffsets;
 use smallvec::SmallVec;
 
+use super::convert::Conversion;
 use super::fetch_session::{ChangedResults, FetchSession, PartitionResult, read_request};
 use super::leader_hint::LeaderHints;
 use super::refused_response::refuse;
@@ -23,10 +27,12 @@ use super::{convert, cost, names};
 use crate::connection::request::ReceivedRequest;
 use crate::connection_error::ConnectionError;
 use crate::error_map;
+use crate::fair_semaphore::FairPermit;
 use crate::kafka::connection::KafkaConnection;
 use crate::limits;
+use crate::paced::{Paced, pace_at};
 use crate::partition_requests::{ReadOutcome, ReadRequest};
-use crate::partitions::fetch::{FetchLimits, collect, trim};
+use crate::partitions::fetch::{FetchLimits, collect, trim, withhold_denied};
 use crate::partitions::local_fetch::{FetchResults, FetchResultsGuard, LocalResult, gather, next_of};
 use crate::partitions::owner_reads::Viewer;
 use crate::shard::client_rack::ClientRack;
@@ -48,7 +54,7 @@ type PartitionList<T> = SmallVec<[T; 4]>;
 #[derive(Default)]
 pub(crate) struct SessionSlot {
     kept: RefCell<Option<FetchSession>>,
-    memory: RefCell<Option<Permit>>,
+    memory: RefCell<Option<FairPermit>>,
 }
 
 impl SessionSlot {
@@ -61,9 +67,11 @@ impl SessionSlot {
     ) -> Result<Option<FetchSession>, KafkaError> {
         let mut kept = self.kept.borrow_mut();
         let had = self.memory.take();
-        let had_bytes = had.as_ref().map_or(0, Permit::count);
+        let had_bytes = had.as_ref().map_or(0, FairPermit::count);
         drop(had);
-        let id = (state.shard.random() as i32 & i32::MAX).max(1);
+        // After a login, the session is charged to another principal, which may have no memory for it.
+        kept.take_if(|_| had_bytes > state.memory.session_bytes_free());
+        let id = session_id(state);
         let taken = FetchSession::take_up(&mut kept, fetch, topics_by, id, state.memory.session_bytes_free());
         let session = taken.as_ref().ok().and_then(Option::as_ref).or(kept.as_ref());
         let bytes = session.map_or(0, FetchSession::bytes);
@@ -76,6 +84,16 @@ impl SessionSlot {
         taken
     }
 
+    /// Replaces the session by a new one. Other sessions may take the free memory meanwhile.
+    async fn open(&self, state: &ShardState, fetch: &FetchRequest<'_>, topics_by: TopicNaming) -> Option<FetchSession> {
+        drop((self.kept.take(), self.memory.take()));
+        let session = FetchSession::open(fetch, topics_by, session_id(state), state.memory.session_bytes_free()).await;
+        let session = session.filter(|session| session.bytes() <= state.memory.session_bytes_free());
+        self.memory.replace(session.as_ref().map(|session| state.memory.session(session.bytes())));
+        state.memory_changed();
+        session
+    }
+
     /// Returns whether a request continues the session and only adds partitions or changes them.
     fn is_steady(&self, fetch: &FetchRequest<'_>) -> bool {
         let has_partitions = self.kept.borrow().as_ref().is_some_and(|session| !session.partitions().is_empty());
@@ -85,6 +103,10 @@ impl SessionSlot {
     fn put_back(&self, session: FetchSession) {
         self.kept.replace(Some(session));
     }
+}
+
+fn session_id(state: &ShardState) -> i32 {
+    (state.shard.random() as i32 & i32::MAX).max(1)
 }
 
 /// A fetch for the task of its connection.
@@ -99,15 +121,18 @@ pub(crate) fn queue(connection: &Rc<KafkaConnection>, waiting: PendingFetch) {
     if connection.fetches.push(waiting) {
         let connection = Rc::clone(connection);
         connection.state.shard.clone().spawn(async move {
+            connection.state.shard.name_turn("Fetch");
             while let Some(waiting) = connection.fetches.next().await {
                 connection.rank_task();
                 let responded = match waiting {
-                    PendingFetch::Request(request, ticket) => handle(&connection, request, ticket).await,
+                    PendingFetch::Request(request, ticket) => {
+                        connection.while_open(pin!(handle(&connection, request, ticket))).await
+                    }
                     PendingFetch::WithinSession(session, fetch_limits, ticket) => {
-                        handle_within(&connection, session, fetch_limits, ticket).await
+                        connection.while_open(pin!(handle_within(&connection, session, fetch_limits, ticket))).await
                     }
                 };
-                if let Err(error) = responded {
+                if let Err(error) = responded.flatten() {
                     connection.fail(&error);
                 }
             }
@@ -128,6 +153,9 @@ pub(crate) fn try_handle(
         return Ok(Some(request));
     };
     request.resources.work = work;
+    if fetch.topics.len().max(weight.inner_rows as usize) > limits::INLINE_PARTITION_COUNT_MAX {
+        return Ok(Some(request));
+    }
     let is_turn = connection.response_order.is_turn_of(header.slot);
     if is_turn && (fetch.session_id, fetch.session_epoch) == NO_SESSION {
         return gather_outside(connection, header, &fetch, request);
@@ -162,15 +190,21 @@ async fn handle(
     // Requests of other kinds come first. They must not wait for memory that this one holds.
     connection.response_order.turn_of(request.slot).await;
     let (fetch, weight): (FetchRequest<'_>, _) = request.weighed(&request.frame)?;
+    request.pace().await;
     match connection.state.work.grant(cost::of_weight(request.api, weight), Growth::Fixed).await {
         Ok(work) => ticket.resources.work = work,
         Err(error) => return Box::pin(refuse(connection, &request, ticket, error)).await,
     }
     let topics_by = TopicNaming::of(request.version, IDS_FROM);
     let fetch_limits = fetch_limits(&connection.state, &fetch, request.received);
-    match connection.fetch_session.take_up(&connection.state, &fetch, topics_by) {
+    let taken = if fetch.session_epoch == 0 && request.frame.len() > limits::UNPACED_BYTES_MAX {
+        Ok(Box::pin(connection.fetch_session.open(&connection.state, &fetch, topics_by)).await)
+    } else {
+        connection.fetch_session.take_up(&connection.state, &fetch, topics_by)
+    };
+    match taken {
         Err(error_code) => ticket.respond(connection, &FetchResponse { error_code, ..FetchResponse::default() }),
-        Ok(None) => handle_outside(connection, &request, topics_by, fetch_limits, ticket).await,
+        Ok(None) => handle_outside(connection, &request, &fetch, topics_by, fetch_limits, ticket).await,
         Ok(Some(session)) => {
             drop(request);
             ticket.resources.body = None;
@@ -197,26 +231,41 @@ fn fetch_limits(state: &ShardState, fetch: &FetchRequest<'_>, received: Instant)
 async fn handle_outside(
     connection: &Rc<KafkaConnection>,
     request: &KafkaRequest,
+    fetch: &FetchRequest<'_>,
     topics_by: TopicNaming,
     fetch_limits: FetchLimits,
     mut ticket: Ticket,
 ) -> Result<(), ConnectionError> {
-    let fetch: FetchRequest<'_> = request.message()?;
     let state = &connection.state;
     if topics_by == TopicNaming::Name {
         names::look_up(state, fetch.topics.iter().map(|topic| topic.topic)).await;
     }
-    let reads = read_requests(connection, &fetch, topics_by);
-    let (outcomes, permits) = collect(connection, &reads, fetch_limits).await?;
+    let mut reads = PartitionList::new();
+    for topic in &fetch.topics {
+        request.pace().await;
+        read_requests(connection, &topic, topics_by).for_each_paced(|read| reads.push(read)).await;
+    }
+    let (outcomes, permits) = collect_for_kafka(connection, &reads, fetch_limits).await?;
     let mut records = Vec::new();
     let mut partition_results = Vec::with_capacity(outcomes.len());
     for (read, outcome) in reads.iter().zip(outcomes) {
-        partition_results
-            .push(found(state, read, outcome, (topics_by, fetch_limits.viewer.isolation), &mut records).await);
+        pace_at(partition_results.len()).await;
+        partition_results.push(found(state, read, outcome, (topics_by, fetch_limits.viewer.isolation), &mut records));
     }
     ticket.resources.records =
         Some(trim(permits, partition_results.iter().map(|partition_result| partition_result.records_bytes).sum()));
-    respond_outside(connection, &fetch, partition_results.into_iter(), ticket, next_of(records, Outgoing::push))
+
+    let mut partition_results = partition_results.into_iter();
+    let mut responses = PartitionList::new();
+    let mut hints = LeaderHints::default();
+    for topic in &fetch.topics {
+        request.pace().await;
+        let rows = partition_responses(connection, request.version, &topic, &mut partition_results, &mut hints);
+        rows.for_each_paced(|response| responses.push(response)).await;
+    }
+    let mut topics = PartitionList::with_capacity(fetch.topics.len());
+    topic_responses(fetch, &responses).for_each_paced(|topic| topics.push(topic)).await;
+    respond_outside(connection, &topics, &hints, ticket, next_of(records, Outgoing::push))
 }
 
 /// Handles a request without a session, if all records are in this shard's memory and they are enough for a response.
@@ -228,7 +277,8 @@ fn gather_outside(
     request: ReceivedRequest<Option<Header>>,
 ) -> Result<Option<ReceivedRequest<Option<Header>>>, ConnectionError> {
     let topics_by = TopicNaming::of(header.version, IDS_FROM);
-    let reads = read_requests(connection, fetch, topics_by);
+    let mut reads = PartitionList::new();
+    fetch.topics.iter().for_each(|topic| reads.extend(read_requests(connection, &topic, topics_by)));
     let fetch_limits = fetch_limits(&connection.state, fetch, request.received);
     let Some((mut fetched, permits)) = gather_for_kafka(connection, reads.iter().copied(), &fetch_limits) else {
         return Ok(Some(request));
@@ -236,63 +286,99 @@ fn gather_outside(
     let mut ticket = Ticket::new(header, request.resources);
     ticket.resources.records = Some(permits);
     let FetchResults { results, pieces } = &mut *fetched;
-    let partition_results = results.iter().map(|result| result_of(result, topics_by, fetch_limits.viewer.isolation));
-    respond_outside(connection, fetch, partition_results, ticket, next_of(pieces.drain(..), Outgoing::share))
-        .map(|()| None)
+    let mut partition_results =
+        results.iter().map(|result| result_of(result, topics_by, fetch_limits.viewer.isolation));
+    let mut responses = PartitionList::new();
+    let mut hints = LeaderHints::default();
+    for topic in &fetch.topics {
+        responses.extend(partition_responses(connection, header.version, &topic, &mut partition_results, &mut hints));
+    }
+    let topics: PartitionList<_> = topic_responses(fetch, &responses).collect();
+    respond_outside(connection, &topics, &hints, ticket, next_of(pieces.drain(..), Outgoing::share)).map(|()| None)
 }
 
-/// Returns the partitions that a request names.
+/// Returns the partitions that a request names in one topic.
 fn read_requests(
     connection: &KafkaConnection,
-    fetch: &FetchRequest<'_>,
+    topic: &FetchTopic<'_>,
     topics_by: TopicNaming,
-) -> PartitionList<ReadRequest> {
-    let reads = fetch.topics.iter().flat_map(|topic| {
-        let topic_id = if topics_by == TopicNaming::Id {
-            topic.topic_id
-        } else {
-            names::topic_id(connection, Operation::Read, topic.topic)
-        };
-        topic.partitions.iter().map(|request| read_request(topic_id, &request)).collect::<PartitionList<_>>()
-    });
-    reads.collect()
+) -> impl Iterator<Item = ReadRequest> {
+    let topic_id = match topics_by {
+        TopicNaming::Id => topic.topic_id,
+        TopicNaming::Name => names::topic_id(connection, Operation::Read, topic.topic),
+    };
+    topic.partitions.iter().map(move |request| read_request(topic_id, &request))
+}
+
+/// Returns the responses for the partitions of one topic, from the next of `results`.
+fn partition_responses(
+    connection: &KafkaConnection,
+    version: i16,
+    topic: &FetchTopic<'_>,
+    results: impl Iterator<Item = PartitionResult>,
+    hints: &mut LeaderHints,
+) -> impl Iterator<Item = FetchPartitionResponse<'static>> {
+    topic.partitions.iter().zip(results).map(move |(request, found)| {
+        let mut response = found.response(request.partition);
+        if version >= HINTS_FROM {
+            response.current_leader =
+                hints.of(connection, found.error, || names::partition_ref(topic.topic_id, request.partition));
+        }
+        response
+    })
+}
+
+/// Divides the responses for all partitions of a request among its topics.
+fn topic_responses<'a>(
+    fetch: &'a FetchRequest<'a>,
+    mut rest: &'a [FetchPartitionResponse<'a>],
+) -> impl Iterator<Item = FetchTopicResponse<'a>> {
+    fetch.topics.iter().map(move |topic| {
+        let partitions = rest.split_off(..topic.partitions.len()).unwrap_or_default().into();
+        FetchTopicResponse { topic: topic.topic, topic_id: topic.topic_id, partitions }
+    })
 }
 
 /// Sends one result for each partition of the request.
 fn respond_outside(
     connection: &KafkaConnection,
-    fetch: &FetchRequest<'_>,
-    mut partition_results: impl Iterator<Item = PartitionResult>,
+    topics: &[FetchTopicResponse<'_>],
+    hints: &LeaderHints,
     ticket: Ticket,
     records: impl FnMut(&mut Outgoing, usize),
 ) -> Result<(), ConnectionError> {
-    let mut responses = PartitionList::new();
-    let mut hints = LeaderHints::default();
-    let mut records_bytes = 0;
-    for topic in &fetch.topics {
-        responses.extend(topic.partitions.iter().zip(&mut partition_results).map(|(request, found)| {
-            records_bytes += found.records_bytes;
-            let mut response = found.response(request.partition);
-            if ticket.version() >= HINTS_FROM {
-                response.current_leader =
-                    hints.of(connection, found.error, || names::partition_ref(topic.topic_id, request.partition));
-            }
-            response
-        }));
-    }
-    let mut rest = responses.as_slice();
-    let topics = fetch.topics.iter().map(|topic| {
-        let partitions = rest.split_off(..topic.partitions.len()).unwrap_or_default().into();
-        FetchTopicResponse { topic: topic.topic, topic_id: topic.topic_id, partitions }
-    });
-    let topics: PartitionList<_> = topics.collect();
     let response = FetchResponse {
-        throttle_time_ms: connection.gate.charge(QuotaKey::ConsumerByteRate, records_bytes),
-        responses: topics.as_slice().into(),
+        throttle_time_ms: connection.throttle_time_ms(QuotaKey::ConsumerByteRate),
+        responses: topics.into(),
         node_endpoints: hints.endpoints(),
         ..FetchResponse::default()
     };
     ticket.respond_with_records(connection, &response, records)
+}
+
+/// Reads as [`collect`] does, and converts native batches.
+async fn collect_for_kafka(
+    connection: &KafkaConnection,
+    reads: &[impl AsRef<ReadRequest>],
+    fetch_limits: FetchLimits,
+) -> Result<(Vec<ReadOutcome>, (Permit, FairPermit)), ConnectionError> {
+    let state = &connection.state;
+    let (mut outcomes, permits) = collect(connection, reads, fetch_limits).await?;
+    let mut conversion: Option<Conversion> = None;
+    for outcome in outcomes.iter_mut().filter(|outcome| convert::is_needed(&outcome.records)) {
+        let stored = std::mem::take(&mut outcome.records);
+        match Box::pin(conversion.get_or_insert_default().for_kafka(state, stored)).await {
+            Ok(records) => outcome.records = records,
+            Err(error) => {
+                tracing::error!(shard = state.index.0, %error, "a stored batch cannot be converted");
+                outcome.error = ErrorCode::CorruptMessage;
+            }
+        }
+    }
+    if conversion.is_some() {
+        withhold_denied(connection, reads, &mut outcomes)?;
+    }
+    Ok((outcomes, permits))
 }
 
 /// Reads as [`gather`] does, unless a batch must be converted.
@@ -300,7 +386,7 @@ fn gather_for_kafka<'c>(
     connection: &'c KafkaConnection,
     reads: impl Iterator<Item = ReadRequest> + Clone,
     fetch_limits: &FetchLimits,
-) -> Option<(FetchResultsGuard<'c>, (Permit, Permit))> {
+) -> Option<(FetchResultsGuard<'c>, (Permit, FairPermit))> {
     gather(connection, &connection.scratch.fetch_results, reads, fetch_limits, |pieces| !convert::is_needed(pieces))
 }
 
@@ -324,13 +410,14 @@ async fn handle_within(
         names::look_up(state, session.names()).await;
         session.find(state.topics.version(), |name| names::topic_id(connection, Operation::Read, name));
     }
-    let (outcomes, permits) = collect(connection, session.partitions(), fetch_limits).await?;
+    let (outcomes, permits) = collect_for_kafka(connection, session.partitions(), fetch_limits).await?;
     let mut records = Vec::new();
     let mut news = ChangedResults::new();
     for (position, outcome) in outcomes.into_iter().enumerate() {
+        pace_at(position).await;
         let read = session.partitions()[position].as_ref();
         let partition_result =
-            found(state, read, outcome, (session.topics_by(), fetch_limits.viewer.isolation), &mut records).await;
+            found(state, read, outcome, (session.topics_by(), fetch_limits.viewer.isolation), &mut records);
         if session.note(position, &partition_result) {
             news.push((position, partition_result));
         }
@@ -394,9 +481,8 @@ fn respond_news(
             }
         }
         let responses = session.responses(news, &partitions);
-        let records_bytes = news.iter().map(|(_, found)| found.records_bytes).sum();
         let response = FetchResponse {
-            throttle_time_ms: connection.gate.charge(QuotaKey::ConsumerByteRate, records_bytes),
+            throttle_time_ms: connection.throttle_time_ms(QuotaKey::ConsumerByteRate),
             session_id: session.id(),
             responses: responses.as_slice().into(),
             node_endpoints: hints.endpoints(),
@@ -409,26 +495,19 @@ fn respond_news(
     responded
 }
 
-/// Returns the result for a partition. Appends its records in Kafka's dialect to `records`.
-async fn found(
+/// Returns the result for a partition. Appends its records to `records`.
+fn found(
     state: &ShardState,
     read: &ReadRequest,
     outcome: ReadOutcome,
     (topics_by, isolation): (TopicNaming, IsolationLevel),
     records: &mut Vec<Bytes>,
 ) -> PartitionResult {
-    let ReadOutcome { error, high_watermark, last_stable, log_start, records: stored, aborted, preferred, .. } =
+    let ReadOutcome { error, high_watermark, last_stable, log_start, records: pieces, aborted, preferred, .. } =
         outcome;
     let error = match error_map::of_fetch(error, topics_by) {
         error @ KafkaError::NOT_LEADER_OR_FOLLOWER => epoch_error(state, read).unwrap_or(error),
         error => error,
-    };
-    let (error, pieces) = match convert::for_kafka(&state.shard, stored).await {
-        Ok(pieces) => (error, pieces),
-        Err(error) => {
-            tracing::error!(shard = state.index.0, %error, "a stored batch cannot be converted");
-            (KafkaError::CORRUPT_MESSAGE, Vec::new())
-        }
     };
     let records_bytes = pieces.iter().map(Bytes::len).sum();
     records.extend(pieces);

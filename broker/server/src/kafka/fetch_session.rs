@@ -20,12 +20,14 @@ use ouzel_protocol::kafka::{
     AbortedTransaction, FetchPartition, FetchPartitionResponse, FetchRequest, FetchTopicResponse, ForgottenTopic,
     KafkaError, Records,
 };
+use ouzel_protocol::limits::TOPIC_NAME_BYTES_MAX;
 use ouzel_protocol::{AbortedRange, IsolationLevel, MetadataVersion, NodeId, Offset, TopicId};
 use ouzel_storage::LogOffsets;
 use smallvec::SmallVec;
 
 use super::names;
 use crate::limits::SESSION_PARTITION_COUNT_MAX;
+use crate::paced::pace_at;
 use crate::partition_requests::{PartitionRef, ReadRequest};
 use crate::wire_protocol::TopicNaming;
 
@@ -295,6 +297,25 @@ impl FetchSession {
         Ok(if session.partitions.is_empty() { None } else { Some(session) })
     }
 
+    /// Begins a session as [`Self::take_up`] does, and lets other tasks run meanwhile.
+    pub(crate) async fn open(
+        fetch: &FetchRequest<'_>,
+        topics_by: TopicNaming,
+        id: i32,
+        bytes_max: usize,
+    ) -> Option<Self> {
+        let mut session = Self::new(id, topics_by);
+        for (position, topic) in fetch.topics.iter().enumerate() {
+            let named = NamedTopic { name: topic.topic, topic_id: topic.topic_id };
+            for (index, partition) in topic.partitions.iter().enumerate() {
+                session.add_one(named, &partition, bytes_max).ok()?;
+                pace_at(index).await;
+            }
+            pace_at(position).await;
+        }
+        Some(session)
+    }
+
     fn new(id: i32, topics_by: TopicNaming) -> Self {
         Self {
             id,
@@ -337,12 +358,19 @@ impl FetchSession {
     fn add(&mut self, fetch: &FetchRequest<'_>, bytes_max: usize) -> Result<(), SessionFull> {
         for topic in &fetch.topics {
             let named = NamedTopic { name: topic.topic, topic_id: topic.topic_id };
-            for partition_request in &topic.partitions {
-                match self.topics.get(named).and_then(|keys| keys.get(&partition_request.partition)) {
-                    Some(key) => self.update(*key, &partition_request),
-                    None => self.insert(named, &partition_request, bytes_max)?,
-                }
-            }
+            topic.partitions.iter().try_for_each(|partition| self.add_one(named, &partition, bytes_max))?;
+        }
+        Ok(())
+    }
+
+    fn add_one(&mut self, topic: NamedTopic<'_>, row: &FetchPartition, bytes_max: usize) -> Result<(), SessionFull> {
+        // No topic has such a name, and it would be compared once for each partition.
+        if topic.name.len() > TOPIC_NAME_BYTES_MAX {
+            return Err(SessionFull);
+        }
+        match self.topics.get(topic).and_then(|keys| keys.get(&row.partition)) {
+            Some(key) => self.update(*key, row),
+            None => self.insert(topic, row, bytes_max)?,
         }
         Ok(())
     }

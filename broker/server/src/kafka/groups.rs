@@ -3,6 +3,7 @@
 //! response is sent back. `ouzel_groups` decides the outcome.
 
 pub(super) mod admin;
+mod commit_plan;
 pub(super) mod commits;
 pub(super) mod consumer;
 pub(super) mod find;
@@ -16,7 +17,8 @@ use bytes::Bytes;
 use ouzel_broker_core::MetadataImage;
 use ouzel_broker_core::access::Resource;
 use ouzel_groups::GroupCoordinator;
-use ouzel_protocol::access::Operation;
+use ouzel_protocol::access::{Operation, TOKEN_USER};
+use ouzel_protocol::holders::{Holder, ON_BEHALF_MARK};
 use ouzel_protocol::kafka::{
     ApiKey, ConsumerGroupHeartbeatRequest, HeartbeatRequest, JoinGroupRequest, KafkaError, LeaveGroupRequest, Message,
     OffsetCommitRequest, OffsetDeleteRequest, RequestHeader, SyncGroupRequest, append_response,
@@ -31,6 +33,8 @@ use crate::groups::{CoordinatorRef, ensure_offsets_topic};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket, unspeakable};
+use crate::limits::UNPACED_BYTES_MAX;
+use crate::paced::{Paced, offload_if};
 use crate::shard::work_memory::{Fitted, OverBudget};
 
 /// Returns the group of a request that has only one.
@@ -72,6 +76,7 @@ struct Frame {
     client_id: String,
     /// The address in Kafka's notation: `/127.0.0.1`.
     client_host: String,
+    holder: Holder,
 }
 
 impl Frame {
@@ -84,6 +89,7 @@ impl Frame {
             body: request.body(),
             client_id: client_id.unwrap_or_default().to_owned(),
             client_host: format!("/{}", connection.peer.ip().to_canonical()),
+            holder: holder_of(connection, client_id.unwrap_or_default()),
         })
     }
 
@@ -102,6 +108,12 @@ impl Frame {
     }
 }
 
+/// Returns the holder that a request is charged to. The console has the login of the token, and names its own client.
+fn holder_of(connection: &Connection, client_id: &str) -> Holder {
+    let named = client_id.split_once(ON_BEHALF_MARK).filter(|_| connection.gate.authorizer().user() == TOKEN_USER);
+    named.map_or_else(|| connection.gate.holder(), |(_, holder)| Holder::named(holder))
+}
+
 /// Sends a request to the coordinator of its group, and responds with the result. If no coordinator is available,
 /// `refused` makes the response. If the request may create its group, it may also create `__consumer_offsets`, because
 /// native clients do not look for a coordinator first.
@@ -114,6 +126,7 @@ async fn at_group<R: Into<GroupResponse> + Send + 'static, F: Future<Output = Re
     work: impl FnOnce(CoordinatorRef, Arc<Frame>) -> F + Send + 'static,
     refused: impl Fn(&Frame, KafkaError) -> EncodeResult,
 ) -> HandlerResult {
+    request.pace().await;
     let frame = Arc::new(Frame::of(connection, request)?);
     let ready = if may_create { ensure_offsets_topic(&connection.state).await } else { Ok(()) };
     let responded = match ready {
@@ -141,6 +154,29 @@ async fn at_group<R: Into<GroupResponse> + Send + 'static, F: Future<Output = Re
     };
     ticket.respond_bytes(connection, encoded);
     Ok(())
+}
+
+/// Encodes the response to a commit from the codes of its partitions, off the shard if the request is large.
+async fn encode_codes(
+    coordinator: &CoordinatorRef,
+    frame: &Arc<Frame>,
+    codes: impl Iterator<Item = KafkaError>,
+    encode: fn(&Frame, std::vec::IntoIter<KafkaError>) -> EncodeResult,
+) -> EncodeResult {
+    let codes = codes.collect_paced().await;
+    let is_large = frame.body.len() > UNPACED_BYTES_MAX;
+    let frame = Arc::clone(frame);
+    offload_if(is_large, &coordinator.state().shard, async move { encode(&frame, codes.into_iter()) }).await
+}
+
+/// Makes the assignment of a large KIP-848 group off the shard, if one is due. The members learn it with their next
+/// heartbeats. The request waits, so that a client has no more jobs than requests.
+async fn assign_if_due(coordinator: &CoordinatorRef, frame: &Frame, group_id: &str) {
+    let Ok(Some(job)) = coordinator.direct(|groups, _| groups.begin_assignment(group_id)) else { return };
+    let image = coordinator.state().topics.image();
+    let assignment = coordinator.state().shard.offload(async move { job.run(&*image) }).await;
+    // After a failure, the next heartbeat begins anew.
+    let _ = coordinator.submit(|groups, _| ((), groups.used_by(&frame.holder).finish_assignment(group_id, assignment)));
 }
 
 /// Asks the coordinator of a group a question, and claims the work memory of its response. The question gets the bytes

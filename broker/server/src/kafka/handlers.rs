@@ -6,11 +6,11 @@ use ouzel_broker_core::access::Resource;
 use ouzel_protocol::ErrorCode;
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::ApiKey;
-use ouzel_runtime::sync::Permit;
 
 use crate::api_table::{self, Class, Need};
 use crate::connection::advertised_nodes::await_elections;
 use crate::connection_error::ConnectionError;
+use crate::fair_semaphore::FairPermit;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::groups::{admin, commits, consumer, find, members, offset_fetch, pending};
 use crate::kafka::refusal::Refusal;
@@ -32,7 +32,18 @@ pub(crate) fn handle<'a>(
     request: &'a KafkaRequest,
     ticket: Ticket,
 ) -> LocalBoxFuture<'a, HandlerResult> {
-    Box::pin(dispatch(connection, request, ticket))
+    let mut work = Box::pin(dispatch(connection, request, ticket));
+    if !is_interruptible(request.api) {
+        return work;
+    }
+    Box::pin(async move { connection.while_open(work.as_mut()).await? })
+}
+
+/// Returns whether a request ends with its connection. A change runs to its end, so that it is whole and audited.
+fn is_interruptible(api: ApiKey) -> bool {
+    // Metadata may create topics.
+    let may_change = matches!(api, ApiKey::Metadata | ApiKey::DeleteGroups | ApiKey::OffsetDelete);
+    matches!(api_table::of_kafka(api).1, Class::Description | Class::Groups) && !may_change
 }
 
 async fn dispatch(connection: &KafkaConnection, request: &KafkaRequest, mut ticket: Ticket) -> HandlerResult {
@@ -45,7 +56,7 @@ async fn dispatch(connection: &KafkaConnection, request: &KafkaRequest, mut tick
         await_elections(state).await;
     }
     let _one_of_few = wait_until_allowed(connection, request, class).await?;
-    let bytes = cost::of_request(request.api, request.version, &request.body())?;
+    let bytes = cost::of_request(request.api, request.version, &request.body()).await?;
     match state.work.grant(bytes, growth(request.api, class)).await {
         // The other members need memory for their requests. The rows of this one exist only while the coordinator reads
         // them.
@@ -90,7 +101,7 @@ async fn call_handler(connection: &KafkaConnection, request: &KafkaRequest, tick
         ApiKey::UpdateFeatures => features::update(connection, request, ticket),
         ApiKey::DescribeCluster => cluster::describe(connection, request, ticket),
         ApiKey::DescribeLogDirs => log_dirs::handle(connection, request, ticket).await,
-        ApiKey::ListPartitionReassignments => reassignments::list(connection, request, ticket),
+        ApiKey::ListPartitionReassignments => reassignments::list(connection, request, ticket).await,
         ApiKey::AlterPartitionReassignments => reassignments::alter(connection, request, ticket).await,
         ApiKey::ElectLeaders => elect_leaders::handle(connection, request, ticket).await,
         ApiKey::UnregisterBroker => cluster::unregister(connection, request, ticket).await,
@@ -154,9 +165,9 @@ async fn wait_until_allowed(
     connection: &KafkaConnection,
     request: &KafkaRequest,
     class: Class,
-) -> Result<Option<Permit>, ConnectionError> {
+) -> Result<Option<FairPermit>, ConnectionError> {
     let state = &connection.state;
-    let creates_topics = request.api == ApiKey::Metadata && metadata::creates_topics(state, &request.message()?);
+    let creates_topics = request.api == ApiKey::Metadata && metadata::creates_topics(state, &request.message()?).await;
     let one_of_few = match class {
         Class::Description if !creates_topics => Some(state.describing.acquire(1).await),
         Class::Description | Class::Change => Some(state.changing.acquire(1).await),

@@ -22,6 +22,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     names::look_up(state, body.topics.iter().map(|topic| topic.topic)).await;
     let mut requests = Vec::new();
     for topic in &body.topics {
+        request.pace().await;
         let topic_id = names::topic_id(connection, Operation::Describe, topic.topic);
         requests.extend(topic.partitions.iter().map(|partition_request| {
             // A negative epoch is invalid. It becomes the largest number, an epoch that does not exist yet.
@@ -40,8 +41,9 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
             .map(|(partition_request, end)| partition_response(&partition_request, &end))
             .collect(),
     });
-    let response = OffsetForLeaderEpochResponse { topics: topics.collect(), ..OffsetForLeaderEpochResponse::default() };
-    ticket.respond(connection, &response)
+    ticket
+        .respond_paced(connection, topics, |topics| OffsetForLeaderEpochResponse { topics, ..Default::default() })
+        .await
 }
 
 fn partition_response(partition_request: &LeaderEpochPartition, found: &EpochEnd) -> LeaderEpochPartitionResponse {

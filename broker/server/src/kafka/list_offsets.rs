@@ -12,6 +12,7 @@ use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::paced::Paced;
 use crate::partition_requests::OffsetOutcome;
 use crate::partitions::owners;
 use crate::shard::topic_table::TopicTable;
@@ -40,11 +41,13 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     names::look_up(state, body.topics.iter().map(|topic| topic.name)).await;
     let mut requests = Vec::new();
     for topic in &body.topics {
+        request.pace().await;
         let topic_id = names::topic_id(connection, Operation::Describe, topic.name);
-        requests.extend(topic.partitions.iter().map(|partition| {
+        let rows = topic.partitions.iter().map(|partition| {
             let point = Point::of(partition.timestamp, request.version);
             (names::partition_ref(topic_id, partition.partition_index), point.map_or(OffsetSpec::Latest, Point::spec))
-        }));
+        });
+        rows.for_each_paced(|row| requests.push(row)).await;
     }
     let mut outcomes =
         owners::offsets(state, &requests, IsolationLevel::from_kafka(body.isolation_level)).await.into_iter();
@@ -57,8 +60,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
             .map(|(partition, outcome)| partition_response(&state.topics, &partition, &outcome, request.version))
             .collect(),
     });
-    let response = ListOffsetsResponse { topics: topics.collect(), ..ListOffsetsResponse::default() };
-    ticket.respond(connection, &response)
+    ticket.respond_paced(connection, topics, |topics| ListOffsetsResponse { topics, ..Default::default() }).await
 }
 
 /// A point in a log that a client asks for.

@@ -9,12 +9,14 @@ use ouzel_protocol::PartitionIndex;
 use ouzel_protocol::kafka::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, KafkaError, LogDir, LogDirPartition, LogDirTopic,
 };
+use ouzel_runtime::pace;
 
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
 use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::limits::{STATUS_PARTITION_BYTES, TEXT_COPY_COUNT};
+use crate::paced::Paced;
 use crate::partition_requests::{PartitionRef, PartitionStatus};
 use crate::partitions::owners::statuses;
 use crate::shard::metadata_changes::refresh;
@@ -37,16 +39,19 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
                 return refuse(connection, request, ticket, error).await;
             }
             let all = |topic: &Arc<Topic>| (Arc::clone(topic), topic.indexed().map(|(index, _)| index.0).collect());
-            wanted.extend(image.topics().map(all));
+            wanted = image.topics().map(all).collect_paced().await;
         }
         Some(topics) => {
             // Each partition is described once, however often the request names it.
             let mut indices: BTreeMap<&str, BTreeSet<u32>> = BTreeMap::new();
             for topic in topics {
                 let known = topic.partitions.iter().filter_map(|index| u32::try_from(index).ok());
-                indices.entry(topic.topic).or_default().extend(known);
+                let of_topic = indices.entry(topic.topic).or_default();
+                known.for_each_paced(|index| _ = of_topic.insert(index)).await;
+                pace().await;
             }
             for (name, indices) in indices {
+                pace().await;
                 if let Some(topic) = names::topic(state, name) {
                     wanted.push((topic, indices.into_iter().collect()));
                 }
@@ -57,7 +62,8 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         .iter()
         .flat_map(|(topic, indices)| indices.iter().map(|index| (topic.topic_id, PartitionIndex(*index))))
         .map(|(topic_id, partition)| PartitionRef { topic_id, partition })
-        .collect();
+        .collect_paced()
+        .await;
     let mut found = partition_refs.iter().zip(statuses(state, &partition_refs).await);
     let topics: Vec<LogDirTopic<'_>> = wanted
         .iter()
@@ -69,8 +75,8 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
                 .filter_map(|(at, status)| partition_response(*at, status))
                 .collect(),
         })
-        .filter(|topic| !topic.partitions.is_empty())
-        .collect();
+        .filter_paced(|topic| !topic.partitions.is_empty())
+        .await;
     let (total_bytes, usable_bytes) = match request.version {
         WITH_VOLUME.. => {
             let fs = state.shard.fs();

@@ -20,6 +20,7 @@ use crate::kafka::names;
 use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::kafka::row_response::RowResponse;
+use crate::paced::{Paced, pace_at};
 use crate::shard::metadata_changes::{create_with_defaults, refresh};
 use crate::shard::state::ShardState;
 
@@ -42,16 +43,22 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
             if let Err(error) = ticket.claim(connection, 2 * image.topics().count() * size_of::<TopicLookup>()).await {
                 return refuse(connection, request, ticket, error).await;
             }
-            let authorizer = connection.gate.authorizer();
-            image.topics().filter(|topic| authorizer.sees_topic(&topic.name)).cloned().map(TopicLookup::Known).collect()
+            let seen = image.topics().filter_paced(|topic| connection.gate.authorizer().sees_topic(&topic.name)).await;
+            seen.into_iter().cloned().map(TopicLookup::Known).collect()
         }
         Some(topics) => {
             names::look_up(state, topics.iter().filter_map(|topic| name_of(&topic))).await;
+            let is_unknown = |topic_id| state.topics.image().topic(topic_id).is_none();
+            if topics.iter().any_paced(|topic| name_of(&topic).is_none() && is_unknown(topic.topic_id)).await {
+                refresh(state).await;
+            }
             // Each topic is described once, as in Kafka, because a response can be thousands of times as long as its
             // request.
             let mut seen = BTreeSet::new();
             let mut found = Vec::new();
-            for topic in topics {
+            for (index, topic) in topics.iter().enumerate() {
+                pace_at(index).await;
+                connection.gate.check_login()?;
                 if seen.insert(topic.name.ok_or(topic.topic_id)) {
                     found.push(find(connection, request, &topic, body.allow_auto_topic_creation).await);
                 }
@@ -82,12 +89,12 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
 }
 
 /// Returns whether a request would try to create a topic now.
-pub(super) fn creates_topics(state: &ShardState, request: &MetadataRequest<'_>) -> bool {
-    let mut named = request.topics.iter().flatten().filter_map(|topic| name_of(&topic));
+pub(super) async fn creates_topics(state: &ShardState, request: &MetadataRequest<'_>) -> bool {
+    let named = request.topics.iter().flatten().filter_map(|topic| name_of(&topic));
     request.allow_auto_topic_creation
         && creates_on_first_use(state)
         && has_controller(state)
-        && named.any(|name| names::topic(state, name).is_none())
+        && named.any_paced(|name| names::topic(state, name).is_none()).await
 }
 
 /// Returns whether the settings let a request create a missing topic.
@@ -149,9 +156,6 @@ async fn find(
     };
     let Some(name) = name_of(topic_request) else {
         let topic_id = topic_request.topic_id;
-        if state.topics.image().topic(topic_id).is_none() {
-            refresh(state).await;
-        }
         if connection.gate.check_topic(Operation::Describe, topic_id).is_err() {
             return refused(KafkaError::TOPIC_AUTHORIZATION_FAILED);
         }

@@ -9,6 +9,7 @@ use ouzel_protocol::access::Operation;
 use ouzel_protocol::{LeaderEpoch, PartitionIndex, TopicId, check_topic_name};
 
 use crate::connection::Connection;
+use crate::paced::Paced;
 use crate::partition_requests::{DENIED_TOPIC, PartitionRef, UNKNOWN_TOPIC};
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
@@ -17,8 +18,7 @@ use crate::shard::state::ShardState;
 /// asks once before it calls a topic unknown).
 pub(crate) async fn look_up<'a>(state: &ShardState, names: impl Iterator<Item = &'a str>) {
     let image = state.topics.image();
-    let mut names = names;
-    if names.any(|name| image.topic_named(name).is_none() && check_topic_name(name).is_ok()) {
+    if names.any_paced(|name| image.topic_named(name).is_none() && check_topic_name(name).is_ok()).await {
         drop(image);
         refresh(state).await;
     }

@@ -2,6 +2,7 @@
 //! *produced*. Owns the names of the topics between them. A batch is stored as it was sent, with two exceptions: the
 //! broker may set timestamps in its header, and compresses it again if the topic demands another codec.
 
+use std::pin::pin;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -23,7 +24,8 @@ use crate::connection::request::{ReceivedRequest, RequestResources};
 use crate::connection_error::ConnectionError;
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
-use crate::limits::WORK_FREE_BYTES;
+use crate::limits::{INLINE_PARTITION_COUNT_MAX, WORK_FREE_BYTES};
+use crate::paced::pace_at;
 use crate::partition_requests::{DENIED_TOPIC, TransactionProtocol, UNKNOWN_TOPIC};
 use crate::partitions::produce::{self, Batch, Targets};
 use crate::partitions::produce_queues::{
@@ -89,8 +91,6 @@ impl ProduceConnection for KafkaConnection {
     fn respond(&self, pending: PendingProduce<ProduceContext>, appends: &[PartitionAppend]) {
         let PendingProduce { acks, resources, request: ProduceContext { header, topics }, .. } = pending;
         let ticket = Ticket::new(header, resources);
-        let throttle_time_ms =
-            self.gate.charge(QuotaKey::ProducerByteRate, appends.iter().map(|append| append.bytes).sum());
         if acks == 0 {
             ticket.respond_nothing(self);
         } else {
@@ -113,7 +113,7 @@ impl ProduceConnection for KafkaConnection {
             let response = ProduceResponse {
                 responses: responses.as_slice().into(),
                 node_endpoints: hints.endpoints(),
-                throttle_time_ms,
+                throttle_time_ms: self.throttle_time_ms(QuotaKey::ProducerByteRate),
             };
             if let Err(error) = ticket.respond(self, &response) {
                 self.fail(&error);
@@ -148,8 +148,12 @@ pub(crate) fn try_dispatch(
     frame: &[u8],
 ) -> Result<Option<ReceivedRequest<Option<Header>>>, ConnectionError> {
     let (produce, weight): (ProduceRequest<'_>, _) = header.weighed(frame)?;
+    connection.check_awaited(produce.acks != 0, produce.timeout_ms.unsigned_abs())?;
     let bytes = cost::of_weight(header.api, weight);
-    if refusal(connection, &produce).is_some() || must_wait_for_fetches(connection, header, bytes) {
+    if produce.topic_data.len() > INLINE_PARTITION_COUNT_MAX
+        || refusal(connection, &produce).is_some()
+        || must_wait_for_fetches(connection, header, bytes)
+    {
         return Ok(Some(request));
     }
     let state = &connection.state;
@@ -185,6 +189,7 @@ pub(crate) async fn dispatch(
     refused: Option<ErrorCode>,
 ) -> Result<(), ConnectionError> {
     let (produce, weight): (ProduceRequest<'_>, _) = request.weighed(&request.frame)?;
+    connection.check_awaited(produce.acks != 0, produce.timeout_ms.unsigned_abs())?;
     let state = &connection.state;
     let parked_count = produce.transactional_id.map_or(0, |_| weight.inner_rows as usize);
     let bytes = cost::of_weight(request.api, weight) + parked_count * crate::limits::PARKED_BATCH_BYTES;
@@ -203,9 +208,11 @@ pub(crate) async fn dispatch(
     let mut batches = Vec::with_capacity(weight.inner_rows as usize);
     let mut topics = connection.take_topics();
     for topic in &produce.topic_data {
+        request.pace().await;
         let topic_id = topic_id(connection, &topic, header.version);
         topics.push(&topic);
         for partition in &topic.partition_data {
+            pace_at(batches.len()).await;
             let records = partition.records.bytes().and_then(|records| range_in(&request.frame, records));
             let bytes = records.map_or_else(Bytes::new, |range| request.frame.slice(range));
             batches.push(Batch { at: names::partition_ref(topic_id, partition.index), bytes, refused });
@@ -217,8 +224,8 @@ pub(crate) async fn dispatch(
         topics,
         ReceivedRequest { header: Some(header), received: request.received, resources },
     );
-    produce::dispatch(connection, pending, batches, parse(&produce, header.version)).await;
-    Ok(())
+    let parse = parse(&produce, header.version);
+    connection.while_producing(pending.acks, pin!(produce::dispatch(connection, pending, batches, parse))).await
 }
 
 /// Returns the id of a topic. Batches that come before their topic must not be overtaken either (rule J17).
@@ -266,7 +273,10 @@ fn pending_produce(
 }
 
 /// Returns the check of a batch by the rules of the Kafka protocol.
-fn parse(produce: &ProduceRequest<'_>, version: i16) -> impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode> + use<> {
+fn parse(
+    produce: &ProduceRequest<'_>,
+    version: i16,
+) -> impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode> + Copy + use<> {
     let has_id = produce.transactional_id.is_some();
     move |bytes| match check_records(Some(bytes), version) {
         Ok(header) if header.is_transactional() && !has_id => Err(ErrorCode::TransactionalIdAuthorizationFailed),

@@ -45,13 +45,13 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         node_id: node(advertised.id),
         listeners: [QuorumListener { name, host: &advertised.host, port: advertised.port }].into(),
     });
-    let response = DescribeQuorumResponse {
+    let head = |topics| DescribeQuorumResponse {
         error_code: KafkaError::NONE,
         error_message: None,
-        topics: topics.collect(),
+        topics,
         nodes: nodes.collect(),
     };
-    ticket.respond(connection, &response)
+    ticket.respond_paced(connection, topics, head).await
 }
 
 fn describe<'a>(state: &ShardState, voters: &[NodeId]) -> QuorumPartitionResponse<'a> {

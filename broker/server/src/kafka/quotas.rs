@@ -14,6 +14,7 @@ use crate::kafka::connection::KafkaConnection;
 use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::limits::TEXT_COPY_COUNT;
+use crate::paced::Paced;
 use crate::shard::metadata_changes::refresh;
 
 /// Work memory of the quotas of one entity without its names, in bytes.
@@ -39,7 +40,7 @@ pub(super) async fn describe(
     }
     refresh(&connection.state).await;
     let image = connection.state.topics.image();
-    let matching: Vec<_> = image.access().quotas().filter(|(entity, _)| matches(&body, entity)).collect();
+    let matching: Vec<_> = image.access().quotas().filter_paced(|(entity, _)| matches(&body, entity)).await;
     let name_bytes =
         |entity: &QuotaEntity| entity.parts().filter_map(|(_, name)| name.as_option()).map(str::len).sum::<usize>();
     let bytes = matching.iter().map(|(entity, _)| ENTITY_BYTES + TEXT_COPY_COUNT * name_bytes(entity)).sum();
@@ -53,8 +54,11 @@ pub(super) async fn describe(
             .map(|(key, rate)| QuotaValue { key: <&str>::from(key), value: Float64(*rate as f64) })
             .collect(),
     });
-    let response =
-        DescribeClientQuotasResponse { error_message: None, entries: Some(entries.collect()), ..Default::default() };
+    let response = DescribeClientQuotasResponse {
+        error_message: None,
+        entries: Some(entries.collect_paced().await.into()),
+        ..Default::default()
+    };
     ticket.respond(connection, &response)
 }
 
@@ -72,14 +76,26 @@ fn matches(filter: &DescribeClientQuotasRequest<'_>, entity: &QuotaEntity) -> bo
 
 pub(super) async fn alter(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let body: AlterClientQuotasRequest<'_> = request.message()?;
-    let changes = body.entries.iter().map(|entry| command(change_of(&entry)?)).collect();
+    let effective = body.entries.iter().filter(|entry| !removes_address_quotas(entry));
+    let changes = effective.map(|entry| command(change_of(&entry)?));
     let outcomes = change_all(&connection.state, request.requester(connection), changes, body.validate_only).await;
-    let entries = body.entries.iter().zip(&outcomes).map(|(entry, outcome)| AlteredQuotas {
-        error_code: error_code(outcome),
-        error_message: error_message(outcome),
-        entity: entry.entity,
+    let mut outcomes = outcomes.iter();
+    let entries = body.entries.iter().map(|entry| {
+        let outcome = if removes_address_quotas(&entry) { None } else { outcomes.next() };
+        AlteredQuotas {
+            error_code: outcome.map_or(KafkaError::NONE, error_code),
+            error_message: outcome.and_then(error_message),
+            entity: entry.entity,
+        }
     });
-    ticket.respond(connection, &AlterClientQuotasResponse { throttle_time_ms: 0, entries: entries.collect() })
+    ticket
+        .respond_paced(connection, entries, |entries| AlterClientQuotasResponse { entries, ..Default::default() })
+        .await
+}
+
+/// Returns whether an entry only removes quotas of an address, which this broker never has.
+fn removes_address_quotas(entry: &QuotaAlteration<'_>) -> bool {
+    entry.entity.iter().map(|part| part.entity_type).eq(["ip"]) && entry.ops.iter().all(|change| change.remove)
 }
 
 fn change_of(entry: &QuotaAlteration<'_>) -> Result<AccessChange, Refusal> {
@@ -90,7 +106,9 @@ fn change_of(entry: &QuotaAlteration<'_>) -> Result<AccessChange, Refusal> {
     if !repeated(entry.ops.iter().map(|change| change.key)).is_empty() {
         return Err(invalid("A quota must appear at most once."));
     }
-    Ok(AccessChange::SetQuotas { entity, rates: entry.ops.iter().map(rate).collect::<Result<_, _>>()? })
+    // Strimzi removes each of Kafka's quotas that a user shall not have.
+    let effective = entry.ops.iter().filter(|change| !change.remove || change.key.parse::<QuotaKey>().is_ok());
+    Ok(AccessChange::SetQuotas { entity, rates: effective.map(rate).collect::<Result<_, _>>()? })
 }
 
 fn rate(

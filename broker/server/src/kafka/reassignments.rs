@@ -10,11 +10,13 @@ use ouzel_protocol::kafka::{
     PartitionOutcome, ReassignedPartition, TopicOutcomes,
 };
 use ouzel_protocol::{NodeId, PartitionId, PartitionIndex};
+use ouzel_runtime::pace;
 
-use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
+use super::refusal::{Refusal, change_all, error_code, error_message, repeated_paced};
 use super::{metadata, replicas};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::paced::Paced;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
@@ -30,12 +32,14 @@ pub(super) async fn alter(connection: &KafkaConnection, request: &KafkaRequest, 
     let mut wishes = Vec::new();
     for topic in &body.topics {
         let rows = topic.partitions.iter();
-        wishes.extend(rows.map(|row| wish(state, topic.name, &row, allow_replication_factor_change)));
+        rows.for_each_paced(|row| wishes.push(wish(state, topic.name, &row, allow_replication_factor_change))).await;
+        pace().await;
     }
     // Only one wish for a partition could come true.
-    let repeated = repeated(wishes.iter().flatten().map(|(id, _)| *id));
+    let repeated = repeated_paced(wishes.iter().flatten().map(|(id, _)| *id)).await;
     for wish in wishes.iter_mut().filter(|wish| wish.as_ref().is_ok_and(|(id, _)| repeated.contains(id))) {
         *wish = Err(Refusal::new(KafkaError::INVALID_REQUEST, "Duplicate partition."));
+        pace().await;
     }
     // A single node has only the assignment that it has.
     let valid: Vec<_> = wishes.iter().flatten().filter(|_| !image.members().is_empty()).collect();
@@ -48,7 +52,7 @@ pub(super) async fn alter(connection: &KafkaConnection, request: &KafkaRequest, 
         None => Command::CancelMoves { seen: u64::MAX.into(), partitions: some.iter().map(|(id, _)| *id).collect() },
     };
     let chunks: Vec<_> = queued.chunks(MOVE_COUNT_MAX).chain(cancelled.chunks(MOVE_COUNT_MAX)).collect();
-    let changes = chunks.iter().map(|some| Ok(((), command(some)))).collect();
+    let changes = chunks.iter().map(|some| Ok(((), command(some))));
     let outcomes = change_all(state, request.requester(connection), changes, false).await;
     let made = chunks.iter().zip(&outcomes).flat_map(|(some, outcome)| some.iter().map(move |(id, _)| (*id, outcome)));
     let made: BTreeMap<_, _> = made.collect();
@@ -68,13 +72,14 @@ pub(super) async fn alter(connection: &KafkaConnection, request: &KafkaRequest, 
         name: topic.name,
         partitions: topic.partitions.iter().map(&mut outcome).collect(),
     });
-    let response = AlterPartitionReassignmentsResponse {
-        allow_replication_factor_change,
-        error_message: None,
-        responses: responses.collect(),
-        ..AlterPartitionReassignmentsResponse::default()
-    };
-    ticket.respond(connection, &response)
+    ticket
+        .respond_paced(connection, responses, |responses| AlterPartitionReassignmentsResponse {
+            responses,
+            allow_replication_factor_change,
+            error_message: None,
+            ..Default::default()
+        })
+        .await
 }
 
 fn wish(
@@ -106,19 +111,21 @@ pub(super) fn find<'a>(image: &'a MetadataImage, topic: &str, index: i32) -> Res
     partition.ok_or_else(|| Refusal::new(KafkaError::UNKNOWN_TOPIC_OR_PARTITION, "No such partition."))
 }
 
-pub(super) fn list(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn list(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let body: ListPartitionReassignmentsRequest<'_> = request.message()?;
     let image = connection.state.topics.image();
     let mut ids: Vec<PartitionId> = image.moves().map(|(id, _)| id).filter(|_| body.topics.is_none()).collect();
     for topic in body.topics.iter().flatten() {
-        let named = topic.partition_indexes.iter().filter_map(|index| find(&image, topic.name, index).ok());
-        ids.extend(named.map(|partition| partition.partition_id));
+        let id_of = |index| find(&image, topic.name, index).ok().map(|partition| partition.partition_id);
+        topic.partition_indexes.iter().for_each_paced(|index| ids.extend(id_of(index))).await;
+        pace().await;
     }
     ids.sort_unstable();
     ids.dedup();
     let mut topics = BTreeMap::<&str, Vec<_>>::new();
-    for (moving, (topic, index, partition)) in ids.into_iter().filter_map(|id| image.move_of(id).zip(image.locate(id)))
-    {
+    for id in ids {
+        pace().await;
+        let Some((moving, (topic, index, partition))) = image.move_of(id).zip(image.locate(id)) else { continue };
         let present = image.replicas(partition);
         let only_in = |nodes: &[NodeId], others: &[NodeId]| {
             nodes.iter().filter(|node| !others.contains(node)).copied().map(metadata::node).collect()
@@ -130,8 +137,12 @@ pub(super) fn list(connection: &KafkaConnection, request: &KafkaRequest, ticket:
             removing_replicas: only_in(present, &moving.nodes),
         });
     }
-    let topics =
-        topics.into_iter().map(|(name, partitions)| MovingTopic { name, partitions: partitions.into() }).collect();
+    let topics = topics.into_iter().map(|(name, partitions)| MovingTopic { name, partitions: partitions.into() });
     ticket
-        .respond(connection, &ListPartitionReassignmentsResponse { error_message: None, topics, ..Default::default() })
+        .respond_paced(connection, topics, |topics| ListPartitionReassignmentsResponse {
+            topics,
+            error_message: None,
+            ..Default::default()
+        })
+        .await
 }

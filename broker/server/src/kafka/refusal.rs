@@ -4,13 +4,17 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ouzel_broker_core::limits::PARTITION_COUNT_MAX;
 use ouzel_broker_core::{Command, MetadataError, StateKind, Topic};
 use ouzel_protocol::kafka::KafkaError;
 use ouzel_protocol::{ErrorCode, check_topic_name};
+use ouzel_runtime::pace;
 
 use crate::change_log::Requester;
 use crate::error_map;
 use crate::kafka::names;
+use crate::limits::INLINE_PLACEMENT_COUNT_MAX;
+use crate::paced::{Paced, offload_if};
 use crate::security::authorizer::Denial;
 use crate::shard::metadata_changes;
 use crate::shard::state::ShardState;
@@ -77,27 +81,46 @@ pub(super) fn error_message<T>(outcome: &Result<T, Refusal>) -> Option<&str> {
 pub(super) async fn change_all<T>(
     state: &ShardState,
     requester: Requester,
-    changes: Vec<Result<(T, Command), Refusal>>,
+    changes: impl IntoIterator<Item = Result<(T, Command), Refusal>>,
     validate_only: bool,
 ) -> Vec<Result<T, Refusal>> {
-    let mut commands = Vec::with_capacity(changes.len());
-    let mut values = Vec::with_capacity(changes.len());
+    let changes = changes.into_iter();
+    let mut commands = Vec::with_capacity(changes.size_hint().0);
+    let mut values = Vec::with_capacity(changes.size_hint().0);
+    let mut partition_count = 0;
     for change in changes {
-        values.push(change.map(|(value, command)| {
+        values.push(change.and_then(|(value, command)| {
+            partition_count += command.partition_count(&state.topics.image());
+            if partition_count > PARTITION_COUNT_MAX {
+                let message = format!("The topics of a request may have {PARTITION_COUNT_MAX} partitions in all.");
+                return Err(Refusal::new(KafkaError::POLICY_VIOLATION, message));
+            }
             commands.push(command);
-            value
+            Ok(value)
         }));
+        pace().await;
     }
+
     let made: Vec<Result<(), Refusal>> = if validate_only {
         let image = state.topics.image();
         let bytes_max = state.state_memory.usage(StateKind::Topics).bytes_max;
         let down = state.topics.nodes_down();
-        let check = |command| image.check_memory(&image.propose_without(command, &down)?, bytes_max);
-        commands.into_iter().map(|command| check(command).map_err(|error| Refusal::of_metadata(&error))).collect()
+        let holder = requester.holder.clone();
+        let check_all = async move {
+            let mut outcomes = Vec::with_capacity(commands.len());
+            for command in commands {
+                let record = image.propose_without(command.charged_to(&holder, image.level()), &down);
+                let checked = record.and_then(|record| image.check_memory(&record, bytes_max));
+                outcomes.push(checked.map_err(|error| Refusal::of_metadata(&error)));
+                pace().await;
+            }
+            outcomes
+        };
+        offload_if(partition_count > INLINE_PLACEMENT_COUNT_MAX, &state.shard, check_all).await
     } else {
         let refusal = |(code, message)| Refusal::new(error_map::kafka(code), message);
         let outcomes = metadata_changes::change_all(state, &requester, commands).await;
-        outcomes.into_iter().map(|made| made.map(drop).map_err(refusal)).collect()
+        outcomes.into_iter().map(|made| made.map(drop).map_err(refusal)).collect_paced().await
     };
     let mut made = made.into_iter();
     let outcome = |value: Result<T, Refusal>| {
@@ -105,7 +128,24 @@ pub(super) async fn change_all<T>(
         made.next().expect("each command has an outcome")?;
         Ok(value)
     };
-    values.into_iter().map(outcome).collect()
+    values.into_iter().map(outcome).collect_paced().await
+}
+
+/// Checks the length of a list within one row of a request. Such a row is handled in one turn.
+pub(super) fn check_count(what: &str, count: usize, max: usize, error: KafkaError) -> Result<(), Refusal> {
+    if count > max {
+        Err(Refusal::new(error, format!("Too many {what}: {count}, and the limit is {max}.")))
+    } else {
+        Ok(())
+    }
+}
+
+/// Returns the same as [`repeated`], for a list of any length.
+pub(super) async fn repeated_paced<T: Ord + Copy>(named: impl Iterator<Item = T>) -> BTreeSet<T> {
+    let mut seen = BTreeSet::new();
+    let mut repeated = BTreeSet::new();
+    named.for_each_paced(|name| repeated.extend((!seen.insert(name)).then_some(name))).await;
+    repeated
 }
 
 /// Returns the items that a request names more than once. A client could not tell their results in the response apart.

@@ -8,6 +8,8 @@ use ouzel_protocol::kafka::*;
 use crate::connection_error::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket, unspeakable};
+use crate::limits::UNPACED_BYTES_MAX;
+use crate::paced::offload_if;
 use crate::shard::work_memory::{Growth, OverBudget, WorkGrant};
 
 /// Most bytes of a refused row, or of a response without rows, apart from its strings.
@@ -45,7 +47,9 @@ pub(super) async fn refuse_with(
     ticket.resources.work = WorkGrant::default();
     // The response is copied when its buffer is cut to its length.
     ticket.resources.work = connection.state.work.grant(2 * bytes, Growth::Fixed).await.map_err(|_| closed())?;
-    let writer = Refused { request, error, message, bytes }.response()?.ok_or_else(closed)?;
+    let owned = (request.clone(), message.to_owned());
+    let encode = async move { Refused { request: &owned.0, error, message: &owned.1, bytes }.response() };
+    let writer = offload_if(bytes > UNPACED_BYTES_MAX, &connection.state.shard, encode).await?.ok_or_else(closed)?;
     ticket.respond_rows(connection, writer)
 }
 

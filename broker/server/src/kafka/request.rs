@@ -5,18 +5,19 @@ use std::ops::Deref;
 
 use bytes::Bytes;
 use ouzel_protocol::kafka::{
-    ApiKey, EncodeError, FRAME_LENGTH_BYTES, Gap, HeaderError, Message, RequestHeader, RowWriter, Weight,
+    ApiKey, Array, EncodeError, FRAME_LENGTH_BYTES, Field, Gap, HeaderError, Message, RequestHeader, RowWriter, Weight,
     append_response, append_response_parts,
 };
 use ouzel_protocol::native::{Api, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, error_frame, response_frame};
 use ouzel_protocol::{CorrelationId, ErrorCode};
-use ouzel_runtime::{Instant, Outgoing};
+use ouzel_runtime::{Instant, Outgoing, pace};
 
 use super::response_order::ResponseSlot;
 use crate::change_log::Requester;
 use crate::connection::request::RequestResources;
 use crate::connection_error::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
+use crate::limits::UNPACED_BYTES_MAX;
 use crate::shard::hold::Hold;
 use crate::shard::work_memory::OverBudget;
 use crate::wire_protocol::RequestKind;
@@ -79,6 +80,7 @@ impl Header {
 }
 
 /// A request whose header is decoded.
+#[derive(Clone)]
 pub(crate) struct KafkaRequest {
     pub(crate) header: Header,
     /// The request with its header, without the length before it.
@@ -104,6 +106,13 @@ impl KafkaRequest {
     /// Decodes the message, see `Header::message`.
     pub(crate) fn message<'a, M: Message<'a>>(&'a self) -> Result<M, ConnectionError> {
         self.header.message(&self.frame)
+    }
+
+    /// Lets other tasks run between two passes over a large request. Small requests keep their order.
+    pub(super) async fn pace(&self) {
+        if self.frame.len() > UNPACED_BYTES_MAX {
+            pace().await;
+        }
     }
 
     /// Returns the client that has sent this request, for the log of changes.
@@ -161,6 +170,24 @@ impl Ticket {
             out.write(|out| written = append_response(out, version, correlation_id, response));
         });
         written.map_err(|error| unspeakable(api, &error))
+    }
+
+    /// Sends a response whose rows are made and encoded one by one, while other tasks run in between. `head` puts the
+    /// array of the rows into the response. The request has the work memory for them already.
+    pub(super) async fn respond_paced<'a, M: Message<'a>, T: Field<'a> + 'a>(
+        self,
+        connection: &KafkaConnection,
+        rows: impl ExactSizeIterator<Item = T>,
+        head: impl FnOnce(Array<'a, T>) -> M,
+    ) -> HandlerResult {
+        let Header { api, version, correlation_id, .. } = self.header;
+        let unspeakable = |error| unspeakable(api, &error);
+        let mut writer = RowWriter::begin((version, correlation_id), 0, rows.len(), head).map_err(unspeakable)?;
+        for row in rows {
+            pace().await;
+            writer.push(&row).map_err(unspeakable)?;
+        }
+        self.respond_rows(connection, writer)
     }
 
     /// Sends a response whose rows are all written.

@@ -2,6 +2,7 @@
 //! memory. Owns the ticket until the response is sent. Lives on the connection's shard.
 
 use ouzel_protocol::kafka::{Array, Field, Message, RowWriter};
+use ouzel_runtime::pace;
 
 use crate::connection_error::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
@@ -42,6 +43,7 @@ impl<'c> RowResponse<'c> {
         if let Err(error) = self.ticket.claim(self.connection, bytes).await {
             self.writer = Err(error);
         }
+        pace().await;
         Ok(self.writer.is_ok())
     }
 

@@ -10,7 +10,7 @@ use ouzel_protocol::kafka::{
 };
 use ouzel_runtime::timeout_at;
 use ouzel_security::sasl::Mechanism;
-use ouzel_security::server::login::{Exchange, Identity, Progress};
+use ouzel_security::server::login::{Exchange, Identity, LoginError, Progress};
 
 use crate::connection::Connection;
 use crate::connection::frame_reader::FrameReader;
@@ -21,6 +21,7 @@ use crate::kafka::connection::KafkaConnection;
 use crate::kafka::login_state::LoginStage;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::limits::{FAILED_LOGIN_LINGER, FAILED_LOGIN_PAUSE, LOGIN_FRAME_BYTES_MAX};
+use crate::security::logins::{LoginOrigin, TOO_MANY_FAILURES};
 
 /// Longest session that a client is told, in milliseconds. A token may name any expiry.
 const LIFETIME_MS_MAX: u64 = 365 * 24 * 3600 * 1000;
@@ -116,6 +117,11 @@ async fn step(
         |reason: &dyn Display| record_failure(connection, exchange.mechanism.name(), exchange.user.as_deref(), reason);
     let is_renewal_as_another =
         |identity: &Identity| login.mechanism.get().is_some() && gate.authorizer().user() != identity.user;
+    let Some(pause) = verdict_pause(connection, &exchange, &progress) else {
+        fail(&TOO_MANY_FAILURES);
+        // Clients connect again after the end of a connection. Many give up after a refusal.
+        return Err(ConnectionError::Closed);
+    };
     match progress {
         Ok(Progress::Challenge(challenge)) => {
             // The client may give up at this challenge.
@@ -125,6 +131,10 @@ async fn step(
         }
         Ok(Progress::Success(identity, _)) if is_renewal_as_another(&identity) => fail(&"a renewal names another user"),
         Ok(Progress::Success(identity, last)) => {
+            record_success(connection, exchange.mechanism, &identity);
+            if !pause.is_zero() {
+                connection.unless_closed(state.shard.sleep(pause)).await?;
+            }
             let lifetime_ms = lifetime_ms(connection, &identity);
             gate.log_in(identity, lifetime_ms.map(Duration::from_millis));
             login.mechanism.set(Some(exchange.mechanism));
@@ -134,8 +144,27 @@ async fn step(
         Err(_) if was_refused => {}
         Err(error) => fail(&error),
     }
-    state.shard.sleep(FAILED_LOGIN_PAUSE).await;
+    connection.unless_closed(state.shard.sleep(pause.max(FAILED_LOGIN_PAUSE))).await?;
     Ok(Err(KafkaError::SASL_AUTHENTICATION_FAILED))
+}
+
+/// Returns the pause before the client may learn the result of a step; `None` if it must not learn it.
+fn verdict_pause(
+    connection: &Connection,
+    exchange: &Exchange,
+    progress: &Result<Progress, LoginError>,
+) -> Option<Duration> {
+    let is_right = match progress {
+        Ok(Progress::Success(Identity { credential: Some(_), .. }, _)) => true,
+        Err(LoginError::WrongPassword | LoginError::UnknownUser) => false,
+        _ => return Some(Duration::ZERO),
+    };
+    let user = exchange.user.as_deref().unwrap_or_default();
+    // A client that renews its session has proved this user's password before.
+    if connection.gate.authorizer().identity().is_some_and(|old| old.user == user && old.credential.is_some()) {
+        return Some(Duration::ZERO);
+    }
+    connection.state.security.verdict_pause(connection.peer.ip(), user, is_right)
 }
 
 /// Returns the time until the client must log in again; `None` for never.
@@ -144,6 +173,17 @@ fn lifetime_ms(connection: &Connection, identity: &Identity) -> Option<u64> {
     let of_token = identity.expiry.map(|expiry| expiry.saturating_mul(1000).saturating_sub(now_ms).max(1));
     let of_node = Some(connection.state.security.config.reauth_ms_max).filter(|ms| *ms > 0);
     of_token.into_iter().chain(of_node).min().map(|ms| ms.min(LIFETIME_MS_MAX))
+}
+
+fn record_success(connection: &Connection, mechanism: Mechanism, identity: &Identity) {
+    let authorizer = connection.gate.authorizer();
+    let origin = LoginOrigin {
+        address: connection.peer,
+        client_id: &authorizer.client_id,
+        mechanism: mechanism.name(),
+        port: connection.protocol.into(),
+    };
+    connection.state.security.logged_in(origin, identity);
 }
 
 fn record_failure(connection: &Connection, mechanism: &str, user: Option<&str>, reason: &dyn Display) {

@@ -18,6 +18,7 @@ use super::metadata;
 use crate::connection::advertised_nodes::{AdvertisedNode, advertised_nodes};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::paced::Paced;
 use crate::shard::metadata_changes::refresh;
 
 /// Most partitions of one page: Kafka's `max.request.partition.size.limit`.
@@ -27,45 +28,44 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let body: DescribeTopicPartitionsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
+    let image = state.topics.image();
+    let mut names = BTreeSet::new();
+    body.topics.iter().for_each_paced(|topic| _ = names.insert(topic.name)).await;
     let first = match &body.cursor {
         None => ("", 0),
         Some(cursor) => {
-            let is_asked_for = |name| body.topics.is_empty() || body.topics.iter().any(|topic| topic.name == name);
+            let is_asked_for = |name: &str| names.is_empty() || names.contains(name);
             match usize::try_from(cursor.partition_index) {
                 Ok(partition) if is_asked_for(cursor.topic_name) => (cursor.topic_name, partition),
-                _ => return ticket.respond(connection, &refused(&body)),
+                _ => return ticket.respond(connection, &refused(names)),
             }
         }
     };
     let limit = usize::try_from(body.response_partition_limit).unwrap_or(0).clamp(1, PAGE_PARTITION_COUNT_MAX);
-    let image = state.topics.image();
-    let topics: Vec<(&str, Option<&Arc<Topic>>)> = if body.topics.is_empty() {
-        let seen = image.topics().filter(|topic| connection.gate.authorizer().sees_topic(&topic.name));
-        let mut topics: Vec<_> = seen.map(|topic| (topic.name.as_str(), Some(topic))).collect();
-        topics.sort_unstable_by_key(|(name, _)| *name);
-        topics
-    } else {
-        let names: BTreeSet<&str> = body.topics.iter().map(|topic| topic.name).collect();
-        let find = |name| image.topic_named(name).filter(|_| connection.gate.authorizer().sees_topic(name));
-        names.into_iter().map(|name| (name, find(name))).collect()
-    };
+    let sees = |name: &str| connection.gate.authorizer().sees_topic(name);
+    if names.is_empty() {
+        image.topics().for_each_paced(|topic| names.extend(sees(&topic.name).then_some(topic.name.as_str()))).await;
+    }
+    let find = |name| (name, image.topic_named(name).filter(|_| sees(name)));
+    let topics: Vec<(&str, Option<&Arc<Topic>>)> = names.into_iter().map(find).collect_paced().await;
     let sizes = topics.iter().map(|(name, topic)| (*name, topic.map_or(0, |topic| topic.partitions.len())));
     let (page, next) = cut(sizes, first, limit);
     let nodes = advertised_nodes(connection);
-    let topics = page.into_iter().filter_map(|(position, partitions)| {
-        let (name, topic) = topics.get(position)?;
-        Some(topic.map_or_else(|| unknown(connection, name), |topic| known(connection, &nodes, topic, &partitions)))
+    let topics = page.into_iter().map(|(position, partitions)| {
+        let (name, topic) = topics[position];
+        topic.map_or_else(|| unknown(connection, name), |topic| known(connection, &nodes, topic, &partitions))
     });
     let next_cursor = next.map(|(topic_name, partition)| TopicPartitionsCursor {
         topic_name,
         partition_index: i32::try_from(partition).unwrap_or(i32::MAX),
     });
-    let response = DescribeTopicPartitionsResponse {
-        topics: topics.collect(),
-        next_cursor,
-        ..DescribeTopicPartitionsResponse::default()
-    };
-    ticket.respond(connection, &response)
+    ticket
+        .respond_paced(connection, topics, |topics| DescribeTopicPartitionsResponse {
+            topics,
+            next_cursor,
+            ..Default::default()
+        })
+        .await
 }
 
 /// A topic's name and the index of one of its partitions.
@@ -145,8 +145,7 @@ fn unknown<'a>(connection: &KafkaConnection, name: &'a str) -> DescribedTopic<'a
 
 /// Refuses a cursor with a negative partition index, or with a topic that the request does not name. As in Kafka, the
 /// result of each topic has the error.
-fn refused<'a>(request: &DescribeTopicPartitionsRequest<'a>) -> DescribeTopicPartitionsResponse<'a> {
-    let names: BTreeSet<&str> = request.topics.iter().map(|topic| topic.name).collect();
+fn refused(names: BTreeSet<&str>) -> DescribeTopicPartitionsResponse<'_> {
     let to_topic = |name| DescribedTopic {
         error_code: KafkaError::INVALID_REQUEST,
         name: Some(name),

@@ -3,16 +3,20 @@
 
 pub(super) mod admin;
 
-use ouzel_broker_core::ClusterKey;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use ouzel_broker_core::access::Resource;
+use ouzel_broker_core::{ClusterKey, Topic};
 use ouzel_protocol::access::{Operation, ResourceType};
 use ouzel_protocol::kafka::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, Array,
     EndTxnRequest, EndTxnResponse, InitProducerIdRequest, KafkaError, TransactionPartitionResponse, TransactionTopic,
     TransactionTopicResponse,
 };
-use ouzel_protocol::{ErrorCode, Outcome, PartitionId, ProducerIdentity};
+use ouzel_protocol::{ErrorCode, Outcome, PartitionId, PartitionIndex, ProducerIdentity};
 use ouzel_transactions::Action;
+use ouzel_transactions::limits::PARTICIPANT_COUNT_MAX;
 
 use crate::connection_error::ConnectionError;
 use crate::coordinators::partition_of;
@@ -21,6 +25,8 @@ use crate::groups::{ensure_offsets_topic, offsets_topic};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::limits::EVENT_ROW_COUNT_MAX;
+use crate::paced::Paced;
 use crate::transactions::{TransactionError, ensure_topic};
 
 /// First version of InitProducerId with PRODUCER_FENCED.
@@ -70,21 +76,53 @@ pub(super) async fn add_partitions(
 ) -> HandlerResult {
     let body: AddPartitionsToTxnRequest<'_> = request.message()?;
     let allowed = check_id(connection, Operation::Write, body.transactional_id);
-    names::look_up(&connection.state, body.topics.iter().map(|topic| topic.name)).await;
+    if allowed.is_ok() {
+        names::look_up(&connection.state, body.topics.iter().map(|topic| topic.name)).await;
+    }
     let mut found = Vec::new();
     for topic in &body.topics {
-        found.extend(
-            topic.partitions.iter().map(|index| allowed.and_then(|()| writable(connection, topic.name, index))),
-        );
+        let known = allowed.and_then(|()| writable(connection, topic.name));
+        let id_of = |index: i32| {
+            let partition = known.as_ref().map_err(|error| *error)?.partition(PartitionIndex(index.cast_unsigned()));
+            partition.map(|partition| partition.partition_id).ok_or(KafkaError::UNKNOWN_TOPIC_OR_PARTITION)
+        };
+        topic.partitions.iter().for_each_paced(|index| found.push(id_of(index))).await;
+        request.pace().await;
     }
-    // All partitions are added, or none.
-    let action = found.iter().copied().collect::<Result<_, _>>().map_err(|_| KafkaError::OPERATION_NOT_ATTEMPTED);
-    let action = action.and_then(|partitions| {
-        Ok(Action::Add { producer: identity(body.producer_id, body.producer_epoch)?, partitions })
-    });
-    let result = ask(connection, &ticket, body.transactional_id, action, FENCED_FROM).await?;
+
+    let result = match allowed {
+        Ok(()) if found.iter().all(Result::is_ok) => {
+            add_all(connection, &ticket, &body, found.iter().flatten().copied()).await?
+        }
+        _ => Err(KafkaError::OPERATION_NOT_ATTEMPTED),
+    };
     let topics = topic_responses(&body.topics, found.into_iter().map(|found| code(found.and(result))));
-    ticket.respond(connection, &AddPartitionsToTxnResponse { topics, ..AddPartitionsToTxnResponse::default() })
+    ticket.respond_paced(connection, topics, |topics| AddPartitionsToTxnResponse { topics, ..Default::default() }).await
+}
+
+/// Adds partitions in as many events as they need. After an error, those of earlier events only get a needless marker.
+async fn add_all(
+    connection: &KafkaConnection,
+    ticket: &Ticket,
+    body: &AddPartitionsToTxnRequest<'_>,
+    partitions: impl Iterator<Item = PartitionId>,
+) -> Result<ProducerResult, ConnectionError> {
+    let mut distinct = BTreeSet::new();
+    partitions.for_each_paced(|id| _ = distinct.insert(id)).await;
+    if distinct.len() > PARTICIPANT_COUNT_MAX {
+        return Ok(Err(KafkaError::POLICY_VIOLATION));
+    }
+
+    let mut rest = distinct.into_iter();
+    loop {
+        let partitions = rest.by_ref().take(EVENT_ROW_COUNT_MAX).collect();
+        let action =
+            identity(body.producer_id, body.producer_epoch).map(|producer| Action::Add { producer, partitions });
+        let result = ask(connection, ticket, body.transactional_id, action, FENCED_FROM).await?;
+        if result.is_err() || rest.len() == 0 {
+            return Ok(result);
+        }
+    }
 }
 
 pub(super) async fn add_offsets(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
@@ -126,7 +164,8 @@ async fn ask(
     fenced_from: i16,
 ) -> Result<ProducerResult, ConnectionError> {
     let Ok(action) = action else { return Ok(Err(code(action))) };
-    match connection.transactions.request(ticket.hold(), id, action, connection.opened).await {
+    match connection.transactions.request(ticket.hold(), id, action, connection.opened, connection.gate.holder()).await
+    {
         Ok(producer) => Ok(Ok(producer)),
         Err(TransactionError::Refused(ErrorCode::ProducerFenced)) if ticket.version() < fenced_from => {
             Ok(Err(KafkaError::INVALID_PRODUCER_EPOCH))
@@ -146,15 +185,15 @@ pub(super) fn identity(id: i64, epoch: i16) -> Result<ProducerIdentity, KafkaErr
     ProducerIdentity::from_wire(id, epoch).ok_or(KafkaError::INVALID_PRODUCER_ID_MAPPING)
 }
 
-/// Returns a partition that the client may write to.
-fn writable(connection: &KafkaConnection, name: &str, index: i32) -> Result<PartitionId, KafkaError> {
-    let at = names::partition_ref(names::topic_id(connection, Operation::Write, name), index);
+/// Returns a topic that the client may write to.
+fn writable(connection: &KafkaConnection, name: &str) -> Result<Arc<Topic>, KafkaError> {
+    let at = names::partition_ref(names::topic_id(connection, Operation::Write, name), 0);
     let image = connection.state.topics.image();
     let topic = image.topic(at.topic_id).ok_or(error_map::kafka(at.unknown_topic()))?;
     if topic.is_internal() {
         return Err(KafkaError::TOPIC_AUTHORIZATION_FAILED);
     }
-    topic.partition(at.partition).map(|partition| partition.partition_id).ok_or(KafkaError::UNKNOWN_TOPIC_OR_PARTITION)
+    Ok(Arc::clone(topic))
 }
 
 fn code<T>(result: Result<T, KafkaError>) -> KafkaError {
@@ -165,12 +204,12 @@ fn code<T>(result: Result<T, KafkaError>) -> KafkaError {
 fn topic_responses<'a>(
     topics: &Array<'a, TransactionTopic<'a>>,
     mut codes: impl Iterator<Item = KafkaError>,
-) -> Array<'a, TransactionTopicResponse<'a>> {
-    let of_topic = |topic: TransactionTopic<'a>| {
+) -> impl ExactSizeIterator<Item = TransactionTopicResponse<'a>> {
+    let of_topic = move |topic: TransactionTopic<'a>| {
         let rows = topic.partitions.iter().zip(&mut codes);
         let partitions =
             rows.map(|(partition_index, error_code)| TransactionPartitionResponse { partition_index, error_code });
         TransactionTopicResponse { name: topic.name, partitions: partitions.collect() }
     };
-    topics.iter().map(of_topic).collect()
+    topics.iter().map(of_topic)
 }

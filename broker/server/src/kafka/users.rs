@@ -13,10 +13,11 @@ use ouzel_protocol::kafka::{
 use ouzel_security::scram::SaltedPassword;
 
 use super::acls::command;
-use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
+use super::refusal::{Refusal, change_all, error_code, error_message, repeated, repeated_paced};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::kafka::row_response::RowResponse;
+use crate::paced::Paced;
 use crate::shard::metadata_changes::refresh;
 
 pub(super) async fn describe(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
@@ -24,8 +25,9 @@ pub(super) async fn describe(connection: &KafkaConnection, request: &KafkaReques
     refresh(&connection.state).await;
     let image = connection.state.topics.image();
     let named = || body.users.iter().flatten().map(|user| user.name);
-    let repeated = repeated(named());
-    let mut users: BTreeSet<&str> = named().collect();
+    let repeated = repeated_paced(named()).await;
+    let mut users = BTreeSet::new();
+    named().for_each_paced(|user| _ = users.insert(user)).await;
     if users.is_empty() {
         users.extend(image.access().users().map(|(user, _)| user));
     }
@@ -63,16 +65,21 @@ type UserRows<'a> = (Vec<i8>, Vec<CredentialUpsertion<'a>>);
 pub(super) async fn alter(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let body: AlterUserScramCredentialsRequest<'_> = request.message()?;
     let mut users: BTreeMap<&str, UserRows<'_>> = BTreeMap::new();
-    body.deletions.iter().for_each(|row| users.entry(row.name).or_default().0.push(row.mechanism));
-    body.upsertions.iter().for_each(|row| users.entry(row.name).or_default().1.push(row));
-    let changes = users.iter().map(|(user, rows)| command(change_of(user, rows)?)).collect();
+    body.deletions.iter().for_each_paced(|row| users.entry(row.name).or_default().0.push(row.mechanism)).await;
+    body.upsertions.iter().for_each_paced(|row| users.entry(row.name).or_default().1.push(row)).await;
+    let changes = users.iter().map(|(user, rows)| command(change_of(user, rows)?));
     let outcomes = change_all(&connection.state, request.requester(connection), changes, false).await;
     let results = users.keys().zip(&outcomes).map(|(user, outcome)| AlteredUser {
         user,
         error_code: error_code(outcome),
         error_message: error_message(outcome),
     });
-    ticket.respond(connection, &AlterUserScramCredentialsResponse { throttle_time_ms: 0, results: results.collect() })
+    ticket
+        .respond_paced(connection, results, |results| AlterUserScramCredentialsResponse {
+            results,
+            ..Default::default()
+        })
+        .await
 }
 
 fn change_of(user: &str, (deleted, set): &UserRows<'_>) -> Result<AccessChange, Refusal> {

@@ -16,7 +16,7 @@ use crate::transactions::ShardCoordinators;
 /// The state of one native connection.
 pub(crate) struct NativeConnection {
     connection: Rc<Connection>,
-    coordinators: Rc<ShardCoordinators>,
+    pub(super) coordinators: Rc<ShardCoordinators>,
     /// The same connection for the handlers of Kafka's requests, once it sends one.
     kafka: OnceCell<Rc<KafkaConnection>>,
     /// Its produce requests between dispatch and response.

@@ -5,7 +5,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ouzel_protocol::IsolationLevel;
-use ouzel_protocol::access::QuotaKey;
 use ouzel_protocol::native::{
     FetchPartition, FetchRequest, FetchResultHeader, FetchView, FrameHeader, append_fetch_response,
     append_fetch_trailer,
@@ -140,7 +139,6 @@ fn respond(
     (results, trailer): (impl ExactSizeIterator<Item = FetchResultHeader> + Clone, &[u8]),
     records: impl FnOnce(&mut Outgoing),
 ) {
-    connection.gate.charge(QuotaKey::ConsumerByteRate, results.clone().map(|result| result.records_bytes).sum());
     connection.responses.push(|out| {
         let before = out.len();
         out.write(|out| append_fetch_response(out, header.correlation, results, trailer.len()));

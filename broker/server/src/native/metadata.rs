@@ -14,12 +14,14 @@ use ouzel_protocol::native::{
     Api, MetadataRequest, MetadataResponse, NodeInfo, PartitionInfo, Reader, TopicInfo, response_frame,
 };
 use ouzel_protocol::{ErrorCode, TopicId, check_topic_name};
+use ouzel_runtime::pace;
 
 use crate::connection::advertised_nodes::{AdvertisedNode, advertised_nodes};
 use crate::connection::request::Request;
 use crate::connection_error::ConnectionError;
 use crate::limits::TEXT_COPY_COUNT;
 use crate::native::connection::NativeConnection;
+use crate::paced::Paced;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 use crate::shard::work_memory::{Growth, OverBudget, WorkGrant};
@@ -63,26 +65,33 @@ async fn described(
     let state = &connection.state;
     let is_unknown = |name: &String| check_topic_name(name).is_ok() && state.topics.image().topic_named(name).is_none();
     // Also for all topics, because this shard may not know the newest one yet.
-    if body.topics.as_ref().is_none_or(|names| names.iter().any(is_unknown)) {
+    if body.topics.is_none() || body.topics.iter().flatten().any_paced(is_unknown).await {
         refresh(state).await;
     }
     let image = state.topics.image();
     let names: Vec<&str> = match &body.topics {
         None => {
             state.work.claim(grant, image.topics().count() * TOPIC_BYTES).await?;
-            let authorizer = connection.gate.authorizer();
-            image.topics().map(|topic| topic.name.as_str()).filter(|name| authorizer.sees_topic(name)).collect()
+            image
+                .topics()
+                .map(|topic| topic.name.as_str())
+                .filter_paced(|name| connection.gate.authorizer().sees_topic(name))
+                .await
         }
         Some(names) => {
             // Each topic is returned once, because a response may be thousands of times as long as its request.
             let mut seen = BTreeSet::new();
-            names.iter().map(String::as_str).filter(|name| seen.insert(*name)).collect()
+            names.iter().map(String::as_str).filter_paced(|name| seen.insert(*name)).await
         }
     };
     let topic_bytes =
         |topic: &Arc<Topic>| topic.name.len() * TEXT_COPY_COUNT + topic.partitions.len() * PARTITION_BYTES;
-    state.work.claim(grant, names.iter().filter_map(|name| image.topic_named(name)).map(topic_bytes).sum()).await?;
-    let topics = names.iter().map(|name| named(connection, &image, name)).collect();
+    let mut topics = Vec::with_capacity(names.len());
+    for name in names {
+        state.work.claim(grant, image.topic_named(name).map_or(0, topic_bytes)).await?;
+        topics.push(named(connection, &image, name));
+        pace().await;
+    }
     let node = |AdvertisedNode { id, host, port, shard_ports, .. }| NodeInfo { node: id, host, port, shard_ports };
     let nodes = advertised_nodes(connection).into_iter().map(node).collect();
     Ok(MetadataResponse { version: image.version(), nodes, topics })

@@ -6,9 +6,9 @@
 //! connection. `timeout_ms` has no effect: `replication/proposals.rs` sets the deadline of a replicated batch. Without
 //! replicas, this node's disk acknowledges the batch, or the log is poisoned and the request fails at once.
 
+use std::pin::pin;
 use std::rc::Rc;
 
-use ouzel_protocol::access::QuotaKey;
 use ouzel_protocol::native::{
     Api, FrameHeader, ProduceRequest, ProduceResponse, ProduceResult, ProduceView, StageTimings, append_response,
 };
@@ -43,7 +43,6 @@ impl ProduceConnection for NativeConnection {
 
     fn respond(&self, pending: PendingProduce<ProduceContext>, appends: &[PartitionAppend]) {
         let PendingProduce { acks, received, resources, request: ProduceContext { header, wants_timings } } = pending;
-        self.gate.charge(QuotaKey::ProducerByteRate, appends.iter().map(|append| append.bytes).sum());
         if acks == 0 {
             return;
         }
@@ -70,6 +69,7 @@ pub(crate) fn try_dispatch(
     body: &[u8],
 ) -> Result<Option<ReceivedRequest<FrameHeader>>, ConnectionError> {
     let view = ProduceView::parse(body)?;
+    connection.check_awaited(view.acks != 0, view.timeout_ms)?;
     let Some(work) = connection.state.work.try_grant(work_bytes(&view)) else { return Ok(Some(incoming)) };
     incoming.resources.work = work;
     let mut targets = Targets::new(&connection.scratch.targets);
@@ -92,6 +92,7 @@ pub(crate) fn try_dispatch(
 pub(crate) async fn dispatch(connection: &Rc<NativeConnection>, request: Request) -> Result<(), ConnectionError> {
     let Request { header, body, received, mut resources } = request;
     let view = ProduceView::parse(&body)?;
+    connection.check_awaited(view.acks != 0, view.timeout_ms)?;
     let headers = view.partitions().filter_map(|row| ouzel_protocol::batch::parse_header(row.batch).ok());
     let parked_bytes = headers.filter(BatchHeader::is_transactional).count() * limits::PARKED_BATCH_BYTES;
     match connection.state.work.grant(work_bytes(&view) + parked_bytes, Growth::Fixed).await {
@@ -109,8 +110,9 @@ pub(crate) async fn dispatch(connection: &Rc<NativeConnection>, request: Request
         bytes: partition_request.batch,
         refused: None,
     });
-    produce::dispatch(connection, pending, batches.collect(), parse).await;
-    Ok(())
+    connection
+        .while_producing(pending.acks, pin!(produce::dispatch(connection, pending, batches.collect(), parse)))
+        .await
 }
 
 fn work_bytes(produce: &ProduceView<'_>) -> usize {

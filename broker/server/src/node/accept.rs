@@ -4,7 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use ouzel_runtime::{Listener, TaskHandle};
+use ouzel_runtime::{Listener, TaskHandle, pace};
 
 use crate::addresses::ShardListener;
 use crate::connection::Connection;
@@ -71,15 +71,18 @@ async fn accept(
     protocol: WireProtocol,
 ) {
     while !state.stopping.is_set() {
+        pace().await;
         match listener.accept().await {
             Ok((socket, peer)) => match connections.open(peer.ip(), protocol) {
                 Some(open) => {
-                    let seat = connections.seat(&socket);
+                    let seat = open.seat(&socket);
                     let state = Rc::clone(&state);
                     let coordinators = Rc::clone(&coordinators);
                     let scratch = Rc::clone(&scratch);
                     drop(state.shard.clone().spawn(async move {
-                        let Some(Opening { transport, first, gate }) = opening::open(&state, socket, seat).await else {
+                        let Some(Opening { transport, first, gate }) =
+                            opening::open(&state, socket, seat, protocol).await
+                        else {
                             return;
                         };
                         let connection = Connection::new(&state, &transport, Rc::new(gate), came_by, protocol);

@@ -185,6 +185,7 @@ struct Lifecycle {
 impl Lifecycle {
     /// Spawns a task that the shard cannot work without. If the task ends before the stop, the shard ends, and with it
     /// the broker. The thread that waits for the shard notices this.
+    #[track_caller]
     fn spawn_vital(&mut self, state: &Rc<ShardState>, name: &'static str, task: impl Future<Output = ()> + 'static) {
         let state = Rc::clone(state);
         let failed = Rc::clone(&self.failed);
@@ -272,6 +273,7 @@ impl Lifecycle {
         };
         old_files.make_way(shard, setup).await?;
         recovery::name_cluster(shard, security, &mut controller).await?;
+        recovery::note_token(security, &mut controller).await?;
         secure::follow(security, controller.image())?;
         (self.controller, self.node_state) = (Some(controller), Some((node_state, identity, old_files)));
         self.history = history;
@@ -328,7 +330,7 @@ impl Lifecycle {
         });
         state.owner_service.get_or_init(|| Rc::downgrade(&coordinators) as Weak<dyn OwnerService>);
         let ShardCoordinators { groups, transactions } = &*coordinators;
-        let connections = Rc::new(Connections::new(&state));
+        let connections = Connections::new(&state);
         state.follow_image();
         state.store.begin();
         if let Some(needs) = self.setup.descriptors {

@@ -323,6 +323,17 @@ pub(crate) async fn name_cluster(
     commit(controller, Command::NameCluster { cluster_id: ClusterId::from_random(shard.random()) }).await
 }
 
+/// Records whether a node that is still alone has a token. In a cluster, the leader does that (`plain_links.rs`).
+pub(crate) async fn note_token(security: &Security, controller: &mut Controller) -> Result<(), StartError> {
+    let image = controller.image();
+    let is_required = security.mode() != SecurityMode::Open;
+    let is_changed = !image.access().is_enforced() && image.access().is_token_required() != is_required;
+    if is_changed && image.members().is_empty() && image.level() >= FeatureLevel::HISTORY {
+        commit(controller, Command::AlterAccess { change: AccessChange::RequireToken { is_required } }).await?;
+    }
+    Ok(())
+}
+
 /// Switches to the new journals, and commits `NodeStarted`. That record raises every leader epoch (rule J10: never a
 /// second byte at an offset).
 pub(crate) async fn commit_start(

@@ -60,9 +60,5 @@ fn aliases(addresses: &Addresses) -> Vec<String> {
 /// Follows the metadata that a start has read or received. Refuses to start without a token in a secure cluster.
 pub(super) fn follow(security: &Security, image: &MetadataImage) -> Result<(), StartError> {
     security.follow(image.access());
-    if image.access().is_enforced() && security.mode() == SecurityMode::Open {
-        Err(StartError::TokenMissing)
-    } else {
-        Ok(())
-    }
+    if image.needs_token() && security.mode() == SecurityMode::Open { Err(StartError::TokenMissing) } else { Ok(()) }
 }

@@ -1,5 +1,6 @@
 //! A batch between its two moments: it is *dispatched*, and waits until it is *produced*. Lives on the owner shard.
 
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{BatchHeader, Durability, ErrorCode, LeaderEpoch};
 use ouzel_runtime::Instant;
 use ouzel_runtime::sync::oneshot;
@@ -41,11 +42,12 @@ impl DispatchedBatch {
     pub(crate) fn refused_by_owner(
         state: &ShardState,
         at: PartitionRef,
+        holder: &Holder,
         header: &BatchHeader,
         error: ErrorCode,
         now: Instant,
     ) -> Self {
-        state.refusals.borrow_mut().note_refused(at, header, error, state.shard.wall_ms());
+        state.refusals.borrow_mut().note_refused(at, holder, header, error, state.shard.wall_ms());
 
         let mut batch = Self::refused(error, now);
         if matches!(error, ErrorCode::OutOfOrderSequence | ErrorCode::UnknownProducerId)

@@ -9,6 +9,7 @@ use std::collections::btree_map::Entry;
 
 use ouzel_protocol::batch::BatchHeader;
 use ouzel_protocol::{ErrorCode, LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
+use ouzel_runtime::pace;
 use ouzel_storage::{LogOffsets, StorageError};
 
 use crate::error_map;
@@ -28,6 +29,7 @@ pub(crate) async fn ends(state: &ShardState, requests: &[(PartitionRef, LeaderEp
             Entry::Vacant(free) => *free.insert(end(state, hold, *at, *epoch).await.unwrap_or_else(EpochEnd::refused)),
         };
         ends.push(end);
+        pace().await;
     }
     ends
 }

@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 
 use futures_util::future::select_all;
-use ouzel_protocol::access::Operation;
+use ouzel_protocol::access::{Operation, QuotaKey};
 use ouzel_protocol::native::limits::FETCH_BYTES_MAX;
 use ouzel_protocol::{ErrorCode, Offset, ShardIndex};
 use ouzel_runtime::Instant;
@@ -15,7 +15,9 @@ use ouzel_runtime::sync::Permit;
 
 use crate::connection::Connection;
 use crate::connection_error::ConnectionError;
+use crate::fair_semaphore::FairPermit;
 use crate::limits;
+use crate::paced::{Paced, pace_at};
 use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::partitions::owner_reads::{self, Viewer};
 use crate::partitions::owners::{by_shard, routes};
@@ -42,25 +44,27 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
     connection: &Connection,
     requests: &[Read],
     fetch_limits: FetchLimits,
-) -> Result<(Vec<ReadOutcome>, (Permit, Permit)), ConnectionError> {
+) -> Result<(Vec<ReadOutcome>, (Permit, FairPermit)), ConnectionError> {
     let state = &connection.state;
     let FetchLimits { deadline, viewer, .. } = fetch_limits;
     let bytes_most = bytes_most(state, fetch_limits.bytes_max);
     let bytes_min = fetch_limits.bytes_min.min(bytes_most);
     let mut seen = Vec::new();
     loop {
+        let turn = connection.fetch_turn(deadline).await?;
         let mut routes = routes(state, requests.iter().map(|request| request.as_ref().at)).await;
         for (route, request) in routes.iter_mut().zip(requests).filter(|(route, _)| route.is_err()) {
             viewer.rack.route(state, request.as_ref().at).into_iter().for_each(|of_follower| *route = Ok(of_follower));
         }
         // The client's rights may have ended while the fetch was parked.
         connection.gate.check_login()?;
-        for (route, request) in routes.iter_mut().zip(requests) {
+        for (index, (route, request)) in routes.iter_mut().zip(requests).enumerate() {
+            pace_at(index).await;
             if let Err(denial) = connection.gate.check_topic(Operation::Read, request.as_ref().at.topic_id) {
                 *route = Err(denial);
             }
         }
-        let quota_bytes = connection.gate.fetch_bytes_max();
+        let quota_bytes = connection.fetch_bytes_max();
         let bytes_min = bytes_min.min(quota_bytes);
         let bytes_max = bytes_most.min(state.memory.record_bytes_fair().max(bytes_min)).min(quota_bytes);
         // Fetches that read from disk wait for each other before they take memory. Consumers at the tail can use that
@@ -74,7 +78,7 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
             read_within_memory(connection, (&routes, viewer), requests, bytes_max, quota_bytes > 0).await?;
         drop(among_few);
         connection.reads_disk.set(outcomes.iter().any(|outcome| outcome.is_from_disk));
-        let marks: Vec<Offset> = outcomes.iter().map(|outcome| outcome.end(viewer.isolation)).collect();
+        let marks: Vec<Offset> = outcomes.iter().map(|outcome| outcome.end(viewer.isolation)).collect_paced().await;
         let is_over = state.shard.now() >= deadline || state.stopping.is_set() || connection.ended.is_set();
         // The fetch was woken without new records, because the log is poisoned or closing. Waiting again would be a
         // busy loop.
@@ -83,18 +87,22 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
         let bytes_min = if is_small { bytes_min.min(1) } else { bytes_min };
         if is_over || is_futile || is_enough(requests, &outcomes, bytes_min) {
             withhold_denied(connection, requests, &mut outcomes)?;
+            // Another connection may have used the quota during the read.
+            if !connection.try_pay(QuotaKey::ConsumerByteRate, outcomes.iter().map(ReadOutcome::bytes).sum()) {
+                continue;
+            }
             let read = requests.iter().map(|request| request.as_ref().at.topic_id).zip(&outcomes);
             read.for_each(|(topic_id, outcome)| state.metrics.read(topic_id, outcome.bytes()));
             return Ok((outcomes, permits));
         }
-        drop((outcomes, permits));
+        drop((outcomes, permits, turn));
         park(connection, (&routes, viewer), requests, &marks, deadline).await;
         seen = marks;
     }
 }
 
 /// Drops the records to which the client has lost the right while the read waited for memory, a majority or the disk.
-fn withhold_denied<Read: AsRef<ReadRequest>>(
+pub(crate) fn withhold_denied<Read: AsRef<ReadRequest>>(
     connection: &Connection,
     requests: &[Read],
     outcomes: &mut [ReadOutcome],
@@ -135,7 +143,7 @@ async fn read_within_memory<Read: AsRef<ReadRequest>>(
     requests: &[Read],
     bytes_max: usize,
     at_least_one: bool,
-) -> Result<(Vec<ReadOutcome>, (Permit, Permit), bool), ConnectionError> {
+) -> Result<(Vec<ReadOutcome>, (Permit, FairPermit), bool), ConnectionError> {
     let state = &connection.state;
     let memory = &connection.state.memory;
     let bytes = bytes_max.max(first_batch_bytes(state, routes));
@@ -178,9 +186,9 @@ fn is_left_out<Read: AsRef<ReadRequest>>(requests: &[Read], outcomes: &[ReadOutc
 
 /// Releases the memory that was not needed. A first batch may be larger than all memory for records. It is sent all the
 /// same.
-pub(crate) fn trim((mut of_connection, mut of_shard): (Permit, Permit), used: usize) -> (Permit, Permit) {
-    let unused = |permit: &Permit| permit.count().saturating_sub(used);
-    drop((of_connection.split(unused(&of_connection)), of_shard.split(unused(&of_shard))));
+pub(crate) fn trim((mut of_connection, mut of_shard): (Permit, FairPermit), used: usize) -> (Permit, FairPermit) {
+    drop(of_connection.split(of_connection.count().saturating_sub(used)));
+    drop(of_shard.split(of_shard.count().saturating_sub(used)));
     (of_connection, of_shard)
 }
 
@@ -207,13 +215,16 @@ async fn read<Read: AsRef<ReadRequest>>(
     let refused = |route: &Result<Route, ErrorCode>| {
         ReadOutcome::refused(route.as_ref().err().copied().unwrap_or(ErrorCode::Unknown))
     };
-    let mut outcomes: Vec<ReadOutcome> = routes.iter().map(refused).collect();
+    let mut outcomes: Vec<ReadOutcome> = routes.iter().map(refused).collect_paced().await;
     let mut used = 0;
     let hold = Hold::begin(state);
     let large_read_deadline = state.shard.now() + limits::LARGE_READ_WAIT_MAX;
     for (shard, indices) in by_shard(routes) {
-        let requests: Vec<ReadRequest> =
-            indices.iter().filter_map(|index| requests.get(*index).map(|request| *request.as_ref())).collect();
+        let requests: Vec<ReadRequest> = indices
+            .iter()
+            .filter_map(|index| requests.get(*index).map(|request| *request.as_ref()))
+            .collect_paced()
+            .await;
         let left = bytes_max.saturating_sub(used);
         let at_least_one = at_least_one && used == 0 && state.shard.now() < large_read_deadline;
         for (index, outcome) in
@@ -266,8 +277,11 @@ async fn park<Read: AsRef<ReadRequest>>(
         waiting.push(Box::pin(state.work.until_short()));
     }
     for (shard, indices) in by_shard(routes) {
-        let beyond: Vec<(PartitionRef, Offset)> =
+        let mut beyond: Vec<(PartitionRef, Offset)> =
             indices.iter().filter_map(|index| Some((requests.get(*index)?.as_ref().at, *marks.get(*index)?))).collect();
+        // The end of a wait takes time for each other waiter of its partition, so a request waits only once for each.
+        beyond.sort_unstable_by_key(|(at, mark)| (at.topic_id, at.partition, *mark));
+        beyond.dedup_by_key(|(at, _)| *at);
         if shard == state.index {
             waiting.push(Box::pin(async move { owner_reads::park(state, viewer, &beyond, deadline).await }));
         } else {

@@ -156,13 +156,14 @@ impl PartitionLeader {
     }
 
     /// Collects the facts for the decision about a batch (rule J17).
-    fn leader_state(&self, state: &ShardState, batch: CheckedBatch<'_>) -> LeaderState {
+    fn leader_state<'a>(&self, state: &ShardState, batch: CheckedBatch<'a>) -> LeaderState<'a> {
         let Some(stamp) = batch.header.producer() else { return LeaderState::default() };
         let elected_ms = self.replica.as_ref().map(|replica| replica.leading_since_ms());
         LeaderState {
             since_ms: elected_ms.max(state.topics.unsealed_ms(self.partition.partition_id)),
             refused: state.refusals.borrow().find(self.at, stamp),
             starts_at_zero: batch.header.is_transactional() && batch.protocol == Some(TransactionProtocol::Implicit),
+            holder: Some(batch.holder),
         }
     }
 

@@ -6,12 +6,13 @@ use std::cell::{RefCell, RefMut};
 use std::ops::{Deref, DerefMut};
 
 use ouzel_protocol::ErrorCode;
-use ouzel_protocol::access::Operation;
+use ouzel_protocol::access::{Operation, QuotaKey};
 use ouzel_runtime::sync::Permit;
 use ouzel_runtime::{Outgoing, SharedSlice};
 use ouzel_storage::LogOffsets;
 
 use crate::connection::Connection;
+use crate::fair_semaphore::FairPermit;
 use crate::limits;
 use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::partitions::fetch::{FetchLimits, bytes_most, trim};
@@ -93,16 +94,19 @@ pub(crate) fn gather<'s>(
     requests: impl Iterator<Item = ReadRequest> + Clone,
     fetch_limits: &FetchLimits,
     suits: impl FnOnce(&[SharedSlice]) -> bool,
-) -> Option<(FetchResultsGuard<'s>, (Permit, Permit))> {
+) -> Option<(FetchResultsGuard<'s>, (Permit, FairPermit))> {
     let state = &connection.state;
     let mut largest = 0;
-    for request in requests.clone() {
+    for (index, request) in requests.clone().enumerate() {
+        if index == limits::INLINE_PARTITION_COUNT_MAX {
+            return None;
+        }
         connection.gate.check_topic(Operation::Read, request.at.topic_id).ok()?;
         let route = state.topics.route(request.at).ok().or_else(|| fetch_limits.viewer.rack.route(state, request.at));
         let route = route.filter(|route| route.shard == state.index)?;
         largest = largest.max(route.topic.config.rules().message_bytes_max as usize);
     }
-    let quota_bytes = Some(connection.gate.fetch_bytes_max()).filter(|bytes| *bytes > 0)?;
+    let quota_bytes = Some(connection.fetch_bytes_max()).filter(|bytes| *bytes > 0)?;
     let bytes_most = bytes_most(state, fetch_limits.bytes_max).min(quota_bytes);
     let bytes_min = fetch_limits.bytes_min.min(bytes_most);
     let bytes_max = bytes_most.min(state.memory.record_bytes_fair().max(bytes_min));
@@ -113,6 +117,9 @@ pub(crate) fn gather<'s>(
     let used = gathered.read(state, fetch_limits.viewer, requests, bytes_max)?;
     let has_error = || gathered.results.iter().any(|result| !result.error.is_none());
     if !suits(&gathered.pieces) || (used < bytes_min && !has_error() && state.shard.now() < fetch_limits.deadline) {
+        return None;
+    }
+    if !connection.try_pay(QuotaKey::ConsumerByteRate, used) {
         return None;
     }
     connection.reads_disk.set(false);

@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use ouzel_broker_core::Partition;
 use ouzel_protocol::peer::write_deletion;
 use ouzel_protocol::{ErrorCode, IsolationLevel, Offset, OffsetSpec, PartitionId, SetId};
-use ouzel_runtime::{Inbox, Instant};
+use ouzel_runtime::{Inbox, Instant, is_turn_over, pace};
 use ouzel_storage::StorageError;
 
 use crate::error_map;
@@ -28,24 +28,31 @@ use crate::shard::state::ShardState;
 use crate::shard::status;
 
 /// Appends batches in order. When this returns, their positions in the log are fixed (dispatched). Waits only for
-/// capacity in the journal and in memory. A transactional batch of a client has only its position among the batches of
-/// its producer then, and keeps its bytes until it is produced.
+/// capacity in the journal and in memory, and for its turn between two batches. A transactional batch of a client has
+/// only its position among the batches of its producer then, and keeps its bytes until it is produced.
 pub(crate) async fn append(state: &Rc<ShardState>, requests: Vec<AppendRequest>) -> Vec<DispatchedBatch> {
     let mut dispatched = Vec::with_capacity(requests.len());
     for request in requests {
+        // Unlike `pace`, this cannot end the request, whose permits must outlast the batches that are dispatched.
+        if !dispatched.is_empty() && is_turn_over() {
+            state.shard.yield_now().await;
+        }
         let taken = state.shard.now();
         let AppendRequest { at, header, .. } = request;
         if let Some((refused, stamp)) = request.refused_before.zip(header.producer()) {
-            state.refusals.borrow_mut().merge(at, stamp, refused, state.shard.wall_ms());
+            state.refusals.borrow_mut().merge(at, &request.holder, stamp, refused, state.shard.wall_ms());
         }
 
-        let appended = match header.transaction().zip(request.protocol) {
-            Some(transaction) => parked::park(state, request, transaction, taken),
-            None => append_one(state, &request, taken).await,
+        let (appended, holder) = match header.transaction().zip(request.protocol) {
+            Some(transaction) => {
+                let holder = request.holder.clone();
+                (parked::park(state, request, transaction, taken), holder)
+            }
+            None => (append_one(state, &request, taken).await, request.holder),
         };
         dispatched.push(match appended {
             Ok(batch) => DispatchedBatch { outcome: batch.outcome.appended_at(state.shard.now()), ..batch },
-            Err(error) => DispatchedBatch::refused_by_owner(state, at, &header, error, taken),
+            Err(error) => DispatchedBatch::refused_by_owner(state, at, &holder, &header, error, taken),
         });
     }
     dispatched
@@ -80,11 +87,12 @@ pub(crate) async fn offsets(
     requests: &[(PartitionRef, OffsetSpec)],
 ) -> Vec<OffsetOutcome> {
     let mut outcomes = Vec::with_capacity(requests.len());
-    for (at, spec) in requests {
-        outcomes.push(match offset_one(state, (hold, isolation), *at, *spec).await {
-            Ok(outcome) => outcome,
-            Err(error) => OffsetOutcome::refused(error),
-        });
+    // A search may read a megabyte, so a repeated row gets the same outcome.
+    for equal in requests.chunk_by(|a, b| a == b) {
+        pace().await;
+        let (at, spec) = equal[0];
+        let outcome = offset_one(state, (hold, isolation), at, spec).await.unwrap_or_else(OffsetOutcome::refused);
+        outcomes.extend(std::iter::repeat_n(outcome, equal.len()));
     }
     outcomes
 }
@@ -147,6 +155,7 @@ pub(crate) async fn delete_records(
     // The partitions are changed at the same time, so that many share one sync.
     for chunk in requests.chunks(limits::DELETING_COUNT_MAX) {
         outcomes.extend(join_all(chunk.iter().map(|(at, to)| delete_records_of(state, hold, *at, *to))).await);
+        pace().await;
     }
     outcomes
 }
@@ -243,6 +252,7 @@ pub(crate) async fn serve_produce_queue(state: Rc<ShardState>, mut inbox: Inbox<
                     // The connection may have ended. The batches are in the log all the same.
                     drop(response.send(outcomes));
                 });
+                pace().await;
             }
         }
     }

@@ -16,6 +16,7 @@ use ouzel_storage::{LogOffsets, StorageError};
 
 use crate::batch_walk::Walk;
 use crate::cluster::repair::others::{FailedRead, read_instead};
+use crate::paced::pace_at;
 use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::partitions::committed::StableRead;
 use crate::shard::client_rack::ClientRack;
@@ -46,6 +47,7 @@ pub(crate) async fn read(
     let mut prefetched = 0;
     let large_read_deadline = state.shard.now() + limits::LARGE_READ_WAIT_MAX;
     for request in requests {
+        pace_at(outcomes.len()).await;
         let left = bytes_max.saturating_sub(used).min(request.bytes_max);
         let outcome = match read_one(state, terms, request, left, at_least_one && used == 0).await {
             Ok(outcome) => outcome,

@@ -1,12 +1,15 @@
 //! Calls the owners of partitions, on any shard. Owns no state. Runs on any shard.
 
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ouzel_protocol::{ErrorCode, IsolationLevel, OffsetSpec};
-use ouzel_runtime::timeout_at;
+use ouzel_runtime::{cancel_safe, interruptible, pace, timeout_at};
 
+use crate::limits::{ABANDONED_CHECK_PAUSE, ADMIN_SLICE_COUNT};
+use crate::paced::Paced;
 use crate::partition_requests::{OffsetOutcome, PartitionRef, PartitionStatus};
 use crate::partitions::owner;
 use crate::shard::hold::Hold;
@@ -24,18 +27,18 @@ pub(crate) async fn routes(
     partitions: impl Iterator<Item = PartitionRef> + Clone,
 ) -> Vec<Result<Route, ErrorCode>> {
     let is_open = || !partitions.clone().any(|at| state.topics.is_sealed(at));
-    if !is_open() {
+    if partitions.clone().any_paced(|at| state.topics.is_sealed(at)).await {
         // After the time-out, the sealed partitions have no leader.
         let _ = timeout_at(&state.shard, state.shard.now() + SEAL_WAIT, state.topics.until(is_open)).await;
     }
-    let routes: Vec<_> = partitions.clone().map(|at| state.topics.route(at)).collect();
+    let routes: Vec<_> = partitions.clone().map(|at| state.topics.route(at)).collect_paced().await;
     let is_unknown =
         |error: &ErrorCode| matches!(error, ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition);
     if !routes.iter().any(|route| route.as_ref().err().is_some_and(is_unknown)) {
         return routes;
     }
     refresh(state).await;
-    partitions.map(|at| state.topics.route(at)).collect()
+    partitions.map(|at| state.topics.route(at)).collect_paced().await
 }
 
 /// Runs `work` on the owner of each partition. Returns the results in the order of the partition requests.
@@ -48,7 +51,7 @@ pub(crate) async fn of_owners<Argument, Outcome, Work>(
 where
     Argument: Copy + Send + 'static,
     Outcome: Clone + Send + 'static,
-    Work: AsyncFn(&ShardState, &[(PartitionRef, Argument)]) -> Vec<Outcome> + Copy + Send + 'static,
+    Work: AsyncFn(&ShardState, &[(PartitionRef, Argument)]) -> Vec<Outcome> + Clone + Send + 'static,
 {
     let routes = routes(state, requests.iter().map(|(at, _)| *at)).await;
     along(state, &routes, requests, refused, work).await
@@ -74,7 +77,7 @@ where
         let shard = image.shard_on(partition, state.node, shards).ok_or(ErrorCode::NotLeader)?;
         Ok(Route { shard, topic: Arc::clone(topic) })
     };
-    let routes: Vec<_> = requests.iter().map(route).collect();
+    let routes: Vec<_> = requests.iter().map(route).collect_paced().await;
     along(state, &routes, requests, refused, work).await
 }
 
@@ -89,18 +92,22 @@ async fn along<Argument, Outcome, Work>(
 where
     Argument: Copy + Send + 'static,
     Outcome: Clone + Send + 'static,
-    Work: AsyncFn(&ShardState, &[(PartitionRef, Argument)]) -> Vec<Outcome> + Copy + Send + 'static,
+    Work: AsyncFn(&ShardState, &[(PartitionRef, Argument)]) -> Vec<Outcome> + Clone + Send + 'static,
 {
-    let mut responses: Vec<Outcome> =
-        routes.iter().map(|route| refused(route.as_ref().err().copied().unwrap_or(ErrorCode::Unknown))).collect();
+    let mut responses: Vec<Outcome> = routes
+        .iter()
+        .map(|route| refused(route.as_ref().err().copied().unwrap_or(ErrorCode::Unknown)))
+        .collect_paced()
+        .await;
     for (shard, indices) in by_shard(routes) {
         let requests: Vec<_> = indices.iter().filter_map(|index| requested.get(*index)).copied().collect();
         let of_shard = if shard == state.index {
             work(state, &requests).await
         } else {
             let count = requests.len();
+            let work = work.clone();
             let call = async move |there: Rc<ShardState>| work(&there, &requests).await;
-            let response = state.link(shard).requests.call(state.topics.version(), call).await;
+            let response = cancel_safe(pin!(state.link(shard).requests.call(state.topics.version(), call))).await;
             response.unwrap_or_else(|_| vec![refused(ErrorCode::ShardUnavailable); count])
         };
         for (index, response) in indices.into_iter().zip(of_shard) {
@@ -129,21 +136,35 @@ pub(crate) fn by_shard(routes: &[Result<Route, ErrorCode>]) -> Vec<(ouzel_protoc
 pub(crate) async fn statuses(state: &ShardState, partitions: &[PartitionRef]) -> Vec<PartitionStatus> {
     let requests: Vec<(PartitionRef, ())> = partitions.iter().map(|at| (*at, ())).collect();
     let status = async |state: &ShardState, requests: &[(PartitionRef, ())]| {
-        let partitions: Vec<PartitionRef> = requests.iter().map(|(at, ())| *at).collect();
-        owner::status(state, &partitions)
+        let mut statuses = Vec::with_capacity(requests.len());
+        for some in requests.chunks(ADMIN_SLICE_COUNT) {
+            let partitions: Vec<PartitionRef> = some.iter().map(|(at, ())| *at).collect();
+            statuses.extend(owner::status(state, &partitions));
+            pace().await;
+        }
+        statuses
     };
     of_replicas(state, &requests, |_| PartitionStatus::OFFLINE, status).await
 }
 
-/// Looks up offsets at the owners, in the order of the partition requests.
+/// Looks up offsets at the owners, in the order of the partition requests. A search by time may take long, so an owner
+/// gives up when the returned future is dropped.
 pub(crate) async fn offsets(
     state: &ShardState,
     requests: &[(PartitionRef, OffsetSpec)],
     isolation: IsolationLevel,
 ) -> Vec<OffsetOutcome> {
     let hold = Hold::begin(state);
+    let caller = Arc::new(());
+    let waiting = Arc::downgrade(&caller);
     let look_up = async move |state: &ShardState, requests: &[(PartitionRef, OffsetSpec)]| {
-        owner::offsets(state, (hold, isolation), requests).await
+        let abandoned = async {
+            while waiting.strong_count() > 0 {
+                state.shard.sleep(ABANDONED_CHECK_PAUSE).await;
+            }
+        };
+        let found = interruptible(pin!(owner::offsets(state, (hold, isolation), requests)), pin!(abandoned)).await;
+        found.unwrap_or_default()
     };
     of_owners(state, requests, OffsetOutcome::refused, look_up).await
 }

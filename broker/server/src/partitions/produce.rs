@@ -10,30 +10,35 @@
 
 use std::cell::{RefCell, RefMut};
 use std::ops::Range;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::{Either, select};
 use ouzel_broker_core::Topic;
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::batch::{Magic, parse_header, with_append_time, with_max_timestamp};
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::kafka::range_in;
-use ouzel_protocol::records::{Inspection, InvalidRecord, RecordFault, RecordRules, recompressed};
+use ouzel_protocol::records::{Inspection, InvalidRecord, RecordFault, RecordRules};
 use ouzel_protocol::{BatchError, BatchHeader, Codec, ErrorCode, ProducerId, ShardIndex};
-use ouzel_runtime::remote_oneshot;
+use ouzel_runtime::{pace, remote_oneshot};
+use ouzel_storage::CodecRunner;
 
 use crate::connection::Connection;
 use crate::connection_error::ConnectionError;
 use crate::error_map;
+use crate::limits::INLINE_PARTITION_COUNT_MAX;
 use crate::partition_requests::{AppendOutcome, AppendRequest, CheckedBatch, NO_STAMP, PartitionRef};
 use crate::partitions::dispatched_batch::DispatchedBatch;
+use crate::partitions::inspection::{InlineInspector, InspectedBatch, inspect, read_whole};
 use crate::partitions::leader::PartitionLeader;
 use crate::partitions::owner;
 use crate::partitions::owners::{by_shard, routes};
 use crate::partitions::produce_queues::{
     DispatchedProduce, PartitionAppend, PendingProduce, ProduceConnection, RemoteAppend, respond_when_produced,
 };
-use crate::shard::inspector_pool::{InspectedBatch, Turn};
 use crate::shard::memory::BodyGrant;
 use crate::shard::queues::ProducePart;
 use crate::shard::state::ShardState;
@@ -76,11 +81,13 @@ impl<'s> Targets<'s> {
     }
 
     /// Adds a batch of `body`. Returns false if this shard does not own or know its partition, if its replica set has
-    /// no capacity, or if the client may not write now.
+    /// no capacity, if the client may not write now, or if the request is too large for one turn.
     pub(crate) fn add(&mut self, connection: &Connection, at: PartitionRef, body: &[u8], batch: &[u8]) -> bool {
         let state = &connection.state;
-        let gate = &connection.gate;
-        if gate.check_topic(Operation::Write, at.topic_id).is_err() || gate.first_batch_pause().is_some() {
+        if connection.gate.check_topic(Operation::Write, at.topic_id).is_err() {
+            return false;
+        }
+        if self.list.len() == INLINE_PARTITION_COUNT_MAX || body.len() > CodecRunner::SHARD_BATCH_BYTES_MAX {
             return false;
         }
         let Ok((owned, topic)) = state.topics.owned_with_topic(at) else { return false };
@@ -96,7 +103,7 @@ impl<'s> Targets<'s> {
     /// Inspects the records of all batches. Returns false if that takes longer than a slice, if a batch is malformed,
     /// has an invalid record, needs a pass for its oldest timestamp, must be compressed again, or needs an enrolment.
     fn inspect(&mut self, state: &ShardState, body: &[u8], now_ms: i64) -> bool {
-        let mut inspector = state.inspectors.inline();
+        let mut inspector = InlineInspector::new(state);
         self.list.iter_mut().all(|target| {
             let batch = &body[target.batch.clone()];
             let rules = target.topic.config.rules();
@@ -139,6 +146,7 @@ pub(crate) fn try_dispatch<C: ProduceConnection>(
     let mut appends = connection.producing().appends();
     // The clocks are read once for all batches, because reading them costs as much as a small append.
     let taken = state.shard.now();
+    let holder = &connection.gate.holder();
     let mut coming = targets.list.iter();
     coming.by_ref().take(LOOK_AHEAD).for_each(|target| target.partition.expect_append(target.batch.len()));
     for Target { batch, topic, partition, inspected } in &*targets.list {
@@ -148,17 +156,23 @@ pub(crate) fn try_dispatch<C: ProduceConnection>(
         let at = partition.at;
         let bytes = &body[batch.clone()];
         let reserved = partition.reserve_from(&mut reservation, bytes.len());
-        let batch = match check(state, topic, bytes, &parse) {
+        let batch = match check(state, topic, bytes).and_then(|()| parse(bytes)) {
             Ok(header) => {
-                let (header, log_append_ms) = stamp(topic, header, bytes, inspected, now_ms);
+                let log_append_ms = log_append_ms(topic, now_ms);
+                let header = stamp(header, bytes, inspected, log_append_ms);
                 let copies_min = copies_min(topic, pending.acks);
-                let checked = CheckedBatch { header: &header, bytes, copies_min, log_append_ms, protocol: None };
+                let checked =
+                    CheckedBatch { header: &header, bytes, holder, copies_min, log_append_ms, protocol: None };
                 let appended = partition.try_append(state, reserved, checked, taken);
-                appended.unwrap_or_else(|error| DispatchedBatch::refused_by_owner(state, at, &header, error, taken))
+                appended
+                    .unwrap_or_else(|error| DispatchedBatch::refused_by_owner(state, at, holder, &header, error, taken))
             }
             Err(error) => DispatchedBatch::refused(error, taken),
         };
         appends.push(PartitionAppend { at, bytes: bytes.len(), batch, invalid_records: Box::default() });
+    }
+    if !targets.list.is_empty() {
+        connection.keep_payment();
     }
     drop(targets);
     let appended = state.shard.now();
@@ -187,28 +201,25 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
     connection: &Rc<C>,
     mut pending: PendingProduce<C::Request>,
     batches: Vec<Batch>,
-    parse: impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode>,
+    parse: impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode> + Copy + Send + 'static,
 ) {
     let state = &connection.state;
-    if let Some(pause) = connection.gate.first_batch_pause() {
-        Box::pin(state.stops_within(pause)).await;
-    }
-    let mut routes = routes(state, batches.iter().map(|batch| batch.at)).await;
-    for (route, batch) in routes.iter_mut().zip(&batches) {
-        if let Err(denial) = connection.gate.check_topic(Operation::Write, batch.at.topic_id) {
-            *route = Err(denial);
-        }
-    }
+    let routes = routes(state, batches.iter().map(|batch| batch.at)).await;
     let mut appends = connection.producing().appends();
     let mut checked = Vec::with_capacity(batches.len());
     let mut checks = RequestChecks::default();
     let protocol = Some(C::transaction_protocol(&pending.request));
     let mut is_any_parked = false;
     for (Batch { at, bytes, refused }, route) in batches.into_iter().zip(&routes) {
+        pace().await;
+        let allowed = connection.gate.check_topic(Operation::Write, at.topic_id);
         let length = bytes.len();
         let header = parse_header(&bytes);
-        let request = match refused.map_or(route.as_ref().map_err(|error| *error), Err) {
-            Ok(route) => check_whole(state, (&route.topic, pending.acks), at, bytes, &mut checks, &parse).await,
+        let request = match refused.map_or(allowed, Err).and(route.as_ref().map_err(|error| *error)) {
+            Ok(route) => {
+                connection.keep_payment();
+                check_whole(state, (&route.topic, pending.acks), at, bytes, &mut checks, parse).await
+            }
             Err(error) => Err(error),
         };
         let request = match request.as_ref().ok().and_then(|request| transactional_producer(&request.header)) {
@@ -220,12 +231,21 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
             None => request,
         };
         if let (Err(error), Ok(header)) = (&request, &header) {
-            state.refusals.borrow_mut().note_refused(at, header, *error, state.shard.wall_ms());
+            state.refusals.borrow_mut().note_refused(
+                at,
+                &connection.gate.holder(),
+                header,
+                *error,
+                state.shard.wall_ms(),
+            );
         }
         let error = request.as_ref().err().copied().unwrap_or(ErrorCode::Unknown);
         let batch = DispatchedBatch::refused(error, state.shard.now());
         appends.push(PartitionAppend { at, bytes: length, batch, invalid_records: checks.take_invalid() });
-        checked.push(request.ok());
+        checked.push(request.ok().map(|request| match request.header.producer() {
+            Some(_) => AppendRequest { holder: connection.gate.holder(), ..request },
+            None => request,
+        }));
     }
     if let Err(error) = refuse_denied(connection, &mut appends, &mut checked) {
         return connection.fail(&error);
@@ -275,7 +295,7 @@ fn send_to_owner(
     outcomes
 }
 
-/// Refuses the batches whose client has lost its rights while it waited for its quota or for the checks (rule Q3).
+/// Refuses the batches whose client has lost its rights while it waited for the checks (rule Q3).
 fn refuse_denied(
     connection: &Connection,
     appends: &mut [PartitionAppend],
@@ -294,7 +314,6 @@ fn refuse_denied(
 /// The state that the checks of one request's batches share.
 #[derive(Default)]
 struct RequestChecks {
-    turn: Turn,
     /// Memory of the batches that were compressed again.
     compressed: Vec<BodyGrant>,
     /// The invalid records of the batch that was checked last.
@@ -310,17 +329,18 @@ impl RequestChecks {
         &mut self,
         state: &ShardState,
         topic: &Topic,
-        header: &BatchHeader,
-        batch: &[u8],
+        header: BatchHeader,
+        batch: &Bytes,
     ) -> Result<(Inspection, usize), ErrorCode> {
         let rules = record_rules(topic, state.shard.wall_ms());
         // The response may be ten times as long as the records, and has no grant for them.
         let room = if state.shortage().responses { 1 } else { INVALID_RECORD_COUNT_MAX };
         let room = room.saturating_sub(self.invalid_count);
-        match state.inspectors.inspect((header, batch), rules, room, &mut self.turn).await {
+        match inspect(state, (header, batch), rules, room).await {
             Ok(InspectedBatch { findings: mut inspected, invalid, unpacked_bytes }) => {
-                if needs_oldest_timestamp(topic, header) {
-                    inspected.find_oldest_timestamp(header, batch).map_err(|error| refused(&error))?;
+                if needs_oldest_timestamp(topic, &header) {
+                    let find = move |batch: &[u8]| inspected.find_oldest_timestamp(&header, batch).map(|()| inspected);
+                    inspected = read_whole(state, batch, find).await.map_err(|error| refused(&error))?;
                 }
                 let Some(fault) = inspected.fault(&rules) else { return Ok((inspected, unpacked_bytes)) };
                 self.invalid = invalid;
@@ -354,14 +374,18 @@ async fn check_whole(
     at: PartitionRef,
     mut batch: Bytes,
     checks: &mut RequestChecks,
-    parse: &impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode>,
+    parse: impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode> + Copy + Send + 'static,
 ) -> Result<AppendRequest, ErrorCode> {
-    let mut header = check(state, topic, &batch, parse)?;
-    let (inspected, unpacked_bytes) = checks.inspect(state, topic, &header, &batch).await?;
+    check(state, topic, &batch)?;
+    let mut header = read_whole(state, &batch, parse).await?;
+    let (inspected, unpacked_bytes) = checks.inspect(state, topic, header, &batch).await?;
     let rules = topic.config.rules();
     let recompression = rules.compression().filter(|(codec, _)| header.codec() != Ok(*codec));
-    // Both hold all records of a batch at once.
-    if (recompression.is_some() || rules.compaction.is_some()) && unpacked_bytes > state.inspectors.held_bytes_max() {
+    // Recompression, compaction and the conversion for a Kafka client hold all records of a batch at once.
+    let is_unpacked_whole = recompression.is_some()
+        || rules.compaction.is_some()
+        || (header.magic == Magic::Native && header.codec() != Ok(Codec::None));
+    if is_unpacked_whole && unpacked_bytes > state.work.request_bytes_max() {
         return Err(ErrorCode::MessageTooLarge);
     }
     // Only now are the records known to be valid, and their decompressed size to be within the limits.
@@ -369,19 +393,51 @@ async fn check_whole(
         if codec == Codec::None && unpacked_bytes > batch_bytes_max(state, topic) {
             return Err(ErrorCode::MessageTooLarge);
         }
-        let _admitted = state.inspectors.admit(unpacked_bytes).await;
-        let made = recompressed(&header, &batch, codec, level).map_err(|error| refused(&error))?;
-        header = check(state, topic, &made, parse)?;
+        let made = Box::pin(recompress(state, topic, (header, &batch), unpacked_bytes, (codec, level))).await?;
         // The new batch may be much larger than the old one, whose memory is granted already. Clients retry only if
         // both can fit at once.
         let can_fit = state.budget.can_hold_both(batch.len(), made.len());
         let error = if can_fit { ErrorCode::Overloaded } else { ErrorCode::MessageTooLarge };
         checks.compressed.push(state.memory.try_reserve_batch(made.len()).ok_or(error)?);
-        batch = made.into();
+        batch = made;
+        header = read_whole(state, &batch, parse).await?;
     }
-    let (header, log_append_ms) = stamp(topic, header, &batch, &inspected, state.shard.wall_ms());
+    let log_append_ms = log_append_ms(topic, state.shard.wall_ms());
+    let header = read_whole(state, &batch, move |batch| stamp(header, batch, &inspected, log_append_ms)).await;
     let copies_min = copies_min(topic, acks);
-    Ok(AppendRequest { at, header, batch, copies_min, log_append_ms, protocol: None, refused_before: None })
+    Ok(AppendRequest {
+        at,
+        header,
+        batch,
+        copies_min,
+        log_append_ms,
+        protocol: None,
+        refused_before: None,
+        holder: Holder::UNKNOWN,
+    })
+}
+
+/// Returns a batch in another codec. Gives up once the result exceeds the topic's limit, or the broker stops.
+async fn recompress(
+    state: &ShardState,
+    topic: &Topic,
+    (header, batch): (BatchHeader, &Bytes),
+    unpacked_bytes: usize,
+    compression: (Codec, Option<i32>),
+) -> Result<Bytes, ErrorCode> {
+    let bytes_max = batch_bytes_max(state, topic);
+    let made = state.codecs().run(&header, |mut workspace| {
+        let batch = batch.clone();
+        async move {
+            workspace.need_bytes(unpacked_bytes)?;
+            let unpacked = workspace.unpack(&header, &batch).await?;
+            workspace.compress(unpacked, compression, bytes_max).await
+        }
+    });
+    match select(pin!(made), pin!(state.stopping.wait())).await {
+        Either::Left((made, _)) => made.map_err(|error| refused(&error)),
+        Either::Right(_) => Err(ErrorCode::ShuttingDown),
+    }
 }
 
 /// Returns the replicas that must have a batch. Its owner asks for no more than the partition has.
@@ -389,13 +445,8 @@ fn copies_min(topic: &Topic, acks: i8) -> usize {
     if acks < 0 { topic.config.rules().in_sync_min } else { 1 }
 }
 
-/// Checks a batch on the connection's shard, before its owner gets it.
-fn check(
-    state: &ShardState,
-    topic: &Topic,
-    batch: &[u8],
-    parse: &impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode>,
-) -> Result<BatchHeader, ErrorCode> {
+/// Checks that the broker and the topic take a batch of this size now.
+fn check(state: &ShardState, topic: &Topic, batch: &[u8]) -> Result<(), ErrorCode> {
     if state.stopping.is_set() {
         return Err(ErrorCode::ShuttingDown);
     }
@@ -405,7 +456,7 @@ fn check(
     if batch.len() > batch_bytes_max(state, topic) {
         return Err(ErrorCode::MessageTooLarge);
     }
-    parse(batch)
+    Ok(())
 }
 
 /// Returns the size of the largest batch that both the cluster and the topic accept.
@@ -432,14 +483,19 @@ fn needs_oldest_timestamp(topic: &Topic, header: &BatchHeader) -> bool {
     header.magic == Magic::Native && topic.config.rules().timestamp_before_ms_max < i64::MAX
 }
 
-/// Returns the header that the stored batch gets, and the append time if the topic wants one, else [`NO_STAMP`].
-fn stamp(topic: &Topic, header: BatchHeader, batch: &[u8], inspected: &Inspection, now_ms: i64) -> (BatchHeader, i64) {
-    if topic.config.rules().is_log_append_time {
-        return (with_append_time(&header, batch, now_ms), now_ms);
+/// Returns the append time if the topic wants one, else [`NO_STAMP`].
+fn log_append_ms(topic: &Topic, now_ms: i64) -> i64 {
+    if topic.config.rules().is_log_append_time { now_ms } else { NO_STAMP }
+}
+
+/// Returns the header that the stored batch gets.
+fn stamp(header: BatchHeader, batch: &[u8], inspected: &Inspection, log_append_ms: i64) -> BatchHeader {
+    if log_append_ms != NO_STAMP {
+        return with_append_time(&header, batch, log_append_ms);
     }
     // Some producers do not set this field, but the index and every lookup by time use it.
     let newest = inspected.newest_timestamp;
-    (if newest == header.max_timestamp { header } else { with_max_timestamp(&header, batch, newest) }, NO_STAMP)
+    if newest == header.max_timestamp { header } else { with_max_timestamp(&header, batch, newest) }
 }
 
 /// Logs the reason why a batch is malformed, and returns the error for its client.

@@ -104,7 +104,7 @@ impl PartitionAppend {
                 "the batch has {bytes} bytes, and is too large for topic {name} after unpacking or recompression: this \
                  broker holds up to {} bytes of a batch unpacked, which follows from memory.bytes.max, and stores up \
                  to {}; send smaller batches",
-                state.inspectors.held_bytes_max().min(DECOMPRESSED_BYTES_MAX),
+                state.work.request_bytes_max().min(DECOMPRESSED_BYTES_MAX),
                 limit.min(state.batch_bytes_max())
             ),
             ErrorCode::InvalidTopic => format!("topic {name} is internal, and only the broker writes to it"),
@@ -209,6 +209,7 @@ pub(crate) fn respond_when_produced<C: ProduceConnection>(
 /// Finishes the requests of one queue, one after the other, until the connection ends.
 async fn serve<C: ProduceConnection>(connection: &C, queue: usize) {
     let queues = connection.producing();
+    connection.state.shard.name_turn("Produce");
     while let Some(request) = queues.queues[queue].next().await {
         let DispatchedProduce { mut pending, mut appends, remote, _compressed } = request;
         connection.rank_task();

@@ -156,12 +156,14 @@ impl Link {
         let is_heard = Rc::clone(&wire.is_heard);
         let token = wire.token.take();
         let is_admitted = || security.admits_link(token.as_ref());
+        let unproven = || io::Error::other("the link must prove the present cluster token");
         let receive_all = async {
             loop {
                 match wire.receive(FRAME_BYTES_MAX).await {
                     Err(error) => return error,
                     // Raft needs the order, so an old connection must not deliver behind a new one.
                     Ok(_) if !self.has(session) => return io::ErrorKind::ConnectionAborted.into(),
+                    Ok(_) if token.is_none() && !is_admitted() => return unproven(),
                     Ok(Message::Response(response)) => session.complete(response),
                     Ok(message) => handle(message),
                 }
@@ -169,7 +171,7 @@ impl Link {
         };
         let reason = match select(pin!(receive_all), pin!(self.watch(shard, session, &is_heard, is_admitted))).await {
             Either::Left((error, _)) => error,
-            Either::Right(_) if !is_admitted() => io::Error::other("the link must prove the present cluster token"),
+            Either::Right(_) if !is_admitted() => unproven(),
             Either::Right(_) => io::ErrorKind::TimedOut.into(),
         };
         sender.cancel();

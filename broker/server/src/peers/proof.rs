@@ -27,6 +27,10 @@ pub(crate) struct Proven {
 }
 
 impl Proven {
+    pub(crate) fn has_token(&self) -> bool {
+        self.token.is_some()
+    }
+
     fn plain(socket: Socket, unread: &[u8]) -> Self {
         Self { transport: Transport::plain(socket), token: None, unread: unread.into() }
     }
@@ -50,7 +54,7 @@ pub(crate) async fn connect(shard: &Shard, host: &str, port: u16) -> io::Result<
 }
 
 /// Proves the token to the listener, and checks its proof. A permissive node connects again without TLS if the peer has
-/// no token.
+/// no token, until the cluster requires one.
 pub(crate) async fn as_dialer(shard: &Shard, security: &Security, socket: Socket) -> io::Result<Proven> {
     let Some(keys) = security.keys() else { return Ok(Proven::plain(socket, &[])) };
     let peer = socket.peer();
@@ -65,10 +69,11 @@ pub(crate) async fn as_dialer(shard: &Shard, security: &Security, socket: Socket
     send(&transport, binding.offer(&keys.keyring)).await?;
     let proof = transport.recv_exact(BytesMut::new(), PROOF_BYTES).await.unwrap_or_default();
     let token = binding.confirm(&keys.keyring, &proof).ok_or_else(|| other_token(&keys))?;
+    security.peer_logged_in(peer, Some(token));
     Ok(Proven { transport, token: Some(token.clone()), unread: BytesMut::new() })
 }
 
-/// Checks the proof of the dialer, and proves the token to it. Records a wrong proof in the audit log.
+/// Checks the proof of the dialer, and proves the token to it. Records the outcome in the audit log.
 pub(crate) async fn as_listener(security: &Security, socket: Socket) -> io::Result<Proven> {
     let Some(keys) = security.keys() else { return Ok(Proven::plain(socket, &[])) };
     let peer = socket.peer();
@@ -82,6 +87,7 @@ pub(crate) async fn as_listener(security: &Security, socket: Socket) -> io::Resu
     if !is_tls {
         let is_admitted = security.admits_link(None);
         return if is_admitted {
+            security.peer_logged_in(peer, None);
             Ok(Proven::plain(socket, &received))
         } else {
             Err(failed(refused("the peer has no cluster token; give it --token-file")))
@@ -91,6 +97,7 @@ pub(crate) async fn as_listener(security: &Security, socket: Socket) -> io::Resu
     let (transport, binding) = bound(TlsStream::handshake(socket, session.into(), received, None).await?)?;
     let offer = transport.recv_exact(BytesMut::new(), OFFER_BYTES).await?;
     let (token, proof) = binding.accept(&keys.keyring, &offer).ok_or_else(|| failed(other_token(&keys)))?;
+    security.peer_logged_in(peer, Some(token));
     send(&transport, proof).await?;
     Ok(Proven { transport, token: Some(token.clone()), unread: BytesMut::new() })
 }

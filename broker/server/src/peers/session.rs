@@ -48,6 +48,11 @@ impl Session {
         }
     }
 
+    /// Returns whether the peer has proved no token.
+    pub(crate) fn is_plain(&self) -> bool {
+        !self.transport.has_tls()
+    }
+
     pub(crate) fn send(&self, message: Message) {
         let queue = match &message {
             Message::Raft(raft) if self.lane == Lane::Bulk => Some(raft.set),

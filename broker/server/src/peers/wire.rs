@@ -23,7 +23,7 @@ const STEP_BYTES: usize = 256 * 1024;
 pub(crate) struct Wire {
     pub(super) transport: Transport,
     /// The token that the peer has proved; `None` on a plain connection.
-    pub(super) token: Option<Token>,
+    pub(crate) token: Option<Token>,
     /// Set whenever bytes arrive.
     pub(crate) is_heard: Rc<Cell<bool>>,
     unread: BytesMut,

@@ -9,6 +9,7 @@ use ouzel_protocol::ErrorCode;
 use ouzel_protocol::access::{
     ADMIN_USER, ANONYMOUS_USER, Operation, Operations, ResourceType, TOKEN_USER, USER_PREFIX,
 };
+use ouzel_protocol::holders::Holder;
 use ouzel_security::server::login::Identity;
 
 use crate::security::audit::AuditLine;
@@ -34,6 +35,7 @@ pub struct Authorizer {
     /// `None` until the client has logged in.
     identity: Option<Identity>,
     principal: String,
+    holder: Holder,
     is_super: bool,
     address: SocketAddr,
     pub(crate) client_id: String,
@@ -55,6 +57,7 @@ impl Authorizer {
             security: Arc::clone(security),
             access,
             is_super: is_super && identity.is_some(),
+            holder: if identity.is_some() { Holder::named(&principal) } else { Holder::address(address.ip()) },
             identity,
             principal,
             address,
@@ -80,6 +83,11 @@ impl Authorizer {
     /// Returns the name of the user, which is `ANONYMOUS` without a login.
     pub fn user(&self) -> &str {
         &self.principal[USER_PREFIX.len()..]
+    }
+
+    /// Returns the holder to which shared tables charge the client's entries.
+    pub fn holder(&self) -> &Holder {
+        &self.holder
     }
 
     /// Returns the principal for the audit log; `None` on a node without a token, which keeps none.
@@ -167,7 +175,16 @@ impl Authorizer {
     /// Records that the client has read records of a topic over HTTP.
     pub fn audit_read(&self, topic: &str) {
         if self.security.mode() != SecurityMode::Open {
-            self.audit("read", "done", Operation::Read, Resource::topic(topic));
+            self.audit_line("read", "done", &Operation::Read.to_string(), &Resource::topic(topic).to_string()).write();
+        }
+    }
+
+    /// Records that the client has produced a record to a topic over HTTP, or may have.
+    pub fn audit_write(&self, topic: &str, is_done: bool) {
+        if self.security.mode() != SecurityMode::Open {
+            let result = if is_done { "done" } else { "unknown" };
+            self.audit_line("write", result, &Operation::Write.to_string(), &Resource::topic(topic).to_string())
+                .write();
         }
     }
 
@@ -183,8 +200,8 @@ impl Authorizer {
             return Err(self.denial(operation, resource));
         }
         // A permissive node lists a client without a login anyway.
-        if self.identity.is_some() && self.security.denials.admits() {
-            self.audit("access", "would-deny", operation, resource);
+        if self.identity.is_some() {
+            self.audit_denial("would-deny", operation, resource);
         }
         let name = &name[..name.floor_char_boundary(ACCESS_NAME_BYTES_MAX)];
         self.note_violation(Lack::Acl(operation, kind, name.to_owned()));
@@ -193,9 +210,7 @@ impl Authorizer {
 
     /// Records a denial, and returns it.
     fn denial(&self, operation: Operation, resource: Resource<'_>) -> Denial {
-        if self.security.denials.admits() {
-            self.audit("access", "denied", operation, resource);
-        }
+        self.audit_denial("denied", operation, resource);
         let code = match resource.0 {
             ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,
             ResourceType::Group => ErrorCode::GroupAuthorizationFailed,
@@ -207,17 +222,27 @@ impl Authorizer {
         Denial { code, message: format!("{} lacks {operation} on {resource}; {remedy}", self.principal) }
     }
 
-    fn audit(&self, event: &'static str, result: &'static str, operation: Operation, resource: Resource<'_>) {
-        let line = AuditLine {
+    fn audit_denial(&self, result: &'static str, operation: Operation, resource: Resource<'_>) {
+        self.security.audit.denial(&self.audit_line("access", result, &operation.to_string(), &resource.to_string()));
+    }
+
+    fn audit_line<'a>(
+        &'a self,
+        event: &'static str,
+        result: &'static str,
+        operation: &'a str,
+        resource: &'a str,
+    ) -> AuditLine<'a> {
+        AuditLine {
             event,
             result,
             principal: &self.principal,
             address: self.address,
             client_id: &self.client_id,
-            operation: &operation.to_string(),
-            resource: Some(&resource.to_string()),
+            operation,
+            resource: Some(resource),
+            credential: None,
             reason: None,
-        };
-        line.write();
+        }
     }
 }

@@ -1,103 +1,113 @@
-//! The accounts of quotas. All connections of a node that share a quota share one number: the time until which their
-//! bytes are paid. So a client with one connection gets the whole quota, on any number of shards.
+//! The table of a node's quota accounts. Clients choose their ids, so the table has a limit, and charges each account
+//! to the holder that has opened it. The ids that it refuses share one account of their holder.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ouzel_broker_core::access::Quota;
 use ouzel_broker_core::tables::{Table, TableUsage};
-use ouzel_protocol::access::{QuotaEntity, QuotaKey};
+use ouzel_protocol::access::{QuotaEntity, QuotaKey, QuotaName};
+use ouzel_protocol::holders::{Capacity, Holder, Holdings};
 use ouzel_runtime::Instant;
 use parking_lot::Mutex;
 
-/// Time for which a client may save up its quota.
-const BURST: Duration = Duration::from_secs(1);
-/// Accounts of a node. Clients choose their ids, so further ones share an account.
-const BUCKET_COUNT_MAX: usize = 10_000;
+use crate::security::bucket::Bucket;
 
-/// The account of one quota.
-#[derive(Debug)]
-pub(crate) struct Bucket {
-    pub(crate) bytes_per_second: u64,
-    paid_until_ns: AtomicU64,
-}
-
-impl Bucket {
-    /// Adds bytes to the account.
-    pub(crate) fn charge(&self, bytes: usize, now: Instant) {
-        let cost_ns =
-            u64::try_from(bytes as u128 * 1_000_000_000 / u128::from(self.bytes_per_second)).unwrap_or(u64::MAX);
-        let floor_ns = now.as_nanos().saturating_sub(BURST.as_nanos() as u64);
-        let add = |paid_ns: u64| Some(paid_ns.max(floor_ns).saturating_add(cost_ns));
-        let _ = self.paid_until_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
-    }
-
-    /// Returns the time until all bytes are paid.
-    pub(crate) fn debt(&self, now: Instant) -> Duration {
-        Duration::from_nanos(self.paid_until_ns.load(Ordering::Relaxed).saturating_sub(now.as_nanos()))
-    }
-}
+/// Accounts of a node that any holder may open.
+const BUCKET_COUNT_MAX: u64 = 10_000;
+const CAPACITY: Capacity = Capacity { limit: BUCKET_COUNT_MAX, reserve: BUCKET_COUNT_MAX / 4 };
+/// Shortest time between two searches of a full table for dead accounts.
+const SWEEP_PAUSE: Duration = Duration::from_secs(1);
 
 /// The accounts of a node. A changed quota has a new account, without the debt of the old one.
 #[derive(Debug, Default)]
-pub(crate) struct Buckets {
-    accounts: Mutex<BTreeMap<(QuotaKey, u64, QuotaEntity), Arc<Bucket>>>,
-    /// The times that a client got the shared account instead of its own.
-    refusals: AtomicU64,
+pub(crate) struct Buckets(Mutex<Accounts>);
+
+/// The key and the rate of a quota, and the clients that share it.
+type AccountName = (QuotaKey, u64, QuotaEntity);
+
+#[derive(Debug, Default)]
+struct Accounts {
+    by_name: BTreeMap<AccountName, (Arc<Bucket>, Holder)>,
+    holdings: Holdings,
+    swept: Option<Instant>,
+    /// The times that a client id got its holder's account instead of its own.
+    refusals: u64,
 }
 
 impl Buckets {
-    pub(crate) fn of(&self, key: QuotaKey, Quota { bytes_per_second, sharers }: Quota, now: Instant) -> Arc<Bucket> {
-        let mut buckets = self.accounts.lock();
-        let mut name = (key, bytes_per_second, sharers);
-        if buckets.len() >= BUCKET_COUNT_MAX && !buckets.contains_key(&name) {
-            buckets.retain(|_, bucket| is_live(bucket, now));
-            if buckets.len() >= BUCKET_COUNT_MAX {
-                self.refusals.fetch_add(1, Ordering::Relaxed);
-                name.2 = QuotaEntity::default();
+    /// Returns the account of a quota. That of a whole user is never refused.
+    pub(crate) fn of(&self, key: QuotaKey, quota: Quota, holder: &Holder, now: Instant) -> Arc<Bucket> {
+        let accounts = &mut *self.0.lock();
+        let mut name = (key, quota.bytes_per_second, quota.sharers);
+        if accounts.holdings.total() >= BUCKET_COUNT_MAX && !accounts.by_name.contains_key(&name) {
+            if accounts.swept.is_none_or(|swept| now >= swept + SWEEP_PAUSE) {
+                accounts.sweep(now);
+            }
+            if name.2.client_id.is_some() && !accounts.holdings.admits(holder, 1, CAPACITY) {
+                accounts.refusals += 1;
+                // The name of no other account has a default in it.
+                let user = Some(QuotaName::Named(holder.to_string()));
+                name.2 = QuotaEntity { user, client_id: Some(QuotaName::Default) };
             }
         }
-        let new = || Arc::new(Bucket { bytes_per_second, paid_until_ns: AtomicU64::new(0) });
-        Arc::clone(buckets.entry(name).or_insert_with(new))
+
+        let (bucket, _) = accounts.by_name.entry(name).or_insert_with(|| {
+            accounts.holdings.add(holder, 1);
+            (Arc::new(Bucket::new(quota.bytes_per_second)), holder.clone())
+        });
+        Arc::clone(bucket)
     }
 
     pub(crate) fn usage(&self, now: Instant) -> TableUsage {
+        let mut accounts = self.0.lock();
+        accounts.sweep(now);
         TableUsage {
             table: Table::QuotaAccounts,
-            used: self.accounts.lock().values().filter(|bucket| is_live(bucket, now)).count() as u64,
-            limit: BUCKET_COUNT_MAX as u64,
-            refusals: Some(self.refusals.load(Ordering::Relaxed)),
+            used: accounts.holdings.total(),
+            limit: BUCKET_COUNT_MAX,
+            refusals: Some(accounts.refusals),
+            holders: accounts.holdings.shown(),
         }
     }
 }
 
-/// Returns whether an account has a connection or a debt.
-fn is_live(bucket: &Arc<Bucket>, now: Instant) -> bool {
-    Arc::strong_count(bucket) > 1 || !bucket.debt(now).is_zero()
+impl Accounts {
+    /// Removes the accounts that have no connection, and do not differ from new ones.
+    fn sweep(&mut self, now: Instant) {
+        self.swept = Some(now);
+        self.by_name.retain(|_, (bucket, holder)| {
+            let is_live = Arc::strong_count(bucket) > 1 || !bucket.is_rested(now);
+            if !is_live {
+                self.holdings.remove(holder, 1);
+            }
+            is_live
+        });
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use ouzel_protocol::access::QuotaName;
-
     use super::*;
+    use crate::security::bucket::Sharer;
 
     #[test]
-    fn a_client_saves_up_one_second_and_new_ids_do_not_escape_a_debt() {
+    fn only_the_ids_of_the_user_that_has_filled_the_table_share_an_account() {
         let now = Instant::from_nanos(100_000_000_000);
         let buckets = Buckets::default();
-        let of = |id: usize| {
-            let sharers = QuotaEntity { user: None, client_id: Some(QuotaName::Named(id.to_string())) };
-            buckets.of(QuotaKey::ProducerByteRate, Quota { bytes_per_second: 1_000, sharers }, now)
+        let pay = |user: &str, id: u64| {
+            let sharers = QuotaEntity { user: None, client_id: Some(QuotaName::Named(format!("{user}-{id}"))) };
+            let quota = Quota { bytes_per_second: 1_000, sharers };
+            Sharer::new(buckets.of(QuotaKey::ProducerByteRate, quota, &Holder::user(user), now)).try_pay(3_000, now)
         };
-        (0..=BUCKET_COUNT_MAX).for_each(|id| of(id).charge(3_000, now));
-        assert_eq!(of(0).debt(now), Duration::from_secs(2));
-        assert_eq!(of(0).debt(now + Duration::from_secs(2)), Duration::ZERO);
-        assert_eq!(of(usize::MAX).debt(now), Duration::from_secs(2));
-        assert_eq!(buckets.accounts.lock().len(), BUCKET_COUNT_MAX + 1);
-        assert_eq!((buckets.usage(now).used, buckets.usage(now).refusals), (BUCKET_COUNT_MAX as u64 + 1, Some(2)));
-        assert_eq!(buckets.usage(now + Duration::from_secs(2)).used, 0, "dead accounts do not count");
+        assert!((0..=BUCKET_COUNT_MAX).all(|id| pay("greedy", id)));
+        assert!(!pay("greedy", 0) && !pay("greedy", u64::MAX), "neither an old id nor a new one escapes the debt");
+        assert!((0..100).all(|id| pay("other", id)));
+
+        let usage = buckets.usage(now);
+        assert_eq!(usage.holders, [(Holder::user("greedy"), BUCKET_COUNT_MAX + 1), (Holder::user("other"), 100)]);
+        assert_eq!(usage.refusals, Some(2));
+        assert_eq!(buckets.usage(now + Duration::from_secs(3)).used, 0, "dead accounts do not count");
     }
 }

@@ -14,7 +14,7 @@ use ouzel_security::server::link::LinkTls;
 use ouzel_security::server::listener::{self, Certificates};
 use ouzel_security::server::login::BuiltInUsers;
 use ouzel_security::server::{authority, certificate};
-use ouzel_security::{Keyring, SecurityError, Token, pem};
+use ouzel_security::{CaKey, Keyring, SecurityError, Token, pem};
 
 use crate::security::config::SecurityConfig;
 
@@ -25,6 +25,12 @@ pub struct Keys {
     pub keyring: Keyring,
     /// TLS for Kafka's and for native clients.
     pub(crate) clients: Arc<ServerConfig>,
+    /// TLS for those clients with the CA of the token; `None` unless they see a kept CA.
+    pub(super) clients_in_test: Option<Arc<ServerConfig>>,
+    /// The fingerprint of the CA that clients see.
+    pub(super) shown_ca: String,
+    /// The fingerprint of the token's CA.
+    pub(super) token_ca: String,
     /// TLS for the admin server. It asks for no certificate, because browsers would ask their users for one.
     pub admin: Arc<ServerConfig>,
     pub(super) files: CertificateFiles,
@@ -70,8 +76,9 @@ impl KeySources {
         names.sort();
         names.dedup();
         let issued_at = SystemTime::now();
-        // Clients learn the new authority only during a rotation.
-        let issued = Arc::new(authority::issue(keyring.oldest(), &names, issued_at)?);
+        let issue = |ca: &CaKey| authority::issue(ca, &names, issued_at).map(Arc::new);
+        let issued = issue(&keyring.oldest().ca())?;
+        let of_kept_ca = keyring.kept_ca().filter(|_| own.is_none()).map(issue).transpose()?;
         let chains = issued.cert.iter().chain(own.iter().flat_map(|own| &own.cert));
         let expiry = chains.filter_map(|one| certificate::expiry(one)).min().unwrap_or(i64::MAX);
         let is_missing =
@@ -81,9 +88,14 @@ impl KeySources {
                 "clients refuse the certificate in tls.cert.file: add the advertised host {host} to its subjectAltName"
             )
         });
-        let certificates = Certificates { issued: Arc::clone(&issued), own };
+        let of_token = Certificates { issued: Arc::clone(&issued), own: None };
+        let clients_in_test = of_kept_ca.is_some().then(|| listener::config(of_token, client_authorities.clone()));
+        let certificates = Certificates { issued: Arc::clone(&issued), own: own.or(of_kept_ca) };
         Ok(Keys {
             clients: listener::config(certificates.clone(), client_authorities),
+            clients_in_test,
+            shown_ca: keyring.ca().fingerprint(),
+            token_ca: keyring.oldest().fingerprint(),
             admin: listener::config(certificates, Vec::new()),
             files,
             links: LinkTls::new(issued),

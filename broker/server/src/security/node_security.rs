@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::hash::RandomState;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
-use std::time::SystemTime;
+use std::time::{Duration, Instant, SystemTime};
 
 use ouzel_broker_core::access::Access;
-use ouzel_protocol::access::USER_PREFIX;
-use ouzel_protocol::peer::SecurityReport;
+use ouzel_protocol::peer::{SecurityDetails, SecurityReport};
 use ouzel_runtime::remote_oneshot;
 use ouzel_security::sasl::Mechanism;
 use ouzel_security::server::bearer::KeySet;
@@ -18,11 +18,13 @@ use ouzel_security::server::login::{Directory, Exchange, Identity, LoginError, P
 use ouzel_security::{Secret, Token};
 use parking_lot::{Mutex, RwLock};
 
-use crate::security::audit::{AuditLine, EventCount};
+use crate::security::audit::{self, AuditLog};
 use crate::security::buckets::Buckets;
+use crate::security::ca_test::CaTest;
 use crate::security::config::SecurityConfig;
 use crate::security::keys::Keys;
 use crate::security::login_thread::LoginThread;
+use crate::security::login_throttle::LoginThrottle;
 use crate::security::violations::Violations;
 
 /// Time before the expiry of a certificate at which the report warns, in seconds.
@@ -41,6 +43,15 @@ pub enum SecurityMode {
     Enforcing,
 }
 
+/// The expiry of a certificate that must be replaced.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub(crate) enum CertificateExpiry {
+    #[error("expires within 14 days")]
+    Soon,
+    #[error("has expired")]
+    Past,
+}
+
 /// A request to the thread of `upkeep.rs`.
 pub(super) enum UpkeepRequest {
     /// The node has begun to enforce security.
@@ -55,16 +66,19 @@ pub struct Security {
     pub(crate) config: SecurityConfig,
     keyed: Option<Keyed>,
     is_enforcing: AtomicBool,
+    is_token_required: AtomicBool,
     /// The newest users, ACLs and quotas; `None` until the node has read its metadata.
     access: RwLock<Option<Arc<Access>>>,
     pub(super) key_set: RwLock<Arc<KeySet>>,
-    /// Rises whenever the keys are replaced.
+    /// Rises whenever the keys are replaced, or a test of the new CA begins.
     generation: AtomicU64,
     /// The reason why the last attempt to load something has failed, by its name.
     pub(super) faults: Mutex<BTreeMap<&'static str, String>>,
-    pub(super) failed_logins: EventCount,
-    pub(super) denials: EventCount,
+    pub(super) audit: AuditLog,
+    pub(super) throttle: Mutex<LoginThrottle>,
+    pub(super) user_hasher: RandomState,
     pub(super) violations: Violations,
+    pub(super) ca_test: Mutex<CaTest>,
     pub(crate) buckets: Buckets,
     pub(crate) throttled_ms: AtomicU64,
 }
@@ -87,10 +101,13 @@ pub struct SecurityMetrics {
     pub throttled_ms: u64,
     /// The time at which the first certificate expires, in seconds since 1970; `None` without a token.
     pub certificate_expiry: Option<i64>,
+    /// Whether the token file still has the CA of an earlier token.
+    pub has_old_ca: bool,
 }
 
 impl Security {
     pub(super) fn with_keys(config: SecurityConfig, keys: Keys) -> io::Result<(Self, mpsc::Receiver<UpkeepRequest>)> {
+        audit::tokens(None, &keys.keyring);
         let (upkeep, requests) = mpsc::sync_channel(UPKEEP_REQUEST_COUNT_MAX);
         let keyed = Keyed { keys: RwLock::new(Arc::new(keys)), login_thread: LoginThread::start()?, upkeep };
         let is_enforcing = AtomicBool::new(!config.is_permissive);
@@ -132,7 +149,20 @@ impl Security {
 
     pub(super) fn replace_keys(&self, keys: Keys) {
         if let Some(keyed) = &self.keyed {
+            audit::tokens(Some(&keyed.keys.read().keyring), &keys.keyring);
+            let is_other_keyring = keyed.keys.read().keyring != keys.keyring;
             *keyed.keys.write() = Arc::new(keys);
+            if is_other_keyring {
+                self.ca_test.lock().reset();
+            }
+            self.generation.fetch_add(1, Ordering::Release);
+        }
+    }
+
+    /// Makes the clients of a kept CA connect again, and shows them the CA of the token for a while.
+    pub(crate) fn begin_ca_test(&self, duration: Duration) {
+        if self.keys().is_some_and(|keys| keys.clients_in_test.is_some()) {
+            self.ca_test.lock().begin(Instant::now() + duration);
             self.generation.fetch_add(1, Ordering::Release);
         }
     }
@@ -147,14 +177,22 @@ impl Security {
             // The thread also looks by itself.
             let _ = keyed.upkeep.try_send(UpkeepRequest::Enforcing);
         }
+        if access.is_token_required()
+            && self.mode() == SecurityMode::Permissive
+            && !self.is_token_required.swap(true, Ordering::Relaxed)
+        {
+            tracing::info!("all nodes have the token: the peer ports refuse plain links");
+        }
         *self.access.write() = Some(Arc::clone(access));
     }
 
     /// Returns whether a link may go on whose peer has proved this token, or none.
     pub(crate) fn admits_link(&self, token: Option<&Token>) -> bool {
         match token {
-            // Without its metadata, a permissive node cannot know whether the cluster enforces security.
-            None if self.mode() == SecurityMode::Permissive => self.access().is_some(),
+            // Without its metadata, a permissive node cannot know whether the cluster requires the token.
+            None if self.mode() == SecurityMode::Permissive => {
+                self.access.read().is_some() && !self.is_token_required.load(Ordering::Relaxed)
+            }
             None => self.mode() == SecurityMode::Open,
             Some(token) => self.keys().is_some_and(|keys| keys.keyring.tokens().contains(token)),
         }
@@ -201,16 +239,19 @@ impl Security {
         attempt().await
     }
 
-    /// Checks a password that has come over HTTP. Returns `None` if too many clients wait. Cancel-safe.
+    /// Checks a password that has come over HTTP. Returns the verdict, and the pause before the client may learn it, if
+    /// it may. Returns `None` if too many clients wait. Cancel-safe: a checked password counts even then.
     pub async fn check_password(
         self: &Arc<Self>,
         client: IpAddr,
         user: String,
         password: Secret,
-    ) -> Option<Result<Identity, LoginError>> {
+    ) -> Option<(Result<Identity, LoginError>, Option<Duration>)> {
         let security = Arc::clone(self);
         self.on_login_thread(client, move || {
-            security.with_directory(|directory| directory.check_password(&user, &password))
+            let verdict = security.with_directory(|directory| directory.check_password(&user, &password));
+            let pause = security.verdict_pause(client, &user, verdict.is_ok());
+            (verdict, pause)
         })
         .await
     }
@@ -226,55 +267,49 @@ impl Security {
         })
     }
 
-    /// Records a failed login. `user` is the name that the client has claimed.
-    pub fn login_failed(
-        &self,
-        address: SocketAddr,
-        client_id: &str,
-        mechanism: &str,
-        user: Option<&str>,
-        reason: &dyn fmt::Display,
-    ) {
-        if self.failed_logins.admits() {
-            let principal = user.map(|user| format!("{USER_PREFIX}{user}")).unwrap_or_default();
-            let line = AuditLine {
-                event: "login",
-                result: "failed",
-                principal: &principal,
-                address,
-                client_id,
-                operation: mechanism,
-                resource: None,
-                reason: Some(&reason.to_string()),
-            };
-            line.write();
+    /// Returns the state of the first certificate that expires, if the operator must act.
+    pub(crate) fn certificate_expiry(&self) -> Option<CertificateExpiry> {
+        match seconds_until(self.keys()?.expiry) {
+            ..0 => Some(CertificateExpiry::Past),
+            0..EXPIRY_WARNING_S => Some(CertificateExpiry::Soon),
+            _ => None,
         }
     }
 
     /// Returns the counters.
     pub fn metrics(&self) -> SecurityMetrics {
         SecurityMetrics {
-            failed_logins: self.failed_logins.total(),
-            denials: self.denials.total(),
+            failed_logins: self.audit.failed_login_count.load(Ordering::Relaxed),
+            denials: self.audit.denial_count.load(Ordering::Relaxed),
             throttled_ms: self.throttled_ms.load(Ordering::Relaxed),
+            has_old_ca: self.keys().is_some_and(|keys| keys.keyring.kept_ca().is_some()),
             certificate_expiry: self.keys().map(|keys| keys.expiry),
+        }
+    }
+
+    /// Returns the details of this node's [`report`](Self::report).
+    pub(crate) fn details(&self, access_digest: String) -> SecurityDetails {
+        let ca = self.keys().map(|keys| keys.shown_ca.clone()).unwrap_or_default();
+        let refuses_plain_links = !self.admits_link(None);
+        let test = self.ca_test.lock();
+        SecurityDetails {
+            ca,
+            refuses_plain_links,
+            access_digest,
+            ca_clients: test.clients(),
+            refusing_hosts: test.refusing_hosts(),
         }
     }
 
     /// Returns this node's part of `ouzel security status`.
     pub(crate) fn report(&self) -> SecurityReport {
         let Some(keys) = self.keys() else { return SecurityReport::default() };
-        let seconds_left = keys.expiry - SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed();
-        let expiry = (seconds_left < EXPIRY_WARNING_S).then(|| {
-            let when = if seconds_left < 0 { "has expired" } else { "expires within 14 days" };
-            format!("a certificate in tls.cert.file {when}: replace the file, and the node loads it")
-        });
         let is_enforcing = self.mode() == SecurityMode::Enforcing;
         SecurityReport {
             tokens: keys.keyring.tokens().iter().map(Token::fingerprint).collect(),
             is_enforcing,
-            certificate_seconds_left: Some(seconds_left),
-            warnings: self.faults.lock().values().cloned().chain(keys.warning.clone()).chain(expiry).collect(),
+            certificate_seconds_left: Some(seconds_until(keys.expiry)),
+            warnings: self.faults.lock().values().cloned().chain(keys.warning.clone()).collect(),
             violations: if is_enforcing {
                 Vec::new()
             } else {
@@ -282,6 +317,10 @@ impl Security {
             },
         }
     }
+}
+
+fn seconds_until(time: i64) -> i64 {
+    time - SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed()
 }
 
 impl fmt::Debug for Security {

@@ -65,11 +65,12 @@ impl Upkeep {
         while let Some(security) = security.upgrade() {
             self.link_token(&security);
             self.reload(&security);
+            note_expiry(&security);
             self.fetch_key_set(&security);
             if Instant::now() >= self.interval_end {
                 self.interval_end = Instant::now() + audit::INTERVAL;
-                security.failed_logins.end_interval("login");
-                security.denials.end_interval("access");
+                security.audit.end_interval();
+                security.throttle.lock().expire(Instant::now());
             }
             security.violations.expire();
             drop((security, waiting.take()));
@@ -130,6 +131,12 @@ impl Upkeep {
             stored.map_err(|error| format!("cannot read sasl.oauthbearer.jwks.endpoint.url: {error}")),
         );
     }
+}
+
+fn note_expiry(security: &Security) {
+    let fault =
+        |expiry| Err(format!("a certificate in tls.cert.file {expiry}: replace the file, and the node loads it"));
+    note(security, "expiry", security.certificate_expiry().map_or(Ok(()), fault));
 }
 
 /// Keeps a fault for the status, and logs it once.

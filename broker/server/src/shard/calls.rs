@@ -8,8 +8,9 @@ use std::rc::Rc;
 use futures_util::future::LocalBoxFuture;
 use ouzel_protocol::MetadataVersion;
 use ouzel_runtime::remote_oneshot::{self, Receiver};
-use ouzel_runtime::sync::Semaphore;
-use ouzel_runtime::{Inbox, Mailbox, Shard};
+use ouzel_runtime::{Account, Inbox, Mailbox, Shard, pace};
+
+use crate::fair_semaphore::FairSemaphore;
 
 /// The state that a call can use on the called shard.
 pub(crate) trait Callee: 'static {
@@ -31,16 +32,17 @@ pub(crate) struct Call<S>(StartFn<S>);
 pub(crate) type PreparedCall<S, R> = (Call<S>, Receiver<R>);
 
 impl<S: 'static> Call<S> {
-    /// Prepares a call whose work runs in a task of its own, so the work may wait.
+    /// Prepares a call whose work runs in a task of its own, so the work may wait. The caller's account pays.
     pub(crate) fn in_task<F>(work: impl FnOnce(Rc<S>) -> F + Send + 'static) -> PreparedCall<S, F::Output>
     where
         S: Callee,
         F: Future<Output: Send> + 'static,
     {
         let (response, result) = remote_oneshot::channel();
+        let account = Account::current();
         let begin: StartFn<S> = Box::new(move |callee| {
             // The caller may have stopped waiting.
-            callee.shard().clone().spawn(async move { drop(response.send(work(callee).await)) });
+            callee.shard().clone().spawn_for(account, async move { drop(response.send(work(callee).await)) });
             None
         });
         (Self(begin), result)
@@ -76,7 +78,7 @@ pub(crate) struct ShardGone;
 /// The link for calls from one shard to one other.
 pub(crate) struct CallLink<S> {
     mailbox: Mailbox<Call<S>>,
-    credits: Semaphore,
+    credits: FairSemaphore,
 }
 
 impl<S> fmt::Debug for CallLink<S> {
@@ -87,9 +89,10 @@ impl<S> fmt::Debug for CallLink<S> {
 
 impl<S: Callee> CallLink<S> {
     /// Creates a link for `credit_count` unfinished calls. The mailbox needs capacity for as many calls from each
-    /// shard, so that it is never full.
+    /// shard, so that it is never full. One principal gets three quarters of the credits.
     pub(crate) fn new(mailbox: Mailbox<Call<S>>, credit_count: usize) -> Self {
-        Self { mailbox, credits: Semaphore::new(credit_count) }
+        let reserve = credit_count / 4;
+        Self { mailbox, credits: FairSemaphore::new(credit_count - reserve, reserve) }
     }
 
     /// Runs `work` on the other shard. If the returned future is dropped, the work continues but its result is lost.
@@ -118,5 +121,6 @@ pub(crate) async fn serve<S>(callee: Rc<S>, mut inbox: Inbox<Call<S>>) {
         if let Some(work) = begin(Rc::clone(&callee)) {
             work.await;
         }
+        pace().await;
     }
 }

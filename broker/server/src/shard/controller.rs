@@ -23,13 +23,13 @@ use ouzel_broker_core::{
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::units::counted;
 use ouzel_protocol::{NodeId, TopicId};
-use ouzel_runtime::{Inbox, Shard};
+use ouzel_runtime::{Inbox, Shard, pace};
 use ouzel_storage::metadata_log::{LoadedLog, METADATA_PAYLOAD_BYTES_MAX, METADATA_STEP_BYTES, MetadataLog};
 use ouzel_storage::{StorageError, open_metadata_log};
 
 use crate::data_dir::metadata_dir;
 use crate::limits;
-use crate::shard::controller_messages::{AppliedChange, ControllerMessage, ProposeError, Shortfall};
+use crate::shard::controller_messages::{AppliedChange, ControllerMessage, ProposalSize, ProposeError, Shortfall};
 use crate::shard::queues::ShardLink;
 use crate::shard::state::ShardState;
 use crate::shard::{config_warnings, handovers};
@@ -57,8 +57,8 @@ impl Draft {
     }
 
     /// Decides commands one after the other, within this node's memory for topics. No replica set has a term above
-    /// `term_max`.
-    pub(crate) fn decide_all(
+    /// `term_max`. Large topics are placed off the shard. A cancelled call leaves a draft that must be dropped.
+    pub(crate) async fn decide_all(
         &mut self,
         state: &ShardState,
         commands: Vec<Command>,
@@ -66,8 +66,21 @@ impl Draft {
     ) -> Vec<Result<Record, MetadataError>> {
         let topic_bytes_max = state.state_memory.usage(StateKind::Topics).bytes_max;
         let down = state.topics.nodes_down();
-        let decided: Vec<_> =
-            commands.into_iter().map(|command| self.decide(command, &down, term_max, topic_bytes_max)).collect();
+        let mut decided = Vec::with_capacity(commands.len());
+        for command in commands {
+            if command.partition_count(&self.image) > limits::INLINE_PLACEMENT_COUNT_MAX {
+                let mut draft = std::mem::replace(self, Self::of(&self.image));
+                let down = down.clone();
+                let work = async move { (draft.decide(command, &down, term_max, topic_bytes_max), draft) };
+                let (outcome, draft) = Box::pin(state.shard.offload(work)).await;
+                *self = draft;
+                decided.push(outcome);
+            } else {
+                decided.push(self.decide(command, &down, term_max, topic_bytes_max));
+                pace().await;
+            }
+        }
+
         for _ in decided.iter().filter(|decided| matches!(decided, Err(MetadataError::MemoryFull { .. }))) {
             state.state_memory.refused(StateKind::Topics, state.shard.now());
         }
@@ -196,6 +209,7 @@ impl Controller {
         while let Some(first) = inbox.recv().await {
             let mut commands = Vec::new();
             let mut waiting = Vec::new();
+            let mut size = ProposalSize::default();
             let mut next = Some(first);
             while let Some(message) = next {
                 match message {
@@ -204,10 +218,11 @@ impl Controller {
                     ControllerMessage::Propose { commands: more, response } => {
                         assert!(more.len() <= limits::CHANGE_COUNT_MAX, "{} commands in one proposal", more.len());
                         waiting.push((more.len(), response));
+                        more.iter().for_each(|command| size.add(command, &self.image));
                         commands.extend(more);
                     }
                 }
-                next = if commands.len() < limits::CHANGE_COUNT_MAX { inbox.try_recv() } else { None };
+                next = if size.is_full() { None } else { inbox.try_recv() };
             }
             let mut outcomes = self.change(commands, &state).await.into_iter();
             for (count, response) in waiting {
@@ -255,11 +270,12 @@ impl Controller {
         let room = self.log.make_room(ROOM_FOR_FREEING_BYTES).await;
         let mut decided = Vec::new();
         for command in commands {
-            match (&command, &room) {
+            match (command.uncharged(), &room) {
                 (Command::CreateTopic { .. } | Command::AllocateProducerIds { .. }, Err(error)) => {
                     decided.push(Err(ProposeError::Log(error.clone())));
                 }
-                _ => decided.extend(draft.decide_all(state, vec![command], 0).into_iter().map(|record| Ok(record?))),
+                _ => decided
+                    .extend(draft.decide_all(state, vec![command], 0).await.into_iter().map(|record| Ok(record?))),
             }
         }
         let stored = self.carry_out(draft, &state.links).await;

@@ -1,9 +1,11 @@
 //! Requests to the controller, and its responses. Data alone.
 
-use ouzel_broker_core::{Command, MetadataError, Record};
+use ouzel_broker_core::{Command, MetadataError, MetadataImage, Record};
 use ouzel_protocol::{ErrorCode, MetadataVersion, TopicId};
 use ouzel_runtime::remote_oneshot::Sender;
 use ouzel_storage::StorageError;
+
+use crate::limits::{CHANGE_COUNT_MAX, CHANGE_PARTITION_COUNT_MAX};
 
 /// A request to the controller, from any shard.
 #[derive(Debug)]
@@ -44,4 +46,22 @@ pub(crate) enum ProposeError {
     /// The leader of the metadata refused the command, or did not respond.
     #[error("{1}")]
     Cluster(ErrorCode, String),
+}
+
+/// The size of commands that share one commit and one publication.
+#[derive(Default)]
+pub(crate) struct ProposalSize {
+    command_count: usize,
+    partition_count: usize,
+}
+
+impl ProposalSize {
+    pub(crate) fn add(&mut self, command: &Command, image: &MetadataImage) {
+        self.command_count += 1;
+        self.partition_count += command.partition_count(image);
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.command_count >= CHANGE_COUNT_MAX || self.partition_count >= CHANGE_PARTITION_COUNT_MAX
+    }
 }

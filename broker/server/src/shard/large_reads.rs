@@ -28,6 +28,11 @@ impl ReadLoan {
         if bytes <= state.budget.new_reader_record_bytes.max(LARGE_READ_BYTES_MIN) {
             return Some(Self(None));
         }
+        Self::of(state, bytes).await
+    }
+
+    /// Waits for a loan of `bytes`. Returns `None` if the wait takes too long. Cancel-safe.
+    pub(crate) async fn of(state: &ShardState, bytes: usize) -> Option<Self> {
         let loan = state.memory.borrow_for_read(bytes);
         timeout_at(&state.shard, state.shard.now() + LARGE_READ_WAIT_MAX, loan).await.ok().map(|loan| Self(Some(loan)))
     }

@@ -3,6 +3,8 @@
 //! request that cannot have memory waits, in order. Nothing is allocated before its permit is taken. Lives on the
 //! connections' shard.
 //!
+//! **Principals.** Each part has a reserve, which the principal that fills the part cannot use (`fair_semaphore.rs`).
+//!
 //! **Request bodies.** A client can announce a large frame at no cost, so the announced size alone earns no memory. A
 //! body is granted up to [`BODY_GROWTH`] times as much memory as has arrived of it, and grows in steps of
 //! [`BODY_GRANTS_BYTES`](crate::limits::BODY_GRANTS_BYTES). Each size of a grant has its own part of the memory. So
@@ -15,11 +17,13 @@
 //! There is no deadlock. A body that holds a step waits only for parts of larger grants, and for the pool last. The
 //! holder of a whole grant waits only for its client, whose progress `watch.rs` checks.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 
-use ouzel_runtime::sync::{Notify, Permit, RemotePermit, Semaphore};
+use ouzel_runtime::Account;
+use ouzel_runtime::sync::{Notify, RemotePermit};
 
 use crate::budget::{BodyBudget, ConnectionBudget};
+use crate::fair_semaphore::{AccountCounts, FairPermit, FairSemaphore};
 use crate::limits::{BODY_GROWTH, SMALL_RECORDS_BYTES};
 use crate::node_pools::NodePools;
 
@@ -40,19 +44,19 @@ impl Shortage {
 
 /// Memory for a body or for a step of it: from the shard, from the node's pool, or from both.
 pub(crate) struct BodyGrant {
-    own: Option<Permit>,
+    own: Option<FairPermit>,
     loan: Option<RemotePermit>,
 }
 
 impl BodyGrant {
     /// Returns the bytes that the body may have in total.
     pub(crate) fn count(&self) -> usize {
-        self.own.as_ref().map_or(0, Permit::count) + self.loan.as_ref().map_or(0, RemotePermit::count)
+        self.own.as_ref().map_or(0, FairPermit::count) + self.loan.as_ref().map_or(0, RemotePermit::count)
     }
 }
 
-impl From<Permit> for BodyGrant {
-    fn from(own: Permit) -> Self {
+impl From<FairPermit> for BodyGrant {
+    fn from(own: FairPermit) -> Self {
         Self { own: Some(own), loan: None }
     }
 }
@@ -61,14 +65,14 @@ impl From<Permit> for BodyGrant {
 pub(crate) struct ConnectionMemory {
     budget: ConnectionBudget,
     /// One semaphore for each of [`ConnectionBudget::bodies`].
-    bodies: [Semaphore; 4],
+    bodies: [FairSemaphore; 4],
     pools: NodePools,
-    records: Semaphore,
-    small_records: Semaphore,
-    new_reader_records: Semaphore,
-    sessions: Semaphore,
+    records: FairSemaphore,
+    small_records: FairSemaphore,
+    new_reader_records: FairSemaphore,
+    sessions: FairSemaphore,
     /// Bytes of responses without records. They are counted once the responses are made.
-    response_bytes: Cell<usize>,
+    response_bytes: RefCell<AccountCounts>,
     responses_fell: Notify,
     /// Signals that a request has begun to wait for memory.
     pub(crate) short: Notify,
@@ -78,13 +82,14 @@ impl ConnectionMemory {
     pub(crate) fn new(budget: ConnectionBudget, pools: NodePools) -> Self {
         Self {
             budget,
-            bodies: budget.bodies.map(|body| Semaphore::new(body.total_bytes)),
+            bodies: budget.bodies.map(|body| FairSemaphore::new(body.total_bytes, body.reserve_bytes)),
             pools,
-            records: Semaphore::new(budget.record_bytes),
-            small_records: Semaphore::new(budget.small_record_bytes),
-            new_reader_records: Semaphore::new(budget.new_reader_record_bytes),
-            sessions: Semaphore::new(budget.session_bytes),
-            response_bytes: Cell::new(0),
+            // One fetch may need a whole part, so these reserves are as large.
+            records: FairSemaphore::new(budget.record_bytes, budget.record_bytes),
+            small_records: FairSemaphore::new(budget.small_record_bytes, budget.small_record_bytes),
+            new_reader_records: FairSemaphore::new(budget.new_reader_record_bytes, budget.new_reader_record_bytes),
+            sessions: FairSemaphore::new(budget.session_bytes, budget.session_bytes / 2),
+            response_bytes: RefCell::default(),
             responses_fell: Notify::new(),
             short: Notify::new(),
         }
@@ -137,7 +142,7 @@ impl ConnectionMemory {
     }
 
     /// Returns the part for grants of this size.
-    fn part_for(&self, bytes: usize) -> &Semaphore {
+    fn part_for(&self, bytes: usize) -> &FairSemaphore {
         let mut parts = self.budget.bodies.iter().zip(&self.bodies);
         let (_, part) = parts
             .find(|(budget, _)| bytes <= budget.grant_bytes_max)
@@ -146,18 +151,18 @@ impl ConnectionMemory {
     }
 
     /// Grants memory for the records of a response, if it is free and no other request waits for it.
-    pub(crate) fn try_reserve_records(&self, bytes: usize) -> Option<Permit> {
+    pub(crate) fn try_reserve_records(&self, bytes: usize) -> Option<FairPermit> {
         self.records.try_acquire(bytes)
     }
 
     /// Grants memory for the records of a small response, from a part that larger ones cannot use.
-    pub(crate) fn try_reserve_small_records(&self) -> Option<Permit> {
+    pub(crate) fn try_reserve_small_records(&self) -> Option<FairPermit> {
         self.small_records.try_acquire(SMALL_RECORDS_BYTES.min(self.budget.small_record_bytes))
     }
 
     /// Grants memory for the records of a response, and waits for it in line. Clients that have taken few bytes so far
     /// wait in a line of their own, because they may never read. Cancel-safe.
-    pub(crate) async fn records(&self, bytes: usize, is_new_reader: bool) -> Permit {
+    pub(crate) async fn records(&self, bytes: usize, is_new_reader: bool) -> FairPermit {
         if is_new_reader {
             self.take(&self.new_reader_records, bytes.min(self.budget.new_reader_record_bytes)).await
         } else {
@@ -170,13 +175,13 @@ impl ConnectionMemory {
         self.pools.reads.acquire(bytes.min(self.budget.read_pool_bytes)).await
     }
 
-    /// Returns the bytes that are free for fetch sessions.
+    /// Returns the bytes that are free for the caller's fetch sessions.
     pub(crate) fn session_bytes_free(&self) -> usize {
         self.sessions.available()
     }
 
     /// Grants memory for a fetch session. It must not need more than [`session_bytes_free`](Self::session_bytes_free).
-    pub(crate) fn session(&self, bytes: usize) -> Permit {
+    pub(crate) fn session(&self, bytes: usize) -> FairPermit {
         self.sessions.try_acquire(bytes).expect("a session is made within what is free, and nobody waits for that")
     }
 
@@ -186,36 +191,51 @@ impl ConnectionMemory {
         (self.records.available() / 4).max(self.budget.record_bytes / 32)
     }
 
-    /// Waits until responses without records take no more than their budget. Cancel-safe.
+    /// Waits until the caller's responses without records take no more than their budget. Cancel-safe.
     pub(crate) async fn responses_allowed(&self) {
-        while self.response_bytes.get() > self.budget.response_bytes {
+        while self.has_too_many_responses(Some(Account::current())) {
             self.short.notify_one();
             self.responses_fell.notified().await;
         }
     }
 
     /// Counts the bytes of responses without records that were made, and of those that are gone.
-    pub(crate) fn response_changed(&self, gone: usize, made: usize) {
-        self.response_bytes.set(self.response_bytes.get() + made - gone);
-        if gone > 0 && self.response_bytes.get() <= self.budget.response_bytes {
+    pub(crate) fn response_changed(&self, account: Account, gone: usize, made: usize) {
+        let was_over = gone > 0 && self.has_too_many_responses(Some(account));
+        let was_full = was_over && self.is_response_reserve_full();
+        self.response_bytes.borrow_mut().change(account, gone, made);
+        if (was_over && !self.has_too_many_responses(Some(account))) || (was_full && !self.is_response_reserve_full()) {
             self.responses_fell.notify_all();
         }
     }
 
-    /// Returns the kinds of memory that are short. `held_bytes` is the chunk memory that only responses still hold.
-    pub(crate) fn shortage(&self, held_bytes: usize) -> Shortage {
+    /// Returns whether the responses without records exceed the budget of an account, or that of any account.
+    fn has_too_many_responses(&self, account: Option<Account>) -> bool {
+        self.response_bytes.borrow().of(account) > self.budget.response_bytes || self.is_response_reserve_full()
+    }
+
+    /// Returns whether all accounts together have too many responses. A response is counted only when it is made, so
+    /// one account can have far more than its budget. That excess must not stop the others.
+    fn is_response_reserve_full(&self) -> bool {
+        let bytes = self.response_bytes.borrow();
+        let share = self.budget.response_bytes;
+        bytes.of(None) > 2 * share && bytes.of(None) - bytes.largest() > share
+    }
+
+    /// Returns the kinds of memory that requests wait for, and that an account holds, or any account. `held_bytes` is
+    /// the chunk memory that only responses still hold.
+    pub(crate) fn shortage(&self, account: Option<Account>, held_bytes: usize) -> Shortage {
         // A body with a loan holds the whole last part.
         let [.., largest] = &self.bodies;
-        let is_loan_awaited = largest.available() == 0 && self.pools.bodies.is_awaited();
+        let is_loan_awaited = largest.held(account) >= self.budget.grant_bytes_max() && self.pools.bodies.is_awaited();
         // A response with a loan holds at least as much as the part for new readers.
-        let held_record_bytes = self.budget.record_bytes - self.records.available();
-        let may_hold_read =
-            held_record_bytes >= self.budget.new_reader_record_bytes || self.new_reader_records.available() == 0;
+        let records = [&self.records, &self.new_reader_records];
+        let may_hold_read = records.iter().any(|part| part.held(account) >= self.budget.new_reader_record_bytes);
         let is_read_awaited = may_hold_read && self.pools.reads.is_awaited();
         Shortage {
-            requests: is_loan_awaited || self.bodies.iter().any(|part| part.waiting() > 0),
-            responses: self.records.waiting() + self.new_reader_records.waiting() > 0
-                || self.response_bytes.get() > self.budget.response_bytes
+            requests: is_loan_awaited || self.bodies.iter().any(|part| part.is_short(account)),
+            responses: records.iter().any(|part| part.is_short(account))
+                || self.has_too_many_responses(account)
                 || is_read_awaited
                 || held_bytes > self.budget.held_bytes,
         }
@@ -229,17 +249,12 @@ impl ConnectionMemory {
     /// Returns the bytes that requests, fetch sessions and responses hold now. The loans of the node count against
     /// all shards equally.
     pub(crate) fn used_bytes(&self) -> usize {
-        let used = |total_bytes: usize, part: &Semaphore| total_bytes.saturating_sub(part.available());
-        let of_bodies = self.budget.bodies.iter().zip(&self.bodies).map(|(body, part)| used(body.total_bytes, part));
-        let of_records = used(self.budget.record_bytes, &self.records)
-            + used(self.budget.small_record_bytes, &self.small_records)
-            + used(self.budget.new_reader_record_bytes, &self.new_reader_records);
-        let of_responses = of_records + self.response_bytes.get();
-        let of_requests = of_bodies.sum::<usize>() + self.pools.lent_bytes_per_shard();
-        of_requests + of_responses + used(self.budget.session_bytes, &self.sessions)
+        let others = [&self.records, &self.small_records, &self.new_reader_records, &self.sessions];
+        let granted: usize = self.bodies.iter().chain(others).map(|part| part.held(None)).sum();
+        granted + self.response_bytes.borrow().of(None) + self.pools.lent_bytes_per_shard()
     }
 
-    async fn take(&self, part: &Semaphore, bytes: usize) -> Permit {
+    async fn take(&self, part: &FairSemaphore, bytes: usize) -> FairPermit {
         if let Some(permit) = part.try_acquire(bytes) {
             return permit;
         }
@@ -339,7 +354,7 @@ mod tests {
         assert_eq!((body.count(), idle.used_bytes()), (100 * MIB, 26 * MIB));
         let mut waiting = Box::pin(other.body(2 * MIB, 100 * MIB));
         assert!(waiting.as_mut().now_or_never().is_none());
-        assert!(one.shortage(0).requests && !idle.shortage(0).requests);
+        assert!(one.shortage(None, 0).requests && !idle.shortage(None, 0).requests);
         drop((body, batch));
         assert_eq!(waiting.now_or_never().map(|grant| grant.count()), Some(100 * MIB));
         assert_eq!(one.used_bytes() + other.used_bytes(), 0);
@@ -354,8 +369,21 @@ mod tests {
         assert_eq!(other.used_bytes(), 32 * MIB);
         let mut waiting = Box::pin(other.borrow_for_read(5 * MIB));
         assert!(waiting.as_mut().now_or_never().is_none());
-        assert!(one.shortage(0).responses && !other.shortage(0).responses);
+        assert!(one.shortage(None, 0).responses && !other.shortage(None, 0).responses);
         drop(loan);
+        assert!(waiting.now_or_never().is_some());
+    }
+
+    #[test]
+    fn unread_responses_stop_only_their_own_account_until_the_reserve_is_full() {
+        let memory = memory();
+        let [first, second] = ["first", "second"].map(Account::of);
+        memory.response_changed(first, 0, 100 * MIB);
+        assert!(memory.shortage(Some(first), 0).responses && !memory.shortage(Some(second), 0).responses);
+        memory.response_changed(second, 0, 5 * MIB);
+        let mut waiting = Box::pin(memory.responses_allowed());
+        assert!(waiting.as_mut().now_or_never().is_none());
+        memory.response_changed(first, 99 * MIB, 0);
         assert!(waiting.now_or_never().is_some());
     }
 

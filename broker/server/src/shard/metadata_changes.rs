@@ -10,7 +10,8 @@ use ouzel_protocol::{ErrorCode, MetadataVersion, ProducerId, TopicId};
 use crate::change_log::{self, Requester};
 use crate::error_map;
 use crate::limits;
-use crate::shard::controller_messages::{AppliedChange, ControllerMessage, ProposeError};
+use crate::paced::Paced;
+use crate::shard::controller_messages::{AppliedChange, ControllerMessage, ProposalSize, ProposeError};
 use crate::shard::forming;
 use crate::shard::producer_ids;
 use crate::shard::state::ShardState;
@@ -37,18 +38,21 @@ pub(crate) async fn change(
 
 /// Proposes commands of a client, as [`propose_all`] does, and logs the changes.
 pub(crate) async fn change_all(state: &ShardState, requester: &Requester, commands: Vec<Command>) -> Vec<Outcome> {
-    let changes: Vec<_> = commands.iter().map(|command| change_log::in_words(command, &state.topics.image())).collect();
+    let changes: Vec<_> =
+        commands.iter().map(|command| change_log::in_words(command, &state.topics.image())).collect_paced().await;
+    let level = state.topics.image().level();
+    let commands =
+        commands.into_iter().map(|command| command.charged_to(&requester.holder, level)).collect_paced().await;
     let outcomes = propose_all(state, commands).await;
-    for (change, outcome) in changes.into_iter().zip(&outcomes) {
-        requester.log_outcome(change, outcome.as_ref().err().map(|(code, _)| *code));
-    }
+    let errors = outcomes.iter().map(|outcome| outcome.as_ref().err().map(|(code, _)| *code));
+    changes.into_iter().zip(errors).for_each_paced(|(change, error)| requester.log_outcome(change, error)).await;
     outcomes
 }
 
 /// Proposes commands that do not depend on each other. Returns the outcomes in the same order. Up to
 /// `limits::CHANGE_COUNT_MAX` commands share one commit and one publication.
 async fn propose_all(state: &ShardState, commands: Vec<Command>) -> Vec<Outcome> {
-    let checks: Vec<_> = commands.iter().map(|command| forming::check(state, command)).collect();
+    let checks: Vec<_> = commands.iter().map(|command| forming::check(state, command)).collect_paced().await;
     let passed = commands.into_iter().zip(&checks).filter_map(|(command, check)| check.is_ok().then_some(command));
     let mut outcomes = send_to_controller(state, passed.collect()).await.into_iter();
     checks.into_iter().map(|check| check.and_then(|()| outcomes.next().expect("each command has an outcome"))).collect()
@@ -59,7 +63,13 @@ async fn send_to_controller(state: &ShardState, commands: Vec<Command>) -> Vec<O
     let mut outcomes = Vec::with_capacity(commands.len());
     let mut commands = commands.into_iter().peekable();
     while commands.peek().is_some() {
-        let some: Vec<Command> = commands.by_ref().take(limits::CHANGE_COUNT_MAX).collect();
+        let mut some = Vec::new();
+        let mut size = ProposalSize::default();
+        while let Some(command) = commands.next_if(|_| !size.is_full()) {
+            size.add(&command, &state.topics.image());
+            some.push(command);
+        }
+
         let count = some.len();
         if state.stopping.is_set() {
             outcomes.extend((0..count).map(|_| refused(ErrorCode::ShuttingDown)));

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
 
+use ouzel_protocol::holders::{Holder, Holdings};
 use ouzel_protocol::{BatchHeader, ErrorCode, PartitionIndex, ProducerId, ProducerStamp, Sequence, TopicId};
 use ouzel_storage::producers::RefusedBatches;
 
@@ -17,58 +18,81 @@ const GENERATION_MS: u64 = 300_000;
 
 type Key = (TopicId, PartitionIndex, ProducerId);
 
-/// The refusals in two generations. If the newer one is full or old, the older one is forgotten.
+/// The refusals in two generations. If the newer one is old, the older one is forgotten. If the table is full, its
+/// largest holders lose their older entries.
+#[derive(Default)]
 pub(crate) struct Refusals {
-    newer: BTreeMap<Key, RefusedBatches>,
-    older: BTreeMap<Key, RefusedBatches>,
+    entries: BTreeMap<Key, Entry>,
+    next_number: u64,
+    /// The first number of the newer generation.
+    newer_number: u64,
     newer_since_ms: i64,
     count_max: usize,
 }
 
+struct Entry {
+    refused: RefusedBatches,
+    holder: Holder,
+    /// Rises with each change of any entry.
+    number: u64,
+}
+
 impl Refusals {
     pub(crate) fn new(count_max: usize) -> Self {
-        Self { newer: BTreeMap::new(), older: BTreeMap::new(), newer_since_ms: 0, count_max }
+        Self { count_max, ..Self::default() }
     }
 
     /// Returns the refusals that the producer of a batch has had in the batch's partition.
     pub(crate) fn find(&self, at: PartitionRef, stamp: ProducerStamp) -> Option<RefusedBatches> {
-        let key = key(at, stamp);
-        self.newer.get(&key).or_else(|| self.older.get(&key)).copied()
+        self.entries.get(&key(at, stamp)).map(|entry| entry.refused)
     }
 
     /// Gives a topic the refusals that were noted under the [`placeholder_id`] of its name.
     pub(crate) fn adopt(&mut self, name: &str, topic_id: TopicId) {
-        for generation in [&mut self.newer, &mut self.older].into_iter().filter(|generation| !generation.is_empty()) {
-            let id = placeholder_id(name);
-            let keys = (id, PartitionIndex(0), ProducerId(0))..=(id, PartitionIndex(u32::MAX), ProducerId(u64::MAX));
-            let early: Vec<_> = generation.extract_if(keys, |_, _| true).collect();
-            for ((_, partition, producer), refused) in early {
-                generation.insert((topic_id, partition, producer), refused);
-            }
+        if self.entries.is_empty() {
+            return;
+        }
+        let id = placeholder_id(name);
+        let keys = (id, PartitionIndex(0), ProducerId(0))..=(id, PartitionIndex(u32::MAX), ProducerId(u64::MAX));
+        let early: Vec<_> = self.entries.extract_if(keys, |_, _| true).collect();
+        for ((_, partition, producer), entry) in early {
+            self.entries.insert((topic_id, partition, producer), entry);
         }
     }
 
     /// Removes and returns the result of [`Self::find`].
     pub(crate) fn take(&mut self, at: PartitionRef, stamp: ProducerStamp) -> Option<RefusedBatches> {
-        let found = self.find(at, stamp)?;
-        self.newer.remove(&key(at, stamp));
-        self.older.remove(&key(at, stamp));
-        Some(found)
+        self.entries.remove(&key(at, stamp)).map(|entry| entry.refused)
     }
 
     /// Notes a batch that was not appended, if its producer is idempotent and sends it again after this error. A batch
     /// that must abort its transaction counts too, because its response may be lost.
-    pub(crate) fn note_refused(&mut self, at: PartitionRef, header: &BatchHeader, error: ErrorCode, now_ms: i64) {
+    pub(crate) fn note_refused(
+        &mut self,
+        at: PartitionRef,
+        holder: &Holder,
+        header: &BatchHeader,
+        error: ErrorCode,
+        now_ms: i64,
+    ) {
         let Some(stamp) = header.producer() else { return };
         if (error.is_retriable() && error != ErrorCode::CorruptMessage) || error == ErrorCode::UnknownProducerId {
             let ProducerStamp { epoch, base_sequence: first, .. } = stamp;
             let end = end_of(stamp, header);
-            self.merge(at, stamp, RefusedBatches { epoch, first, end, refused_ms: now_ms, overtaken_ms: None }, now_ms);
+            let refused = RefusedBatches { epoch, first, end, refused_ms: now_ms, overtaken_ms: None };
+            self.merge(at, holder, stamp, refused, now_ms);
         }
     }
 
     /// Adds refusals of the producer of `stamp`.
-    pub(crate) fn merge(&mut self, at: PartitionRef, stamp: ProducerStamp, new: RefusedBatches, now_ms: i64) {
+    pub(crate) fn merge(
+        &mut self,
+        at: PartitionRef,
+        holder: &Holder,
+        stamp: ProducerStamp,
+        new: RefusedBatches,
+        now_ms: i64,
+    ) {
         let merged = match self.take(at, stamp) {
             Some(old) if old.epoch > new.epoch => old,
             Some(old) if old.epoch == new.epoch => {
@@ -77,39 +101,60 @@ impl Refusals {
             }
             _ => new,
         };
-        self.insert(key(at, stamp), merged, now_ms);
+        self.insert(key(at, stamp), holder.clone(), merged, now_ms);
     }
 
     /// Notes that a batch has tried to overtake the refused ones. The wait for them is bounded from then on.
     pub(crate) fn note_overtaken(&mut self, at: PartitionRef, stamp: ProducerStamp, now_ms: i64) {
-        if let Some(mut refused) = self.take(at, stamp) {
+        if let Some(Entry { mut refused, holder, .. }) = self.entries.remove(&key(at, stamp)) {
             refused.overtaken_ms.get_or_insert(now_ms);
-            self.insert(key(at, stamp), refused, now_ms);
+            self.insert(key(at, stamp), holder, refused, now_ms);
         }
     }
 
     /// Notes that the log has a batch. Only the refusals of later batches remain.
     pub(crate) fn note_appended(&mut self, at: PartitionRef, stamp: ProducerStamp, header: &BatchHeader, now_ms: i64) {
-        let Some(refused) = self.take(at, stamp) else { return };
+        let Some(Entry { refused, holder, .. }) = self.entries.remove(&key(at, stamp)) else { return };
         let next = end_of(stamp, header);
         if stamp.epoch < refused.epoch || (stamp.epoch == refused.epoch && next.is_at_most(refused.first)) {
-            self.insert(key(at, stamp), refused, now_ms);
+            self.insert(key(at, stamp), holder, refused, now_ms);
         } else if stamp.epoch == refused.epoch && refused.contains(next) {
-            self.insert(key(at, stamp), RefusedBatches { first: next, overtaken_ms: None, ..refused }, now_ms);
+            self.insert(key(at, stamp), holder, RefusedBatches { first: next, overtaken_ms: None, ..refused }, now_ms);
         }
     }
 
     /// Forgets the older generation if its time has come.
     pub(crate) fn expire(&mut self, now_ms: i64) {
-        if self.newer.len() >= self.count_max / 2 || now_ms.abs_diff(self.newer_since_ms) >= GENERATION_MS {
-            self.older = std::mem::take(&mut self.newer);
+        if now_ms.abs_diff(self.newer_since_ms) >= GENERATION_MS {
+            self.entries.retain(|_, entry| entry.number >= self.newer_number);
+            self.newer_number = self.next_number;
             self.newer_since_ms = now_ms;
         }
     }
 
-    fn insert(&mut self, key: Key, refused: RefusedBatches, now_ms: i64) {
+    fn insert(&mut self, key: Key, holder: Holder, refused: RefusedBatches, now_ms: i64) {
         self.expire(now_ms);
-        self.newer.insert(key, refused);
+        if self.entries.len() >= self.count_max {
+            self.evict();
+        }
+        self.entries.insert(key, Entry { refused, holder, number: self.next_number });
+        self.next_number += 1;
+    }
+
+    /// Frees half of the table. Cuts the largest holders to an equal size, and keeps their newest entries.
+    fn evict(&mut self) {
+        let holdings: Holdings = self.entries.values().map(|entry| (&entry.holder, 1)).collect();
+        let kept = holdings.cut_to(self.count_max as u64 / 2);
+        let mut numbers = BTreeMap::<&Holder, Vec<u64>>::new();
+        self.entries.values().for_each(|entry| numbers.entry(&entry.holder).or_default().push(entry.number));
+
+        let mut last_evicted = BTreeMap::new();
+        for (holder, mut numbers) in numbers {
+            if let Some(index) = numbers.len().checked_sub(kept.of(holder) as usize + 1) {
+                last_evicted.insert(holder.clone(), *numbers.select_nth_unstable(index).1);
+            }
+        }
+        self.entries.retain(|_, entry| last_evicted.get(&entry.holder).is_none_or(|last| entry.number > *last));
     }
 }
 
@@ -150,11 +195,11 @@ mod tests {
     #[test]
     fn refused_batches_are_remembered_until_the_last_one_has_returned() {
         let mut refusals = Refusals::new(8);
-        refusals.note_refused(AT, &batch(1, 2).1, ErrorCode::MessageTooLarge, 0);
-        refusals.note_refused(AT, &batch(1, 4).1, ErrorCode::NotLeader, 0);
+        refusals.note_refused(AT, &Holder::UNKNOWN, &batch(1, 2).1, ErrorCode::MessageTooLarge, 0);
+        refusals.note_refused(AT, &Holder::UNKNOWN, &batch(1, 4).1, ErrorCode::NotLeader, 0);
         for now_ms in [5, 6] {
             refusals.note_overtaken(AT, batch(1, 6).0, now_ms);
-            refusals.note_refused(AT, &batch(1, 6).1, ErrorCode::NotEnoughReplicas, now_ms);
+            refusals.note_refused(AT, &Holder::UNKNOWN, &batch(1, 6).1, ErrorCode::NotEnoughReplicas, now_ms);
         }
         assert_eq!(found(&refusals, 2), None, "another producer");
 
@@ -170,7 +215,7 @@ mod tests {
         let mut refusals = Refusals::new(8);
         for (name, sequence) in [("late", 0), ("other", 2)] {
             let unknown = PartitionRef { topic_id: placeholder_id(name), ..AT };
-            refusals.note_refused(unknown, &batch(1, sequence).1, ErrorCode::UnknownTopicId, 0);
+            refusals.note_refused(unknown, &Holder::UNKNOWN, &batch(1, sequence).1, ErrorCode::UnknownTopicId, 0);
         }
         for end in [Some(Sequence(2)), None] {
             refusals.adopt("late", AT.topic_id);
@@ -179,10 +224,21 @@ mod tests {
     }
 
     #[test]
+    fn the_refusals_of_three_users_do_not_displace_that_of_a_fourth() {
+        let mut refusals = Refusals::new(16);
+        for (producer, user) in (0..200).zip(["shop"].iter().chain(["a", "b", "c"].iter().cycle())) {
+            refusals.note_refused(AT, &Holder::user(user), &batch(producer, 0).1, ErrorCode::NotLeader, 0);
+            assert!(found(&refusals, 0).is_some() && refusals.entries.len() <= 16);
+        }
+    }
+
+    #[test]
     fn the_oldest_refusals_are_forgotten() {
         let mut refusals = Refusals::new(8);
-        (0..12).for_each(|producer| refusals.note_refused(AT, &batch(producer, 0).1, ErrorCode::DiskFull, 0));
-        for (generation, first_known) in [(0, 8), (1, 12)] {
+        (0..12).for_each(|producer| {
+            refusals.note_refused(AT, &Holder::UNKNOWN, &batch(producer, 0).1, ErrorCode::DiskFull, 0)
+        });
+        for (generation, first_known) in [(0, 4), (1, 4), (2, 12)] {
             refusals.expire(generation * GENERATION_MS as i64);
             assert!((0..12).filter(|producer| found(&refusals, *producer).is_some()).eq(first_known..12));
         }

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::pin::pin;
 use std::rc::{Rc, Weak};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::select;
@@ -18,24 +18,25 @@ use ouzel_protocol::{
     ClusterId, ErrorCode, FeatureLevel, Incarnation, MetadataVersion, NodeId, PartitionId, SetId, ShardIndex,
 };
 use ouzel_runtime::sync::{Event, Notify, Semaphore, oneshot};
-use ouzel_runtime::{Instant, Shard};
-use ouzel_storage::Store;
+use ouzel_runtime::{Account, Instant, Shard};
+use ouzel_storage::{CodecRunner, Store};
 
 use crate::addresses::Addresses;
 use crate::budget::ConnectionBudget;
+use crate::connection_table::{ConnectionId, ConnectionTable};
 use crate::declared_topics::DeclaredTopic;
 use crate::descriptors::DescriptorBudget;
+use crate::fair_semaphore::FairSemaphore;
 use crate::join_list::JoinList;
 use crate::limits;
 use crate::log_limit::ConnectionLines;
 use crate::partition_requests::{OwnerService, PartitionRef};
 use crate::replication::local::LocalReplica;
 use crate::replication::pool::ReplicaPools;
-use crate::security::node_security::Security;
+use crate::security::node_security::{Security, SecurityMode};
 use crate::setup::{ClientLimits, ShardSetup};
 use crate::shard::calls::Callee;
 use crate::shard::comparisons::Comparisons;
-use crate::shard::inspector_pool::InspectorPool;
 use crate::shard::memory::{ConnectionMemory, Shortage};
 use crate::shard::metrics::Metrics;
 use crate::shard::participants::Participants;
@@ -95,7 +96,9 @@ pub(crate) struct ShardState {
     /// Limits after which connections are refused or closed.
     pub(crate) limits: ClientLimits,
     /// The client connections of all shards.
-    pub(crate) node_connection_count: Arc<AtomicUsize>,
+    connection_table: Arc<Mutex<ConnectionTable>>,
+    /// Closes a connection of this shard. Their list is created after this state.
+    pub(crate) evict_connection: OnceCell<Box<dyn Fn(ConnectionId)>>,
     /// The present division of the limit of open files.
     pub(crate) descriptors: Cell<DescriptorBudget>,
     /// The number of nodes that `--join` promises, this one included.
@@ -117,12 +120,11 @@ pub(crate) struct ShardState {
     pub(crate) comparisons: Comparisons,
     /// Limits the fetches of this shard's connections that hold memory while they read from disk, here or on other
     /// shards.
-    pub(crate) disk_readers: Semaphore,
-    pub(crate) inspectors: InspectorPool,
+    pub(crate) disk_readers: FairSemaphore,
     /// Limits the requests for descriptions that are handled at once.
-    pub(crate) describing: Semaphore,
+    pub(crate) describing: FairSemaphore,
     /// Limits the requests for administrative changes. They may wait for other nodes, so they have their own permits.
-    pub(crate) changing: Semaphore,
+    pub(crate) changing: FairSemaphore,
     /// Limits the requests for the health of the cluster, which may wait for other nodes too.
     pub(crate) surveying: Semaphore,
     /// Set when the broker stops. No further records are appended then, and long polls end.
@@ -171,7 +173,8 @@ impl ShardState {
             participants: Participants::default(),
             owner_service: OnceCell::new(),
             limits: setup.limits,
-            node_connection_count: Arc::clone(&setup.connections),
+            connection_table: Arc::clone(&setup.connections),
+            evict_connection: OnceCell::new(),
             descriptors: Cell::new(DescriptorBudget::UNLIMITED),
             memory: ConnectionMemory::new(budget, setup.pools.clone()),
             work: WorkMemory::new(shard, setup.work_budget, &setup.work_excess),
@@ -180,10 +183,9 @@ impl ShardState {
             coordinator_tail_bytes: setup.coordinator_tail_bytes,
             spare_bodies: SpareBodies::default(),
             comparisons: Comparisons::default(),
-            disk_readers: Semaphore::new(limits::DISK_READER_COUNT_MAX),
-            inspectors: InspectorPool::new(shard, &setup.store.outsized, setup.work_budget.request_bytes_max),
-            describing: Semaphore::new(limits::DESCRIBING_COUNT_MAX),
-            changing: Semaphore::new(limits::CHANGING_COUNT_MAX),
+            disk_readers: FairSemaphore::new(limits::DISK_READER_COUNT_MAX, limits::DISK_READER_COUNT_MAX / 2),
+            describing: FairSemaphore::new(limits::DESCRIBING_COUNT_MAX, limits::DESCRIBING_COUNT_MAX / 2),
+            changing: FairSemaphore::new(limits::CHANGING_COUNT_MAX, limits::CHANGING_COUNT_MAX / 2),
             surveying: Semaphore::new(limits::SURVEYING_COUNT_MAX),
             stopping: Event::new(),
             serving_since: shard.now(),
@@ -198,6 +200,22 @@ impl ShardState {
     /// Returns whether this shard still has to create the declared topics.
     pub(crate) fn owes_declared_topics(&self) -> bool {
         self.index == ShardIndex(0) && !self.declared_topics.is_empty() && !self.declared_topics_done.is_set()
+    }
+
+    /// Locks the table of the node's client connections.
+    pub(crate) fn connection_table(&self) -> MutexGuard<'_, ConnectionTable> {
+        self.connection_table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the limit for the admitted connections of the node. With a token, some descriptors are kept for
+    /// authentication.
+    pub(crate) fn connection_count_max(&self) -> usize {
+        let descriptors = self.descriptors.get().client_connections;
+        let kept = match self.security.mode() {
+            SecurityMode::Open => 0,
+            _ => (descriptors / 8).min(limits::LOBBY_DESCRIPTOR_COUNT * self.links.len()),
+        };
+        self.limits.count_max.min(descriptors - kept)
     }
 
     /// Returns the link to a shard, which may be this one.
@@ -233,6 +251,10 @@ impl ShardState {
         self.store.poisoned().is_some()
     }
 
+    pub(crate) fn codecs(&self) -> &CodecRunner {
+        self.store.codecs()
+    }
+
     pub(crate) fn data_dir(&self) -> &Path {
         self.store.data_dir()
     }
@@ -264,11 +286,12 @@ impl ShardState {
     }
 
     /// Gives the log's chunks the memory that connections, replicas and the node's state leave. Each shard gives up an
-    /// equal part for the state. Call it when the memory of connections or replicas has changed.
+    /// equal part for the state and for codecs. Call it when the memory of connections or replicas has changed.
     pub(crate) fn memory_changed(&self) {
         let used = self.work.used_bytes() + self.replica_pools.used_bytes();
         let left = self.memory.left_for_chunks().saturating_sub(used).min(self.cache_bytes_max);
-        self.store.set_memory_budget(left.saturating_sub(self.state_memory.used_bytes() / self.links.len()));
+        let of_node = self.state_memory.used_bytes() + self.store.codecs().memory().used_bytes();
+        self.store.set_memory_budget(left.saturating_sub(of_node / self.links.len()));
     }
 
     /// Follows a new image: tells the store its feature level, and counts the memory of its topics for the node.
@@ -281,15 +304,22 @@ impl ShardState {
         }
     }
 
-    /// Returns the bytes that requests, fetch sessions and responses hold now.
+    /// Returns the bytes that requests, fetch sessions and responses hold now, with a shard's part of the codecs.
     pub(crate) fn connection_bytes(&self) -> usize {
-        self.memory.used_bytes() + self.work.used_bytes()
+        let of_codecs = self.store.codecs().memory().used_bytes() / self.links.len();
+        self.memory.used_bytes() + self.work.used_bytes() + of_codecs
     }
 
-    /// Returns the kinds of memory that are short. Unsent responses hold work memory.
+    /// Returns the kinds of memory that are short.
     pub(crate) fn shortage(&self) -> Shortage {
-        let shortage = self.memory.shortage(self.store.evicted_bytes());
-        Shortage { responses: shortage.responses || self.work.is_short(), ..shortage }
+        self.shortage_of(None)
+    }
+
+    /// Returns the kinds of memory that requests wait for, and that an account holds, or any account. Unsent responses
+    /// hold work memory.
+    pub(crate) fn shortage_of(&self, account: Option<Account>) -> Shortage {
+        let shortage = self.memory.shortage(account, self.store.evicted_bytes());
+        Shortage { responses: shortage.responses || self.work.is_short(account), ..shortage }
     }
 
     /// Waits for `pause`, or until the broker stops. Returns whether the broker stops.

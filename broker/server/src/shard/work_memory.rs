@@ -13,9 +13,10 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use ouzel_runtime::Shard;
-use ouzel_runtime::sync::{Notify, Permit, RemoteLock, RemotePermit, Semaphore};
+use ouzel_runtime::sync::{Notify, RemoteLock, RemotePermit, Semaphore};
+use ouzel_runtime::{Account, Shard};
 
+use crate::fair_semaphore::{FairPermit, FairSemaphore};
 use crate::limits::{WORK_CHECK_PAUSE, WORK_FREE_BYTES, WORK_SMALL_BYTES_MAX};
 use crate::work_budget::WorkBudget;
 
@@ -52,10 +53,10 @@ pub(crate) fn fitted<R>(response: R, bytes: usize, room: usize) -> Fitted<R> {
 pub(crate) struct WorkGrant {
     /// Bytes that the request has claimed.
     used: usize,
-    permit: Option<Permit>,
+    permit: Option<FairPermit>,
     /// Whether `permit` is of the large part.
     is_large: bool,
-    turn: Option<Permit>,
+    turn: Option<FairPermit>,
     excess: Option<Excess>,
 }
 
@@ -82,11 +83,11 @@ impl WorkGrant {
 
     /// Returns the bytes that the grant holds of the large part, or of the small one.
     fn held(&self, is_large: bool) -> usize {
-        self.permit.as_ref().filter(|_| self.is_large == is_large).map_or(0, Permit::count)
+        self.permit.as_ref().filter(|_| self.is_large == is_large).map_or(0, FairPermit::count)
     }
 
     /// Adds a permit. It replaces a permit of the other part.
-    fn add(&mut self, more: Permit, is_large: bool) {
+    fn add(&mut self, more: FairPermit, is_large: bool) {
         match &mut self.permit {
             Some(permit) if self.is_large == is_large => permit.merge(more),
             _ => (self.permit, self.is_large) = (Some(more), is_large),
@@ -111,9 +112,9 @@ impl Drop for Excess {
 pub(crate) struct WorkMemory {
     shard: Shard,
     budget: WorkBudget,
-    small: Semaphore,
-    large: Semaphore,
-    turn: Semaphore,
+    small: FairSemaphore,
+    large: FairSemaphore,
+    turn: FairSemaphore,
     /// Held while a request of any shard has the [`Excess`].
     excess_of_node: RemoteLock,
     is_excess_here: Rc<Cell<bool>>,
@@ -131,9 +132,9 @@ impl WorkMemory {
         Self {
             shard: shard.clone(),
             budget,
-            small: Semaphore::new(budget.small_bytes),
-            large: Semaphore::new(budget.large_bytes),
-            turn: Semaphore::new(1),
+            small: FairSemaphore::new(budget.small_bytes, budget.reserve_bytes),
+            large: FairSemaphore::new(budget.large_bytes, budget.reserve_bytes),
+            turn: FairSemaphore::new(1, 0),
             excess_of_node: excess_of_node.clone(),
             is_excess_here: Rc::default(),
             tasks: Semaphore::new(budget.task_count),
@@ -157,7 +158,7 @@ impl WorkMemory {
         let may_use_large = bytes <= self.budget.request_bytes_max && self.turn.available() > 0;
         match may_use_large.then(|| self.large.try_acquire(bytes)).flatten() {
             Some(permit) => grant.add(permit, true),
-            None if bytes <= WORK_SMALL_BYTES_MAX => grant.add(self.small.try_acquire(bytes)?, false),
+            None if bytes <= self.small_bytes_max() => grant.add(self.small.try_acquire(bytes)?, false),
             None => return None,
         }
         self.note_grant(&grant);
@@ -173,7 +174,7 @@ impl WorkMemory {
         }
         self.check(bytes)?;
         let mut grant = WorkGrant { used: bytes, ..WorkGrant::default() };
-        if bytes <= WORK_SMALL_BYTES_MAX {
+        if bytes <= self.small_bytes_max() {
             grant.add(self.take(&self.small, bytes).await, false);
         } else {
             // On the heap, because each connection would otherwise have memory for this rare case.
@@ -208,22 +209,30 @@ impl WorkMemory {
         }
     }
 
-    /// Returns whether requests wait for the memory of this shard, or may be waiting for it on other shards.
-    pub(crate) fn is_short(&self) -> bool {
-        self.small.waiting() + self.large.waiting() > 0 || self.is_excess_here.get()
+    /// Returns whether requests wait for the memory of an account or of any account, or may do so on other shards.
+    pub(crate) fn is_short(&self, account: Option<Account>) -> bool {
+        let has_excess = self.is_excess_here.get() && self.large.held(account) >= self.budget.large_bytes;
+        self.small.is_short(account) || self.large.is_short(account) || has_excess
     }
 
-    /// Waits for a pause, and then until memory [is short](Self::is_short). Cancel-safe.
+    /// Waits for a pause, and then until the caller's memory [is short](Self::is_short). Cancel-safe.
     pub(crate) async fn until_short(&self) {
         self.shard.sleep(WORK_CHECK_PAUSE).await;
-        while !self.is_short() {
+        while !self.is_short(Some(Account::current())) {
             self.shard.sleep(WORK_CHECK_PAUSE).await;
         }
     }
 
     /// Returns the bytes of this shard that are granted now.
     pub(crate) fn used_bytes(&self) -> usize {
-        self.budget.small_bytes - self.small.available() + self.budget.large_bytes - self.large.available()
+        self.small.held(None) + self.large.held(None)
+    }
+
+    /// Returns the size of the largest grant from the small part. A principal that uses the large part may keep the
+    /// turn for long, so the others then get as much as the reserve has.
+    fn small_bytes_max(&self) -> usize {
+        let is_alone = self.large.held(Some(Account::current())) == self.large.held(None);
+        if is_alone { WORK_SMALL_BYTES_MAX } else { self.budget.reserve_bytes }
     }
 
     fn check(&self, needed: usize) -> Result<(), OverBudget> {
@@ -239,7 +248,7 @@ impl WorkMemory {
         }
         self.check(needed)?;
         let wanted = needed + needed / 8;
-        if wanted <= WORK_SMALL_BYTES_MAX
+        if wanted <= self.small_bytes_max()
             && grant.turn.is_none()
             && let Some(more) = self.small.try_acquire(wanted - grant.held(false))
         {
@@ -271,7 +280,7 @@ impl WorkMemory {
         }
     }
 
-    async fn take(&self, part: &Semaphore, bytes: usize) -> Permit {
+    async fn take(&self, part: &FairSemaphore, bytes: usize) -> FairPermit {
         if let Some(permit) = part.try_acquire(bytes) {
             return permit;
         }

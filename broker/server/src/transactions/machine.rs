@@ -6,7 +6,9 @@ use std::sync::Arc;
 use ouzel_broker_core::coordination::{MonotonicMs, Now, Waiter};
 use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
 use ouzel_broker_core::{MetadataImage, StateKind, Topic};
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::kafka::EncodeError;
+use ouzel_protocol::native::{HeldEntries, PurgeRequest};
 use ouzel_transactions::{
     IdCursor, Response, TransactionConfig, TransactionCoordinator, TransactionCounts, TransactionRecord,
 };
@@ -36,6 +38,7 @@ impl StateMachine for TransactionCoordinator {
     type Response = Response;
     type Shared = SharedByTransactions;
     type SnapshotCursor = IdCursor;
+    type PurgeCursor = u32;
 
     fn empty(shared: &SharedByTransactions, image: &MetadataImage) -> Self {
         Self::new(cluster_values::of_transactions(image, shared.node_config), Rc::clone(&shared.counts))
@@ -47,6 +50,14 @@ impl StateMachine for TransactionCoordinator {
 
     fn subject_of(record: &TransactionRecord) -> Option<&str> {
         Some(&record.id)
+    }
+
+    fn holder_of(&self, record: &TransactionRecord) -> Holder {
+        self.holder(&record.id)
+    }
+
+    fn replay_holder(&mut self, holder: &Holder) {
+        self.used_by(holder);
     }
 
     fn replay(&mut self, key: &[u8], value: Option<&[u8]>) -> bool {
@@ -101,12 +112,18 @@ impl StateMachine for TransactionCoordinator {
 
     fn forget_unknown_topics(&mut self) {}
 
+    fn purge(&mut self, request: &PurgeRequest, cursor: &mut u32, found: &mut HeldEntries) -> (bool, EffectsOf<Self>) {
+        self.purge_slice(request, cursor, found)
+    }
+
     fn limit_growth(&mut self, memory: &StateMemory) {
         self.set_room(memory.room_of_transactions());
     }
 
-    fn charge(&self, charge: &mut Charge) -> Option<StateKind> {
-        charge.set(StateKind::Transactions, self.bytes(), self.transaction_bytes());
+    fn charge(&mut self, charge: &mut Charge) -> Option<StateKind> {
+        let used_bytes = self.bytes();
+        let [ids, transactions] = self.ledgers();
+        charge.set(StateKind::Transactions, used_bytes, ids, transactions);
         self.is_short().then_some(StateKind::Transactions)
     }
 }

@@ -100,7 +100,8 @@ fn the_health_check_fails_while_clients_wait_for_memory() {
     let admin = broker.addresses().admin.expect("it has an admin server");
     assert_eq!(http::get(admin, "/health").status, 200);
     let request = FindCoordinatorRequest { coordinator_keys: ["g"; 1_000].into_iter().collect(), ..Default::default() };
-    let mut greedy: Vec<KafkaClient> = (0..8).map(|_| KafkaClient::connect(&broker)).collect();
+    // One address alone would leave a reserve.
+    let mut greedy: Vec<KafkaClient> = (1..=24).map(|host| KafkaClient::connect_from(&broker, host)).collect();
     for client in &mut greedy {
         for _ in 0..60 {
             client.send(4, &request);

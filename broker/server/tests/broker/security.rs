@@ -1,6 +1,8 @@
 //! A node with a token, over TLS: the gate of each API, revoked rights, quotas, and the start. `ci/security` compares
 //! the permissions with Kafka's, and has the real clients.
 
+mod sharing;
+
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
@@ -34,7 +36,11 @@ fn secure_config(data_dir: &Path) -> BrokerConfig {
 impl Node {
     /// Starts a node with the topic `orders`, and the user `alice` without rights.
     fn start(data_dir: &Path) -> Self {
-        let broker = try_start(secure_config(data_dir)).expect("the broker starts");
+        Self::with_config(data_dir, secure_config(data_dir))
+    }
+
+    fn with_config(data_dir: &Path, config: BrokerConfig) -> Self {
+        let broker = try_start(config).expect("the broker starts");
         let node =
             Self { broker, keyring: Keyring::read(&data_dir.join("token.link")).expect("the node links its token") };
         let topic = CreatableTopic { name: "orders", num_partitions: 2, replication_factor: 1, ..Default::default() };
@@ -224,7 +230,7 @@ fn a_waiting_batch_is_dropped_when_its_password_is_revoked() {
     let small = batch(Codec::None, &["x"]);
     let request = produce_request("orders", 0, &small, -1);
 
-    // The first batch of each other connection waits until this debt is paid.
+    // Each further batch waits until this debt is paid.
     let mut revoked = node.alice();
     node.alice().ask(8, &produce_request("orders", 0, &batch(Codec::None, &[&"x".repeat(60_000)]), -1));
     revoked.send(8, &request);
@@ -255,7 +261,7 @@ fn a_client_above_its_quota_is_told_to_wait_and_fetches_nothing() {
     let entry = QuotaAlteration { entity, ops: ["producer_byte_rate", "consumer_byte_rate"].map(limit).into() };
     admin.ask(1, &AlterClientQuotasRequest { entries: [entry].into(), validate_only: false });
     let response = admin.ask(8, &produce_request("orders", 0, &batch(Codec::None, &[&"x".repeat(900_000)]), -1));
-    assert_eq!(response.decode::<ProduceResponse<'_>>().throttle_time_ms, 10_000);
+    assert_eq!(response.decode::<ProduceResponse<'_>>().throttle_time_ms, 60_000);
     for expects_records in [true, false] {
         let response = node.admin().ask(11, &fetch_request("orders", 0, 0, 0));
         assert_eq!(response.decode::<FetchResponse<'_>>().throttle_time_ms, 10_000);

@@ -192,7 +192,7 @@ fn a_single_node_warns_of_a_table_before_its_first_refusal() {
     }
     let warnings = http::node_warnings(node.admin());
     assert!(
-        matches!(&warnings[..], [only] if only.contains("uses 7") && only.ends_with("group_memory")),
+        matches!(&warnings[..], [only] if only.contains("uses 7") && only.contains("group_memory, and Address:127.0.0.1 holds")),
         "{warnings:?}"
     );
 

@@ -18,7 +18,12 @@ fn every_node_warns_of_the_nearly_full_table_of_one_node_until_it_has_room_again
     let metric = |name| Metrics::scrape(admin(2)).sum(name, &[("table", "connections")]).expect("a metric") as u64;
 
     let mut clients: Vec<_> = (0..7).map(|_| nodes.native(2)).collect();
-    expect_warnings(&["node 2 uses 70 % of its limit for connections"]);
+    expect_warnings(&["node 2 uses 70 % of its limit for connections, and Address:127.0.0.1 holds 70 %"]);
+    assert_eq!(metric("ouzel_table_held"), 7);
+    let usage = http::json(admin(0), "/api/v1/cluster/usage");
+    let mut tables = usage["tables"].as_array().expect("a list").iter();
+    let of_other_node = tables.find(|row| row["table"] == "connections" && row["node"] == 2).expect("a row");
+    assert_eq!(of_other_node["holders"][0]["held"], 7);
     assert_eq!(["ouzel_table_used", "ouzel_table_limit", "ouzel_table_refusals_total"].map(metric), [7, 10, 0]);
 
     clients.extend((0..3).map(|_| nodes.native(2)));

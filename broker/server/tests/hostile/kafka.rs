@@ -181,7 +181,7 @@ fn wrong_counts_end_their_connection_before_memory_is_allocated() {
 }
 
 #[test]
-fn unknown_tagged_fields_are_ignored_in_any_number() {
+fn unknown_tagged_fields_are_ignored_up_to_the_limit_of_rows() {
     let mut scene = Scene::start(patient());
     let with = |tags: &[u8]| {
         let mut frame = Vec::new();
@@ -193,7 +193,7 @@ fn unknown_tagged_fields_are_ignored_in_any_number() {
         framed(&frame)
     };
     let large = [&[1, 9, 0x80, 0x80, 0x40][..], &vec![0xee; MIB]].concat();
-    let many = [&[0x80, 0x80, 0x20][..], &[7, 0].repeat(512 * 1024)].concat();
+    let many = [&[0x80, 0x80, 0x18][..], &[7, 0].repeat(384 * 1024)].concat();
     for tags in [large, many] {
         let mut stream = scene.stranger();
         stream.write_all(&with(&tags)).expect("the broker reads");
@@ -201,6 +201,11 @@ fn unknown_tagged_fields_are_ignored_in_any_number() {
         drop(stream);
         scene.recovers();
     }
+
+    let too_many = [&[0x81, 0x80, 0x18][..], &[7, 0].repeat(384 * 1024 + 1)].concat();
+    let mut stream = scene.stranger();
+    stream.write_all(&with(&too_many)).expect("the broker reads");
+    assert!(ends(&mut stream));
     scene.ends();
 }
 

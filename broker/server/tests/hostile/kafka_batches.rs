@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use ouzel_broker::BrokerConfig;
 use ouzel_protocol::batch::{BATCH_HEADER_BYTES, batch_crc};
 use ouzel_protocol::kafka::{ApiKey, KafkaError, ProduceResponse};
-use ouzel_protocol::{Codec, DecodeLimits, DecodedBatch, ErrorCode};
+use ouzel_protocol::{BatchBuilder, Codec, DecodeLimits, DecodedBatch, Dialect, ErrorCode};
 
 use crate::support;
 use crate::support::Client;
@@ -298,6 +298,50 @@ fn a_small_request_cannot_grow_beyond_the_memory_for_requests() {
     let refused = count(ErrorCode::Overloaded);
     assert!(stored > 0 && refused > PARTITIONS as usize / 2 && stored + refused == errors.len(), "{errors:?}");
     assert_eq!(native.produce(-1, &partitions[199..])[0].error, ErrorCode::None, "the memory is free again");
+    broker.stop().expect("a clean stop");
+}
+
+#[test]
+fn a_slow_compression_delays_no_other_connection_and_keeps_the_order_of_its_own() {
+    let dir = directory();
+    let broker = start(dir.path(), 1);
+    let settings = [("compression.type", "gzip"), ("compression.gzip.level", "9")];
+    Client::connect(broker.addresses().native).created("orders", 1, &settings);
+    let mut client = KafkaClient::connect(&broker);
+    let mut other = KafkaClient::connect(&broker);
+    // This level takes about a second for a random text of two letters.
+    let letter = |index: u32| char::from(b'a' + (u64::from(index).pow(3) % 1_000_003 % 2) as u8);
+    let text: String = (0..150_000).map(letter).collect();
+    client.send(8, &produce_request("orders", 0, &batch(Codec::Zstd, &[&text]), -1));
+    client.send(8, &produce_request("orders", 0, &batch(Codec::None, &["behind it"]), -1));
+    for offset in 0..2 {
+        assert_eq!(other.produce("orders", 0, &batch(Codec::None, &["beside it"])).base_offset, offset);
+    }
+    let offsets = [(); 2].map(|()| produce_result(&client.receive(ApiKey::Produce, 8)).base_offset);
+    assert_eq!(offsets, [2, 3]);
+    broker.stop().expect("a clean stop");
+}
+
+#[test]
+fn a_fetch_holds_only_one_batch_that_its_conversion_has_enlarged() {
+    let dir = directory();
+    let broker = start(dir.path(), 1);
+    let mut native = Client::connect(broker.addresses().native);
+    let topic = native.created("orders", 1, &[]);
+    // The blob is just small enough for any ratio. Kafka's record is longer, and must stay uncompressed.
+    let mut builder = BatchBuilder::new(Dialect::Native, Codec::Zstd, None);
+    builder.push(1000, None, Some(&vec![0; 1 << 20]), &[]);
+    let small = builder.build().expect("a batch");
+    for _ in 0..3 {
+        assert_eq!(native.produce(-1, &[(topic, 0, &small)])[0].error, ErrorCode::None);
+    }
+
+    let mut client = KafkaClient::connect(&broker);
+    for offset in 0..3_u8 {
+        let (_, fetched) = client.fetch("orders", 0, offset.into());
+        let decoded = DecodedBatch::decode(&fetched, &DecodeLimits::default()).expect("exactly one batch");
+        assert_eq!(decoded.header().base_offset.0, u64::from(offset));
+    }
     broker.stop().expect("a clean stop");
 }
 

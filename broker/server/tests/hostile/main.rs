@@ -6,6 +6,7 @@ mod support;
 mod kafka;
 mod kafka_batches;
 mod kafka_mutations;
+mod kafka_sliced;
 mod kafka_wide;
 mod native;
 mod over_budget;

@@ -14,6 +14,7 @@ use ouzel_protocol::kafka::{
     ProduceRequest, ProduceResponse, ProduceTopic, Records, append_request, decode_response_header,
 };
 use ouzel_protocol::{BatchBuilder, Codec, Dialect};
+use socket2::{Domain, Socket, Type};
 
 /// Starts a broker with a Kafka listener on a free port.
 pub fn start(data_dir: &Path, shards: u16) -> RunningBroker {
@@ -60,6 +61,14 @@ impl KafkaClient {
 
     pub fn connect_to(address: SocketAddr) -> Self {
         Self { stream: super::raw(address), next: 0 }
+    }
+
+    /// Connects from the address `127.0.0.host`, which is a holder of its own.
+    pub fn connect_from(broker: &RunningBroker, host: u8) -> Self {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
+        socket.bind(&SocketAddr::from(([127, 0, 0, host], 0)).into()).expect("a loopback address");
+        socket.connect(&address(broker).into()).expect("the broker accepts");
+        Self { stream: socket.into(), next: 0 }
     }
 
     /// Sends a request and returns its correlation id.

@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use ouzel_broker_core::coordination::{MonotonicMs, Now, Waiter, WallMs};
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{EnrolRequest, Enrolment, ResolveRequest};
 use ouzel_protocol::{
@@ -14,6 +15,7 @@ use ouzel_protocol::{
 };
 
 use super::connections::Connections;
+use super::room::Room;
 use crate::limits::{self, TransactionConfig};
 use crate::request::{Action, ConnectionTime, Effects, Request, Response};
 use crate::state::{Ending, Succession, Transaction, TransactionRecord, TransactionState, TransactionalId};
@@ -38,7 +40,7 @@ pub(super) struct Context<'a> {
     pub(super) config: &'a TransactionConfig,
     pub(super) counts: &'a TransactionCounts,
     /// Memory that the event may add.
-    pub(super) room_bytes: usize,
+    pub(super) room: &'a Room,
     pub(super) is_short: &'a Cell<bool>,
     pub(super) loaded_at: ConnectionTime,
     pub(super) effects: &'a mut Effects,
@@ -49,6 +51,7 @@ pub(super) struct Context<'a> {
 pub(super) struct Producer {
     pub(super) id: TransactionalId,
     pub(super) state: TransactionState,
+    pub(super) holder: Holder,
     /// Counts only while a transaction is open.
     times_out_at: MonotonicMs,
     /// The time by which the log must learn that the last transaction has ended.
@@ -72,7 +75,8 @@ enum Step {
 impl Producer {
     pub(super) fn new(id: TransactionalId, state: TransactionState) -> Self {
         let never = MonotonicMs::NEVER;
-        Self { id, state, times_out_at: never, record_by: never, connections: None, parked: Vec::new() }
+        let holder = Holder::UNKNOWN;
+        Self { id, state, holder, times_out_at: never, record_by: never, connections: None, parked: Vec::new() }
     }
 
     /// Returns a new id. Its producer may be `known` from a time before the id expired.
@@ -447,7 +451,7 @@ impl Producer {
         if present.map_or(0, |present| present.size()) + new_count > limits::PARTICIPANT_COUNT_MAX {
             return Err(ErrorCode::PolicyViolation);
         }
-        if new_count * PARTICIPANT_BYTES > ctx.room_bytes {
+        if !ctx.room.admits_transaction(new_count * PARTICIPANT_BYTES) {
             ctx.is_short.set(true);
             return Err(ErrorCode::CoordinatorNotAvailable);
         }

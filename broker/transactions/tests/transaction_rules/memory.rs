@@ -1,11 +1,16 @@
 //! Tests of many idle ids: their memory by the allocator's count, and the work on them in slices.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use ouzel_broker_core::allowance::{Allowance, Ledger};
 use ouzel_broker_core::coordination::Waiter;
+use ouzel_protocol::holders::Holder;
+use ouzel_protocol::native::{HeldEntries, PurgeRequest};
 use ouzel_protocol::{Outcome, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, ProducerIdentity};
 use ouzel_transactions::{
-    Action, ConnectionTime, IdCursor, Request, Response, TransactionConfig, TransactionCoordinator, TransactionRecord,
+    Action, ConnectionTime, IdCursor, Request, Response, Room, TransactionConfig, TransactionCoordinator,
+    TransactionRecord,
 };
 
 use crate::{at, load};
@@ -59,11 +64,16 @@ fn measured(count: u64, step: fn(&mut TransactionCoordinator, u64)) -> Transacti
     ids
 }
 
+fn transaction_bytes(ids: &mut TransactionCoordinator) -> usize {
+    let [_, transactions] = ids.ledgers();
+    transactions.total()
+}
+
 #[test]
 fn a_million_idle_ids_fit_into_the_default_memory_and_expire_in_slices() {
     let mut ids = measured(ID_COUNT, |ids, number| drop(use_once(ids, number)));
     assert!(ids.bytes() <= ROOM_BYTES);
-    assert_eq!((ids.sizes(), ids.transaction_bytes()), ([ID_COUNT as usize, 0, 0], 0));
+    assert_eq!((ids.sizes(), transaction_bytes(&mut ids)), ([ID_COUNT as usize, 0, 0], 0));
     assert!((0..ID_COUNT).all(|number| ids.id_of(producer(number).id) == Some(name(number).into())));
 
     let expired_ms = NOW_MS + 1_000 + u64::from(TransactionConfig::default().id_expiration_ms);
@@ -78,8 +88,8 @@ fn a_million_idle_ids_fit_into_the_default_memory_and_expire_in_slices() {
 
 #[test]
 fn open_transactions_are_counted() {
-    let ids = measured(2_000, begin);
-    assert!(ids.transaction_bytes() > ids.bytes() / 2);
+    let mut ids = measured(2_000, begin);
+    assert!(transaction_bytes(&mut ids) > ids.bytes() / 2);
 }
 
 #[test]
@@ -100,4 +110,51 @@ fn a_walk_finds_each_id_once_with_its_whole_state_while_others_are_added() {
 
     let open = found.remove_entry(&*name(0)).filter(|(_, state)| state.open.is_some()).expect("it is open");
     assert_eq!(ids.slice(&mut IdCursor::of_transactions()), Some(vec![open]));
+}
+
+#[test]
+fn the_ids_and_transactions_of_one_user_leave_room_for_those_of_another() {
+    let mut ids = load(&[], at(NOW_MS)).0;
+    (0..200).for_each(|number| begin(ids.used_by(&Holder::user("tenant")), number));
+    let full = |of: &mut Ledger| Allowance::new(of.total(), of.total(), Some(Arc::new(of.holdings().clone().into())));
+    let [of_ids, transactions] = ids.ledgers().map(full);
+    let room = Room { ids: of_ids, transactions };
+
+    let add = Action::Add { producer: producer(0), partitions: vec![PartitionId(2)] };
+    for (number, action) in [(200, Action::Init { timeout_ms: 1, known: None }), (0, add)] {
+        ids.set_room(room.clone());
+        let request = Request { action, connection: ConnectionTime(0), fresh_id: None };
+        let effects = ids.used_by(&Holder::user("tenant")).handle(at(NOW_MS), Waiter(0), &name(number), request);
+        assert!(ids.is_short() && effects.records.is_empty());
+    }
+    begin(ids.used_by(&Holder::user("shop")), 200);
+}
+
+#[test]
+fn ids_keep_their_holders_through_a_load_and_a_loss() {
+    let holder = |number: u64| Holder::user(&(number % 100).to_string());
+    let mut ids = load(&[], at(NOW_MS)).0;
+    let mut loaded = ids.clone();
+    (0..300).for_each(|number| loaded.used_by(&holder(number)).apply(use_once(&mut ids, number)));
+    loaded.apply(TransactionRecord::loss());
+    assert!((0..300).all(|number| loaded.holder(&name(number)) == holder(number)));
+}
+
+#[test]
+fn a_purge_deletes_only_the_idle_ids_that_the_user_still_holds() {
+    let mut ids = load(&[], at(NOW_MS)).0;
+    (1..300).for_each(|number| drop(use_once(ids.used_by(&Holder::user("old")), number)));
+    begin(&mut ids, 0);
+    ask(ids.used_by(&Holder::user("new")), 1, Action::Init { timeout_ms: 1, known: None });
+    let action = Action::Add { producer: producer(2), partitions: vec![PartitionId(1)] };
+    let refused = Request { action, connection: ConnectionTime(NOW_MS * 1_000), fresh_id: None };
+    drop(ids.used_by(&Holder::user("old")).handle(at(NOW_MS), Waiter(0), &name(1), refused));
+
+    for (deletes, left_count) in [(false, 300), (true, 2)] {
+        let request = PurgeRequest { holder: "User:old".into(), deletes };
+        let mut found = HeldEntries::none();
+        let mut position = 0;
+        while ids.purge_slice(&request, &mut position, &mut found).0 {}
+        assert_eq!((found.idle_count, found.busy_count, ids.sizes()[0]), (298, 1, left_count));
+    }
 }

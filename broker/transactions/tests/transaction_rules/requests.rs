@@ -4,6 +4,7 @@ mod losses;
 
 use std::collections::BTreeMap;
 
+use ouzel_broker_core::allowance::Allowance;
 use ouzel_broker_core::coordination::Waiter;
 use ouzel_protocol::ErrorCode::{
     self, ConcurrentTransactions, CoordinatorNotAvailable, InvalidProducerEpoch, InvalidProducerIdMapping,
@@ -486,10 +487,11 @@ fn a_lower_expiration_applies_at_once_and_counts_from_the_last_transaction() {
 fn at_the_limit_of_memory_a_new_id_waits_and_a_quiet_producer_goes_on() {
     let mut scene = Scene::at_epoch(0);
     scene.pass(24 * 3_600_000);
-    scene.coordinator.set_room(Room { id_bytes: 0, transaction_bytes: 0 });
+    let room = |bytes| Room { ids: Allowance::new(0, 0, None), transactions: Allowance::new(0, bytes, None) };
+    scene.coordinator.set_room(room(0));
     scene.expect(add(producer(1, 0)), Refused(CoordinatorNotAvailable));
 
-    scene.coordinator.set_room(Room { id_bytes: 0, transaction_bytes: 1_000 });
+    scene.coordinator.set_room(room(1_000));
     scene.id = "new".to_owned();
     scene.expect(init(None), Refused(CoordinatorNotAvailable));
     assert!(scene.coordinator.is_short());

@@ -71,6 +71,18 @@ impl ColumnPointer {
     }
 }
 
+/// Adjusts the bytes of a root to a blob that has changed its length. The blob is the last column, so each pointer
+/// reaches across it.
+pub(crate) fn resize_blob(root: &mut [u8], old_bytes: usize, new_bytes: usize) {
+    // The limit on an unpacked batch keeps all numbers within 31 bits.
+    let growth = new_bytes as i32 - old_bytes as i32;
+    let (pointers, _) = root[std::mem::offset_of!(Root, key_ends)..].as_chunks_mut::<4>();
+    for start in pointers.iter_mut().step_by(2) {
+        *start = (i32::from_le_bytes(*start) - growth).to_le_bytes();
+    }
+    root[ROOT_BYTES - 4..].copy_from_slice(&(new_bytes as u32).to_le_bytes());
+}
+
 /// An rkyv wrapper that archives a field in the layout of [`Root`].
 pub(in crate::records) struct FixedLayout;
 

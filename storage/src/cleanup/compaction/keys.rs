@@ -9,12 +9,16 @@ use ouzel_protocol::Offset;
 /// grown and still has its old half beside it.
 const KEY_MEMORY_BYTES: usize = 25 * 8 / 7 * 3;
 
+/// Tables among which the keys are divided. A table grows in one step, which must be short.
+const TABLE_COUNT: usize = 64;
+
 /// The 128-bit hash of a key. It has a random seed, so that nobody can construct two keys with the same hash.
 type KeyHash = (u64, u64);
 
 /// The latest offsets by key. Two keys count as one if their 128-bit hashes are equal.
 pub(super) struct LatestOffsets {
-    offsets: HashMap<KeyHash, Offset, BuildHasherDefault<FirstHalf>>,
+    tables: Vec<HashMap<KeyHash, Offset, BuildHasherDefault<FirstHalf>>>,
+    count: usize,
     seeds: (RandomState, RandomState),
     count_max: usize,
 }
@@ -23,7 +27,8 @@ impl LatestOffsets {
     /// Returns an empty table that takes at most `memory_bytes`, but has room for at least 1,000 keys.
     pub(super) fn new(memory_bytes: usize) -> Self {
         Self {
-            offsets: HashMap::default(),
+            tables: vec![HashMap::default(); TABLE_COUNT],
+            count: 0,
             seeds: (RandomState::new(), RandomState::new()),
             count_max: (memory_bytes / KEY_MEMORY_BYTES).max(1000),
         }
@@ -32,25 +37,28 @@ impl LatestOffsets {
     /// Notes that `key` has a record at `offset`, the highest so far. Returns false if there is no room for the key.
     pub(super) fn insert(&mut self, key: &[u8], offset: Offset) -> bool {
         let hash = self.hash(key);
-        if let Some(latest) = self.offsets.get_mut(&hash) {
+        let table = &mut self.tables[hash.1 as usize % TABLE_COUNT];
+        if let Some(latest) = table.get_mut(&hash) {
             *latest = offset;
             return true;
         }
-        let has_capacity = self.offsets.len() < self.count_max;
+        let has_capacity = self.count < self.count_max;
         if has_capacity {
-            self.offsets.insert(hash, offset);
+            table.insert(hash, offset);
+            self.count += 1;
         }
         has_capacity
     }
 
     /// Returns the offset of the latest record with this key.
     pub(super) fn get(&self, key: &[u8]) -> Option<Offset> {
-        self.offsets.get(&self.hash(key)).copied()
+        let hash = self.hash(key);
+        self.tables[hash.1 as usize % TABLE_COUNT].get(&hash).copied()
     }
 
     /// Returns the number of keys.
     pub(super) fn len(&self) -> usize {
-        self.offsets.len()
+        self.count
     }
 
     fn hash(&self, key: &[u8]) -> KeyHash {

@@ -2,14 +2,17 @@
 //! file. Only one shard of a node at a time has an outsized batch in memory. Owner shard.
 
 use std::cell::OnceCell;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::rc::Rc;
+use std::task::Poll;
 
 use bytes::Bytes;
 use ouzel_protocol::batch::{BATCH_HEADER_BYTES, parse_header};
-use ouzel_protocol::records::{DecodeLimits, DecodedBatch};
 use ouzel_protocol::{BatchError, BatchHeader};
 use ouzel_runtime::sync::RemotePermit;
 
+use crate::codecs::workspace::Workspace;
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::format::{filler, is_blank};
@@ -25,7 +28,7 @@ pub(super) struct StoredBatch {
     /// Position of the batch's first byte in the segment.
     position: u64,
     /// Set once the batch is known to be outsized. It is the last field, so the bytes are freed before it.
-    guard: OnceCell<RemotePermit>,
+    pub(super) guard: OnceCell<RemotePermit>,
 }
 
 /// Reads a segment whose records are all in its file.
@@ -68,7 +71,7 @@ impl BatchReader {
             };
             let total = header.total_bytes();
             if rest.len() < total {
-                if total > self.core.config.outsized.free_bytes_max {
+                if total > self.core.config.codec_memory.large_bytes_max {
                     self.lock(&guard).await?;
                 }
                 wanted = total;
@@ -98,28 +101,36 @@ impl BatchReader {
         Ok(())
     }
 
-    /// Decodes the records of a batch. If they are outsized, waits for the node's lock, which the batch then holds.
-    pub(super) async fn decode<'b>(&self, batch: &'b StoredBatch) -> Result<DecodedBatch<'b>, StorageError> {
-        let decode = |limits| DecodedBatch::decode_checked(batch.header, &batch.bytes, &limits);
-        let bytes_max = self.core.config.outsized.free_bytes_max;
-        if let Ok(decoded) = decode(DecodeLimits { bytes_max, ..DecodeLimits::default() }) {
-            return Ok(decoded);
-        }
-        self.lock(&batch.guard).await?;
-        decode(DecodeLimits::default()).map_err(|error| self.damaged(batch, &error))
+    /// Runs a job on the records of a batch. The job gets a workspace and the batch. Fails if the store stops.
+    pub(super) async fn run<T, F>(
+        &self,
+        batch: &StoredBatch,
+        job: impl Fn(Workspace, (BatchHeader, Bytes)) -> F,
+    ) -> Result<T, StorageError>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, BatchError>> + Send + 'static,
+    {
+        let job = |workspace| job(workspace, (batch.header, batch.bytes.clone()));
+        let mut running = pin!(self.core.codecs.run(&batch.header, job));
+        let ended = poll_fn(|context| match self.core.lifecycle.is_stopping() {
+            true => Poll::Ready(Err(StorageError::Closing)),
+            false => running.as_mut().poll(context).map_err(|error| self.open.corrupt(batch.position, error)),
+        });
+        ended.await
+    }
+
+    /// Returns whether a batch needs the node's lock, and lacks it, to be replaced by one of `bytes`.
+    pub(super) fn lacks_lock(&self, batch: &StoredBatch, bytes: usize) -> bool {
+        bytes > self.core.config.codec_memory.large_bytes_max && batch.guard.get().is_none()
     }
 
     /// Puts the node's lock for outsized batches into `guard`, unless it is there. Fails if the store stops meanwhile.
-    async fn lock(&self, guard: &OnceCell<RemotePermit>) -> Result<(), StorageError> {
+    pub(super) async fn lock(&self, guard: &OnceCell<RemotePermit>) -> Result<(), StorageError> {
         if guard.get().is_none() {
-            let taken = self.core.config.outsized.compaction.lock().await;
+            let taken = self.core.config.codec_memory.compaction.lock().await;
             guard.get_or_init(|| taken);
         }
         if self.core.lifecycle.is_stopping() { Err(StorageError::Closing) } else { Ok(()) }
-    }
-
-    /// Returns the error for a batch whose records cannot be read.
-    pub(super) fn damaged(&self, batch: &StoredBatch, error: &BatchError) -> StorageError {
-        self.open.corrupt(batch.position, error)
     }
 }

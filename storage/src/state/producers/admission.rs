@@ -3,6 +3,7 @@
 //! A producer has several batches in flight. If the first one is refused, the others must neither be appended nor get
 //! the error for a gap. At that error, librdkafka begins a new epoch, and repeats stored batches of all its partitions.
 
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{BatchHeader, Outcome, ProducerEpoch, ProducerStamp, Sequence};
 
 use crate::error::ProducerError;
@@ -13,13 +14,15 @@ pub const MISSING_BATCH_WAIT_MS: i64 = 10_000;
 
 /// The facts of a leader that its log does not have.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct LeaderState {
+pub struct LeaderState<'a> {
     /// The time of the last election or move, in milliseconds since 1970. Another node may have refused batches before.
     pub since_ms: Option<i64>,
     /// The batches of this producer that were refused with a retriable error.
     pub refused: Option<RefusedBatches>,
     /// Set if the first batch of each transaction has sequence 0 (KIP-890).
     pub starts_at_zero: bool,
+    /// The client that has sent the batch.
+    pub holder: Option<&'a Holder>,
 }
 
 /// The sequences that a producer has to send to one partition again. Times are milliseconds since 1970.
@@ -156,7 +159,7 @@ fn original_of(producer: &Producer, sequence: Sequence, header: &BatchHeader) ->
     })
 }
 
-impl LeaderState {
+impl LeaderState<'_> {
     fn has_refused_before(&self, sequence: Sequence) -> bool {
         self.refused.is_some_and(|refused| !sequence.is_at_most(refused.first))
     }

@@ -13,7 +13,7 @@ use crate::error::ProducerError;
 use crate::format::producers::REMEMBERED_BATCHES;
 
 const LIMITS: ProducerLimits = ProducerLimits { partition_producers_max: 4, retry_ms: 0, expiration_ms: 1000 };
-const LEADER: LeaderState = LeaderState { since_ms: None, refused: None, starts_at_zero: false };
+const LEADER: LeaderState = LeaderState { since_ms: None, refused: None, starts_at_zero: false, holder: None };
 const NEVER: ProducerLimits = ProducerLimits { expiration_ms: u64::MAX, ..LIMITS };
 
 struct SeedOnPanic(u64);

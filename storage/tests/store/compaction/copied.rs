@@ -78,9 +78,9 @@ fn batch(keys: std::ops::Range<u32>, value: Option<&[u8]>) -> Vec<u8> {
 
 fn with_past_horizon(batch: &[u8]) -> Vec<u8> {
     let decoded = DecodedBatch::decode(batch, &DecodeLimits::default()).expect("own batch");
-    let mut rewriter = BatchRewriter::new(decoded.header(), Some(0)).expect("own batch");
+    let mut rewriter = BatchRewriter::new(decoded.header(), Some(0));
     decoded.records().for_each(|record| rewriter.push(&record.expect("own record")));
-    rewriter.build().expect("small").expect("it has records")
+    rewriter.build().expect("it has records").1
 }
 
 async fn compact_while_due(store: &Store, rules: Compaction) {

@@ -35,7 +35,7 @@ pub(crate) fn config() -> StoreConfig {
         remainder_percent_max: 62,
         allows_fillers: true,
         compaction_bytes_max: 0,
-        outsized: StoreConfig::default().outsized,
+        codec_memory: StoreConfig::default().codec_memory,
         background_bytes_per_second_max: None,
         segments_open_max: 8,
         syncs_apart_max: 32,

@@ -20,6 +20,8 @@ use crate::units::{human_age, human_bytes};
 
 const MOVES: &str = "/api/v1/cluster/moves";
 const BALANCE: &str = "/api/v1/cluster/balance";
+const ROTATION_ADVICE: &str = "the host of a removed node still has the cluster token, and with it all rights; unless \
+    you trust that host and its disks, run `ouzel token rotate FILE`";
 const POLL: Duration = Duration::from_millis(250);
 /// Time between two lines about the progress.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
@@ -96,6 +98,9 @@ pub(crate) fn shrink(args: &ShrinkArgs, json: bool) -> Result<()> {
             Ok(copies)
         };
         follow(&mut http, json, left).await?;
+        if !ids.is_empty() && has_token(&mut http).await {
+            print_note(ROTATION_ADVICE);
+        }
         match ids.len() {
             _ if json => print_json(&json!({ "removed": ids })),
             0 => print_line(&format!("no node has the id {} or a higher one", args.from_id)),
@@ -164,6 +169,7 @@ async fn depart(args: &DepartureArgs, way: &str, json: bool) -> Result<()> {
     let id = args.node;
     let mut http = args.port.http()?;
     let before: Moves = parse(&http.get(MOVES).await?)?;
+    let advises_rotation = way == "removal" && !args.cancel && has_token(&mut http).await;
     let body = set_departure(&mut http, id, (!args.cancel).then_some(way)).await?;
     if !args.cancel && !args.no_wait {
         // A node that is removed ends, so another one must tell.
@@ -185,7 +191,17 @@ async fn depart(args: &DepartureArgs, way: &str, json: bool) -> Result<()> {
         "drain" => "has no partitions any more",
         _ => "is removed",
     };
-    if json { print_json(&parse::<Value>(&body)?) } else { print_line(&format!("node {id} {outcome}")) }
+    if json { print_json(&parse::<Value>(&body)?) } else { print_line(&format!("node {id} {outcome}")) }?;
+    if advises_rotation {
+        print_note(ROTATION_ADVICE);
+    }
+    Ok(())
+}
+
+/// Returns whether the asked node has a token. The result only decides about advice, so a failure counts as none.
+async fn has_token(http: &mut Http) -> bool {
+    let session = http.get("/api/v1/session").await.ok().and_then(|body| parse::<Value>(&body).ok());
+    session.is_some_and(|session| matches!(session["mode"].as_str(), Some("permissive" | "enforcing")))
 }
 
 /// Begins all removals at once, so that no partition moves to a node that leaves next. If one is refused, the others

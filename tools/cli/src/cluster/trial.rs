@@ -257,7 +257,7 @@ impl Trial<'_> {
   echo hello | ouzel produce {TOPIC} --user alice --password-file alice.pass
 
 The user of the console is admin, and its password is in {settings}.
-A browser warns of the certificate, unless it trusts {AUTHORITY_FILE} beside that file."
+A browser warns of the certificate: add an exception for this site, and do not import {AUTHORITY_FILE}."
             );
         }
         format!(

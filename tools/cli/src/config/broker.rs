@@ -121,13 +121,13 @@ impl EffectiveSettings {
 
     /// Returns the effective value of a setting on this host, such as the number behind `auto`.
     pub(crate) fn comes_to(&self, key: &str, config: &BrokerConfig) -> String {
-        let Value { text, source, .. } = self.value(key);
+        let value @ Value { text, source, .. } = self.value(key);
         if text != "auto" {
             // The default addresses of the listeners depend on `advertise`.
             return match (key, config.kafka, config.admin) {
                 ("native", ..) if *source == DEFAULT => config.native.to_string(),
                 ("kafka", Some(address), _) | ("admin", _, Some(address)) if *source == DEFAULT => address.to_string(),
-                _ => text.clone(),
+                _ => value.shown(),
             };
         }
         match key {
@@ -136,7 +136,7 @@ impl EffectiveSettings {
             "default.replication.factor" => "3 in a cluster of three nodes or more, else 1".to_owned(),
             "security.mode" if config.security.token.is_some() => "enforcing".to_owned(),
             "security.mode" => "open, for this host only".to_owned(),
-            "tls.key.file" => self.value("tls.cert.file").text.clone(),
+            "tls.key.file" => self.value("tls.cert.file").shown(),
             "shards" => config.shards.to_string(),
             "memory.bytes.max" => exact_bytes(config.memory_bytes_max),
             "journal.bytes.max" => exact_bytes(config.journal_bytes_max),
@@ -151,7 +151,7 @@ impl EffectiveSettings {
             let value = self.value(setting.key);
             ShownSetting {
                 key: setting.key.to_owned(),
-                value: value.text.clone(),
+                value: value.shown(),
                 effective: self.comes_to(setting.key, config),
                 source: value.source.clone(),
                 default: setting.default.to_owned(),

@@ -218,7 +218,10 @@ fn is_protected(url: &str) -> bool {
     let Some(rest) = url.strip_prefix("http://") else {
         return url.starts_with("https://") || url.starts_with("file:");
     };
-    let host = rest.split('/').next().and_then(addresses::host_and_port);
+    let host = rest
+        .split(['/', '?', '#'])
+        .next()
+        .and_then(|authority| addresses::host_and_port(authority.rsplit('@').next()?));
     host.is_some_and(|(host, _)| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()))
 }
 

@@ -8,6 +8,7 @@ use ouzel_runtime::ExecutorKind;
 
 use super::addresses;
 use crate::units::{human_bytes, parse_bytes};
+use crate::urls;
 
 /// Prefix of the environment variables that are settings.
 pub(super) const ENVIRONMENT_PREFIX: &str = "OUZEL_";
@@ -107,6 +108,8 @@ pub(crate) fn check(setting: &Setting, text: &str) -> Result<(), String> {
             Err(format!("`{text}` is invalid: expected {}", range(setting)))
         }
         Kind::Path | Kind::File | Kind::Name | Kind::Url | Kind::Text { .. } | Kind::Choice(_) => Ok(()),
+        // The log and the metadata would repeat it.
+        _ if urls::has_login(text) => Err(format!("a URL with a password is invalid: expected {}", range(setting))),
         Kind::Topics => DeclaredTopic::parse_list(text).map(drop),
         Kind::Peers => addresses::peers(text).map(drop),
         Kind::Address => addresses::check_address(text),

@@ -23,8 +23,9 @@ const OF_NODE: [(&str, &str); 11] = [
     ("topics.json", "/api/v1/topics"),
 ];
 /// The same for the state that all nodes share.
-const OF_CLUSTER: [(&str, &str); 3] = [
+const OF_CLUSTER: [(&str, &str); 4] = [
     ("moves.json", "/api/v1/cluster/moves"),
+    ("usage.json", "/api/v1/cluster/usage"),
     ("security.json", "/api/v1/security"),
     ("transactions.json", "/api/v1/transactions"),
 ];

@@ -2,8 +2,10 @@
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::time::SystemTime;
 
 use ouzel_broker::{BrokerConfig, SecurityConfig, TokenSource};
+use ouzel_security::server::certificate;
 use ouzel_security::{Keyring, SecurityError, pem};
 
 use super::finding::{Finding, shell_word};
@@ -15,12 +17,14 @@ const CHECK: &str = "security";
 const OTHERS_READ: u32 = 0o004;
 
 pub(super) fn look(config: &BrokerConfig, exposure: Option<Exposure>) -> Finding {
-    let is_enforced = stored_metadata(&config.data_dir).is_some_and(|image| image.access().is_enforced());
+    let image = stored_metadata(&config.data_dir);
+    let needs_token = image.as_ref().is_some_and(ouzel_broker_core::MetadataImage::needs_token);
+    let is_enforced = image.is_some_and(|image| image.access().is_enforced());
     match (&config.security.token, exposure) {
         (Some(source), _) => with_token(config, source, is_enforced),
-        (None, _) if is_enforced => Finding::blocking(
+        (None, _) if needs_token => Finding::blocking(
             CHECK,
-            "the data directory belongs to a cluster that enforces security, but there is no token",
+            "the data directory belongs to a cluster that requires a token, but there is no token",
             "add --token-file FILE, or --secure if the first start had that",
         ),
         (None, Some(Exposure { problem, remedy })) => Finding::blocking(CHECK, problem, remedy),
@@ -50,6 +54,10 @@ fn with_token(config: &BrokerConfig, source: &TokenSource, is_enforced: bool) ->
         let remedy = "name files in PEM that the broker can read in tls.cert.file, tls.key.file and tls.client.ca.file";
         return Finding::blocking(CHECK, error.to_string(), remedy);
     }
+    if config.security.identity_files.as_ref().is_some_and(|(chain, _)| has_expired(chain)) {
+        let problem = "a certificate in tls.cert.file has expired, so clients refuse this node";
+        return Finding::wanting(CHECK, problem, "replace the file");
+    }
     if is_readable_by_all(&file) {
         return Finding::wanting(
             CHECK,
@@ -70,6 +78,12 @@ fn with_token(config: &BrokerConfig, source: &TokenSource, is_enforced: bool) ->
 fn read_certificates(security: &SecurityConfig) -> Result<(), SecurityError> {
     security.identity_files.as_ref().map(|(chain, key)| pem::read_identity(chain, key)).transpose()?;
     security.client_ca_file.as_deref().map(pem::read_certificates).transpose().map(drop)
+}
+
+fn has_expired(chain: &Path) -> bool {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed();
+    let certificates = pem::read_certificates(chain).unwrap_or_default();
+    certificates.iter().filter_map(|one| certificate::expiry(one)).any(|expiry| expiry < now)
 }
 
 fn is_readable_by_all(file: &Path) -> bool {

@@ -204,6 +204,7 @@ fn describe(record: &Record) -> String {
 fn describe_access(change: &AccessChange) -> String {
     match change {
         AccessChange::Enforce => "security enforced".to_owned(),
+        AccessChange::RequireToken { .. } => change.to_string(),
         AccessChange::SetCredentials { user, credentials } => {
             format!("user {user}: {} set", counted(credentials.len(), "credential"))
         }

@@ -186,7 +186,10 @@ fn credentials(args: &ExportArgs, login: &LoginArgs) -> Result<(Option<String>, 
     let own = if login.user.as_ref() == Some(&user) { login.password()? } else { None };
     let passwords = match (given.or(own), keyring) {
         (Some(password), _) => vec![password],
-        (None, Some(keyring)) if user == ADMIN_USER => keyring.tokens().iter().map(Token::admin_password).collect(),
+        // The password of the newest token outlasts a rotation.
+        (None, Some(keyring)) if user == ADMIN_USER => {
+            keyring.tokens().iter().rev().map(Token::admin_password).collect()
+        }
         _ => bail!("the cluster cannot tell the password of user {user}; name its file with --as-password-file"),
     };
     Ok((Some(user), passwords))

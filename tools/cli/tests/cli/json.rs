@@ -52,6 +52,7 @@ fn runs(Target { bootstrap, kafka, admin, data_dir }: &Target<'_>, scratch: &str
         of("cluster log-level", &["--admin", admin, "--reset"], &[]),
         of("debug bundle", &["--admin", admin, "--output", &format!("{scratch}.tar.gz")], &[]),
         of("version", &[], &[]),
+        of("cluster usage", &["--admin", admin], &[]),
         of("cluster moves", &["--admin", admin], &[]),
         of("cluster balance", &["--admin", admin, "--dry-run"], &[]),
         of("cluster rescue", &["--admin", admin], &[]),
@@ -95,6 +96,7 @@ fn run_every_command(target: &Target<'_>, flags: &[&str]) -> Vec<(&'static str, 
         "cluster remove",
         "cluster shrink",
         "cluster recover",
+        "security replace-ca",
         "migration check",
     ]);
     tried.extend(SECURE_COMMANDS.map(|(name, _)| name));

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use crate::common::{Broker, RunningCommand, assert_refused, directory, ouzel, run, stderr_of, stdout_of};
 
 /// The commands that need a token or a secure broker, with their arguments, in an order in which each succeeds.
-pub(crate) const SECURE_COMMANDS: [(&str, &str); 10] = [
+pub(crate) const SECURE_COMMANDS: [(&str, &str); 11] = [
     ("user create", "alice"),
     ("user password", "alice"),
     ("user list", ""),
@@ -19,6 +19,7 @@ pub(crate) const SECURE_COMMANDS: [(&str, &str); 10] = [
     ("acl list", "--topic shop.orders"),
     ("acl delete", "--user User:alice"),
     ("user delete", "alice"),
+    ("user purge", "alice --execute"),
     ("security enforce", ""),
     ("token authority", "token"),
     ("token rotate", "token"),
@@ -222,7 +223,7 @@ fn the_export_for_librdkafka_has_the_kafka_port_and_the_path_of_the_authority() 
 }
 
 #[test]
-fn a_rotation_ends_with_only_the_new_authority() {
+fn a_rotation_keeps_the_old_ca_until_that_is_replaced() {
     let secured = Secured::start();
     let tokens = || {
         let object: Value =
@@ -236,7 +237,12 @@ fn a_rotation_ends_with_only_the_new_authority() {
     let both = tokens();
     stdout_of(&secured.run_with_token("topic list"));
     assert_refused(&secured.run("token rotate token"), &["--finish"]);
+    assert_refused(&secured.run("security replace-ca token"), &["--finish"]);
     stdout_of(&secured.run("token rotate token --finish"));
+    assert_eq!(stdout_of(&secured.run("token authority token")).matches("BEGIN CERTIFICATE").count(), 2);
+    let replaced = stdout_of(&secured.run("security replace-ca token --force --json"));
+    assert_eq!(serde_json::from_str::<Value>(&replaced).expect("JSON")["replaced"], true);
+    assert_refused(&secured.run("security replace-ca token"), &["no old CA"]);
     assert_eq!([old, tokens()].concat(), both);
 }
 

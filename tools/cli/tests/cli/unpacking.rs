@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ouzel_protocol::Codec;
 use ouzel_protocol::batch::{BATCH_HEADER_BYTES, batch_crc, parse_header};
 use ouzel_protocol::kafka::KafkaError;
-use ouzel_protocol::records::{BatchBuilder, Dialect};
+use ouzel_protocol::records::{BatchBuilder, DecodeLimits, DecodedBatch, Dialect};
 
 use crate::common::{Broker, directory};
 
@@ -54,6 +54,24 @@ fn a_batch_that_the_node_cannot_hold_unpacked_is_refused_with_the_limit() {
         assert_eq!(produce(kafka_address(&broker), 0, &zstd_batch(2, 27)).0, KafkaError::NONE);
         broker.stop();
     }
+}
+
+#[test]
+fn the_highest_level_of_zstd_takes_little_memory() {
+    let directory = directory();
+    let broker = start(directory.path(), &["compression.type=zstd", "compression.zstd.level=22"]);
+    let idle_mib = memory_mib(&broker, "VmRSS:");
+    for (mib, growth_mib_max) in [(3, 48), (30, BUDGET_MIB)] {
+        let sent = zstd_batch(mib, 20);
+        let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::Lz4, None);
+        let decoded = DecodedBatch::decode(&sent, &DecodeLimits::default()).expect("a batch");
+        decoded.records().for_each(|record| builder.push_record(&record.expect("a record")));
+        assert_eq!(produce(kafka_address(&broker), 0, &builder.build().expect("a batch")).0, KafkaError::NONE);
+
+        let peak_mib = memory_mib(&broker, "VmHWM:");
+        assert!(peak_mib < idle_mib + growth_mib_max, "{mib} MiB of records: from {idle_mib} to {peak_mib} MiB");
+    }
+    broker.stop();
 }
 
 /// Starts a broker that has the topic `t`, with a partition for each shard.

@@ -77,6 +77,7 @@ fn requests(target: &str) -> Option<Vec<Vec<u8>>> {
             ]
         }
         "health-request" => encoded![HealthRequest { is_thorough: true }],
+        "purge-request" => encoded![PurgeRequest { holder: "User:shop".into(), deletes: true }],
         "describe-topic-request" => encoded![DescribeTopicRequest { name: "orders".into() }],
         _ => return None,
     })
@@ -158,6 +159,10 @@ fn responses_of_topics(target: &str) -> Option<Vec<Vec<u8>>> {
             ]
         }
         "health-response" => encoded![health()],
+        "purge-response" => encoded![PurgeResponse {
+            groups: HeldEntries { idle_count: 1, busy_count: 2, names: vec!["billing".into()] },
+            transactional_ids: HeldEntries::none()
+        }],
         "describe-topic-response" => {
             let partition = |leader| DescribedPartition {
                 index: PARTITION,

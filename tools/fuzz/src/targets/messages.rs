@@ -42,6 +42,8 @@ bodies! {
     describe_topic_response: settles(DescribeTopicResponse);
     health_request: exact(HealthRequest);
     health_response: settles(Health);
+    purge_request: exact(PurgeRequest);
+    purge_response: exact(PurgeResponse);
     error_response: settles(ErrorResponse);
 }
 

@@ -3,12 +3,14 @@
 use std::fmt::Debug;
 
 use bytes::Bytes;
+use ouzel_broker_core::Command;
+use ouzel_broker_core::limits::ENTRY_RECORD_COUNT_MAX;
 use ouzel_protocol::native::{Field, Reader};
 use ouzel_protocol::peer::{self, Operation, PEER_HEADER_BYTES, PeerHeader, decode_frame, encode_frame};
 
 use crate::oracle::{Heap, bounded, settles};
 
-/// Memory for nested lists. Each level may claim all remaining bytes, and a command takes about 100 bytes for 3.
+/// Memory for nested lists. Each level may claim all remaining bytes.
 const NESTED: Heap = Heap { fixed: 256, times: 64 };
 
 pub(super) fn frame(bytes: &[u8]) -> bool {
@@ -26,6 +28,13 @@ pub(super) fn frame(bytes: &[u8]) -> bool {
 /// Checks the body of a payload that is one value.
 pub(super) fn body<T: Field + Debug + PartialEq>(bytes: &[u8]) -> bool {
     settles(NESTED, bytes, |bytes| Reader::new("payload", bytes).read::<T>("body"), T::write)
+}
+
+/// Checks a list of commands. A command may have only one byte, so the limit of the list bounds its memory.
+pub(super) fn commands(bytes: &[u8]) -> bool {
+    let list_bytes = bytes.len().min(ENTRY_RECORD_COUNT_MAX) * size_of::<Command>();
+    let heap = Heap { fixed: NESTED.fixed + list_bytes, ..NESTED };
+    settles(heap, bytes, |bytes| Reader::new("payload", bytes).read::<Vec<Command>>("body"), Field::write)
 }
 
 pub(super) fn operations(bytes: &[u8]) -> bool {

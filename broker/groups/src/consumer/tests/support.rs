@@ -6,6 +6,7 @@ use ouzel_protocol::kafka::{Array, ConsumerGroupHeartbeatRequest, MemberTopic};
 use ouzel_protocol::{MetadataVersion, PartitionIndex, TopicId};
 
 use super::super::*;
+use crate::subscription_pattern::PatternMatches;
 use crate::topics::TopicView;
 
 /// Topics that a test can change.
@@ -75,7 +76,7 @@ pub(super) fn member_topics(partitions: &PartitionSet) -> Array<'static, MemberT
 }
 
 pub(super) fn caller(drawn: u128) -> HeartbeatCaller<'static> {
-    HeartbeatCaller { client_id: "client", client_host: "/host", drawn, makes_its_id: true }
+    HeartbeatCaller { client_id: "client", client_host: "/host", drawn, makes_its_id: true, matches: None }
 }
 
 /// Returns the first heartbeat of a member.
@@ -109,7 +110,6 @@ pub(super) struct Scene {
     pub(super) now: u64,
     pub(super) records: Vec<ConsumerRecord>,
     drawn: u128,
-    pub(super) pattern_pace: Cell<PatternPace>,
 }
 
 impl Scene {
@@ -121,7 +121,6 @@ impl Scene {
             now: 0,
             records: Vec::new(),
             drawn: 0,
-            pattern_pace: Cell::default(),
         }
     }
 
@@ -149,8 +148,9 @@ impl Scene {
         let config = &self.config;
         let topics = &self.topics;
         let room = &Room::default();
-        let ctx = ConsumerContext { now: at(self.now), config, topics, pattern_pace: &self.pattern_pace, room };
-        self.group.heartbeat(ctx, request, caller(self.drawn), effects)
+        let ctx = ConsumerContext { now: at(self.now), config, topics, room };
+        let matches = self.group.due_pattern(ctx.now, topics, request).map(|due| PatternMatches::find(due, topics));
+        self.group.heartbeat(ctx, request, HeartbeatCaller { matches: matches.as_ref(), ..caller(self.drawn) }, effects)
     }
 
     pub(super) fn tick(&mut self) {

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use ouzel_groups::{CommittedOffset, GroupCoordinator, GroupRecord, WallMs};
 use ouzel_protocol::batch::batches;
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{LeaderEpoch, Offset, PartitionId, PartitionIndex};
 use ouzel_runtime::{RunConfig, Shard};
 
@@ -37,7 +38,8 @@ fn a_few() -> Vec<Vec<u8>> {
     };
     let slice = |partitions: std::ops::Range<u32>| {
         let slice: Vec<_> = partitions.map(|partition| commit(partition, "note")).collect();
-        let batches = encode::<GroupCoordinator>(slice.iter(), (WallMs(1_700_000_000_001), None), usize::MAX);
+        let records = slice.iter().map(|record| (record, Holder::UNKNOWN));
+        let batches = encode::<GroupCoordinator>(records, (WallMs(1_700_000_000_001), None), usize::MAX);
         batches.collect::<Result<Vec<_>, _>>().expect("they fit")
     };
     [slice(0..2), slice(2..5)].concat()

@@ -3,12 +3,14 @@
 
 use ouzel_broker_core::MetadataImage;
 use ouzel_broker_core::access::Resource;
+use ouzel_groups::limits::GROUP_ID_BYTES_MAX;
 use ouzel_groups::{GroupCoordinator, GroupDescription, InstanceId, Response};
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{
     DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroup, DescribeGroupsRequest, DescribeGroupsResponse,
     DescribedGroup, DescribedMember, KafkaError, ListGroupsRequest, ListGroupsResponse, ListedGroup,
 };
+use ouzel_runtime::pace;
 
 use super::read_group;
 use crate::coordinators::CoordinatorError;
@@ -19,6 +21,7 @@ use crate::kafka::metadata;
 use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::limits::RESPONSE_COPY_COUNT;
+use crate::paced::Paced;
 use crate::shard::work_memory::{OverBudget, fitted};
 
 /// First version in which a missing group is an error (KIP-1043). Earlier versions describe the group as dead.
@@ -38,7 +41,12 @@ pub(in crate::kafka) async fn describe(
             Ok(found) => found,
             Err(error) => return refuse(connection, request, ticket, error).await,
         };
-    let messages: Vec<String> = body.groups.iter().map(|group_id| format!("Group {group_id} not found.")).collect();
+    let messages: Vec<String> = body
+        .groups
+        .iter()
+        .map(|group_id| format!("Group {group_id:.GROUP_ID_BYTES_MAX$} not found."))
+        .collect_paced()
+        .await;
     let groups = body.groups.iter().zip(&found).zip(&messages).map(|((group_id, found), message)| {
         let is_requested = body.include_authorized_operations && found.is_ok();
         let authorized_operations = metadata::operations(connection, Resource::group(group_id), is_requested);
@@ -55,8 +63,7 @@ pub(in crate::kafka) async fn describe(
             Err(error) => DescribedGroup { error_code: *error, ..blank },
         }
     });
-    let response = DescribeGroupsResponse { groups: groups.collect(), ..DescribeGroupsResponse::default() };
-    ticket.respond(connection, &response)
+    ticket.respond_paced(connection, groups, |groups| DescribeGroupsResponse { groups, ..Default::default() }).await
 }
 
 /// Describes each group at its coordinator, and claims the `work_bytes` of each description. Returns `None` for a group
@@ -70,6 +77,7 @@ pub(super) async fn describe_each<'a, R: Send + 'static>(
 ) -> Result<Vec<Result<Option<R>, KafkaError>>, OverBudget> {
     let mut found = Vec::new();
     for group_id in group_ids {
+        pace().await;
         if connection.gate.authorizer().check(Operation::Describe, Resource::group(group_id)).is_err() {
             found.push(Err(KafkaError::GROUP_AUTHORIZATION_FAILED));
             continue;
@@ -125,18 +133,16 @@ pub(in crate::kafka) async fn list(
     mut ticket: Ticket,
 ) -> HandlerResult {
     let body: ListGroupsRequest<'_> = request.message()?;
-    let owned = |filter: Vec<&str>| filter.into_iter().map(str::to_owned).collect::<Vec<_>>();
-    let states = owned(body.states_filter.iter().collect());
-    let kinds = owned(body.types_filter.iter().collect());
+    let states = body.states_filter.iter().map(str::to_owned).collect_paced().await.into();
+    let kinds = body.types_filter.iter().map(str::to_owned).collect_paced().await.into();
     let ask = |room| list_groups(&connection.groups, &states, &kinds, room);
     let (mut listed, failed) = match connection.state.work.fit(&mut ticket.resources.work, ask).await {
         Ok(found) => found,
         Err(error) => return refuse(connection, request, ticket, error).await,
     };
     if !connection.gate.authorizer().allows(Operation::Describe, Resource::CLUSTER) {
-        listed.retain(|group| {
-            connection.gate.authorizer().allows(Operation::Describe, Resource::group(group.group_id.as_str()))
-        });
+        let sees = |id: &str| connection.gate.authorizer().allows(Operation::Describe, Resource::group(id));
+        listed = listed.into_iter().filter_paced(|group| sees(group.group_id.as_str())).await;
     }
     let error_code = failed.map_or(KafkaError::NONE, errors::of_unavailable);
     let groups = listed.iter().map(|group| ListedGroup {
@@ -145,10 +151,9 @@ pub(in crate::kafka) async fn list(
         group_state: group.state,
         group_type: group.kind,
     });
-    ticket.respond(
-        connection,
-        &ListGroupsResponse { error_code, groups: groups.collect(), ..ListGroupsResponse::default() },
-    )
+    ticket
+        .respond_paced(connection, groups, |groups| ListGroupsResponse { groups, error_code, ..Default::default() })
+        .await
 }
 
 pub(in crate::kafka) async fn delete(
@@ -159,6 +164,8 @@ pub(in crate::kafka) async fn delete(
     let body: DeleteGroupsRequest<'_> = request.message()?;
     let mut results = Vec::with_capacity(body.groups_names.len());
     for group_id in &body.groups_names {
+        pace().await;
+        connection.gate.check_login()?;
         if connection.gate.authorizer().check(Operation::Delete, Resource::group(group_id)).is_err() {
             results.push(DeletedGroup {
                 group_id,
@@ -186,5 +193,10 @@ pub(in crate::kafka) async fn delete(
         let error_message = (!error_code.is_none()).then(|| error_code.sentence());
         results.push(DeletedGroup { group_id, error_code, error_message });
     }
-    ticket.respond(connection, &DeleteGroupsResponse { results: (&results).into(), ..DeleteGroupsResponse::default() })
+    ticket
+        .respond_paced(connection, results.into_iter(), |results| DeleteGroupsResponse {
+            results,
+            ..Default::default()
+        })
+        .await
 }

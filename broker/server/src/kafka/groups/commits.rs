@@ -1,32 +1,32 @@
 //! OffsetCommit and OffsetDelete: changes of the committed offsets of groups. Owns the step between the messages and a
 //! group's offsets; the metadata decides whether a topic exists.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
 use ouzel_broker_core::{MetadataImage, Topic};
 use ouzel_groups::{
-    Caller, CommitPartition, CommitTopic, DeleteTopicOffsets, Generation, GroupError,
-    OffsetCommitRequest as CommitRequest, Response, TopicOutcomes,
+    Caller, DeleteTopicOffsets, Generation, GroupError, OffsetCommitRequest as CommitRequest, Response, TopicOutcomes,
 };
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::crc::crc32c;
 use ouzel_protocol::kafka::{
-    KafkaError, OffsetCommitPartition, OffsetCommitPartitionResponse, OffsetCommitRequest, OffsetCommitResponse,
-    OffsetCommitTopic, OffsetCommitTopicResponse, OffsetDeletePartitionResponse, OffsetDeleteRequest,
-    OffsetDeleteResponse, OffsetDeleteTopicResponse,
+    KafkaError, OffsetCommitPartitionResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopicResponse,
+    OffsetDeletePartitionResponse, OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteTopicResponse,
 };
-use ouzel_protocol::{LeaderEpoch, PartitionIndex, TopicId};
-use ouzel_runtime::remote_oneshot;
+use ouzel_protocol::{PartitionIndex, TopicId};
+use ouzel_runtime::{pace, remote_oneshot};
 
-use super::{EncodeResult, Frame, at_group};
+use super::commit_plan::CommitPlan;
+use super::{EncodeResult, Frame, at_group, encode_codes};
 use crate::change_log::Requester;
 use crate::groups::errors;
 use crate::groups::{CoordinatorRef, offsets_topic};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::limits::{EVENT_ROW_COUNT_MAX, LOGGED_ROW_COUNT_MAX};
+use crate::paced::{Paced, pace_at};
 use crate::partition_requests::DENIED_TOPIC;
 use crate::wire_protocol::TopicNaming;
 
@@ -36,6 +36,8 @@ const EPOCHS_FROM: i16 = 9;
 pub(super) const IDS_FROM: i16 = 10;
 /// Groups for which a connection remembers that its commits are logged.
 const RESET_GROUP_COUNT_MAX: usize = 64;
+/// Rows of an event that a topic counts as in OffsetDelete. Each member is asked whether it subscribes to the topic.
+const DELETED_TOPIC_ROW_COUNT: usize = 32;
 
 pub(super) fn topic_of<'i>(
     image: &'i MetadataImage,
@@ -53,25 +55,29 @@ pub(super) fn topic_of<'i>(
 /// The topics of a request, as they were checked before its wait for the coordinator.
 pub(super) struct CheckedTopics {
     image: Arc<MetadataImage>,
-    /// The topics that the client may not read, as the request names them.
-    denied: BTreeSet<(String, TopicId)>,
+    /// Whether the client may read each topic, in the order of the request.
+    allowed: Vec<bool>,
 }
 
 impl CheckedTopics {
-    pub(super) fn of<'a>(connection: &KafkaConnection, topics: impl Iterator<Item = (&'a str, TopicId)>) -> Self {
-        let denied = topics.filter(|(name, topic_id)| is_denied(connection, Operation::Read, name, *topic_id));
-        let denied = denied.map(|(name, topic_id)| (name.to_owned(), topic_id)).collect();
-        Self { image: connection.state.topics.image(), denied }
+    pub(super) async fn of<'a>(connection: &KafkaConnection, topics: impl Iterator<Item = (&'a str, TopicId)>) -> Self {
+        let image = connection.state.topics.image();
+        let allowed = topics.map(|(name, topic_id)| !is_denied(connection, Operation::Read, name, topic_id));
+        Self { image, allowed: allowed.collect_paced().await }
     }
 
-    pub(super) fn denial(&self, name: &str, topic_id: TopicId) -> Option<KafkaError> {
-        (!self.denied.is_empty() && self.denied.contains(&(name.to_owned(), topic_id)))
-            .then_some(KafkaError::TOPIC_AUTHORIZATION_FAILED)
-    }
-
-    /// Returns whether a topic existed at the check. A newer topic must not get the offsets of its namesake (rule Q3).
-    pub(super) fn existed(&self, topic: &Topic) -> bool {
-        self.image.topic(topic.topic_id).is_some()
+    /// Returns the topic at this position of the request, or the error of all its partitions.
+    pub(super) fn admit<'i>(
+        &self,
+        position: usize,
+        topic: Option<&'i Topic>,
+        topics_by: TopicNaming,
+    ) -> Result<&'i Topic, KafkaError> {
+        if !self.allowed[position] {
+            return Err(KafkaError::TOPIC_AUTHORIZATION_FAILED);
+        }
+        // A newer topic must not get the offsets of its namesake (rule Q3).
+        topic.filter(|topic| self.image.topic(topic.topic_id).is_some()).ok_or(unknown_topic(topics_by))
     }
 }
 
@@ -96,8 +102,8 @@ pub(in crate::kafka) async fn commit(
     ticket: Ticket,
 ) -> HandlerResult {
     let body: OffsetCommitRequest<'_> = request.message()?;
-    let refused = |frame: &Frame, error| commit_response(frame, |_, _| Some(error), &[]);
-    let checked = CheckedTopics::of(connection, body.topics.iter().map(|topic| (topic.name, topic.topic_id)));
+    let refused = |frame: &Frame, error| commit_response(frame, std::iter::repeat(error));
+    let checked = CheckedTopics::of(connection, body.topics.iter().map(|topic| (topic.name, topic.topic_id))).await;
     let checksum = crc32c(body.group_id.as_bytes());
     if !body.member_id.is_empty() || connection.reset_groups.borrow().contains(&checksum) {
         let work = |coordinator, frame| commit_here(coordinator, frame, checked, |_| {});
@@ -128,11 +134,14 @@ pub(in crate::kafka) async fn commit(
 /// Names the topics in which a request has changed an offset. Returns `None` if there are none.
 fn changed_topics(outcomes: &[TopicOutcomes]) -> Option<String> {
     let changed = outcomes.iter().filter(|topic| topic.partitions.iter().any(|partition| partition.outcome.is_ok()));
-    let names: Vec<_> = changed.map(|topic| format!("topic {}", topic.topic)).collect();
-    (!names.is_empty()).then(|| names.join(", "))
+    let mut names: Vec<_> = changed.map(|topic| topic.topic.as_str()).collect();
+    names.dedup();
+    let more = if names.len() > LOGGED_ROW_COUNT_MAX { ", and more" } else { "" };
+    names.truncate(LOGGED_ROW_COUNT_MAX);
+    (!names.is_empty()).then(|| format!("topic {}{more}", names.join(", topic ")))
 }
 
-/// Commits at the coordinator. Calls `committed` if the group has accepted the request.
+/// Commits at the coordinator. Calls `committed` with the outcomes of the events that the group has accepted.
 async fn commit_here(
     coordinator: CoordinatorRef,
     frame: Arc<Frame>,
@@ -142,95 +151,65 @@ async fn commit_here(
     let request: OffsetCommitRequest<'_> = frame.message()?;
     let image = coordinator.state().topics.image();
     let topics_by = TopicNaming::of(frame.version, IDS_FROM);
-    let error_of = |topic: &OffsetCommitTopic<'_>, partition: &OffsetCommitPartition<'_>| {
-        let known = topic_of(&image, topics_by, topic.name, topic.topic_id).filter(|known| checked.existed(known));
-        checked.denial(topic.name, topic.topic_id).or_else(|| commit_error(known, topics_by, partition))
-    };
-    let topics = request.topics.iter().map(|topic| {
-        let known = topic_of(&image, topics_by, topic.name, topic.topic_id);
-        let partitions = topic.partitions.iter().filter(|partition| error_of(&topic, partition).is_none());
-        CommitTopic {
-            topic: known.map_or(topic.name, |known| &known.name),
-            topic_id: known.map(|topic| topic.topic_id),
-            partitions: partitions.filter_map(|partition| commit_partition(&partition)).collect(),
+    let mut plan = CommitPlan::default();
+    for (position, topic) in request.topics.iter().enumerate() {
+        let known = checked.admit(position, topic_of(&image, topics_by, topic.name, topic.topic_id), topics_by);
+        topic.partitions.iter().for_each_paced(|partition| plan.add(known, &partition)).await;
+        pace_at(position).await;
+    }
+
+    let generation = Generation(request.generation_id_or_member_epoch);
+    let caller = Caller { member_id: request.member_id, instance_id: request.group_instance_id, generation };
+    let mut outcomes = Vec::new();
+    let mut error = KafkaError::NONE;
+    for topics in plan.take_events() {
+        let wish = CommitRequest { caller, retention_ms: u64::try_from(request.retention_time_ms).ok(), topics };
+        match commit_event(&coordinator, &frame, request.group_id, wish).await {
+            Ok(more) => outcomes.extend(more),
+            Err(refusal) => {
+                error = refusal;
+                break;
+            }
         }
-    });
-    let wish = CommitRequest {
-        caller: Caller {
-            member_id: request.member_id,
-            instance_id: request.group_instance_id,
-            generation: Generation(request.generation_id_or_member_epoch),
-        },
-        retention_ms: u64::try_from(request.retention_time_ms).ok(),
-        topics: topics.collect(),
-    };
-    let response =
-        coordinator.ask(|groups, now, waiter| groups.commit_offsets(now, waiter, request.group_id, wish)).await;
-    let error = match response {
-        Ok(Response::OffsetCommit(Ok(outcomes))) => {
-            committed(&outcomes);
-            return commit_response(&frame, error_of, &outcomes);
-        }
+        pace().await;
+    }
+
+    committed(&outcomes);
+    // The error of the group comes before that of an unknown partition.
+    let is_refused = !error.is_none() && outcomes.is_empty();
+    let code = |own| if is_refused && own != KafkaError::TOPIC_AUTHORIZATION_FAILED { error } else { own };
+    encode_codes(&coordinator, &frame, plan.codes(&outcomes, error).map(code), commit_response).await
+}
+
+async fn commit_event(
+    coordinator: &CoordinatorRef,
+    frame: &Frame,
+    group_id: &str,
+    wish: CommitRequest<'_>,
+) -> Result<Vec<TopicOutcomes>, KafkaError> {
+    let response = coordinator
+        .ask(|groups, now, waiter| groups.used_by(&frame.holder).commit_offsets(now, waiter, group_id, wish));
+    let response = response.await.map_err(errors::of_unavailable)?;
+    let Response::OffsetCommit(outcomes) = response else { unreachable!("a commit got the response {response:?}") };
+    outcomes.map_err(|error| match error {
         // Earlier versions do not have this error. As in Kafka, their clients cannot be members of a group whose broker
         // assigns partitions.
-        Ok(Response::OffsetCommit(Err(GroupError::StaleMemberEpoch { .. }))) if frame.version < EPOCHS_FROM => {
-            KafkaError::UNSUPPORTED_VERSION
-        }
-        Ok(Response::OffsetCommit(Err(GroupError::UnknownGroup))) if frame.version >= EPOCHS_FROM => {
-            KafkaError::GROUP_ID_NOT_FOUND
-        }
-        Ok(Response::OffsetCommit(Err(error))) => errors::of_commit(&error),
-        Ok(other) => unreachable!("a commit got the response {other:?}"),
-        Err(error) => errors::of_unavailable(error),
-    };
-    commit_response(&frame, |topic, _| checked.denial(topic.name, topic.topic_id).or(Some(error)), &[])
-}
-
-/// Returns the error of a partition that is refused before the group sees it.
-pub(super) fn commit_error(
-    topic: Option<&Topic>,
-    topics_by: TopicNaming,
-    partition_request: &OffsetCommitPartition<'_>,
-) -> Option<KafkaError> {
-    let Some(topic) = topic else { return Some(unknown_topic(topics_by)) };
-    let partition =
-        u32::try_from(partition_request.partition_index).ok().and_then(|index| topic.partition(PartitionIndex(index)));
-    partition.is_none().then_some(KafkaError::UNKNOWN_TOPIC_OR_PARTITION)
-}
-
-pub(super) fn commit_partition<'a>(partition: &OffsetCommitPartition<'a>) -> Option<CommitPartition<'a>> {
-    Some(CommitPartition {
-        partition: PartitionIndex(u32::try_from(partition.partition_index).ok()?),
-        offset: partition.committed_offset,
-        leader_epoch: u32::try_from(partition.committed_leader_epoch).ok().map(LeaderEpoch),
-        metadata: partition.committed_metadata.unwrap_or_default(),
+        GroupError::StaleMemberEpoch { .. } if frame.version < EPOCHS_FROM => KafkaError::UNSUPPORTED_VERSION,
+        GroupError::UnknownGroup if frame.version >= EPOCHS_FROM => KafkaError::GROUP_ID_NOT_FOUND,
+        error => errors::of_commit(&error),
     })
 }
 
-/// Encodes a response with one result for each partition of the request: the error of the partition itself, or the
-/// group's outcome for it.
-fn commit_response(
-    frame: &Frame,
-    error_of: impl Fn(&OffsetCommitTopic<'_>, &OffsetCommitPartition<'_>) -> Option<KafkaError>,
-    outcomes: &[TopicOutcomes],
-) -> EncodeResult {
+/// Encodes a response with the next of `codes` for each partition of the request.
+fn commit_response(frame: &Frame, mut codes: impl Iterator<Item = KafkaError>) -> EncodeResult {
     let request: OffsetCommitRequest<'_> = frame.message()?;
-    let mut outcomes = outcomes.iter();
     let topics = request.topics.iter().map(|topic| {
-        let mut results = outcomes.next().map(|topic| topic.partitions.iter()).unwrap_or_default();
-        let partitions = topic.partitions.iter().map(|partition| OffsetCommitPartitionResponse {
-            partition_index: partition.partition_index,
-            error_code: error_of(&topic, &partition).unwrap_or_else(|| {
-                results.next().map_or(KafkaError::UNKNOWN_SERVER_ERROR, |result| code(result.outcome.as_ref().err()))
-            }),
-        });
+        let rows = topic.partitions.iter().map(|partition| partition.partition_index).zip(&mut codes);
+        let partitions =
+            rows.map(|(partition_index, error_code)| OffsetCommitPartitionResponse { partition_index, error_code });
         OffsetCommitTopicResponse { name: topic.name, topic_id: topic.topic_id, partitions: partitions.collect() }
     });
     frame.response(&OffsetCommitResponse { topics: topics.collect(), ..OffsetCommitResponse::default() })
-}
-
-pub(super) fn code(error: Option<&GroupError>) -> KafkaError {
-    error.map_or(KafkaError::NONE, errors::of_commit)
 }
 
 pub(in crate::kafka) async fn delete(
@@ -244,7 +223,7 @@ pub(in crate::kafka) async fn delete(
         return ticket.respond(connection, &OffsetDeleteResponse { error_code, ..OffsetDeleteResponse::default() });
     }
     let requester = request.requester(connection);
-    let checked = CheckedTopics::of(connection, body.topics.iter().map(|topic| (topic.name, TopicId(0))));
+    let checked = CheckedTopics::of(connection, body.topics.iter().map(|topic| (topic.name, TopicId(0)))).await;
     let work = |coordinator, frame| delete_here(coordinator, frame, checked, requester);
     at_group(connection, request, ticket, body.group_id, false, work, delete_refused).await
 }
@@ -256,46 +235,71 @@ async fn delete_here(
     requester: Requester,
 ) -> EncodeResult {
     let request: OffsetDeleteRequest<'_> = frame.message()?;
-    // A negative index is invalid. It becomes the largest index, which has no offset.
-    let number = |index: i32| PartitionIndex(u32::try_from(index).unwrap_or(u32::MAX));
-    let is_allowed = |name| checked.denial(name, TopicId(0)).is_none();
-    let topics: Vec<DeleteTopicOffsets<'_>> = request
-        .topics
-        .iter()
-        .filter(|topic| is_allowed(topic.name))
-        .map(|topic| DeleteTopicOffsets {
-            topic: topic.name,
-            partitions: topic.partitions.iter().map(|partition| number(partition.partition_index)).collect(),
-        })
-        .collect();
-    let response = coordinator.ask(|groups, _, waiter| groups.delete_offsets(waiter, request.group_id, &topics)).await;
-    let outcomes = match response {
-        Ok(Response::OffsetDelete(Ok(outcomes))) => outcomes,
-        Ok(Response::OffsetDelete(Err(error))) => return delete_refused(&frame, errors::of_group(&error)),
-        Ok(other) => unreachable!("a deletion got the response {other:?}"),
-        Err(error) => return delete_refused(&frame, errors::of_unavailable(error)),
-    };
+    let mut outcomes = Vec::new();
+    let mut refusal = None;
+    for topics in deletion_events(&request, &checked).await {
+        match coordinator.ask(|groups, _, waiter| groups.delete_offsets(waiter, request.group_id, &topics)).await {
+            Ok(Response::OffsetDelete(Ok(more))) => outcomes.extend(more),
+            // A group that only stores offsets may end with its last one, so the other offsets do not exist.
+            Ok(Response::OffsetDelete(Err(GroupError::UnknownGroup))) if !outcomes.is_empty() => break,
+            Ok(Response::OffsetDelete(Err(error))) => refusal = Some(errors::of_group(&error)),
+            Ok(other) => unreachable!("a deletion got the response {other:?}"),
+            Err(error) => refusal = Some(errors::of_unavailable(error)),
+        }
+        if refusal.is_some() {
+            break;
+        }
+        pace().await;
+    }
     if let Some(topics) = changed_topics(&outcomes) {
         requester.log(format_args!("delete offsets of group {} in {topics}", request.group_id));
     }
+    if let Some(error) = refusal {
+        return delete_refused(&frame, error);
+    }
+
     let image = coordinator.state().topics.image();
-    let mut outcomes = outcomes.iter();
-    let topics = request.topics.iter().map(|topic| {
-        let is_known =
-            |index| image.topic_named(topic.name).is_some_and(|known| known.partition(number(index)).is_some());
-        let of_topic = is_allowed(topic.name).then(|| outcomes.next()).flatten();
-        let partitions =
-            topic.partitions.iter().enumerate().map(|(position, partition)| OffsetDeletePartitionResponse {
-                partition_index: partition.partition_index,
-                error_code: match of_topic.map(|of_topic| &of_topic.partitions[position].outcome) {
-                    None => KafkaError::TOPIC_AUTHORIZATION_FAILED,
-                    Some(Ok(())) if !is_known(partition.partition_index) => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
-                    Some(outcome) => outcome.as_ref().err().map_or(KafkaError::NONE, errors::of_group),
-                },
-            });
+    let mut results = outcomes.iter().flat_map(|topic| &topic.partitions).map(|result| &result.outcome);
+    let topics = request.topics.iter().zip(&checked.allowed).map(|(topic, is_allowed)| {
+        let count = image.topic_named(topic.name).map_or(0, |known| known.partitions.len() as i32);
+        let partitions = topic.partitions.iter().map(|partition| OffsetDeletePartitionResponse {
+            partition_index: partition.partition_index,
+            error_code: match is_allowed.then(|| results.next()) {
+                None => KafkaError::TOPIC_AUTHORIZATION_FAILED,
+                Some(Some(Err(error))) => errors::of_group(error),
+                _ if (0..count).contains(&partition.partition_index) => KafkaError::NONE,
+                _ => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
+            },
+        });
         OffsetDeleteTopicResponse { name: topic.name, partitions: partitions.collect() }
     });
-    frame.response(&OffsetDeleteResponse { topics: topics.collect(), ..OffsetDeleteResponse::default() })
+    let topics = topics.collect_paced().await.into();
+    frame.response(&OffsetDeleteResponse { topics, ..OffsetDeleteResponse::default() })
+}
+
+/// Cuts the allowed topics of a request into events, at least one.
+async fn deletion_events<'a>(
+    request: &OffsetDeleteRequest<'a>,
+    checked: &CheckedTopics,
+) -> Vec<Vec<DeleteTopicOffsets<'a>>> {
+    let mut events = Vec::new();
+    let mut event = Vec::new();
+    let mut row_count = 0;
+    for (position, topic) in request.topics.iter().enumerate().filter(|(position, _)| checked.allowed[*position]) {
+        // A negative index becomes one that has no offset.
+        let indexes = topic.partitions.iter().map(|row| PartitionIndex(row.partition_index.cast_unsigned()));
+        for some in indexes.collect_paced().await.chunks(EVENT_ROW_COUNT_MAX) {
+            if row_count >= EVENT_ROW_COUNT_MAX {
+                events.push(std::mem::take(&mut event));
+                row_count = 0;
+            }
+            row_count += DELETED_TOPIC_ROW_COUNT + some.len();
+            event.push(DeleteTopicOffsets { topic: topic.name, partitions: some.to_vec() });
+        }
+        pace_at(position).await;
+    }
+    events.push(event);
+    events
 }
 
 fn delete_refused(frame: &Frame, error_code: KafkaError) -> EncodeResult {

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use ouzel_broker_core::MetadataImage;
 use ouzel_broker_core::access::Resource;
+use ouzel_groups::limits::GROUP_ID_BYTES_MAX;
 use ouzel_groups::{
     ConsumerGroupDescription, ConsumerMemberDescription, Effects, GroupCoordinator, GroupError, HeartbeatCaller,
-    HeartbeatOutcome, InstanceId, PartitionSet, Response, SubscriptionPattern, TopicName,
+    HeartbeatOutcome, InstanceId, PartitionSet, PatternMatches, Response, SubscriptionPattern, TopicName,
 };
 use ouzel_protocol::MemberEpoch;
 use ouzel_protocol::access::Operation;
@@ -18,7 +19,7 @@ use ouzel_protocol::kafka::{
 };
 
 use super::admin::{MEMBER_BYTES, describe_each};
-use super::{EncodeResult, Frame, at_group};
+use super::{EncodeResult, Frame, assign_if_due, at_group};
 use crate::groups::errors::{self};
 use crate::groups::{CoordinatorRef, heartbeat_interval_ms, numbers};
 use crate::kafka::connection::KafkaConnection;
@@ -26,6 +27,7 @@ use crate::kafka::metadata;
 use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::limits::RESPONSE_COPY_COUNT;
+use crate::paced::{Paced, pace_at};
 use crate::security::authorizer::Denial;
 
 /// First version in which members generate their own ids (KIP-1082).
@@ -39,7 +41,7 @@ pub(in crate::kafka) async fn heartbeat(
     ticket: Ticket,
 ) -> HandlerResult {
     let body: ConsumerGroupHeartbeatRequest<'_> = request.message()?;
-    if let Err(Denial { message, .. }) = authorize_subscription(connection, &body) {
+    if let Err(Denial { message, .. }) = authorize_subscription(connection, &body).await {
         let error_code = KafkaError::TOPIC_AUTHORIZATION_FAILED;
         let response =
             ConsumerGroupHeartbeatResponse { error_code, error_message: Some(&message), ..Default::default() };
@@ -53,34 +55,47 @@ pub(in crate::kafka) async fn heartbeat(
 /// Checks that the client may describe each topic that it subscribes to. Kafka leaves the other topics out of a
 /// pattern. Here the members of a group share the matches of a pattern, so the client must be able to describe all
 /// possible ones.
-fn authorize_subscription(
+async fn authorize_subscription(
     connection: &KafkaConnection,
     request: &ConsumerGroupHeartbeatRequest<'_>,
 ) -> Result<(), Denial> {
-    let authorizer = connection.gate.authorizer();
-    let mut names = request.subscribed_topic_names.iter().flatten();
-    names.try_for_each(|name| authorizer.check(Operation::Describe, Resource::topic(name)))?;
+    for (index, name) in request.subscribed_topic_names.iter().flatten().enumerate() {
+        connection.gate.authorizer().check(Operation::Describe, Resource::topic(name))?;
+        pace_at(index).await;
+    }
+
+    let Some(pattern) = request.subscribed_topic_regex.filter(|pattern| !pattern.is_empty()) else { return Ok(()) };
+    let pattern = pattern.to_owned();
     // The coordinator refuses an invalid pattern.
-    let pattern = request.subscribed_topic_regex.filter(|pattern| !pattern.is_empty());
-    let prefixes = pattern.and_then(|pattern| SubscriptionPattern::prefixes(pattern).ok()).unwrap_or_default();
+    let parse = async move { SubscriptionPattern::prefixes(&pattern).unwrap_or_default() };
+    let prefixes = connection.state.shard.offload(parse).await;
+    let authorizer = connection.gate.authorizer();
     prefixes.iter().try_for_each(|prefix| authorizer.check_prefix(Operation::Describe, prefix))
 }
 
 async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResult {
     let request: ConsumerGroupHeartbeatRequest<'_> = frame.message()?;
+    let mut matches = None;
+    if let Ok(Some(pattern)) = coordinator.direct(|groups, now| groups.due_pattern(now, &request)) {
+        let image = coordinator.state().topics.image();
+        matches = Some(coordinator.state().shard.offload(async move { PatternMatches::find(pattern, &*image) }).await);
+    }
+
     let caller = HeartbeatCaller {
         client_id: &frame.client_id,
         client_host: &frame.client_host,
         drawn: coordinator.state().shard.random(),
         makes_its_id: frame.version >= MAKES_ITS_ID_FROM,
+        matches: matches.as_ref(),
     };
     let response = coordinator.ask(|groups, now, waiter| {
         let mut effects = Effects::new();
-        groups.consumer_heartbeat(now, waiter, &request, caller, &mut effects);
+        groups.used_by(&frame.holder).consumer_heartbeat(now, waiter, &request, caller, &mut effects);
         effects
     });
     match response.await {
         Ok(Response::ConsumerHeartbeat(Ok(outcome))) => {
+            assign_if_due(&coordinator, &frame, request.group_id).await;
             heard(&frame, &outcome, heartbeat_interval_ms(&coordinator.host, &outcome))
         }
         Ok(Response::ConsumerHeartbeat(Err(error))) => refused(&frame, errors::of_consumer_group(&error), Some(&error)),
@@ -132,8 +147,11 @@ pub(in crate::kafka) async fn describe(
     let messages: Vec<String> = body
         .group_ids
         .iter()
-        .map(|group_id| format!("Group {group_id} does not use the consumer protocol, or does not exist."))
-        .collect();
+        .map(|group_id| {
+            format!("Group {group_id:.GROUP_ID_BYTES_MAX$} does not use the consumer protocol, or does not exist.")
+        })
+        .collect_paced()
+        .await;
     let image = state.topics.image();
     let groups = body.group_ids.iter().zip(&found).zip(&messages).map(|((group_id, found), message)| {
         let is_requested = body.include_authorized_operations && found.is_ok();
@@ -156,9 +174,9 @@ pub(in crate::kafka) async fn describe(
             Err(error) => ConsumerGroup { error_code: *error, ..blank },
         }
     });
-    let response =
-        ConsumerGroupDescribeResponse { groups: groups.collect(), ..ConsumerGroupDescribeResponse::default() };
-    ticket.respond(connection, &response)
+    ticket
+        .respond_paced(connection, groups, |groups| ConsumerGroupDescribeResponse { groups, ..Default::default() })
+        .await
 }
 
 fn sees_all_topics(connection: &KafkaConnection, image: &MetadataImage, group: &ConsumerGroupDescription) -> bool {

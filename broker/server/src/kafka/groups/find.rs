@@ -15,6 +15,7 @@ use crate::groups::ensure_offsets_topic;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::metadata;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::paced::Paced;
 use crate::shard::state::ShardState;
 use crate::transactions;
 
@@ -36,7 +37,7 @@ pub(in crate::kafka) async fn handle(
     let state = &connection.state;
     let keys: Vec<&str> =
         if request.version >= SEVERAL_FROM { body.coordinator_keys.iter().collect() } else { vec![body.key] };
-    let denials: Vec<_> = keys.iter().map(|key| denial(connection, body.key_type, key)).collect();
+    let denials: Vec<_> = keys.iter().map(|key| denial(connection, body.key_type, key)).collect_paced().await;
     let found = if denials.iter().any(Option::is_none) {
         find(state, body.key_type).await
     } else {
@@ -46,13 +47,13 @@ pub(in crate::kafka) async fn handle(
     let outcomes = keys.iter().zip(&denials).map(|(key, denial)| (key, denial.as_ref().unwrap_or(&found)));
     let mut coordinators =
         outcomes.map(|(key, outcome)| coordinator_response(state, &nodes, outcome, (body.key_type, key)));
-    let response = if request.version >= SEVERAL_FROM {
-        FindCoordinatorResponse { coordinators: coordinators.collect(), ..FindCoordinatorResponse::default() }
-    } else {
-        let Coordinator { error_code, error_message, node_id, host, port, .. } =
-            coordinators.next().expect("there is one key");
-        FindCoordinatorResponse { error_code, error_message, node_id, host, port, ..FindCoordinatorResponse::default() }
-    };
+    if request.version >= SEVERAL_FROM {
+        let head = |coordinators| FindCoordinatorResponse { coordinators, ..FindCoordinatorResponse::default() };
+        return ticket.respond_paced(connection, coordinators, head).await;
+    }
+    let Coordinator { error_code, error_message, node_id, host, port, .. } =
+        coordinators.next().expect("there is one key");
+    let response = FindCoordinatorResponse { error_code, error_message, node_id, host, port, ..Default::default() };
     ticket.respond(connection, &response)
 }
 

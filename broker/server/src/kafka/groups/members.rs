@@ -12,7 +12,7 @@ use ouzel_protocol::kafka::{
     LeaveGroupRequest, LeaveGroupResponse, LeftMember, SyncGroupRequest, SyncGroupResponse,
 };
 
-use super::{EncodeResult, Frame, GroupResponse, at_group};
+use super::{EncodeResult, Frame, GroupResponse, assign_if_due, at_group};
 use crate::connection_error::ConnectionError;
 use crate::groups::CoordinatorRef;
 use crate::groups::errors::{self};
@@ -60,9 +60,12 @@ async fn join_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Result<Gro
         takes_id_first: frame.version >= ID_FIRST_FROM,
         skips_assignment: frame.version >= SKIPS_ASSIGNMENT_FROM,
     };
-    let response = coordinator.ask(|groups, now, waiter| groups.join(now, waiter, request.group_id, wish)).await;
+    let response = coordinator
+        .ask(|groups, now, waiter| groups.used_by(&frame.holder).join(now, waiter, request.group_id, wish))
+        .await;
     match response {
         Ok(Response::Join(Ok(outcome))) => {
+            assign_if_due(&coordinator, &frame, request.group_id).await;
             let members = outcome.members.iter().map(|member| {
                 let instance_bytes = member.instance_id.as_ref().map_or(0, |id| id.as_str().len());
                 size_of::<JoinedMember<'_>>() + member.member_id.as_str().len() + instance_bytes + member.metadata.len()
@@ -133,7 +136,10 @@ async fn sync_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Result<Gro
         protocol: request.protocol_name,
         assignments: request.assignments.iter().map(|member| (member.member_id, member.assignment.into())).collect(),
     };
-    match coordinator.ask(|groups, now, waiter| groups.sync(now, waiter, request.group_id, wish)).await {
+    match coordinator
+        .ask(|groups, now, waiter| groups.used_by(&frame.holder).sync(now, waiter, request.group_id, wish))
+        .await
+    {
         Ok(Response::Sync(Ok(outcome))) => Ok(GroupResponse::Deferred(
             RESPONSE_COPY_COUNT * outcome.assignment.len(),
             Box::new(move |frame| synced(frame, &outcome)),

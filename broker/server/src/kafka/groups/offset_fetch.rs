@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use ouzel_broker_core::MetadataImage;
 use ouzel_broker_core::access::Resource;
+use ouzel_broker_core::limits::TOPIC_PARTITION_COUNT_MAX;
 use ouzel_groups::{CommittedOffset, Generation, GroupCoordinator};
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{
@@ -11,6 +12,7 @@ use ouzel_protocol::kafka::{
     OffsetFetchTopic, OffsetFetchTopicResponse,
 };
 use ouzel_protocol::{PartitionIndex, TopicId};
+use ouzel_runtime::pace;
 
 use super::commits::{IDS_FROM, is_denied, topic_of};
 use super::read_group;
@@ -18,7 +20,8 @@ use crate::groups::{errors, offsets_topic};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
-use crate::limits::TEXT_COPY_COUNT;
+use crate::limits::{EVENT_ROW_COUNT_MAX, TEXT_COPY_COUNT};
+use crate::paced::Paced;
 use crate::shard::work_memory::OverBudget;
 use crate::wire_protocol::TopicNaming;
 
@@ -53,6 +56,7 @@ struct RequestedTopic {
 }
 
 /// The client that fetches offsets. Only members of groups whose broker assigns partitions send an id and an epoch.
+#[derive(Clone)]
 struct Asker {
     member_id: Option<String>,
     epoch: Generation,
@@ -68,23 +72,19 @@ pub(in crate::kafka) async fn handle(
     let body: OffsetFetchRequest<'_> = request.message()?;
     let topics_by = TopicNaming::of(request.version, IDS_FROM);
     if request.version < SEVERAL_FROM {
-        let requested = requested_topics(body.topics.as_ref());
+        let requested = requested_topics(body.topics.as_ref()).await;
         let nobody = Asker { member_id: None, epoch: Generation::NONE, requires_stable: body.require_stable };
         let (topics, error) =
             match fetch_group(connection, &mut ticket, body.group_id, nobody, topics_by, requested).await {
                 Ok(found) => found,
                 Err(error) => return refuse(connection, request, ticket, error).await,
             };
-        let response = OffsetFetchResponse {
-            topics: topic_responses(&topics, partition_error(error, &body, request.version)),
-            error_code: error,
-            ..OffsetFetchResponse::default()
-        };
-        return ticket.respond(connection, &response);
+        let topics = topic_responses(&topics, partition_error(error, &body, request.version)).await;
+        return ticket.respond(connection, &OffsetFetchResponse { topics, error_code: error, ..Default::default() });
     }
     let mut found = Vec::with_capacity(body.groups.len());
     for group in &body.groups {
-        let requested = requested_topics(group.topics.as_ref());
+        let requested = requested_topics(group.topics.as_ref()).await;
         let member_id = group.member_id.map(str::to_owned);
         let asker = Asker { member_id, epoch: Generation(group.member_epoch), requires_stable: body.require_stable };
         match fetch_group(connection, &mut ticket, group.group_id, asker, topics_by, requested).await {
@@ -95,25 +95,67 @@ pub(in crate::kafka) async fn handle(
             }
         }
     }
-    let groups = body.groups.iter().zip(&found).map(|(group, (topics, error))| OffsetFetchGroupResponse {
-        group_id: group.group_id,
-        topics: topic_responses(topics, partition_error(*error, &body, request.version)),
-        error_code: *error,
-    });
-    ticket.respond(connection, &OffsetFetchResponse { groups: groups.collect(), ..OffsetFetchResponse::default() })
+    let mut groups = Vec::with_capacity(found.len());
+    for (group, (topics, error)) in body.groups.iter().zip(&found) {
+        let topics = topic_responses(topics, partition_error(*error, &body, request.version)).await;
+        groups.push(OffsetFetchGroupResponse { group_id: group.group_id, topics, error_code: *error });
+        pace().await;
+    }
+    ticket
+        .respond_paced(connection, groups.into_iter(), |groups| OffsetFetchResponse { groups, ..Default::default() })
+        .await
 }
 
-fn requested_topics(topics: Option<&Array<'_, OffsetFetchTopic<'_>>>) -> RequestedTopics {
-    let topic = |topic: OffsetFetchTopic<'_>| RequestedTopic {
-        name: topic.name.to_owned(),
-        topic_id: topic.topic_id,
-        indexes: topic.partition_indexes.iter().collect(),
-    };
-    topics.map(|topics| topics.iter().map(topic).collect())
+/// Cuts the wanted topics of a group into pieces that its coordinator reads in one turn each. A row with more
+/// partitions than a topic can have becomes several rows.
+async fn requested_topics(topics: Option<&Array<'_, OffsetFetchTopic<'_>>>) -> Vec<RequestedTopics> {
+    let Some(topics) = topics else { return vec![None] };
+    let mut pieces = Vec::new();
+    let mut piece = Vec::new();
+    let mut row_count = 0;
+    for topic in topics {
+        let mut rest = topic.partition_indexes.iter();
+        for _ in 0..rest.len().div_ceil(TOPIC_PARTITION_COUNT_MAX as usize).max(1) {
+            if row_count >= EVENT_ROW_COUNT_MAX {
+                pieces.push(Some(std::mem::take(&mut piece)));
+                row_count = 0;
+                pace().await;
+            }
+            let indexes: Vec<_> = rest.by_ref().take(TOPIC_PARTITION_COUNT_MAX as usize).collect();
+            row_count += 1 + indexes.len();
+            piece.push(RequestedTopic { name: topic.name.to_owned(), topic_id: topic.topic_id, indexes });
+        }
+    }
+    pieces.push(Some(piece));
+    pieces
 }
 
-/// Returns the offsets of one group as [`read_offsets`] does, as far as the client may see them.
+/// Returns the offsets of all pieces. The error of any piece is that of the group.
 async fn fetch_group(
+    connection: &KafkaConnection,
+    ticket: &mut Ticket,
+    group_id: &str,
+    asker: Asker,
+    topics_by: TopicNaming,
+    pieces: Vec<RequestedTopics>,
+) -> Result<(Vec<FetchedTopic>, KafkaError), OverBudget> {
+    let mut topics = Vec::with_capacity(pieces.iter().flatten().map(Vec::len).sum());
+    let mut error = KafkaError::NONE;
+    for piece in pieces {
+        let (more, of_piece) = match error {
+            KafkaError::NONE => fetch_piece(connection, ticket, group_id, asker.clone(), topics_by, piece).await?,
+            error => outcome(Err(error), &piece),
+        };
+        topics.reserve_exact(more.len());
+        topics.extend(more);
+        error = of_piece;
+        pace().await;
+    }
+    Ok((topics, error))
+}
+
+/// Returns offsets of one group as [`read_offsets`] does, as far as the client may see them.
+async fn fetch_piece(
     connection: &KafkaConnection,
     ticket: &mut Ticket,
     group_id: &str,
@@ -127,8 +169,8 @@ async fn fetch_group(
     let is_for_all = requested.is_none();
     let (mut topics, error) = read_offsets(connection, ticket, group_id, asker, topics_by, requested).await?;
     if is_for_all {
-        topics.retain(|topic| connection.gate.authorizer().sees_topic(&topic.name));
-        return Ok((topics, error));
+        let seen = topics.into_iter().filter_paced(|topic| connection.gate.authorizer().sees_topic(&topic.name));
+        return Ok((seen.await, error));
     }
     for topic in
         topics.iter_mut().filter(|topic| is_denied(connection, Operation::Describe, &topic.name, topic.topic_id))
@@ -210,16 +252,17 @@ fn fetched(
 ) -> Vec<FetchedTopic> {
     let offsets = groups.group(group_id).map(|group| group.offsets());
     let present_id = |name: &str| image.topic_named(name).map(|topic| topic.topic_id);
-    let one = |name: &str, index: i32| {
+    let one = |name: &str, topic_id, index: i32| {
         let partition = PartitionIndex(u32::try_from(index).ok()?);
-        offsets?.fetch(name, present_id(name), partition)
+        offsets?.fetch(name, topic_id, partition)
     };
     if let Some(requested) = requested {
         let topic = |RequestedTopic { name, topic_id, indexes }: &RequestedTopic| {
             let known = topic_of(image, topics_by, name, *topic_id);
             let is_unknown = topics_by == TopicNaming::Id && known.is_none();
             let name = known.map_or(name, |known| &known.name).clone();
-            let partitions = indexes.iter().map(|index| (*index, one(&name, *index))).collect();
+            let partitions =
+                indexes.iter().map(|index| (*index, one(&name, known.map(|known| known.topic_id), *index))).collect();
             let error = if is_unknown { KafkaError::UNKNOWN_TOPIC_ID } else { KafkaError::NONE };
             FetchedTopic { name, topic_id: *topic_id, error, partitions, unstable: Vec::new() }
         };
@@ -227,13 +270,14 @@ fn fetched(
     }
     let Some(offsets) = offsets else { return Vec::new() };
     let all = offsets.topics().map(|name| {
+        let topic_id = present_id(name.as_str());
         let partitions = offsets.of_topic(name.as_str()).filter_map(|(partition, _)| {
             let index = i32::try_from(partition.0).ok()?;
-            Some((index, Some(one(name.as_str(), index)?)))
+            Some((index, Some(one(name.as_str(), topic_id, index)?)))
         });
         FetchedTopic {
             name: name.as_str().to_owned(),
-            topic_id: present_id(name.as_str()).unwrap_or(TopicId(0)),
+            topic_id: topic_id.unwrap_or(TopicId(0)),
             error: KafkaError::NONE,
             partitions: partitions.collect(),
             unstable: Vec::new(),
@@ -277,8 +321,12 @@ fn partition_error(error: KafkaError, request: &OffsetFetchRequest<'_>, version:
     (error.is_none() || error.is_retriable() || version < WHOLE_ERROR_FROM).then_some(error)
 }
 
-fn topic_responses(topics: &[FetchedTopic], error: Option<KafkaError>) -> Array<'_, OffsetFetchTopicResponse<'_>> {
-    topics.iter().filter_map(|topic| Some(topic_response(topic, error?))).collect()
+async fn topic_responses(
+    topics: &[FetchedTopic],
+    error: Option<KafkaError>,
+) -> Array<'_, OffsetFetchTopicResponse<'_>> {
+    let Some(error) = error else { return Array::EMPTY };
+    topics.iter().map(|topic| topic_response(topic, error)).collect_paced().await.into()
 }
 
 fn topic_response(topic: &FetchedTopic, error_code: KafkaError) -> OffsetFetchTopicResponse<'_> {

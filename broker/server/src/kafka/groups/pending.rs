@@ -5,16 +5,18 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use ouzel_broker_core::access::Resource;
-use ouzel_groups::{Caller, CommitTopic, Generation, GroupError, OffsetCommitRequest, Response, TopicOutcomes};
+use ouzel_groups::{Caller, Generation, GroupError, OffsetCommitRequest, Response, TopicOutcomes};
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{
     KafkaError, OffsetCommitPartition, TransactionPartitionResponse, TxnOffsetCommitPartition, TxnOffsetCommitRequest,
-    TxnOffsetCommitResponse, TxnOffsetCommitTopic, TxnOffsetCommitTopicResponse,
+    TxnOffsetCommitResponse, TxnOffsetCommitTopicResponse,
 };
 use ouzel_protocol::{ErrorCode, ProducerIdentity};
+use ouzel_runtime::pace;
 
-use super::commits::{CheckedTopics, code, commit_error, commit_partition, topic_of};
-use super::{EncodeResult, Frame, at_group};
+use super::commit_plan::CommitPlan;
+use super::commits::{CheckedTopics, topic_of};
+use super::{EncodeResult, Frame, at_group, encode_codes};
 use crate::coordinators::Framing;
 use crate::error_map;
 use crate::groups::{CoordinatorRef, errors};
@@ -22,6 +24,7 @@ use crate::kafka::connection::KafkaConnection;
 use crate::kafka::refused_response::refuse_with;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::kafka::transactions::{check_id, identity};
+use crate::paced::{Paced, pace_at};
 use crate::partition_requests::TransactionProtocol;
 use crate::partitions::participation::{BatchTerms, ENROLMENT_WAIT};
 use crate::transactions::group_log::GroupLog;
@@ -52,13 +55,13 @@ pub(in crate::kafka) async fn commit(
         Ok(producer) => producer,
         Err(error) => return refuse_with(connection, request, ticket, error, error.sentence()).await,
     };
-    let checked = CheckedTopics::of(connection, body.topics.iter().map(|topic| (topic.name, topic.topic_id)));
+    let checked = CheckedTopics::of(connection, body.topics.iter().map(|topic| (topic.name, topic.topic_id))).await;
     let work = async move |coordinator: CoordinatorRef, frame| {
         let state = Rc::clone(coordinator.state());
         let committed = state.to_the_end(commit_here(coordinator, frame, producer, checked)).await;
         committed.unwrap_or(Err(crate::connection_error::ConnectionError::Protocol("the broker stops")))
     };
-    let refused = |frame: &Frame, error| response(frame, |_, _| Some(error), &[]);
+    let refused = |frame: &Frame, error| response(frame, std::iter::repeat(error));
     at_group(connection, request, ticket, body.group_id, true, work, refused).await
 }
 
@@ -71,51 +74,54 @@ async fn commit_here(
     let request: TxnOffsetCommitRequest<'_> = frame.message()?;
     let image = coordinator.state().topics.image();
     let topics_by = TopicNaming::of(frame.version, IDS_FROM);
-    let error_of = |topic: &TxnOffsetCommitTopic<'_>, partition: &TxnOffsetCommitPartition<'_>| {
-        let known = topic_of(&image, topics_by, topic.name, topic.topic_id).filter(|known| checked.existed(known));
-        checked.denial(topic.name, topic.topic_id).or_else(|| commit_error(known, topics_by, &plain(partition)))
-    };
-    let topics = request.topics.iter().map(|topic| {
-        let known = topic_of(&image, topics_by, topic.name, topic.topic_id);
-        let partitions = topic.partitions.iter().filter(|partition| error_of(&topic, partition).is_none());
-        CommitTopic {
-            topic: known.map_or(topic.name, |known| &known.name),
-            topic_id: known.map(|topic| topic.topic_id),
-            partitions: partitions.filter_map(|partition| commit_partition(&plain(&partition))).collect(),
-        }
-    });
+    let mut plan = CommitPlan::default();
+    for (position, topic) in request.topics.iter().enumerate() {
+        let known = checked.admit(position, topic_of(&image, topics_by, topic.name, topic.topic_id), topics_by);
+        topic.partitions.iter().for_each_paced(|partition| plan.add(known, &plain(&partition))).await;
+        pace_at(position).await;
+    }
+
     let generation = Generation(request.generation_id_or_member_epoch);
     let caller = Caller { member_id: request.member_id, instance_id: request.group_instance_id, generation };
-    let wish = OffsetCommitRequest { caller, retention_ms: None, topics: topics.collect() };
-    if wish.topics.iter().all(|topic| topic.partitions.is_empty()) {
-        return response(&frame, error_of, &[]);
+    let mut outcomes = Vec::new();
+    let mut error = KafkaError::NONE;
+    for topics in plan.take_events().filter(|topics| !topics.is_empty()) {
+        let wish = OffsetCommitRequest { caller, retention_ms: None, topics };
+        error = match commit_enrolled(coordinator.clone(), producer, &frame, request.group_id, wish).await {
+            Ok(Ok(more)) => {
+                outcomes.extend(more);
+                pace().await;
+                continue;
+            }
+            Ok(Err(GroupError::StaleMemberEpoch { .. })) if frame.version < IDS_FROM => KafkaError::ILLEGAL_GENERATION,
+            Ok(Err(GroupError::UnknownGroup)) if frame.version >= IDS_FROM => KafkaError::GROUP_ID_NOT_FOUND,
+            Ok(Err(error)) => errors::of_commit(&error),
+            Err(error) => of_transaction(error, frame.version),
+        };
+        // The producer must repeat all offsets, or abort. The offsets of earlier events are only pending.
+        outcomes.clear();
+        break;
     }
-    let error = match commit_enrolled(coordinator, producer, frame.version, request.group_id, wish).await {
-        Ok(Ok(outcomes)) => return response(&frame, error_of, &outcomes),
-        Ok(Err(GroupError::StaleMemberEpoch { .. })) if frame.version < IDS_FROM => KafkaError::ILLEGAL_GENERATION,
-        Ok(Err(GroupError::UnknownGroup)) if frame.version >= IDS_FROM => KafkaError::GROUP_ID_NOT_FOUND,
-        Ok(Err(error)) => errors::of_commit(&error),
-        Err(error) => of_transaction(error, frame.version),
-    };
-    response(&frame, |topic, partition| error_of(topic, partition).or(Some(error)), &[])
+    encode_codes(&coordinator, &frame, plan.codes(&outcomes, error), response).await
 }
 
 /// Writes the offsets under an enrolment. Returns when both are durable (rule X2).
 async fn commit_enrolled(
     coordinator: CoordinatorRef,
     producer: ProducerIdentity,
-    version: i16,
+    frame: &Frame,
     group_id: &str,
     wish: OffsetCommitRequest<'_>,
 ) -> Result<Result<Vec<TopicOutcomes>, GroupError>, ErrorCode> {
     let deadline = coordinator.state().shard.now() + ENROLMENT_WAIT;
-    let terms = BatchTerms { epoch: producer.epoch, protocol: TransactionProtocol::of(version, JOINS_FROM), deadline };
+    let terms =
+        BatchTerms { epoch: producer.epoch, protocol: TransactionProtocol::of(frame.version, JOINS_FROM), deadline };
     let log = GroupLog::new(coordinator, producer.id)?;
     let append = async || {
         let framing = Framing::Transaction(producer);
-        let asked = log
-            .coordinator
-            .ask_in(framing, |groups, now, waiter| groups.commit_as(Some(producer.id), now, waiter, group_id, wish));
+        let asked = log.coordinator.ask_in(framing, |groups, now, waiter| {
+            groups.used_by(&frame.holder).commit_as(Some(producer.id), now, waiter, group_id, wish)
+        });
         Ok(asked.await?)
     };
     let (response, enrolment) = log.leader().admit(terms, append).await?;
@@ -139,23 +145,13 @@ fn plain<'a>(partition: &TxnOffsetCommitPartition<'a>) -> OffsetCommitPartition<
     OffsetCommitPartition { partition_index, committed_offset, committed_leader_epoch, committed_metadata }
 }
 
-/// Encodes a response with one result for each partition of the request: the error of the partition itself, or the
-/// group's outcome for it.
-fn response(
-    frame: &Frame,
-    error_of: impl Fn(&TxnOffsetCommitTopic<'_>, &TxnOffsetCommitPartition<'_>) -> Option<KafkaError>,
-    outcomes: &[TopicOutcomes],
-) -> EncodeResult {
+/// Encodes a response with the next of `codes` for each partition of the request.
+fn response(frame: &Frame, mut codes: impl Iterator<Item = KafkaError>) -> EncodeResult {
     let request: TxnOffsetCommitRequest<'_> = frame.message()?;
-    let mut results =
-        outcomes.iter().flat_map(|topic| &topic.partitions).map(|result| code(result.outcome.as_ref().err()));
     let topics = request.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|partition| TransactionPartitionResponse {
-            partition_index: partition.partition_index,
-            error_code: error_of(&topic, &partition)
-                .or_else(|| results.next())
-                .unwrap_or(KafkaError::UNKNOWN_SERVER_ERROR),
-        });
+        let rows = topic.partitions.iter().map(|partition| partition.partition_index).zip(&mut codes);
+        let partitions =
+            rows.map(|(partition_index, error_code)| TransactionPartitionResponse { partition_index, error_code });
         TxnOffsetCommitTopicResponse { name: topic.name, topic_id: topic.topic_id, partitions: partitions.collect() }
     });
     frame.response(&TxnOffsetCommitResponse { topics: topics.collect(), throttle_time_ms: 0 })

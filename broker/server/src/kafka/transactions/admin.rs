@@ -7,7 +7,8 @@ use std::sync::Arc;
 use ouzel_broker_core::access::Resource;
 use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
 use ouzel_broker_core::{Topic, heap_bytes};
-use ouzel_groups::SubscriptionPattern;
+use ouzel_groups::limits::{PATTERN_CACHE_BYTES, PATTERN_PROGRAM_BYTES_MAX};
+use ouzel_groups::{GroupError, PatternMatcher, SubscriptionPattern};
 use ouzel_protocol::access::{Operation, ResourceType};
 use ouzel_protocol::kafka::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, DescribedTransaction, KafkaError,
@@ -16,6 +17,7 @@ use ouzel_protocol::kafka::{
 };
 use ouzel_protocol::peer::{OwnerRequest, OwnerResponse};
 use ouzel_protocol::{ErrorCode, ProducerId, ShardIndex, TransactionPhase};
+use ouzel_runtime::pace;
 use ouzel_transactions::{IdCursor, TransactionCoordinator, TransactionState, TransactionalId};
 
 use super::{check_id, code, identity, topic_responses};
@@ -25,6 +27,7 @@ use crate::kafka::connection::KafkaConnection;
 use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::kafka::row_response::RowResponse;
+use crate::paced::Paced;
 use crate::partition_requests::PartitionRef;
 use crate::shard::owner_calls::call_coordinator;
 use crate::shard::work_memory::OverBudget;
@@ -32,6 +35,8 @@ use crate::transactions::{Transactions, is_any_id_kept};
 
 /// Work memory of a described participant, in bytes. It may be the only one of its topic.
 const PARTICIPANT_BYTES: usize = 1024;
+/// Work memory of a pattern, in bytes.
+const PATTERN_BYTES: usize = PATTERN_CACHE_BYTES + 2 * PATTERN_PROGRAM_BYTES_MAX;
 /// Phases that Kafka has, and no id here.
 const FOREIGN_PHASES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
@@ -50,6 +55,7 @@ pub(in crate::kafka) async fn describe(
             return refuse(connection, request, ticket, error).await;
         }
         states.push(state);
+        pace().await;
     }
     let image = connection.state.topics.image();
     let rows = body.transactional_ids.iter().zip(&states).map(|(transactional_id, state)| {
@@ -76,7 +82,12 @@ pub(in crate::kafka) async fn describe(
             topics: topics.into_iter().map(topic).collect(),
         }
     });
-    ticket.respond(connection, &DescribeTransactionsResponse { transactions: rows.collect(), throttle_time_ms: 0 })
+    ticket
+        .respond_paced(connection, rows, |transactions| DescribeTransactionsResponse {
+            transactions,
+            ..Default::default()
+        })
+        .await
 }
 
 async fn state_of(connection: &KafkaConnection, ticket: &Ticket, id: &str) -> Result<TransactionState, KafkaError> {
@@ -103,7 +114,6 @@ struct Filter {
     producers: Option<BTreeSet<i64>>,
     /// In milliseconds since 1970.
     started_before_ms: Option<i64>,
-    pattern: Option<SubscriptionPattern>,
 }
 
 type Listed = (TransactionalId, ProducerId, TransactionPhase);
@@ -112,6 +122,8 @@ type Listed = (TransactionalId, ProducerId, TransactionPhase);
 enum ListError {
     Coordinator(CoordinatorError),
     TooLarge(OverBudget),
+    /// The pattern is invalid, or takes too much work.
+    Pattern,
 }
 
 impl Filter {
@@ -127,11 +139,10 @@ impl Filter {
         }
     }
 
-    fn admits(&self, id: &str, state: &TransactionState) -> bool {
+    fn admits(&self, state: &TransactionState) -> bool {
         self.phases.as_ref().is_none_or(|phases| phases.contains(&state.phase()))
             && self.producers.as_ref().is_none_or(|producers| producers.contains(&state.producer.to_wire().0))
             && self.started_before_ms.is_none_or(|ms| state.transactions().any(|one| one.started_at.0 < ms))
-            && self.pattern.as_ref().is_none_or(|pattern| pattern.fits(id))
     }
 }
 
@@ -143,22 +154,27 @@ pub(in crate::kafka) async fn list(
     let body: ListTransactionsRequest<'_> = request.message()?;
     let state = &connection.state;
     let refused = |error_code| ListTransactionsResponse { error_code, ..ListTransactionsResponse::default() };
-    let pattern = body.transactional_id_pattern.filter(|text| !text.is_empty()).map(SubscriptionPattern::parse);
-    let Ok(pattern) = pattern.transpose() else {
-        return ticket.respond(connection, &refused(KafkaError::INVALID_REGULAR_EXPRESSION));
+    let pattern = body.transactional_id_pattern.filter(|text| !text.is_empty());
+    let mut phases: Vec<TransactionPhase> = Vec::new();
+    let mut unknown_phases = Vec::new();
+    let note_phase = |name| match str::parse(name) {
+        Ok(phase) if !phases.contains(&phase) => phases.push(phase),
+        Err(_) if !FOREIGN_PHASES.contains(&name) => unknown_phases.push(name),
+        _ => {}
     };
-    let mut phases: Vec<TransactionPhase> = body.state_filters.iter().filter_map(|name| name.parse().ok()).collect();
-    phases.sort_unstable_by_key(|phase| *phase as u8);
-    phases.dedup();
+    body.state_filters.iter().for_each_paced(note_phase).await;
+    let mut producers = BTreeSet::new();
+    body.producer_id_filters.iter().for_each_paced(|id| _ = producers.insert(id)).await;
+
     let filter = Arc::new(Filter {
         phases: (!body.state_filters.is_empty()).then_some(phases),
-        producers: (!body.producer_id_filters.is_empty()).then(|| body.producer_id_filters.iter().collect()),
+        producers: (!producers.is_empty()).then_some(producers),
         started_before_ms: (body.duration_filter >= 0)
             .then(|| state.shard.wall_ms().saturating_sub(body.duration_filter)),
-        pattern,
     });
-    let slices = match collect(connection, &mut ticket, &filter).await {
+    let slices = match collect(connection, &mut ticket, &filter, pattern).await {
         Ok(slices) => slices,
+        Err(ListError::Pattern) => return ticket.respond(connection, &refused(KafkaError::INVALID_REGULAR_EXPRESSION)),
         Err(ListError::TooLarge(error)) => return refuse(connection, request, ticket, error).await,
         Err(ListError::Coordinator(CoordinatorError::Loading)) => {
             return ticket.respond(connection, &refused(KafkaError::COORDINATOR_LOAD_IN_PROGRESS));
@@ -166,9 +182,8 @@ pub(in crate::kafka) async fn list(
         Err(_) => return ticket.respond(connection, &refused(KafkaError::COORDINATOR_NOT_AVAILABLE)),
     };
 
-    let is_unknown = |name: &&str| name.parse::<TransactionPhase>().is_err() && !FOREIGN_PHASES.contains(name);
     let response = |transactions| ListTransactionsResponse {
-        unknown_state_filters: body.state_filters.iter().filter(is_unknown).collect(),
+        unknown_state_filters: unknown_phases.into(),
         transactions,
         ..ListTransactionsResponse::default()
     };
@@ -178,7 +193,6 @@ pub(in crate::kafka) async fn list(
             let producer_id = producer.0.cast_signed();
             rows.push(ListedTransaction { transactional_id: id, producer_id, state: phase.into() }).await?;
         }
-        state.shard.yield_now().await;
     }
     rows.send().await
 }
@@ -189,7 +203,16 @@ async fn collect(
     connection: &KafkaConnection,
     ticket: &mut Ticket,
     filter: &Arc<Filter>,
+    pattern: Option<&str>,
 ) -> Result<Vec<Vec<Listed>>, ListError> {
+    let here = &connection.state.shard;
+    let mut matcher = None;
+    if let Some(text) = pattern.map(str::to_owned) {
+        ticket.claim(connection, PATTERN_BYTES).await.map_err(ListError::TooLarge)?;
+        let compile = async move { SubscriptionPattern::parse(&text).map(|pattern| pattern.matcher()) };
+        matcher = Some(here.offload(compile).await.map_err(|_| ListError::Pattern)?);
+    }
+
     let transactions = &connection.transactions;
     let mut walks = Vec::new();
     for shard in (0..).take(connection.state.links.len()).map(ShardIndex) {
@@ -207,13 +230,21 @@ async fn collect(
         slice.retain(|(id, ..)| {
             connection.gate.authorizer().allows(Operation::Describe, Resource(ResourceType::TransactionalId, id))
         });
+        if let Some(mut lent) = matcher.take_if(|_| !slice.is_empty()) {
+            let work = async move { matching(&mut lent, slice).map(|wanted| (Some(lent), wanted)) };
+            (matcher, slice) = here.offload(work).await.map_err(|_| ListError::Pattern)?;
+        }
         slice.shrink_to_fit();
         let bytes = slice.iter().map(|(id, ..)| size_of::<Listed>() + heap_bytes(id.len())).sum();
         ticket.claim(connection, bytes).await.map_err(ListError::TooLarge)?;
         slices.extend((!slice.is_empty()).then_some(slice));
-        connection.state.shard.yield_now().await;
+        pace().await;
     }
     Ok(slices)
+}
+
+fn matching(matcher: &mut PatternMatcher, slice: Vec<Listed>) -> Result<Vec<Listed>, GroupError> {
+    slice.into_iter().filter_map(|row| matcher.fits(&row.0).map(|fits| fits.then_some(row)).transpose()).collect()
 }
 
 /// Returns the partitions of this shard's coordinators, once these are loaded.
@@ -238,7 +269,7 @@ fn slice_here(
     let coordinator = transactions.existing().into_iter().find(|one| one.partition() == at);
     let slice = coordinator.ok_or(CoordinatorError::NotHere)?.look(|ids| ids.slice(&mut cursor))?;
     Ok(slice.map(|slice| {
-        let wanted = slice.iter().filter(|(id, state)| filter.admits(id, state));
+        let wanted = slice.iter().filter(|(_, state)| filter.admits(state));
         (wanted.map(|(id, state)| (Arc::clone(id), state.producer.id, state.phase())).collect(), cursor)
     }))
 }
@@ -253,10 +284,11 @@ pub(in crate::kafka) async fn abort(
     let mut markers = Vec::with_capacity(body.markers.len());
     for marker in &body.markers {
         let error = code(abort_one(connection, request, &marker).await);
-        let topics = topic_responses(&marker.topics, std::iter::repeat(error));
+        let topics = topic_responses(&marker.topics, std::iter::repeat(error)).collect_paced().await.into();
         markers.push(WritableMarkerResponse { producer_id: marker.producer_id, topics });
+        pace().await;
     }
-    ticket.respond(connection, &WriteTxnMarkersResponse { markers: markers.into_iter().collect() })
+    ticket.respond_paced(connection, markers.into_iter(), |markers| WriteTxnMarkersResponse { markers }).await
 }
 
 async fn abort_one(

@@ -77,8 +77,16 @@ async fn produce(
     turn.wait().await;
     let admitted = leader.admit(terms, async || log.append(&request, taken).await).await;
     // The next batch must find a refusal when it gets its turn.
-    let refuse =
-        |error| DispatchedBatch::refused_by_owner(state, request.at, &request.header, for_producer(error), taken);
+    let refuse = |error| {
+        DispatchedBatch::refused_by_owner(
+            state,
+            request.at,
+            &request.holder,
+            &request.header,
+            for_producer(error),
+            taken,
+        )
+    };
     let admitted = admitted.map_err(refuse);
     drop(turn);
 

@@ -8,9 +8,11 @@ use super::ProducerError::{Fenced, NoRoom, OutOfOrder, Overtakes, ReusedSequence
 use super::*;
 use crate::format::producers::{LastMarker, OpenTransaction};
 
+type LeaderState = super::LeaderState<'static>;
+
 const NOW_MS: i64 = 1_000_000;
 const EPOCH: ProducerEpoch = ProducerEpoch(1);
-const SETTLED: LeaderState = LeaderState { since_ms: None, refused: None, starts_at_zero: false };
+const SETTLED: LeaderState = LeaderState { since_ms: None, refused: None, starts_at_zero: false, holder: None };
 const NEW: LeaderState = LeaderState { since_ms: Some(NOW_MS - 100), ..SETTLED };
 const NOT_NEW: LeaderState = LeaderState { since_ms: Some(NOW_MS - MISSING_BATCH_WAIT_MS), ..SETTLED };
 

@@ -38,7 +38,8 @@ pub(super) fn unsynced_batch() {
     let configs = [("ouzel.durability", "written"), ("ouzel.flush.interval.ms", "10000")];
     let configs = configs.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
     let mut stage = Stage::with_topic(4, &[3], Kind::Plain, configs);
-    // The first batch was synced with the creation of the partition.
+    // The first batch is synced with the creation of the partition. That sync must not include the second one.
+    stage.run_ms(100);
     stage.write(&stage.first.clone(), 0, 3);
     stage.reassign(&[1]);
     stage.until_switched();

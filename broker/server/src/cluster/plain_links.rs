@@ -1,0 +1,87 @@
+//! The links without a token, which a running cluster has while it becomes secure: limits their power, and ends them
+//! for good once all members prove the token (docs/decisions/0069-safe-security-procedures.md).
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use ouzel_broker_core::Command;
+use ouzel_broker_core::access::AccessChange;
+use ouzel_protocol::native::{DecodeError, Field, Reader};
+use ouzel_protocol::{ErrorCode, FeatureLevel, SetId};
+use ouzel_runtime::timeout_at;
+
+use super::member::Member;
+use crate::limits::CHANGE_COUNT_MAX;
+use crate::peers::proof;
+use crate::security::node_security::SecurityMode;
+use crate::shard::metadata_changes::propose;
+use crate::shard::state::ShardState;
+
+const PROBE_PAUSE: Duration = Duration::from_millis(200);
+const PROBE_WAIT: Duration = Duration::from_secs(2);
+
+/// Requires the token as soon as this node leads the metadata and all members prove the token. Runs on shard 0.
+pub(super) async fn close(member: Rc<Member>) {
+    let state = &member.state;
+    let may_decide = || {
+        state.topics.image().level() >= FeatureLevel::HISTORY
+            && state.topics.leaders().leader(SetId::METADATA) == Some(state.node)
+    };
+    while state.security.mode() != SecurityMode::Open && !state.topics.image().access().is_token_required() {
+        if may_decide() && Box::pin(all_prove_token(state)).await {
+            let change = AccessChange::RequireToken { is_required: true };
+            // After a failure, the next round tries again.
+            let _ = propose(state, Command::AlterAccess { change }).await;
+        }
+        state.shard.sleep(PROBE_PAUSE).await;
+    }
+}
+
+/// Connects to each other member. The present links do not tell: a stranger can replace one, and a dialer falls back to
+/// a plain link after any failed handshake.
+async fn all_prove_token(state: &ShardState) -> bool {
+    let ShardState { shard, security, .. } = state;
+    let image = state.topics.image();
+    for other in image.members().values().filter(|other| other.id.node() != state.node) {
+        let (host, ports) = other.registration.peer_address();
+        let probe = async { proof::as_dialer(shard, security, proof::connect(shard, host, ports[0]).await?).await };
+        if !matches!(timeout_at(shard, shard.now() + PROBE_WAIT, probe).await, Ok(Ok(proven)) if proven.has_token()) {
+            return false;
+        }
+    }
+    state.topics.image().members() == image.members()
+}
+
+/// Reads the commands of a proposal. Refuses all of them if the link is plain and one of them needs the token.
+pub(super) fn read_commands(
+    state: &ShardState,
+    proposal: &[u8],
+    is_plain: bool,
+) -> Result<Result<Vec<Command>, (ErrorCode, String)>, DecodeError> {
+    let mut reader = Reader::new("proposal", proposal);
+    let count = reader.count("commands", Command::BYTES_MIN, CHANGE_COUNT_MAX)?;
+    let commands: Vec<_> = (0..count).map(|_| reader.read("command")).collect::<Result<_, _>>()?;
+    let checked = commands.iter().filter(|_| is_plain).try_for_each(|command| check_command(state, command));
+    Ok(checked.map(|()| commands))
+}
+
+/// Checks a command that has come over a plain link. A password from there could otherwise be decided behind the
+/// record that requires the token, and pass for a safe one.
+fn check_command(state: &ShardState, command: &Command) -> Result<(), (ErrorCode, String)> {
+    let Command::AlterAccess { change } = command else { return Ok(()) };
+    match change {
+        AccessChange::Enforce | AccessChange::RequireToken { .. } => Err(refusal(state)),
+        AccessChange::SetQuotas { .. } => Ok(()),
+        _ if state.security.mode() == SecurityMode::Open => Ok(()),
+        _ => Err(refusal(state)),
+    }
+}
+
+/// Returns the response to a call that needs a link with the token.
+fn refusal(state: &ShardState) -> (ErrorCode, String) {
+    let reason = format!(
+        "node {} takes this request only over a link with the cluster token: give the token to all nodes first",
+        state.node
+    );
+    (ErrorCode::ClusterAuthorizationFailed, reason)
+}

@@ -1,0 +1,285 @@
+//! A semaphore that one principal cannot use up (decision 68). Permits are charged to the [`Account`] of the task that
+//! takes them. One account holds at most the *share*, and all together at most the share plus a *reserve*.
+//!
+//! The requests of an account are served in order, and waiting accounts take turns. An account that waits for its own
+//! permits holds up nobody else. Any other request is not overtaken when its turn has come, so a large one cannot
+//! starve. Stays on its shard.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use ouzel_runtime::Account;
+use ouzel_runtime::sync::Event;
+
+/// The permits of one resource.
+#[derive(Debug)]
+pub(crate) struct FairSemaphore(Rc<RefCell<State>>);
+
+/// Permits of one account. Dropping this returns them.
+#[derive(Debug)]
+pub(crate) struct FairPermit {
+    state: Rc<RefCell<State>>,
+    account: Account,
+    count: usize,
+}
+
+/// A count for each account. It changes with every request, so it is a sorted list, which keeps its memory.
+#[derive(Debug, Default)]
+pub(crate) struct AccountCounts {
+    counts: Vec<(Account, usize)>,
+    total: usize,
+}
+
+#[derive(Debug)]
+struct State {
+    share: usize,
+    total: usize,
+    held: AccountCounts,
+    /// The waiting accounts in the order of their turns. Each has at least one request.
+    queues: VecDeque<(Account, VecDeque<Rc<Request>>)>,
+}
+
+#[derive(Debug)]
+struct Request {
+    count: usize,
+    granted: Event,
+}
+
+/// A request in its queue. Dropping this removes the request, or returns the permits that it was granted.
+struct QueuedRequest<'s> {
+    state: &'s RefCell<State>,
+    account: Account,
+    request: Rc<Request>,
+    is_claimed: bool,
+}
+
+impl FairSemaphore {
+    pub(crate) fn new(share: usize, reserve: usize) -> Self {
+        let state = State { share, total: share + reserve, held: AccountCounts::default(), queues: VecDeque::new() };
+        Self(Rc::new(RefCell::new(state)))
+    }
+
+    /// Returns `count` permits if that takes no waiting.
+    pub(crate) fn try_acquire(&self, count: usize) -> Option<FairPermit> {
+        self.try_acquire_for(Account::current(), count)
+    }
+
+    /// Waits for `count` permits. Cancel-safe. If `count` exceeds the share, waits for ever.
+    pub(crate) fn acquire(&self, count: usize) -> impl Future<Output = FairPermit> {
+        self.acquire_for(Account::current(), count)
+    }
+
+    /// Returns the permits that are free for the running task.
+    pub(crate) fn available(&self) -> usize {
+        self.0.borrow().available(Account::current())
+    }
+
+    /// Returns the permits of an account, or of all accounts.
+    pub(crate) fn held(&self, account: Option<Account>) -> usize {
+        self.0.borrow().held.of(account)
+    }
+
+    /// Returns whether a request waits for the permits of an account, or of any account.
+    pub(crate) fn is_short(&self, account: Option<Account>) -> bool {
+        let state = self.0.borrow();
+        match account {
+            None => !state.queues.is_empty(),
+            Some(one) => state.queue_of(one).is_some() || (state.next().is_some() && state.held.of(account) > 0),
+        }
+    }
+
+    fn try_acquire_for(&self, account: Account, count: usize) -> Option<FairPermit> {
+        let mut state = self.0.borrow_mut();
+        if state.queue_of(account).is_some() || state.next().is_some() || count > state.available(account) {
+            return None;
+        }
+        state.held.change(account, 0, count);
+        Some(FairPermit { state: Rc::clone(&self.0), account, count })
+    }
+
+    async fn acquire_for(&self, account: Account, count: usize) -> FairPermit {
+        if let Some(permit) = self.try_acquire_for(account, count) {
+            return permit;
+        }
+
+        let request = self.0.borrow_mut().enqueue(account, count);
+        let mut queued = QueuedRequest { state: &self.0, account, request, is_claimed: false };
+        queued.request.granted.wait().await;
+        queued.is_claimed = true;
+        drop(queued);
+        FairPermit { state: Rc::clone(&self.0), account, count }
+    }
+}
+
+impl FairPermit {
+    pub(crate) fn count(&self) -> usize {
+        self.count
+    }
+
+    /// Splits off `count` of the permits.
+    pub(crate) fn split(&mut self, count: usize) -> Self {
+        self.count -= count;
+        Self { state: Rc::clone(&self.state), account: self.account, count }
+    }
+
+    /// Adds the permits of `other` to these, and to their account.
+    pub(crate) fn merge(&mut self, other: Self) {
+        assert!(Rc::ptr_eq(&self.state, &other.state), "merged permits have one semaphore");
+        self.state.borrow_mut().held.change(self.account, 0, other.count);
+        self.count += other.count;
+    }
+}
+
+impl Drop for FairPermit {
+    fn drop(&mut self) {
+        if self.count > 0 {
+            self.state.borrow_mut().release(self.account, self.count);
+        }
+    }
+}
+
+impl AccountCounts {
+    /// Returns the count of an account, or the sum of all.
+    pub(crate) fn of(&self, account: Option<Account>) -> usize {
+        account.map_or(self.total, |account| self.find(account).map_or(0, |index| self.counts[index].1))
+    }
+
+    pub(crate) fn largest(&self) -> usize {
+        self.counts.iter().map(|(_, count)| *count).max().unwrap_or(0)
+    }
+
+    pub(crate) fn change(&mut self, account: Account, removed: usize, added: usize) {
+        self.total = self.total + added - removed;
+        let index = self.find(account).unwrap_or_else(|index| {
+            self.counts.insert(index, (account, 0));
+            index
+        });
+        let (_, count) = &mut self.counts[index];
+        *count = *count + added - removed;
+        if *count == 0 {
+            self.counts.remove(index);
+        }
+    }
+
+    fn find(&self, account: Account) -> Result<usize, usize> {
+        self.counts.binary_search_by_key(&account, |(account, _)| *account)
+    }
+}
+
+impl State {
+    fn available(&self, account: Account) -> usize {
+        self.share_left(account).min(self.total - self.held.total)
+    }
+
+    fn share_left(&self, account: Account) -> usize {
+        self.share.saturating_sub(self.held.of(Some(account)))
+    }
+
+    fn queue_of(&self, account: Account) -> Option<usize> {
+        self.queues.iter().position(|(waiting, _)| *waiting == account)
+    }
+
+    /// Returns the index of the first queue whose request is within its account's share.
+    fn next(&self) -> Option<usize> {
+        self.queues.iter().position(|(account, requests)| requests[0].count <= self.share_left(*account))
+    }
+
+    fn enqueue(&mut self, account: Account, count: usize) -> Rc<Request> {
+        let request = Rc::new(Request { count, granted: Event::new() });
+        match self.queue_of(account) {
+            Some(index) => self.queues[index].1.push_back(Rc::clone(&request)),
+            None => self.queues.push_back((account, [Rc::clone(&request)].into())),
+        }
+        request
+    }
+
+    /// Returns permits, and grants the requests that fit now.
+    fn release(&mut self, account: Account, count: usize) {
+        self.held.change(account, count, 0);
+        while let Some(index) = self.next()
+            && self.queues[index].1[0].count <= self.total - self.held.total
+        {
+            let (account, mut requests) = self.queues.remove(index).expect("the queue was just found");
+            let request = requests.pop_front().expect("no queue is empty");
+            self.held.change(account, 0, request.count);
+            request.granted.set();
+            if !requests.is_empty() {
+                self.queues.push_back((account, requests));
+            }
+        }
+    }
+}
+
+impl Drop for QueuedRequest<'_> {
+    fn drop(&mut self) {
+        if self.is_claimed {
+            return;
+        }
+        let mut state = self.state.borrow_mut();
+        if self.request.granted.is_set() {
+            return state.release(self.account, self.request.count);
+        }
+
+        let index = state.queue_of(self.account).expect("a request stays in its queue until it is granted");
+        state.queues[index].1.retain(|other| !Rc::ptr_eq(other, &self.request));
+        if state.queues[index].1.is_empty() {
+            state.queues.remove(index);
+        }
+        // A smaller request may have waited behind this one.
+        state.release(self.account, 0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use futures_util::future::LocalBoxFuture;
+
+    use super::*;
+
+    fn waiting(semaphore: &FairSemaphore, account: Account, count: usize) -> LocalBoxFuture<'_, FairPermit> {
+        let mut waiting = semaphore.acquire_for(account, count).boxed_local();
+        assert!(waiting.as_mut().now_or_never().is_none());
+        waiting
+    }
+
+    #[test]
+    fn an_account_at_its_share_waits_alone_and_has_the_shortage_alone() {
+        let [greedy, other] = ["greedy", "other"].map(Account::of);
+        let semaphore = FairSemaphore::new(10, 5);
+        let _share = semaphore.try_acquire_for(greedy, 10).expect("free");
+        let _more = waiting(&semaphore, greedy, 1);
+        let _reserve = semaphore.try_acquire_for(other, 5).expect("the reserve is free");
+        assert_eq!([None, Some(greedy), Some(other)].map(|account| semaphore.is_short(account)), [true, true, false]);
+        assert!(semaphore.try_acquire_for(other, 1).is_none());
+    }
+
+    #[test]
+    fn waiting_accounts_take_turns() {
+        let [greedy, other] = ["greedy", "other"].map(Account::of);
+        let semaphore = FairSemaphore::new(1, 0);
+        let held = semaphore.try_acquire_for(greedy, 1);
+        let [first, third, second] = [greedy, greedy, other].map(|account| waiting(&semaphore, account, 1));
+        drop(held);
+        for turn in [first, second, third] {
+            assert!(turn.now_or_never().is_some());
+        }
+    }
+
+    #[test]
+    fn a_large_request_is_not_overtaken_and_cancelled_ones_leave_nothing() {
+        let [large, small] = ["large", "small"].map(Account::of);
+        let semaphore = FairSemaphore::new(10, 2);
+        let mut held = semaphore.try_acquire_for(small, 5).expect("free");
+        let first = waiting(&semaphore, large, 10);
+        assert!(semaphore.is_short(Some(small)));
+        let second = waiting(&semaphore, small, 1);
+        let part = held.split(2);
+        held.merge(part);
+        drop(first);
+        assert_eq!(semaphore.held(Some(small)), 6);
+        drop((second, held));
+        assert_eq!((semaphore.held(None), semaphore.is_short(None)), (0, false));
+    }
+}

@@ -1,0 +1,99 @@
+//! The CA that one connection of a client has seen. The connection ends with that CA, so a client that lacks the next
+//! one fails while the operator is watching. Lives on the connection's shard.
+
+use std::cell::Cell;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use ouzel_protocol::access::USER_PREFIX;
+use ouzel_protocol::peer::CaClient;
+use ouzel_security::rustls::ServerConfig;
+
+use crate::security::authorizer::Authorizer;
+use crate::security::keys::Keys;
+use crate::security::node_security::Security;
+
+pub(crate) struct ShownCa {
+    security: Arc<Security>,
+    host: IpAddr,
+    fingerprint: String,
+    /// The end of the last test that has begun before the handshake.
+    test_end: Option<Instant>,
+    is_test: bool,
+    is_accepted: Cell<bool>,
+    /// The generation of the keys in which the client was noted last.
+    noted_generation: Cell<Option<u64>>,
+    is_outdated: Cell<bool>,
+}
+
+impl ShownCa {
+    /// Chooses the settings for a handshake. Returns no CA if the node shows the operator's certificate.
+    pub(crate) fn choose(
+        security: &Arc<Security>,
+        keys: &Keys,
+        host: IpAddr,
+    ) -> (Arc<ServerConfig>, Option<Box<Self>>) {
+        let host = host.to_canonical();
+        let test = security.ca_test.lock();
+        let in_test = keys.clients_in_test.as_ref().filter(|_| test.shows_new_ca(host, Instant::now()));
+        let shown = security.config.identity_files.is_none().then(|| Self {
+            security: Arc::clone(security),
+            host,
+            fingerprint: if in_test.is_some() { keys.token_ca.clone() } else { keys.shown_ca.clone() },
+            test_end: test.end,
+            is_test: in_test.is_some(),
+            is_accepted: Cell::new(false),
+            noted_generation: Cell::new(None),
+            is_outdated: Cell::new(false),
+        });
+        (Arc::clone(in_test.unwrap_or(&keys.clients)), shown.map(Box::new))
+    }
+
+    /// Notes that the client has accepted the certificate. Returns whether that is new.
+    pub(crate) fn accept(&self) -> bool {
+        !self.is_accepted.replace(true)
+    }
+
+    /// Notes that the handshake has ended with an error of TLS.
+    pub(crate) fn refuse(&self) {
+        if self.is_test {
+            self.security.ca_test.lock().note_abandoned(self.host, true);
+        }
+    }
+
+    /// Takes note of a change of the client or of the keys.
+    pub(crate) fn follow(&self, client: &Authorizer) {
+        let generation = Some(self.security.generation());
+        let Some(keys) = self.security.keys().filter(|_| self.noted_generation.get() != generation) else { return };
+        let mut test = self.security.ca_test.lock();
+        let trusts_new_ca = self.fingerprint == keys.token_ca;
+        self.is_outdated.set(!trusts_new_ca && (self.fingerprint != keys.shown_ca || self.test_end != test.end));
+        if !self.is_accepted.get() || client.identity().is_none() {
+            return;
+        }
+        self.noted_generation.set(generation);
+        if keys.clients_in_test.is_some() {
+            test.note_client(CaClient {
+                principal: format!("{USER_PREFIX}{}", client.user()),
+                trusts_new_ca,
+                is_earlier: false,
+                host: self.host.to_string(),
+                client_id: client.client_id.clone(),
+            });
+        }
+    }
+
+    /// Returns whether the client must connect again, as the last call of [`follow`](Self::follow) has found.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.is_outdated.get()
+    }
+}
+
+impl Drop for ShownCa {
+    fn drop(&mut self) {
+        if self.is_test && !self.is_accepted.get() {
+            self.security.ca_test.lock().note_abandoned(self.host, false);
+        }
+    }
+}

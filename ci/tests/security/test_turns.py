@@ -1,0 +1,143 @@
+"""No client decides how long a task keeps its shard, and work ends with its connection (rules T4 to T6)."""
+import re
+import time
+
+import pytest
+
+from harness import connections, schemas
+from harness.connections import PREFIXED, Kafka, Native, acl
+from harness.results import until
+from harness.security import stage as stages
+
+from . import costly, costly_batches
+
+pytestmark = pytest.mark.xdist_group("turns")
+
+USER, PREFIX = "tenant", "own-"
+# The longest turn that passes, in CPU time. Decision 63 says why it is above the 10 ms of a stall.
+TURN_MS_MAX = {"release": 50, "dev": 1000}
+WITHIN_S = 120
+LOGIN_REQUEST_COUNT_MAX = 10
+
+
+@pytest.fixture(scope="module")
+def node(module_testbed):
+    """A secured node that logs every stall, with the memory for the largest requests."""
+    stage = module_testbed.enter_context(stages.Stage(module_testbed.binary, module_testbed.directory, module_testbed.installed))
+    settings = {"memory.bytes.max": "1GiB", "group.initial.rebalance.delay.ms": 0}
+    return stage.node(shards=2, settings=settings, extra=("--log-level", "info,ouzel_runtime=debug"))
+
+
+@pytest.fixture(scope="module")
+def scope(node):
+    add_user(node, USER)
+    scope = costly.Scope(PREFIX)
+    with connections.log_in(node, USER) as connection:
+        scope.create_topics(connection)
+        connection.request("FindCoordinator", 3, Key=PREFIX + "group")
+        assert until(True, lambda: scope.init_producer(connection), WITHIN_S)
+    return scope
+
+
+def add_user(node, user):
+    """Creates a user who may send every request. The node looks up ACLs for it, unlike for a superuser."""
+    with connections.log_in(node) as admin:
+        admin.add_users(user)
+        admin.grant(acl(user, "All", "Cluster"), *(acl(user, "All", kind, PREFIX, PREFIXED) for kind in ("Topic", "Group", "TransactionalId")))
+
+
+def test_every_api_has_costly_requests(node):
+    with connections.connect(node) as connection:
+        assert set(connection.versions()) == set(costly.VERSIONS)
+    assert set(costly.native_apis()) == set(costly.NATIVE)
+
+
+@pytest.mark.parametrize("kind", [Kafka, Native])
+def test_a_connection_gets_ten_requests_before_its_login(node, kind):
+    with connections.connect(node, kind) as stranger, connections.log_in(node, kind=kind) as user:
+        # The Hello of a native client counts.
+        for _ in range(LOGIN_REQUEST_COUNT_MAX - (kind is Native)):
+            stranger.expect("ApiVersions", 0)
+        stranger.post("ApiVersions", 0)
+        assert stranger.is_closed()
+
+        for _ in range(2 * LOGIN_REQUEST_COUNT_MAX):
+            user.expect("ApiVersions", 0)
+
+
+@pytest.mark.parametrize("end", ["delete", pytest.param("close", marks=pytest.mark.slow)])
+def test_work_ends_with_its_connection_or_its_user(node, scope, end):
+    add_user(node, end)
+    # Compressing these batches takes minutes.
+    partitions = [{"Records": costly_batches.two_letters(1 << 20, "lz4")}] * 500
+    with connections.log_in(node, end) as connection:
+        before = worker_s(node)
+        connection.post("Produce", 9, Acks=-1, TopicData=[{"Name": PREFIX + "gzip", "PartitionData": partitions}])
+        assert until(True, lambda: worker_s(node) > before, WITHIN_S)
+        if end == "delete":
+            node.run("user", "delete", end)
+            assert connection.is_closed(15)
+
+    def is_idle():
+        before = worker_s(node)
+        time.sleep(0.5)
+        return worker_s(node) == before
+    assert until(True, is_idle, 15)
+
+
+def worker_s(node):
+    """Returns the CPU time of the worker threads."""
+    return sum(map(float, re.findall(r'(?m)^ouzel_thread_cpu_seconds_total\{thread="worker"\} (.+)$', node.get("/metrics")[1])))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("api", costly.NATIVE)
+def test_the_costliest_native_requests_take_short_turns(node, scope, options, api):
+    assert not long_turns(node, costly.of_native(api, scope), TURN_MS_MAX[options.profile])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("api", costly.VERSIONS)
+def test_the_costliest_requests_take_short_turns(node, scope, options, api):
+    assert not long_turns(node, costly.of_kafka(api, scope), TURN_MS_MAX[options.profile])
+
+
+def test_the_log_has_each_stall_that_the_metrics_count(node):
+    counted = sum(map(int, re.findall(r"(?m)^ouzel_shard_stalls_total\S+ (\d+)$", node.get("/metrics")[1])))
+    assert len(stalls(node.logged())) >= counted
+    assert node.metric("ouzel_shard_longest_turn_seconds") > 0
+
+
+def long_turns(node, requests, turn_ms_max):
+    """Sends requests, each of which must get a response. Returns the longest turn of each one that exceeds the limit."""
+    found = {}
+    with open(node.log, errors="replace") as log:
+        log.read()
+        for request in requests:
+            before_s = node.cpu_s()
+            with connections.log_in(node, USER, request.kind, within_s=WITHIN_S) as connection:
+                try:
+                    response = request.send(connection)
+                except ConnectionError:
+                    response = found[request.name] = "no response"
+
+            turn_ms, task = max(stalls(log.read()), default=(0, ""))
+            print(f"{request.name}: {node.cpu_s() - before_s:.2f} s of CPU, {outcome(request, response)}; longest stall {turn_ms} ms {task}")
+            if turn_ms > turn_ms_max:
+                found[request.name] = turn_ms, task
+    return found
+
+
+def outcome(request, response):
+    """Describes a response, so that a reader sees whether the request was refused early."""
+    if isinstance(response, str):
+        return response
+    if request.kind is Native:
+        return f"error {response[0]}"
+    api = request.name.partition(":")[0]
+    return f"{len(response)} bytes" if len(response) > 4096 else f"errors {schemas.errors(schemas.response(api, costly.VERSIONS[api], response))}"
+
+
+def stalls(log):
+    """Returns the milliseconds and the task of each stall."""
+    return [(int(turn_ms), task) for task, turn_ms in re.findall(r"a task stalled its shard .*?task=(.*) cpu_ms=(\d+)", log)]
