@@ -21,6 +21,9 @@ use super::gate::HttpClient;
 use super::remote::CLIENT_NAME;
 use super::responses::{HandlerResult, Refusal, first_rows, json_of, with_status};
 
+/// The client id with which `ouzel profile export` tries a login. That client never returns, so no new CA waits for it.
+pub const TRIAL_CLIENT_NAME: &str = "ouzel-profile-export";
+
 /// Longest test of a new CA, in seconds.
 const CA_TEST_S_MAX: u32 = 24 * 3600;
 /// Users that an obstacle names.
@@ -158,7 +161,8 @@ impl Status {
         fn key(client: &CaClient) -> [&str; 3] {
             [&client.principal, &client.host, &client.client_id]
         }
-        let clients = || self.details().flat_map(|details| &details.ca_clients);
+        let noted = || self.details().flat_map(|details| &details.ca_clients);
+        let clients = || noted().filter(|client| client.client_id != TRIAL_CLIENT_NAME);
         let trusting = || clients().filter(|client| client.trusts_new_ca);
         let ready: BTreeSet<_> = trusting().filter(|client| !client.is_earlier).map(key).collect();
         let ever_ready: BTreeSet<_> = trusting().map(key).collect();
