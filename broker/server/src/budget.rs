@@ -19,6 +19,8 @@ pub(crate) struct BodyBudget {
 /// Memory of one shard's connections, in bytes. Records, responses and sessions have the sizes for one principal.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ConnectionBudget {
+    /// A 64th of the shard's memory.
+    pub(crate) part_bytes: usize,
     /// Memory for everything below and the log's chunks together.
     pub(crate) shared_bytes: usize,
     /// Bodies of requests without a response yet, by the size of a grant, the smallest first.
@@ -67,6 +69,7 @@ impl ConnectionBudget {
         };
         let largest = BodyBudget { total_bytes: 17 * part, reserve_bytes: 2 * part, grant_bytes_max: 17 * part };
         Self {
+            part_bytes: part,
             shared_bytes: 55 * part,
             bodies: [of(1, small), of(1, medium), of(2, large), largest],
             record_bytes: 3 * part - part / 2,
@@ -96,6 +99,13 @@ impl ConnectionBudget {
     pub(crate) fn grant_bytes_max(&self) -> usize {
         let [.., largest] = self.bodies;
         largest.grant_bytes_max
+    }
+
+    /// Returns the memory for several large bodies of one principal, beside this shard's part of the node's state. The
+    /// log's chunks make room for 16 parts of state. Further state takes memory from these bodies, down to 4 parts.
+    pub(crate) fn concurrent_body_bytes(&self, state_bytes: usize) -> usize {
+        let excess_bytes = state_bytes.saturating_sub(16 * self.part_bytes);
+        self.grant_bytes_max().saturating_sub(excess_bytes).max(4 * self.part_bytes)
     }
 
     /// Returns whether an idle node has memory for a body and for a batch that replaces one of its batches.

@@ -34,6 +34,8 @@ pub(crate) struct AccountCounts {
 #[derive(Debug)]
 struct State {
     share: usize,
+    /// See [`FairSemaphore::set_concurrent_max`].
+    concurrent_max: usize,
     total: usize,
     held: AccountCounts,
     /// The waiting accounts in the order of their turns. Each has at least one request.
@@ -56,8 +58,31 @@ struct QueuedRequest<'s> {
 
 impl FairSemaphore {
     pub(crate) fn new(share: usize, reserve: usize) -> Self {
-        let state = State { share, total: share + reserve, held: AccountCounts::default(), queues: VecDeque::new() };
+        let held = AccountCounts::default();
+        let state = State { share, concurrent_max: share, total: share + reserve, held, queues: VecDeque::new() };
         Self(Rc::new(RefCell::new(state)))
+    }
+
+    /// Limits the permits of several requests of one account. A single request may still take the whole share. With
+    /// this limit, a task must not wait for permits while it holds some.
+    pub(crate) fn set_concurrent_max(&self, count: usize) {
+        let mut state = self.0.borrow_mut();
+        if std::mem::replace(&mut state.concurrent_max, count) < count {
+            state.grant_waiting();
+        }
+    }
+
+    /// Returns `count` more permits for a request that is in progress, if that takes no waiting. Ignores the limit for
+    /// several requests, and overtakes a request that waits only for that limit.
+    pub(crate) fn try_acquire_more(&self, count: usize) -> Option<FairPermit> {
+        let account = Account::current();
+        let mut state = self.0.borrow_mut();
+        let first_count = state.queue_of(account).map_or(0, |index| state.queues[index].1[0].count);
+        if state.next().is_some() || count.max(first_count) > state.available(account) {
+            return None;
+        }
+        state.held.change(account, 0, count);
+        Some(FairPermit { state: Rc::clone(&self.0), account, count })
     }
 
     /// Returns `count` permits if that takes no waiting.
@@ -91,7 +116,8 @@ impl FairSemaphore {
 
     fn try_acquire_for(&self, account: Account, count: usize) -> Option<FairPermit> {
         let mut state = self.0.borrow_mut();
-        if state.queue_of(account).is_some() || state.next().is_some() || count > state.available(account) {
+        let fits = state.admits(account, count) && count <= state.total - state.held.total;
+        if !fits || state.queue_of(account).is_some() || state.next().is_some() {
             return None;
         }
         state.held.change(account, 0, count);
@@ -176,13 +202,20 @@ impl State {
         self.share.saturating_sub(self.held.of(Some(account)))
     }
 
+    /// Returns whether a request is within the limits of its account.
+    fn admits(&self, account: Account, count: usize) -> bool {
+        let held = self.held.of(Some(account));
+        let limit = if held == 0 { self.share } else { self.share.min(self.concurrent_max) };
+        count <= limit.saturating_sub(held)
+    }
+
     fn queue_of(&self, account: Account) -> Option<usize> {
         self.queues.iter().position(|(waiting, _)| *waiting == account)
     }
 
-    /// Returns the index of the first queue whose request is within its account's share.
+    /// Returns the index of the first queue whose request is within its account's limits.
     fn next(&self) -> Option<usize> {
-        self.queues.iter().position(|(account, requests)| requests[0].count <= self.share_left(*account))
+        self.queues.iter().position(|(account, requests)| self.admits(*account, requests[0].count))
     }
 
     fn enqueue(&mut self, account: Account, count: usize) -> Rc<Request> {
@@ -197,6 +230,10 @@ impl State {
     /// Returns permits, and grants the requests that fit now.
     fn release(&mut self, account: Account, count: usize) {
         self.held.change(account, count, 0);
+        self.grant_waiting();
+    }
+
+    fn grant_waiting(&mut self) {
         while let Some(index) = self.next()
             && self.queues[index].1[0].count <= self.total - self.held.total
         {

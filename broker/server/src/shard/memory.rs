@@ -95,6 +95,12 @@ impl ConnectionMemory {
         }
     }
 
+    /// Limits the large bodies that one principal has at once. `state_bytes` is this shard's part of the node's state.
+    pub(crate) fn follow_state(&self, state_bytes: usize) {
+        let [.., largest] = &self.bodies;
+        largest.set_concurrent_max(self.budget.concurrent_body_bytes(state_bytes));
+    }
+
     /// Grants a whole body its memory, if at least half of a part stays free.
     pub(crate) fn whole_body(&self, bytes: usize) -> Option<BodyGrant> {
         self.whole_body_down_to(bytes, |total_bytes| total_bytes / 2)
@@ -127,7 +133,9 @@ impl ConnectionMemory {
     /// is tried too. Never waits, because the holders of that memory may be doing the same.
     pub(crate) fn try_reserve_batch(&self, bytes: usize) -> Option<BodyGrant> {
         let borrowed = || Some(BodyGrant { own: None, loan: Some(self.pools.bodies.try_acquire(bytes)?) });
-        self.try_reserve_body(bytes, bytes).or_else(borrowed)
+        let [.., largest] = &self.bodies;
+        let beside_body = || largest.try_acquire_more(bytes).map(BodyGrant::from);
+        self.try_reserve_body(bytes, bytes).or_else(beside_body).or_else(borrowed)
     }
 
     /// Takes the memory of a whole body from the first part in which `left` bytes stay free. `left` gets the size of
@@ -342,6 +350,21 @@ mod tests {
             drop(stalled);
             assert_eq!(memory.used_bytes(), 0);
         }
+    }
+
+    #[test]
+    fn large_bodies_pass_one_at_a_time_while_the_state_is_large() {
+        let memory = memory();
+        memory.follow_state(128 * MIB);
+        assert!(memory.try_reserve_body(2 * MIB, memory.budget.frame_bytes_max).is_some());
+
+        let _first = memory.try_reserve_body(2 * MIB, 20 * MIB).expect("free");
+        let mut second = Box::pin(memory.body(2 * MIB, 20 * MIB));
+        assert!(second.as_mut().now_or_never().is_none());
+        assert!(memory.try_reserve_batch(20 * MIB).is_some_and(|grant| grant.loan.is_none()));
+
+        memory.follow_state(64 * MIB);
+        assert!(second.now_or_never().is_some());
     }
 
     #[test]

@@ -288,9 +288,12 @@ impl ShardState {
     /// Gives the log's chunks the memory that connections, replicas and the node's state leave. Each shard gives up an
     /// equal part for the state and for codecs. Call it when the memory of connections or replicas has changed.
     pub(crate) fn memory_changed(&self) {
+        let state_bytes = self.state_memory.used_bytes();
+        self.memory.follow_state(state_bytes / self.links.len());
+
         let used = self.work.used_bytes() + self.replica_pools.used_bytes();
         let left = self.memory.left_for_chunks().saturating_sub(used).min(self.cache_bytes_max);
-        let of_node = self.state_memory.used_bytes() + self.store.codecs().memory().used_bytes();
+        let of_node = state_bytes + self.store.codecs().memory().used_bytes();
         self.store.set_memory_budget(left.saturating_sub(of_node / self.links.len()));
     }
 
