@@ -81,10 +81,19 @@ pub(crate) fn start(
 
 /// Gives the replicas their ticks. Stops the node if it gets no more metadata: it would lead topics that it never sees.
 async fn tick(member: Rc<Member>) {
+    /// Time between two ticks that is logged. Followers campaign after 11 ticks without a heartbeat.
+    const LATE_TICK_MS: u64 = 8 * TICK_MS;
+
     let state = &member.state;
     let mut counted_bytes = 0;
     while state.replica(SetId::METADATA).is_none_or(|metadata| metadata.role() != Role::Damaged) {
+        let begun = state.shard.now();
         state.shard.sleep(Duration::from_millis(TICK_MS)).await;
+        let ms = (state.shard.now() - begun).as_millis();
+        if ms >= u128::from(LATE_TICK_MS) {
+            tracing::info!(shard = state.index.0, ms, "heartbeats are late: the shard has stalled, or lacks CPU time");
+        }
+
         let is_informed = state.topics.leaders().is_informed;
         let differing = comparing::marks::differing_sets(state);
         state.replicas.borrow().iter().for_each(|(set, replica)| replica.tick(is_informed, differing.contains(set)));

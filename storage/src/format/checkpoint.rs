@@ -37,6 +37,7 @@
 //! Per segment, by ascending base offset, 56 bytes: base offset, valid bytes (u32), generation (u32), max timestamp,
 //! record end offset, and the three [`SegmentTimes`].
 
+use futures_util::FutureExt;
 use ouzel_protocol::crc;
 use ouzel_protocol::{Incarnation, LeaderEpoch, Offset, PartitionId, ShardIndex};
 use zerocopy::byteorder::little_endian::{I64, U16, U32, U64};
@@ -58,6 +59,9 @@ pub const CHECKPOINT_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
 /// The rule that a sound checkpoint of an older or a newer version breaks.
 pub(crate) const VERSION_RULE: &str = "version of checkpoint";
+
+/// Partitions that are encoded between two pauses.
+pub(crate) const SLICE_PARTITION_COUNT: usize = 8192;
 
 const VERSION_WITH_SETS: u16 = 5;
 const CHECKSUM_AT: usize = 64;
@@ -132,6 +136,14 @@ impl Checkpoint {
     /// # Errors
     /// If the content would exceed [`CHECKPOINT_BYTES_MAX`]. The caller cannot do anything about this.
     pub fn encode(&self) -> Result<Vec<u8>, FormatError> {
+        self.encode_in_slices(|| std::future::ready(())).now_or_never().expect("no pause waits")
+    }
+
+    /// Encodes like [`Self::encode`], and awaits `pause` before each full slice of partitions.
+    pub(crate) async fn encode_in_slices<F>(&self, pause: impl Fn() -> F) -> Result<Vec<u8>, FormatError>
+    where
+        F: Future<Output = ()>,
+    {
         let mut partitions: Vec<&PartitionCheckpoint> = self.partitions.iter().collect();
         partitions.sort_by_key(|partition| partition.partition);
         assert!(partitions.is_sorted_by(|a, b| a.partition < b.partition), "a partition stands twice in a checkpoint");
@@ -160,8 +172,13 @@ impl Checkpoint {
         };
         let mut out = Vec::with_capacity(padded);
         out.extend_from_slice(header.as_bytes());
-        for partition in partitions {
-            partition.encode_into(&mut out);
+        for slice in partitions.chunks(SLICE_PARTITION_COUNT) {
+            if slice.len() == SLICE_PARTITION_COUNT {
+                pause().await;
+            }
+            for partition in slice {
+                partition.encode_into(&mut out);
+            }
         }
         out.extend_from_slice(&sets);
         assert_eq!(out.len(), length);

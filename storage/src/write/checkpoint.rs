@@ -10,8 +10,11 @@ use ouzel_runtime::{AlignedBuf, OpenMode, SharedSlice};
 
 use crate::core::Core;
 use crate::error::{IoContext, StorageError};
-use crate::format::checkpoint::{Checkpoint, PartitionCheckpoint, SegmentCheckpoint};
+use crate::format::checkpoint::{Checkpoint, PartitionCheckpoint, SLICE_PARTITION_COUNT, SegmentCheckpoint};
 use crate::state::partition::{Partition, align_up};
+
+/// Bytes that are copied in one turn.
+const SLICE_BYTES: usize = 1024 * 1024;
 
 /// Writes the state of every partition into the older checkpoint slot. Replay then starts after file `number`.
 pub(crate) async fn write_checkpoint(core: &Rc<Core>, number: u64) -> Result<(), StorageError> {
@@ -39,7 +42,8 @@ fn slot_path(core: &Core, generation: u64) -> PathBuf {
 
 async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageError> {
     let generation = core.journal.next_checkpoint_generation();
-    let (bytes, compacted) = {
+    // This block must not yield: a checkpoint is the state of one moment.
+    let (checkpoint, compacted) = {
         // With a known length, the long list below is allocated once.
         let handles = core.partitions.all();
         let (replay_sequence, replay_previous_checksum) = core.journal.replay_start_after(number);
@@ -65,12 +69,9 @@ async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageErr
         }
         let compacted = checkpoint.partitions.iter().map(|partition| (partition.partition, partition.compacted_to));
         let compacted: Vec<_> = compacted.filter(|(_, to)| *to > Offset::ZERO).collect();
-        (checkpoint.encode().expect("a shard's checkpoint is within the format's limit"), compacted)
+        (checkpoint, compacted)
     };
-    let mut copy = AlignedBuf::zeroed(bytes.len());
-    copy.copy_from_slice(&bytes);
-    drop(bytes);
-    let copy = SharedSlice::from(copy);
+    let copy = Box::pin(encode(core, checkpoint)).await;
     let path = slot_path(core, generation);
     let fs = core.shard.fs();
     let file = match fs.open(&path, OpenMode::ReadWrite).await {
@@ -99,6 +100,28 @@ async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageErr
     core.ask_for_space();
     core.metrics.count(|stats| stats.checkpoints += 1);
     Ok(())
+}
+
+/// Encodes and frees a checkpoint in slices (rule T4). Avoids `pace`, at which the caller could be cancelled.
+async fn encode(core: &Core, mut checkpoint: Checkpoint) -> SharedSlice {
+    let shard = &core.shard;
+    let encoded = checkpoint.encode_in_slices(|| shard.yield_now()).await;
+    let bytes = encoded.expect("a shard's checkpoint is within the format's limit");
+
+    while let Some(count) = checkpoint.partitions.len().checked_sub(SLICE_PARTITION_COUNT) {
+        shard.yield_now().await;
+        checkpoint.partitions.truncate(count);
+    }
+    drop(checkpoint);
+
+    let mut copy = AlignedBuf::zeroed(bytes.len());
+    for (to, from) in copy.chunks_mut(SLICE_BYTES).zip(bytes.chunks(SLICE_BYTES)) {
+        if from.len() == SLICE_BYTES {
+            shard.yield_now().await;
+        }
+        to.copy_from_slice(from);
+    }
+    SharedSlice::from(copy)
 }
 
 fn assert_unpinned(partition: &Partition, number: u64) {

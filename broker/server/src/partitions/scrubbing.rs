@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use ouzel_broker_core::ClusterKey;
 use ouzel_protocol::{Offset, PartitionId};
+use ouzel_runtime::pace;
 use ouzel_storage::StorageError;
 
 use crate::limits;
@@ -29,7 +30,9 @@ pub(crate) async fn scrubber(state: Rc<ShardState>) {
         drop(image);
         let offsets = |id| Some(state.store.offsets(id).ok()?.visible());
         for (id, offsets) in round(&partitions, offsets, || state.shard.random() as u64) {
-            if scrub(&state, id, offsets).await {
+            // The scrub of an empty partition never waits.
+            pace().await;
+            if state.stopping.is_set() || scrub(&state, id, offsets).await {
                 return;
             }
         }

@@ -47,6 +47,8 @@ pub(crate) struct LocalReplica {
     /// The error of the last attempt to catch up, and its time in milliseconds.
     pub(super) failure: RefCell<Option<(String, u64)>>,
     leading_since_ms: Cell<i64>,
+    /// The last term in which this replica has led.
+    leading_term: Cell<u64>,
     /// The last announcement, and its time in milliseconds.
     announced: RefCell<Option<(SetStatus, u64)>>,
     /// Empty between two events.
@@ -91,6 +93,7 @@ impl LocalReplica {
             doubt: Cell::default(),
             failure: RefCell::default(),
             leading_since_ms: Cell::new(0),
+            leading_term: Cell::new(0),
             announced: RefCell::default(),
             outbox: Cell::default(),
             has_writes: Notify::new(),
@@ -275,7 +278,14 @@ impl LocalReplica {
         let set = self.config.set.0;
         let was_leading = self.role.replace(role) == Role::Leading;
         if was_leading {
-            tracing::info!(set, term, "no longer the leader of a replica set");
+            let reason = match role {
+                Role::Damaged if self.is_ended.get() => "the set is retired",
+                Role::Damaged => "the replica has failed",
+                Role::Following if term > self.leading_term.get() => "another replica has begun an election",
+                Role::Following => "no majority has responded",
+                Role::Elected | Role::Leading => "a handover has begun",
+            };
+            tracing::info!(set, term, reason, "no longer the leader of a replica set");
             self.proposals.borrow_mut().abandon();
             if !Mutation::StagedBatchesKept.is_active() {
                 self.store.unstage(self.config.set);
@@ -285,6 +295,7 @@ impl LocalReplica {
         match role {
             Role::Leading => {
                 self.leading_since_ms.set(self.shard.wall_ms());
+                self.leading_term.set(term);
                 tracing::info!(set, term, "leading a replica set");
                 self.announce();
             }

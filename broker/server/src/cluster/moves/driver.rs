@@ -29,6 +29,8 @@ const LOOK_PAUSE: Duration = Duration::from_millis(20);
 /// Shortest pause between two plans, and its part for each partition of the cluster.
 const PLAN_PAUSE: Duration = Duration::from_millis(500);
 const PLAN_PAUSE_EACH: Duration = Duration::from_micros(50);
+/// Number of partitions from which a plan is too long for a turn of the shard (rule T4).
+const OFFLOAD_PARTITION_COUNT: usize = 8192;
 /// Time without a change of the nodes after which balancing begins. Nodes often join one after the other.
 const CALM_TIME: Duration = Duration::from_secs(10);
 /// Time after which the planner's moves no longer wait for a node that is down.
@@ -141,10 +143,12 @@ impl Driver {
         let inputs = Some((known.image.version(), self.nodes_changed_at, is_calm, are_lost));
         let may_balance = may_balance && is_calm && known.image.move_count() == 0;
         if std::mem::replace(&mut self.planned, inputs) != inputs {
-            let lost = if are_lost { known.down.clone() } else { BTreeSet::new() };
+            let moves = self.plan(state, known, is_calm).await;
+            let known = Knowledge::of(member, self.lifted);
+            let lost = if are_lost { &known.down & &self.nodes.1 } else { BTreeSet::new() };
             commands.extend(known.situation().cancel(&lost));
             commands.extend(known.situation().retire());
-            commands.extend(planner::commands(self.balancer.plan(&known.image, &known.down, is_calm)));
+            commands.extend(moves);
         } else if may_balance && now >= self.compares_disks_at && known.image.staying().count() > 1 {
             self.compares_disks_at = now + DISKS_PAUSE;
             let uses = calls::disk_uses(state).await;
@@ -156,6 +160,21 @@ impl Driver {
                 return;
             }
         }
+    }
+
+    /// Returns the commands that queue the moves that are due. Plans for a large cluster on a worker thread.
+    async fn plan(&mut self, state: &ShardState, known: Knowledge, is_calm: bool) -> Vec<Command> {
+        let Knowledge { image, down, .. } = known;
+        let is_large = image.partition_count() >= OFFLOAD_PARTITION_COUNT;
+        let mut balancer = std::mem::take(&mut self.balancer);
+        let work = async move {
+            let commands = planner::commands(balancer.plan(&image, &down, is_calm));
+            (balancer, commands)
+        };
+
+        let (balancer, commands) = if is_large { state.shard.offload(work).await } else { work.await };
+        self.balancer = balancer;
+        commands
     }
 
     /// Takes the next step of each move that can take one.
