@@ -68,7 +68,7 @@ pub(super) fn read_commands(
 /// Checks a command that has come over a plain link. A password from there could otherwise be decided behind the
 /// record that requires the token, and pass for a safe one.
 fn check_command(state: &ShardState, command: &Command) -> Result<(), (ErrorCode, String)> {
-    let Command::AlterAccess { change } = command else { return Ok(()) };
+    let Command::AlterAccess { change } = command.uncharged() else { return Ok(()) };
     match change {
         AccessChange::Enforce | AccessChange::RequireToken { .. } => Err(refusal(state)),
         AccessChange::SetQuotas { .. } => Ok(()),
