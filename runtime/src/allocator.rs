@@ -6,11 +6,16 @@
 use std::alloc::{GlobalAlloc, Layout};
 use std::ffi::c_void;
 use std::ptr;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::buf::ALIGN;
 
 /// Largest block of the inner allocator. The buffers of ordinary requests are smaller, so they need no fresh pages.
 const INNER_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Largest block whose pages the inner allocator keeps while memory is tight.
+const KEPT_BYTES_MAX: usize = 32 * 1024;
+
+static IS_TIGHT: AtomicBool = AtomicBool::new(false);
 
 /// A global allocator that maps blocks above 16 MiB, and leaves all others to the inner allocator.
 #[derive(Debug)]
@@ -23,6 +28,32 @@ pub fn map_large_c_blocks() {
     // SAFETY: the call takes no pointers, and only changes where later blocks come from.
     unsafe {
         libc::mallopt(libc::M_MMAP_THRESHOLD, 4 * 1024 * 1024);
+    }
+}
+
+/// Trades speed for resident memory, in the whole process. While memory is tight, the kernel makes no huge pages, and
+/// [`MappingAllocator`] returns the pages of each freed block above 32 KiB at once.
+pub fn set_memory_tight(is_tight: bool) {
+    const UNUSED: libc::c_ulong = 0;
+
+    if IS_TIGHT.swap(is_tight, Ordering::Relaxed) != is_tight {
+        // SAFETY: the call takes no pointers. If it fails, the kernel only goes on making huge pages.
+        unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, libc::c_ulong::from(is_tight), UNUSED, UNUSED, UNUSED) };
+    }
+}
+
+/// Returns the whole pages of a block to the kernel.
+///
+/// # Safety
+/// The caller owns the block, and nobody reads its content again.
+pub(crate) unsafe fn discard_pages(block: *mut u8, bytes: usize) {
+    // SAFETY: `sysconf` reads no memory of the caller.
+    let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
+    let before = block.align_offset(page_bytes);
+    let bytes = bytes.saturating_sub(before) / page_bytes * page_bytes;
+    if bytes > 0 && !cfg!(miri) {
+        // SAFETY: the range has only whole pages inside the block. If the call fails, the pages only stay.
+        unsafe { libc::madvise(block.add(before).cast(), bytes, libc::MADV_DONTNEED) };
     }
 }
 
@@ -47,6 +78,10 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for MappingAllocator<A> {
             // SAFETY: the block is a mapping of this size, and the caller no longer uses it.
             unsafe { libc::munmap(block.cast(), layout.size()) };
         } else {
+            if is_discarded(layout) {
+                // SAFETY: the caller no longer uses the block, and the inner allocator does not have it yet.
+                unsafe { discard_pages(block, layout.size()) };
+            }
             // SAFETY: the block came from the inner allocator, with this layout.
             unsafe { self.0.dealloc(block, layout) };
         }
@@ -58,7 +93,7 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for MappingAllocator<A> {
         let new = unsafe { Layout::from_size_align_unchecked(bytes, old.align()) };
         match (is_mapped(old), is_mapped(new)) {
             // SAFETY: the block came from the inner allocator, and the caller upholds the same contract.
-            (false, false) => unsafe { self.0.realloc(block, old, bytes) },
+            (false, false) if !is_discarded(old) => unsafe { self.0.realloc(block, old, bytes) },
             // SAFETY: the block is a mapping of the old size. After a failure it is unchanged.
             (true, true) => or_null(unsafe { libc::mremap(block.cast(), old.size(), bytes, libc::MREMAP_MAYMOVE) }),
             // SAFETY: the two blocks are distinct, and both have the bytes that are copied. The caller gives up the old
@@ -78,6 +113,11 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for MappingAllocator<A> {
 #[inline]
 fn is_mapped(layout: Layout) -> bool {
     layout.size() > INNER_BYTES_MAX && layout.align() <= ALIGN
+}
+
+#[inline]
+fn is_discarded(layout: Layout) -> bool {
+    layout.size() > KEPT_BYTES_MAX && IS_TIGHT.load(Ordering::Relaxed)
 }
 
 /// Returns a new mapping with huge pages, if the kernel has them; null if there is no memory.

@@ -9,6 +9,7 @@ use std::ptr::NonNull;
 
 use bytes::Bytes;
 
+use crate::allocator::discard_pages;
 use crate::tail::SharedSlice;
 
 /// Alignment, in bytes, of every direct transfer: memory, file offset and length.
@@ -58,15 +59,8 @@ impl Block {
     /// Frees the block, and returns its pages to the kernel. The allocator alone would keep them for as long as one
     /// neighbour of the block is alive.
     pub(crate) fn discard(self) {
-        // SAFETY: `sysconf` reads no memory of the caller.
-        let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
-        let before = self.ptr.align_offset(page_bytes);
-        let bytes = self.bytes.saturating_sub(before) / page_bytes * page_bytes;
-        if bytes > 0 && !cfg!(miri) {
-            // SAFETY: the range has only whole pages inside the block, which `self` owns and nobody reads again. If the
-            // call fails, the pages only stay.
-            unsafe { libc::madvise(self.as_ptr().add(before).cast(), bytes, libc::MADV_DONTNEED) };
-        }
+        // SAFETY: `self` owns the block, and nobody reads it again.
+        unsafe { discard_pages(self.ptr.as_ptr(), self.bytes) };
     }
 
     fn as_uninit(&mut self) -> &mut [MaybeUninit<u8>] {

@@ -64,7 +64,7 @@ mod wake;
 mod workers;
 
 pub use account::Account;
-pub use allocator::{MappingAllocator, map_large_c_blocks};
+pub use allocator::{MappingAllocator, map_large_c_blocks, set_memory_tight};
 pub use bound_listener::BoundListener;
 pub use buf::{ALIGN, AlignedBuf};
 pub use driver::{DirEntry, OpenMode};

@@ -323,6 +323,11 @@ impl Core {
         }
     }
 
+    /// Returns the memory that one compaction may take for its keys now, in bytes.
+    pub(crate) fn compaction_bytes_max(&self) -> usize {
+        self.cache.scale.get().of(self.config.compaction_bytes_max)
+    }
+
     /// Returns the memory that the caches have evicted and that responses in flight still hold, in bytes.
     pub(crate) fn evicted_bytes(&self) -> usize {
         self.cache.live_bytes().saturating_sub(self.partitions.sizes().cached_bytes + self.reads.bytes())

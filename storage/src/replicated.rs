@@ -328,7 +328,7 @@ impl Store {
 
     /// Returns the memory that one compaction may take for its keys, in bytes.
     pub fn compaction_bytes_max(&self) -> usize {
-        self.0.config.compaction_bytes_max
+        self.0.compaction_bytes_max()
     }
 
     /// Does the same as [`Store::expire`], but leaves the log start to the partition's leader. Returns the log start

@@ -30,6 +30,7 @@ use crate::format::producers::Producer;
 use crate::format::stay::Stay;
 use crate::lifecycle::Stage;
 use crate::log_offsets::LogOffsets;
+use crate::memory_scale::MemoryScale;
 use crate::metrics::{PartitionSegments, PartitionTraffic, StoreMeasures, StoreStats};
 use crate::read::epochs;
 use crate::read::fetch;
@@ -506,9 +507,20 @@ impl Store {
         &self.0.codecs
     }
 
-    /// Sets the memory budget of chunks in bytes, between a quarter of `cache_bytes_max` and all of it.
+    /// Sets the memory budget of chunks in bytes, between a quarter of the scaled `cache_bytes_max` and all of it.
     pub fn set_memory_budget(&self, bytes: usize) {
-        self.0.cache.set_budget(bytes);
+        let cache = &self.0.cache;
+        let before = cache.budget();
+        cache.set_budget(bytes);
+        if cache.budget() < before && cache.is_far_over_budget() {
+            // An append would free the memory, but none may follow.
+            cache.work.notify_all();
+        }
+    }
+
+    /// Scales `cache_bytes_max` and `compaction_bytes_max`. The cache follows when its budget is set next.
+    pub fn set_memory_scale(&self, scale: MemoryScale) {
+        self.0.cache.scale.set(scale);
     }
 
     /// Lets the store write [fillers](crate::format::filler) from now on. Older versions cannot read them. Without

@@ -101,11 +101,10 @@ impl ConnectionBudget {
         largest.grant_bytes_max
     }
 
-    /// Returns the memory for several large bodies of one principal, beside this shard's part of the node's state. The
-    /// log's chunks make room for 16 parts of state. Further state takes memory from these bodies, down to 4 parts.
+    /// Returns the memory for several large bodies of one principal. This shard's part of the node's state takes
+    /// memory from them, down to 4 parts.
     pub(crate) fn concurrent_body_bytes(&self, state_bytes: usize) -> usize {
-        let excess_bytes = state_bytes.saturating_sub(16 * self.part_bytes);
-        self.grant_bytes_max().saturating_sub(excess_bytes).max(4 * self.part_bytes)
+        self.grant_bytes_max().saturating_sub(state_bytes).max(4 * self.part_bytes)
     }
 
     /// Returns whether an idle node has memory for a body and for a batch that replaces one of its batches.

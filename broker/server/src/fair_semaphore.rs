@@ -45,6 +45,8 @@ struct State {
 #[derive(Debug)]
 struct Request {
     count: usize,
+    /// The permits that the waiting task has already.
+    held: usize,
     granted: Event,
 }
 
@@ -64,7 +66,7 @@ impl FairSemaphore {
     }
 
     /// Limits the permits of several requests of one account. A single request may still take the whole share. With
-    /// this limit, a task must not wait for permits while it holds some.
+    /// this limit, a task that holds permits must wait with [`acquire_beside`](Self::acquire_beside).
     pub(crate) fn set_concurrent_max(&self, count: usize) {
         let mut state = self.0.borrow_mut();
         if std::mem::replace(&mut state.concurrent_max, count) < count {
@@ -92,7 +94,12 @@ impl FairSemaphore {
 
     /// Waits for `count` permits. Cancel-safe. If `count` exceeds the share, waits for ever.
     pub(crate) fn acquire(&self, count: usize) -> impl Future<Output = FairPermit> {
-        self.acquire_for(Account::current(), count)
+        self.acquire_beside(0, count)
+    }
+
+    /// Waits for `count` permits, for a task that has `held` already. Cancel-safe. No other task may wait meanwhile.
+    pub(crate) fn acquire_beside(&self, held: usize, count: usize) -> impl Future<Output = FairPermit> {
+        self.acquire_for(Account::current(), held, count)
     }
 
     /// Returns the permits that are free for the running task.
@@ -116,7 +123,7 @@ impl FairSemaphore {
 
     fn try_acquire_for(&self, account: Account, count: usize) -> Option<FairPermit> {
         let mut state = self.0.borrow_mut();
-        let fits = state.admits(account, count) && count <= state.total - state.held.total;
+        let fits = state.admits(account, 0, count) && count <= state.total - state.held.total;
         if !fits || state.queue_of(account).is_some() || state.next().is_some() {
             return None;
         }
@@ -124,12 +131,12 @@ impl FairSemaphore {
         Some(FairPermit { state: Rc::clone(&self.0), account, count })
     }
 
-    async fn acquire_for(&self, account: Account, count: usize) -> FairPermit {
+    async fn acquire_for(&self, account: Account, held: usize, count: usize) -> FairPermit {
         if let Some(permit) = self.try_acquire_for(account, count) {
             return permit;
         }
 
-        let request = self.0.borrow_mut().enqueue(account, count);
+        let request = self.0.borrow_mut().enqueue(account, held, count);
         let mut queued = QueuedRequest { state: &self.0, account, request, is_claimed: false };
         queued.request.granted.wait().await;
         queued.is_claimed = true;
@@ -202,10 +209,10 @@ impl State {
         self.share.saturating_sub(self.held.of(Some(account)))
     }
 
-    /// Returns whether a request is within the limits of its account.
-    fn admits(&self, account: Account, count: usize) -> bool {
+    /// Returns whether a request that has `own` permits already is within the limits of its account.
+    fn admits(&self, account: Account, own: usize, count: usize) -> bool {
         let held = self.held.of(Some(account));
-        let limit = if held == 0 { self.share } else { self.share.min(self.concurrent_max) };
+        let limit = if held <= own { self.share } else { self.share.min(self.concurrent_max) };
         count <= limit.saturating_sub(held)
     }
 
@@ -215,14 +222,17 @@ impl State {
 
     /// Returns the index of the first queue whose request is within its account's limits.
     fn next(&self) -> Option<usize> {
-        self.queues.iter().position(|(account, requests)| self.admits(*account, requests[0].count))
+        self.queues.iter().position(|(account, requests)| self.admits(*account, requests[0].held, requests[0].count))
     }
 
-    fn enqueue(&mut self, account: Account, count: usize) -> Rc<Request> {
-        let request = Rc::new(Request { count, granted: Event::new() });
+    fn enqueue(&mut self, account: Account, held: usize, count: usize) -> Rc<Request> {
+        let request = Rc::new(Request { count, held, granted: Event::new() });
         match self.queue_of(account) {
             Some(index) => self.queues[index].1.push_back(Rc::clone(&request)),
             None => self.queues.push_back((account, [Rc::clone(&request)].into())),
+        }
+        if held > 0 {
+            self.grant_waiting();
         }
         request
     }
@@ -276,7 +286,7 @@ mod tests {
     use super::*;
 
     fn waiting(semaphore: &FairSemaphore, account: Account, count: usize) -> LocalBoxFuture<'_, FairPermit> {
-        let mut waiting = semaphore.acquire_for(account, count).boxed_local();
+        let mut waiting = semaphore.acquire_for(account, 0, count).boxed_local();
         assert!(waiting.as_mut().now_or_never().is_none());
         waiting
     }
@@ -290,6 +300,19 @@ mod tests {
         let _reserve = semaphore.try_acquire_for(other, 5).expect("the reserve is free");
         assert_eq!([None, Some(greedy), Some(other)].map(|account| semaphore.is_short(account)), [true, true, false]);
         assert!(semaphore.try_acquire_for(other, 1).is_none());
+    }
+
+    #[test]
+    fn a_request_grows_beyond_the_limit_for_several_once_it_is_alone() {
+        let semaphore = FairSemaphore::new(10, 0);
+        semaphore.set_concurrent_max(4);
+        let [_own, other] = [3, 1].map(|count| semaphore.try_acquire(count).expect("free"));
+        let mut more = semaphore.acquire_beside(3, 2).boxed_local();
+        assert!(more.as_mut().now_or_never().is_none());
+
+        drop(other);
+        let _more = more.now_or_never().expect("the request is alone");
+        assert!(semaphore.acquire_beside(5, 5).now_or_never().is_some());
     }
 
     #[test]

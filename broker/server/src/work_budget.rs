@@ -1,7 +1,12 @@
 //! The sizes of a shard's work memory: the memory that requests take between their bodies and their encoded responses.
 //! Values only: `shard/work_memory.rs` grants the memory.
 
+use ouzel_storage::MemoryScale;
+
 use crate::limits;
+
+/// No scale lowers the limit of one request below this, so that an operator can still list and delete the state.
+const SCALED_REQUEST_BYTES_MIN: usize = 32 * 1024 * 1024;
 
 /// The work memory of one shard, in bytes. The log's chunks use it while no request does.
 #[derive(Clone, Copy, Debug)]
@@ -12,8 +17,8 @@ pub(crate) struct WorkBudget {
     pub(crate) large_bytes: usize,
     /// Further bytes in each of the two parts, for the principals that have not filled it.
     pub(crate) reserve_bytes: usize,
-    /// The most that one request may have. It follows from the memory of the node, not from the number of shards.
-    pub(crate) request_bytes_max: usize,
+    /// The large parts of all shards.
+    node_bytes: usize,
     /// Tasks of native requests beyond [`limits::TASK_FREE_COUNT`] for each connection.
     pub(crate) task_count: usize,
 }
@@ -27,8 +32,13 @@ impl WorkBudget {
             small_bytes: (4 * part).max(limits::WORK_SMALL_BYTES_MAX),
             large_bytes,
             reserve_bytes: (2 * part).max(limits::WORK_SMALL_BYTES_MAX),
-            request_bytes_max: large_bytes.saturating_mul(shards.into()).min(limits::WORK_BYTES_MAX),
+            node_bytes: large_bytes.saturating_mul(shards.into()),
             task_count: 2 * part / limits::TASK_BYTES,
         }
+    }
+
+    /// Returns the most that one request may have. It follows from the memory of the node, not from its shards.
+    pub(crate) fn request_bytes_max(&self, scale: MemoryScale) -> usize {
+        scale.of(self.node_bytes).clamp(SCALED_REQUEST_BYTES_MIN, limits::WORK_BYTES_MAX).min(self.node_bytes)
     }
 }

@@ -1,5 +1,5 @@
 //! The ledger of one owner's chunk memory on one core: the chunks in use, even if only a slice keeps them alive, and
-//! the memory that is kept for reuse. It owns the counts, and never allocates, frees or refuses memory. A chunk may be
+//! the memory that is kept for reuse. It owns the counts, and never allocates or refuses memory. A chunk may be
 //! dropped on another core than the one that made it, so the counts are atomic. They are read and raised on their own
 //! core.
 
@@ -47,6 +47,11 @@ impl ChunkLedger {
     /// Sets the budget in bytes for chunks and for the memory that is kept for them.
     pub fn set_budget(&self, bytes: usize) {
         self.budget.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Frees the memory that is kept beyond the budget. Call it on the thread that makes the chunks.
+    pub fn trim(&self) {
+        reuse::adopt(0, self);
     }
 
     /// Returns the budget in bytes.

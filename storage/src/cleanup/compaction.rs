@@ -207,7 +207,7 @@ impl<'a> Cleaner<'a> {
         rules.markers_end = rules.markers_end.min(handle.borrow().compacted_to);
         let id = handle.borrow().id;
         let log_end = handle.borrow().durable_end;
-        let latest = Arc::new(Mutex::new(LatestOffsets::new(core.config.compaction_bytes_max)));
+        let latest = Arc::new(Mutex::new(LatestOffsets::new(core.compaction_bytes_max())));
         let slice_ends = core.shard.now() + SLICE;
         let result = CompactionResult::default();
         let Compaction { tombstone_ms, tombstones_end, .. } = rules;

@@ -10,6 +10,7 @@ use ouzel_runtime::sync::Notify;
 use ouzel_runtime::{AlignedBuf, ChunkLedger, SharedSlice};
 
 use crate::config::CHUNK_BYTES_MAX;
+use crate::memory_scale::MemoryScale;
 use crate::state::partition::Partition;
 use crate::state::partitions::Sizes;
 
@@ -17,7 +18,8 @@ use crate::state::partitions::Sizes;
 const TIGHT_QUARTERS: usize = 3;
 
 pub(crate) struct Cache {
-    bytes_max: usize,
+    unscaled_bytes_max: usize,
+    pub(crate) scale: Cell<MemoryScale>,
     /// The part of `bytes_max` that the shard's other users of memory leave.
     granted_bytes: Cell<usize>,
     /// The sums of [`Sizes::list_bytes`] and of [`Sizes::remainder_bytes`].
@@ -35,7 +37,8 @@ impl Cache {
     pub(crate) fn new(bytes_max: usize) -> Self {
         let ledger = Arc::new(ChunkLedger::new(bytes_max));
         Self {
-            bytes_max,
+            unscaled_bytes_max: bytes_max,
+            scale: Cell::new(MemoryScale::FULL),
             granted_bytes: Cell::new(bytes_max),
             list_bytes: Cell::new(0),
             remainder_bytes: Cell::new(0),
@@ -43,6 +46,10 @@ impl Cache {
             clean: RefCell::default(),
             work: Notify::new(),
         }
+    }
+
+    fn bytes_max(&self) -> usize {
+        self.scale.get().of(self.unscaled_bytes_max)
     }
 
     /// Returns the ledger that the chunks of a new partition are counted in.
@@ -77,9 +84,14 @@ impl Cache {
 
     /// Sets the memory budget in bytes, between a quarter of the largest cache and all of it.
     pub(crate) fn set_budget(&self, bytes: usize) {
-        self.granted_bytes.set(bytes.min(self.bytes_max));
+        self.granted_bytes.set(bytes.min(self.bytes_max()));
         let for_chunks = self.granted_bytes.get().saturating_sub(self.list_bytes.get());
-        self.ledger.set_budget(for_chunks.max(self.bytes_max / 4));
+        self.ledger.set_budget(for_chunks.max(self.bytes_max() / 4));
+    }
+
+    /// Returns whether chunks and the memory that is kept for them exceed the budget by more than an eighth.
+    pub(crate) fn is_far_over_budget(&self) -> bool {
+        self.ledger.live_bytes() + self.ledger.kept_bytes() > self.budget() + self.budget() / 8
     }
 
     /// Notes the sums of all partitions. The lists of their tails take memory from the budget.
@@ -93,7 +105,7 @@ impl Cache {
     /// Returns whether remainders take more than their part of the cache. A budget that shrinks for a moment has no
     /// effect on that.
     pub(crate) fn has_remainder_excess(&self, percent_max: usize) -> bool {
-        let bytes = self.bytes_max.saturating_sub(self.list_bytes.get()).max(self.bytes_max / 4);
+        let bytes = self.bytes_max().saturating_sub(self.list_bytes.get()).max(self.bytes_max() / 4);
         self.remainder_bytes.get() > bytes / 100 * percent_max
     }
 
@@ -120,7 +132,7 @@ impl Cache {
     /// Returns the largest chunk that a partition should grow to. With many partitions in memory, larger chunks would
     /// fill the cache with unused space.
     pub(crate) fn chunk_bytes_max(&self, partitions: usize) -> usize {
-        let share = self.bytes_max / 8 / partitions.max(1);
+        let share = self.bytes_max() / 8 / partitions.max(1);
         1 << share.clamp(1, CHUNK_BYTES_MAX).ilog2()
     }
 

@@ -29,6 +29,7 @@ pub(crate) async fn reclaimer(core: Rc<Core>) {
     while core.lifecycle.is_running() {
         // Clean chunks are evicted first. Segments are written only if that is not enough.
         core.evict();
+        core.cache.ledger().trim();
         core.check_excess();
         core.admit();
         let completed = complete_blocks(&core);

@@ -9,8 +9,8 @@ use std::rc::Rc;
 
 use ouzel_broker_core::replica::Replica;
 use ouzel_protocol::limits::BATCH_BYTES_MAX;
-use ouzel_storage::StoreConfig;
 use ouzel_storage::format::checkpoint::CHECKPOINT_BYTES_MAX;
+use ouzel_storage::{MemoryScale, StoreConfig};
 
 const MIB: usize = 1024 * 1024;
 /// Upper bound for the bytes of one set that are not applied.
@@ -26,6 +26,7 @@ const _: () = assert!(FOLLOWING_BYTES_MAX + 2 * BATCH_BYTES_MAX <= CHECKPOINT_BY
 pub(crate) struct ReplicaPools {
     pending: Pool,
     windows: Pool,
+    pub(crate) scale: Cell<MemoryScale>,
     /// Bytes of all entries that are not applied.
     unapplied_bytes: Cell<usize>,
     replica_count: Cell<usize>,
@@ -55,6 +56,7 @@ impl ReplicaPools {
         Rc::new(Self {
             pending: pool((6 * part).min(LEADING_BYTES_MAX), pending_bytes_max),
             windows: pool(10 * part, 2 * pending_bytes_max),
+            scale: Cell::new(MemoryScale::FULL),
             unapplied_bytes: Cell::new(0),
             replica_count: Cell::new(0),
         })
@@ -93,9 +95,10 @@ impl ReplicaPools {
 
 impl Pool {
     /// Returns the limit of a replica that uses `own_bytes`.
-    fn limit(&self, own_bytes: usize, replica_count: usize) -> usize {
-        let left = self.bytes.saturating_sub(self.used_bytes.get() - own_bytes);
-        left.max(self.bytes.div_ceil(replica_count)).min(self.replica_bytes_max)
+    fn limit(&self, own_bytes: usize, replica_count: usize, scale: MemoryScale) -> usize {
+        let bytes = scale.of(self.bytes);
+        let left = bytes.saturating_sub(self.used_bytes.get() - own_bytes);
+        left.max(bytes.div_ceil(replica_count)).min(self.replica_bytes_max)
     }
 }
 
@@ -108,8 +111,8 @@ impl PoolShare {
 
     fn limits(&self) -> (usize, usize) {
         let ReplicaPools { pending, windows, replica_count, .. } = &*self.pools;
-        let count = replica_count.get();
-        (pending.limit(self.of_pending.get(), count), windows.limit(self.of_windows.get(), count))
+        let (count, scale) = (replica_count.get(), self.pools.scale.get());
+        (pending.limit(self.of_pending.get(), count, scale), windows.limit(self.of_windows.get(), count, scale))
     }
 
     /// Notes the memory of a replica. A large batch, or a follower whose disk is slow, exceeds the limit for pending

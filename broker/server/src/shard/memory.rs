@@ -363,7 +363,7 @@ mod tests {
         assert!(second.as_mut().now_or_never().is_none());
         assert!(memory.try_reserve_batch(20 * MIB).is_some_and(|grant| grant.loan.is_none()));
 
-        memory.follow_state(64 * MIB);
+        memory.follow_state(16 * MIB);
         assert!(second.now_or_never().is_some());
     }
 

@@ -19,7 +19,7 @@ use ouzel_protocol::{
 };
 use ouzel_runtime::sync::{Event, Notify, Semaphore, oneshot};
 use ouzel_runtime::{Account, Instant, Shard};
-use ouzel_storage::{CodecRunner, Store};
+use ouzel_storage::{CodecRunner, MemoryScale, Store};
 
 use crate::addresses::Addresses;
 use crate::budget::ConnectionBudget;
@@ -114,6 +114,7 @@ pub(crate) struct ShardState {
     pub(crate) state_memory: Arc<StateMemory>,
     /// Largest memory of the log's chunks.
     cache_bytes_max: usize,
+    memory_scale: Cell<MemoryScale>,
     /// Bytes in the logs of one kind of coordinators after which a snapshot is due.
     pub(crate) coordinator_tail_bytes: u64,
     pub(crate) spare_bodies: SpareBodies,
@@ -180,6 +181,7 @@ impl ShardState {
             work: WorkMemory::new(shard, setup.work_budget, &setup.work_excess),
             state_memory: Arc::clone(&setup.state_memory),
             cache_bytes_max: setup.store.cache_bytes_max,
+            memory_scale: Cell::new(MemoryScale::FULL),
             coordinator_tail_bytes: setup.coordinator_tail_bytes,
             spare_bodies: SpareBodies::default(),
             comparisons: Comparisons::default(),
@@ -288,13 +290,26 @@ impl ShardState {
     /// Gives the log's chunks the memory that connections, replicas and the node's state leave. Each shard gives up an
     /// equal part for the state and for codecs. Call it when the memory of connections or replicas has changed.
     pub(crate) fn memory_changed(&self) {
-        let state_bytes = self.state_memory.used_bytes();
-        self.memory.follow_state(state_bytes / self.links.len());
+        let state_bytes = self.state_memory.used_bytes() / self.links.len();
+        let scale = MemoryScale::beside_state(state_bytes / self.budget.part_bytes);
+        self.memory.follow_state(state_bytes);
+        if self.memory_scale.replace(scale) != scale {
+            self.scale_limits(scale);
+        }
 
         let used = self.work.used_bytes() + self.replica_pools.used_bytes();
-        let left = self.memory.left_for_chunks().saturating_sub(used).min(self.cache_bytes_max);
-        let of_node = state_bytes + self.store.codecs().memory().used_bytes();
-        self.store.set_memory_budget(left.saturating_sub(of_node / self.links.len()));
+        let left = self.memory.left_for_chunks().saturating_sub(used).min(scale.of(self.cache_bytes_max));
+        let codec_bytes = self.store.codecs().memory().used_bytes() / self.links.len();
+        self.store.set_memory_budget(left.saturating_sub(state_bytes + codec_bytes));
+    }
+
+    fn scale_limits(&self, scale: MemoryScale) {
+        self.work.set_scale(scale);
+        self.replica_pools.scale.set(scale);
+        self.store.set_memory_scale(scale);
+        if self.index == ShardIndex(0) {
+            ouzel_runtime::set_memory_tight(scale != MemoryScale::FULL);
+        }
     }
 
     /// Follows a new image: tells the store its feature level, and counts the memory of its topics for the node.

@@ -3,8 +3,8 @@
 //! response is sent. Lives on the connections' shard.
 //!
 //! The first grant follows from the rows of the request. A response that is made from the state of the broker enlarges
-//! the grant while it is built. A request waits for memory that others hold, and is refused if no node of this size
-//! could grant it. One request of a node at a time may exceed the memory of its shard.
+//! the grant while it is built. A request waits for memory that others hold, and is refused if it exceeds the
+//! present limit. One request of a node at a time may exceed the memory of its shard.
 //!
 //! There is no deadlock. Only the holder of the *turn* waits for the large part, and a request that waits for the turn
 //! holds nothing of that part. A grant that may grow keeps the turn from its first large permit to its response. No
@@ -15,6 +15,7 @@ use std::rc::Rc;
 
 use ouzel_runtime::sync::{Notify, RemoteLock, RemotePermit, Semaphore};
 use ouzel_runtime::{Account, Shard};
+use ouzel_storage::MemoryScale;
 
 use crate::fair_semaphore::{FairPermit, FairSemaphore};
 use crate::limits::{WORK_CHECK_PAUSE, WORK_FREE_BYTES, WORK_SMALL_BYTES_MAX};
@@ -112,6 +113,7 @@ impl Drop for Excess {
 pub(crate) struct WorkMemory {
     shard: Shard,
     budget: WorkBudget,
+    request_bytes_max: Cell<usize>,
     small: FairSemaphore,
     large: FairSemaphore,
     turn: FairSemaphore,
@@ -132,6 +134,7 @@ impl WorkMemory {
         Self {
             shard: shard.clone(),
             budget,
+            request_bytes_max: Cell::new(budget.request_bytes_max(MemoryScale::FULL)),
             small: FairSemaphore::new(budget.small_bytes, budget.reserve_bytes),
             large: FairSemaphore::new(budget.large_bytes, budget.reserve_bytes),
             turn: FairSemaphore::new(1, 0),
@@ -146,7 +149,14 @@ impl WorkMemory {
 
     /// Returns the most bytes that one request may have.
     pub(crate) fn request_bytes_max(&self) -> usize {
-        self.budget.request_bytes_max
+        self.request_bytes_max.get()
+    }
+
+    /// Scales the memory of one request, and that of several requests of one principal. Earlier grants stay.
+    pub(crate) fn set_scale(&self, scale: MemoryScale) {
+        self.request_bytes_max.set(self.budget.request_bytes_max(scale));
+        self.small.set_concurrent_max(scale.of(self.budget.small_bytes));
+        self.large.set_concurrent_max(scale.of(self.budget.large_bytes));
     }
 
     /// Returns a [fixed](Growth::Fixed) grant of `bytes`, if that takes no waiting.
@@ -155,7 +165,7 @@ impl WorkMemory {
         if bytes <= WORK_FREE_BYTES {
             return Some(grant);
         }
-        let may_use_large = bytes <= self.budget.request_bytes_max && self.turn.available() > 0;
+        let may_use_large = bytes <= self.request_bytes_max() && self.turn.available() > 0;
         match may_use_large.then(|| self.large.try_acquire(bytes)).flatten() {
             Some(permit) => grant.add(permit, true),
             None if bytes <= self.small_bytes_max() => grant.add(self.small.try_acquire(bytes)?, false),
@@ -175,7 +185,7 @@ impl WorkMemory {
         self.check(bytes)?;
         let mut grant = WorkGrant { used: bytes, ..WorkGrant::default() };
         if bytes <= self.small_bytes_max() {
-            grant.add(self.take(&self.small, bytes).await, false);
+            grant.add(self.take(&self.small, 0, bytes).await, false);
         } else {
             // On the heap, because each connection would otherwise have memory for this rare case.
             Box::pin(self.enlarge(&mut grant, bytes, bytes)).await;
@@ -236,7 +246,7 @@ impl WorkMemory {
     }
 
     fn check(&self, needed: usize) -> Result<(), OverBudget> {
-        let max = self.budget.request_bytes_max;
+        let max = self.request_bytes_max();
         if needed <= max { Ok(()) } else { Err(OverBudget { needed, max }) }
     }
 
@@ -267,25 +277,30 @@ impl WorkMemory {
             assert_eq!(grant.held(true), 0, "a fixed grant does not grow");
             grant.turn = Some(self.turn.acquire(1).await);
         }
-        let more = self.take(&self.large, wanted.min(self.budget.large_bytes) - grant.held(true)).await;
+        let held = grant.held(true);
+        let more = self.take(&self.large, held, wanted.min(self.budget.large_bytes) - held).await;
         grant.add(more, true);
-        if needed > self.budget.large_bytes {
+        if let Some(excess) = &mut grant.excess {
+            // The limit of a request has risen meanwhile.
+            excess.bytes = needed;
+        } else if needed > self.budget.large_bytes {
             let of_node = self.excess_of_node.lock().await;
             self.is_excess_here.set(true);
             grant.excess = Some(Excess {
-                bytes: self.budget.request_bytes_max,
+                bytes: self.request_bytes_max().max(needed),
                 _of_node: of_node,
                 is_here: Rc::clone(&self.is_excess_here),
             });
         }
     }
 
-    async fn take(&self, part: &FairSemaphore, bytes: usize) -> FairPermit {
+    /// Takes `bytes` of a part, for a request that has `held` of it already.
+    async fn take(&self, part: &FairSemaphore, held: usize, bytes: usize) -> FairPermit {
         if let Some(permit) = part.try_acquire(bytes) {
             return permit;
         }
         self.changed.notify_one();
-        part.acquire(bytes).await
+        part.acquire_beside(held, bytes).await
     }
 
     /// Signals a large grant, so that the log's cache makes room for it.
