@@ -132,7 +132,8 @@ class Node(nodes.Node):
         """Returns the lines in which the last process tells why it has ended."""
         with open(self.log, errors="replace") as log:
             log.seek(self.log_start)
-            return " / ".join(line.strip() for line in log if " was removed " in line or (" INFO " not in line and " WARN " not in line))
+            lines = [line for line in log if not line.startswith('{"audit"')]
+        return " / ".join(line.strip() for line in lines if " was removed " in line or (" INFO " not in line and " WARN " not in line))
 
     def set_clock(self, ahead_s):
         """Shifts the time of day. The monotonic clock stays, as it does when NTP steps a real clock."""

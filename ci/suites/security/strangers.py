@@ -24,6 +24,8 @@ TOPIC, RECORD = "vault", b"a confidential record"
 BEFORE_LOGIN = {"ApiVersions", "SaslHandshake", "SaslAuthenticate"}
 # A client has 10 s for its login, and the node looks at its connections every 5 s.
 CLOSED_WITHIN_S = 18
+# An idler stays within its ten requests, so that only the time can close its connection.
+REPEAT_EVERY_S = 2
 FLOOD_COUNT, DAMAGE_COUNT = 1200, 400
 GROWTH_BYTES_MAX = 64 << 20
 WRONG_PASSWORD = "a-wrong-password-is-a-secret-too"
@@ -77,14 +79,16 @@ def idlers(node):
 
 
 def closes(connection, repeated):
-    end = time.monotonic() + CLOSED_WITHIN_S
+    due = time.monotonic()
+    end = due + CLOSED_WITHIN_S
     connection.socket.settimeout(1)
     while time.monotonic() < end:
         try:
-            connection.socket.sendall(repeated)
+            if time.monotonic() >= due:
+                due += REPEAT_EVERY_S
+                connection.socket.sendall(repeated)
             if not connection.socket.recv(1 << 16):
                 return True
-            time.sleep(0.2)
         except TimeoutError:
             continue
         except OSError:

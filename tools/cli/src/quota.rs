@@ -14,12 +14,13 @@ use crate::units::human_bytes;
 
 const KEYS: [QuotaKey; 2] = [QuotaKey::ProducerByteRate, QuotaKey::ConsumerByteRate];
 
-/// Runs the command, and prints the quotas as they are afterwards.
+/// Runs the command, and prints the quotas as they are afterwards. Without `json`, a deletion names the deleted ones.
 pub(crate) fn run(command: &QuotaCommand, broker: &BrokerArgs, json: bool) -> Result<()> {
     block_on(async {
         let admin = connect(broker).await?.admin();
         // The changes are repeated here, because another node may not know them yet.
         let mut quotas: BTreeMap<_, _> = admin.quotas().await?.into_iter().collect();
+        let mut deleted = Vec::new();
         match command {
             QuotaCommand::List => {}
             QuotaCommand::Set { clients, produce, consume } => {
@@ -38,11 +39,12 @@ pub(crate) fn run(command: &QuotaCommand, broker: &BrokerArgs, json: bool) -> Re
                 ensure!(!keys.is_empty(), "{entity} has no such quota; see `ouzel quota list`");
                 for (key, _) in keys {
                     admin.set_quota(&entity, key, None).await?;
+                    deleted.push(format!("deleted {key} of {entity}"));
                 }
             }
         }
         quotas.retain(|_, rates| !rates.is_empty());
-        print(&quotas, json)
+        if json || deleted.is_empty() { print(&quotas, json) } else { print_line(&deleted.join("\n")) }
     })
 }
 

@@ -9,6 +9,7 @@ use std::io::ErrorKind;
 use std::process::ExitCode;
 
 use clap::error::{Error as ClapError, ErrorKind as ClapErrorKind};
+use ouzel_bench::admin_port::HttpError;
 use ouzel_client::ClientError;
 use serde_json::json;
 
@@ -52,6 +53,9 @@ fn said_once(error: &anyhow::Error) -> String {
         } else if !said.contains(&cause) {
             said = format!("{said}: {cause}");
         }
+    }
+    if matches!(error.downcast_ref(), Some(HttpError::Connect { .. })) {
+        said.push_str("; name that port with --admin, because OUZEL_BOOTSTRAP does not apply to it");
     }
     said
 }

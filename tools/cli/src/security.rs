@@ -123,9 +123,10 @@ async fn replace_ca(args: &ReplaceCaArgs, json: bool) -> Result<()> {
         print_json(&json!({ "file": path.to_string(), "replaced": is_replaced, "unready_clients": unready }))?;
     } else if is_replaced {
         let steps = [
-            copy_step(&args.file),
+            format!("{} Clients without the new CA then fail.", copy_step(&args.file)),
+            format!("Check that `ouzel security status` shows CA {} for every node.", keyring.newest().fingerprint()),
             format!("Give the clients only the new CA, which `ouzel token authority {path}` prints, and restart them."),
-            "If the old token was stolen, replace the passwords that clients have used until then.".to_owned(),
+            "If the old token was stolen, replace all passwords once more, and store a new one for admin.".to_owned(),
         ];
         print_steps(&format!("dropped the CA of token {} from {path}", keyring.ca().fingerprint()), &steps)?;
     } else if unready.is_empty() {

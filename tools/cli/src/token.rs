@@ -54,13 +54,12 @@ fn rotate(file: &Path, finish: bool, json: bool) -> Result<()> {
     let (done, steps) = if finish {
         let steps = vec![
             copy,
-            format!("Check that `ouzel security status` shows only {new} for every node."),
-            "Unless admin has a stored password, its password has changed: export its settings again.".to_owned(),
-            "If the old token was stolen, replace all stored passwords, also that of admin, and check the nodes, the \
-             users and the ACLs."
+            format!("Check that `ouzel security status` shows only token {new} for every node."),
+            "If the old token was stolen, check the nodes, the users and the ACLs, replace all stored passwords, and \
+             read the audit log."
                 .to_owned(),
             format!("Give the clients both CAs, which `ouzel token authority {path}` prints, and restart them."),
-            format!("Run `ouzel security replace-ca {path}`."),
+            format!("Keep a copy of {path}, and run `ouzel security replace-ca {path}`."),
         ];
         let done = format!(
             "dropped token {old} from {path}; it now has only {new}\nClients keep their CA, so token {} can still pose \
@@ -70,8 +69,12 @@ fn rotate(file: &Path, finish: bool, json: bool) -> Result<()> {
         (done, steps)
     } else {
         let steps = vec![
+            "If a thief has a node, remove it with `ouzel cluster remove`.".to_owned(),
             copy,
             "Check that `ouzel security status` shows both tokens for every node.".to_owned(),
+            "Unless admin has a stored password, its password ends with the old token: give its clients new settings \
+             from `ouzel profile export`."
+                .to_owned(),
             format!("Run `ouzel token rotate {path} --finish`."),
         ];
         (format!("added token {new} to {path}; token {old} stays valid"), steps)

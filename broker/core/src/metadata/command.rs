@@ -215,10 +215,14 @@ macro_rules! encodings {
                     }
                     got => Err(reader.unknown(what, "a kind of command", got)),
                 }?;
-                Ok(match holder {
-                    Some(holder) => Self::ChargedTo { holder, command: Box::new(command) },
-                    None => command,
-                })
+                match (holder, &command) {
+                    (None, _) => Ok(command),
+                    (Some(holder), Self::CreateTopic { .. } | Self::CreateAssigned { .. }) => {
+                        Ok(Self::ChargedTo { holder, command: Box::new(command) })
+                    }
+                    // Another command would escape the checks of its kind.
+                    (Some(_), _) => Err(reader.unknown(what, "the creation of a topic", kind)),
+                }
             }
 
             fn write(&self, out: &mut Vec<u8>) {
@@ -267,4 +271,30 @@ encodings! {
     27 RetireSets: sets, term_max;
     28 Rescue: from, homes, term_max;
     29 AlterAccess: change;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_creation_of_a_topic_is_decoded_with_a_holder() {
+        let charged = |command| Command::ChargedTo { holder: Holder::user("shop"), command: Box::new(command) };
+        let name = || "orders".to_owned();
+        let topic_id = TopicId(1);
+        let create =
+            Command::CreateTopic { name: name(), topic_id, partitions: 1, replication_factor: 1, configs: vec![] };
+        for (inner, is_admitted) in [
+            (create.clone(), true),
+            (Command::CreateAssigned { name: name(), topic_id, replicas: vec![], configs: vec![] }, true),
+            (Command::AlterAccess { change: AccessChange::Enforce }, false),
+            (charged(create), false),
+        ] {
+            let command = charged(inner);
+            let mut bytes = Vec::new();
+            command.write(&mut bytes);
+            let decoded = Reader::new("proposal", &bytes).read::<Command>("command");
+            assert_eq!(decoded.ok(), is_admitted.then_some(command));
+        }
+    }
 }

@@ -86,7 +86,7 @@ impl Applicant<'_> {
     async fn ask_all(&self) -> Result<Option<MetadataImage>, JoinError> {
         let shard = self.port.shard;
         let members = self.known.members().values().filter(|member| member.id.node() != self.node);
-        let members = members.map(|member| member.registration.peer_address()).map(|(host, ports)| (host, ports[0]));
+        let members = members.map(|member| member.registration.first_peer_address());
         let seeds: Vec<_> = self.list.others.iter().map(|(host, port)| (host.as_str(), *port)).chain(members).collect();
         let may_found = self.known.members().is_empty() && self.list.is_first;
         let begun = shard.now();
@@ -135,8 +135,7 @@ impl Applicant<'_> {
 
     /// Returns the advice for a node that has waited in vain for `asked`.
     fn hint(&self, asked: &str) -> String {
-        let (host, ports) = self.registration.peer_address();
-        let port = ports[0];
+        let (host, port) = self.registration.first_peer_address();
         if loopback::is_loopback(host) && !loopback::is_loopback(asked) {
             return format!("no other host can reach this node at {host}:{port}; give it --advertise");
         }

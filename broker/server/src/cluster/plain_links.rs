@@ -43,8 +43,8 @@ async fn all_prove_token(state: &ShardState) -> bool {
     let ShardState { shard, security, .. } = state;
     let image = state.topics.image();
     for other in image.members().values().filter(|other| other.id.node() != state.node) {
-        let (host, ports) = other.registration.peer_address();
-        let probe = async { proof::as_dialer(shard, security, proof::connect(shard, host, ports[0]).await?).await };
+        let (host, port) = other.registration.first_peer_address();
+        let probe = async { proof::as_dialer(shard, security, proof::connect(shard, host, port).await?).await };
         if !matches!(timeout_at(shard, shard.now() + PROBE_WAIT, probe).await, Ok(Ok(proven)) if proven.has_token()) {
             return false;
         }
@@ -68,7 +68,7 @@ pub(super) fn read_commands(
 /// Checks a command that has come over a plain link. A password from there could otherwise be decided behind the
 /// record that requires the token, and pass for a safe one.
 fn check_command(state: &ShardState, command: &Command) -> Result<(), (ErrorCode, String)> {
-    let Command::AlterAccess { change } = command.uncharged() else { return Ok(()) };
+    let Command::AlterAccess { change } = command else { return Ok(()) };
     match change {
         AccessChange::Enforce | AccessChange::RequireToken { .. } => Err(refusal(state)),
         AccessChange::SetQuotas { .. } => Ok(()),

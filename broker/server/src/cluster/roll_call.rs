@@ -160,8 +160,8 @@ impl RollCall<'_> {
     /// Returns the nodes of `--join`, and the addresses in the metadata. The originals of copies may still run there.
     fn addresses(&self) -> BTreeSet<(&str, u16)> {
         let listed = self.list.others.iter().map(|(host, port)| (host.as_str(), *port));
-        let known = self.known.members().values().map(|member| first_address(&member.registration));
-        listed.chain(known).filter(|address| *address != first_address(self.registration)).collect()
+        let known = self.known.members().values().map(|member| member.registration.first_peer_address());
+        listed.chain(known).filter(|address| *address != self.registration.first_peer_address()).collect()
     }
 
     /// Returns the metadata of the first node that has this version.
@@ -277,9 +277,4 @@ async fn greet(
 fn hello(known: &MetadataImage) -> Hello {
     let cluster_id = known.cluster_id().map_or(0, |id| id.0);
     Hello { cluster_id, replica: None, shard: ShardIndex(0), level: FeatureLevel::NEWEST }
-}
-
-fn first_address(registration: &Registration) -> (&str, u16) {
-    let (host, ports) = registration.peer_address();
-    (host, ports[0])
 }

@@ -85,8 +85,8 @@ fn in_words(plan: &Recovery, args: &RecoverArgs) -> String {
     let mut lines = vec![table(&header, &[1, 2], rows).to_string(), String::new()];
 
     for (node, member) in plan.image.members() {
-        let (host, ports) = member.registration.peer_address();
-        lines.push(format!("survivor: node {node}, which its peers will expect at {host}:{}", ports[0]));
+        let (host, port) = member.registration.first_peer_address();
+        lines.push(format!("survivor: node {node}, which its peers will expect at {host}:{port}"));
     }
     let lost_count = plan.image.partition_count() - plan.ends.len();
     if lost_count > 0 {

@@ -81,6 +81,14 @@ fn the_commands_of_a_secure_cluster_print_objects() {
 }
 
 #[test]
+fn the_deletion_of_a_quota_names_it() {
+    let secured = Secured::start();
+    stdout_of(&secured.run_with_token("quota set --user alice --produce 1MiB"));
+    let said = stdout_of(&secured.run_with_token("quota delete --user alice"));
+    assert!(said.starts_with("deleted producer_byte_rate of") && said.contains("alice"), "{said}");
+}
+
+#[test]
 fn only_an_administrator_changes_the_log_level() {
     let secured = Secured::start();
     secured.save("alice.pass", "user create alice");
@@ -100,6 +108,8 @@ fn a_refusal_names_the_flag_or_the_command_that_helps() {
     for (line, words) in [
         ("topic list", &["TLS", "--token-file"][..]),
         ("cluster status", &["--token-file"]),
+        ("cluster status --admin 127.0.0.1:1", &["--admin", "OUZEL_BOOTSTRAP"]),
+        ("security status --admin 127.0.0.1:1", &["--admin", "OUZEL_BOOTSTRAP"]),
         ("topic list --ca-file ca.pem", &["--user"]),
         ("topic list --user alice --ca-file ca.pem", &["--password-file"]),
         ("topic list --user alice --password-file alice.pass", &["--ca-file"]),
@@ -233,12 +243,13 @@ fn a_rotation_keeps_the_old_ca_until_that_is_replaced() {
         tokens
     };
     let old = tokens();
-    assert!(stdout_of(&secured.run("token rotate token")).contains("--finish"));
+    let advice = stdout_of(&secured.run("token rotate token"));
+    assert!(advice.split_once("--finish").is_some_and(|(before, _)| before.contains("profile export")), "{advice}");
     let both = tokens();
     stdout_of(&secured.run_with_token("topic list"));
     assert_refused(&secured.run("token rotate token"), &["--finish"]);
     assert_refused(&secured.run("security replace-ca token"), &["--finish"]);
-    stdout_of(&secured.run("token rotate token --finish"));
+    assert!(stdout_of(&secured.run("token rotate token --finish")).contains("Keep a copy"));
     assert_eq!(stdout_of(&secured.run("token authority token")).matches("BEGIN CERTIFICATE").count(), 2);
     let replaced = stdout_of(&secured.run("security replace-ca token --force --json"));
     assert_eq!(serde_json::from_str::<Value>(&replaced).expect("JSON")["replaced"], true);

@@ -20,6 +20,7 @@ use ouzel_runtime::{Instant, timeout_at};
 
 use super::calls::{self, SEAL_TIME_MAX, decoded, encoded};
 use crate::cluster::member::Member;
+use crate::paced::offload_if;
 use crate::shard::leaders::Leaders;
 use crate::shard::metadata_changes::propose;
 use crate::shard::state::ShardState;
@@ -172,7 +173,7 @@ impl Driver {
             (balancer, commands)
         };
 
-        let (balancer, commands) = if is_large { state.shard.offload(work).await } else { work.await };
+        let (balancer, commands) = offload_if(is_large, &state.shard, work).await;
         self.balancer = balancer;
         commands
     }
