@@ -30,7 +30,7 @@ use super::config::GroupConfig;
 use super::consumer::{ConsumerContext, ConsumerGroup};
 use super::effects::{Effects, LeftMember, Response};
 use super::error::GroupError;
-use super::ids::{GroupId, InstanceId, TopicName};
+use super::ids::{GroupId, TopicName};
 use super::limits::{GROUP_COUNT_MAX, GROUP_ID_BYTES_MAX};
 use super::offsets::{GroupOffsets, RetentionStart};
 use super::record::GroupRecord;
@@ -442,12 +442,7 @@ fn unknown_to(group_id: &str) -> GroupError {
 /// Returns the outcome of a leave from a group that does not exist: the group knows none of the members.
 fn nobody_left(group_id: &str, leaving: &[LeavingMember<'_>]) -> Result<Vec<LeftMember>, GroupError> {
     check_group_id(group_id, 1)?;
-    let to_member = |one: &LeavingMember<'_>| LeftMember {
-        member_id: one.member_id.into(),
-        instance_id: one.instance_id.map(InstanceId::from),
-        outcome: Err(GroupError::UnknownMember),
-    };
-    Ok(leaving.iter().map(to_member).collect())
+    Ok(vec![LeftMember { outcome: Err(GroupError::UnknownMember) }; leaving.len()])
 }
 
 fn find_or_create<'a>(

@@ -85,10 +85,6 @@ pub struct SyncOutcome {
 /// The outcome of a leave for one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeftMember {
-    /// Member id from the request; empty if the request has none.
-    pub member_id: MemberId,
-    /// Instance id from the request.
-    pub instance_id: Option<InstanceId>,
     /// Whether the member has left.
     pub outcome: Result<(), GroupError>,
 }

@@ -45,6 +45,7 @@ use crate::connection::transactional_ids::TransactionalIds;
 use crate::connection::watch::{ReceiveState, Watch};
 use crate::connection_error::ConnectionError;
 use crate::limits;
+use crate::paced::pace_bytes;
 use crate::shard::memory::BodyGrant;
 use crate::shard::state::ShardState;
 use crate::shard::work_memory::{OverBudget, WorkGrant};
@@ -415,6 +416,7 @@ pub(crate) async fn read_request<H>(
         };
         request = left;
         request.resources.work = WorkGrant::default();
+        pace_bytes(body_bytes).await;
     }
     Ok(Some((request, body.freeze())))
 }

@@ -3,12 +3,28 @@
 
 use ouzel_runtime::{Shard, pace};
 
+use crate::limits::{INLINE_PARTITION_COUNT_MAX, UNPACED_BYTES_MAX};
+
 /// Rows between two looks at the clock.
 const STRIDE: usize = 16;
 
 /// Paces a loop at its row with this index.
 pub(crate) async fn pace_at(index: usize) {
     if index % STRIDE == STRIDE - 1 {
+        pace().await;
+    }
+}
+
+/// Paces between two passes over a message of this size. Small requests keep their order.
+pub(crate) async fn pace_bytes(bytes: usize) {
+    if bytes > UNPACED_BYTES_MAX {
+        pace().await;
+    }
+}
+
+/// Paces between two passes over this many partitions.
+pub(crate) async fn pace_partitions(count: usize) {
+    if count > INLINE_PARTITION_COUNT_MAX {
         pace().await;
     }
 }

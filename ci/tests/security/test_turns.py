@@ -1,4 +1,5 @@
 """No client decides how long a task keeps its shard, and work ends with its connection (rules T4 to T6)."""
+import math
 import re
 import time
 
@@ -16,6 +17,8 @@ pytestmark = pytest.mark.xdist_group("turns")
 USER, PREFIX = "tenant", "own-"
 # The longest turn that passes, in CPU time. Decision 63 says why it is above the 10 ms of a stall.
 TURN_MS_MAX = {"release": 50, "dev": 1000}
+# The requests that do the same work when they are sent again. Their long turn counts only if it repeats (decision 63).
+REPEATABLE = r"(native )?(Produce|Fetch|Metadata|OffsetFetch|OffsetForLeaderEpoch|FindCoordinator|List\w+|\w*Describe\w*):"
 WITHIN_S = 120
 LOGIN_REQUEST_COUNT_MAX = 10
 
@@ -114,24 +117,30 @@ def long_turns(node, requests, turn_ms_max):
     with open(node.log, errors="replace") as log:
         log.read()
         for request in requests:
-            before_s = node.cpu_s()
-            with connections.log_in(node, USER, request.kind, within_s=WITHIN_S) as connection:
-                try:
-                    response = request.send(connection)
-                except ConnectionError:
-                    response = found[request.name] = "no response"
-
-            turn_ms, task = max(stalls(log.read()), default=(0, ""))
-            print(f"{request.name}: {node.cpu_s() - before_s:.2f} s of CPU, {outcome(request, response)}; longest stall {turn_ms} ms {task}")
+            turn_ms, task = longest_turn(node, log, request)
+            if turn_ms_max < turn_ms < math.inf and re.match(REPEATABLE, request.name):
+                turn_ms, task = longest_turn(node, log, request)
             if turn_ms > turn_ms_max:
                 found[request.name] = turn_ms, task
     return found
 
 
+def longest_turn(node, log, request):
+    """Sends a request. Returns the milliseconds and the task of its longest stall, which is endless without a response."""
+    before_s = node.cpu_s()
+    with connections.log_in(node, USER, request.kind, within_s=WITHIN_S) as connection:
+        try:
+            response = request.send(connection)
+        except ConnectionError:
+            return math.inf, "no response"
+
+    turn_ms, task = max(stalls(log.read()), default=(0, ""))
+    print(f"{request.name}: {node.cpu_s() - before_s:.2f} s of CPU, {outcome(request, response)}; longest stall {turn_ms} ms {task}")
+    return turn_ms, task
+
+
 def outcome(request, response):
     """Describes a response, so that a reader sees whether the request was refused early."""
-    if isinstance(response, str):
-        return response
     if request.kind is Native:
         return f"error {response[0]}"
     api = request.name.partition(":")[0]

@@ -102,5 +102,5 @@ pub use messages::weigh_request;
 pub use messages::{Request, Response};
 pub use reader::{DecodeError, DecodeProblem, Reader, Shape, Weight};
 pub use records::{RecordsError, check_records};
-pub use row_writer::RowWriter;
+pub use row_writer::{OpenRow, RowWriter};
 pub use writer::{EncodeError, EncodeProblem, Gap, Writer};

@@ -170,7 +170,14 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads an unsigned varint of at most 32 bits.
+    #[inline]
     pub(super) fn uvarint(&mut self, what: &'static str) -> Result<u32, DecodeError> {
+        let [byte @ 0..0x80, rest @ ..] = self.rest else { return self.long_uvarint(what) };
+        self.rest = rest;
+        Ok(u32::from(*byte))
+    }
+
+    fn long_uvarint(&mut self, what: &'static str) -> Result<u32, DecodeError> {
         let mut value = 0_u32;
         for shift in (0..35).step_by(7) {
             let [byte] = self.array(what)?;
@@ -254,7 +261,18 @@ impl<'a> Reader<'a> {
 
     /// Reads the tagged fields at the end of a structure in flexible versions. `known` reads the value of a tag that it
     /// knows and returns whether it did. Other tags are skipped.
+    #[inline]
     pub(super) fn tags(
+        &mut self,
+        known: &mut dyn FnMut(u32, &mut Reader<'a>) -> Result<bool, DecodeError>,
+    ) -> Result<(), DecodeError> {
+        let [0, rest @ ..] = self.rest else { return self.present_tags(known) };
+        self.rest = rest;
+        Ok(())
+    }
+
+    #[cold]
+    fn present_tags(
         &mut self,
         known: &mut dyn FnMut(u32, &mut Reader<'a>) -> Result<bool, DecodeError>,
     ) -> Result<(), DecodeError> {

@@ -8,7 +8,6 @@ use ouzel_broker_core::coordination::Waiter;
 use super::{ClassicGroup, Context};
 use crate::effects::{Effects, LeftMember, Response};
 use crate::error::GroupError;
-use crate::ids::{InstanceId, MemberId};
 use crate::record::{ClassicGroupState, ClassicMemberState, GroupRecord};
 use crate::request::LeavingMember;
 
@@ -25,9 +24,7 @@ impl ClassicGroup {
         let mut results = Vec::with_capacity(leaving.len());
         for one in leaving {
             let outcome = self.leave_one(*one, effects);
-            let member_id = MemberId::from(one.member_id);
-            let instance_id = one.instance_id.map(InstanceId::from);
-            results.push(LeftMember { member_id, instance_id, outcome });
+            results.push(LeftMember { outcome });
         }
         effects.respond(waiter, Response::Leave(Ok(results)));
         if self.members.len() < member_count {

@@ -190,10 +190,8 @@ impl ConsumerGroup {
         let mut results = Vec::with_capacity(leaving.len());
         for one in leaving {
             let found = self.leaving(*one);
-            let member_id = MemberId::from(one.member_id);
-            let instance_id = one.instance_id.map(InstanceId::from);
             let outcome = found.map(|member_id| gone.push(member_id));
-            results.push(LeftMember { member_id, instance_id, outcome });
+            results.push(LeftMember { outcome });
         }
         gone.sort_unstable();
         gone.dedup();

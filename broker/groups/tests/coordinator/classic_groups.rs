@@ -354,11 +354,6 @@ fn each_member_of_a_leave_request_has_its_own_outcome() {
     let fenced = Err(GroupError::FencedInstance);
     let expected = [Ok(()), unknown.clone(), Ok(()), unknown.clone(), unknown.clone(), fenced, Ok(()), unknown];
     assert_eq!(outcomes, expected);
-    let named: Vec<_> = results
-        .iter()
-        .map(|result| (result.member_id.as_str(), result.instance_id.as_ref().map(|id| id.as_str())))
-        .collect();
-    assert_eq!(named, leaving, "results say what was asked");
     assert_eq!(scene.state(), "PreparingRebalance");
     let waiter = scene.ask_join(&again(&ids[2], &fixed("c")));
     let outcome = scene.joined(waiter).expect("it is alone");

@@ -71,7 +71,7 @@ pub(super) async fn describe(
 }
 
 pub(super) async fn create(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let body: CreateAclsRequest<'_> = request.message()?;
+    let body: CreateAclsRequest<'_> = request.message_paced().await?;
     let changes = body
         .creations
         .iter()
@@ -84,7 +84,7 @@ pub(super) async fn create(connection: &KafkaConnection, request: &KafkaRequest,
 }
 
 pub(super) async fn delete(connection: &KafkaConnection, request: &KafkaRequest, mut ticket: Ticket) -> HandlerResult {
-    let body: DeleteAclsRequest<'_> = request.message()?;
+    let body: DeleteAclsRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     refresh(state).await;
     let image = state.topics.image();

@@ -37,7 +37,7 @@ type Resource<'a> = (i8, &'a str);
 type AlterResult<'a> = (Resource<'a>, Result<(), Refusal>);
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let body: AlterConfigsRequest<'_> = request.message()?;
+    let body: AlterConfigsRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     refresh(state).await;
     let repeated =
@@ -58,7 +58,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
 }
 
 pub(super) async fn incremental(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let body: IncrementalAlterConfigsRequest<'_> = request.message()?;
+    let body: IncrementalAlterConfigsRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     refresh(state).await;
     let repeated =

@@ -64,7 +64,7 @@ pub(super) fn describe(connection: &KafkaConnection, request: &KafkaRequest, tic
 
 /// Begins the removal of a node. It stays a member until its partitions have moved.
 pub(super) async fn unregister(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let body: UnregisterBrokerRequest = request.message()?;
+    let body: UnregisterBrokerRequest = request.message_paced().await?;
     let command =
         Command::SetDeparture { node: NodeId(body.broker_id.cast_unsigned()), departure: Some(Departure::Removal) };
     let outcomes = change_all(&connection.state, request.requester(connection), vec![Ok(((), command))], false).await;

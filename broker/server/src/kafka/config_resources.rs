@@ -29,7 +29,7 @@ const TYPES: [i8; 5] = [
 ];
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, mut ticket: Ticket) -> HandlerResult {
-    let body: ListConfigResourcesRequest<'_> = request.message()?;
+    let body: ListConfigResourcesRequest<'_> = request.message_paced().await?;
     if body.resource_types.iter().any(|kind| !TYPES.contains(&kind)) {
         let error_code = KafkaError::UNSUPPORTED_VERSION;
         return ticket.respond(connection, &ListConfigResourcesResponse { error_code, ..Default::default() });

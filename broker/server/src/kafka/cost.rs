@@ -7,17 +7,16 @@ use ouzel_protocol::kafka::{
 };
 use ouzel_protocol::limits::TOPIC_NAME_BYTES_MAX;
 
-use crate::limits::UNPACED_BYTES_MAX;
 use crate::limits::{FETCH_PARTITION_BYTES, PRODUCE_PARTITION_BYTES, STATUS_PARTITION_BYTES, TEXT_COPY_COUNT};
-use crate::paced::Paced;
+use crate::paced::{Paced, pace_bytes};
 
 /// Checks the body of a request, and returns the bytes that it needs.
 pub(super) async fn of_request(api: ApiKey, version: i16, body: &[u8]) -> Result<usize, DecodeError> {
     let weight = weigh_request(api, version, body)?;
-    if body.len() > UNPACED_BYTES_MAX {
-        ouzel_runtime::pace().await;
-    }
-    Ok(of_weight(api, weight) + of_offset_keys(api, version, body).await?)
+    pace_bytes(body.len()).await;
+    let key_bytes = of_offset_keys(api, version, body).await?;
+    pace_bytes(body.len()).await;
+    Ok(of_weight(api, weight) + key_bytes)
 }
 
 /// Returns the bytes that a request with this weight needs.
@@ -67,10 +66,12 @@ fn row_bytes(api: ApiKey) -> (usize, usize) {
 /// Returns the bytes of the names that the log of groups repeats: each offset is a record with group and topic.
 async fn of_offset_keys(api: ApiKey, version: i16, body: &[u8]) -> Result<usize, DecodeError> {
     let keys = |group: &str, topic: &str, count: usize| count * (group.len() + topic.len().min(TOPIC_NAME_BYTES_MAX));
+    let body_bytes = body.len();
     let mut bytes = 0;
     match api {
         ApiKey::OffsetCommit => {
             let body = OffsetCommitRequest::decode_from(body, version)?;
+            pace_bytes(body_bytes).await;
             body.topics
                 .iter()
                 .for_each_paced(|topic| bytes += 2 * keys(body.group_id, topic.name, topic.partitions.len()))
@@ -78,6 +79,7 @@ async fn of_offset_keys(api: ApiKey, version: i16, body: &[u8]) -> Result<usize,
         }
         ApiKey::TxnOffsetCommit => {
             let body = TxnOffsetCommitRequest::decode_from(body, version)?;
+            pace_bytes(body_bytes).await;
             body.topics
                 .iter()
                 .for_each_paced(|topic| bytes += 2 * keys(body.group_id, topic.name, topic.partitions.len()))
@@ -85,6 +87,7 @@ async fn of_offset_keys(api: ApiKey, version: i16, body: &[u8]) -> Result<usize,
         }
         ApiKey::OffsetDelete => {
             let body = OffsetDeleteRequest::decode_from(body, version)?;
+            pace_bytes(body_bytes).await;
             body.topics
                 .iter()
                 .for_each_paced(|topic| bytes += 2 * keys(body.group_id, topic.name, topic.partitions.len()))

@@ -18,7 +18,7 @@ use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let body: CreatePartitionsRequest<'_> = request.message()?;
+    let body: CreatePartitionsRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     refresh(state).await;
     let repeated = repeated_paced(body.topics.iter().map(|topic| topic.name)).await;

@@ -39,7 +39,7 @@ struct NewTopic {
 }
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let body: CreateTopicsRequest<'_> = request.message()?;
+    let body: CreateTopicsRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     refresh(state).await;
     let changes = once_formed(connection, &body).await;

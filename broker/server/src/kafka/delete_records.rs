@@ -22,7 +22,7 @@ use crate::partitions::owners::of_owners;
 const HIGH_WATERMARK: i64 = -1;
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let body: DeleteRecordsRequest<'_> = request.message()?;
+    let body: DeleteRecordsRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     names::look_up(state, body.topics.iter().map(|topic| topic.name)).await;
     let mut requests = Vec::new();

@@ -23,7 +23,7 @@ struct DeleteResult<'a> {
 }
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let body: DeleteTopicsRequest<'_> = request.message()?;
+    let body: DeleteTopicsRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     let topics: Vec<DeletableTopic<'_>> = if request.version >= TOPIC_IDS_FROM {
         body.topics.iter().collect()

@@ -18,7 +18,7 @@ use crate::paced::Paced;
 use crate::shard::metadata_changes::refresh;
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let body: DescribeConfigsRequest<'_> = request.message()?;
+    let body: DescribeConfigsRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     refresh(state).await;
     // A resource may appear only once, because a response is many times as long as its request.

@@ -13,6 +13,7 @@ use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::paced::Paced;
 use crate::partition_requests::{KnownProducer, PartitionRef};
 use crate::partitions::owner;
 use crate::partitions::owners::of_replicas;
@@ -26,27 +27,27 @@ const CONCURRENT_COUNT_MAX: usize = 4;
 const PRODUCER_BYTES: usize = 192;
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, mut ticket: Ticket) -> HandlerResult {
-    let body: DescribeProducersRequest<'_> = request.message()?;
+    let body: DescribeProducersRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     names::look_up(state, body.topics.iter().map(|topic| topic.name)).await;
     let mut requests = Vec::new();
     for topic in &body.topics {
         request.pace().await;
         let topic_id = names::topic_id(connection, Operation::Read, topic.name);
-        requests.extend(topic.partition_indexes.iter().map(|index| (names::partition_ref(topic_id, index), ())));
+        let rows = topic.partition_indexes.iter().map(|index| (names::partition_ref(topic_id, index), ()));
+        rows.for_each_paced(|row| requests.push(row)).await;
     }
     let outcomes = find(connection, &mut ticket, &requests).await;
     let mut outcomes = outcomes.iter();
-    let topics = body.topics.iter().map(|topic| ProducersTopicResponse {
-        name: topic.name,
-        partitions: topic
-            .partition_indexes
-            .iter()
-            .zip(&mut outcomes)
-            .map(|(index, outcome)| partition(index, outcome))
-            .collect(),
-    });
-    ticket.respond_paced(connection, topics, |topics| DescribeProducersResponse { topics, ..Default::default() }).await
+    let mut writer =
+        ticket.begin_rows(body.topics.len(), |topics| DescribeProducersResponse { topics, ..Default::default() })?;
+    for topic in &body.topics {
+        let rows = topic.partition_indexes.iter().zip(&mut outcomes).map(|(index, outcome)| partition(index, outcome));
+        ticket
+            .push_nested(&mut writer, rows, |partitions| ProducersTopicResponse { name: topic.name, partitions })
+            .await?;
+    }
+    ticket.respond_rows(connection, writer)
 }
 
 /// Asks the replicas for the producers of a few partitions at a time, until the response is full.

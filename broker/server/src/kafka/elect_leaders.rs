@@ -23,7 +23,7 @@ const UNCLEAN: i8 = 1;
 const WAIT_MS_MAX: i32 = 10_000;
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let body: ElectLeadersRequest<'_> = request.message()?;
+    let body: ElectLeadersRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     if ![PREFERRED, UNCLEAN].contains(&body.election_type) {
         return ticket.respond(

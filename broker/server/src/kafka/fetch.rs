@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ouzel_protocol::access::{Operation, QuotaKey};
 use ouzel_protocol::kafka::{
-    FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopic, FetchTopicResponse, KafkaError,
+    Array, FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopic, FetchTopicResponse, KafkaError,
 };
 use ouzel_protocol::{ErrorCode, IsolationLevel};
 use ouzel_runtime::sync::Permit;
@@ -239,6 +239,7 @@ async fn handle_outside(
     let state = &connection.state;
     if topics_by == TopicNaming::Name {
         names::look_up(state, fetch.topics.iter().map(|topic| topic.topic)).await;
+        request.pace().await;
     }
     let mut reads = PartitionList::new();
     for topic in &fetch.topics {
@@ -256,16 +257,19 @@ async fn handle_outside(
         Some(trim(permits, partition_results.iter().map(|partition_result| partition_result.records_bytes).sum()));
 
     let mut partition_results = partition_results.into_iter();
-    let mut responses = PartitionList::new();
+    let mut responses = PartitionList::with_capacity(reads.len());
     let mut hints = LeaderHints::default();
     for topic in &fetch.topics {
         request.pace().await;
         let rows = partition_responses(connection, request.version, &topic, &mut partition_results, &mut hints);
         rows.for_each_paced(|response| responses.push(response)).await;
     }
-    let mut topics = PartitionList::with_capacity(fetch.topics.len());
-    topic_responses(fetch, &responses).for_each_paced(|topic| topics.push(topic)).await;
-    respond_outside(connection, &topics, &hints, ticket, next_of(records, Outgoing::push))
+    let records = next_of(records, Outgoing::push);
+    if request.frame.len() > limits::UNPACED_BYTES_MAX {
+        return Box::pin(respond_outside_paced(connection, fetch, responses.into_vec(), &hints, ticket, records)).await;
+    }
+    let topics: PartitionList<_> = topic_responses(fetch, &responses).collect();
+    respond_outside(connection, &topics, &hints, ticket, records)
 }
 
 /// Handles a request without a session, if all records are in this shard's memory and they are enough for a response.
@@ -347,13 +351,38 @@ fn respond_outside(
     ticket: Ticket,
     records: impl FnMut(&mut Outgoing, usize),
 ) -> Result<(), ConnectionError> {
-    let response = FetchResponse {
+    ticket.respond_with_records(connection, &response_outside(connection, topics.into(), hints), records)
+}
+
+/// Sends the same response as [`respond_outside`], while other tasks run in between.
+async fn respond_outside_paced(
+    connection: &KafkaConnection,
+    fetch: &FetchRequest<'_>,
+    partitions: Vec<FetchPartitionResponse<'_>>,
+    hints: &LeaderHints,
+    ticket: Ticket,
+    records: impl FnMut(&mut Outgoing, usize),
+) -> Result<(), ConnectionError> {
+    let mut partitions = partitions.into_iter();
+    let mut writer = ticket.begin_rows(fetch.topics.len(), |topics| response_outside(connection, topics, hints))?;
+    for topic in &fetch.topics {
+        let row = |partitions| FetchTopicResponse { topic: topic.topic, topic_id: topic.topic_id, partitions };
+        ticket.push_nested(&mut writer, partitions.by_ref().take(topic.partitions.len()), row).await?;
+    }
+    ticket.respond_rows_with_records(connection, writer, records)
+}
+
+fn response_outside<'a>(
+    connection: &KafkaConnection,
+    responses: Array<'a, FetchTopicResponse<'a>>,
+    hints: &'a LeaderHints,
+) -> FetchResponse<'a> {
+    FetchResponse {
         throttle_time_ms: connection.throttle_time_ms(QuotaKey::ConsumerByteRate),
-        responses: topics.into(),
+        responses,
         node_endpoints: hints.endpoints(),
         ..FetchResponse::default()
-    };
-    ticket.respond_with_records(connection, &response, records)
+    }
 }
 
 /// Reads as [`collect`] does, and converts native batches.

@@ -34,7 +34,7 @@ use crate::kafka::connection::KafkaConnection;
 use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket, unspeakable};
 use crate::limits::UNPACED_BYTES_MAX;
-use crate::paced::{Paced, offload_if};
+use crate::paced::{Paced, offload_if, pace_bytes};
 use crate::shard::work_memory::{Fitted, OverBudget};
 
 /// Returns the group of a request that has only one.
@@ -98,6 +98,13 @@ impl Frame {
         Ok(M::decode_from(&self.body, self.version)?)
     }
 
+    /// Decodes the message, and lets other tasks run after a large one.
+    async fn message_paced<'a, M: Message<'a>>(&'a self) -> Result<M, ConnectionError> {
+        let message = self.message()?;
+        pace_bytes(self.body.len()).await;
+        Ok(message)
+    }
+
     /// Encodes a response. If the version of the request cannot express the response, the broker has a bug, and the
     /// connection ends.
     fn response<'a>(&self, response: &impl Message<'a>) -> EncodeResult {
@@ -156,7 +163,7 @@ async fn at_group<R: Into<GroupResponse> + Send + 'static, F: Future<Output = Re
     Ok(())
 }
 
-/// Encodes the response to a commit from the codes of its partitions, off the shard if the request is large.
+/// Encodes a response from the codes of its rows.
 async fn encode_codes(
     coordinator: &CoordinatorRef,
     frame: &Arc<Frame>,
@@ -164,9 +171,18 @@ async fn encode_codes(
     encode: fn(&Frame, std::vec::IntoIter<KafkaError>) -> EncodeResult,
 ) -> EncodeResult {
     let codes = codes.collect_paced().await;
+    encode_response(coordinator, frame, move |frame| encode(frame, codes.into_iter())).await
+}
+
+/// Encodes a response that repeats the rows of its request, off the shard if the request is large.
+async fn encode_response(
+    coordinator: &CoordinatorRef,
+    frame: &Arc<Frame>,
+    encode: impl FnOnce(&Frame) -> EncodeResult + Send + 'static,
+) -> EncodeResult {
     let is_large = frame.body.len() > UNPACED_BYTES_MAX;
     let frame = Arc::clone(frame);
-    offload_if(is_large, &coordinator.state().shard, async move { encode(&frame, codes.into_iter()) }).await
+    offload_if(is_large, &coordinator.state().shard, async move { encode(&frame) }).await
 }
 
 /// Makes the assignment of a large KIP-848 group off the shard, if one is due. The members learn it with their next

@@ -167,7 +167,8 @@ async fn wait_until_allowed(
     class: Class,
 ) -> Result<Option<FairPermit>, ConnectionError> {
     let state = &connection.state;
-    let creates_topics = request.api == ApiKey::Metadata && metadata::creates_topics(state, &request.message()?).await;
+    let creates_topics =
+        request.api == ApiKey::Metadata && metadata::creates_topics(state, &request.message_paced().await?).await;
     let one_of_few = match class {
         Class::Description if !creates_topics => Some(state.describing.acquire(1).await),
         Class::Description | Class::Change => Some(state.changing.acquire(1).await),

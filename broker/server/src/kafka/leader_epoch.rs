@@ -12,38 +12,38 @@ use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::paced::Paced;
 use crate::partition_requests::EpochEnd;
 use crate::partitions::epoch_ends;
 use crate::partitions::owners::of_owners;
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let body: OffsetForLeaderEpochRequest<'_> = request.message()?;
+    let body: OffsetForLeaderEpochRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     names::look_up(state, body.topics.iter().map(|topic| topic.topic)).await;
+    request.pace().await;
     let mut requests = Vec::new();
     for topic in &body.topics {
         request.pace().await;
         let topic_id = names::topic_id(connection, Operation::Describe, topic.topic);
-        requests.extend(topic.partitions.iter().map(|partition_request| {
+        let rows = topic.partitions.iter().map(|partition_request| {
             // A negative epoch is invalid. It becomes the largest number, an epoch that does not exist yet.
             let epoch = LeaderEpoch(u32::try_from(partition_request.leader_epoch).unwrap_or(u32::MAX));
             (names::partition_ref(topic_id, partition_request.partition), epoch)
-        }));
+        });
+        rows.for_each_paced(|row| requests.push(row)).await;
     }
     let ends = of_owners(state, &requests, EpochEnd::refused, epoch_ends::ends);
     let mut ends = ends.await.into_iter();
-    let topics = body.topics.iter().map(|topic| LeaderEpochTopicResponse {
-        topic: topic.topic,
-        partitions: topic
-            .partitions
-            .iter()
-            .zip(&mut ends)
-            .map(|(partition_request, end)| partition_response(&partition_request, &end))
-            .collect(),
-    });
-    ticket
-        .respond_paced(connection, topics, |topics| OffsetForLeaderEpochResponse { topics, ..Default::default() })
-        .await
+    let mut writer =
+        ticket.begin_rows(body.topics.len(), |topics| OffsetForLeaderEpochResponse { topics, ..Default::default() })?;
+    for topic in &body.topics {
+        let rows = topic.partitions.iter().zip(&mut ends).map(|(row, end)| partition_response(&row, &end));
+        ticket
+            .push_nested(&mut writer, rows, |partitions| LeaderEpochTopicResponse { topic: topic.topic, partitions })
+            .await?;
+    }
+    ticket.respond_rows(connection, writer)
 }
 
 fn partition_response(partition_request: &LeaderEpochPartition, found: &EpochEnd) -> LeaderEpochPartitionResponse {

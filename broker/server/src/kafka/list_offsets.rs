@@ -36,9 +36,10 @@ const EARLIEST_PENDING_UPLOAD_FROM: i16 = 11;
 const EPOCH_FROM: i16 = 4;
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let body: ListOffsetsRequest<'_> = request.message()?;
+    let body: ListOffsetsRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     names::look_up(state, body.topics.iter().map(|topic| topic.name)).await;
+    request.pace().await;
     let mut requests = Vec::new();
     for topic in &body.topics {
         request.pace().await;
@@ -51,16 +52,16 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     }
     let mut outcomes =
         owners::offsets(state, &requests, IsolationLevel::from_kafka(body.isolation_level)).await.into_iter();
-    let topics = body.topics.iter().map(|topic| ListOffsetsTopicResponse {
-        name: topic.name,
-        partitions: topic
-            .partitions
-            .iter()
-            .zip(&mut outcomes)
-            .map(|(partition, outcome)| partition_response(&state.topics, &partition, &outcome, request.version))
-            .collect(),
-    });
-    ticket.respond_paced(connection, topics, |topics| ListOffsetsResponse { topics, ..Default::default() }).await
+    let mut writer =
+        ticket.begin_rows(body.topics.len(), |topics| ListOffsetsResponse { topics, ..Default::default() })?;
+    for topic in &body.topics {
+        let rows = topic.partitions.iter().zip(&mut outcomes);
+        let rows = rows.map(|(row, outcome)| partition_response(&state.topics, &row, &outcome, request.version));
+        ticket
+            .push_nested(&mut writer, rows, |partitions| ListOffsetsTopicResponse { name: topic.name, partitions })
+            .await?;
+    }
+    ticket.respond_rows(connection, writer)
 }
 
 /// A point in a log that a client asks for.

@@ -25,7 +25,7 @@ use crate::shard::metadata_changes::refresh;
 const WITH_VOLUME: i16 = 4;
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, mut ticket: Ticket) -> HandlerResult {
-    let body: DescribeLogDirsRequest<'_> = request.message()?;
+    let body: DescribeLogDirsRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     refresh(state).await;
     let mut wanted: Vec<(Arc<Topic>, Vec<u32>)> = Vec::new();

@@ -34,7 +34,7 @@ enum TopicLookup {
 }
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, mut ticket: Ticket) -> HandlerResult {
-    let body: MetadataRequest<'_> = request.message()?;
+    let body: MetadataRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     let found = match body.topics.as_ref().filter(|topics| !(topics.is_empty() && request.version == EMPTY_IS_ALL)) {
         None => {

@@ -2,6 +2,7 @@
 //! *produced*. Owns the names of the topics between them. A batch is stored as it was sent, with two exceptions: the
 //! broker may set timestamps in its header, and compresses it again if the topic demands another codec.
 
+use std::ops::Range;
 use std::pin::pin;
 use std::rc::Rc;
 
@@ -9,7 +10,7 @@ use bytes::Bytes;
 use ouzel_broker_core::access::Resource;
 use ouzel_protocol::access::{Operation, QuotaKey, ResourceType};
 use ouzel_protocol::kafka::{
-    KafkaError, ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopic, ProduceTopicResponse,
+    Array, KafkaError, ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopic, ProduceTopicResponse,
     RecordError, check_records, range_in,
 };
 use ouzel_protocol::records::InvalidRecord;
@@ -18,14 +19,14 @@ use smallvec::SmallVec;
 
 use super::leader_hint::LeaderHints;
 use super::refused_response::refuse;
-use super::request::{Header, KafkaRequest, Ticket};
+use super::request::{HandlerResult, Header, KafkaRequest, Ticket};
 use super::{cost, names};
 use crate::connection::request::{ReceivedRequest, RequestResources};
 use crate::connection_error::ConnectionError;
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
-use crate::limits::{INLINE_PARTITION_COUNT_MAX, WORK_FREE_BYTES};
-use crate::paced::pace_at;
+use crate::limits::{INLINE_PARTITION_COUNT_MAX, UNPACED_BYTES_MAX, WORK_FREE_BYTES};
+use crate::paced::{Paced, pace_at};
 use crate::partition_requests::{DENIED_TOPIC, TransactionProtocol, UNKNOWN_TOPIC};
 use crate::partitions::produce::{self, Batch, Targets};
 use crate::partitions::produce_queues::{
@@ -69,6 +70,16 @@ impl Topics {
         self.names.push_str(topic.name);
         self.ends.push(TopicEnd { name: self.names.len(), partitions, topic_id: topic.topic_id });
     }
+
+    /// Returns the name and the id of each topic, and the positions of its partitions in the request.
+    fn iter(&self) -> impl Iterator<Item = (&str, TopicId, Range<usize>)> {
+        let mut name_from = 0;
+        let mut partitions_from = 0;
+        self.ends.iter().map(move |end| {
+            let name = &self.names[std::mem::replace(&mut name_from, end.name)..end.name];
+            (name, end.topic_id, std::mem::replace(&mut partitions_from, end.partitions)..end.partitions)
+        })
+    }
 }
 
 /// A request between dispatch and response.
@@ -88,34 +99,20 @@ impl ProduceConnection for KafkaConnection {
         TransactionProtocol::of(request.header.version, JOINS_FROM)
     }
 
-    fn respond(&self, pending: PendingProduce<ProduceContext>, appends: &[PartitionAppend]) {
+    async fn respond(&self, pending: PendingProduce<ProduceContext>, appends: &[PartitionAppend]) {
         let PendingProduce { acks, resources, request: ProduceContext { header, topics }, .. } = pending;
         let ticket = Ticket::new(header, resources);
         if acks == 0 {
             ticket.respond_nothing(self);
         } else {
-            let mut hints = LeaderHints::default();
-            let refused = appends.iter().filter(|append| !append.outcome().error.is_none()).take(EXPLAINED_COUNT_MAX);
-            let refusals: Vec<String> = refused.map(|append| append.refusal(&self.state)).collect();
-            let mut refusals = refusals.iter().map(String::as_str);
-            let partitions: SmallVec<[ProducePartitionResponse<'_>; 4]> = appends
-                .iter()
-                .map(|append| partition_response(self, append, header.version, &mut refusals, &mut hints))
-                .collect();
-            let mut name_from = 0;
-            let mut partitions_from = 0;
-            let of_topic = |&TopicEnd { name: name_to, partitions: partitions_to, topic_id }: &TopicEnd| {
-                let name = &topics.names[std::mem::replace(&mut name_from, name_to)..name_to];
-                let partitions = &partitions[std::mem::replace(&mut partitions_from, partitions_to)..partitions_to];
-                ProduceTopicResponse { name, topic_id, partition_responses: partitions.into() }
+            let is_large = appends.len().max(topics.ends.len()) > INLINE_PARTITION_COUNT_MAX
+                || topics.names.len() > UNPACED_BYTES_MAX;
+            let responded = if is_large {
+                Box::pin(respond_paced(self, ticket, &topics, appends)).await
+            } else {
+                respond_at_once(self, ticket, &topics, appends)
             };
-            let responses: SmallVec<[ProduceTopicResponse<'_>; 2]> = topics.ends.iter().map(of_topic).collect();
-            let response = ProduceResponse {
-                responses: responses.as_slice().into(),
-                node_endpoints: hints.endpoints(),
-                throttle_time_ms: self.throttle_time_ms(QuotaKey::ProducerByteRate),
-            };
-            if let Err(error) = ticket.respond(self, &response) {
+            if let Err(error) = responded {
                 self.fail(&error);
             }
         }
@@ -202,7 +199,9 @@ pub(crate) async fn dispatch(
             return Box::pin(refuse(connection, &request, Ticket::new(request.header, resources), error)).await;
         }
     }
+    request.pace().await;
     names::look_up(state, produce.topic_data.iter().map(|topic| topic.name)).await;
+    request.pace().await;
     let header = request.header;
     let refused = refusal(connection, &produce).or(refused);
     let mut batches = Vec::with_capacity(weight.inner_rows as usize);
@@ -282,6 +281,63 @@ fn parse(
         Ok(header) if header.is_transactional() && !has_id => Err(ErrorCode::TransactionalIdAuthorizationFailed),
         checked => checked.map_err(|error| error_map::of_records(&error)),
     }
+}
+
+fn respond_at_once(
+    connection: &KafkaConnection,
+    ticket: Ticket,
+    topics: &Topics,
+    appends: &[PartitionAppend],
+) -> HandlerResult {
+    let mut hints = LeaderHints::default();
+    let messages = refusal_messages(connection, appends);
+    let mut messages = messages.iter().map(String::as_str);
+    let of_append = |append| partition_response(connection, append, ticket.version(), &mut messages, &mut hints);
+    let partitions: SmallVec<[ProducePartitionResponse<'_>; 4]> = appends.iter().map(of_append).collect();
+
+    let rows = topics.iter().map(|(name, topic_id, range)| ProduceTopicResponse {
+        name,
+        topic_id,
+        partition_responses: (&partitions[range]).into(),
+    });
+    let rows: SmallVec<[ProduceTopicResponse<'_>; 2]> = rows.collect();
+    ticket.respond(connection, &response(connection, rows.as_slice().into(), &hints))
+}
+
+/// Sends the same response as [`respond_at_once`], while other tasks run in between.
+async fn respond_paced(
+    connection: &KafkaConnection,
+    ticket: Ticket,
+    topics: &Topics,
+    appends: &[PartitionAppend],
+) -> HandlerResult {
+    let mut hints = LeaderHints::default();
+    let messages = refusal_messages(connection, appends);
+    let mut messages = messages.iter().map(String::as_str);
+    let of_append = |append| partition_response(connection, append, ticket.version(), &mut messages, &mut hints);
+    let mut partitions = appends.iter().map(of_append).collect_paced().await.into_iter();
+
+    let mut writer = ticket.begin_rows(topics.ends.len(), |rows| response(connection, rows, &hints))?;
+    for (name, topic_id, range) in topics.iter() {
+        let row = |partition_responses| ProduceTopicResponse { name, topic_id, partition_responses };
+        ticket.push_nested(&mut writer, partitions.by_ref().take(range.len()), row).await?;
+    }
+    ticket.respond_rows(connection, writer)
+}
+
+/// Returns the messages for the first refused batches.
+fn refusal_messages(connection: &KafkaConnection, appends: &[PartitionAppend]) -> Vec<String> {
+    let refused = appends.iter().filter(|append| !append.outcome().error.is_none()).take(EXPLAINED_COUNT_MAX);
+    refused.map(|append| append.refusal(&connection.state)).collect()
+}
+
+fn response<'a>(
+    connection: &KafkaConnection,
+    responses: Array<'a, ProduceTopicResponse<'a>>,
+    hints: &'a LeaderHints,
+) -> ProduceResponse<'a> {
+    let throttle_time_ms = connection.throttle_time_ms(QuotaKey::ProducerByteRate);
+    ProduceResponse { responses, node_endpoints: hints.endpoints(), throttle_time_ms }
 }
 
 /// Returns the response for one batch. A refused batch takes the next of `refusals` as its message, if one is left.

@@ -20,7 +20,7 @@ const METADATA_TOPIC: &str = "__cluster_metadata";
 const ADDRESSES_FROM: i16 = 2;
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let body: DescribeQuorumRequest<'_> = request.message()?;
+    let body: DescribeQuorumRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     let voters = async |there: Rc<ShardState>| there.metadata_voters();
     let voters = match state.metadata_link().requests.call(state.topics.version(), voters).await {

@@ -25,7 +25,7 @@ pub(super) async fn describe(
     request: &KafkaRequest,
     mut ticket: Ticket,
 ) -> HandlerResult {
-    let body: DescribeClientQuotasRequest<'_> = request.message()?;
+    let body: DescribeClientQuotasRequest<'_> = request.message_paced().await?;
     let is_legal =
         |component: QuotaComponent<'_>| (quota_match::EXACT..=quota_match::ANY).contains(&component.match_type);
     if !body.components.iter().all(is_legal) || !repeated(body.components.iter().map(|one| one.entity_type)).is_empty()
@@ -75,7 +75,7 @@ fn matches(filter: &DescribeClientQuotasRequest<'_>, entity: &QuotaEntity) -> bo
 }
 
 pub(super) async fn alter(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let body: AlterClientQuotasRequest<'_> = request.message()?;
+    let body: AlterClientQuotasRequest<'_> = request.message_paced().await?;
     let effective = body.entries.iter().filter(|entry| !removes_address_quotas(entry));
     let changes = effective.map(|entry| command(change_of(&entry)?));
     let outcomes = change_all(&connection.state, request.requester(connection), changes, body.validate_only).await;

@@ -24,7 +24,7 @@ use crate::shard::state::ShardState;
 type Wish = (PartitionId, Option<Vec<NodeId>>);
 
 pub(super) async fn alter(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let body: AlterPartitionReassignmentsRequest<'_> = request.message()?;
+    let body: AlterPartitionReassignmentsRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     refresh(state).await;
     let image = state.topics.image();
@@ -67,19 +67,17 @@ pub(super) async fn alter(connection: &KafkaConnection, request: &KafkaRequest, 
         };
         PartitionOutcome { partition_index: row.partition_index, error_code, error_message }
     };
-    let topics = body.topics.iter();
-    let responses = topics.map(|topic| TopicOutcomes {
-        name: topic.name,
-        partitions: topic.partitions.iter().map(&mut outcome).collect(),
-    });
-    ticket
-        .respond_paced(connection, responses, |responses| AlterPartitionReassignmentsResponse {
-            responses,
-            allow_replication_factor_change,
-            error_message: None,
-            ..Default::default()
-        })
-        .await
+    let mut writer = ticket.begin_rows(body.topics.len(), |responses| AlterPartitionReassignmentsResponse {
+        responses,
+        allow_replication_factor_change,
+        error_message: None,
+        ..Default::default()
+    })?;
+    for topic in &body.topics {
+        let rows = topic.partitions.iter().map(&mut outcome);
+        ticket.push_nested(&mut writer, rows, |partitions| TopicOutcomes { name: topic.name, partitions }).await?;
+    }
+    ticket.respond_rows(connection, writer)
 }
 
 fn wish(
@@ -112,7 +110,7 @@ pub(super) fn find<'a>(image: &'a MetadataImage, topic: &str, index: i32) -> Res
 }
 
 pub(super) async fn list(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let body: ListPartitionReassignmentsRequest<'_> = request.message()?;
+    let body: ListPartitionReassignmentsRequest<'_> = request.message_paced().await?;
     let image = connection.state.topics.image();
     let mut ids: Vec<PartitionId> = image.moves().map(|(id, _)| id).filter(|_| body.topics.is_none()).collect();
     for topic in body.topics.iter().flatten() {

@@ -17,7 +17,7 @@ use crate::change_log::Requester;
 use crate::connection::request::RequestResources;
 use crate::connection_error::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
-use crate::limits::UNPACED_BYTES_MAX;
+use crate::paced::{pace_at, pace_bytes};
 use crate::shard::hold::Hold;
 use crate::shard::work_memory::OverBudget;
 use crate::wire_protocol::RequestKind;
@@ -108,11 +108,17 @@ impl KafkaRequest {
         self.header.message(&self.frame)
     }
 
-    /// Lets other tasks run between two passes over a large request. Small requests keep their order.
+    /// Decodes the message, in a turn of its own if the request is large.
+    pub(super) async fn message_paced<'a, M: Message<'a>>(&'a self) -> Result<M, ConnectionError> {
+        self.pace().await;
+        let message = self.message()?;
+        self.pace().await;
+        Ok(message)
+    }
+
+    /// Lets other tasks run between two passes over a large request. Reading a row is a pass over its own rows.
     pub(super) async fn pace(&self) {
-        if self.frame.len() > UNPACED_BYTES_MAX {
-            pace().await;
-        }
+        pace_bytes(self.frame.len()).await;
     }
 
     /// Returns the client that has sent this request, for the log of changes.
@@ -180,14 +186,40 @@ impl Ticket {
         rows: impl ExactSizeIterator<Item = T>,
         head: impl FnOnce(Array<'a, T>) -> M,
     ) -> HandlerResult {
-        let Header { api, version, correlation_id, .. } = self.header;
-        let unspeakable = |error| unspeakable(api, &error);
-        let mut writer = RowWriter::begin((version, correlation_id), 0, rows.len(), head).map_err(unspeakable)?;
+        let mut writer = self.begin_rows(rows.len(), head)?;
         for row in rows {
             pace().await;
-            writer.push(&row).map_err(unspeakable)?;
+            writer.push(&row).map_err(|error| unspeakable(self.header.api, &error))?;
         }
         self.respond_rows(connection, writer)
+    }
+
+    /// Begins a response with `count` rows. `head` puts their array into the response.
+    pub(super) fn begin_rows<'a, M: Message<'a>, T: 'a>(
+        &self,
+        count: usize,
+        head: impl FnOnce(Array<'a, T>) -> M,
+    ) -> Result<RowWriter, ConnectionError> {
+        let Header { api, version, correlation_id, .. } = self.header;
+        RowWriter::begin((version, correlation_id), 0, count, head).map_err(|error| unspeakable(api, &error))
+    }
+
+    /// Writes a row with rows of its own, while other tasks run in between. `row` puts the array of `inner` into it.
+    pub(super) async fn push_nested<'a, R: Field<'a>, T: Field<'a> + 'a>(
+        &self,
+        writer: &mut RowWriter,
+        inner: impl ExactSizeIterator<Item = T>,
+        row: impl FnOnce(Array<'a, T>) -> R,
+    ) -> HandlerResult {
+        let unspeakable = |error| unspeakable(self.header.api, &error);
+        pace().await;
+        let open = writer.open(inner.len(), row).map_err(unspeakable)?;
+        for (index, row) in inner.enumerate() {
+            writer.push(&row).map_err(unspeakable)?;
+            pace_at(index).await;
+        }
+        writer.close(open);
+        Ok(())
     }
 
     /// Sends a response whose rows are all written.
@@ -241,6 +273,27 @@ impl Ticket {
                 sent = *at;
             }
             out.write(|out| out.extend_from_slice(&own[sent..]));
+        });
+        Ok(())
+    }
+
+    /// Sends a response whose rows are all written, as [`respond_with_records`](Self::respond_with_records) does.
+    pub(super) fn respond_rows_with_records(
+        self,
+        connection: &KafkaConnection,
+        writer: RowWriter,
+        mut records: impl FnMut(&mut Outgoing, usize),
+    ) -> HandlerResult {
+        let (own, gaps) = writer.finish_parts().map_err(|error| unspeakable(self.header.api, &error))?;
+        let own = Bytes::from(own.into_boxed_slice());
+        self.fill(connection, gaps.iter().map(|gap| gap.bytes).sum(), |out| {
+            let mut sent = 0;
+            for Gap { at, bytes } in &gaps {
+                out.push(own.slice(sent..*at));
+                records(out, *bytes);
+                sent = *at;
+            }
+            out.push(own.slice(sent..));
         });
         Ok(())
     }

@@ -25,7 +25,7 @@ use crate::shard::metadata_changes::refresh;
 const PAGE_PARTITION_COUNT_MAX: usize = 2000;
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let body: DescribeTopicPartitionsRequest<'_> = request.message()?;
+    let body: DescribeTopicPartitionsRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     refresh(state).await;
     let image = state.topics.image();

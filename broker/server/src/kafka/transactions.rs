@@ -74,7 +74,7 @@ pub(super) async fn add_partitions(
     request: &KafkaRequest,
     ticket: Ticket,
 ) -> HandlerResult {
-    let body: AddPartitionsToTxnRequest<'_> = request.message()?;
+    let body: AddPartitionsToTxnRequest<'_> = request.message_paced().await?;
     let allowed = check_id(connection, Operation::Write, body.transactional_id);
     if allowed.is_ok() {
         names::look_up(&connection.state, body.topics.iter().map(|topic| topic.name)).await;

@@ -21,7 +21,7 @@ use crate::paced::Paced;
 use crate::shard::metadata_changes::refresh;
 
 pub(super) async fn describe(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let body: DescribeUserScramCredentialsRequest<'_> = request.message()?;
+    let body: DescribeUserScramCredentialsRequest<'_> = request.message_paced().await?;
     refresh(&connection.state).await;
     let image = connection.state.topics.image();
     let named = || body.users.iter().flatten().map(|user| user.name);
@@ -63,13 +63,13 @@ pub(super) async fn describe(connection: &KafkaConnection, request: &KafkaReques
 type UserRows<'a> = (Vec<i8>, Vec<CredentialUpsertion<'a>>);
 
 pub(super) async fn alter(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let body: AlterUserScramCredentialsRequest<'_> = request.message()?;
+    let body: AlterUserScramCredentialsRequest<'_> = request.message_paced().await?;
     let mut users: BTreeMap<&str, UserRows<'_>> = BTreeMap::new();
     body.deletions.iter().for_each_paced(|row| users.entry(row.name).or_default().0.push(row.mechanism)).await;
     body.upsertions.iter().for_each_paced(|row| users.entry(row.name).or_default().1.push(row)).await;
     let changes = users.iter().map(|(user, rows)| command(change_of(user, rows)?));
     let outcomes = change_all(&connection.state, request.requester(connection), changes, false).await;
-    let results = users.keys().zip(&outcomes).map(|(user, outcome)| AlteredUser {
+    let results = users.into_keys().zip(&outcomes).map(|(user, outcome)| AlteredUser {
         user,
         error_code: error_code(outcome),
         error_message: error_message(outcome),

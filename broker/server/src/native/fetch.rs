@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use ouzel_protocol::IsolationLevel;
 use ouzel_protocol::native::{
-    FetchPartition, FetchRequest, FetchResultHeader, FetchView, FrameHeader, append_fetch_response,
-    append_fetch_trailer,
+    FetchPartition, FetchResultHeader, FetchView, FrameHeader, append_fetch_response, append_fetch_trailer,
 };
 use ouzel_runtime::{Instant, Outgoing};
 
@@ -15,6 +14,7 @@ use crate::connection::request::{ReceivedRequest, Request, RequestResources};
 use crate::connection_error::ConnectionError;
 use crate::limits;
 use crate::native::connection::NativeConnection;
+use crate::paced::Paced;
 use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::partitions::fetch::{FetchLimits, collect, trim};
 use crate::partitions::local_fetch::{LocalResult, gather};
@@ -63,43 +63,76 @@ pub(crate) fn try_handle(
 
 pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), ConnectionError> {
     let Request { header, body, received, mut resources, .. } = request;
-    match connection.state.work.grant(work_bytes(&FetchView::parse(&body)?), Growth::Fixed).await {
+    let fetch = FetchView::parse(&body)?;
+    match connection.state.work.grant(work_bytes(&fetch), Growth::Fixed).await {
         Ok(work) => resources.work = work,
         Err(error) => {
             connection.refuse_over_budget(&header, error, resources);
             return Ok(());
         }
     }
-    let fetch = FetchRequest::decode(&body)?;
+    let mut reads = Vec::with_capacity(fetch.partition_count);
+    fetch.partitions().for_each_paced(|partition| reads.push(read_request(&partition))).await;
+    let isolation = fetch.isolation;
+    let fetch_limits =
+        fetch_limits(connection, (fetch.min_bytes, fetch.max_bytes), (fetch.max_wait_ms, received), isolation);
     drop(body);
     // A long poll must not keep the memory of its request.
     resources.body = None;
-    let reads: Vec<ReadRequest> = fetch.partitions.iter().map(read_request).collect();
-    let fetch_limits =
-        fetch_limits(connection, (fetch.min_bytes, fetch.max_bytes), (fetch.max_wait_ms, received), fetch.isolation);
+
     let (outcomes, permits) = collect(connection, &reads, fetch_limits).await?;
     resources.records = Some(trim(permits, outcomes.iter().map(ReadOutcome::bytes).sum()));
-    let to_header = |(read, outcome): (&ReadRequest, &ReadOutcome)| FetchResultHeader {
+    if reads.len() <= limits::INLINE_PARTITION_COUNT_MAX {
+        respond(
+            connection,
+            header,
+            resources,
+            (result_headers(&reads, &outcomes), &trailer(&outcomes, isolation)),
+            |out| {
+                outcomes.iter().flat_map(|outcome| &outcome.records).for_each(|piece| out.push(piece.clone()));
+            },
+        );
+        return Ok(());
+    }
+
+    let encode = async move {
+        let trailer = trailer(&outcomes, isolation);
+        let mut table = Vec::new();
+        append_fetch_response(&mut table, header.correlation, result_headers(&reads, &outcomes), trailer.len());
+        let records: Vec<_> = outcomes.into_iter().flat_map(|outcome| outcome.records).collect();
+        (table.into_boxed_slice(), records, trailer.into_boxed_slice())
+    };
+    let (table, records, trailer) = connection.state.shard.offload(encode).await;
+    let resources = resources.with_response(&connection.state, table.len() + trailer.len());
+    connection.responses.push(|out| {
+        out.push(table.into());
+        records.into_iter().for_each(|piece| out.push(piece));
+        out.push(trailer.into());
+        resources
+    });
+    Ok(())
+}
+
+fn result_headers(
+    reads: &[ReadRequest],
+    outcomes: &[ReadOutcome],
+) -> impl ExactSizeIterator<Item = FetchResultHeader> + Clone {
+    reads.iter().zip(outcomes).map(|(read, outcome)| FetchResultHeader {
         topic_id: read.at.topic_id,
         partition: read.at.partition,
         error: outcome.error,
         high_watermark: outcome.high_watermark,
         log_start: outcome.log_start,
         records_bytes: outcome.bytes(),
-    };
+    })
+}
+
+fn trailer(outcomes: &[ReadOutcome], isolation: IsolationLevel) -> Vec<u8> {
     let mut trailer = Vec::new();
     for (index, outcome) in outcomes.iter().enumerate() {
-        append_fetch_trailer(
-            &mut trailer,
-            index,
-            (outcome.end(fetch.isolation), outcome.high_watermark),
-            &outcome.aborted,
-        );
+        append_fetch_trailer(&mut trailer, index, (outcome.end(isolation), outcome.high_watermark), &outcome.aborted);
     }
-    respond(connection, header, resources, (reads.iter().zip(&outcomes).map(to_header), &trailer), |out| {
-        outcomes.iter().flat_map(|outcome| &outcome.records).for_each(|piece| out.push(piece.clone()));
-    });
-    Ok(())
+    trailer
 }
 
 /// Returns the read of one partition. A native client names no leader epoch, because it never looks for a truncation.

@@ -19,9 +19,9 @@ use ouzel_runtime::pace;
 use crate::connection::advertised_nodes::{AdvertisedNode, advertised_nodes};
 use crate::connection::request::Request;
 use crate::connection_error::ConnectionError;
-use crate::limits::TEXT_COPY_COUNT;
+use crate::limits::{TEXT_COPY_COUNT, UNPACED_BYTES_MAX};
 use crate::native::connection::NativeConnection;
-use crate::paced::Paced;
+use crate::paced::{Paced, offload_if};
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 use crate::shard::work_memory::{Growth, OverBudget, WorkGrant};
@@ -34,17 +34,23 @@ const PARTITION_BYTES: usize = 64;
 pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), ConnectionError> {
     let Request { header, body, mut resources, .. } = request;
     let work = &connection.state.work;
+    let shard = &connection.state.shard;
+    let is_large = body.len() > UNPACED_BYTES_MAX;
     let bytes = name_count(&body)? * TOPIC_BYTES + body.len() * TEXT_COPY_COUNT;
     let described = match work.grant(bytes, Growth::Growing).await {
         Ok(grant) => {
             resources.work = grant;
-            described(connection, &MetadataRequest::decode(&body)?, &mut resources.work).await
+            let body = offload_if(is_large, shard, async move { MetadataRequest::decode(&body) }).await?;
+            let described = described(connection, &body, &mut resources.work).await;
+            body.topics.into_iter().flatten().for_each_paced(drop).await;
+            described
         }
         Err(error) => Err(error),
     };
     match described {
         Ok(response) => {
-            connection.respond(response_frame(Api::Metadata, header.correlation, |out| response.encode(out)), resources)
+            let encode = async move { response_frame(Api::Metadata, header.correlation, |out| response.encode(out)) };
+            connection.respond(offload_if(is_large, shard, encode).await, resources);
         }
         Err(error) => connection.refuse_over_budget(&header, error, resources),
     }

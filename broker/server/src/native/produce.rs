@@ -10,15 +10,17 @@ use std::pin::pin;
 use std::rc::Rc;
 
 use ouzel_protocol::native::{
-    Api, FrameHeader, ProduceRequest, ProduceResponse, ProduceResult, ProduceView, StageTimings, append_response,
+    Api, FrameHeader, ProduceResponse, ProduceResult, ProduceView, StageTimings, append_response, response_frame,
 };
 use ouzel_protocol::{BatchHeader, ErrorCode, check_produced};
 use ouzel_runtime::Instant;
 
+use crate::connection::Connection;
 use crate::connection::request::{ReceivedRequest, Request};
 use crate::connection_error::ConnectionError;
 use crate::limits;
 use crate::native::connection::NativeConnection;
+use crate::paced::{Paced, pace_partitions};
 use crate::partition_requests::{AppendOutcome, PartitionRef, TransactionProtocol};
 use crate::partitions::produce::{self, Batch, Targets, refused};
 use crate::partitions::produce_queues::{PartitionAppend, PendingProduce, ProduceConnection, ProduceQueues};
@@ -41,7 +43,7 @@ impl ProduceConnection for NativeConnection {
         TransactionProtocol::Implicit
     }
 
-    fn respond(&self, pending: PendingProduce<ProduceContext>, appends: &[PartitionAppend]) {
+    async fn respond(&self, pending: PendingProduce<ProduceContext>, appends: &[PartitionAppend]) {
         let PendingProduce { acks, received, resources, request: ProduceContext { header, wants_timings } } = pending;
         if acks == 0 {
             return;
@@ -49,13 +51,17 @@ impl ProduceConnection for NativeConnection {
         let started = resources.started;
         let timings =
             wants_timings.then(|| stage_timings(started, received, appends.iter().map(PartitionAppend::outcome)));
+        let results = appends.iter().map(|append| result(append.at, append.outcome()));
+        if appends.len() > limits::INLINE_PARTITION_COUNT_MAX {
+            let results = results.collect_paced().await.into_iter();
+            let encode = move |out: &mut Vec<u8>| ProduceResponse::encode_results(out, timings, results);
+            let frame =
+                self.state.shard.offload(async move { response_frame(Api::Produce, header.correlation, encode) });
+            return Connection::respond(self, frame.await, resources);
+        }
         self.respond_with(resources, |out| {
             append_response(out, Api::Produce, header.correlation, |out| {
-                ProduceResponse::encode_results(
-                    out,
-                    timings,
-                    appends.iter().map(|append| result(append.at, append.outcome())),
-                );
+                ProduceResponse::encode_results(out, timings, results);
                 0
             });
         });
@@ -93,6 +99,7 @@ pub(crate) async fn dispatch(connection: &Rc<NativeConnection>, request: Request
     let Request { header, body, received, mut resources } = request;
     let view = ProduceView::parse(&body)?;
     connection.check_awaited(view.acks != 0, view.timeout_ms)?;
+    pace_partitions(view.partition_count).await;
     let headers = view.partitions().filter_map(|row| ouzel_protocol::batch::parse_header(row.batch).ok());
     let parked_bytes = headers.filter(BatchHeader::is_transactional).count() * limits::PARKED_BATCH_BYTES;
     match connection.state.work.grant(work_bytes(&view) + parked_bytes, Growth::Fixed).await {
@@ -103,16 +110,16 @@ pub(crate) async fn dispatch(connection: &Rc<NativeConnection>, request: Request
             return Ok(());
         }
     }
-    let decoded = ProduceRequest::decode(body)?;
-    let pending = pending_produce(ReceivedRequest { header, received, resources }, decoded.acks, decoded.timings);
-    let batches = decoded.partitions.into_iter().map(|partition_request| Batch {
+    let pending = pending_produce(ReceivedRequest { header, received, resources }, view.acks, view.timings);
+    let rows = view.partitions().map(|partition_request| Batch {
         at: PartitionRef { topic_id: partition_request.topic_id, partition: partition_request.partition },
-        bytes: partition_request.batch,
+        bytes: body.slice_ref(partition_request.batch),
         refused: None,
     });
-    connection
-        .while_producing(pending.acks, pin!(produce::dispatch(connection, pending, batches.collect(), parse)))
-        .await
+    let mut batches = Vec::with_capacity(view.partition_count);
+    rows.for_each_paced(|batch| batches.push(batch)).await;
+    drop(body);
+    connection.while_producing(pending.acks, pin!(produce::dispatch(connection, pending, batches, parse))).await
 }
 
 fn work_bytes(produce: &ProduceView<'_>) -> usize {

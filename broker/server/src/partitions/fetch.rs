@@ -17,7 +17,7 @@ use crate::connection::Connection;
 use crate::connection_error::ConnectionError;
 use crate::fair_semaphore::FairPermit;
 use crate::limits;
-use crate::paced::{Paced, pace_at};
+use crate::paced::{Paced, pace_at, pace_partitions};
 use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::partitions::owner_reads::{self, Viewer};
 use crate::partitions::owners::{by_shard, routes};
@@ -86,6 +86,7 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
         // There is only memory for a small response. Waiting would not make it larger.
         let bytes_min = if is_small { bytes_min.min(1) } else { bytes_min };
         if is_over || is_futile || is_enough(requests, &outcomes, bytes_min) {
+            pace_partitions(requests.len()).await;
             withhold_denied(connection, requests, &mut outcomes)?;
             // Another connection may have used the quota during the read.
             if !connection.try_pay(QuotaKey::ConsumerByteRate, outcomes.iter().map(ReadOutcome::bytes).sum()) {
@@ -230,6 +231,7 @@ async fn read<Read: AsRef<ReadRequest>>(
         for (index, outcome) in
             indices.iter().zip(read_from(state, (hold, viewer), shard, requests, left, at_least_one).await)
         {
+            pace_partitions(indices.len()).await;
             used += outcome.response_bytes();
             if let Some(slot) = outcomes.get_mut(*index) {
                 *slot = outcome;

@@ -1,12 +1,12 @@
 //! Calls the owners of partitions, on any shard. Owns no state. Runs on any shard.
 
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ouzel_protocol::{ErrorCode, IsolationLevel, OffsetSpec};
-use ouzel_runtime::{cancel_safe, interruptible, pace, timeout_at};
+use ouzel_runtime::{Shard, cancel_safe, interruptible, pace, timeout_at};
 
 use crate::limits::{ABANDONED_CHECK_PAUSE, ADMIN_SLICE_COUNT};
 use crate::paced::Paced;
@@ -106,7 +106,11 @@ where
         } else {
             let count = requests.len();
             let work = work.clone();
-            let call = async move |there: Rc<ShardState>| work(&there, &requests).await;
+            let caller = Arc::new(());
+            let waiting = Arc::downgrade(&caller);
+            let call = async move |there: Rc<ShardState>| {
+                while_awaited(&there.shard, waiting, pin!(work(&there, &requests))).await.unwrap_or_default()
+            };
             let response = cancel_safe(pin!(state.link(shard).requests.call(state.topics.version(), call))).await;
             response.unwrap_or_else(|_| vec![refused(ErrorCode::ShardUnavailable); count])
         };
@@ -117,6 +121,17 @@ where
         }
     }
     responses
+}
+
+/// Runs the work of a call, and interrupts it once the caller is gone. The caller has returned its credit and its
+/// memory by then, so nothing else would bound such work.
+async fn while_awaited<F: Future>(shard: &Shard, caller: Weak<()>, work: Pin<&mut F>) -> Option<F::Output> {
+    let abandoned = async {
+        while caller.strong_count() > 0 {
+            shard.sleep(ABANDONED_CHECK_PAUSE).await;
+        }
+    };
+    interruptible(work, pin!(abandoned)).await.ok()
 }
 
 /// Groups the indices of `routes` by owner, in the order in which the owners first appear. Leaves out the errors.
@@ -155,16 +170,27 @@ pub(crate) async fn offsets(
     isolation: IsolationLevel,
 ) -> Vec<OffsetOutcome> {
     let hold = Hold::begin(state);
-    let caller = Arc::new(());
-    let waiting = Arc::downgrade(&caller);
     let look_up = async move |state: &ShardState, requests: &[(PartitionRef, OffsetSpec)]| {
-        let abandoned = async {
-            while waiting.strong_count() > 0 {
-                state.shard.sleep(ABANDONED_CHECK_PAUSE).await;
-            }
-        };
-        let found = interruptible(pin!(owner::offsets(state, (hold, isolation), requests)), pin!(abandoned)).await;
-        found.unwrap_or_default()
+        owner::offsets(state, (hold, isolation), requests).await
     };
     of_owners(state, requests, OffsetOutcome::refused, look_up).await
+}
+
+#[cfg(test)]
+mod tests {
+    use ouzel_runtime::{RunConfig, run};
+
+    use super::*;
+
+    #[test]
+    fn the_work_of_a_call_ends_with_its_caller() {
+        let ended = run(RunConfig::default(), |shard| async move {
+            let caller = Arc::new(());
+            for (waiting, is_finished) in [(Arc::downgrade(&caller), true), (Weak::new(), false)] {
+                let wait = pin!(shard.sleep(ABANDONED_CHECK_PAUSE));
+                assert_eq!(while_awaited(&shard, waiting, pin!(cancel_safe(wait))).await.is_some(), is_finished);
+            }
+        });
+        ended.expect("a clean end");
+    }
 }

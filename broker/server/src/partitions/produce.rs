@@ -206,7 +206,8 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
     let state = &connection.state;
     let routes = routes(state, batches.iter().map(|batch| batch.at)).await;
     let mut appends = connection.producing().appends();
-    let mut checked = Vec::with_capacity(batches.len());
+    appends.reserve(batches.len());
+    let mut owners: Vec<_> = by_shard(&routes).into_iter().map(OwnerBatches::with_room).collect();
     let mut checks = RequestChecks::default();
     let protocol = Some(C::transaction_protocol(&pending.request));
     let mut is_any_parked = false;
@@ -242,22 +243,21 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
         let error = request.as_ref().err().copied().unwrap_or(ErrorCode::Unknown);
         let batch = DispatchedBatch::refused(error, state.shard.now());
         appends.push(PartitionAppend { at, bytes: length, batch, invalid_records: checks.take_invalid() });
-        checked.push(request.ok().map(|request| match request.header.producer() {
-            Some(_) => AppendRequest { holder: connection.gate.holder(), ..request },
-            None => request,
-        }));
+        if let (Ok(mut request), Ok(route)) = (request, route) {
+            if request.header.producer().is_some() {
+                request.holder = connection.gate.holder();
+            }
+            let owner = owners.iter_mut().find(|owner| owner.shard == route.shard).expect("each route has an owner");
+            owner.indices.push(appends.len() - 1);
+            owner.batches.push(request);
+        }
     }
-    if let Err(error) = refuse_denied(connection, &mut appends, &mut checked) {
+    if let Err(error) = refuse_denied(connection, &mut appends, &mut owners) {
         return connection.fail(&error);
     }
     let mut local = (Vec::new(), Vec::new());
     let mut remote = Vec::new();
-    for (shard, indices) in by_shard(&routes) {
-        let (indices, batches): (Vec<_>, Vec<_>) =
-            indices.into_iter().filter_map(|index| Some((index, checked.get_mut(index)?.take()?))).unzip();
-        if batches.is_empty() {
-            continue;
-        }
+    for OwnerBatches { shard, indices, batches } in owners.into_iter().filter(|owner| !owner.batches.is_empty()) {
         if shard == state.index {
             local = (indices, batches);
         } else {
@@ -276,6 +276,23 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
         checks.compressed.clear();
     }
     respond_when_produced(connection, DispatchedProduce { pending, appends, remote, _compressed: checks.compressed });
+}
+
+/// The checked batches of a request that one shard appends.
+struct OwnerBatches {
+    shard: ShardIndex,
+    /// Their indices in the request.
+    indices: Vec<usize>,
+    batches: Vec<AppendRequest>,
+}
+
+impl OwnerBatches {
+    /// Returns empty lists with room for the batches at these indices. A long list would grow in one turn.
+    fn with_room((shard, mut indices): (ShardIndex, Vec<usize>)) -> Self {
+        let batches = Vec::with_capacity(indices.len());
+        indices.clear();
+        Self { shard, indices, batches }
+    }
 }
 
 /// Queues batches for the shard that owns their partitions, with the refusals that their producers have had here.
@@ -299,14 +316,20 @@ fn send_to_owner(
 fn refuse_denied(
     connection: &Connection,
     appends: &mut [PartitionAppend],
-    checked: &mut [Option<AppendRequest>],
+    owners: &mut [OwnerBatches],
 ) -> Result<(), ConnectionError> {
     connection.gate.check_login()?;
-    for (append, request) in appends.iter_mut().zip(checked).filter(|(_, request)| request.is_some()) {
-        if let Err(denial) = connection.gate.check_topic(Operation::Write, append.at.topic_id) {
-            append.batch = DispatchedBatch::refused(denial, connection.state.shard.now());
-            *request = None;
-        }
+    for OwnerBatches { indices, batches, .. } in owners {
+        let mut checked = std::mem::replace(indices, Vec::with_capacity(batches.len())).into_iter();
+        batches.retain(|request| {
+            let index = checked.next().expect("each batch has an index");
+            let allowed = connection.gate.check_topic(Operation::Write, request.at.topic_id);
+            match allowed {
+                Ok(()) => indices.push(index),
+                Err(denial) => appends[index].batch = DispatchedBatch::refused(denial, connection.state.shard.now()),
+            }
+            allowed.is_ok()
+        });
     }
     Ok(())
 }

@@ -21,6 +21,7 @@ use crate::connection::request::RequestResources;
 use crate::connection::work_queue::WorkQueue;
 use crate::connection_error::ConnectionError;
 use crate::limits::WORK_FREE_BYTES;
+use crate::paced::pace_partitions;
 use crate::partition_requests::{AppendOutcome, PartitionRef, TransactionProtocol};
 use crate::partitions::dispatched_batch::{DispatchedBatch, PendingAck, produced};
 use crate::shard::memory::BodyGrant;
@@ -43,7 +44,7 @@ pub(crate) trait ProduceConnection: Deref<Target = Connection> + 'static {
     fn transaction_protocol(request: &Self::Request) -> TransactionProtocol;
 
     /// Sends the response to a request whose outcomes are all final. There is no response if `acks` is 0.
-    fn respond(&self, request: PendingProduce<Self::Request>, appends: &[PartitionAppend]);
+    async fn respond(&self, request: PendingProduce<Self::Request>, appends: &[PartitionAppend]);
 }
 
 /// A produce request without its batches.
@@ -215,6 +216,7 @@ async fn serve<C: ProduceConnection>(connection: &C, queue: usize) {
         connection.rank_task();
         let state = &connection.state;
         produced(state, &mut appends).await;
+        pace_partitions(appends.len()).await;
         let has_hopped = !remote.is_empty();
         for RemoteAppend { indices, outcomes } in remote {
             let gone = || vec![AppendOutcome::refused(ErrorCode::ShardUnavailable, state.shard.now()); indices.len()];
@@ -225,14 +227,16 @@ async fn serve<C: ProduceConnection>(connection: &C, queue: usize) {
                 }
             }
         }
+        pace_partitions(appends.len()).await;
         let times = (pending.resources.started, pending.received);
         pending.resources.committed =
             state.metrics.produced(times, has_hopped, appends.iter().map(PartitionAppend::outcome));
         let refused = appends.iter().map(|append| append.outcome().error).find(|error| !error.is_none());
         match refused {
             Some(error) if pending.acks == 0 => connection.fail(&ConnectionError::Unacknowledged(error)),
-            _ => connection.respond(pending, &appends),
+            _ => connection.respond(pending, &appends).await,
         }
+        pace_partitions(appends.len()).await;
         queues.give_back(appends);
     }
 }

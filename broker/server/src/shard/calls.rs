@@ -89,13 +89,14 @@ impl<S> fmt::Debug for CallLink<S> {
 
 impl<S: Callee> CallLink<S> {
     /// Creates a link for `credit_count` unfinished calls. The mailbox needs capacity for as many calls from each
-    /// shard, so that it is never full. One principal gets three quarters of the credits.
+    /// shard. One principal gets three quarters of the credits.
     pub(crate) fn new(mailbox: Mailbox<Call<S>>, credit_count: usize) -> Self {
         let reserve = credit_count / 4;
         Self { mailbox, credits: FairSemaphore::new(credit_count - reserve, reserve) }
     }
 
     /// Runs `work` on the other shard. If the returned future is dropped, the work continues but its result is lost.
+    /// The credit returns at once, so dropped calls can fill the mailbox of a shard that hangs. It then counts as gone.
     pub(crate) async fn call<R, F>(
         &self,
         version: MetadataVersion,

@@ -34,7 +34,7 @@ pub(in crate::kafka) async fn describe(
     request: &KafkaRequest,
     mut ticket: Ticket,
 ) -> HandlerResult {
-    let body: DescribeGroupsRequest<'_> = request.message()?;
+    let body: DescribeGroupsRequest<'_> = request.message_paced().await?;
     let group_ids = body.groups.iter();
     let found =
         match describe_each(connection, &mut ticket, group_ids, GroupCoordinator::describe_classic, work_bytes).await {
@@ -132,7 +132,7 @@ pub(in crate::kafka) async fn list(
     request: &KafkaRequest,
     mut ticket: Ticket,
 ) -> HandlerResult {
-    let body: ListGroupsRequest<'_> = request.message()?;
+    let body: ListGroupsRequest<'_> = request.message_paced().await?;
     let states = body.states_filter.iter().map(str::to_owned).collect_paced().await.into();
     let kinds = body.types_filter.iter().map(str::to_owned).collect_paced().await.into();
     let ask = |room| list_groups(&connection.groups, &states, &kinds, room);
@@ -161,7 +161,7 @@ pub(in crate::kafka) async fn delete(
     request: &KafkaRequest,
     ticket: Ticket,
 ) -> HandlerResult {
-    let body: DeleteGroupsRequest<'_> = request.message()?;
+    let body: DeleteGroupsRequest<'_> = request.message_paced().await?;
     let mut results = Vec::with_capacity(body.groups_names.len());
     for group_id in &body.groups_names {
         pace().await;

@@ -18,7 +18,7 @@ use ouzel_protocol::{PartitionIndex, TopicId};
 use ouzel_runtime::{pace, remote_oneshot};
 
 use super::commit_plan::CommitPlan;
-use super::{EncodeResult, Frame, at_group, encode_codes};
+use super::{EncodeResult, Frame, at_group, encode_codes, encode_response};
 use crate::change_log::Requester;
 use crate::groups::errors;
 use crate::groups::{CoordinatorRef, offsets_topic};
@@ -101,7 +101,7 @@ pub(in crate::kafka) async fn commit(
     request: &KafkaRequest,
     ticket: Ticket,
 ) -> HandlerResult {
-    let body: OffsetCommitRequest<'_> = request.message()?;
+    let body: OffsetCommitRequest<'_> = request.message_paced().await?;
     let refused = |frame: &Frame, error| commit_response(frame, std::iter::repeat(error));
     let checked = CheckedTopics::of(connection, body.topics.iter().map(|topic| (topic.name, topic.topic_id))).await;
     let checksum = crc32c(body.group_id.as_bytes());
@@ -148,7 +148,7 @@ async fn commit_here(
     checked: CheckedTopics,
     committed: impl FnOnce(&[TopicOutcomes]),
 ) -> EncodeResult {
-    let request: OffsetCommitRequest<'_> = frame.message()?;
+    let request: OffsetCommitRequest<'_> = frame.message_paced().await?;
     let image = coordinator.state().topics.image();
     let topics_by = TopicNaming::of(frame.version, IDS_FROM);
     let mut plan = CommitPlan::default();
@@ -217,7 +217,7 @@ pub(in crate::kafka) async fn delete(
     request: &KafkaRequest,
     ticket: Ticket,
 ) -> HandlerResult {
-    let body: OffsetDeleteRequest<'_> = request.message()?;
+    let body: OffsetDeleteRequest<'_> = request.message_paced().await?;
     if offsets_topic(&connection.state).is_none() {
         let error_code = KafkaError::GROUP_ID_NOT_FOUND;
         return ticket.respond(connection, &OffsetDeleteResponse { error_code, ..OffsetDeleteResponse::default() });
@@ -234,7 +234,7 @@ async fn delete_here(
     checked: CheckedTopics,
     requester: Requester,
 ) -> EncodeResult {
-    let request: OffsetDeleteRequest<'_> = frame.message()?;
+    let request: OffsetDeleteRequest<'_> = frame.message_paced().await?;
     let mut outcomes = Vec::new();
     let mut refusal = None;
     for topics in deletion_events(&request, &checked).await {
@@ -259,6 +259,16 @@ async fn delete_here(
     }
 
     let image = coordinator.state().topics.image();
+    encode_response(&coordinator, &frame, move |frame| delete_response(frame, &image, &checked, &outcomes)).await
+}
+
+fn delete_response(
+    frame: &Frame,
+    image: &MetadataImage,
+    checked: &CheckedTopics,
+    outcomes: &[TopicOutcomes],
+) -> EncodeResult {
+    let request: OffsetDeleteRequest<'_> = frame.message()?;
     let mut results = outcomes.iter().flat_map(|topic| &topic.partitions).map(|result| &result.outcome);
     let topics = request.topics.iter().zip(&checked.allowed).map(|(topic, is_allowed)| {
         let count = image.topic_named(topic.name).map_or(0, |known| known.partitions.len() as i32);
@@ -273,8 +283,7 @@ async fn delete_here(
         });
         OffsetDeleteTopicResponse { name: topic.name, partitions: partitions.collect() }
     });
-    let topics = topics.collect_paced().await.into();
-    frame.response(&OffsetDeleteResponse { topics, ..OffsetDeleteResponse::default() })
+    frame.response(&OffsetDeleteResponse { topics: topics.collect(), ..OffsetDeleteResponse::default() })
 }
 
 /// Cuts the allowed topics of a request into events, at least one.

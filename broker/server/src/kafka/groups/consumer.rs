@@ -40,7 +40,7 @@ pub(in crate::kafka) async fn heartbeat(
     request: &KafkaRequest,
     ticket: Ticket,
 ) -> HandlerResult {
-    let body: ConsumerGroupHeartbeatRequest<'_> = request.message()?;
+    let body: ConsumerGroupHeartbeatRequest<'_> = request.message_paced().await?;
     if let Err(Denial { message, .. }) = authorize_subscription(connection, &body).await {
         let error_code = KafkaError::TOPIC_AUTHORIZATION_FAILED;
         let response =
@@ -135,7 +135,7 @@ pub(in crate::kafka) async fn describe(
     request: &KafkaRequest,
     mut ticket: Ticket,
 ) -> HandlerResult {
-    let body: ConsumerGroupDescribeRequest<'_> = request.message()?;
+    let body: ConsumerGroupDescribeRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     let group_ids = body.group_ids.iter();
     let found = match describe_each(connection, &mut ticket, group_ids, GroupCoordinator::describe_consumer, work_bytes)

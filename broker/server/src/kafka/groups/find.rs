@@ -33,7 +33,7 @@ pub(in crate::kafka) async fn handle(
     request: &KafkaRequest,
     ticket: Ticket,
 ) -> HandlerResult {
-    let body: FindCoordinatorRequest<'_> = request.message()?;
+    let body: FindCoordinatorRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     let keys: Vec<&str> =
         if request.version >= SEVERAL_FROM { body.coordinator_keys.iter().collect() } else { vec![body.key] };

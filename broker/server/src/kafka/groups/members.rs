@@ -12,13 +12,14 @@ use ouzel_protocol::kafka::{
     LeaveGroupRequest, LeaveGroupResponse, LeftMember, SyncGroupRequest, SyncGroupResponse,
 };
 
-use super::{EncodeResult, Frame, GroupResponse, assign_if_due, at_group};
+use super::{EncodeResult, Frame, GroupResponse, assign_if_due, at_group, encode_codes};
 use crate::connection_error::ConnectionError;
 use crate::groups::CoordinatorRef;
 use crate::groups::errors::{self};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::limits::RESPONSE_COPY_COUNT;
+use crate::paced::Paced;
 
 /// First version in which a member gets its id before it joins (KIP-394).
 const ID_FIRST_FROM: i16 = 4;
@@ -34,7 +35,7 @@ pub(in crate::kafka) async fn join(
     request: &KafkaRequest,
     ticket: Ticket,
 ) -> HandlerResult {
-    let body: JoinGroupRequest<'_> = request.message()?;
+    let body: JoinGroupRequest<'_> = request.message_paced().await?;
     at_group(connection, request, ticket, body.group_id, false, join_here, |frame, error| {
         let body: JoinGroupRequest<'_> = frame.message()?;
         join_refused(frame, error, body.member_id)
@@ -120,7 +121,7 @@ pub(in crate::kafka) async fn sync(
     request: &KafkaRequest,
     ticket: Ticket,
 ) -> HandlerResult {
-    let body: SyncGroupRequest<'_> = request.message()?;
+    let body: SyncGroupRequest<'_> = request.message_paced().await?;
     at_group(connection, request, ticket, body.group_id, false, sync_here, sync_refused).await
 }
 
@@ -197,12 +198,12 @@ pub(in crate::kafka) async fn leave(
     request: &KafkaRequest,
     ticket: Ticket,
 ) -> HandlerResult {
-    let body: LeaveGroupRequest<'_> = request.message()?;
+    let body: LeaveGroupRequest<'_> = request.message_paced().await?;
     at_group(connection, request, ticket, body.group_id, false, leave_here, leave_refused).await
 }
 
 async fn leave_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResult {
-    let request: LeaveGroupRequest<'_> = frame.message()?;
+    let request: LeaveGroupRequest<'_> = frame.message_paced().await?;
     let is_single = frame.version < SEVERAL_LEAVE_FROM;
     let leaving: Vec<LeavingMember<'_>> = if is_single {
         vec![LeavingMember { member_id: request.member_id, instance_id: None }]
@@ -210,7 +211,8 @@ async fn leave_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeRes
         let members = request.members.iter();
         members
             .map(|member| LeavingMember { member_id: member.member_id, instance_id: member.group_instance_id })
-            .collect()
+            .collect_paced()
+            .await
     };
     let left = match coordinator.ask(|groups, now, waiter| groups.leave(now, waiter, request.group_id, &leaving)).await
     {
@@ -224,10 +226,16 @@ async fn leave_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeRes
         // The response has no list of members, only the error of the one member.
         return leave_refused(&frame, left.first().map_or(KafkaError::NONE, |member| code(&member.outcome)));
     }
-    let members = left.iter().map(|member| LeftMember {
-        member_id: member.member_id.as_str(),
-        group_instance_id: member.instance_id.as_ref().map(InstanceId::as_str),
-        error_code: code(&member.outcome),
+    encode_codes(&coordinator, &frame, left.iter().map(|member| code(&member.outcome)), leave_response).await
+}
+
+/// Encodes a response with the next of `codes` for each member of the request.
+fn leave_response(frame: &Frame, codes: impl Iterator<Item = KafkaError>) -> EncodeResult {
+    let request: LeaveGroupRequest<'_> = frame.message()?;
+    let members = request.members.iter().zip(codes).map(|(member, error_code)| LeftMember {
+        member_id: member.member_id,
+        group_instance_id: member.group_instance_id,
+        error_code,
     });
     frame.response(&LeaveGroupResponse { members: members.collect(), ..LeaveGroupResponse::default() })
 }

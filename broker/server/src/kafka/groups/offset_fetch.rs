@@ -69,7 +69,7 @@ pub(in crate::kafka) async fn handle(
     request: &KafkaRequest,
     mut ticket: Ticket,
 ) -> HandlerResult {
-    let body: OffsetFetchRequest<'_> = request.message()?;
+    let body: OffsetFetchRequest<'_> = request.message_paced().await?;
     let topics_by = TopicNaming::of(request.version, IDS_FROM);
     if request.version < SEVERAL_FROM {
         let requested = requested_topics(body.topics.as_ref()).await;
@@ -79,8 +79,9 @@ pub(in crate::kafka) async fn handle(
                 Ok(found) => found,
                 Err(error) => return refuse(connection, request, ticket, error).await,
             };
-        let topics = topic_responses(&topics, partition_error(error, &body, request.version)).await;
-        return ticket.respond(connection, &OffsetFetchResponse { topics, error_code: error, ..Default::default() });
+        let rows = topic_responses(&topics, partition_error(error, &body, request.version));
+        let head = |topics| OffsetFetchResponse { topics, error_code: error, ..Default::default() };
+        return ticket.respond_paced(connection, rows, head).await;
     }
     let mut found = Vec::with_capacity(body.groups.len());
     for group in &body.groups {
@@ -95,15 +96,14 @@ pub(in crate::kafka) async fn handle(
             }
         }
     }
-    let mut groups = Vec::with_capacity(found.len());
-    for (group, (topics, error)) in body.groups.iter().zip(&found) {
-        let topics = topic_responses(topics, partition_error(*error, &body, request.version)).await;
-        groups.push(OffsetFetchGroupResponse { group_id: group.group_id, topics, error_code: *error });
-        pace().await;
+    let mut writer = ticket.begin_rows(found.len(), |groups| OffsetFetchResponse { groups, ..Default::default() })?;
+    for (group, (topics, error_code)) in body.groups.iter().zip(found) {
+        let rows = topic_responses(&topics, partition_error(error_code, &body, request.version));
+        let row = |topics| OffsetFetchGroupResponse { group_id: group.group_id, topics, error_code };
+        ticket.push_nested(&mut writer, rows, row).await?;
+        topics.into_iter().for_each_paced(drop).await;
     }
-    ticket
-        .respond_paced(connection, groups.into_iter(), |groups| OffsetFetchResponse { groups, ..Default::default() })
-        .await
+    ticket.respond_rows(connection, writer)
 }
 
 /// Cuts the wanted topics of a group into pieces that its coordinator reads in one turn each. A row with more
@@ -321,12 +321,12 @@ fn partition_error(error: KafkaError, request: &OffsetFetchRequest<'_>, version:
     (error.is_none() || error.is_retriable() || version < WHOLE_ERROR_FROM).then_some(error)
 }
 
-async fn topic_responses(
+fn topic_responses(
     topics: &[FetchedTopic],
     error: Option<KafkaError>,
-) -> Array<'_, OffsetFetchTopicResponse<'_>> {
-    let Some(error) = error else { return Array::EMPTY };
-    topics.iter().map(|topic| topic_response(topic, error)).collect_paced().await.into()
+) -> impl ExactSizeIterator<Item = OffsetFetchTopicResponse<'_>> {
+    let (count, error) = error.map_or((0, KafkaError::NONE), |error| (topics.len(), error));
+    topics.iter().take(count).map(move |topic| topic_response(topic, error))
 }
 
 fn topic_response(topic: &FetchedTopic, error_code: KafkaError) -> OffsetFetchTopicResponse<'_> {

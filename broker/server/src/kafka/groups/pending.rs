@@ -42,7 +42,7 @@ pub(in crate::kafka) async fn commit(
     request: &KafkaRequest,
     ticket: Ticket,
 ) -> HandlerResult {
-    let body: TxnOffsetCommitRequest<'_> = request.message()?;
+    let body: TxnOffsetCommitRequest<'_> = request.message_paced().await?;
     let allowed = async {
         check_id(connection, Operation::Write, body.transactional_id)?;
         let allowed = connection.gate.authorizer().check(Operation::Read, Resource::group(body.group_id));
@@ -71,7 +71,7 @@ async fn commit_here(
     producer: ProducerIdentity,
     checked: CheckedTopics,
 ) -> EncodeResult {
-    let request: TxnOffsetCommitRequest<'_> = frame.message()?;
+    let request: TxnOffsetCommitRequest<'_> = frame.message_paced().await?;
     let image = coordinator.state().topics.image();
     let topics_by = TopicNaming::of(frame.version, IDS_FROM);
     let mut plan = CommitPlan::default();

@@ -45,7 +45,7 @@ pub(in crate::kafka) async fn describe(
     request: &KafkaRequest,
     mut ticket: Ticket,
 ) -> HandlerResult {
-    let body: DescribeTransactionsRequest<'_> = request.message()?;
+    let body: DescribeTransactionsRequest<'_> = request.message_paced().await?;
     let mut states = Vec::with_capacity(body.transactional_ids.len());
     for id in &body.transactional_ids {
         let state = state_of(connection, &ticket, id).await;
@@ -151,7 +151,7 @@ pub(in crate::kafka) async fn list(
     request: &KafkaRequest,
     mut ticket: Ticket,
 ) -> HandlerResult {
-    let body: ListTransactionsRequest<'_> = request.message()?;
+    let body: ListTransactionsRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     let refused = |error_code| ListTransactionsResponse { error_code, ..ListTransactionsResponse::default() };
     let pattern = body.transactional_id_pattern.filter(|text| !text.is_empty());
@@ -280,7 +280,7 @@ pub(in crate::kafka) async fn abort(
     request: &KafkaRequest,
     ticket: Ticket,
 ) -> HandlerResult {
-    let body: WriteTxnMarkersRequest<'_> = request.message()?;
+    let body: WriteTxnMarkersRequest<'_> = request.message_paced().await?;
     let mut markers = Vec::with_capacity(body.markers.len());
     for marker in &body.markers {
         let error = code(abort_one(connection, request, &marker).await);
