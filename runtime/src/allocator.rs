@@ -8,7 +8,7 @@ use std::ffi::c_void;
 use std::ptr;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::buf::ALIGN;
+use crate::buf::{ALIGN, discard_pages};
 
 /// Largest block of the inner allocator. The buffers of ordinary requests are smaller, so they need no fresh pages.
 const INNER_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -39,21 +39,6 @@ pub fn set_memory_tight(is_tight: bool) {
     if IS_TIGHT.swap(is_tight, Ordering::Relaxed) != is_tight {
         // SAFETY: the call takes no pointers. If it fails, the kernel only goes on making huge pages.
         unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, libc::c_ulong::from(is_tight), UNUSED, UNUSED, UNUSED) };
-    }
-}
-
-/// Returns the whole pages of a block to the kernel.
-///
-/// # Safety
-/// The caller owns the block, and nobody reads its content again.
-pub(crate) unsafe fn discard_pages(block: *mut u8, bytes: usize) {
-    // SAFETY: `sysconf` reads no memory of the caller.
-    let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
-    let before = block.align_offset(page_bytes);
-    let bytes = bytes.saturating_sub(before) / page_bytes * page_bytes;
-    if bytes > 0 && !cfg!(miri) {
-        // SAFETY: the range has only whole pages inside the block. If the call fails, the pages only stay.
-        unsafe { libc::madvise(block.add(before).cast(), bytes, libc::MADV_DONTNEED) };
     }
 }
 

@@ -9,7 +9,6 @@ use std::ptr::NonNull;
 
 use bytes::Bytes;
 
-use crate::allocator::discard_pages;
 use crate::tail::SharedSlice;
 
 /// Alignment, in bytes, of every direct transfer: memory, file offset and length.
@@ -235,5 +234,20 @@ impl Deref for WriteBuf {
 impl From<AlignedBuf> for Bytes {
     fn from(buf: AlignedBuf) -> Self {
         Bytes::from(SharedSlice::from(buf))
+    }
+}
+
+/// Returns the whole pages of a block to the kernel.
+///
+/// # Safety
+/// The caller owns the block, and nobody reads its content again.
+pub(crate) unsafe fn discard_pages(block: *mut u8, bytes: usize) {
+    // SAFETY: `sysconf` reads no memory of the caller.
+    let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
+    let before = block.align_offset(page_bytes);
+    let bytes = bytes.saturating_sub(before) / page_bytes * page_bytes;
+    if bytes > 0 && !cfg!(miri) {
+        // SAFETY: the range has only whole pages inside the block. If the call fails, the pages only stay.
+        unsafe { libc::madvise(block.add(before).cast(), bytes, libc::MADV_DONTNEED) };
     }
 }

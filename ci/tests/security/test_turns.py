@@ -1,5 +1,6 @@
 """No client decides how long a task keeps its shard, and work ends with its connection (rules T4 to T6)."""
-import math
+import collections
+import functools
 import re
 import time
 
@@ -17,29 +18,65 @@ pytestmark = pytest.mark.xdist_group("turns")
 USER, PREFIX = "tenant", "own-"
 # The longest turn that passes, in CPU time. Decision 63 says why it is above the 10 ms of a stall.
 TURN_MS_MAX = {"release": 50, "dev": 1000}
-# The requests that do the same work when they are sent again. Their long turn counts only if it repeats (decision 63).
-REPEATABLE = r"(native )?(Produce|Fetch|Metadata|OffsetFetch|OffsetForLeaderEpoch|FindCoordinator|List\w+|\w*Describe\w*):"
+# A turn is as long as the shortest of up to this many measurements, each on a node of its own (decision 63).
+MEASUREMENT_COUNT_MAX = 3
 WITHIN_S = 120
 LOGIN_REQUEST_COUNT_MAX = 10
 
+Turn = collections.namedtuple("Turn", "ms task request")
 
-@pytest.fixture(scope="module")
-def node(module_testbed):
+
+class MeasuredNode:
     """A secured node that logs every stall, with the memory for the largest requests."""
-    stage = module_testbed.enter_context(stages.Stage(module_testbed.binary, module_testbed.directory, module_testbed.installed))
-    settings = {"memory.bytes.max": "1GiB", "group.initial.rebalance.delay.ms": 0}
-    return stage.node(shards=2, settings=settings, extra=("--log-level", "info,ouzel_runtime=debug"))
+
+    def __init__(self, stage, name):
+        settings = {"memory.bytes.max": "1GiB", "group.initial.rebalance.delay.ms": 0}
+        self.node = stage.node(name, shards=2, settings=settings, extra=("--log-level", "info,ouzel_runtime=debug"))
+        self.scope = costly.Scope(PREFIX)
+        self.results = []
+
+        add_user(self.node, USER)
+        with connections.log_in(self.node, USER) as connection:
+            self.scope.create_topics(connection)
+            connection.request("FindCoordinator", 3, Key=PREFIX + "group")
+            assert until(True, lambda: self.scope.init_producer(connection), WITHIN_S)
+
+    def measure(self, history):
+        """Sends the requests of those APIs that this node has not had. Returns the longest turns of the last API."""
+        for requests, api in history[len(self.results):]:
+            with open(self.node.log, errors="replace") as log:
+                log.read()
+                self.results.append([longest_turn(self.node, log, request) for request in requests(api, self.scope)])
+        return self.results[-1]
 
 
 @pytest.fixture(scope="module")
-def scope(node):
-    add_user(node, USER)
-    scope = costly.Scope(PREFIX)
-    with connections.log_in(node, USER) as connection:
-        scope.create_topics(connection)
-        connection.request("FindCoordinator", 3, Key=PREFIX + "group")
-        assert until(True, lambda: scope.init_producer(connection), WITHIN_S)
-    return scope
+def measured_node(module_testbed):
+    """A function that returns the node with a number, and starts it if necessary."""
+    stage = module_testbed.enter_context(stages.Stage(module_testbed.binary, module_testbed.directory, module_testbed.installed))
+    return functools.cache(lambda number: MeasuredNode(stage, f"node-{number}"))
+
+
+@pytest.fixture(scope="module")
+def node(measured_node):
+    return measured_node(0).node
+
+
+@pytest.fixture(scope="module")
+def long_turns(measured_node, options):
+    """A function that sends the requests of an API, and returns the turns that exceed the limit on every node."""
+    history = []
+
+    def find(requests, api):
+        history.append((requests, api))
+        measurements = []
+        for number in range(MEASUREMENT_COUNT_MAX):
+            measurements.append(measured_node(number).measure(history))
+            found = [turn for turn in map(min, zip(*measurements)) if turn.ms > TURN_MS_MAX[options.profile]]
+            if not found:
+                break
+        return found
+    return find
 
 
 def add_user(node, user):
@@ -69,7 +106,7 @@ def test_a_connection_gets_ten_requests_before_its_login(node, kind):
 
 
 @pytest.mark.parametrize("end", ["delete", pytest.param("close", marks=pytest.mark.slow)])
-def test_work_ends_with_its_connection_or_its_user(node, scope, end):
+def test_work_ends_with_its_connection_or_its_user(node, end):
     add_user(node, end)
     # Compressing these batches takes minutes.
     partitions = [{"Records": costly_batches.two_letters(1 << 20, "lz4")}] * 500
@@ -95,14 +132,14 @@ def worker_s(node):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("api", costly.NATIVE)
-def test_the_costliest_native_requests_take_short_turns(node, scope, options, api):
-    assert not long_turns(node, costly.of_native(api, scope), TURN_MS_MAX[options.profile])
+def test_the_costliest_native_requests_take_short_turns(long_turns, api):
+    assert not long_turns(costly.of_native, api)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("api", costly.VERSIONS)
-def test_the_costliest_requests_take_short_turns(node, scope, options, api):
-    assert not long_turns(node, costly.of_kafka(api, scope), TURN_MS_MAX[options.profile])
+def test_the_costliest_requests_take_short_turns(long_turns, api):
+    assert not long_turns(costly.of_kafka, api)
 
 
 def test_the_log_has_each_stall_that_the_metrics_count(node):
@@ -111,32 +148,15 @@ def test_the_log_has_each_stall_that_the_metrics_count(node):
     assert node.metric("ouzel_shard_longest_turn_seconds") > 0
 
 
-def long_turns(node, requests, turn_ms_max):
-    """Sends requests, each of which must get a response. Returns the longest turn of each one that exceeds the limit."""
-    found = {}
-    with open(node.log, errors="replace") as log:
-        log.read()
-        for request in requests:
-            turn_ms, task = longest_turn(node, log, request)
-            if turn_ms_max < turn_ms < math.inf and re.match(REPEATABLE, request.name):
-                turn_ms, task = longest_turn(node, log, request)
-            if turn_ms > turn_ms_max:
-                found[request.name] = turn_ms, task
-    return found
-
-
 def longest_turn(node, log, request):
-    """Sends a request. Returns the milliseconds and the task of its longest stall, which is endless without a response."""
+    """Sends a request, which must get a response. Returns its longest stall."""
     before_s = node.cpu_s()
     with connections.log_in(node, USER, request.kind, within_s=WITHIN_S) as connection:
-        try:
-            response = request.send(connection)
-        except ConnectionError:
-            return math.inf, "no response"
+        response = request.send(connection)
 
     turn_ms, task = max(stalls(log.read()), default=(0, ""))
     print(f"{request.name}: {node.cpu_s() - before_s:.2f} s of CPU, {outcome(request, response)}; longest stall {turn_ms} ms {task}")
-    return turn_ms, task
+    return Turn(turn_ms, task, request.name)
 
 
 def outcome(request, response):

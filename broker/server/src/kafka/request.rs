@@ -17,6 +17,7 @@ use crate::change_log::Requester;
 use crate::connection::request::RequestResources;
 use crate::connection_error::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
+use crate::limits::TEXT_COPY_COUNT;
 use crate::paced::{pace_at, pace_bytes};
 use crate::shard::hold::Hold;
 use crate::shard::work_memory::OverBudget;
@@ -201,7 +202,9 @@ impl Ticket {
         head: impl FnOnce(Array<'a, T>) -> M,
     ) -> Result<RowWriter, ConnectionError> {
         let Header { api, version, correlation_id, .. } = self.header;
-        RowWriter::begin((version, correlation_id), 0, count, head).map_err(|error| unspeakable(api, &error))
+        // Rows repeat the strings of the request, and a buffer that grows is copied in one turn.
+        let capacity = self.resources.work.used_bytes() / TEXT_COPY_COUNT;
+        RowWriter::begin((version, correlation_id), capacity, count, head).map_err(|error| unspeakable(api, &error))
     }
 
     /// Writes a row with rows of its own, while other tasks run in between. `row` puts the array of `inner` into it.

@@ -408,7 +408,7 @@ async fn check_whole(
     let is_unpacked_whole = recompression.is_some()
         || rules.compaction.is_some()
         || (header.magic == Magic::Native && header.codec() != Ok(Codec::None));
-    if is_unpacked_whole && unpacked_bytes > state.work.request_bytes_max() {
+    if is_unpacked_whole && unpacked_bytes > state.work.unpacked_bytes_max() {
         return Err(ErrorCode::MessageTooLarge);
     }
     // Only now are the records known to be valid, and their decompressed size to be within the limits.

@@ -105,7 +105,7 @@ impl PartitionAppend {
                 "the batch has {bytes} bytes, and is too large for topic {name} after unpacking or recompression: this \
                  broker holds up to {} bytes of a batch unpacked, which follows from memory.bytes.max, and stores up \
                  to {}; send smaller batches",
-                state.work.request_bytes_max().min(DECOMPRESSED_BYTES_MAX),
+                state.work.unpacked_bytes_max().min(DECOMPRESSED_BYTES_MAX),
                 limit.min(state.batch_bytes_max())
             ),
             ErrorCode::InvalidTopic => format!("topic {name} is internal, and only the broker writes to it"),

@@ -53,9 +53,13 @@ pub(crate) async fn change_all(state: &ShardState, requester: &Requester, comman
 /// `limits::CHANGE_COUNT_MAX` commands share one commit and one publication.
 async fn propose_all(state: &ShardState, commands: Vec<Command>) -> Vec<Outcome> {
     let checks: Vec<_> = commands.iter().map(|command| forming::check(state, command)).collect_paced().await;
-    let passed = commands.into_iter().zip(&checks).filter_map(|(command, check)| check.is_ok().then_some(command));
-    let mut outcomes = send_to_controller(state, passed.collect()).await.into_iter();
-    checks.into_iter().map(|check| check.and_then(|()| outcomes.next().expect("each command has an outcome"))).collect()
+    let mut passed = Vec::with_capacity(commands.len());
+    let checked = commands.into_iter().zip(&checks);
+    checked.for_each_paced(|(command, check)| passed.extend(check.is_ok().then_some(command))).await;
+
+    let mut outcomes = send_to_controller(state, passed).await.into_iter();
+    let mut next_outcome = || outcomes.next().expect("each command has an outcome");
+    checks.into_iter().map(|check| check.and_then(|()| next_outcome())).collect_paced().await
 }
 
 async fn send_to_controller(state: &ShardState, commands: Vec<Command>) -> Vec<Outcome> {

@@ -62,6 +62,11 @@ pub(crate) struct WorkGrant {
 }
 
 impl WorkGrant {
+    /// Returns the bytes that the request has claimed.
+    pub(crate) fn used_bytes(&self) -> usize {
+        self.used
+    }
+
     /// Releases all but the memory of an encoded response of `bytes`. Returns the bytes that the grant does not cover.
     pub(crate) fn keep(&mut self, bytes: usize) -> usize {
         self.turn = None;
@@ -113,7 +118,7 @@ impl Drop for Excess {
 pub(crate) struct WorkMemory {
     shard: Shard,
     budget: WorkBudget,
-    request_bytes_max: Cell<usize>,
+    scale: Cell<MemoryScale>,
     small: FairSemaphore,
     large: FairSemaphore,
     turn: FairSemaphore,
@@ -134,7 +139,7 @@ impl WorkMemory {
         Self {
             shard: shard.clone(),
             budget,
-            request_bytes_max: Cell::new(budget.request_bytes_max(MemoryScale::FULL)),
+            scale: Cell::new(MemoryScale::FULL),
             small: FairSemaphore::new(budget.small_bytes, budget.reserve_bytes),
             large: FairSemaphore::new(budget.large_bytes, budget.reserve_bytes),
             turn: FairSemaphore::new(1, 0),
@@ -149,12 +154,18 @@ impl WorkMemory {
 
     /// Returns the most bytes that one request may have.
     pub(crate) fn request_bytes_max(&self) -> usize {
-        self.request_bytes_max.get()
+        self.budget.request_bytes_max(self.scale.get())
+    }
+
+    /// Returns the most bytes of a new batch that a codec may hold unpacked. They come on top of the work memory, so
+    /// large state halves them.
+    pub(crate) fn unpacked_bytes_max(&self) -> usize {
+        if self.scale.get() == MemoryScale::FULL { self.request_bytes_max() } else { self.request_bytes_max() / 2 }
     }
 
     /// Scales the memory of one request, and that of several requests of one principal. Earlier grants stay.
     pub(crate) fn set_scale(&self, scale: MemoryScale) {
-        self.request_bytes_max.set(self.budget.request_bytes_max(scale));
+        self.scale.set(scale);
         self.small.set_concurrent_max(scale.of(self.budget.small_bytes));
         self.large.set_concurrent_max(scale.of(self.budget.large_bytes));
     }
