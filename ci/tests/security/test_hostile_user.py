@@ -28,7 +28,11 @@ CALM_LOAD = 0.1
 
 @pytest.fixture
 def cluster(stage):
-    cluster = stage.cluster(settings=SETTINGS)
+    return start_cluster(stage, "attacked")
+
+
+def start_cluster(stage, name):
+    cluster = stage.cluster(name=name, settings=SETTINGS)
     for user, prefix in ((USER, PREFIX), (VICTIM, VICTIM)):
         stage.create_user(cluster, user)
         cluster.run("acl", "add", "--user", user, "--preset", "producer", "--topic-prefix", prefix, "--transactional-id-prefix", prefix)
@@ -84,7 +88,9 @@ def test_a_hostile_user_does_not_hurt_the_pipeline_of_another(testbed, stage, cl
     assert max(peaks) <= MEMORY_BYTES
 
     if options.long:
-        report_honest_load(cluster, settings, (received_bytes(cluster) - bytes_before) // seconds, attacked)
+        bytes_per_s = (received_bytes(cluster) - bytes_before) // seconds
+        cluster.stop()
+        report_honest_load(stage, bytes_per_s, attacked)
 
 
 def fill_tables(testbed, cluster, scope):
@@ -116,8 +122,12 @@ def start_pipelines(settings, seconds):
             return count
 
 
-def report_honest_load(cluster, settings, bytes_per_s, attacked):
+def report_honest_load(stage, bytes_per_s, attacked):
     """Prints the latency of a pipeline beside a producer that sends as many bytes as the attacker did."""
+    # The attacked cluster still has full tables, which slow it down.
+    cluster = start_cluster(stage, "honest")
+    settings = stage.librdkafka(cluster, VICTIM)
+
     with concurrent.futures.ThreadPoolExecutor() as pool:
         load = pool.submit(cluster.run, "bench", "produce", "--record-bytes", 1000, "--rate", bytes_per_s // 1000, "--seconds", HONEST_S,
                            "--warmup-wraps", 0, within_s=HONEST_S + WITHIN_S)

@@ -117,8 +117,10 @@ def leader_of(cluster):
 
 
 def plant_password(cluster, user):
+    """Returns the leader's first response. The leader may end the stranger's link before it responds."""
     leader = leader_of(cluster)
-    return peer_port.set_password(leader, cluster.others(leader)[0], user)
+    responses = (peer_port.set_password(leader, cluster.others(leader)[0], user) for _ in range(10))
+    return next(filter(None, responses), None)
 
 
 def check_permissive(node):

@@ -1,6 +1,7 @@
 """No client decides how long a task keeps its shard, and work ends with its connection (rules T4 to T6)."""
 import collections
 import functools
+import pathlib
 import re
 import time
 
@@ -17,7 +18,8 @@ pytestmark = pytest.mark.xdist_group("turns")
 
 USER, PREFIX = "tenant", "own-"
 # The longest turn that passes, in CPU time. Decision 63 says why it is above the 10 ms of a stall.
-TURN_MS_MAX = {"release": 50, "dev": 1000}
+TURN_MS_MAX = 50
+DEBUG_TURN_MS_MAX = 1000
 # A turn is as long as the shortest of up to this many measurements, each on a node of its own (decision 63).
 MEASUREMENT_COUNT_MAX = 3
 WITHIN_S = 120
@@ -63,8 +65,11 @@ def node(measured_node):
 
 
 @pytest.fixture(scope="module")
-def long_turns(measured_node, options):
+def long_turns(measured_node, module_testbed):
     """A function that sends the requests of an API, and returns the turns that exceed the limit on every node."""
+    # ci/full tests the release binary with the other programs of the profile `dev`.
+    is_debug = pathlib.Path(module_testbed.binary).parent.name == "debug"
+    turn_ms_max = DEBUG_TURN_MS_MAX if is_debug else TURN_MS_MAX
     history = []
 
     def find(requests, api):
@@ -72,7 +77,7 @@ def long_turns(measured_node, options):
         measurements = []
         for number in range(MEASUREMENT_COUNT_MAX):
             measurements.append(measured_node(number).measure(history))
-            found = [turn for turn in map(min, zip(*measurements)) if turn.ms > TURN_MS_MAX[options.profile]]
+            found = [turn for turn in map(min, zip(*measurements)) if turn.ms > turn_ms_max]
             if not found:
                 break
         return found
