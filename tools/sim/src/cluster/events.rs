@@ -24,6 +24,9 @@ const EXPLAINED_BY_LOSS: &str = "a sound copy";
 /// Parts of the errors that damaged files cause.
 const EXPLAINED_BY_DAMAGE: [&str; 5] =
     ["damaged journal", "the metadata log", "acknowledged records are", "records may be lost", "may have lost writes"];
+/// The event of a lost commit. If that commit had released a direct write, the segment may be deleted already.
+const DISCARDED_COMMIT: &str = "damaged journal commit discarded: only other replicas have its records";
+const EXPLAINED_BY_DISCARDED_COMMIT: &str = "an entry of a replica set is damaged in its segment";
 /// The event of an operator's mistake.
 pub(super) const MISTAKE: &str = "mistake made";
 /// The messages with which a node ends.
@@ -102,6 +105,7 @@ impl<S: Subscriber> Layer<S> for Log {
         let is_explained = || {
             EXPLAINED.iter().any(has)
                 || (IS_DAMAGED.get() && EXPLAINED_BY_DAMAGE.iter().any(has))
+                || (counted(DISCARDED_COMMIT) > 0 && has(&EXPLAINED_BY_DISCARDED_COMMIT))
                 || (counted(ROT) > 0 && EXPLAINED_BY_ROT.iter().any(has))
                 || (counted(LOSS) > 0 && has(&EXPLAINED_BY_LOSS))
         };
