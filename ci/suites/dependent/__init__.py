@@ -121,6 +121,8 @@ def documents(steps, _):
 
 
 def packages(steps, _):
+    # The client gets the protocol from a temporary registry, and cargo never compiles a crate of a registry again.
+    steps.step("cargo clean", "cargo", "clean", "--quiet", "--locked", *TARGET, "--package", "ouzel-protocol")
     steps.step("cargo publish --dry-run", "cargo", "publish", "--dry-run", "--allow-dirty", "--locked", *TARGET, *CRATES)
 
 
