@@ -32,7 +32,7 @@ def pytest_collection_modifyitems(config, items):
 
 
 def applies(item, options):
-    if options.short and item.get_closest_marker("slow"):
+    if options.short and (item.get_closest_marker("slow") or item.get_closest_marker("full")):
         return False
     return all(marker.kwargs["condition"](options) for marker in item.iter_markers("only_if"))
 
