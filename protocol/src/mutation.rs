@@ -85,6 +85,8 @@ pub enum Mutation {
     TombstoneLeavesEarly,
     /// A leader with a lease asks no majority before it says where a log ends (rule G22).
     LeaseAsConfirmation,
+    /// A leader serves reads before it has applied the entries that its followers may show (rule G22).
+    ReadBeforeApply,
     /// A leader never slows its producers for a follower that catches up (rule G24).
     CatchUpWithoutBrake,
     /// A leader waits for such a follower however slow it is (rule G24).

@@ -70,6 +70,7 @@ impl Simulator {
             | Mutation::SecondCluster
             | Mutation::HistoryNotChecked
             | Mutation::LeaseAsConfirmation
+            | Mutation::ReadBeforeApply
             | Mutation::DeletionByStaleMetadata
             | Mutation::DamageSentAsGap
             | Mutation::RepairWithoutCopy

@@ -35,7 +35,7 @@ pub(crate) async fn ends(state: &ShardState, requests: &[(PartitionRef, LeaderEp
 }
 
 async fn end(state: &ShardState, hold: Hold, at: PartitionRef, epoch: LeaderEpoch) -> Result<EpochEnd, ErrorCode> {
-    let partition = hold.confirmed(state, at).await?;
+    let partition = hold.current(state, at).await?;
     let id = partition.partition_id;
     let current = partition.leader_epoch;
     let code = |error: StorageError| error_map::of_storage(&error);

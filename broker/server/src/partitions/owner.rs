@@ -103,7 +103,7 @@ async fn offset_one(
     at: PartitionRef,
     spec: OffsetSpec,
 ) -> Result<OffsetOutcome, ErrorCode> {
-    let partition = hold.confirmed(state, at).await?;
+    let partition = hold.current(state, at).await?;
     let found = offset_in(state, partition, spec, isolation).await;
     state.topics.check_still_owned(at, partition)?;
     let (offset, timestamp) = found?;
@@ -167,7 +167,7 @@ async fn delete_records_of(
     to: Option<Offset>,
 ) -> Result<Offset, ErrorCode> {
     // Without a confirmation, the high watermark may be an old one.
-    hold.confirmed(state, at).await?;
+    hold.current(state, at).await?;
     let (partition, topic) = state.topics.owned_with_topic(at)?;
     if topic.is_internal() {
         return Err(ErrorCode::InvalidTopic);

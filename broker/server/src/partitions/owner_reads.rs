@@ -94,7 +94,7 @@ pub(crate) fn try_read(
     pieces: &mut Vec<SharedSlice>,
 ) -> Option<ReadOutcome> {
     let (partition, is_follower) = match state.readable(request.at) {
-        Ok(led) if rack.preferred(state, &led).is_some() => return None,
+        Ok(led) if rack.preferred(state, &led).is_some() || state.trailing_replica(&led).is_some() => return None,
         Ok(led) => (led, false),
         Err(_) => (rack.followed(state, request.at)?, true),
     };
@@ -284,9 +284,17 @@ fn with_records(
 /// Returns a partition that this shard leads, and whose end it may name to this request.
 async fn led(state: &ShardState, hold: Hold, request: &ReadRequest) -> Result<Partition, ErrorCode> {
     let partition = hold.leased(state, request.at).await?;
+    hold.until_applied(state, request.at, partition).await?;
+    let lacks_offset = |id| state.store.offsets(id).is_ok_and(|own| request.offset > own.high_watermark);
+    if !lacks_offset(partition.partition_id) {
+        return Ok(partition);
+    }
+
     // A successor may have this offset, and the refusal would make the consumer reset its position (rule G22).
-    if state.store.offsets(partition.partition_id).is_ok_and(|own| request.offset > own.high_watermark) {
-        return hold.confirmed(state, request.at).await;
+    let partition = hold.current(state, request.at).await?;
+    let is_stuck = state.store.refuses_appends() && state.trailing_replica(&partition).is_some();
+    if is_stuck && lacks_offset(partition.partition_id) {
+        return Err(ErrorCode::NotLeader);
     }
     Ok(partition)
 }

@@ -33,6 +33,24 @@ impl LocalReplica {
         false
     }
 
+    /// Returns whether this replica has applied every entry that it knows to be committed.
+    pub(crate) fn is_current(&self) -> bool {
+        self.state().applied() >= self.state().committed() || Mutation::ReadBeforeApply.is_active()
+    }
+
+    /// Waits until the entries that are committed now are applied. A full disk ends the wait, because it must stop
+    /// neither reads nor deletions. Returns false if this replica does not lead any more, or at the deadline.
+    /// Cancel-safe.
+    pub(crate) async fn becomes_current(&self, deadline: Instant) -> bool {
+        let committed = self.state().committed();
+        while self.state().applied() < committed && !self.store.refuses_appends() {
+            if self.role() != Role::Leading || timeout_at(&self.shard, deadline, self.moved.notified()).await.is_err() {
+                return false;
+            }
+        }
+        true
+    }
+
     /// Returns the bytes of this replica that wait for the link to a node.
     pub(super) fn waiting_bytes(&self, node: NodeId) -> usize {
         self.links.borrow().get(&node).map_or(0, |link| link.waiting_bytes(self.config.set))

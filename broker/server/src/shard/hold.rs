@@ -64,6 +64,27 @@ impl Hold {
         }
     }
 
+    /// Does the same as [`Self::confirmed`], and then as [`Self::until_applied`].
+    pub(crate) async fn current(self, state: &ShardState, at: PartitionRef) -> Result<Partition, ErrorCode> {
+        let partition = self.confirmed(state, at).await?;
+        self.until_applied(state, at, partition).await?;
+        Ok(partition)
+    }
+
+    /// Waits until the leader shows every record that a follower may have shown (rule G22).
+    pub(crate) async fn until_applied(
+        self,
+        state: &ShardState,
+        at: PartitionRef,
+        led: Partition,
+    ) -> Result<(), ErrorCode> {
+        let Some(replica) = state.trailing_replica(&led) else { return Ok(()) };
+        if !replica.becomes_current(self.begun + HOLD_MAX).await {
+            return Err(ErrorCode::NotLeader);
+        }
+        state.topics.check_still_owned(at, led)
+    }
+
     /// Waits until a follower's copy has reached `offset`. Otherwise only the leader can say whether the offset exists.
     pub(crate) async fn caught_up(self, state: &ShardState, id: PartitionId, offset: Offset) -> Result<(), ErrorCode> {
         let has_offset = || state.store.offsets(id).is_ok_and(|own| offset <= own.high_watermark);

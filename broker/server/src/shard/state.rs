@@ -238,6 +238,11 @@ impl ShardState {
         if has_lease { Ok(partition) } else { Err(ErrorCode::NotLeader) }
     }
 
+    /// Returns this shard's replica of a partition, if it has yet to apply committed entries.
+    pub(crate) fn trailing_replica(&self, partition: &Partition) -> Option<Rc<LocalReplica>> {
+        self.replica(partition.set?).filter(|replica| !replica.is_current())
+    }
+
     /// Returns the size of the largest batch of the cluster, or of this node if it is in none.
     pub(crate) fn batch_bytes_max(&self) -> usize {
         self.topics.largest_batch().map_or(self.size_limits.batch_bytes_max, |largest| largest.bytes)
@@ -293,7 +298,7 @@ impl ShardState {
         let state_bytes = self.state_memory.used_bytes() / self.links.len();
         let scale = MemoryScale::beside_state(state_bytes / self.budget.part_bytes);
         self.memory.follow_state(state_bytes);
-        if self.memory_scale.replace(scale) != scale {
+        if self.memory_scale.get() != scale {
             self.scale_limits(scale);
         }
 
@@ -307,8 +312,20 @@ impl ShardState {
         self.work.set_scale(scale);
         self.replica_pools.scale.set(scale);
         self.store.set_memory_scale(scale);
-        if self.index == ShardIndex(0) {
-            ouzel_runtime::set_memory_tight(scale != MemoryScale::FULL);
+
+        let was_tight = self.memory_scale.replace(scale) != MemoryScale::FULL;
+        let is_tight = scale != MemoryScale::FULL;
+        if self.index == ShardIndex(0) && is_tight != was_tight {
+            ouzel_runtime::set_memory_tight(is_tight);
+            let state_bytes = self.state_memory.used_bytes();
+            if is_tight {
+                tracing::info!(
+                    state_bytes,
+                    "large state lowers the limits of requests and caches: raise memory.bytes.max"
+                );
+            } else {
+                tracing::info!(state_bytes, "requests and caches have their full limits again");
+            }
         }
     }
 
