@@ -55,7 +55,7 @@ def sized(data):
 
 def batch(*values, timestamp=0, producer=(-1, -1, -1), attributes=0):
     """Returns a batch with these values, or pairs of key and value. `producer` is (id, epoch, sequence).
-    docs/formats/batches.md has the layout.
+    docs/internals/formats/batches.md has the layout.
     """
     records = b""
     for index, value in enumerate(values):

@@ -148,7 +148,7 @@ def metadata(root, *flags):
 
 def path_faults(root):
     """Yields the paths in the pages for contributors that match no file."""
-    for name in ("docs/architecture.md", "docs/recipes.md", "docs/testing.md"):
+    for name in ("docs/architecture.md", "docs/internals/recipes.md", "docs/internals/testing.md"):
         if not (root / name).exists():
             yield f"{name} is missing"
             continue
@@ -183,7 +183,7 @@ CASES = [
     ("a path that is gone", "names storage/src/no_such_file.rs",
      "echo 'See `storage/src/no_such_file.rs`.' >> docs/architecture.md"),
     ("a guarantee without a test", "names no test for this guarantee: - No disk fails",
-     "sed -i '/^## Erasure/i - No disk fails.' docs/guarantees.md"),
+     "sed -i '/^## Erasure/i - No disk fails.' docs/reference/guarantees.md"),
     ("a guarantee whose test is gone", "which ci/tests/test_crash.py does not have",
      "sed -i 's/^def test_/def /' ci/tests/test_crash.py"),
     ("a limit that differs from its document", "says that ACL_COUNT_MAX is",

@@ -1,28 +1,28 @@
-"""Checks documents against the code: docs/guarantee-tests.md, docs/cluster-waits.md and docs/limits.md."""
+"""Checks documents against the code: docs/internals/guarantee-tests.md, docs/guides/stuck-operations.md and docs/reference/limits.md."""
 import re
 
 # The limits of state machines. Each count in them bounds a table, unless it is in NO_TABLES.
 LIMIT_FILES = ("broker/core/src/limits.rs", "broker/groups/src/limits.rs", "broker/transactions/src/limits.rs")
 # These bound one request, one record or one slice of work.
 NO_TABLES = {"CONFIG_ENTRY_COUNT_MAX", "ENTRY_RECORD_COUNT_MAX", "MOVE_COUNT_MAX", "PROTOCOL_COUNT_MAX"}
-TEST_LINK = r"\[(\w+)\]\(\.\./(\S+?)\)"
+TEST_LINK = r"\[(\w+)\]\(\.\./\.\./(\S+?)\)"
 
 
 def guarantee_faults(root):
     """Yields the promises without a row in the map, and the rows whose promise or test does not exist."""
-    promises = paragraphs((root / "docs/guarantees.md").read_text().partition("## Known faults")[0].partition("\n## ")[2])
-    rows = re.findall(r'(?m)^\| (".*") \|(.*)\|$', (root / "docs/guarantee-tests.md").read_text())
+    promises = paragraphs((root / "docs/reference/guarantees.md").read_text().partition("## Known faults")[0].partition("\n## ")[2])
+    rows = re.findall(r'(?m)^\| (".*") \|(.*)\|$', (root / "docs/internals/guarantee-tests.md").read_text())
     quotes = [quote for quoted, _ in rows for quote in re.findall(r'"(.*?)"', quoted)]
     for promise in promises:
         if not any(quote in promise for quote in quotes):
-            yield f"docs/guarantee-tests.md names no test for this guarantee: {promise[:80]}"
+            yield f"docs/internals/guarantee-tests.md names no test for this guarantee: {promise[:80]}"
     for quote in quotes:
         if not any(quote in promise for promise in promises):
-            yield f'docs/guarantee-tests.md quotes "{quote}", which docs/guarantees.md does not say'
+            yield f'docs/internals/guarantee-tests.md quotes "{quote}", which docs/reference/guarantees.md does not say'
     for quoted, cell in rows:
         if not re.search(TEST_LINK, cell) and cell.strip() != "no promise":
-            yield f"docs/guarantee-tests.md names no test for {quoted}"
-    for page in ("docs/guarantee-tests.md", "docs/cluster-waits.md"):
+            yield f"docs/internals/guarantee-tests.md names no test for {quoted}"
+    for page in ("docs/internals/guarantee-tests.md", "docs/guides/stuck-operations.md"):
         for name, path in re.findall(TEST_LINK, (root / page).read_text()):
             if not has_test(root / path, name):
                 yield f"{page} names the test {name}, which {path} does not have"
@@ -42,15 +42,15 @@ def has_test(file, name):
 
 
 def limit_faults(root):
-    """Yields the numbers in docs/limits.md that differ from their constants, and the limits that the page lacks."""
+    """Yields the numbers in docs/reference/limits.md that differ from their constants, and the limits that the page lacks."""
     sources = [*root.glob("broker/*/src/**/*.rs"), *root.glob("storage/src/**/*.rs"), root / "protocol/src/kafka/limits.rs"]
     constants = {(name, int(value)) for source in sources
                  for name, value in re.findall(r"const (\w+): \w+ = (\d[\d_]*);", source.read_text())}
-    page = (root / "docs/limits.md").read_text()
+    page = (root / "docs/reference/limits.md").read_text()
     for number, name in re.findall(r"(\d[\d,]*) \(`([A-Z_]+)`\)", page):
         if (name, int(number.replace(",", ""))) not in constants:
-            yield f"docs/limits.md says that {name} is {number}, and the code does not"
+            yield f"docs/reference/limits.md says that {name} is {number}, and the code does not"
     for path in LIMIT_FILES:
         for name in re.findall(r"const (\w+_COUNT_MAX):", (root / path).read_text()):
             if name not in NO_TABLES and f"`{name}`" not in page:
-                yield f"docs/limits.md lacks {name} of {path}; if it bounds no table, add it to NO_TABLES"
+                yield f"docs/reference/limits.md lacks {name} of {path}; if it bounds no table, add it to NO_TABLES"

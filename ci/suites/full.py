@@ -3,7 +3,7 @@ mutations, and the suites against the release binary, also on glommio. Run it af
 before a large change is merged. `--resume` continues a run that was interrupted or has failed.
 
 Installs its tools as ci/test does. The last line is `N passed, N failed, N skipped`. The exit code is 0 only if every
-step ran and passed. See docs/testing.md.
+step ran and passed. See docs/internals/testing.md.
 """
 import dataclasses
 

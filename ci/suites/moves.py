@@ -5,7 +5,7 @@
   drain   the bytes that a drain writes, and its rate beside a direct copy of a file on the same disk
   many    the time until a fourth node has its share of many partitions with records
 
-The last line is `N passed, N failed, N skipped`. docs/benchmarks.md has results.
+The last line is `N passed, N failed, N skipped`. docs/reference/benchmarks.md has results.
 """
 import contextlib
 import functools

@@ -3,7 +3,7 @@ the files of a release, and the tests of all crates on glommio. Then crashes, po
 simulators take turns, with new seeds in each turn.
 
 The sanitizers and the fuzzer need a nightly toolchain. The last line is `N passed, N failed, N skipped`. The exit code
-is 0 only if every step ran and passed. See docs/testing.md.
+is 0 only if every step ran and passed. See docs/internals/testing.md.
 """
 import dataclasses
 import os

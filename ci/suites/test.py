@@ -2,7 +2,7 @@
 crates, the simulators, the README's tour, and short forms of the suites with a real broker. All use the one dev build.
 
 Installs a C compiler (apt-get), the pinned toolchain (rustup) and Kafka's clients when they are missing. The last line
-is `N passed, N failed, N skipped`. The exit code is 0 only if every step ran and passed. See docs/testing.md.
+is `N passed, N failed, N skipped`. The exit code is 0 only if every step ran and passed. See docs/internals/testing.md.
 """
 import os
 

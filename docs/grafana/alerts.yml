@@ -1,4 +1,5 @@
-# Alerts for Prometheus (`rule_files`). See docs/metrics.md for the metrics and docs/operations.md for the remedies.
+# Alerts for Prometheus (`rule_files`). See docs/reference/metrics.md for the metrics and docs/guides/troubleshooting.md
+# for the remedies.
 # A test parses every expression here and checks that its series and labels exist.
 groups:
   - name: ouzel
@@ -23,7 +24,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The broker {{ $labels.instance }} sees a problem in its cluster
-          description: The command `ouzel cluster status` names it; see docs/cluster-health.md.
+          description: The command `ouzel cluster status` names it; see docs/guides/health.md.
       - alert: OuzelPartitionsWithOneCopy
         expr: ouzel_cluster_single_copy_partitions > 0 and ouzel_cluster_nodes >= 3
         for: 10m
@@ -51,7 +52,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The broker {{ $labels.instance }} sees under-replicated partitions
-          description: A replica is down or behind. Stop no other node until it is in sync; see docs/cluster.md.
+          description: A replica is down or behind. Stop no other node until it is in sync; see docs/guides/cluster.md.
       - alert: OuzelMovesBlocked
         expr: ouzel_cluster_moves_blocked > 0
         for: 10m
@@ -79,7 +80,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: The broker {{ $labels.instance }} has damaged segments that are not repaired
-          description: No replica with a sound copy responds, or the disk is full. See the log and docs/cluster-repair.md.
+          description: No replica with a sound copy responds, or the disk is full. See the log and docs/guides/repair.md.
       - alert: OuzelShardSilent
         expr: ouzel_shard_up == 0
         for: 1m
@@ -160,19 +161,19 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: '{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the limit for {{ $labels.table }}'
-          description: Newcomers are refused at the limit. `ouzel cluster status` names the remedy; see docs/limits.md.
+          description: Newcomers are refused at the limit. `ouzel cluster status` names the remedy; see docs/reference/limits.md.
       - alert: OuzelTableRefuses
         expr: increase(ouzel_table_refusals_total{table!="connections"}[10m]) > 0
         labels: { severity: critical }
         annotations:
           summary: '{{ $labels.instance }} refuses clients at its limit for {{ $labels.table }}'
-          description: See "A full table" in docs/operations.md.
+          description: See "A full table" in docs/guides/capacity.md.
       - alert: OuzelProducersForgotten
         expr: increase(ouzel_idempotent_producers_forgotten_early_total[10m]) > 0
         labels: { severity: critical }
         annotations:
           summary: Shard {{ $labels.shard }} of {{ $labels.instance }} has forgotten producers that may still retry
-          description: A retry may be stored twice. Raise memory.bytes.max; see "A full table" in docs/operations.md.
+          description: A retry may be stored twice. Raise memory.bytes.max; see "A full table" in docs/guides/capacity.md.
       - alert: OuzelCertificateExpires
         expr: ouzel_certificate_expiry_time_seconds - time() < 14 * 24 * 3600
         for: 10m

@@ -1,5 +1,6 @@
 # Three nodes. Kafka clients use localhost:9092, 9093 and 9094 on this host, and ouzel-0:9092 to ouzel-2:9092 in other
-# services, with TLS and a login. OUZEL_TOKEN_FILE names the file of the cluster token. See docs/containers.md.
+# services, with TLS and a login. OUZEL_TOKEN_FILE names the file of the cluster token. See
+# docs/getting-started/docker.md.
 name: ouzel-cluster
 x-node: &node
   image: localhost/ouzel:0.1.0
@@ -49,7 +50,7 @@ services:
 secrets:
   ouzel-token:
     # The file keeps its mode, and user 65532 must read it. So keep it readable, in a directory that is private.
-    file: "${OUZEL_TOKEN_FILE:?name the file of the cluster token, see docs/containers.md}"
+    file: "${OUZEL_TOKEN_FILE:?name the file of the cluster token, see docs/getting-started/docker.md}"
 volumes:
   data-0:
   data-1:

@@ -1,4 +1,5 @@
-# One node. Kafka clients use localhost:9092 on this host, and ouzel:9092 in other services. See docs/containers.md.
+# One node. Kafka clients use localhost:9092 on this host, and ouzel:9092 in other services. See
+# docs/getting-started/docker.md.
 # Insecure: this host and the other services may do everything. For TLS, logins and ACLs, add --secure to the command.
 name: ouzel
 services:

@@ -1,4 +1,4 @@
-"""Runs the bars of docs/benchmarks.md. Prints each as soon as it is known: bar, required, verdict, and measured. Exits 1
+"""Runs the bars of docs/reference/benchmarks.md. Prints each as soon as it is known: bar, required, verdict, and measured. Exits 1
 if any falls short or cannot be measured. A round takes each sample of a bar once, so that a change on the machine affects
 both sides of a ratio. Bars that share a sample share their rounds.
 

@@ -1,6 +1,6 @@
 """Compares ouzel with Apache Kafka, NATS JetStream and Redis Streams on this machine, in interleaved rounds. Each peer
 runs with its default durability, and with a sync before each acknowledgement. Prints a table for each load, and exits 1
-if a load cannot be measured. The peer `glommio` is ouzel on its second executor. docs/benchmarks.md describes the
+if a load cannot be measured. The peer `glommio` is ouzel on its second executor. docs/reference/benchmarks.md describes the
 method.
 
 Uses cores 0 (servers, fio) and 1 (generator), and 15 GB of disk. Installs Kafka with Maven, NATS with Go (1.21 or

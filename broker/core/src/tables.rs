@@ -1,5 +1,5 @@
 //! The bounded tables that refuse or slow down clients when they are full, and the rule for warnings about them. The
-//! status, the metrics and the alerts use the same numbers of each table. `docs/limits.md` lists all tables.
+//! status, the metrics and the alerts use the same numbers of each table. `docs/reference/limits.md` lists all tables.
 
 use std::collections::BTreeMap;
 

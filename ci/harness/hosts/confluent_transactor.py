@@ -128,7 +128,7 @@ def copy(settings, transactional_id, group, source, target):
         for message in messages:
             driver.send(target, message.partition(), message.key(), message.value())
         ends = {message.partition(): message.offset() + 1 for message in messages}
-        # This call can hang beyond its timeout (docs/guarantees.md). The alarm then ends the process.
+        # This call can hang beyond its timeout (docs/reference/guarantees.md). The alarm then ends the process.
         signal.alarm(2 * COPY_TIMEOUT_MS // 1000)
         driver.producer.send_offsets_to_transaction([TopicPartition(source, *end) for end in ends.items()],
                                                     consumer.consumer_group_metadata(), COMMAND_S_MAX)

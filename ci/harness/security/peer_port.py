@@ -1,4 +1,4 @@
-"""A stranger at the peer ports, without TLS and without the token. docs/formats/peer-protocol.md has the bytes."""
+"""A stranger at the peer ports, without TLS and without the token. docs/internals/formats/peer-protocol.md has the bytes."""
 import contextlib
 import socket
 import struct

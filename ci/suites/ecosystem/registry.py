@@ -1,5 +1,5 @@
 """Apicurio Registry keeps its schemas in the broker. Stock serializers write Avro and Protobuf, and the console and the
-command line decode them. The settings and the first producer are those of docs/schema-registry.md.
+command line decode them. The settings and the first producer are those of docs/guides/schema-registry.md.
 """
 import glob
 import json
@@ -14,7 +14,7 @@ from harness.program import Program
 from harness.results import WITHIN_S, until
 from suites.ecosystem import packages
 
-PAGE = install.contents(os.path.join(command.ROOT, "docs", "schema-registry.md"))
+PAGE = install.contents(os.path.join(command.ROOT, "docs", "guides/schema-registry.md"))
 PORT = brokers.free_ports(2)
 URL = f"http://127.0.0.1:{PORT}/apis/ccompat/v7"
 BROKER_SETTINGS = {"schema.registry.url": URL}

@@ -3,7 +3,7 @@ from harness.results import until
 from harness.runbook import Section
 from suites.elastic.operation import ENDED_WITHIN_S, Operation
 
-PAGE = "cluster-upgrades.md"
+PAGE = "guides/upgrades.md"
 
 
 class Upgrade(Operation):

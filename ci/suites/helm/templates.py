@@ -84,7 +84,7 @@ def refuses(plane, values, reason):
 
 
 def accepts_documentation(plane):
-    blocks = re.findall(r"```yaml\n(.*?)```", install.contents("docs/kubernetes.md"), re.DOTALL)
+    blocks = re.findall(r"```yaml\n(.*?)```", install.contents("docs/guides/kubernetes.md"), re.DOTALL)
     assert blocks, "the page has no values"
     for block in blocks:
         plane.helm("template", CHART, "--values", "-", stdin=None, input=block)

@@ -30,7 +30,7 @@ With --transactions, Java, librdkafka, franz-go and the native client also commi
 and copy a topic exactly once. Their processes are killed, or paused and replaced. Partitions move as with --moves.
 
 A seed repeats the faults, but not the timing. Needs root and loop devices. The disks are in memory: a run of five minutes
-takes about 1.5 GiB. The last line is `N passed, N failed, N skipped`. See docs/nemesis.md.
+takes about 1.5 GiB. The last line is `N passed, N failed, N skipped`. See docs/internals/nemesis.md.
 """
 import collections
 import concurrent.futures

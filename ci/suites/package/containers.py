@@ -167,7 +167,7 @@ def check(unit, archive):
 
 def alone(host, has_profile):
     """Runs the `docker run` of the documentation, with or without its seccomp profile."""
-    line = re.search(r"^docker (run .*)", install.contents("docs/containers.md").replace("\\\n", ""), re.MULTILINE)[1]
+    line = re.search(r"^docker (run .*)", install.contents("docs/getting-started/docker.md").replace("\\\n", ""), re.MULTILINE)[1]
     host.podman(*(line if has_profile else re.sub(r"--security-opt \S+", "", line)).split())
     host.settle(["127.0.0.1:9191"])
     assert host.has_ring("ouzel") == has_profile

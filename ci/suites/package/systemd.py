@@ -179,7 +179,7 @@ class Systemd:
     def remove(self):
         self.says("dpkg", "--remove", "ouzel")
         self.becomes("ActiveState", "inactive")
-        # Byte 6 of a slot tells of a clean stop (docs/formats/journal.md).
+        # Byte 6 of a slot tells of a clean stop (docs/internals/formats/journal.md).
         witnesses = [path.read_bytes() for path in Path(self.place).glob("data/journals/*/witness")]
         return bool(witnesses) and all(any(slots[6::4096]) for slots in witnesses)
 

@@ -1,4 +1,4 @@
-"""The procedures of docs/cluster-recovery.md."""
+"""The procedures of docs/guides/disaster-recovery.md."""
 import copy
 import glob
 import os
@@ -9,7 +9,7 @@ from harness.runbook import Section
 from suites.runbooks.billing import Billing
 from suites.runbooks.records import Topic
 
-PAGE, GROUP = "cluster-recovery.md", "readers"
+PAGE, GROUP = "guides/disaster-recovery.md", "readers"
 # The page removes these nodes.
 LOST_IDS = (4, 5)
 # The page has these words as examples.

@@ -1,4 +1,4 @@
-"""Reads in a rack (docs/cluster-racks.md), moves with obstacles, and added cores (docs/cluster-changes.md)."""
+"""Reads in a rack (docs/guides/follower-fetching.md), moves with obstacles, and added cores (docs/guides/scaling.md)."""
 import collections
 import concurrent.futures
 import glob

@@ -105,7 +105,7 @@ def rates(printed):
 
 
 def check_mirror(results, stage, node, exported):
-    """Runs the steps of docs/migration.md with a login at both clusters."""
+    """Runs the steps of docs/guides/migration.md with a login at both clusters."""
     apache = stage.own(brokers.Kafka(stage.installed.jars(), stage.path("kafka"), heap="512M", settings={
         "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:SASL_PLAINTEXT", "inter.broker.listener.name": "PLAINTEXT",
         "sasl.enabled.mechanisms": "PLAIN", "sasl.mechanism.inter.broker.protocol": "PLAIN",

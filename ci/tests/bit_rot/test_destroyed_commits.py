@@ -98,7 +98,7 @@ def check_destruction(testbed, original, commit, damage, rng):
 
 
 class Commit:
-    """A commit in its file. docs/formats/journal.md has the layout."""
+    """A commit in its file. docs/internals/formats/journal.md has the layout."""
 
     def __init__(self, data_dir, path, at, header):
         self.path, self.at = os.path.relpath(path, data_dir), at

@@ -2,7 +2,7 @@
 others read the records back. The outcomes of its other features are compared with those that it has with Apache Kafka.
 
 --long sends more records, and adds the transactions of franz-go and sarama. If all tests of that form pass against one
-ouzel, the run writes docs/clients.md. `--long --broker kafka --record` writes expected.json.
+ouzel, the run writes docs/reference/clients.md. `--long --broker kafka --record` writes expected.json.
 """
 import pytest
 

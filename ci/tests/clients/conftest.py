@@ -1,4 +1,4 @@
-"""The broker and the clients that the tests of this suite share, and the writing of docs/clients.md."""
+"""The broker and the clients that the tests of this suite share, and the writing of docs/reference/clients.md."""
 import pathlib
 
 import pytest

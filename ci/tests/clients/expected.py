@@ -25,7 +25,7 @@ def has(library, feature):
 
 
 def differences(library, feature):
-    """Returns the intended differences by their numbers in docs/clients.md."""
+    """Returns the intended differences by their numbers in docs/reference/clients.md."""
     return {number: one for number, one in enumerate(DIFFERENCES, 1) if one["feature"] == feature and library in one["clients"]}
 
 

@@ -1,4 +1,4 @@
-"""The table of docs/clients.md, with a row for each client and a column for each feature."""
+"""The table of docs/reference/clients.md, with a row for each client and a column for each feature."""
 import os
 
 from harness import command, install, results
@@ -9,7 +9,7 @@ from .libraries import CODECS, LIBRARIES, TRANSACTIONS_ONLY
 from .native_transactions import Native
 from .transactions import SHOWS_ALL
 
-DOCUMENT = os.path.join(command.ROOT, "docs", "clients.md")
+DOCUMENT = os.path.join(command.ROOT, "docs", "reference/clients.md")
 TRANSACTIONS = """## Transactions
 
 - *transactions*: the client commits, aborts, sends offsets, and is fenced by its successor. `kafka-transactions` runs

@@ -137,7 +137,7 @@ def source(*path):
 @functools.cache
 def native_apis():
     """Returns name -> number of each API of the native protocol."""
-    return {name: int(number) for name, number in re.findall(r"(?m)^## (\w+) \((\d+)\)$", source("docs", "formats", "native-protocol.md"))}
+    return {name: int(number) for name, number in re.findall(r"(?m)^## (\w+) \((\d+)\)$", source("docs", "internals", "formats", "native-protocol.md"))}
 
 
 @functools.cache

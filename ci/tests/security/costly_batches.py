@@ -1,4 +1,4 @@
-"""Batches below 1 MiB that are costly to unpack or to compress. docs/formats/batches.md has the layouts."""
+"""Batches below 1 MiB that are costly to unpack or to compress. docs/internals/formats/batches.md has the layouts."""
 import functools
 import gzip
 import random

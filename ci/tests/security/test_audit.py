@@ -17,7 +17,7 @@ from harness.security.stage import basic, output_of, password_of
 
 USER, PRINCIPAL, THIEF = "shop", "User:shop", "127.0.0.66"
 PASSWORD = password_of(USER)
-GUIDE = pathlib.Path(command.ROOT, "docs", "security-audit.md")
+GUIDE = pathlib.Path(command.ROOT, "docs", "guides/audit-log.md")
 PAUSE_S_MAX = 1
 
 

@@ -9,7 +9,7 @@ import sys
 
 from harness import wire
 
-# The native protocol: docs/formats has the layouts.
+# The native protocol: docs/internals/formats has the layouts.
 HELLO, PRODUCE, FETCH = 1, 3, 4
 # Number of body bytes that each client sends before it stops, in turn: the first byte, a few packets, and more than a
 # receive buffer of the broker.

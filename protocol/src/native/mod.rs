@@ -1,7 +1,7 @@
 //! The native protocol: frames and messages, little-endian and length-prefixed. Many requests can be in flight, and
 //! responses come in any order. Owns the bytes of every native message. Never reads a socket, never decides on the
 //! content of a response, never reads a record batch. Any core. The tables of the messages (macro `structures!` in
-//! `table.rs`) are their layouts. `docs/formats/native-protocol.md` has the same with positions.
+//! `table.rs`) are their layouts. `docs/internals/formats/native-protocol.md` has the same with positions.
 //!
 //! Requests about topics, groups and offsets are Kafka's own messages: a frame of [`Api::Control`] carries one of them.
 //!

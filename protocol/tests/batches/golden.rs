@@ -2,8 +2,8 @@
 //!
 //! The files `kafka2_*.bin` were written by `MemoryRecordsBuilder` of kafka-clients 3.9.0 (Java) from the records of
 //! `support`. The `none` batch has producer 4242, epoch 7 and sequence 99. The files `native_*.bin` were written
-//! by a separate program, which followed only the layout table of `docs/formats/batches.md` and used no code of this
-//! crate.
+//! by a separate program, which followed only the layout table of `docs/internals/formats/batches.md` and used no code
+//! of this crate.
 
 use ouzel_protocol::{BatchBuilder, Codec, Dialect, LeaderEpoch, Magic, Offset, check_batch, check_produced};
 

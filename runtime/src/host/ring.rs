@@ -8,7 +8,8 @@ use super::kernel::{RING_KERNEL_MIN, is_older, kernel_release};
 use crate::executor_kind::ExecutorKind;
 
 /// The words of the log and of `ouzel doctor` for a broker without io_uring.
-pub const ON_EPOLL: &str = "the broker uses epoll, which is slower and equally durable (see docs/containers.md)";
+pub const ON_EPOLL: &str =
+    "the broker uses epoll, which is slower and equally durable (see docs/getting-started/docker.md)";
 
 /// A reason why a shard cannot have its ring.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

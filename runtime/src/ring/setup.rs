@@ -23,7 +23,9 @@ pub(super) unsafe fn ring(config: &RunConfig, pool: &RecvPool) -> io::Result<Opt
     // SAFETY: as the caller promises.
     match build(config).and_then(|ring| unsafe { pool.register(&ring.submitter()) }.map(|()| ring)) {
         Err(error) if config.executor == ExecutorKind::Own => {
-            tracing::warn!(shard = config.shard, %error, "cannot set up io_uring; using epoll, see docs/containers.md");
+            tracing::warn!(
+                shard = config.shard, %error, "cannot set up io_uring; using epoll, see docs/getting-started/docker.md"
+            );
             Ok(None)
         }
         ring => ring.map(Some),

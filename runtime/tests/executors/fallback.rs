@@ -16,7 +16,12 @@ fn a_denied_io_uring_is_a_warning_unless_it_is_required() {
             let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
             let report = probe(dir.path(), ExecutorKind::Own).expect("epoll is enough");
             assert_eq!(report.executor, ExecutorKind::Epoll);
-            assert!(report.warnings.iter().any(|text| text.contains("epoll") && text.contains("docs/containers.md")));
+            assert!(
+                report
+                    .warnings
+                    .iter()
+                    .any(|text| text.contains("epoll") && text.contains("docs/getting-started/docker.md"))
+            );
             assert!(probe(dir.path(), ExecutorKind::IoUring).is_err());
             assert_eq!(start(ExecutorKind::IoUring).expect_err("denied").raw_os_error(), Some(error));
         });

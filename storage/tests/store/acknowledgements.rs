@@ -1,4 +1,5 @@
-//! Tests of the promises about acknowledgements in `docs/guarantees.md` that need exact times or a failing disk.
+//! Tests of the promises about acknowledgements in `docs/reference/guarantees.md` that need exact times or a failing
+//! disk.
 
 use std::time::Duration;
 

@@ -286,7 +286,7 @@ mod tests {
 
     #[test]
     fn every_file_in_the_documents_is_accepted() {
-        let text = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/settings.md"));
+        let text = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/settings.md"));
         let text = text.expect("a document of the repository");
         let files: Vec<&str> = text.split("```toml\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
         assert!(files.len() > 1);

@@ -1,8 +1,8 @@
 //! Corrects the checksums of damaged bytes, so that the bytes reach the rules behind the checksum.
 //!
 //! Without this, only one of four billion inputs would have a valid checksum. This module knows where each format keeps
-//! its lengths and checksums from `docs/formats.md`, and not from the formats' code. So it also finds a checksum that
-//! covers other bytes than the document says. Runs on any thread.
+//! its lengths and checksums from `docs/internals/formats.md`, and not from the formats' code. So it also finds a
+//! checksum that covers other bytes than the document says. Runs on any thread.
 
 use ouzel_protocol::batch::batch_crc;
 use ouzel_storage::format::check::{CHECK_SLOT_BYTES, CheckMap, SegmentId};

@@ -1,4 +1,4 @@
-# The values of the chart. docs/kubernetes.md explains their use.
+# The values of the chart. docs/guides/kubernetes.md explains their use.
 
 # Number of nodes: 1, or 3 and more. Change it with `helm upgrade`, never with `kubectl scale`.
 replicas: 3
@@ -23,7 +23,7 @@ storage:
   # Empty means the default class.
   className: ""
 
-# Further settings of the nodes by their keys, such as `memory.bytes.max: 4GiB`. See docs/settings.md.
+# Further settings of the nodes by their keys, such as `memory.bytes.max: 4GiB`. See docs/reference/settings.md.
 settings: {}
 
 security:

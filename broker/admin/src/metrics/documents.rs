@@ -1,5 +1,5 @@
-//! Tests that compare the documents with the table of metrics. `docs/metrics.md` must match word for word. The
-//! dashboard and the alerts may only use series and labels that exist.
+//! Tests that compare the documents with the table of metrics. `docs/reference/metrics.md` must match word for word.
+//! The dashboard and the alerts may only use series and labels that exist.
 
 mod queries;
 
@@ -13,7 +13,7 @@ use strum::VariantArray;
 
 use super::table::{ALL, Kind, Metric};
 
-/// The environment variable that makes a test write `docs/metrics.md`.
+/// The environment variable that makes a test write `docs/reference/metrics.md`.
 const WRITE: &str = "OUZEL_WRITE_DOCS";
 
 fn path(name: &str) -> PathBuf {
@@ -30,7 +30,7 @@ fn document() -> String {
 
 The admin port serves these metrics at `/metrics`, in Prometheus' text format. Times are in seconds and sizes in bytes; counters begin at 0 with every start
 of the broker. This page is generated from `broker/admin/src/metrics/table.rs`, and a test keeps the two in sync. For usage, see
-[operations.md](operations.md).
+[Monitoring](../guides/monitoring.md).
 
 The number of series is bounded. A thousand topics, the oldest first, have series of their own, all others share `topic=\"(other)\"`, whose counters
 keep the counts of deleted topics. Each shard
@@ -50,7 +50,7 @@ and of names. Only the largest [holders](limits.md#holders) lose series. `ouzel_
     text
 }
 
-/// The last part of `docs/metrics.md`.
+/// The last part of `docs/reference/metrics.md`.
 const KAFKA_EXPORTER: &str = r#"
 ## Dashboards that know kafka_exporter
 
@@ -67,7 +67,7 @@ get those names from a relabeling rule, below the job in `scrape_configs`:
         replacement: kafka_$1
 ```
 
-These three metrics then lose their original names, also for [grafana/ouzel.json](grafana/ouzel.json). `ouzel_consumergroup_lag_sum` is not among
+These three metrics then lose their original names, also for [grafana/ouzel.json](../grafana/ouzel.json). `ouzel_consumergroup_lag_sum` is not among
 them: it is one sum for a group, and `kafka_consumergroup_lag_sum` one for each topic of a group. That is a rule for `rule_files`:
 
 ```yaml
@@ -144,11 +144,11 @@ fn every_name_is_legal_once_and_says_its_unit_and_type() {
 #[test]
 fn the_metrics_document_matches_the_metrics_table() {
     if std::env::var_os(WRITE).is_some() {
-        fs::write(path("metrics.md"), document()).expect("docs/metrics.md can be written");
+        fs::write(path("reference/metrics.md"), document()).expect("docs/reference/metrics.md can be written");
     }
     assert!(
-        read("metrics.md") == document(),
-        "docs/metrics.md is not what the table says: run this test with {WRITE}=1"
+        read("reference/metrics.md") == document(),
+        "docs/reference/metrics.md is not what the table says: run this test with {WRITE}=1"
     );
 }
 
@@ -207,7 +207,7 @@ fn the_alerts_query_only_existing_series_and_labels() {
 
 #[test]
 fn the_page_of_limits_has_every_table_and_names_only_existing_metrics_and_alerts() {
-    let page = read("limits.md");
+    let page = read("reference/limits.md");
     let rules = read("grafana/alerts.yml");
     let listed: Vec<&str> = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
     assert_eq!(listed, Table::VARIANTS.iter().map(|table| table.name()).collect::<Vec<_>>());

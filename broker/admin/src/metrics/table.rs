@@ -1,5 +1,5 @@
-//! All metrics: their names, types, labels and meaning. `docs/metrics.md` has the same table. Tests compare that
-//! document, the dashboard and the alerts with this one. Names have the unit last. Times are in seconds, sizes in
+//! All metrics: their names, types, labels and meaning. `docs/reference/metrics.md` has the same table. Tests compare
+//! that document, the dashboard and the alerts with this one. Names have the unit last. Times are in seconds, sizes in
 //! bytes.
 
 /// The type of a metric's values.
@@ -102,7 +102,7 @@ metrics! {
     STATE_MEMORY_LIMIT = Gauge "ouzel_state_memory_limit_bytes" ["kind"] "Limit of that memory. New groups and new members are refused at three quarters of it.";
     STATE_REFUSALS = Counter "ouzel_state_refusals_total" ["kind"] "Requests and assignments that were refused because that memory is used up.";
 
-    TABLE_USED = Gauge "ouzel_table_used" ["table"] "Use of a bounded table of docs/limits.md, without dead entries that make room on demand. In bytes for a memory, else in entries.";
+    TABLE_USED = Gauge "ouzel_table_used" ["table"] "Use of a bounded table of docs/reference/limits.md, without dead entries that make room on demand. In bytes for a memory, else in entries.";
     TABLE_LIMIT = Gauge "ouzel_table_limit" ["table"] "Use at which the table refuses its largest holder.";
     TABLE_HELD = Gauge "ouzel_table_held" ["table", "holder"] "Part of ouzel_table_used that one principal holds, or one address without authentication. Only for the ten largest holders.";
     TABLE_REFUSALS = Counter "ouzel_table_refusals_total" ["table"] "Refusals because the table was full. Absent for the tables of the whole cluster.";

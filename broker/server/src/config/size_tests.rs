@@ -1,4 +1,4 @@
-//! Tests of all values that follow from the number of shards. `docs/internals.md` has the same floors.
+//! Tests of all values that follow from the number of shards. `docs/internals/memory-and-time.md` has the same floors.
 
 use ouzel_broker_core::limits::SHARD_COUNT_MAX;
 

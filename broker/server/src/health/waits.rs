@@ -1,5 +1,5 @@
-//! The warnings about replicas and repairs that cannot go on. `docs/cluster-waits.md` has their exits. Runs on every
-//! shard.
+//! The warnings about replicas and repairs that cannot go on. `docs/guides/stuck-operations.md` has their exits. Runs
+//! on every shard.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ pub(super) fn of_shard(state: &ShardState) -> Vec<Finding> {
         let what = format!("node {} cannot catch up in replica set {set}: {}", state.node, replica.obstacle()?);
         Some(Finding {
             what,
-            advice: "it keeps trying all replicas; see docs/cluster-waits.md if that lasts".to_owned(),
+            advice: "it keeps trying all replicas; see docs/guides/stuck-operations.md if that lasts".to_owned(),
         })
     });
 

@@ -1,4 +1,4 @@
-//! The audit log: lines of JSON, which go to the log with the target [`AUDIT_TARGET`]. `docs/security-audit.md` has
+//! The audit log: lines of JSON, which go to the log with the target [`AUDIT_TARGET`]. `docs/guides/audit-log.md` has
 //! their fields.
 //!
 //! Clients can cause logins and denials at will, so [`AuditLog`] limits these lines. No limit is shared between

@@ -1,4 +1,5 @@
-//! The runbook of `docs/cluster-recovery.md`: the survivors become a cluster again, and growth restores the copies.
+//! The runbook of `docs/guides/disaster-recovery.md`: the survivors become a cluster again, and growth restores the
+//! copies.
 
 use std::path::Path;
 

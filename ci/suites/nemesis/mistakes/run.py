@@ -11,7 +11,7 @@ from suites.nemesis.mistakes import CHECKS, canaries, kinds, remedies
 from suites.nemesis.overlaps import run as overlaps
 from suites.nemesis.overlaps import watchers
 
-# Peers notice the snapshot of a running node if it is some seconds old (docs/cluster-copies.md).
+# Peers notice the snapshot of a running node if it is some seconds old (docs/guides/snapshots.md).
 SNAPSHOT_AGE_S = 5
 # Time in which a new topic gets canaries, and time in which a node that has returned could delete files.
 WRITTEN_S, DELETED_S = 2, 3

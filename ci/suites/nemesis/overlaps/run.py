@@ -17,7 +17,7 @@ NODE_COUNTS = range(3, 6)
 ROUND_FAULTS, FAULTS_AT_A_TIME_MAX = (2, 3), 2
 # The cluster promises to repair only one of these faults at a time.
 DESTRUCTIVE = {"wipe", *damage.PARTS}
-# Zeroes at the end of a journal may lose records beside any other fault (docs/cluster-repair.md).
+# Zeroes at the end of a journal may lose records beside any other fault (docs/guides/repair.md).
 SOLITARY = {"journal"}
 # Time between two steps of a round, and between two rounds.
 STEP_S, CALM_S = (1, 5), (4, 7)

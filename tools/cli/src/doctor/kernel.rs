@@ -46,7 +46,7 @@ mod tests {
     fn a_denied_io_uring_blocks_only_if_it_is_required() {
         let fallback = judge(&RingError::Seccomp, ExecutorKind::Epoll);
         assert_eq!(fallback.state, State::Wanting);
-        assert!(["seccomp", "epoll", "docs/containers.md"].iter().all(|word| fallback.seen.contains(word)));
+        assert!(["seccomp", "epoll", "docs/getting-started/docker.md"].iter().all(|word| fallback.seen.contains(word)));
         assert_eq!(judge(&RingError::Seccomp, ExecutorKind::IoUring).state, State::Blocking);
     }
 }

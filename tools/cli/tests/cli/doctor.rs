@@ -83,7 +83,7 @@ fn a_broker_on_epoll_keeps_records_over_a_kill_and_the_doctor_warns_of_epoll() {
     broker.stop();
     let output = run(&[&["doctor", "--data-dir", root.path().to_str().expect("text")], SMALL, &epoll].concat());
     let text = common::stdout_of(&output);
-    assert!(text.contains("uses epoll") && text.contains("docs/containers.md"), "{text}");
+    assert!(text.contains("uses epoll") && text.contains("docs/getting-started/docker.md"), "{text}");
 }
 
 #[test]

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::given::Given;
 
-const PAGE: &str = "docs/from-kafka-images.md";
+const PAGE: &str = "docs/getting-started/from-kafka-images.md";
 
 /// The treatment of one of Kafka's settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

@@ -172,6 +172,8 @@ fn with_token(key: &str, text: &str) -> (Verdict, &'static str) {
         _ if has(&["jaas", "opts", "user", "password"]) => refused(
             "ouzel takes no users from its configuration; remove the setting, and see `ouzel user create --help`",
         ),
-        _ => refused("ouzel cannot obey this setting of security; remove it if docs/security.md meets your needs"),
+        _ => {
+            refused("ouzel cannot obey this setting of security; remove it if docs/guides/security.md meets your needs")
+        }
     }
 }

@@ -43,7 +43,7 @@ pub(crate) fn check_remains_of_kafka(data_dir: &Path) -> Result<()> {
     ensure!(
         !data_dir.join(KAFKA_MARK).exists() || data_dir.join(FILE_NAME).exists(),
         "{shown} has the data of Kafka, which ouzel cannot read; use an empty directory or a new volume, and see \
-         docs/migration.md for copying the records"
+         docs/guides/migration.md for copying the records"
     );
     if let Some((volume, _)) = mounted().filter(|(volume, _)| !data_dir.starts_with(volume)) {
         tracing::warn!("the volume at {volume} gets no records, because they are in {shown}; mount it there");

@@ -1,4 +1,4 @@
-//! Stories of the waits in `docs/cluster-waits.md`. Each one checks the status, and then takes the exit.
+//! Stories of the waits in `docs/guides/stuck-operations.md`. Each one checks the status, and then takes the exit.
 
 use std::rc::Rc;
 
