@@ -7,18 +7,13 @@ import time
 
 import confluent_kafka
 
-from harness import command, install
+from harness import install, mirror
+from harness.mirror import BROKER_SETTINGS, COMPACTED, GROUP, PREFIX, SHIPPED, TOPIC
 from harness.results import until
 from harness.security.stage import Stage
-from suites.ecosystem import migration_differences, mirror, packages
+from suites.ecosystem import migration_differences
 from suites.ecosystem.migration_stage import Migration, add_acl, delete_records
-from suites.ecosystem.mirror import COMPACTED, GROUP, TOPIC
 
-SHIPPED = os.path.join(command.ROOT, "tools", "migration")
-# The first step of the guide.
-BROKER_SETTINGS = {"auto.create.topics.enable": "false", "log.retention.ms": -1}
-# The command of the guide that makes exported settings those of MirrorMaker's target.
-PREFIX = ["sed", "s/^[a-z]/ouzel.&/"]
 # Kafka's brokers keep records longer than ouzel does by default. MirrorMaker does not copy that setting.
 RETENTION_MS = 60 * 86_400_000
 PRICES = [(b"key %d" % number, b"price") for number in range(100)]
@@ -90,7 +85,7 @@ def copy(move, orders, checks):
     text = install.contents(os.path.join(SHIPPED, "mirror.properties")).replace("kafka.example:9092", move.secure_port)
     exported = move.cluster.run("profile", "export", "--for", "java")
     text += move.mirror_login() + subprocess.run(PREFIX, input=exported, stdout=subprocess.PIPE, text=True, check=True).stdout
-    maker = mirror.MirrorMaker(text, move.stage.installed.jars(*packages.MIRROR), move.stage.directory)
+    maker = mirror.MirrorMaker(text, move.stage.installed.jars(*mirror.JARS), move.stage.directory)
 
     def copied():
         return until(True, lambda: TOPIC in target.topics() and target.read_partitions(TOPIC) == orders.records, every_s=1)

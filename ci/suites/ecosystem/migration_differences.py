@@ -8,9 +8,9 @@ import time
 import confluent_kafka
 
 from harness import kafka
+from harness.mirror import COMPACTED, GROUP, TOPIC
 from harness.results import until
 from suites.ecosystem.migration_stage import add_acl, delete_acls, delete_records
-from suites.ecosystem.mirror import COMPACTED, GROUP, TOPIC
 
 NOW_MS, HOUR_MS = int(time.time() * 1000), 3_600_000
 COMPACT = {"cleanup.policy": "compact"}

@@ -3,16 +3,15 @@ import os
 import re
 import subprocess
 
-from harness import brokers, hosts, install, kafka, logins
+from harness import brokers, hosts, install, kafka, logins, mirror
 from harness.results import until
-from suites.ecosystem import migration, mirror, packages
 
 USER, PASSWORD, TOPIC = "alice", "the-password-of-alice", "payments"
 KAFKA_LOGIN = f'{logins.JAVA_PACKAGE}.plain.PlainLoginModule required username="mirror" password="mirror-secret"'
 
 
 def run(results, stage):
-    node = stage.node(settings=migration.BROKER_SETTINGS)
+    node = stage.node(settings=mirror.BROKER_SETTINGS)
     exported = node.run("profile", "export", "--for", "java")
     tools = Tools(stage, node, stage.write("admin.properties", exported))
     node.run("topic", "create", TOPIC)
@@ -116,10 +115,10 @@ def check_mirror(results, stage, node, exported):
     source, target = mirror.Cluster("kafka", kafka.Client(apache.bootstrap, login=login), 3), kafka.Client(node.bootstrap, login=stage.librdkafka(node))
     results.equal("a Kafka with SASL acknowledges records", source.produce(), [])
     source.kafka.read_as(mirror.GROUP, mirror.TOPIC)
-    text = install.contents(os.path.join(migration.SHIPPED, "mirror.properties")).replace("kafka.example:9092", apache.bootstrap)
+    text = install.contents(os.path.join(mirror.SHIPPED, "mirror.properties")).replace("kafka.example:9092", apache.bootstrap)
     text += f"kafka.security.protocol = SASL_PLAINTEXT\nkafka.sasl.mechanism = PLAIN\nkafka.sasl.jaas.config = {KAFKA_LOGIN};\n"
-    text += subprocess.run(migration.PREFIX, input=exported, stdout=subprocess.PIPE, text=True, check=True).stdout
-    maker = mirror.MirrorMaker(text, stage.installed.jars(*packages.MIRROR), stage.directory)
+    text += subprocess.run(mirror.PREFIX, input=exported, stdout=subprocess.PIPE, text=True, check=True).stdout
+    maker = mirror.MirrorMaker(text, stage.installed.jars(*mirror.JARS), stage.directory)
     stage.own(maker.program).start()
     is_copied = until(True, lambda: mirror.TOPIC in target.topics() and target.read_partitions(mirror.TOPIC) == source.records, every_s=1)
     if results.check(is_copied, "MirrorMaker copies the records into the secured ouzel"):
