@@ -1,6 +1,6 @@
-//! Group members that ci/groups starts and checks. Each owns partitions, reads them, commits offsets, and writes all of
-//! this to its ledger. This program translates between that ledger and [`GroupConsumer`]. `ci/harness/hosts/member.py`
-//! defines the lines of the ledger.
+//! Group members that ci/tests/groups starts and checks. Each owns partitions, reads them, commits offsets, and writes
+//! all of this to its ledger. This program translates between that ledger and [`GroupConsumer`].
+//! `ci/harness/hosts/member.py` defines the lines of the ledger.
 //!
 //! `group_member BOOTSTRAP`: a process runs any number of members, each with its own connection. Each line on stdin is
 //! a JSON object with a command. When the process ends, all its members end.
@@ -244,6 +244,6 @@ fn main() -> Result<()> {
             Command::Close { name } => drop(closing.remove(&name)),
         }
     }
-    // As everywhere in ci/groups, the members end without leaving their groups.
+    // As everywhere in ci/tests/groups, the members end without leaving their groups.
     std::process::exit(0);
 }

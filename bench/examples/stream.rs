@@ -1,4 +1,4 @@
-//! The native client of ci/cluster: a producer that sends numbers at a steady rate, and a consumer that follows.
+//! The native client of ci/tests/cluster: a producer that sends numbers at a steady rate, and a consumer that follows.
 //! `ci/harness/stream_ledger.py` defines the commands and the lines of the ledger.
 //!
 //! `stream BOOTSTRAP`: each line on stdin is a JSON object with a command, and gets a response on stdout.

@@ -1,5 +1,5 @@
-//! Tests of the web console of a real broker, without a browser (`ci/console` has one): how its files are served, which
-//! pages may create and delete topics, and how records are shown.
+//! Tests of the web console of a real broker, without a browser (`ci/tests/console` has one): how its files are served,
+//! which pages may create and delete topics, and how records are shown.
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! A node with a token, over TLS: the gate of each API, revoked rights, quotas, and the start. `ci/security` compares
-//! the permissions with Kafka's, and has the real clients.
+//! A node with a token, over TLS: the gate of each API, revoked rights, quotas, and the start. `ci/tests/security`
+//! compares the permissions with Kafka's, and has the real clients.
 
 mod sharing;
 

@@ -1,4 +1,4 @@
-//! `ouzel migration check` between two brokers. `ci/ecosystem --only migration` plants all kinds of differences, with
+//! `ouzel migration check` between two brokers. `ci/tests/ecosystem` plants all kinds of differences, with
 //! Apache Kafka as the source.
 
 use std::process::{Output, Stdio};

@@ -1,4 +1,5 @@
-//! One user's quota, and the memory that one user holds, make no other user wait. `ci/security` measures the rates.
+//! One user's quota, and the memory that one user holds, make no other user wait. `ci/tests/security` measures the
+//! rates.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Typed values. `ci/dependent` checks that rkyv's feature `unaligned` avoids every copy.
+//! Typed values. `ci/tests/dependent` checks that rkyv's feature `unaligned` avoids every copy.
 
 use ouzel_client::{ClientError, Codec, Dialect, ProducerConfig, Record};
 
