@@ -4,11 +4,16 @@ import os
 from harness import command
 from harness.results import Steps
 
+# This run compiles each crate once, so it pays for nothing that only makes a second build faster (decision 49).
+BUILD_ONCE = {"CARGO_INCREMENTAL": "0", "CARGO_PROFILE_DEV_CODEGEN_UNITS": "1"}
+
 
 def main():
     command.parser(".ci/run", __doc__, keep=False, profile=False).parse_args()
     os.chdir(command.ROOT)
+    os.environ.update(BUILD_ONCE)
     command.interrupt_on_signals()
+
     steps = Steps()
     for name in ("ci/lint", "ci/test"):
         steps.suite(name, name)
