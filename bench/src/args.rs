@@ -10,13 +10,12 @@ use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use ouzel_client::ClientSecurity;
 use ouzel_protocol::{Codec, Dialect, Durability, TopicId};
+use ouzel_toolkit::flags::{parse_pair, parse_seconds, parse_size};
 use serde::Serialize;
 
 use crate::embedded::{EmbeddedOptions, own_binary};
 use crate::kafka::RunArgs;
 use crate::load::{Limits, ProduceSettings};
-pub use crate::parse::parse_pair;
-use crate::parse::{parse_seconds, parse_size};
 use crate::payload::Shape;
 use crate::skew::Skew;
 

@@ -7,10 +7,10 @@ use std::time::Instant;
 
 use anyhow::{Result, bail};
 use ouzel_protocol::{ErrorCode, Offset, PartitionIndex, batches, check_batch};
+use ouzel_toolkit::wire::Wire;
 
 use crate::fetch::{FetchSettings, FetchSink, fetch_worker};
 use crate::load::{Run, Worker, WorkerTask};
-use crate::wire::Wire;
 
 /// The offsets to read of a partition, and the position.
 #[derive(Clone, Copy, Debug)]

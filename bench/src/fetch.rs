@@ -8,9 +8,9 @@ use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use ouzel_protocol::native::{Api, FetchPartition, FetchRequest, FetchResponse, request_frame};
 use ouzel_protocol::{CorrelationId, ErrorCode, IsolationLevel, Offset, PartitionIndex, TopicId};
+use ouzel_toolkit::wire::{FrameWriter, Wire, check_whole};
 
 use crate::load::{Run, Worker};
-use crate::wire::{FrameWriter, Wire, check_whole};
 
 /// Pause after a refused fetch, so that a sink that continues does not cause a busy loop.
 const REFUSED_PAUSE: Duration = Duration::from_millis(50);

@@ -14,6 +14,7 @@ use ouzel_protocol::native::{
     request_frame,
 };
 use ouzel_protocol::{BatchBuilder, Codec, CorrelationId, Dialect, ErrorCode, IsolationLevel, Offset, OffsetSpec};
+use ouzel_toolkit::wire::{Wire, open_stream};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -25,7 +26,6 @@ use crate::payload::Payloads;
 use crate::process::Usage;
 use crate::session::Session;
 use crate::topic::Topic;
-use crate::wire::{Wire, open_stream};
 
 /// Time between two bytes of a connection that sends or reads them one by one.
 const BYTE_EVERY: Duration = Duration::from_secs(1);

@@ -9,17 +9,13 @@
 //! | `client` | Keeps a client connected to the leaders of its partitions. |
 //! | `producer`, `accumulator`, `schedule` | Send the records, decide on batches and retries, and time the records. |
 //! | `consumer` | Fetches and checks the records. |
-//! | `cluster`, `connection`, `error` | Send the requests about topics and leaders, choose versions, word failures. |
 //! | `tally`, `turn_result`, `results` | Count during a turn, derive its figures, and summarize the turns. |
 //! | `page`, `plot` | Write the HTML report. |
 
 mod accumulator;
 mod args;
 mod client;
-pub(crate) mod cluster;
-pub(crate) mod connection;
 mod consumer;
-mod error;
 mod load;
 mod page;
 mod plot;
@@ -33,8 +29,6 @@ mod turn;
 mod turn_result;
 
 pub use args::{RunArgs, TargetName, Workload};
-pub use cluster::Target;
-pub use error::RunError;
 pub use page::page;
 pub use results::{Comparison, Table, WorkloadResult};
 pub use rounds::run;

@@ -5,10 +5,9 @@
 //! Start in [`produce`], [`consume`] or [`e2e`]. Each opens a `session` on a `topic`, runs one *worker* for each
 //! connection, and ends with a [`report`]. The loops of a worker are in `load` and `fetch`. [`verify`] kills brokers
 //! and checks their records against a ledger. These loads use the native protocol. [`kafka`] compares any brokers
-//! through Kafka's protocol, and [`migration`] compares a Kafka cluster with its copy.
+//! through Kafka's protocol.
 #![forbid(unsafe_code)]
 
-pub mod admin_port;
 pub mod args;
 pub mod consume;
 mod counter;
@@ -20,8 +19,6 @@ pub mod kafka;
 mod latencies;
 mod load;
 mod measurement;
-pub mod migration;
-mod parse;
 mod payload;
 pub mod process;
 pub mod produce;
@@ -36,4 +33,3 @@ mod timer;
 mod topic;
 mod transactions;
 pub mod verify;
-mod wire;

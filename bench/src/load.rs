@@ -21,13 +21,13 @@ use ouzel_protocol::producer::restamp;
 use ouzel_protocol::{
     CorrelationId, ErrorCode, PartitionIndex, ProducerEpoch, ProducerId, ProducerStamp, Sequence, TopicId,
 };
+use ouzel_toolkit::wire::{FrameReader, FrameWriter, Wire, check_whole};
 use tokio::sync::Notify;
 
 use crate::latencies::Latencies;
 use crate::progress::{Phase, Progress};
 use crate::skew::{PartitionPicker, Skew};
 use crate::timer::Timer;
-use crate::wire::{FrameReader, FrameWriter, Wire, check_whole};
 
 /// Requests that are combined into one write at most.
 const GATHER_MAX: usize = 32;

@@ -5,10 +5,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use ouzel_admin_api::client::{Http, HttpError, NodeStatus};
 use ouzel_protocol::counters;
 use serde::Serialize;
 
-use crate::admin_port::{Http, HttpError, NodeStatus};
 use crate::load::Run;
 use crate::process::Usage;
 use crate::progress::Phase;
@@ -179,7 +179,7 @@ fn work_between(before: &NodeStatus, after: &NodeStatus) -> StorageWork {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin_port::ShardStatus;
+    use ouzel_admin_api::client::ShardStatus;
 
     #[tokio::test]
     async fn a_load_that_ends_before_the_admin_port_responds_has_its_cpu_time() {

@@ -3,8 +3,6 @@
 //! Half of a payload is random and half is repeated text, so that a codec reaches about the same ratio as with real
 //! events. Random bytes alone could not be compressed, and zeros would compress too well.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use ouzel_protocol::{Codec, Dialect};
 use rand::rngs::SmallRng;
 use rand::{Rng, RngExt, SeedableRng};
@@ -27,12 +25,6 @@ impl Shape {
     pub(crate) fn for_tests(record_bytes: usize, records: u64) -> Self {
         Self { record_bytes, records, dialect: Dialect::Kafka2, compression: Codec::None }
     }
-}
-
-/// Returns the time in milliseconds since 1970.
-pub(crate) fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
 /// Words in the compressible half of a payload.

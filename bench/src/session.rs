@@ -5,10 +5,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
+use ouzel_admin_api::client::Http;
 use ouzel_client::{Admin, Client, ClientSecurity};
+use ouzel_toolkit::wire::{Wire, client_config};
 use tokio::task::{JoinSet, LocalSet};
 
-use crate::admin_port::Http;
 use crate::args::LoadArgs;
 use crate::embedded::Embedded;
 use crate::latencies::{Latencies, rounded};
@@ -17,7 +18,6 @@ use crate::measurement::{BrokerProbe, Cost, Measurement, measure};
 use crate::progress::Progress;
 use crate::report::{Report, cpu_s_per_gb, is_client_bound};
 use crate::topic::Topic;
-use crate::wire::{Wire, client_config};
 
 /// The surroundings of a run.
 #[derive(Debug)]

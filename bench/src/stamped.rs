@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use bytes::Bytes;
 use ouzel_protocol::{ErrorCode, Offset, PartitionIndex};
+use ouzel_toolkit::wire::Wire;
 
 use crate::fetch::{FetchSettings, FetchSink, fetch_worker};
 use crate::load::{BatchSource, ProduceSettings, Run, Worker, WorkerTask, produce_worker};
 use crate::payload::Shape;
 use crate::stamps::{Finding, Position, Stamper};
-use crate::wire::Wire;
 
 /// Acknowledged records count as lost if nothing has arrived in their partition for this long.
 const MISSING_AFTER: Duration = Duration::from_secs(10);

@@ -9,8 +9,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use ouzel_protocol::{BatchBuilder, DecodeLimits, DecodedBatch, Offset, PartitionIndex, ProducerStamp, batches};
+use ouzel_toolkit::host::now_ms;
 
-use crate::payload::{Payloads, Shape, now_ms};
+use crate::payload::{Payloads, Shape};
 
 /// Bytes of the number and the time.
 pub(crate) const STAMP_BYTES: usize = 16;

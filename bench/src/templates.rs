@@ -7,10 +7,11 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use ouzel_protocol::{BatchBuilder, PartitionIndex};
+use ouzel_toolkit::host::now_ms;
+use ouzel_toolkit::wire::Wire;
 
 use crate::load::{BatchSource, ProduceSettings, Run, Worker, WorkerTask, produce_worker};
-use crate::payload::{Payloads, Shape, now_ms};
-use crate::wire::Wire;
+use crate::payload::{Payloads, Shape};
 
 /// Number of different batches that are sent in turn. Together they fit into a core's cache.
 const TEMPLATES: u64 = 4;

@@ -5,12 +5,10 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, bail};
 use ouzel_client::{Address, Admin, Durability, ErrorCode, NewTopic, Offset, OffsetSpec, PartitionIndex, TopicId};
+use ouzel_toolkit::kafka::DURABILITY_KEY;
 
 use crate::args::LoadArgs;
 use crate::load::Worker;
-
-/// The topic config for the durability level.
-pub(crate) const DURABILITY_KEY: &str = "ouzel.durability";
 
 /// A topic with the addresses of its partitions.
 #[derive(Clone, Debug)]

@@ -28,9 +28,12 @@ ALLOWED = {
     "ouzel-admin": "ouzel-protocol ouzel-security ouzel-runtime ouzel-broker-core ouzel-groups ouzel-broker "
                    "ouzel-client",
     "ouzel-client": "ouzel-protocol",
-    "ouzel-bench": "ouzel-client ouzel-protocol",
+    "ouzel-admin-api": "ouzel-client ouzel-protocol",
+    "ouzel-toolkit": "ouzel-client ouzel-protocol",
+    "ouzel-migration": "ouzel-client ouzel-protocol ouzel-toolkit",
+    "ouzel-bench": "ouzel-client ouzel-protocol ouzel-toolkit ouzel-admin-api",
     "ouzel": "ouzel-protocol ouzel-security ouzel-runtime ouzel-storage ouzel-broker-core ouzel-groups ouzel-broker "
-             "ouzel-admin ouzel-client ouzel-bench",
+             "ouzel-admin ouzel-admin-api ouzel-client ouzel-toolkit ouzel-migration ouzel-bench",
     "ouzel-sim": "ouzel-broker ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol",
     "ouzel-fuzz": "ouzel-broker ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol ouzel-security "
                   "ouzel-transactions",

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ouzel_protocol::{NodeId, PartitionIndex};
+use ouzel_toolkit::kafka::BACKOFF;
 
-use super::cluster::BACKOFF;
 use super::load::Load;
 use super::schedule::Schedule;
 

@@ -5,9 +5,8 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum, value_parser};
 use ouzel_client::Address;
 use ouzel_protocol::units::parse_ms;
+use ouzel_toolkit::flags::{parse_pair, parse_seconds, parse_size};
 use serde::Serialize;
-
-use crate::parse::{parse_pair, parse_seconds, parse_size};
 
 /// The heading of the flags that replace a default of the workload.
 const LOAD: &str = "Load (the defaults depend on the workload)";

@@ -13,12 +13,10 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use ouzel_client::ClientSecurity;
 use ouzel_protocol::{NodeId, PartitionIndex};
+use ouzel_toolkit::kafka::{BACKOFF, Cluster, Connection, Layout, RunError};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::cluster::{BACKOFF, Cluster, Layout};
-use super::connection::Connection;
-use super::error::RunError;
 use super::load::Load;
 use super::tally::{Tally, Window};
 use crate::process::thread_busy_time;

@@ -9,12 +9,10 @@ use std::time::Duration;
 
 use ouzel_protocol::kafka::{ApiKey, FetchPartition, FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopic};
 use ouzel_protocol::{NodeId, Offset, PartitionIndex};
+use ouzel_toolkit::kafka::{BACKOFF, Connection, Layout, PATIENCE, RunError};
 use tokio::time::{sleep, sleep_until};
 
 use super::client::{Client, Role, TICK};
-use super::cluster::{BACKOFF, Layout};
-use super::connection::{Connection, PATIENCE};
-use super::error::RunError;
 use crate::stamps::{Finding, Position};
 
 /// Largest response, as in Kafka's consumer.

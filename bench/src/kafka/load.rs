@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use ouzel_protocol::units::{counted, human_bytes};
 use ouzel_protocol::{Codec, Dialect};
+use ouzel_toolkit::kafka::RunError;
 use serde::Serialize;
 
 use super::args::{RunArgs, Workload};
-use super::error::RunError;
 use crate::payload::Shape;
 use crate::report::grouped;
 use crate::stamps::STAMP_BYTES;

@@ -12,13 +12,13 @@ use ouzel_protocol::kafka::{
     ApiKey, KafkaError, ProducePartition, ProduceRequest, ProduceResponse, ProduceTopic, Records,
 };
 use ouzel_protocol::{NodeId, PartitionIndex, ProducerStamp, Sequence};
+use ouzel_toolkit::kafka::{
+    Connection, Layout, PATIENCE, REQUEST_TIMEOUT_MS, Requests, Response, Responses, RunError, Ticket,
+};
 use tokio::sync::Notify;
 
 use super::accumulator::{Accumulator, Batch, IN_FLIGHT_MAX, Verdict};
 use super::client::{Client, Role, TICK};
-use super::cluster::Layout;
-use super::connection::{Connection, PATIENCE, REQUEST_TIMEOUT_MS, Requests, Response, Responses, Ticket};
-use super::error::RunError;
 use super::load::Load;
 use super::schedule::Schedule;
 use crate::stamps::Stamper;

@@ -2,15 +2,15 @@
 //! Percentiles are those of the records of all rounds together, so that no bad round is hidden.
 
 use ouzel_protocol::units::counted;
+use ouzel_toolkit::host::now_ms;
+use ouzel_toolkit::kafka::{Layout, Target};
 use serde::Serialize;
 
 use super::args::Workload;
-use super::cluster::{Layout, Target};
 use super::load::Load;
 use super::tally::Counts;
 use super::turn_result::{Percentiles, TurnResult};
 use crate::latencies::{Latencies, rounded};
-use crate::payload::now_ms;
 use crate::report::{grouped, human_us};
 
 /// The results of all workloads and targets.

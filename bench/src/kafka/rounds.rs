@@ -1,9 +1,9 @@
 //! The order of the turns. In each round every target has a turn, and the target that goes first changes from round to
 //! round. The steps of a search alternate between the targets too. Runs on the main thread, and blocks it.
 
+use ouzel_toolkit::kafka::{Cluster, RunError, Target};
+
 use super::args::{RunArgs, Workload};
-use super::cluster::{Cluster, Target};
-use super::error::RunError;
 use super::load::Load;
 use super::results::{Comparison, TargetFacts, WorkloadResult};
 use super::search::Search;

@@ -9,18 +9,16 @@ use std::time::Instant;
 
 use ouzel_protocol::kafka::{ApiKey, FetchResponse, KafkaError};
 use ouzel_protocol::{Offset, PartitionIndex};
+use ouzel_toolkit::kafka::{Cluster, Connection, DURABILITY_KEY, Layout, RunError, Target, retried};
 use tokio::runtime::Runtime;
 
 use super::client::{Client, Stage, TICK};
-use super::cluster::{Cluster, Layout, Target, retried};
-use super::connection::Connection;
 use super::consumer::{Consumer, fetch_request};
-use super::error::RunError;
 use super::load::Load;
 use super::producer::Producer;
 use super::tally::{Tally, Window};
 use crate::progress::{Phase, Progress};
-use crate::topic::{DURABILITY_KEY, temporary_name};
+use crate::topic::temporary_name;
 
 /// The settings of a topic that decide when a broker syncs: those of ouzel, Redpanda and Apache Kafka. A broker may
 /// list the later ones without obeying them.

@@ -8,12 +8,12 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use ouzel_client::{Address, Admin, Client, ClientSecurity, NewTopic, OffsetSpec};
 use ouzel_protocol::native::{Api, FetchPartition, FetchRequest, FetchResponse};
 use ouzel_protocol::{Durability, IsolationLevel, LeaderEpoch, Offset, PartitionIndex, TopicId};
+use ouzel_toolkit::kafka::DURABILITY_KEY;
+use ouzel_toolkit::wire::{Wire, client_config};
 use parking_lot::Mutex;
 
 use super::ledger::{Ledger, Loss, LostRecords, Violation};
 use super::load::for_each_record;
-use crate::topic::DURABILITY_KEY;
-use crate::wire::{Wire, client_config};
 
 /// The topics, one for each durability level.
 pub(super) const TOPICS: [(&str, Durability); 2] =

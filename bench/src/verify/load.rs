@@ -15,6 +15,7 @@ use ouzel_protocol::{
     BatchBuilder, Codec, CorrelationId, DecodeLimits, DecodedBatch, Dialect, ErrorCode, IsolationLevel, LeaderEpoch,
     Offset, Record, batches,
 };
+use ouzel_toolkit::wire::{FrameReader, FrameWriter, Wire};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -24,7 +25,6 @@ use tokio::task::JoinSet;
 use super::content::{Identity, batch_shape};
 use super::layout::Layout;
 use super::ledger::{BatchKey, Ledger, Violation};
-use crate::wire::{FrameReader, FrameWriter, Wire};
 
 /// Number of concurrent producers.
 pub(super) const PRODUCERS: u32 = 4;

@@ -5,21 +5,24 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
-use ouzel_bench::args::parse_pair;
+use ouzel_toolkit::flags::parse_pair;
 
-use crate::bench::BenchArgs;
-use crate::cluster_args::{AdminArgs, ClusterCommand};
-use crate::debug_args::DebugCommand;
-use crate::group_args::GroupCommand;
-use crate::health::HealthArgs;
+use crate::commands::bench::BenchArgs;
+use crate::commands::cluster::args::{AdminArgs, ClusterCommand};
+use crate::commands::consume::args::{ConsumeArgs, ProduceArgs};
+use crate::commands::debug::args::DebugCommand;
+use crate::commands::group::args::GroupCommand;
+use crate::commands::health::HealthArgs;
+use crate::commands::migration::MigrationCommand;
+use crate::commands::profile::ProfileCommand;
+use crate::commands::security::args::{
+    AclCommand, QuotaCommand, SecurityCommand, TokenCommand, UserCommand, long_login_user,
+};
+use crate::commands::topic::args::TopicCommand;
+use crate::commands::transaction::args::TransactionCommand;
 use crate::logging::LogFormat;
 use crate::login::LoginArgs;
-use crate::migration::MigrationCommand;
-use crate::profile::{Port, ProfileCommand, Target};
-use crate::record_args::{ConsumeArgs, ProduceArgs};
-use crate::security_args::{AclCommand, QuotaCommand, SecurityCommand, TokenCommand, UserCommand, long_login_user};
-use crate::topic_args::TopicCommand;
-use crate::transaction_args::TransactionCommand;
+use crate::profile::{Port, Target};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use ouzel_bench::admin_port::Http;
+use ouzel_admin_api::client::Http;
 use ouzel_client::{Client, ClientConfig, ClientError, ClientSecurity};
 
 use crate::args::BrokerArgs;

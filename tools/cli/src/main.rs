@@ -20,67 +20,39 @@
 //! | `output`, `refusal`, `logging`, `urls` | Print tables, JSON, errors and the log, without the passwords of URLs. |
 #![forbid(unsafe_code)]
 
-mod acl;
 mod args;
-mod bench;
 mod bounds;
-mod cluster;
-mod cluster_args;
-mod completions;
+mod commands;
 mod config;
 mod confirm;
 mod connect;
-mod consume;
-mod debug;
-mod debug_args;
-mod doctor;
 mod escapes;
-mod group;
-mod group_args;
-mod health;
-mod inspect;
 mod interrupt;
-mod lines;
 mod logging;
 mod login;
-mod man;
-mod migration;
-mod notify;
 mod output;
 mod position;
 mod printable;
 #[cfg(test)]
 mod printed_commands;
-mod produce;
 mod profile;
-mod quota;
-mod record_args;
 mod record_json;
 mod refusal;
-mod security;
-mod security_args;
 mod selection;
-mod serve;
-mod settings;
-mod token;
-mod top;
-mod topic;
-mod topic_args;
-mod transaction;
-mod transaction_args;
 mod units;
 mod urls;
-mod user;
-mod version;
-mod watchdog;
 
 use std::process::ExitCode;
 
 use ouzel_runtime::MappingAllocator;
 
 use crate::args::{Cli, Command};
-use crate::cluster_args::ClusterCommand;
-use crate::debug_args::DebugCommand;
+use crate::commands::cluster::args::ClusterCommand;
+use crate::commands::debug::args::DebugCommand;
+use crate::commands::{
+    acl, bench, cluster, completions, consume, debug, doctor, group, health, inspect, man, migration, produce, quota,
+    security, serve, token, top, topic, transaction, user, version,
+};
 use crate::logging::LogFormat;
 
 /// Threads often free batches that another thread has allocated. mimalloc has a heap for each thread, so they do not
@@ -123,7 +95,7 @@ fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Topic(asking) => topic::run(asking.command, &asking.broker, cli.global.json),
         Command::Produce(args) => produce::run(&args, cli.global.json),
         Command::Consume(args) => consume::run(&args, cli.global.json),
-        Command::Profile(command) => profile::run(command, cli.global.json),
+        Command::Profile(command) => commands::profile::run(command, cli.global.json),
         Command::Group(asking) => group::run(asking.command, &asking.broker, cli.global.json),
         Command::Transaction(asking) => transaction::run(asking.command, &asking.broker, cli.global.json),
         Command::Cluster(ClusterCommand::Status(args)) => cluster::status(&args, cli.global.json),
@@ -147,7 +119,7 @@ fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Top(args) => top::run(&args, cli.global.json),
         Command::Bench(args) => bench::run(args, cli.global.json),
         Command::Inspect(args) => inspect::run(&args, cli.global.json),
-        Command::Config(args) => settings::run(&args, cli.global.json),
+        Command::Config(args) => commands::config::run(&args, cli.global.json),
         Command::Doctor(args) => doctor::run(&args, cli.global.json),
         Command::Debug(DebugCommand::Bundle(args)) => debug::run(&args, cli.global.json),
         Command::Version => version::run(cli.global.json),

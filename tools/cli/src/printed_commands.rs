@@ -10,7 +10,7 @@ use crate::args::Cli;
 
 /// Paths with commands in backticks, from the root of the repository. Decisions are excluded: they record history, and
 /// commands change.
-const SOURCES: [&str; 11] = [
+const SOURCES: [&str; 14] = [
     "README.md",
     "docs",
     "tools/cli/src",
@@ -22,6 +22,9 @@ const SOURCES: [&str; 11] = [
     "runtime/src",
     "storage/src",
     "bench/src",
+    "broker/admin-api/src",
+    "tools/migration/src",
+    "tools/toolkit/src",
 ];
 const HISTORY: &str = "docs/decisions";
 

@@ -1,125 +1,20 @@
 //! Connection profiles: named addresses and logins of clusters, in `~/.config/ouzel/profiles.toml`. This module owns
 //! that file, `ouzel profile`, and the choice of a command's address and login. Runs on the CLI's main thread.
 
-pub(crate) mod export;
-mod formats;
-
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::net::Ipv6Addr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
-use clap::{ArgGroup, Subcommand};
 use ouzel_client::Address;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::login::{InlinePassword, LoginArgs};
-use crate::output::{print_json, print_line, table};
-use export::ExportArgs;
+use crate::login::LoginArgs;
 
 /// The source of an address that nothing has named.
 const DEFAULT: &str = "the default";
-/// The flags of `ouzel profile set`, of which it needs at least one.
-const CHANGES: &str = "bootstrap admin import no_login token_file login_user password_file mechanism bearer_file \
-                       cert_file key_file ca_file tls";
-
-/// `ouzel profile ...`.
-#[derive(Debug, Subcommand)]
-pub(crate) enum ProfileCommand {
-    /// List the profiles, and mark the one in use
-    #[command(after_help = "Example:\n  ouzel profile list")]
-    List,
-    /// Create a profile, or change its addresses or its login
-    #[command(after_help = "Examples:\n  \
-                            ouzel profile set prod --bootstrap a.lan:9092,b.lan:9092 --admin a.lan:9191\n  \
-                            ouzel profile set prod --user alice --password-file alice.pass --ca-file ca.pem\n  \
-                            ouzel profile set prod --import prod.toml")]
-    #[command(alias = "create", group = ArgGroup::new("change").required(true).multiple(true).args(CHANGES.split(' ')))]
-    Set {
-        /// Name of the profile
-        #[arg(value_name = "PROFILE")]
-        name: String,
-        /// Brokers with their Kafka or native ports, separated by commas
-        #[arg(short, long, value_name = "HOST:PORT", value_parser = parse_addresses)]
-        bootstrap: Option<String>,
-        /// Admin port of one node
-        #[arg(long, value_name = "HOST:PORT", value_parser = parse_admin)]
-        admin: Option<String>,
-        /// Replace the profile by the output of `ouzel profile export --for cli`; - is stdin
-        #[arg(long, value_name = "FILE")]
-        import: Option<PathBuf>,
-        /// Forget the login and the settings of TLS
-        #[arg(long)]
-        no_login: bool,
-        #[command(flatten)]
-        login: Box<LoginArgs>,
-    },
-    /// Print the settings with which a client connects to a cluster
-    Export(Box<ExportArgs>),
-    /// Use a profile for all commands that name no broker
-    #[command(after_help = "Examples:\n  ouzel profile use prod\n  ouzel profile use --none")]
-    Use {
-        /// Name of the profile
-        #[arg(value_name = "PROFILE", required_unless_present = "none")]
-        name: Option<String>,
-        /// Use the broker on this host again
-        #[arg(long, conflicts_with = "name")]
-        none: bool,
-    },
-    /// Delete a profile
-    #[command(after_help = "Example:\n  ouzel profile delete prod")]
-    Delete {
-        /// Name of the profile
-        #[arg(value_name = "PROFILE")]
-        name: String,
-    },
-}
-
-/// Runs the command, and prints the profiles as they are afterwards.
-pub(crate) fn run(command: ProfileCommand, json: bool) -> Result<()> {
-    let before = Profiles::read()?;
-    let mut file = before.clone();
-    match command {
-        ProfileCommand::List => {}
-        ProfileCommand::Export(args) => return export::run(&args, json),
-        ProfileCommand::Set { name, bootstrap, admin, import, no_login, login } => {
-            let profile = file.profiles.entry(name).or_default();
-            if let Some(path) = import {
-                *profile = read_toml(if path == Path::new("-") { Path::new("/dev/stdin") } else { &path })?;
-            }
-            let kept = if no_login { LoginArgs::default() } else { profile.login.clone() };
-            // The check also keeps a token that was given in place of a path out of the file.
-            login.keyring()?;
-            profile.login = login.with_absolute_paths()?.or(kept);
-            profile.bootstrap = bootstrap.or(profile.bootstrap.take());
-            profile.admin = admin.or(profile.admin.take());
-        }
-        ProfileCommand::Use { name, .. } => {
-            name.as_ref().map(|name| file.get(name)).transpose()?;
-            file.current = name;
-        }
-        ProfileCommand::Delete { name } => {
-            file.get(&name)?;
-            file.profiles.remove(&name);
-            file.current.take_if(|current| *current == name);
-        }
-    }
-    if file != before {
-        file.write()?;
-    }
-    if json {
-        let passwords = file.profiles.values_mut().filter_map(|profile| profile.login.password.as_mut());
-        passwords.for_each(|password| *password = InlinePassword("(hidden)".to_owned()));
-        return print_json(&file);
-    }
-    let rows = file.profiles.into_iter().map(|(name, Profile { bootstrap, admin, login })| {
-        let in_use = (file.current.as_ref() == Some(&name)).then(|| "yes".to_owned());
-        [Some(name), in_use, bootstrap, admin, login.summary()].map(|cell| cell.unwrap_or("-".to_owned())).to_vec()
-    });
-    print_line(&table(&["profile", "in use", "bootstrap", "admin", "login"], &[], rows))
-}
 
 /// The address that a command connects to, and its login there.
 pub(crate) struct Target {
@@ -236,29 +131,29 @@ pub(crate) fn names() -> Result<Vec<String>> {
 /// The content of the file.
 #[derive(Clone, Default, PartialEq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
-struct Profiles {
-    current: Option<String>,
-    profiles: BTreeMap<String, Profile>,
+pub(crate) struct Profiles {
+    pub(crate) current: Option<String>,
+    pub(crate) profiles: BTreeMap<String, Profile>,
 }
 
 #[derive(Clone, Default, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-struct Profile {
-    bootstrap: Option<String>,
-    admin: Option<String>,
+pub(crate) struct Profile {
+    pub(crate) bootstrap: Option<String>,
+    pub(crate) admin: Option<String>,
     #[serde(default, skip_serializing_if = "LoginArgs::is_empty")]
-    login: LoginArgs,
+    pub(crate) login: LoginArgs,
 }
 
 impl Profiles {
-    fn read() -> Result<Profiles> {
+    pub(crate) fn read() -> Result<Profiles> {
         // A service may have no home directory, or one that it cannot enter.
         let Some(path) = path().filter(|path| path.exists()) else { return Ok(Profiles::default()) };
         read_toml(&path)
     }
 
     /// Replaces the file. Only its owner can read it, because it may hold passwords.
-    fn write(&self) -> Result<()> {
+    pub(crate) fn write(&self) -> Result<()> {
         let path = path().context("there is no directory for profiles; set HOME or XDG_CONFIG_HOME")?;
         let text = toml::to_string(self)?;
         let replace = || {
@@ -273,12 +168,12 @@ impl Profiles {
         replace().map(drop).with_context(|| format!("cannot write {}", path.display()))
     }
 
-    fn get(&self, name: &str) -> Result<&Profile> {
+    pub(crate) fn get(&self, name: &str) -> Result<&Profile> {
         self.profiles.get(name).with_context(|| format!("profile {name} does not exist; see `ouzel profile list`"))
     }
 }
 
-fn read_toml<T: DeserializeOwned>(path: &Path) -> Result<T> {
+pub(crate) fn read_toml<T: DeserializeOwned>(path: &Path) -> Result<T> {
     let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
     toml::from_str(&text).map_err(|error| {
         let line = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default().split('\n').count();
@@ -296,14 +191,14 @@ pub(crate) fn variable(name: &str) -> Option<String> {
     std::env::var_os(name).map(|text| text.to_string_lossy().into_owned()).filter(|text| !text.is_empty())
 }
 
-fn parse_addresses(text: &str) -> Result<String, &'static str> {
+pub(crate) fn parse_addresses(text: &str) -> Result<String, &'static str> {
     Ok(Port::BOOTSTRAP.completed(text).split(',').map(parse_address).collect::<Result<Vec<_>, _>>()?.join(","))
 }
 
-fn parse_admin(text: &str) -> Result<String, &'static str> {
+pub(crate) fn parse_admin(text: &str) -> Result<String, &'static str> {
     parse_address(&Port::ADMIN.completed(text))
 }
 
-fn parse_address(text: &str) -> Result<String, &'static str> {
+pub(crate) fn parse_address(text: &str) -> Result<String, &'static str> {
     Address::parse(text).map(|address| address.to_string()).map_err(|_| "expected a host and a port, like a.lan:9092")
 }

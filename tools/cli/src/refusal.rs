@@ -9,7 +9,7 @@ use std::io::ErrorKind;
 use std::process::ExitCode;
 
 use clap::error::{Error as ClapError, ErrorKind as ClapErrorKind};
-use ouzel_bench::admin_port::HttpError;
+use ouzel_admin_api::client::HttpError;
 use ouzel_client::ClientError;
 use serde_json::json;
 

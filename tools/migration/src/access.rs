@@ -9,19 +9,19 @@ use ouzel_protocol::kafka::{
     DescribeClientQuotasResponse, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
     KafkaError,
 };
+use ouzel_toolkit::kafka::RunError;
 
-use super::args::{CheckArgs, matches};
-use super::error::{CheckError, settled};
-use super::report::{Finding, Kind, Report};
-use super::side::Side;
-use super::visibility;
-use crate::kafka::RunError;
+use crate::args::{CheckArgs, matches};
+use crate::error::{CheckError, settled};
+use crate::report::{Finding, Kind, Report};
+use crate::side::Side;
+use crate::visibility;
 
 /// The ACLs of a cluster; `None` if the cluster has no access control.
-pub(super) type Acls = Option<BTreeSet<AclBinding>>;
+pub(crate) type Acls = Option<BTreeSet<AclBinding>>;
 
 /// Reports the ACLs, users and quotas that differ, and the topics that Kafka may hide.
-pub(super) async fn compare(
+pub(crate) async fn compare(
     kafka: &mut Side,
     ouzel: &mut Side,
     args: &CheckArgs,

@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 use ouzel_protocol::units::parse_ms;
 
-use super::report::Kind;
+use crate::report::Kind;
 
 const SCOPE: &str = "Scope";
 
@@ -12,33 +12,33 @@ const SCOPE: &str = "Scope";
 pub struct CheckArgs {
     /// Leave out this topic, may be repeated; a * at the end stands for any text
     #[arg(long = "skip-topic", help_heading = SCOPE, value_name = "TOPIC")]
-    pub(super) skipped_topics: Vec<String>,
+    pub(crate) skipped_topics: Vec<String>,
     /// Leave out this group, in the same way
     #[arg(long = "skip-group", help_heading = SCOPE, value_name = "GROUP")]
-    pub(super) skipped_groups: Vec<String>,
+    pub(crate) skipped_groups: Vec<String>,
     /// Leave out this setting of topics, in the same way
     #[arg(long = "skip-setting", help_heading = SCOPE, value_name = "NAME")]
-    pub(super) skipped_settings: Vec<String>,
+    pub(crate) skipped_settings: Vec<String>,
     /// Leave out this user with its ACLs and quotas, in the same way
     #[arg(long = "skip-user", help_heading = SCOPE, value_name = "USER")]
-    pub(super) skipped_users: Vec<String>,
+    pub(crate) skipped_users: Vec<String>,
     /// Print the findings of this kind, but do not fail for them; may be repeated
     #[arg(long = "accept", help_heading = SCOPE, value_name = "KIND")]
-    pub(super) accepted: Vec<Acceptable>,
+    pub(crate) accepted: Vec<Acceptable>,
     /// Shortest time in which Kafka must not change
     #[arg(long = "watch", value_name = "TIME", default_value = "5s", value_parser = parse_ms)]
-    pub(super) watch_ms: u64,
+    pub(crate) watch_ms: u64,
     /// Number of partitions to compare at a time, each on a thread
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=256))]
-    pub(super) parallel: u16,
+    pub(crate) parallel: u16,
     /// Keys that a thread holds, about 150 bytes each; a compacted partition with more keys is read several times
     #[arg(long, value_name = "N", default_value_t = 500_000, value_parser = clap::value_parser!(u32).range(1..))]
-    pub(super) keys_max: u32,
+    pub(crate) keys_max: u32,
 }
 
 /// The kinds of findings that an operator can accept.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-pub(super) enum Acceptable {
+pub(crate) enum Acceptable {
     /// ouzel has more records than Kafka, such as second copies
     ExtraRecords,
     /// ouzel has deleted records that are older than their retention at Kafka
@@ -48,7 +48,7 @@ pub(super) enum Acceptable {
 }
 
 impl CheckArgs {
-    pub(super) fn accepts(&self, kind: Kind) -> bool {
+    pub(crate) fn accepts(&self, kind: Kind) -> bool {
         self.accepted.iter().any(|accepted| match accepted {
             Acceptable::ExtraRecords => kind == Kind::ExtraRecords,
             Acceptable::ExpiredRecords => kind == Kind::ExpiredRecords,
@@ -57,7 +57,7 @@ impl CheckArgs {
     }
 
     /// Returns the flags that leave something out, as they were given.
-    pub(super) fn skips(&self) -> Vec<String> {
+    pub(crate) fn skips(&self) -> Vec<String> {
         let flags = [
             ("topic", &self.skipped_topics),
             ("group", &self.skipped_groups),
@@ -70,6 +70,6 @@ impl CheckArgs {
 }
 
 /// Returns whether one of the patterns selects the name.
-pub(super) fn matches(patterns: &[String], name: &str) -> bool {
+pub(crate) fn matches(patterns: &[String], name: &str) -> bool {
     patterns.iter().any(|pattern| pattern.strip_suffix('*').map_or(pattern == name, |prefix| name.starts_with(prefix)))
 }

@@ -1,8 +1,7 @@
 //! The failures that end a check without a report.
 
 use ouzel_client::ClientError;
-
-use crate::kafka::RunError;
+use ouzel_toolkit::kafka::RunError;
 
 /// A failure of `ouzel migration check`.
 #[derive(Debug, thiserror::Error)]
@@ -21,7 +20,7 @@ pub enum CheckError {
 }
 
 /// Words the failure of a request. The remedies in the error's own message are those of the load generator.
-pub(super) fn worded(error: &RunError) -> String {
+pub(crate) fn worded(error: &RunError) -> String {
     match error {
         RunError::Opening(error @ ClientError::Connect { .. }) => error.to_string(),
         RunError::Opening(error) => format!("{error}; check that this is a Kafka port, and its TLS and login"),
@@ -35,7 +34,7 @@ pub(super) fn worded(error: &RunError) -> String {
 }
 
 /// Separates the failures that make one finding from those that a retry may mend.
-pub(super) fn settled<T>(result: Result<T, RunError>) -> Result<Result<T, String>, RunError> {
+pub(crate) fn settled<T>(result: Result<T, RunError>) -> Result<Result<T, String>, RunError> {
     match result {
         Err(error) if error.is_retriable() => Err(error),
         other => Ok(other.map_err(|error| worded(&error))),

@@ -7,28 +7,27 @@ use ouzel_protocol::kafka::{
     ListGroupsRequest, ListGroupsResponse, OffsetFetchRequest, OffsetFetchResponse, coordinator_type,
 };
 use ouzel_protocol::{NodeId, Offset, PartitionIndex};
+use ouzel_toolkit::kafka::{RunError, node_id};
 
-use super::error::settled;
-use super::side::{Side, offset};
-use super::topics::Place;
-use crate::kafka::RunError;
-use crate::kafka::cluster::node_id;
+use crate::error::settled;
+use crate::side::{Side, offset};
+use crate::topics::Place;
 
 /// The protocol type of a share group (KIP-932).
 const SHARE: &str = "share";
 
 /// The committed offsets of a group, or the reason why they cannot be read.
-pub(super) type Positions = Result<BTreeMap<Place, Offset>, String>;
+pub(crate) type Positions = Result<BTreeMap<Place, Offset>, String>;
 
 /// A group as its coordinator lists it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Listing {
-    pub(super) has_members: bool,
-    pub(super) is_share_group: bool,
+pub(crate) struct Listing {
+    pub(crate) has_members: bool,
+    pub(crate) is_share_group: bool,
 }
 
 /// Asks every node for its groups.
-pub(super) async fn list(side: &mut Side) -> Result<BTreeMap<String, Listing>, RunError> {
+pub(crate) async fn list(side: &mut Side) -> Result<BTreeMap<String, Listing>, RunError> {
     let mut groups = BTreeMap::new();
     for node in side.cluster.layout(None).await?.nodes.into_keys() {
         let response = side.call(node, &ListGroupsRequest::default()).await?;
@@ -48,7 +47,7 @@ pub(super) async fn list(side: &mut Side) -> Result<BTreeMap<String, Listing>, R
 }
 
 /// Asks the coordinator of a group for its committed offsets. An unknown group has none.
-pub(super) async fn positions(side: &mut Side, group: &str) -> Result<Positions, RunError> {
+pub(crate) async fn positions(side: &mut Side, group: &str) -> Result<Positions, RunError> {
     settled(committed(side, group).await)
 }
 

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use ouzel_protocol::Offset;
 use ouzel_protocol::units::counted;
 
-use super::outcome::Outcome;
-use super::reader::{Content, Entry, ReadError, Reader};
+use crate::outcome::Outcome;
+use crate::reader::{Content, Entry, ReadError, Reader};
 
 /// The last record of a key in one cluster.
 type Last = (Offset, Content);
@@ -32,11 +32,11 @@ struct Tally {
 
 /// The retention of a partition that is compacted too.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Deletions {
+pub(crate) struct Deletions {
     /// The timestamp below which ouzel's retention explains a missing key.
-    pub(super) expired_before: Option<i64>,
+    pub(crate) expired_before: Option<i64>,
     /// Whether Kafka's retention explains old keys that only ouzel has.
-    pub(super) is_kafka_trimmed: bool,
+    pub(crate) is_kafka_trimmed: bool,
 }
 
 /// The keys of one pass.
@@ -50,7 +50,7 @@ struct Pass {
 }
 
 /// Compares the last record of each key. Returns whether Kafka has a record without a key.
-pub(super) async fn compare(
+pub(crate) async fn compare(
     kafka: &mut Reader<'_>,
     ouzel: &mut Reader<'_>,
     keys_max: usize,

@@ -11,6 +11,7 @@
 //! | `workers`, `partition` | Compare the partitions on several threads, and word the result of each. |
 //! | `reader`, `sequence`, `keys`, `outcome` | Read records, and match them in order or, if compacted, by key. |
 //! | `positions` | Decides whether a group would skip a record at ouzel. |
+#![forbid(unsafe_code)]
 
 mod access;
 mod args;
@@ -32,14 +33,14 @@ mod workers;
 
 use std::time::{Duration, Instant};
 
-pub use args::CheckArgs;
-pub use error::CheckError;
-pub use report::{Finding, Kind, Report};
+use ouzel_toolkit::kafka::{DURABILITY_KEY, Target};
 
 use self::side::Side;
 use self::snapshot::Snapshot;
-use crate::kafka::Target;
-use crate::topic::DURABILITY_KEY;
+
+pub use args::CheckArgs;
+pub use error::CheckError;
+pub use report::{Finding, Kind, Report};
 
 /// The step that a check has reached.
 #[derive(Clone, Copy, Debug)]

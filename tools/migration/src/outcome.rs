@@ -6,21 +6,21 @@ use ouzel_protocol::Offset;
 
 /// The counts and the first fault of one partition.
 #[derive(Debug, Default)]
-pub(super) struct Outcome {
+pub(crate) struct Outcome {
     /// Records of Kafka whose copies were found.
-    pub(super) copied: u64,
+    pub(crate) copied: u64,
     /// The description of the first record that has no copy.
-    pub(super) loss: Option<String>,
+    pub(crate) loss: Option<String>,
     /// Records without a copy that Kafka's retention may delete at any time.
-    pub(super) expired: u64,
+    pub(crate) expired: u64,
     /// Records that only ouzel has, because Kafka has deleted the start of the partition.
-    pub(super) older: u64,
+    pub(crate) older: u64,
     /// Other records that only ouzel has.
-    pub(super) extra: u64,
+    pub(crate) extra: u64,
     /// The lowest offset at ouzel of such a record.
-    pub(super) first_extra: Option<Offset>,
+    pub(crate) first_extra: Option<Offset>,
     /// The lowest offset at ouzel of a copy.
-    pub(super) first_copy: Option<Offset>,
+    pub(crate) first_copy: Option<Offset>,
     /// For the records from each position at Kafka up to the next position: the lowest offset of their copies, or
     /// `None` if one of them has no copy.
     copies: BTreeMap<Offset, Option<Offset>>,
@@ -28,26 +28,26 @@ pub(super) struct Outcome {
 
 impl Outcome {
     /// Creates an outcome that translates these positions of Kafka. `end` is the end of the partition at ouzel.
-    pub(super) fn new(positions: impl IntoIterator<Item = Offset>, end: Offset) -> Outcome {
+    pub(crate) fn new(positions: impl IntoIterator<Item = Offset>, end: Offset) -> Outcome {
         Outcome { copies: positions.into_iter().map(|position| (position, Some(end))).collect(), ..Outcome::default() }
     }
 
     /// Records the offset of the copy of a record, or that the record has no copy.
-    pub(super) fn place(&mut self, original: Offset, copy: Option<Offset>) {
+    pub(crate) fn place(&mut self, original: Offset, copy: Option<Offset>) {
         self.first_copy = self.first_copy.into_iter().chain(copy).min();
         if let Some((_, lowest)) = self.copies.range_mut(..=original).next_back() {
             *lowest = copy.min(*lowest);
         }
     }
 
-    pub(super) fn add_extra(&mut self, offset: Offset) {
+    pub(crate) fn add_extra(&mut self, offset: Offset) {
         self.extra += 1;
         self.first_extra = Some(self.first_extra.map_or(offset, |first| first.min(offset)));
     }
 
     /// Returns the highest offset at ouzel from which a consumer gets all records that follow a position at Kafka.
     /// Returns `None` if one of these records has no copy. The position must have been given to [`Outcome::new`].
-    pub(super) fn translate(&self, position: Offset) -> Option<Offset> {
+    pub(crate) fn translate(&self, position: Offset) -> Option<Offset> {
         self.copies.range(position..).map(|(_, lowest)| *lowest).min().flatten()
     }
 }

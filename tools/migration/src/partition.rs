@@ -3,28 +3,28 @@
 use ouzel_protocol::Offset;
 use ouzel_protocol::units::counted;
 
-use super::keys::{self, Deletions};
-use super::outcome::Outcome;
-use super::positions::{self, Position};
-use super::reader::{ReadError, Reader};
-use super::report::{Finding, Kind};
-use super::sequence::{self, Needed};
-use super::settings::items;
-use super::topics::{Partition, Place, Settings};
+use crate::keys::{self, Deletions};
+use crate::outcome::Outcome;
+use crate::positions::{self, Position};
+use crate::reader::{ReadError, Reader};
+use crate::report::{Finding, Kind};
+use crate::sequence::{self, Needed};
+use crate::settings::items;
+use crate::topics::{Partition, Place, Settings};
 
 /// A partition that both clusters have.
 #[derive(Debug)]
-pub(super) struct Job<'a> {
-    pub(super) place: Place,
-    pub(super) kafka: Partition,
-    pub(super) ouzel: Partition,
-    pub(super) policy: Policy,
-    pub(super) positions: Vec<Position<'a>>,
+pub(crate) struct Job<'a> {
+    pub(crate) place: Place,
+    pub(crate) kafka: Partition,
+    pub(crate) ouzel: Partition,
+    pub(crate) policy: Policy,
+    pub(crate) positions: Vec<Position<'a>>,
 }
 
 /// The records that Kafka may remove from a topic.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Policy {
+pub(crate) struct Policy {
     is_compacted: bool,
     is_deleting: bool,
     /// The timestamp below which retention may delete records.
@@ -35,14 +35,14 @@ pub(super) struct Policy {
 
 /// The result for one partition.
 #[derive(Debug, Default)]
-pub(super) struct Verdict {
-    pub(super) copied: u64,
-    pub(super) first_copy: Option<Offset>,
-    pub(super) findings: Vec<Finding>,
+pub(crate) struct Verdict {
+    pub(crate) copied: u64,
+    pub(crate) first_copy: Option<Offset>,
+    pub(crate) findings: Vec<Finding>,
 }
 
 impl Policy {
-    pub(super) fn of(settings: &Settings, now_ms: i64) -> Policy {
+    pub(crate) fn of(settings: &Settings, now_ms: i64) -> Policy {
         let has = |word| settings.get("cleanup.policy").is_some_and(|policy| items(&policy.value).contains(word));
         let ms = |name| settings.get(name).and_then(|setting| setting.value.parse::<i64>().ok());
         let ago = |ms| now_ms.saturating_sub(ms);
@@ -56,7 +56,7 @@ impl Policy {
 }
 
 /// Compares the records and the positions of a partition.
-pub(super) async fn compare(
+pub(crate) async fn compare(
     job: &Job<'_>,
     kafka: &mut Reader<'_>,
     ouzel: &mut Reader<'_>,

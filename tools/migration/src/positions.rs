@@ -5,29 +5,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use ouzel_protocol::Offset;
 use ouzel_protocol::units::counted;
 
-use super::partition::Job;
-use super::report::{Finding, Kind, shell_word};
-use super::snapshot::Snapshot;
-use super::topics::{Partition, Place};
+use crate::partition::Job;
+use crate::report::{Finding, Kind, shell_word};
+use crate::snapshot::Snapshot;
+use crate::topics::{Partition, Place};
 
 /// The committed offsets of one group in one partition.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Position<'a> {
+pub(crate) struct Position<'a> {
     group: &'a str,
     kafka: Option<Offset>,
-    pub(super) ouzel: Option<Offset>,
+    pub(crate) ouzel: Option<Offset>,
 }
 
 impl Position<'_> {
     /// Returns the first offset at Kafka that the group may still read. Without a valid position, that depends on the
     /// group's `auto.offset.reset`, so it may be the first of the partition.
-    pub(super) fn start(&self, kafka: &Partition) -> Offset {
+    pub(crate) fn start(&self, kafka: &Partition) -> Offset {
         valid(self.kafka, kafka).unwrap_or(Offset::ZERO)
     }
 }
 
 /// Returns the positions in each partition.
-pub(super) fn by_place(snapshot: &Snapshot) -> BTreeMap<&Place, Vec<Position<'_>>> {
+pub(crate) fn by_place(snapshot: &Snapshot) -> BTreeMap<&Place, Vec<Position<'_>>> {
     let mut places = BTreeMap::<_, Vec<_>>::new();
     for (group, positions) in &snapshot.groups {
         let (Ok(kafka), Ok(ouzel)) = (&positions.kafka, &positions.ouzel) else { continue };
@@ -40,7 +40,7 @@ pub(super) fn by_place(snapshot: &Snapshot) -> BTreeMap<&Place, Vec<Position<'_>
 }
 
 /// Judges a position. `translated` is the highest offset at ouzel at which the group misses nothing, if there is one.
-pub(super) fn judge(job: &Job<'_>, position: &Position<'_>, translated: Option<Offset>) -> Option<Finding> {
+pub(crate) fn judge(job: &Job<'_>, position: &Position<'_>, translated: Option<Offset>) -> Option<Finding> {
     let at_ouzel = valid(position.ouzel, &job.ouzel);
     // The group applies its `auto.offset.reset` in either cluster.
     if at_ouzel.is_none() && valid(position.kafka, &job.kafka).is_none() {

@@ -14,11 +14,11 @@ use ouzel_protocol::{
     AbortedRange, BatchError, BatchFilter, DecodeLimits, DecodedBatch, IsolationLevel, NodeId, Offset, ProducerId,
     Record, batches,
 };
+use ouzel_toolkit::kafka::RunError;
 
-use super::error::{CheckError, settled};
-use super::side::{Side, offset};
-use super::topics::{self, Partition, Place, unavailable};
-use crate::kafka::RunError;
+use crate::error::{CheckError, settled};
+use crate::side::{Side, offset};
+use crate::topics::{self, Partition, Place, unavailable};
 
 /// Largest response, unless its first batch is larger.
 const FETCH_BYTES: i32 = 4 * 1024 * 1024;
@@ -30,25 +30,25 @@ static HASHES: LazyLock<[RandomState; 2]> = LazyLock::new(Default::default);
 
 /// The digests of a record.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Entry {
-    pub(super) offset: Offset,
+pub(crate) struct Entry {
+    pub(crate) offset: Offset,
     /// The digest of the key. It is long, because each key is compared with all others.
-    pub(super) key: Option<u128>,
-    pub(super) content: Content,
+    pub(crate) key: Option<u128>,
+    pub(crate) content: Content,
 }
 
 /// A record without its offset and its key.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Content {
-    pub(super) timestamp: i64,
+pub(crate) struct Content {
+    pub(crate) timestamp: i64,
     /// The digest of the value and the headers.
     digest: u64,
-    pub(super) is_tombstone: bool,
+    pub(crate) is_tombstone: bool,
 }
 
 /// The reason why a partition was not read to its end.
 #[derive(Debug)]
-pub(super) enum ReadError {
+pub(crate) enum ReadError {
     /// The partition cannot be read. Others may.
     Partition(String),
     Cluster(CheckError),
@@ -56,9 +56,9 @@ pub(super) enum ReadError {
 
 /// A reader of one partition, up to the last stable offset of a snapshot.
 #[derive(Debug)]
-pub(super) struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     /// The partition in the snapshot. Its log start follows retention.
-    pub(super) partition: Partition,
+    pub(crate) partition: Partition,
     cluster: &'static str,
     side: &'a mut Side,
     place: &'a Place,
@@ -94,25 +94,25 @@ impl Entry {
         }
     }
 
-    pub(super) fn is_copy_of(&self, original: &Entry) -> bool {
+    pub(crate) fn is_copy_of(&self, original: &Entry) -> bool {
         self.key == original.key && self.content.is_copy_of(&original.content)
     }
 
     /// Returns whether the key, the value and the headers are the same.
-    pub(super) fn resembles(&self, other: &Entry) -> bool {
+    pub(crate) fn resembles(&self, other: &Entry) -> bool {
         self.key == other.key && self.content.digest == other.content.digest
     }
 }
 
 impl Content {
     /// Returns whether this is a copy. The copy of a record without a timestamp may have any.
-    pub(super) fn is_copy_of(&self, original: &Content) -> bool {
+    pub(crate) fn is_copy_of(&self, original: &Content) -> bool {
         self.digest == original.digest && (self.timestamp == original.timestamp || original.timestamp < 0)
     }
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(
+    pub(crate) fn new(
         cluster: &'static str,
         side: &'a mut Side,
         place: &'a Place,
@@ -124,18 +124,18 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns whether records were deleted from the start of the partition.
-    pub(super) fn is_trimmed(&self) -> bool {
+    pub(crate) fn is_trimmed(&self) -> bool {
         self.partition.start > Offset::ZERO
     }
 
     /// Goes to an offset, or to the log start if that is later.
-    pub(super) fn seek(&mut self, offset: Offset) {
+    pub(crate) fn seek(&mut self, offset: Offset) {
         self.position = offset.max(self.partition.start);
         (self.batches, self.entries) = Default::default();
     }
 
     /// Returns the next record; `None` at the end.
-    pub(super) async fn next(&mut self) -> Result<Option<Entry>, ReadError> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Entry>, ReadError> {
         loop {
             if let Some(entry) = self.entries.next() {
                 return Ok(Some(entry));

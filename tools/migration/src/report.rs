@@ -3,7 +3,7 @@
 use ouzel_protocol::PartitionIndex;
 use serde::{Serialize, Serializer};
 
-use super::args::CheckArgs;
+use crate::args::CheckArgs;
 
 /// The result of a check.
 #[derive(Debug, Default, Serialize)]
@@ -66,12 +66,12 @@ pub enum Kind {
 }
 
 impl Report {
-    pub(super) fn add(&mut self, finding: Finding) {
+    pub(crate) fn add(&mut self, finding: Finding) {
         self.findings.push(finding);
     }
 
     /// Orders the findings, and gives the verdict.
-    pub(super) fn conclude(&mut self, args: &CheckArgs) {
+    pub(crate) fn conclude(&mut self, args: &CheckArgs) {
         let skips = args.skips();
         if !skips.is_empty() {
             self.add(Finding::new(Kind::Note, format!("left out: {}", skips.join(" "))));
@@ -85,24 +85,24 @@ impl Report {
 }
 
 impl Finding {
-    pub(super) fn new(kind: Kind, text: impl Into<String>) -> Finding {
+    pub(crate) fn new(kind: Kind, text: impl Into<String>) -> Finding {
         let text = text.into();
         Finding { kind, topic: None, partition: None, group: None, text, command: None, is_blocking: true }
     }
 
-    pub(super) fn of_topic(self, topic: &str) -> Finding {
+    pub(crate) fn of_topic(self, topic: &str) -> Finding {
         Finding { topic: Some(topic.to_owned()), ..self }
     }
 
-    pub(super) fn of_partition(self, topic: &str, partition: PartitionIndex) -> Finding {
+    pub(crate) fn of_partition(self, topic: &str, partition: PartitionIndex) -> Finding {
         Finding { partition: Some(partition.0), ..self.of_topic(topic) }
     }
 
-    pub(super) fn of_group(self, group: &str) -> Finding {
+    pub(crate) fn of_group(self, group: &str) -> Finding {
         Finding { group: Some(group.to_owned()), ..self }
     }
 
-    pub(super) fn mended_by(self, command: Option<String>) -> Finding {
+    pub(crate) fn mended_by(self, command: Option<String>) -> Finding {
         Finding { command, ..self }
     }
 }
@@ -162,7 +162,7 @@ impl Serialize for Kind {
 }
 
 /// Returns a text as one word of a shell. Any client can choose the name of a group.
-pub(super) fn shell_word(text: &str) -> String {
+pub(crate) fn shell_word(text: &str) -> String {
     let is_plain = !text.is_empty() && text.chars().all(|char| char.is_ascii_alphanumeric() || "._-=,".contains(char));
     if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }

@@ -1,12 +1,12 @@
 //! Matches records in order: ouzel must have each record of Kafka, behind the copy of the record before it. Offsets do
 //! not matter, because a copy has no gaps for markers, aborted records and deleted records.
 
-use super::outcome::Outcome;
-use super::reader::{Entry, ReadError, Reader};
+use crate::outcome::Outcome;
+use crate::reader::{Entry, ReadError, Reader};
 
 /// The records of Kafka that need a copy.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Needed {
+pub(crate) enum Needed {
     All,
     /// All but those at the start that are older than this timestamp.
     Unexpired(i64),
@@ -15,7 +15,7 @@ pub(super) enum Needed {
 }
 
 /// Matches the records from the present offsets of the readers on. Stops at the first record without a copy.
-pub(super) async fn compare(
+pub(crate) async fn compare(
     kafka: &mut Reader<'_>,
     ouzel: &mut Reader<'_>,
     needed: Needed,

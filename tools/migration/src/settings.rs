@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use ouzel_protocol::kafka::config_source;
 use ouzel_protocol::units::counted;
 
-use super::args::{CheckArgs, matches};
-use super::report::{Finding, Kind, Report, shell_word};
-use super::snapshot::Snapshot;
-use super::topics::{Setting, Topic};
+use crate::args::{CheckArgs, matches};
+use crate::report::{Finding, Kind, Report, shell_word};
+use crate::snapshot::Snapshot;
+use crate::topics::{Setting, Topic};
 
 /// The settings about Kafka's replicas. ouzel always waits for a majority, and has no unclean election.
 const NOT_COMPARED: [&str; 4] = [
@@ -19,7 +19,7 @@ const NOT_COMPARED: [&str; 4] = [
 ];
 
 /// Reports the differences of all topics.
-pub(super) fn compare(snapshot: &Snapshot, args: &CheckArgs, report: &mut Report) {
+pub(crate) fn compare(snapshot: &Snapshot, args: &CheckArgs, report: &mut Report) {
     for (name, kafka) in &snapshot.kafka {
         let Some(ouzel) = snapshot.ouzel.get(name) else {
             report.add(Finding::new(Kind::Topic, "is missing at ouzel, or hidden from the login").of_topic(name));
@@ -88,6 +88,6 @@ fn is_same(one: &str, other: &str) -> bool {
 }
 
 /// Returns the items of a list.
-pub(super) fn items(list: &str) -> BTreeSet<&str> {
+pub(crate) fn items(list: &str) -> BTreeSet<&str> {
     list.split(',').map(str::trim).collect()
 }

@@ -5,25 +5,23 @@ use std::collections::BTreeMap;
 use ouzel_client::ClientSecurity;
 use ouzel_protocol::kafka::{KafkaError, Message};
 use ouzel_protocol::{NodeId, Offset};
+use ouzel_toolkit::kafka::{Cluster, Connection, Response, RunError, Target, retried};
 
-use super::error::CheckError;
-use crate::kafka::cluster::{Cluster, retried};
-use crate::kafka::connection::{Connection, Response};
-use crate::kafka::{RunError, Target};
+use crate::error::CheckError;
 
 /// A client of one cluster.
 #[derive(Debug)]
-pub(super) struct Side {
-    pub(super) cluster_id: Option<String>,
+pub(crate) struct Side {
+    pub(crate) cluster_id: Option<String>,
     /// The client for the requests that any node handles.
-    pub(super) cluster: Cluster,
+    pub(crate) cluster: Cluster,
     name: String,
     security: ClientSecurity,
     connections: BTreeMap<NodeId, Connection>,
 }
 
 impl Side {
-    pub(super) async fn connect(target: &Target) -> Result<Side, CheckError> {
+    pub(crate) async fn connect(target: &Target) -> Result<Side, CheckError> {
         let Target { name, security, .. } = target.clone();
         match Cluster::connect(target).await {
             Ok((cluster, layout)) => {
@@ -34,7 +32,7 @@ impl Side {
     }
 
     /// Returns a client of the same cluster that has no connection yet.
-    pub(super) fn sibling(&self) -> Side {
+    pub(crate) fn sibling(&self) -> Side {
         Side {
             cluster_id: self.cluster_id.clone(),
             cluster: self.cluster.sibling(),
@@ -45,7 +43,7 @@ impl Side {
     }
 
     /// Repeats an operation while its errors are retriable, for one minute at most.
-    pub(super) async fn retried<T>(
+    pub(crate) async fn retried<T>(
         &mut self,
         mut operation: impl AsyncFnMut(&mut Side) -> Result<T, RunError>,
     ) -> Result<T, CheckError> {
@@ -54,7 +52,7 @@ impl Side {
     }
 
     /// Sends a request to a node. After a failure, the next call connects again.
-    pub(super) async fn call<'a, M: Message<'a>>(&mut self, node: NodeId, request: &M) -> Result<Response, RunError> {
+    pub(crate) async fn call<'a, M: Message<'a>>(&mut self, node: NodeId, request: &M) -> Result<Response, RunError> {
         let mut connection = match self.connections.remove(&node) {
             Some(connection) => connection,
             None => {
@@ -71,6 +69,6 @@ impl Side {
 }
 
 /// Returns an offset of a response; `None` for the negative number that stands for no offset.
-pub(super) fn offset(on_wire: i64) -> Option<Offset> {
+pub(crate) fn offset(on_wire: i64) -> Option<Offset> {
     u64::try_from(on_wire).ok().map(Offset)
 }

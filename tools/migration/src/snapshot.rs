@@ -5,33 +5,33 @@ use std::collections::BTreeMap;
 
 use ouzel_protocol::Offset;
 
-use super::args::{CheckArgs, matches};
-use super::error::CheckError;
-use super::groups::{self, Listing, Positions};
-use super::report::{Finding, Kind, Report};
-use super::side::Side;
-use super::topics::{self, Place, Topics};
+use crate::args::{CheckArgs, matches};
+use crate::error::CheckError;
+use crate::groups::{self, Listing, Positions};
+use crate::report::{Finding, Kind, Report};
+use crate::side::Side;
+use crate::topics::{self, Place, Topics};
 
 /// The state of both clusters, without their records.
 #[derive(Debug)]
-pub(super) struct Snapshot {
-    pub(super) kafka: Topics,
+pub(crate) struct Snapshot {
+    pub(crate) kafka: Topics,
     /// The topics of ouzel that Kafka has too.
-    pub(super) ouzel: Topics,
+    pub(crate) ouzel: Topics,
     /// The groups of Kafka.
-    pub(super) groups: BTreeMap<String, Group>,
+    pub(crate) groups: BTreeMap<String, Group>,
 }
 
 /// A group of Kafka, and its positions in both clusters.
 #[derive(Debug)]
-pub(super) struct Group {
+pub(crate) struct Group {
     listing: Listing,
-    pub(super) kafka: Positions,
-    pub(super) ouzel: Positions,
+    pub(crate) kafka: Positions,
+    pub(crate) ouzel: Positions,
 }
 
 impl Snapshot {
-    pub(super) async fn take(kafka: &mut Side, ouzel: &mut Side, args: &CheckArgs) -> Result<Snapshot, CheckError> {
+    pub(crate) async fn take(kafka: &mut Side, ouzel: &mut Side, args: &CheckArgs) -> Result<Snapshot, CheckError> {
         let is_wanted = |name: &str| !is_of_mirror_maker(name) && !matches(&args.skipped_topics, name);
         let of_kafka = kafka.retried(async |side| topics::read(side, &is_wanted).await).await?;
         let is_copy = |name: &str| of_kafka.contains_key(name);
@@ -54,7 +54,7 @@ impl Snapshot {
     }
 
     /// Reports open transactions, and the groups that run or cannot be compared.
-    pub(super) fn judge(&self, report: &mut Report) {
+    pub(crate) fn judge(&self, report: &mut Report) {
         if self.kafka.is_empty() {
             report.add(Finding::new(Kind::Unchecked, "Kafka shows no topic to compare"));
         }
@@ -86,7 +86,7 @@ impl Snapshot {
 
     /// Reports the changes up to a later snapshot. `first_copies` has the first offset at ouzel that the result for a
     /// partition relies on.
-    pub(super) fn judge_changes(&self, after: &Snapshot, first_copies: &BTreeMap<Place, Offset>, report: &mut Report) {
+    pub(crate) fn judge_changes(&self, after: &Snapshot, first_copies: &BTreeMap<Place, Offset>, report: &mut Report) {
         let activity = |text: &str| Finding::new(Kind::Activity, format!("{text} during the check"));
         for (name, topic) in &after.kafka {
             let before = self.kafka.get(name);

@@ -8,52 +8,51 @@ use ouzel_protocol::kafka::{
     config_source, resource_type,
 };
 use ouzel_protocol::{IsolationLevel, NodeId, Offset, OffsetSpec, PartitionIndex};
+use ouzel_toolkit::kafka::{RunError, node_id};
 
-use super::error::settled;
-use super::side::{Side, offset};
-use crate::kafka::RunError;
-use crate::kafka::cluster::node_id;
+use crate::error::settled;
+use crate::side::{Side, offset};
 
 /// If a partition of this topic has no leader, no node lists the groups in that partition.
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// Topics in one request.
 const TOPICS_MAX: usize = 100;
 
-pub(super) type Topics = BTreeMap<String, Topic>;
-pub(super) type Settings = BTreeMap<String, Setting>;
+pub(crate) type Topics = BTreeMap<String, Topic>;
+pub(crate) type Settings = BTreeMap<String, Setting>;
 /// A topic's name and a partition's index.
-pub(super) type Place = (String, PartitionIndex);
+pub(crate) type Place = (String, PartitionIndex);
 
 /// A topic at one moment.
 #[derive(Debug)]
-pub(super) struct Topic {
-    pub(super) partitions: BTreeMap<PartitionIndex, Partition>,
-    pub(super) replicas: usize,
+pub(crate) struct Topic {
+    pub(crate) partitions: BTreeMap<PartitionIndex, Partition>,
+    pub(crate) replicas: usize,
     /// The effective settings, or the reason why they cannot be read.
-    pub(super) settings: Result<Settings, String>,
+    pub(crate) settings: Result<Settings, String>,
 }
 
 /// A partition at one moment.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Partition {
-    pub(super) leader: NodeId,
-    pub(super) start: Offset,
+pub(crate) struct Partition {
+    pub(crate) leader: NodeId,
+    pub(crate) start: Offset,
     /// The last stable offset, below which no transaction is open.
-    pub(super) stable_end: Offset,
+    pub(crate) stable_end: Offset,
     /// The high watermark.
-    pub(super) end: Offset,
+    pub(crate) end: Offset,
 }
 
 /// The effective value of a setting.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Setting {
-    pub(super) value: String,
+pub(crate) struct Setting {
+    pub(crate) value: String,
     /// See [`config_source`].
-    pub(super) source: i8,
+    pub(crate) source: i8,
 }
 
 /// Reads the wanted topics. Leaves out the broker's internal topics.
-pub(super) async fn read(side: &mut Side, is_wanted: &impl Fn(&str) -> bool) -> Result<Topics, RunError> {
+pub(crate) async fn read(side: &mut Side, is_wanted: &impl Fn(&str) -> bool) -> Result<Topics, RunError> {
     let leaders = leaders(side, is_wanted).await?;
     let mut topics = Topics::new();
     for some in leaders.chunks(TOPICS_MAX) {
@@ -79,14 +78,14 @@ pub(super) async fn read(side: &mut Side, is_wanted: &impl Fn(&str) -> bool) -> 
 }
 
 /// Returns the present log start of a partition.
-pub(super) async fn start(side: &mut Side, (topic, index): &Place, leader: NodeId) -> Result<Offset, RunError> {
+pub(crate) async fn start(side: &mut Side, (topic, index): &Place, leader: NodeId) -> Result<Offset, RunError> {
     let one = [Leaders { topic: topic.clone(), nodes: [(*index, leader)].into(), replicas: 0 }];
     let starts = offsets(side, &one, OffsetSpec::Earliest, IsolationLevel::ReadUncommitted).await?;
     starts.into_values().next().ok_or_else(|| unavailable(ApiKey::ListOffsets, topic, *index))
 }
 
 /// Returns the retriable error for a partition that no node serves now.
-pub(super) fn unavailable(api: ApiKey, topic: &str, index: PartitionIndex) -> RunError {
+pub(crate) fn unavailable(api: ApiKey, topic: &str, index: PartitionIndex) -> RunError {
     let message = format!("topic {topic}, partition {index}");
     RunError::Refused { api, code: KafkaError::LEADER_NOT_AVAILABLE, message }
 }

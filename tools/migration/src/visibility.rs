@@ -10,12 +10,12 @@ use std::collections::BTreeMap;
 
 use ouzel_protocol::access::{PatternType, ResourceType, WILDCARD};
 use ouzel_protocol::kafka::{KafkaError, MetadataRequest, MetadataRequestTopic, MetadataResponse};
+use ouzel_toolkit::kafka::RunError;
 
-use super::access::Acls;
-use super::args::{CheckArgs, matches};
-use super::report::{Finding, Kind};
-use super::side::Side;
-use crate::kafka::RunError;
+use crate::access::Acls;
+use crate::args::{CheckArgs, matches};
+use crate::report::{Finding, Kind};
+use crate::side::Side;
 
 /// The end of a name that no ACL is expected to name.
 const PROBE: &str = "0uzel-migration-probe";
@@ -23,7 +23,7 @@ const PROBE: &str = "0uzel-migration-probe";
 const NAMES_MAX: usize = 500;
 
 /// Returns a finding for each set of topics that the login may not describe.
-pub(super) async fn check(
+pub(crate) async fn check(
     kafka: &mut Side,
     acls: &Result<Acls, String>,
     args: &CheckArgs,

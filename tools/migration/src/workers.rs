@@ -6,18 +6,17 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
 use ouzel_protocol::Offset;
+use ouzel_toolkit::host::now_ms;
 
-use super::Step;
-use super::args::CheckArgs;
-use super::error::CheckError;
-use super::partition::{self, Job, Policy, Verdict};
-use super::positions;
-use super::reader::{ReadError, Reader};
-use super::report::{Finding, Kind, Report};
-use super::side::Side;
-use super::snapshot::Snapshot;
-use super::topics::Place;
-use crate::payload::now_ms;
+use crate::args::CheckArgs;
+use crate::error::CheckError;
+use crate::partition::{self, Job, Policy, Verdict};
+use crate::reader::{ReadError, Reader};
+use crate::report::{Finding, Kind, Report};
+use crate::side::Side;
+use crate::snapshot::Snapshot;
+use crate::topics::Place;
+use crate::{Step, positions};
 
 /// Longest time between two reports of the progress.
 const SHOW_EVERY: Duration = Duration::from_millis(200);
@@ -34,7 +33,7 @@ struct Queue<'a> {
 type Done<'a> = Result<(&'a Place, Verdict), CheckError>;
 
 /// Reports the differences in records and positions. Returns the offset of the first copy in each partition.
-pub(super) fn compare(
+pub(crate) fn compare(
     snapshot: &Snapshot,
     sides: [&Side; 2],
     args: &CheckArgs,

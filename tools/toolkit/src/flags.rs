@@ -12,13 +12,13 @@ pub fn parse_pair(text: &str) -> Result<(String, String), String> {
 }
 
 /// Parses a size that must fit in memory and be at least one byte.
-pub(crate) fn parse_size(text: &str) -> Result<usize, String> {
+pub fn parse_size(text: &str) -> Result<usize, String> {
     let bytes = parse_bytes(text)?;
     usize::try_from(bytes).ok().filter(|bytes| *bytes > 0).ok_or_else(|| format!("`{text}` must be at least 1 byte"))
 }
 
 /// Parses a number of seconds, up to one day.
-pub(crate) fn parse_seconds(text: &str) -> Result<f64, String> {
+pub fn parse_seconds(text: &str) -> Result<f64, String> {
     let seconds: f64 = text.parse().map_err(|_| format!("`{text}` is not a number of seconds"))?;
     if seconds.is_finite() && (0.0..=86_400.0).contains(&seconds) {
         Ok(seconds)

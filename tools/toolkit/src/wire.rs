@@ -26,30 +26,30 @@ const READ_BYTES: usize = 256 * 1024;
 const WRITE_PARTS_MAX: usize = 1024;
 
 /// The name of the generator in the logs and quotas of a broker.
-pub(crate) const CLIENT_ID: &str = "ouzel-bench";
+pub const CLIENT_ID: &str = "ouzel-bench";
 /// Version in which Kafka's InitProducerId is sent.
 const INIT_PRODUCER_ID_VERSION: i16 = 4;
 
 /// A connection after the Hello and the login.
 #[derive(Debug)]
-pub(crate) struct Wire {
+pub struct Wire {
     /// The half for responses.
-    pub(crate) reader: FrameReader,
+    pub reader: FrameReader,
     /// The half for requests.
-    pub(crate) writer: FrameWriter,
+    pub writer: FrameWriter,
     next_correlation: u64,
 }
 
 /// The receiving half of a connection.
 #[derive(Debug)]
-pub(crate) struct FrameReader {
+pub struct FrameReader {
     half: Box<dyn ReadHalf>,
     buf: BytesMut,
 }
 
 /// The sending half of a connection.
 #[derive(Debug)]
-pub(crate) struct FrameWriter {
+pub struct FrameWriter {
     half: Box<dyn WriteHalf>,
 }
 
@@ -60,14 +60,14 @@ trait WriteHalf: AsyncWrite + Debug + Send + Sync + Unpin {}
 impl<T: AsyncWrite + Debug + Send + Sync + Unpin> WriteHalf for T {}
 
 /// Connects to `address` (`host:port`), sends the Hello and logs in. Returns the stream, for callers without frames.
-pub(crate) async fn open_stream(address: &str, security: &ClientSecurity) -> Result<Stream> {
+pub async fn open_stream(address: &str, security: &ClientSecurity) -> Result<Stream> {
     let config = client_config(security).connect_timeout(CONNECT_TIMEOUT);
     // A broker sends nothing without a request, so no bytes are unread.
     Ok(OpenStream::connect(&Address::parse(address)?, &config).await?.stream)
 }
 
 /// Returns the settings of all connections of the generator. They have one name, so that one quota applies to all.
-pub(crate) fn client_config(security: &ClientSecurity) -> ClientConfig {
+pub fn client_config(security: &ClientSecurity) -> ClientConfig {
     ClientConfig::default().name(CLIENT_ID.to_owned()).security(security.clone())
 }
 
@@ -86,13 +86,13 @@ pub(crate) fn split(stream: Stream) -> (FrameReader, FrameWriter) {
 
 impl Wire {
     /// Connects to `address` (`host:port`), sends the Hello and logs in.
-    pub(crate) async fn connect(address: &str, security: &ClientSecurity) -> Result<Wire> {
+    pub async fn connect(address: &str, security: &ClientSecurity) -> Result<Wire> {
         let (reader, writer) = split(open_stream(address, security).await?);
         Ok(Wire { reader, writer, next_correlation: 1 })
     }
 
     /// Sends one request and waits for the body of its response. No other request may be in flight.
-    pub(crate) async fn call(&mut self, api: Api, body: impl FnOnce(&mut Vec<u8>)) -> Result<Bytes> {
+    pub async fn call(&mut self, api: Api, body: impl FnOnce(&mut Vec<u8>)) -> Result<Bytes> {
         let correlation = CorrelationId(self.next_correlation);
         self.next_correlation += 1;
         self.writer.send(vec![Bytes::from(request_frame(api, correlation, body))]).await?;
@@ -107,7 +107,7 @@ impl Wire {
     }
 
     /// Requests a producer id for this connection. No other request may be in flight.
-    pub(crate) async fn producer_id(&mut self) -> Result<ProducerId> {
+    pub async fn producer_id(&mut self) -> Result<ProducerId> {
         let request = InitProducerIdRequest { transactional_id: None, ..InitProducerIdRequest::default() };
         let mut body = Vec::new();
         encode_control(&mut body, INIT_PRODUCER_ID_VERSION, CLIENT_ID, &request)?;
@@ -121,7 +121,7 @@ impl Wire {
 }
 
 /// Turns a response that refuses the whole request into an error.
-pub(crate) fn check_whole(header: &FrameHeader, body: &[u8]) -> Result<()> {
+pub fn check_whole(header: &FrameHeader, body: &[u8]) -> Result<()> {
     if header.error == ErrorCode::None {
         return Ok(());
     }
@@ -134,7 +134,7 @@ pub(crate) fn check_whole(header: &FrameHeader, body: &[u8]) -> Result<()> {
 
 impl FrameReader {
     /// Returns the next frame, or `None` if the broker closed the connection between two frames. Cancel-safe.
-    pub(crate) async fn next(&mut self) -> Result<Option<(FrameHeader, Bytes)>> {
+    pub async fn next(&mut self) -> Result<Option<(FrameHeader, Bytes)>> {
         loop {
             let mut wanted = READ_BYTES;
             if self.buf.len() >= FRAME_HEADER_BYTES {
@@ -185,7 +185,7 @@ impl FrameReader {
 
 impl FrameWriter {
     /// Sends all parts in order, with as few system calls as possible. Not cancel-safe: a frame may be cut off.
-    pub(crate) async fn send(&mut self, parts: Vec<Bytes>) -> Result<()> {
+    pub async fn send(&mut self, parts: Vec<Bytes>) -> Result<()> {
         let mut first = 0;
         let mut offset = 0;
         while first < parts.len() {

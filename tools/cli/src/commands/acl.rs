@@ -12,9 +12,9 @@ use ouzel_protocol::units::counted;
 use serde_json::{Value, json};
 
 use crate::args::BrokerArgs;
+use crate::commands::security::args::{AclArgs, AclCommand};
 use crate::connect::{block_on, connect};
 use crate::output::{print_json, print_line, print_note, table};
-use crate::security_args::{AclArgs, AclCommand};
 
 /// The resources that one flag names.
 type Resource = (ResourceType, PatternType, String);

@@ -1,6 +1,7 @@
 //! `ouzel cluster status`: shows the verdict on a cluster, its nodes and replica sets, and the shards of one node with
 //! their counters since its start. This module only formats; the broker judges and counts. Runs on the main thread.
 
+pub(crate) mod args;
 mod child;
 pub(crate) mod log_level;
 pub(crate) mod moves;
@@ -17,11 +18,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use ouzel_bench::admin_port::{CLUSTER_PATH, ClusterStatus, Http, HttpError, NodeStatus, ShardStatus};
+use ouzel_admin_api::client::{CLUSTER_PATH, ClusterStatus, Http, HttpError, NodeStatus, ShardStatus};
 use ouzel_protocol::counters;
 use serde_json::Value;
 
-use crate::cluster_args::StatusArgs;
+use crate::commands::cluster::args::StatusArgs;
 use crate::connect::block_on;
 use crate::output::{print_json, print_line, table};
 use crate::refusal::Reported;

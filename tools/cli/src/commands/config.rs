@@ -6,9 +6,9 @@ use ouzel_broker::BrokerConfig;
 use serde_json::{Map, Value, json};
 
 use crate::args::ConfigArgs;
+use crate::commands::inspect::stored_metadata;
 use crate::config::setting::{heading, range, unit, variable};
 use crate::config::{EffectiveSettings, SETTINGS, Scope, Setting};
-use crate::inspect::stored_metadata;
 use crate::output::{print_json, print_line, print_note, table};
 
 /// Prints every setting with its value and its source.

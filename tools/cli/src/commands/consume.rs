@@ -1,6 +1,7 @@
 //! `ouzel consume`: prints records until the end that the command line asks for. The client fetches the records. Runs
 //! on the CLI's main thread.
 
+pub(crate) mod args;
 mod format;
 mod member;
 mod ranges;
@@ -15,11 +16,11 @@ use ouzel_client::ConsumedRecord;
 use ouzel_protocol::units::counted;
 use tokio::time::{Instant, timeout};
 
+use crate::commands::consume::args::ConsumeArgs;
 use crate::connect::{block_on, connect_from};
 use crate::interrupt::Interrupt;
 use crate::output::Output;
 use crate::position::Position;
-use crate::record_args::ConsumeArgs;
 use crate::selection::Selection;
 use format::Format;
 use member::Member;

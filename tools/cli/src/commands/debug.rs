@@ -1,6 +1,7 @@
 //! `ouzel debug bundle`: writes the state of a cluster and of this host into one archive. Every part passes through
 //! `secrets.rs` on its way into the archive. A missing part is no error. Runs on the CLI's main thread.
 
+pub(crate) mod args;
 mod host;
 mod nodes;
 mod parts;
@@ -15,8 +16,8 @@ use ouzel_protocol::units::counted;
 use serde_json::json;
 use tempfile::NamedTempFile;
 
+use crate::commands::debug::args::BundleArgs;
 use crate::connect::block_on;
-use crate::debug_args::BundleArgs;
 use crate::output::{print_json, print_line, print_note};
 use crate::position::now_ms;
 use crate::units::rfc_3339;

@@ -1,6 +1,8 @@
 //! `ouzel group`: lists, describes, resets and deletes consumer groups. This module formats the output, and shows the
 //! effect of a reset before it is executed. The client library computes the new offsets. Runs on the CLI's main thread.
 
+pub(crate) mod args;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
@@ -14,9 +16,9 @@ use serde_json::{Value, json};
 
 use crate::args::BrokerArgs;
 use crate::bounds::check_partitions;
+use crate::commands::group::args::{GroupCommand, GroupDeleteArgs, GroupListArgs, GroupNameArgs, GroupResetArgs};
 use crate::confirm::confirm_matches;
 use crate::connect::{block_on, connect};
-use crate::group_args::{GroupCommand, GroupDeleteArgs, GroupListArgs, GroupNameArgs, GroupResetArgs};
 use crate::output::{print_json, print_line, table};
 use crate::printable::printable;
 use crate::refusal::{explained, is_broken_pipe};

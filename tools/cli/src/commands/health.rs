@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use ouzel_bench::admin_port::{CLUSTER_PATH, Http};
+use ouzel_admin_api::client::{CLUSTER_PATH, Http};
 use serde_json::{Value, json};
 
-use crate::cluster_args::AdminArgs;
+use crate::commands::cluster::args::AdminArgs;
 use crate::connect::block_on;
 use crate::output::{print_json, print_line};
 

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use clap::{ArgGroup, Args, Subcommand};
 use indicatif::ProgressBar;
-use ouzel_bench::kafka::Target;
-use ouzel_bench::migration::{self, CheckArgs, Finding, Kind, Report, Step};
 use ouzel_bench::report::grouped;
+use ouzel_migration::{CheckArgs, Finding, Kind, Report, Step};
 use ouzel_protocol::units::counted;
+use ouzel_toolkit::kafka::Target;
 
 use crate::args::BrokerArgs;
 use crate::output::{print_json, print_line, print_note};
@@ -61,7 +61,7 @@ pub(crate) fn run(MigrationCommand::Check(args): &MigrationCommand, broker: &Bro
     let bar = ProgressBar::new_spinner();
     bar.enable_steady_tick(TICK);
     let (prints_lines, mut printed_at) = (!json && !std::io::stderr().is_terminal(), Instant::now());
-    let report = migration::check(&args.check, &kafka, &ouzel, &mut |step| {
+    let report = ouzel_migration::check(&args.check, &kafka, &ouzel, &mut |step| {
         bar.set_message(progress(step));
         if prints_lines && printed_at.elapsed() >= PROGRESS_EVERY {
             print_note(&progress(step));

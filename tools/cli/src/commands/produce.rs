@@ -2,6 +2,7 @@
 //! are refused or have to wait. The client does batching, order and retries.
 
 mod input;
+mod lines;
 mod sink;
 mod transactional;
 
@@ -20,10 +21,10 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::bounds::check_partitions;
+use crate::commands::consume::args::ProduceArgs;
+use crate::commands::produce::lines::split_key;
 use crate::connect::{block_on, connect};
-use crate::lines::split_key;
 use crate::output::{print_json, print_line, print_note};
-use crate::record_args::ProduceArgs;
 use crate::record_json::JsonRecord;
 use crate::refusal::{explained, is_broken_pipe};
 use crate::units::{exact_bytes, human_bytes};

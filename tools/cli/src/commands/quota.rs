@@ -7,9 +7,9 @@ use ouzel_protocol::access::{QuotaEntity, QuotaKey, QuotaName};
 use serde_json::{Value, json};
 
 use crate::args::BrokerArgs;
+use crate::commands::security::args::{QuotaClients, QuotaCommand};
 use crate::connect::{block_on, connect};
 use crate::output::{print_json, print_line, table};
-use crate::security_args::{QuotaClients, QuotaCommand};
 use crate::units::human_bytes;
 
 const KEYS: [QuotaKey; 2] = [QuotaKey::ProducerByteRate, QuotaKey::ConsumerByteRate];

@@ -1,20 +1,22 @@
 //! `ouzel security`: shows the security of a cluster, enforces it, and replaces its CA. The broker finds the clients
 //! that would fail, and decides whether it can enforce. Runs on the CLI's main thread.
 
+pub(crate) mod args;
+
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use ouzel_bench::admin_port::{Http, HttpError};
+use ouzel_admin_api::client::{Http, HttpError};
 use ouzel_protocol::units::counted;
 use ouzel_security::Keyring;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::commands::security::args::{ReplaceCaArgs, SecurityCommand};
+use crate::commands::token::{copy_step, print_steps};
 use crate::connect::{admin_port, block_on};
 use crate::output::{print_json, print_line, print_note, table};
 use crate::printable::printable;
-use crate::security_args::{ReplaceCaArgs, SecurityCommand};
-use crate::token::{copy_step, print_steps};
 use crate::units::human_age;
 
 const STATUS_PATH: &str = "/api/v1/security";

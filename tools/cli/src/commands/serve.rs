@@ -2,6 +2,8 @@
 //! ready line and notifies systemd; the broker is a library. Runs on the process's main thread, which only waits.
 
 mod data_dir_marker;
+mod notify;
+mod watchdog;
 
 use std::io::Read;
 use std::path::Path;
@@ -15,12 +17,12 @@ use serde_json::{Value, json};
 
 use self::data_dir_marker::DataDirMarker;
 use crate::args::ServeArgs;
+use crate::commands::doctor::{check_mounted, mount_in_memory};
+use crate::commands::serve::notify::notify;
+use crate::commands::serve::watchdog;
 use crate::config::{EffectiveSettings, check_remains_of_kafka, is_in_container};
-use crate::doctor::{check_mounted, mount_in_memory};
-use crate::notify::notify;
 use crate::output::{print_json, print_line};
 use crate::units::human_bytes;
-use crate::watchdog;
 
 /// Time that a recovery may take until its next progress, in microseconds. It syncs the data that it has read before it
 /// reads more.

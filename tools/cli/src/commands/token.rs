@@ -8,8 +8,8 @@ use ouzel_security::server::authority;
 use ouzel_security::{Keyring, Token, pem};
 use serde_json::json;
 
+use crate::commands::security::args::TokenCommand;
 use crate::output::{print_json, print_line, print_note, print_secret};
-use crate::security_args::TokenCommand;
 
 pub(crate) fn run(command: &TokenCommand, json: bool) -> Result<()> {
     match command {

@@ -1,6 +1,7 @@
 //! `ouzel topic`: creates, lists, describes, alters and deletes topics. This module formats the output; the broker
 //! decides which requests are legal. Runs on the CLI's main thread.
 
+pub(crate) mod args;
 mod delete_records;
 
 use std::collections::BTreeMap;
@@ -19,13 +20,13 @@ use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 
 use crate::args::BrokerArgs;
+use crate::commands::topic::args::{TopicAlterArgs, TopicCommand, TopicCreateArgs, TopicDeleteArgs};
 use crate::confirm::{confirm, confirm_matches};
 use crate::connect::{block_on, connect};
 use crate::output::{listed, print_json, print_line, print_note, table};
 use crate::position::now_ms;
 use crate::refusal::{explained, is_broken_pipe};
 use crate::selection::{Selection, is_pattern};
-use crate::topic_args::{TopicAlterArgs, TopicCommand, TopicCreateArgs, TopicDeleteArgs};
 use crate::units::{human_age, human_bytes};
 
 /// Time for the leaders to report their last stable offsets. A topic is described without them too.

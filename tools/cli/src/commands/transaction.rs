@@ -1,17 +1,19 @@
 //! `ouzel transaction`: lists, describes and aborts transactions. This module filters the list and formats the output.
 //! Runs on the CLI's main thread.
 
+pub(crate) mod args;
+
 use anyhow::{Result, anyhow, ensure};
 use ouzel_admin::{UNFINISHED_PHASES, is_unfinished, transaction_json};
 use ouzel_client::{Admin, ClientError, ErrorCode, TransactionDescription, TransactionListing, TransactionPhase};
 use serde_json::{Value, json};
 
 use crate::args::BrokerArgs;
+use crate::commands::transaction::args::{TransactionCommand, TransactionListArgs};
 use crate::connect::{block_on, connect};
 use crate::output::{listed, print_json, print_line, table};
 use crate::position::now_ms;
 use crate::printable::printable;
-use crate::transaction_args::{TransactionCommand, TransactionListArgs};
 use crate::units::{human_age, rfc_3339};
 
 pub(crate) fn run(command: TransactionCommand, broker: &BrokerArgs, json: bool) -> Result<()> {

@@ -9,9 +9,9 @@ use ouzel_protocol::native::PurgeRequest;
 use serde_json::{Value, json};
 
 use crate::args::BrokerArgs;
+use crate::commands::security::args::{PasswordArgs, UserCommand};
 use crate::connect::{block_on, connect};
 use crate::output::{print_json, print_line, print_note, print_secret, table};
-use crate::security_args::{PasswordArgs, UserCommand};
 
 pub(crate) fn run(command: UserCommand, broker: &BrokerArgs, json: bool) -> Result<()> {
     block_on(async {

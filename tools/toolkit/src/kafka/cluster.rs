@@ -16,7 +16,7 @@ use super::connection::{Connection, REQUEST_TIMEOUT_MS, Response};
 use super::error::RunError;
 
 /// Pause before a retry.
-pub(crate) const BACKOFF: Duration = Duration::from_millis(50);
+pub const BACKOFF: Duration = Duration::from_millis(50);
 /// Time limit for the retries of one operation.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(60);
 
@@ -33,16 +33,19 @@ pub struct Target {
 
 /// The nodes of a cluster and the leaders of one topic, as one node has reported them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Layout {
-    pub(crate) nodes: BTreeMap<NodeId, Address>,
-    pub(crate) leaders: BTreeMap<PartitionIndex, NodeId>,
-    pub(crate) cluster_id: Option<String>,
+pub struct Layout {
+    /// The address of each node.
+    pub nodes: BTreeMap<NodeId, Address>,
+    /// The leader of each partition that has one.
+    pub leaders: BTreeMap<PartitionIndex, NodeId>,
+    /// The id of the cluster, if the node knows it.
+    pub cluster_id: Option<String>,
     controller: Option<NodeId>,
 }
 
 /// A client for the requests that any node handles.
 #[derive(Debug)]
-pub(crate) struct Cluster {
+pub struct Cluster {
     security: ClientSecurity,
     /// The known addresses. The first is that of the connection.
     addresses: VecDeque<Address>,
@@ -51,7 +54,7 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// Connects to the first bootstrap address that responds, and returns the nodes too. Does not retry.
-    pub(crate) async fn connect(target: &Target) -> Result<(Cluster, Layout), RunError> {
+    pub async fn connect(target: &Target) -> Result<(Cluster, Layout), RunError> {
         let addresses = target.bootstrap.split(',').map(Address::parse).collect::<Result<VecDeque<_>, _>>()?;
         let mut untried = addresses.len();
         let mut cluster = Cluster { security: target.security.clone(), addresses, connection: None };
@@ -69,12 +72,12 @@ impl Cluster {
     }
 
     /// Returns a client of the same cluster that has no connection yet.
-    pub(crate) fn sibling(&self) -> Cluster {
+    pub fn sibling(&self) -> Cluster {
         Cluster { security: self.security.clone(), addresses: self.addresses.clone(), connection: None }
     }
 
     /// Requests the nodes, and the leaders of a topic. A partition without a leader is left out.
-    pub(crate) async fn layout(&mut self, topic: Option<&str>) -> Result<Layout, RunError> {
+    pub async fn layout(&mut self, topic: Option<&str>) -> Result<Layout, RunError> {
         let topics = topic.iter().map(|name| MetadataRequestTopic { name: Some(name), ..Default::default() });
         let request =
             MetadataRequest { topics: Some(topics.collect()), allow_auto_topic_creation: false, ..Default::default() };
@@ -102,7 +105,7 @@ impl Cluster {
     }
 
     /// Creates a topic. Returns all of its settings, if the broker lists them.
-    pub(crate) async fn create_topic(
+    pub async fn create_topic(
         &mut self,
         name: &str,
         partitions: u32,
@@ -130,7 +133,7 @@ impl Cluster {
     }
 
     /// Deletes a topic, if it exists.
-    pub(crate) async fn delete_topic(&mut self, name: &str) -> Result<(), RunError> {
+    pub async fn delete_topic(&mut self, name: &str) -> Result<(), RunError> {
         let request =
             DeleteTopicsRequest { topic_names: [name].into(), timeout_ms: REQUEST_TIMEOUT_MS, ..Default::default() };
         let response = self.call_controller(&request).await?;
@@ -142,7 +145,7 @@ impl Cluster {
     }
 
     /// Requests the id and the epoch of an idempotent producer. Returns the stamp of its first batch.
-    pub(crate) async fn new_producer(&mut self) -> Result<ProducerStamp, RunError> {
+    pub async fn new_producer(&mut self) -> Result<ProducerStamp, RunError> {
         let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
         let result: InitProducerIdResponse = self.call(&request).await?.decode()?;
         RunError::check(ApiKey::InitProducerId, result.error_code, None)?;
@@ -162,7 +165,7 @@ impl Cluster {
     }
 
     /// Sends a request to the current node. After a failure, the next node is the current one. Cancel-safe.
-    pub(crate) async fn call<'a>(&mut self, request: &impl Message<'a>) -> Result<Response, RunError> {
+    pub async fn call<'a>(&mut self, request: &impl Message<'a>) -> Result<Response, RunError> {
         let called = async {
             let mut connection = match self.connection.take() {
                 Some(connection) => connection,
@@ -177,7 +180,7 @@ impl Cluster {
 }
 
 /// Repeats an operation while its errors are retriable, for one minute at most.
-pub(crate) async fn retried<T>(mut operation: impl AsyncFnMut() -> Result<T, RunError>) -> Result<T, RunError> {
+pub async fn retried<T>(mut operation: impl AsyncFnMut() -> Result<T, RunError>) -> Result<T, RunError> {
     let started = Instant::now();
     loop {
         match operation().await {
@@ -194,6 +197,6 @@ fn address_of(broker: &MetadataBroker<'_>) -> Option<(NodeId, Address)> {
 }
 
 /// Returns a node id of a response; `None` for the negative number that stands for no node.
-pub(crate) fn node_id(on_wire: i32) -> Option<NodeId> {
+pub fn node_id(on_wire: i32) -> Option<NodeId> {
     u32::try_from(on_wire).ok().map(NodeId)
 }

@@ -13,11 +13,11 @@ use super::error::RunError;
 use crate::wire::{CLIENT_ID, FrameReader, FrameWriter, client_config, split};
 
 /// Time limit of the broker for a request, as in Kafka's clients.
-pub(crate) const REQUEST_TIMEOUT_MS: i32 = 30_000;
+pub const REQUEST_TIMEOUT_MS: i32 = 30_000;
 /// Time limit for a response. It is longer, so that the broker can report its own timeout.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(35);
 /// Time without progress after which a client gives up. It leaves time for the successor of a silent leader.
-pub(crate) const PATIENCE: Duration = RESPONSE_TIMEOUT.saturating_mul(2);
+pub const PATIENCE: Duration = RESPONSE_TIMEOUT.saturating_mul(2);
 /// Time limit for TLS, ApiVersions and the login.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -43,14 +43,16 @@ const VERSIONS: [(ApiKey, RangeInclusive<i16>); 15] = [
 
 /// A connection after the login. Its halves can be used at the same time.
 #[derive(Debug)]
-pub(crate) struct Connection {
-    pub(crate) requests: Requests,
-    pub(crate) responses: Responses,
+pub struct Connection {
+    /// The sending half.
+    pub requests: Requests,
+    /// The receiving half.
+    pub responses: Responses,
 }
 
 /// The sending half of a connection.
 #[derive(Debug)]
-pub(crate) struct Requests {
+pub struct Requests {
     address: Address,
     writer: FrameWriter,
     offered: Vec<ApiVersion>,
@@ -59,21 +61,21 @@ pub(crate) struct Requests {
 
 /// The receiving half of a connection.
 #[derive(Debug)]
-pub(crate) struct Responses {
+pub struct Responses {
     address: Address,
     reader: FrameReader,
 }
 
 /// The facts about a request that are needed to read its response.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Ticket {
+pub struct Ticket {
     version: i16,
     correlation_id: i32,
 }
 
 /// A response that is not decoded yet.
 #[derive(Debug)]
-pub(crate) struct Response {
+pub struct Response {
     address: Address,
     ticket: Ticket,
     frame: Bytes,
@@ -81,7 +83,7 @@ pub(crate) struct Response {
 
 impl Connection {
     /// Connects, asks for the broker's versions, and logs in.
-    pub(crate) async fn open(address: &Address, security: &ClientSecurity) -> Result<Connection, RunError> {
+    pub async fn open(address: &Address, security: &ClientSecurity) -> Result<Connection, RunError> {
         let config = client_config(security).connect_timeout(CONNECT_TIMEOUT);
         let OpenKafkaStream { stream, versions } = OpenKafkaStream::connect(address, &config).await?;
         let (reader, writer) = split(stream);
@@ -92,7 +94,7 @@ impl Connection {
     }
 
     /// Sends a request and waits for its response. No other request may be in flight.
-    pub(crate) async fn call<'a>(&mut self, request: &impl Message<'a>) -> Result<Response, RunError> {
+    pub async fn call<'a>(&mut self, request: &impl Message<'a>) -> Result<Response, RunError> {
         let (ticket, frame) = self.requests.encode(request, 0)?;
         self.requests.send(frame).await?;
         self.responses.receive(ticket).await
@@ -101,11 +103,7 @@ impl Connection {
 
 impl Requests {
     /// Returns the frame of a request, which must be sent next. `bytes` estimates its size.
-    pub(crate) fn encode<'a, M: Message<'a>>(
-        &mut self,
-        request: &M,
-        bytes: usize,
-    ) -> Result<(Ticket, Bytes), RunError> {
+    pub fn encode<'a, M: Message<'a>>(&mut self, request: &M, bytes: usize) -> Result<(Ticket, Bytes), RunError> {
         let version = newest_common_version(M::API, &self.offered)
             .ok_or_else(|| RunError::Version { address: self.address.clone(), api: M::API })?;
         self.correlation_id = self.correlation_id.wrapping_add(1);
@@ -116,14 +114,14 @@ impl Requests {
     }
 
     /// Sends a frame. Not cancel-safe.
-    pub(crate) async fn send(&mut self, frame: Bytes) -> Result<(), RunError> {
+    pub async fn send(&mut self, frame: Bytes) -> Result<(), RunError> {
         self.writer.send(vec![frame]).await.map_err(|error| lost(&self.address, &error))
     }
 }
 
 impl Responses {
     /// Waits for the response to the oldest request in flight.
-    pub(crate) async fn receive(&mut self, ticket: Ticket) -> Result<Response, RunError> {
+    pub async fn receive(&mut self, ticket: Ticket) -> Result<Response, RunError> {
         let address = self.address.clone();
         match tokio::time::timeout(RESPONSE_TIMEOUT, self.reader.next_kafka()).await {
             Ok(Ok(Some(frame))) => Ok(Response { address, ticket, frame }),
@@ -136,7 +134,7 @@ impl Responses {
 
 impl Response {
     /// Checks the header, and decodes the body.
-    pub(crate) fn decode<'a, M: Message<'a>>(&'a self) -> Result<M, RunError> {
+    pub fn decode<'a, M: Message<'a>>(&'a self) -> Result<M, RunError> {
         let Ticket { version, correlation_id } = self.ticket;
         let (got, body) = decode_response_header(M::API, version, &self.frame).map_err(|error| self.bad(error))?;
         if got != correlation_id {
@@ -146,7 +144,7 @@ impl Response {
     }
 
     /// Returns the error for a response that does not fit its request.
-    pub(crate) fn bad(&self, problem: impl ToString) -> RunError {
+    pub fn bad(&self, problem: impl ToString) -> RunError {
         RunError::Response { address: self.address.clone(), problem: problem.to_string() }
     }
 }

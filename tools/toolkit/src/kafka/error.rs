@@ -45,7 +45,7 @@ impl From<ClientError> for RunError {
 
 impl RunError {
     /// Returns the error of a response with this code, or `Ok` if the code means success.
-    pub(crate) fn check(api: ApiKey, code: KafkaError, message: Option<&str>) -> Result<(), RunError> {
+    pub fn check(api: ApiKey, code: KafkaError, message: Option<&str>) -> Result<(), RunError> {
         match code {
             KafkaError::NONE => Ok(()),
             _ => Err(RunError::Refused { api, code, message: message.unwrap_or_default().to_owned() }),
@@ -53,7 +53,7 @@ impl RunError {
     }
 
     /// Returns whether the same request may succeed later.
-    pub(crate) fn is_retriable(&self) -> bool {
+    pub fn is_retriable(&self) -> bool {
         match self {
             RunError::Opening(error) => error.is_retriable(),
             RunError::Lost { .. } | RunError::Silent { .. } => true,

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use ouzel_bench::admin_port::Http;
-use ouzel_bench::args::parse_pair;
+use ouzel_admin_api::client::Http;
 use ouzel_client::ClientSecurity;
+use ouzel_toolkit::flags::parse_pair;
 
 use crate::args::BrokerArgs;
 use crate::connect::admin_port;

@@ -2,12 +2,12 @@
 //! CLI's main thread.
 
 use anyhow::{Context, Result, bail, ensure};
-use ouzel_bench::admin_port::Http;
+use ouzel_admin_api::client::Http;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::nodes::{LOG_PATH, Node};
-use crate::cluster_args::LogLevelArgs;
+use crate::commands::cluster::args::LogLevelArgs;
 use crate::connect::{admin_port, block_on};
 use crate::output::{print_json, print_line, table};
 

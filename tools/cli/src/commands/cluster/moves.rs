@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use ouzel_bench::admin_port::Http;
+use ouzel_admin_api::client::Http;
 use ouzel_protocol::units::counted;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::DIFFERENT;
-use crate::cluster_args::{AdminArgs, BalanceArgs, DepartureArgs, ShrinkArgs};
+use crate::commands::cluster::args::{AdminArgs, BalanceArgs, DepartureArgs, ShrinkArgs};
 use crate::connect::block_on;
 use crate::output::{listed, print_json, print_line, print_note, table};
 use crate::printable::printable;

@@ -1,7 +1,7 @@
 //! The admin ports of all nodes of a cluster, as one node lists them. Runs on the CLI's main thread.
 
 use anyhow::{Context, Result, ensure};
-use ouzel_bench::admin_port::{CLUSTER_PATH, Http, HttpError};
+use ouzel_admin_api::client::{CLUSTER_PATH, Http, HttpError};
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::moves::{ROW_COUNT_MAX, parse};
-use crate::cluster_args::RescueArgs;
+use crate::commands::cluster::args::RescueArgs;
 use crate::connect::block_on;
 use crate::output::{listed, print_json, print_line, table};
 

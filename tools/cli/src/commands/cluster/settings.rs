@@ -4,10 +4,10 @@ use anyhow::Result;
 use ouzel_broker_core::TopicConfig;
 use serde_json::{Map, Value, json};
 
-use crate::cluster_args::ClusterConfigArgs;
+use crate::commands::cluster::args::ClusterConfigArgs;
+use crate::commands::topic::config_change;
 use crate::connect::{block_on, connect};
 use crate::output::{print_json, print_line, print_note, table};
-use crate::topic::config_change;
 
 /// Makes the changes and prints the changed settings. Without changes, prints all settings.
 pub(crate) fn run(args: ClusterConfigArgs, json: bool) -> Result<()> {

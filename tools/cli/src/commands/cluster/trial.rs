@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use ouzel_bench::admin_port::{CLUSTER_PATH, Http};
+use ouzel_admin_api::client::{CLUSTER_PATH, Http};
 use ouzel_bench::embedded::default_parent;
 use ouzel_client::{ErrorCode, NewTopic};
 use ouzel_protocol::units::counted;
@@ -20,11 +20,12 @@ use tokio::time::{sleep, timeout};
 
 use super::child::{ChildNode, Port};
 use super::replication::Replication;
-use crate::cluster_args::TryArgs;
+use crate::commands::cluster::args::TryArgs;
+use crate::commands::profile::export;
 use crate::connect::{admin_port, block_on, connect_to};
 use crate::login::LoginArgs;
 use crate::output::{listed, print_json, print_line, print_note, table};
-use crate::profile::{Target, export};
+use crate::profile::Target;
 
 const TOPIC: &str = "demo";
 /// The files of a secure cluster: its token, and the settings and the authority for kcat.

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use ouzel_client::ConsumedRecord;
 
 use super::schemas::{Decoded, text_of};
+use crate::commands::consume::args::{ConsumeArgs, Field};
 use crate::escapes::unescape;
-use crate::record_args::{ConsumeArgs, Field};
 use crate::record_json::as_json;
 use crate::units::rfc_3339;
 

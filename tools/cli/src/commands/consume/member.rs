@@ -10,8 +10,8 @@ use ouzel_client::{
 };
 
 use crate::bounds::Bounds;
+use crate::commands::consume::args::ConsumeArgs;
 use crate::position::Position;
-use crate::record_args::ConsumeArgs;
 use crate::selection::{Selection, Topics};
 
 /// Most records that a member takes at once. It prints all of them before it handles a signal.

@@ -11,8 +11,8 @@ use ouzel_client::{
 use tokio::time::{Instant, timeout};
 
 use crate::bounds::{Bounds, check_partitions};
+use crate::commands::consume::args::ConsumeArgs;
 use crate::position::{Position, now_ms};
-use crate::record_args::ConsumeArgs;
 use crate::selection::{Selection, Topics};
 
 /// Interval between two searches for new topics, and the longest time that a search may hold up the records.

@@ -9,9 +9,9 @@ use ouzel_client::{Admin, ClientError, IsolationLevel, OffsetSpec, PartitionInde
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::commands::consume::args::ConsumeArgs;
 use crate::output::print_note;
 use crate::position::Position;
-use crate::record_args::ConsumeArgs;
 use crate::selection::Selection;
 
 /// Time without a record after which a terminal gets the reason.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use crate::cluster_args::AdminArgs;
+use crate::commands::cluster::args::AdminArgs;
 
 /// `ouzel debug ...`.
 #[derive(Debug, Subcommand)]

@@ -12,9 +12,9 @@ use tokio::time::timeout;
 
 use super::parts::Parts;
 use super::secrets::Secrets;
-use crate::debug_args::BundleArgs;
+use crate::commands::debug::args::BundleArgs;
+use crate::commands::version;
 use crate::login::{LoginArgs, local_token};
-use crate::version;
 
 /// Files below `/proc`.
 const OF_KERNEL: [&str; 8] =

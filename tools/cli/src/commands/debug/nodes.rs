@@ -1,11 +1,11 @@
 //! The parts of a bundle that come from admin ports. Reads all nodes at the same time, and never asks for records.
 
 use anyhow::Result;
-use ouzel_bench::admin_port::{CLUSTER_PATH, Http, HttpError};
+use ouzel_admin_api::client::{CLUSTER_PATH, Http, HttpError};
 use ouzel_client::ClientSecurity;
 
 use super::parts::Parts;
-use crate::cluster::nodes::{LOG_PATH, Node};
+use crate::commands::cluster::nodes::{LOG_PATH, Node};
 use crate::connect::admin_port;
 
 /// File names and paths. Those that need other nodes come last, because a late response ends the requests to a node.

@@ -92,7 +92,7 @@ fn parse_quota(text: &str) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::finding::State;
+    use crate::commands::doctor::finding::State;
 
     #[test]
     fn shards_without_a_core_of_their_own_get_a_warning() {

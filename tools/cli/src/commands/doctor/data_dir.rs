@@ -125,7 +125,7 @@ impl DataDir {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::finding::State;
+    use crate::commands::doctor::finding::State;
 
     #[test]
     fn the_nearest_directory_is_found_and_a_file_in_the_path_is_blocking() {

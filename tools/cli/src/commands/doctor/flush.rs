@@ -201,7 +201,7 @@ pub(super) fn milliseconds(time: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::finding::State;
+    use crate::commands::doctor::finding::State;
 
     fn times(flush_us: u64) -> FlushTimes {
         let flush = Duration::from_micros(flush_us);

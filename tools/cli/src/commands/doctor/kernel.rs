@@ -40,7 +40,7 @@ fn judge(lack: &RingError, executor: ExecutorKind) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::finding::State;
+    use crate::commands::doctor::finding::State;
 
     #[test]
     fn a_denied_io_uring_blocks_only_if_it_is_required() {

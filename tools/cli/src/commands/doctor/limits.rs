@@ -85,7 +85,7 @@ fn raise(user: &str, item: &str, value: &str, unit: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::finding::State;
+    use crate::commands::doctor::finding::State;
 
     #[test]
     fn users_are_named_by_their_number() {

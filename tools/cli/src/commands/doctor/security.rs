@@ -9,8 +9,8 @@ use ouzel_security::server::certificate;
 use ouzel_security::{Keyring, SecurityError, pem};
 
 use super::finding::{Finding, shell_word};
+use crate::commands::inspect::stored_metadata;
 use crate::config::Exposure;
-use crate::inspect::stored_metadata;
 
 const CHECK: &str = "security";
 /// The bit of a mode that lets every user read.
@@ -97,7 +97,7 @@ mod tests {
     use ouzel_security::Token;
 
     use super::*;
-    use crate::doctor::finding::State;
+    use crate::commands::doctor::finding::State;
 
     #[test]
     fn a_missing_file_blocks_and_a_weak_setting_gets_a_warning() {

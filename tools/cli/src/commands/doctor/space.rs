@@ -65,7 +65,7 @@ fn judge(free: u64, all: u64, journal_bytes_max: u64, journal_bytes_least: u64, 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::finding::State;
+    use crate::commands::doctor::finding::State;
 
     #[test]
     fn lack_of_space_for_journals_blocks_only_the_first_start() {

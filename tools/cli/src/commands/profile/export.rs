@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::{Args, ValueEnum};
-use ouzel_bench::admin_port::CLUSTER_PATH;
+use ouzel_admin_api::client::CLUSTER_PATH;
 use ouzel_client::{Address, Client, ClientError, ClientSecurity, Login, Tls};
 use ouzel_protocol::access::ADMIN_USER;
 use ouzel_protocol::native::NodeInfo;
@@ -17,11 +17,11 @@ use ouzel_security::{Secret, Token, pem, tls};
 use serde_json::{Value, json};
 
 use super::formats::ClientSettings;
-use super::{Port, Target};
 use crate::args::BrokerArgs;
 use crate::connect::{admin_port, block_on, client_config, connect_to};
 use crate::login::{LoginArgs, local_token};
 use crate::output::{print_line, print_note, print_secret};
+use crate::profile::{Port, Target};
 
 /// The Kafka port of a node on this host.
 const KAFKA_DEFAULT: &str = "127.0.0.1:9092";

@@ -6,8 +6,8 @@ use anyhow::{Result, ensure};
 use ouzel_security::Secret;
 use ouzel_security::sasl::Mechanism;
 
-use super::Profile;
 use crate::login::{InlinePassword, LoginArgs};
+use crate::profile::Profile;
 
 /// The facts that a client needs.
 #[derive(Clone, Debug, Default)]

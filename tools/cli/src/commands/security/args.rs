@@ -9,7 +9,7 @@ use ouzel_protocol::access::{Operation, USER_PREFIX};
 use ouzel_protocol::holders::Holder;
 use ouzel_protocol::native::limits::TEXT_BYTES_MAX;
 
-use crate::cluster_args::AdminArgs;
+use crate::commands::cluster::args::AdminArgs;
 use crate::units::parse_bytes;
 
 /// `ouzel token ...`.

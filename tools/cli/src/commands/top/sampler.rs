@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
-use ouzel_bench::admin_port::{CLUSTER_PATH, Http, HttpError};
+use ouzel_admin_api::client::{CLUSTER_PATH, Http, HttpError};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::exposition::Metrics;
 use super::sample::{Connections, Group, Node, Sample, Shard, Topic};
-use crate::cluster::replication::Replication;
+use crate::commands::cluster::replication::Replication;
 
 /// Names of a produce request in the metrics: lower case in the native protocol, Kafka's own name in Kafka's.
 pub(super) const PRODUCE: &[&str] = &["produce", "Produce"];

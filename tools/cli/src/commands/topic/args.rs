@@ -2,8 +2,8 @@
 
 use clap::builder::RangedI64ValueParser;
 use clap::{Args, Subcommand};
-use ouzel_bench::args::parse_pair;
 use ouzel_broker_core::limits::TOPIC_PARTITION_COUNT_MAX;
+use ouzel_toolkit::flags::parse_pair;
 
 use crate::position::Position;
 

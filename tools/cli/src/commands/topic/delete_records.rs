@@ -8,10 +8,10 @@ use ouzel_protocol::units::counted;
 use serde_json::{Value, json};
 
 use crate::bounds::{Bounds, check_partitions};
+use crate::commands::topic::args::DeleteRecordsArgs;
 use crate::confirm::confirm;
 use crate::output::{print_json, print_line, table};
 use crate::position::Position;
-use crate::topic_args::DeleteRecordsArgs;
 
 pub(super) async fn run(admin: &Admin, args: &DeleteRecordsArgs, json: bool) -> Result<()> {
     let topic = &args.topic;
