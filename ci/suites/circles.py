@@ -11,8 +11,9 @@ LARGEST = {"bench": 2, "broker/admin": 1, "broker/core": 2, "broker/groups": 3, 
 # The folders of a crate, from the lowest to the highest. A folder imports only from the folders before it. `*` stands
 # for the files outside of folders. Without it, such files lie between the folders, and only circles limit them.
 LAYERS = {
-    "broker/server": ["security", "*", "peers", "replication", "shard", "health", "cluster", "connection", "partitions", "coordinators",
-                      "groups", "transactions", "kafka", "native", "handle", "node"],
+    "broker/server": ["security", "*", "requests", "memory", "net", "config", "startup", "peers", "replication", "shard",
+                      "health", "cluster", "connection", "partitions", "coordinators", "groups", "transactions", "kafka",
+                      "native", "handle", "node"],
     "protocol": ["codec", "records", "kafka", "native", "peer", "security"],
     "runtime": ["sync", "tail", "ring", "executor", "socket", "host", "sim"],
     "storage": ["format", "*", "metadata_log", "state", "space", "segment", "journal", "core", "read", "write", "cleanup",

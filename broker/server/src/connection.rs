@@ -35,7 +35,6 @@ use ouzel_protocol::native::{FrameHeader, error_frame};
 use ouzel_runtime::sync::{Event, Permit, Semaphore};
 use ouzel_runtime::{Instant, PeerProgress, TaskHandle, counting, interruptible, pace};
 
-use crate::addresses::BoundListener;
 use crate::connection::frame_reader::FrameReader;
 use crate::connection::gate::Gate;
 use crate::connection::request::{BodyPermits, ReceivedRequest, RequestResources};
@@ -43,14 +42,15 @@ use crate::connection::response_queue::ResponseQueue;
 use crate::connection::throttle::Throttle;
 use crate::connection::transactional_ids::TransactionalIds;
 use crate::connection::watch::{ReceiveState, Watch};
-use crate::connection_error::ConnectionError;
 use crate::limits;
-use crate::paced::pace_bytes;
+use crate::net::addresses::BoundListener;
+use crate::net::connection_error::ConnectionError;
+use crate::net::transport::Transport;
+use crate::requests::paced::pace_bytes;
+use crate::requests::wire_protocol::WireProtocol;
 use crate::shard::memory::BodyGrant;
 use crate::shard::state::ShardState;
 use crate::shard::work_memory::{OverBudget, WorkGrant};
-use crate::transport::Transport;
-use crate::wire_protocol::WireProtocol;
 
 /// State that the tasks of one connection share.
 pub(crate) struct Connection {

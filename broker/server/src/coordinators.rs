@@ -29,7 +29,7 @@ use ouzel_runtime::sync::{Notify, Semaphore};
 use ouzel_runtime::{Mailbox, Shard};
 
 use crate::limits;
-use crate::partition_requests::PartitionRef;
+use crate::requests::partition_requests::PartitionRef;
 use crate::shard::calls::{Call, CallLink, Callee};
 use crate::shard::hold::Hold;
 use crate::shard::state::ShardState;

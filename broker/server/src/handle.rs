@@ -20,14 +20,16 @@ pub use snapshots::{
 pub use verifications::VerificationReport;
 pub use view::{SetSummary, View};
 
-pub use crate::change_log::Requester;
 pub use crate::coordinators::{CoordinatorError, partition_of};
 pub use crate::health::security::SecurityReports;
 pub use crate::health::survey::Reports;
 pub use crate::limits::{
     ACCEPT_RETRY_MS, ADMIN_QUEUE_COUNT_MAX, ADMIN_READ_BYTES_MAX, ADMIN_RESPONSE_MS_MAX, ADMIN_ROW_COUNT_MAX,
 };
-pub use crate::partition_requests::{PartitionRef, PartitionStatus};
+pub use crate::memory::state_memory::StateUsage;
+pub use crate::requests::change_log::Requester;
+pub use crate::requests::partition_requests::{PartitionRef, PartitionStatus};
+pub use crate::requests::wire_protocol::{RequestKind, WireProtocol};
 pub use crate::security::authorizer::{Authorizer, Denial};
 pub use crate::security::keys::Keys;
 pub use crate::security::logins::{LoginOrigin, TOO_MANY_FAILURES};
@@ -36,10 +38,8 @@ pub use crate::security::violations::Lack;
 pub use crate::shard::leaders::Leaders;
 pub use crate::shard::metrics::{MetricsSnapshot, ProtocolMetrics, Stage};
 pub use crate::shard::status::ShardStatus;
-pub use crate::state_memory::StateUsage;
-pub use crate::wire_protocol::{RequestKind, WireProtocol};
 
-use crate::addresses::Addresses;
+use crate::net::addresses::Addresses;
 
 /// A handle to a broker, for any thread. It exists before recovery begins.
 #[derive(Clone, Debug)]

@@ -56,16 +56,16 @@ use ouzel_protocol::ErrorCode;
 use ouzel_protocol::kafka::limits::FRAME_BYTES_MAX;
 use ouzel_protocol::kafka::{ApiKey, ApiVersionsResponse, FRAME_LENGTH_BYTES, HeaderError, append_response};
 
-use crate::api_table;
 use crate::connection::frame_reader::FrameReader;
 use crate::connection::read_request;
 use crate::connection::request::{ReceivedRequest, RequestResources};
-use crate::connection_error::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::fetch::PendingFetch;
 use crate::kafka::request::{Header, KafkaRequest, Ticket};
 use crate::limits::LOGIN_FRAME_BYTES_MAX;
-use crate::wire_protocol::{RequestKind, WireProtocol};
+use crate::net::connection_error::ConnectionError;
+use crate::requests::api_table;
+use crate::requests::wire_protocol::{RequestKind, WireProtocol};
 
 /// Handles requests until the client ends the connection.
 pub(crate) async fn read_requests(

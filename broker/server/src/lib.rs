@@ -22,72 +22,50 @@
 //! | `shard` | Holds the state of one shard, and carries calls between shards. Runs the controller on shard 0. |
 //! | `replication` | Connects a replica to the journal and to the links. |
 //! | `peers` | Carries messages to the shards of other nodes. |
+//! | `startup` | Locks the data directory and binds the listeners. Names the reasons why a start fails. |
+//! | `config` | Holds the settings, and derives the configuration of each shard. |
+//! | `net` | Holds addresses, the transport with TLS, and the tables of open connections. |
+//! | `memory` | Divides memory among shards, connections, requests and principals. |
+//! | `requests` | Lists the APIs, maps errors to their codes, and defines the data that shards exchange. |
 //! | `security` | Holds keys and quotas, checks logins and permissions, and writes the audit log. |
 //!
-//! Files outside of folders are below all of them but `security`: settings and limits, addresses, errors, the
-//! transport, data that shards exchange, and small helpers.
+//! `limits.rs` and `log_limit.rs` are below all folders but `security`.
 #![forbid(unsafe_code)]
 
-mod addresses;
-mod advertise;
-mod api_table;
-mod batch_walk;
-mod budget;
-mod change_log;
 mod cluster;
-mod cluster_values;
 mod config;
 mod connection;
-mod connection_error;
-mod connection_table;
 mod coordinators;
-mod data_dir;
-mod declared_topics;
-mod descriptors;
-mod error;
-mod error_map;
-mod fair_semaphore;
 mod groups;
 pub mod handle;
 mod health;
-mod host_size;
-mod join_list;
 mod kafka;
 mod limits;
-mod listeners;
-mod lobby;
 mod log_limit;
-mod loopback;
+mod memory;
 mod native;
+mod net;
 mod node;
-mod node_pools;
-mod paced;
-mod partition_requests;
 mod partitions;
 mod peers;
-pub mod privacy;
 mod replication;
+mod requests;
 mod security;
-mod settings;
-mod setup;
 mod shard;
-mod size_limits;
-mod state_memory;
-mod tls_stream;
+mod startup;
 mod transactions;
-mod transport;
-mod wire_protocol;
-mod work_budget;
 
-pub use addresses::{Addresses, BoundListener};
-pub use advertise::{AdvertisedAddress, ListenerConfig};
-pub use config::{BrokerConfig, ImpossibleSetting, ShownSetting};
-pub use declared_topics::DeclaredTopic;
-pub use descriptors::{ADMIN_CONNECTION_COUNT_MIN, DescriptorBudget, DescriptorNeeds, TooFewDescriptors};
-pub use error::{MetadataMismatch, StartError, StopError};
-pub use host_size::HostSize;
+pub use config::advertise::{AdvertisedAddress, ListenerConfig};
+pub use config::broker::{BrokerConfig, ImpossibleSetting, ShownSetting};
+pub use config::declared_topics::DeclaredTopic;
+pub use config::descriptors::{ADMIN_CONNECTION_COUNT_MIN, DescriptorBudget, DescriptorNeeds, TooFewDescriptors};
+pub use config::host_size::HostSize;
+pub use config::settings::{Kind, SETTINGS, Scope, Setting};
+pub use config::setup::{ClientLimits, ClusterConfig, TopicDefaults};
 pub use log_limit::LogLimit;
-pub use loopback::is_loopback;
+pub use memory::size_limits::SizeLimits;
+pub use net::addresses::{Addresses, BoundListener};
+pub use net::loopback::is_loopback;
 pub use node::older_data::refuse_older_data;
 pub use node::pulse::{NoPulse, Pulse};
 pub use node::recovery::{PreviousShutdown, RecoverySummary};
@@ -102,7 +80,6 @@ pub use ouzel_transactions::TransactionConfig;
 pub use security::audit::AUDIT_TARGET;
 pub use security::config::{BearerConfig, SecurityConfig, TokenSource, token_link};
 pub use security::keys::write_token_file;
-pub use settings::{Kind, SETTINGS, Scope, Setting};
-pub use setup::{ClientLimits, ClusterConfig, TopicDefaults};
 pub use shard::set_aside::is_set_aside;
-pub use size_limits::SizeLimits;
+pub use startup::error::{MetadataMismatch, StartError, StopError};
+pub use startup::privacy;

@@ -1,4 +1,4 @@
-//! Every limit of the broker, and the relations between them. Owns constants only. `budget.rs` computes the sizes
+//! Every limit of the broker, and the relations between them. Owns constants only. `memory/connection_budget.rs` computes the sizes
 //! that follow from the configuration.
 
 use std::time::Duration;

@@ -25,16 +25,16 @@ use ouzel_protocol::native::{Api, FRAME_BYTES_MAX, FrameHeader, PROTOCOL_VERSION
 use ouzel_runtime::sync::Permit;
 use ouzel_runtime::timeout_at;
 
-use crate::api_table::{self, Need};
 use crate::connection::advertised_nodes::await_elections;
 use crate::connection::frame_reader::FrameReader;
 use crate::connection::read_request;
 use crate::connection::request::{ReceivedRequest, Request, RequestResources};
 use crate::connection::watch::ReceiveState;
-use crate::connection_error::ConnectionError;
 use crate::limits;
 use crate::native::connection::NativeConnection;
-use crate::wire_protocol::{RequestKind, WireProtocol};
+use crate::net::connection_error::ConnectionError;
+use crate::requests::api_table::{self, Need};
+use crate::requests::wire_protocol::{RequestKind, WireProtocol};
 
 /// Handles or dispatches a request if that takes no waiting. Its body is read in the receive buffer. Otherwise returns
 /// the request, and nothing has happened.

@@ -35,21 +35,21 @@ use std::thread::JoinHandle;
 use ouzel_runtime::{ExecutorKind, RunConfig, Signals, block_on_thread, probe};
 use ouzel_storage::RecoveryProgress;
 
-use crate::addresses::Addresses;
-use crate::config::BrokerConfig;
-use crate::data_dir::DataDir;
-use crate::descriptors::DescriptorBudget;
-use crate::error::{StartError, StopError};
+use crate::config::broker::BrokerConfig;
+use crate::config::descriptors::DescriptorBudget;
+use crate::config::setup::Exit;
 use crate::handle::BrokerHandle;
-use crate::listeners::{self, BoundSockets};
+use crate::net::addresses::Addresses;
 use crate::node::lifecycle::{Control, ShardSenders};
 use crate::node::pulse::Pulse;
 use crate::node::recovery::RecoverySummary;
 use crate::node::spare_inodes::ReleasedInodes;
 use crate::node::supervise::StartOutcome;
-use crate::privacy;
 use crate::security::node_security::Security;
-use crate::setup::Exit;
+use crate::startup::data_dir::DataDir;
+use crate::startup::error::{StartError, StopError};
+use crate::startup::listeners::{self, BoundSockets};
+use crate::startup::privacy;
 
 /// Starts brokers.
 #[derive(Debug)]

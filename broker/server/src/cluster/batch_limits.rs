@@ -8,8 +8,8 @@ use ouzel_broker_core::{BatchLimits, Command, MetadataImage};
 use ouzel_protocol::NodeId;
 
 use super::member::Member;
+use crate::memory::size_limits::memory_mib_for;
 use crate::shard::metadata_changes::propose;
-use crate::size_limits::memory_mib_for;
 
 const RETRY: Duration = Duration::from_millis(100);
 

@@ -16,7 +16,7 @@ use ouzel_protocol::peer::{Call, Difference, DigestRequest, DigestResponse, Verd
 use ouzel_protocol::{FeatureLevel, NodeId, SetId};
 use ouzel_runtime::timeout_at;
 
-use crate::partition_requests::PartitionRef;
+use crate::requests::partition_requests::PartitionRef;
 use crate::shard::state::ShardState;
 
 /// Time without progress after which a comparison gives up. A follower gets a commit, or mends damage, meanwhile.

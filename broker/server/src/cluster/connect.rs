@@ -21,7 +21,7 @@ use super::{
     tombstones,
 };
 use crate::health;
-use crate::lobby::{Lobby, Seat};
+use crate::net::unauthenticated_connections::{Lobby, Seat};
 use crate::peers::lane::Lane;
 use crate::peers::link::{Link, response};
 use crate::peers::proof;

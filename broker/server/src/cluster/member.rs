@@ -11,9 +11,9 @@ use ouzel_runtime::sync::{Event, Notify, Semaphore};
 use ouzel_runtime::{Instant, TaskHandle};
 
 use crate::cluster::copy::changes::Changes;
-use crate::join_list::JoinList;
+use crate::config::setup::{Exit, ShardSetup, SharedHistory};
+use crate::net::join_list::JoinList;
 use crate::peers::link::Link;
-use crate::setup::{Exit, ShardSetup, SharedHistory};
 use crate::shard::state::ShardState;
 
 /// A shard of another node.

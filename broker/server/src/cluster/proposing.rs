@@ -16,8 +16,8 @@ use ouzel_runtime::{Inbox, timeout_at};
 
 use super::member::Member;
 use super::{plain_links, relay};
-use crate::error_map;
 use crate::peers::link::PeerResponse;
+use crate::requests::error_map;
 use crate::shard::controller::Draft;
 use crate::shard::controller_messages::{AppliedChange, ControllerMessage, ProposeError};
 use crate::shard::hold::Hold;

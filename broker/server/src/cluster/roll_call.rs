@@ -19,13 +19,13 @@ use ouzel_runtime::{Shard, timeout_at};
 use super::join::JoinError;
 use super::member::Member;
 use super::metadata_copy;
-use crate::join_list::JoinList;
+use crate::config::setup::SharedHistory;
+use crate::net::join_list::JoinList;
 use crate::peers::callers::{Callers, PeerPort};
 use crate::peers::link::response;
 use crate::peers::proof;
 use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
 use crate::security::node_security::Security;
-use crate::setup::SharedHistory;
 
 /// Longest delay of a usual start by a silent node. The hellos of the links repeat the check.
 const BRIEF_WAIT: Duration = Duration::from_millis(250);

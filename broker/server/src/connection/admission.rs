@@ -9,8 +9,8 @@ use ouzel_protocol::MetadataVersion;
 use ouzel_protocol::holders::Holder;
 use ouzel_runtime::Socket;
 
-use crate::connection_table::{ConnectionId, TooManyConnections};
-use crate::lobby::Seat;
+use crate::net::connection_table::{ConnectionId, TooManyConnections};
+use crate::net::unauthenticated_connections::Seat;
 use crate::shard::state::ShardState;
 
 /// The admission of a connection whose holder follows from its authentication.

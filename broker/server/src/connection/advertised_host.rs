@@ -3,9 +3,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use crate::addresses::BoundListener;
 use crate::connection::Connection;
-use crate::loopback::towards;
+use crate::net::addresses::BoundListener;
+use crate::net::loopback::towards;
 
 pub(crate) fn advertised_host(connection: &Connection) -> String {
     host_of(connection.listener(), connection.peer)

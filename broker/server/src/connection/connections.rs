@@ -15,13 +15,13 @@ use ouzel_runtime::sync::Notify;
 
 use crate::connection::Connection;
 use crate::connection::admission::{self, Admission};
-use crate::connection_error::ConnectionError;
-use crate::connection_table::{ConnectionId, TooManyConnections};
 use crate::limits;
-use crate::lobby::Lobby;
+use crate::net::connection_error::ConnectionError;
+use crate::net::connection_table::{ConnectionId, TooManyConnections};
+use crate::net::unauthenticated_connections::Lobby;
+use crate::requests::wire_protocol::WireProtocol;
 use crate::security::node_security::SecurityMode;
 use crate::shard::state::ShardState;
-use crate::wire_protocol::WireProtocol;
 
 /// The open connections of one shard, with their limits.
 pub(crate) struct Connections {

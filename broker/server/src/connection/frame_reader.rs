@@ -14,9 +14,9 @@ use ouzel_runtime::{PoolBuf, Shard, counting};
 use ouzel_security::tls::is_handshake;
 
 use crate::connection::watch::{ReceiveState, Watch};
-use crate::connection_error::ConnectionError;
 use crate::limits::RECV_BUFFER_BYTES_MIN;
-use crate::transport::Transport;
+use crate::net::connection_error::ConnectionError;
+use crate::net::transport::Transport;
 
 /// Smallest frame that is received past the buffers of the ring. That takes two receives for each frame, while one
 /// receive into a buffer brings several smaller frames.

@@ -18,10 +18,10 @@ use ouzel_protocol::{ErrorCode, MetadataVersion, TopicId};
 use ouzel_runtime::{Account, Instant};
 use ouzel_security::server::login::Identity;
 
-use crate::api_table::Need;
 use crate::connection::admission::Admission;
-use crate::connection_error::ConnectionError;
 use crate::limits::{CLIENT_NAME_BYTES_MAX, LOGIN_REQUEST_COUNT_MAX};
+use crate::net::connection_error::ConnectionError;
+use crate::requests::api_table::Need;
 use crate::security::authorizer::Authorizer;
 use crate::security::bucket::Sharer;
 use crate::security::login_thread::source_of;

@@ -15,13 +15,13 @@ use ouzel_security::tls::{NODE_NAME, explain_at_broker};
 
 use crate::connection::admission::Admission;
 use crate::connection::gate::Gate;
+use crate::net::tls_stream::{TlsStream, tls_error};
+use crate::net::transport::{Transport, first_bytes};
+use crate::requests::wire_protocol::WireProtocol;
 use crate::security::logins::LoginOrigin;
 use crate::security::node_security::Security;
 use crate::security::shown_ca::ShownCa;
 use crate::shard::state::ShardState;
-use crate::tls_stream::{TlsStream, tls_error};
-use crate::transport::{Transport, first_bytes};
-use crate::wire_protocol::WireProtocol;
 
 /// The name of a login by a certificate in the audit log.
 const MECHANISM: &str = "TLS";

@@ -8,11 +8,11 @@ use ouzel_protocol::native::FrameHeader;
 use ouzel_runtime::sync::Permit;
 use ouzel_runtime::{Account, Instant};
 
-use crate::fair_semaphore::FairPermit;
+use crate::memory::fair_semaphore::FairPermit;
+use crate::requests::wire_protocol::RequestKind;
 use crate::shard::memory::BodyGrant;
 use crate::shard::state::{RequestInFlight, ShardState};
 use crate::shard::work_memory::WorkGrant;
-use crate::wire_protocol::RequestKind;
 
 /// The resources of a request until its response is sent. Dropping this releases all of them.
 pub(crate) struct RequestResources {

@@ -12,11 +12,11 @@ use ouzel_runtime::{Outgoing, Shard};
 use crate::connection::gate::Gate;
 use crate::connection::request::RequestResources;
 use crate::connection::watch::Watch;
-use crate::connection_error::ConnectionError;
 use crate::limits::{MESSAGE_BYTES_MAX, MESSAGE_PART_COUNT_MAX, MESSAGE_SPARE_BYTES, PREFERRED_MESSAGE_COUNT};
+use crate::net::connection_error::ConnectionError;
+use crate::net::transport::Transport;
+use crate::requests::wire_protocol::WireProtocol;
 use crate::shard::state::ShardState;
-use crate::transport::Transport;
-use crate::wire_protocol::WireProtocol;
 
 /// Responses that are sent together.
 #[derive(Default)]

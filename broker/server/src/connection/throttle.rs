@@ -13,8 +13,8 @@ use ouzel_runtime::{Account, Instant, timeout_at};
 
 use crate::connection::Connection;
 use crate::connection::backlog::Backlog;
-use crate::connection_error::ConnectionError;
 use crate::limits::{FETCH_THROTTLE_TIME_MAX, PRODUCE_THROTTLE_TIME_MAX, QUOTA_CHECK_PAUSE, QUOTA_WAIT_MAX};
+use crate::net::connection_error::ConnectionError;
 use crate::security::bucket::{BURST, Sharer, TURN_KEPT};
 
 // The quota of an unused turn is not lost.

@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use ouzel_runtime::{Instant, PeerProgress};
 
-use crate::connection_error::ConnectionError;
+use crate::config::setup::ClientLimits;
 use crate::limits;
-use crate::setup::ClientLimits;
+use crate::net::connection_error::ConnectionError;
 use crate::shard::memory::Shortage;
 
 /// The bytes that a connection waits for.

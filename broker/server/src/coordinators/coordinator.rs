@@ -28,12 +28,12 @@ use super::machine::{EffectsOf, StateMachine};
 use super::snapshot::{self, StoredSizes};
 use super::{Coordinators, clock, writer};
 use crate::limits;
-use crate::partition_requests::PartitionRef;
+use crate::memory::state_memory::Charge;
 use crate::partitions::leader::PartitionLeader;
+use crate::requests::partition_requests::PartitionRef;
 use crate::shard::hold::Hold;
 use crate::shard::metadata_changes::catch_up;
 use crate::shard::state::ShardState;
-use crate::state_memory::Charge;
 
 pub(crate) struct Coordinator<M: StateMachine> {
     at: PartitionRef,

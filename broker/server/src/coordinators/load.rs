@@ -16,8 +16,8 @@ use super::machine::StateMachine;
 use super::snapshot::{self, SnapshotError, SnapshotReader};
 use crate::cluster::repair::others::{FailedRead, read_instead};
 use crate::limits;
-use crate::partition_requests::PartitionRef;
 use crate::partitions::log::PartitionLog;
+use crate::requests::partition_requests::PartitionRef;
 use crate::shard::state::ShardState;
 
 /// The reason why a coordinator could not be loaded.

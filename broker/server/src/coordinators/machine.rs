@@ -9,7 +9,7 @@ use ouzel_protocol::kafka::EncodeError;
 use ouzel_protocol::native::{HeldEntries, PurgeRequest};
 use ouzel_protocol::{Outcome, ProducerId};
 
-use crate::state_memory::{Charge, StateMemory};
+use crate::memory::state_memory::{Charge, StateMemory};
 
 /// The effects of one kind of coordinator.
 pub(crate) type EffectsOf<M> = Effects<<M as StateMachine>::Record, <M as StateMachine>::Response>;

@@ -11,9 +11,9 @@ use ouzel_runtime::pace;
 
 use super::batches::{self, Framing};
 use super::machine::StateMachine;
-use crate::partition_requests::{AppendRequest, PartitionRef};
 use crate::partitions::dispatched_batch::{DispatchedBatch, produced};
 use crate::partitions::owner;
+use crate::requests::partition_requests::{AppendRequest, PartitionRef};
 use crate::shard::state::ShardState;
 
 /// Appends the records of events in order, in the leader epoch of their coordinator. Neighbours with the same framing

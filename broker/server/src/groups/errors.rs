@@ -6,7 +6,7 @@ use ouzel_protocol::kafka::KafkaError;
 use crate::coordinators::CoordinatorError;
 
 pub(crate) fn of_unavailable(error: CoordinatorError) -> KafkaError {
-    crate::error_map::kafka(error.into())
+    crate::requests::error_map::kafka(error.into())
 }
 
 pub(crate) fn of_group(error: &GroupError) -> KafkaError {

@@ -14,9 +14,9 @@ use ouzel_protocol::native::{HeldEntries, PurgeRequest};
 use ouzel_protocol::{Outcome, ProducerId};
 
 use super::records;
-use crate::cluster_values;
+use crate::config::cluster_values;
 use crate::coordinators::{EffectsOf, StateMachine};
-use crate::state_memory::{Charge, StateMemory};
+use crate::memory::state_memory::{Charge, StateMemory};
 
 /// The part that all groups of a shard have in common.
 pub(crate) struct SharedByGroups {

@@ -13,11 +13,11 @@ use ouzel_storage::{LogOffsets, StorageError};
 
 use super::snapshots::ShardParts;
 use crate::cluster::repair::others::{FailedRead, read_instead};
-use crate::error_map;
 use crate::limits::ADMIN_READ_BYTES_MAX;
-use crate::partition_requests::PartitionRef;
 use crate::partitions::committed::StableRead;
 use crate::partitions::owner;
+use crate::requests::error_map;
+use crate::requests::partition_requests::PartitionRef;
 use crate::shard::large_reads::ReadLoan;
 use crate::shard::state::ShardState;
 

@@ -13,7 +13,6 @@ use ouzel_protocol::{ErrorCode, IsolationLevel, NodeId};
 use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_runtime::{Mailbox, SendError};
 
-use crate::change_log::Requester;
 use crate::cluster::moves;
 use crate::coordinators::CoordinatorError;
 use crate::groups::Groups;
@@ -27,7 +26,8 @@ use crate::health::security;
 use crate::health::shard::backlog;
 use crate::health::survey::{Reports, outlook, survey};
 use crate::limits;
-use crate::partition_requests::{PartitionRef, PartitionStatus};
+use crate::requests::change_log::Requester;
+use crate::requests::partition_requests::{PartitionRef, PartitionStatus};
 use crate::shard::calls::{Call, PreparedCall};
 use crate::shard::metadata_changes;
 use crate::shard::metrics::MetricsSnapshot;

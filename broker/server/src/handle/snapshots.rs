@@ -35,15 +35,15 @@ use crate::groups::Groups;
 use crate::handle::verifications::Verifications;
 use crate::health::tables;
 use crate::limits;
-use crate::partition_requests::{PartitionRef, PartitionStatus};
+use crate::memory::state_memory::StateUsage;
 use crate::partitions::owner;
+use crate::requests::partition_requests::{PartitionRef, PartitionStatus};
 use crate::shard::calls::Callee;
 use crate::shard::hold::Hold;
 use crate::shard::metrics::MetricsSnapshot;
 use crate::shard::state::ShardState;
 use crate::shard::status::{self, ShardStatus};
 use crate::shard::work_memory::Growth;
-use crate::state_memory::StateUsage;
 use crate::transactions::{TransactionStats, Transactions};
 
 /// Bytes of the client's request that a probe imitates.

@@ -17,7 +17,7 @@ use ouzel_runtime::sync::Semaphore;
 use serde::Serialize;
 
 use crate::cluster::comparing::{Obstacle, Outcome, Replicas};
-use crate::partition_requests::PartitionRef;
+use crate::requests::partition_requests::PartitionRef;
 use crate::shard::state::ShardState;
 
 /// Verifications that run at once.

@@ -15,7 +15,7 @@ use crate::kafka::connection::KafkaConnection;
 use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::limits::TEXT_COPY_COUNT;
-use crate::paced::Paced;
+use crate::requests::paced::Paced;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::work_memory::{Growth, WorkGrant};
 

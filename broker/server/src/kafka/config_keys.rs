@@ -13,10 +13,10 @@ use ouzel_protocol::kafka::config_type::{BOOLEAN, DOUBLE, INT, LIST, LONG, STRIN
 use ouzel_protocol::kafka::{CONFIG_WARNING_MARK, config_source};
 
 use super::metadata;
-use crate::addresses::BoundListener;
+use crate::config::settings::Setting;
+use crate::config::setup::ClientLimits;
 use crate::connection::advertised_host::address_of;
-use crate::settings::Setting;
-use crate::setup::ClientLimits;
+use crate::net::addresses::BoundListener;
 use crate::shard::state::ShardState;
 
 /// A setting with its value, as DescribeConfigs returns it.

@@ -12,7 +12,7 @@ use crate::kafka::connection::KafkaConnection;
 use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::limits::TEXT_COPY_COUNT;
-use crate::paced::Paced;
+use crate::requests::paced::Paced;
 use crate::security::authorizer::Denial;
 use crate::shard::metadata_changes::refresh;
 

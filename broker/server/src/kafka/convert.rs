@@ -13,8 +13,8 @@ use ouzel_protocol::{BatchError, BatchHeader};
 use ouzel_runtime::Instant;
 use ouzel_storage::Workspace;
 
-use crate::batch_walk::Walk;
 use crate::limits::READ_TIME_MAX;
+use crate::requests::batch_walk::Walk;
 use crate::shard::large_reads::ReadLoan;
 use crate::shard::state::ShardState;
 

@@ -8,7 +8,7 @@ use ouzel_protocol::kafka::{
 use ouzel_protocol::limits::TOPIC_NAME_BYTES_MAX;
 
 use crate::limits::{FETCH_PARTITION_BYTES, PRODUCE_PARTITION_BYTES, STATUS_PARTITION_BYTES, TEXT_COPY_COUNT};
-use crate::paced::{Paced, pace_bytes};
+use crate::requests::paced::{Paced, pace_bytes};
 
 /// Checks the body of a request, and returns the bytes that it needs.
 pub(super) async fn of_request(api: ApiKey, version: i16, body: &[u8]) -> Result<usize, DecodeError> {

@@ -8,15 +8,15 @@ use ouzel_protocol::kafka::{
 use ouzel_protocol::{ErrorCode, Offset};
 use ouzel_runtime::pace;
 
-use crate::change_log::Requester;
-use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::limits::LOGGED_ROW_COUNT_MAX;
-use crate::paced::Paced;
 use crate::partitions::owner;
 use crate::partitions::owners::of_owners;
+use crate::requests::change_log::Requester;
+use crate::requests::error_map;
+use crate::requests::paced::Paced;
 
 /// Offset that stands for the high watermark, and so for all records.
 const HIGH_WATERMARK: i64 = -1;

@@ -9,7 +9,7 @@ use ouzel_protocol::{ErrorCode, TopicId};
 use super::refusal::{Refusal, change_all, error_code, error_message, repeated_paced};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
-use crate::paced::Paced;
+use crate::requests::paced::Paced;
 use crate::shard::metadata_changes::refresh;
 
 /// First version with the field `topics` instead of `topic_names`.

@@ -14,7 +14,7 @@ use super::{config_resources, metadata};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::kafka::row_response::RowResponse;
-use crate::paced::Paced;
+use crate::requests::paced::Paced;
 use crate::shard::metadata_changes::refresh;
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {

@@ -9,14 +9,14 @@ use ouzel_protocol::kafka::{
 };
 use ouzel_runtime::pace;
 
-use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
-use crate::paced::Paced;
-use crate::partition_requests::{KnownProducer, PartitionRef};
 use crate::partitions::owner;
 use crate::partitions::owners::of_replicas;
+use crate::requests::error_map;
+use crate::requests::paced::Paced;
+use crate::requests::partition_requests::{KnownProducer, PartitionRef};
 
 /// Number of producers at which a response is full. The remaining partitions are refused, and the client has to ask for
 /// them in another request.

@@ -13,7 +13,7 @@ use ouzel_runtime::{pace, timeout_at};
 use super::reassignments::find;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
-use crate::paced::Paced;
+use crate::requests::paced::Paced;
 use crate::shard::leaders::Leaders;
 use crate::shard::topic_table::TopicTable;
 

@@ -25,20 +25,20 @@ use super::refused_response::refuse;
 use super::request::{Header, KafkaRequest, Ticket};
 use super::{convert, cost, names};
 use crate::connection::request::ReceivedRequest;
-use crate::connection_error::ConnectionError;
-use crate::error_map;
-use crate::fair_semaphore::FairPermit;
 use crate::kafka::connection::KafkaConnection;
 use crate::limits;
-use crate::paced::{Paced, pace_at};
-use crate::partition_requests::{ReadOutcome, ReadRequest};
+use crate::memory::fair_semaphore::FairPermit;
+use crate::net::connection_error::ConnectionError;
 use crate::partitions::fetch::{FetchLimits, collect, trim, withhold_denied};
 use crate::partitions::local_fetch::{FetchResults, FetchResultsGuard, LocalResult, gather, next_of};
 use crate::partitions::owner_reads::Viewer;
+use crate::requests::error_map;
+use crate::requests::paced::{Paced, pace_at};
+use crate::requests::partition_requests::{ReadOutcome, ReadRequest};
+use crate::requests::wire_protocol::TopicNaming;
 use crate::shard::client_rack::ClientRack;
 use crate::shard::state::ShardState;
 use crate::shard::work_memory::{Growth, WorkGrant};
-use crate::wire_protocol::TopicNaming;
 
 /// First version in which requests name topics by id (KIP-516).
 const IDS_FROM: i16 = 13;

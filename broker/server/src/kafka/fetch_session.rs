@@ -27,9 +27,9 @@ use smallvec::SmallVec;
 
 use super::names;
 use crate::limits::SESSION_PARTITION_COUNT_MAX;
-use crate::paced::pace_at;
-use crate::partition_requests::{PartitionRef, ReadRequest};
-use crate::wire_protocol::TopicNaming;
+use crate::requests::paced::pace_at;
+use crate::requests::partition_requests::{PartitionRef, ReadRequest};
+use crate::requests::wire_protocol::TopicNaming;
 
 /// Epoch of a request without a session. If the request names a session, that session ends.
 const FINAL_EPOCH: i32 = -1;

@@ -25,16 +25,16 @@ use ouzel_protocol::kafka::{
 };
 
 use crate::connection::Connection;
-use crate::connection_error::ConnectionError;
 use crate::coordinators::CoordinatorError;
-use crate::error_map;
 use crate::groups::errors;
 use crate::groups::{CoordinatorRef, ensure_offsets_topic};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket, unspeakable};
 use crate::limits::UNPACED_BYTES_MAX;
-use crate::paced::{Paced, offload_if, pace_bytes};
+use crate::net::connection_error::ConnectionError;
+use crate::requests::error_map;
+use crate::requests::paced::{Paced, offload_if, pace_bytes};
 use crate::shard::work_memory::{Fitted, OverBudget};
 
 /// Returns the group of a request that has only one.

@@ -7,10 +7,7 @@ use ouzel_protocol::ErrorCode;
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::ApiKey;
 
-use crate::api_table::{self, Class, Need};
 use crate::connection::advertised_nodes::await_elections;
-use crate::connection_error::ConnectionError;
-use crate::fair_semaphore::FairPermit;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::groups::{admin, commits, consumer, find, members, offset_fetch, pending};
 use crate::kafka::refusal::Refusal;
@@ -21,6 +18,9 @@ use crate::kafka::{
     init_producer_id, leader_epoch, list_offsets, log_dirs, metadata, quorum, quotas, reassignments, refused_response,
     sasl, topic_partitions, transactions, users,
 };
+use crate::memory::fair_semaphore::FairPermit;
+use crate::net::connection_error::ConnectionError;
+use crate::requests::api_table::{self, Class, Need};
 use crate::security::node_security::SecurityMode;
 use crate::shard::metadata_changes::catch_up;
 use crate::shard::work_memory::Growth;

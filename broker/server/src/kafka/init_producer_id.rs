@@ -4,10 +4,10 @@
 use ouzel_protocol::kafka::{InitProducerIdRequest, InitProducerIdResponse, KafkaError};
 use ouzel_protocol::{ProducerEpoch, ProducerIdentity};
 
-use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::kafka::transactions;
+use crate::requests::error_map;
 use crate::shard::metadata_changes::new_producer_id;
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {

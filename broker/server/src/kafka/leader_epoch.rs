@@ -8,14 +8,14 @@ use ouzel_protocol::kafka::{
 };
 use ouzel_protocol::{ErrorCode, LeaderEpoch};
 
-use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
-use crate::paced::Paced;
-use crate::partition_requests::EpochEnd;
 use crate::partitions::epoch_ends;
 use crate::partitions::owners::of_owners;
+use crate::requests::error_map;
+use crate::requests::paced::Paced;
+use crate::requests::partition_requests::EpochEnd;
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let body: OffsetForLeaderEpochRequest<'_> = request.message_paced().await?;

@@ -5,7 +5,7 @@ use ouzel_protocol::kafka::{Array, CurrentLeader, KafkaError, NodeEndpoint};
 
 use crate::connection::Connection;
 use crate::connection::advertised_nodes::{AdvertisedNode, advertised_nodes};
-use crate::partition_requests::PartitionRef;
+use crate::requests::partition_requests::PartitionRef;
 
 /// The leaders that one response names.
 #[derive(Default)]

@@ -8,13 +8,13 @@ use ouzel_protocol::kafka::{
 };
 use ouzel_protocol::{ErrorCode, IsolationLevel, LeaderEpoch, OffsetSpec};
 
-use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
-use crate::paced::Paced;
-use crate::partition_requests::OffsetOutcome;
 use crate::partitions::owners;
+use crate::requests::error_map;
+use crate::requests::paced::Paced;
+use crate::requests::partition_requests::OffsetOutcome;
 use crate::shard::topic_table::TopicTable;
 
 const LATEST: i64 = OffsetSpec::Latest.to_kafka();

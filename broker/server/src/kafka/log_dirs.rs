@@ -16,9 +16,9 @@ use crate::kafka::names;
 use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::limits::{STATUS_PARTITION_BYTES, TEXT_COPY_COUNT};
-use crate::paced::Paced;
-use crate::partition_requests::{PartitionRef, PartitionStatus};
 use crate::partitions::owners::statuses;
+use crate::requests::paced::Paced;
+use crate::requests::partition_requests::{PartitionRef, PartitionStatus};
 use crate::shard::metadata_changes::refresh;
 
 /// First version that describes the volume.

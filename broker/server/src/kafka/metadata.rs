@@ -14,13 +14,13 @@ use ouzel_protocol::kafka::{
 use ouzel_protocol::{NodeId, PartitionIndex, SetId, TopicId, check_topic_name};
 
 use crate::connection::advertised_nodes::{AdvertisedNode, advertised_and_departed_nodes};
-use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
 use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::kafka::row_response::RowResponse;
-use crate::paced::{Paced, pace_at};
+use crate::requests::error_map;
+use crate::requests::paced::{Paced, pace_at};
 use crate::shard::metadata_changes::{create_with_defaults, refresh};
 use crate::shard::state::ShardState;
 

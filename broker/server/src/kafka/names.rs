@@ -9,8 +9,8 @@ use ouzel_protocol::access::Operation;
 use ouzel_protocol::{LeaderEpoch, PartitionIndex, TopicId, check_topic_name};
 
 use crate::connection::Connection;
-use crate::paced::Paced;
-use crate::partition_requests::{DENIED_TOPIC, PartitionRef, UNKNOWN_TOPIC};
+use crate::requests::paced::Paced;
+use crate::requests::partition_requests::{DENIED_TOPIC, PartitionRef, UNKNOWN_TOPIC};
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 

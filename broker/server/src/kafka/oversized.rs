@@ -12,7 +12,7 @@ use crate::connection::frame_reader::FrameReader;
 use crate::connection::request::BodyPermits;
 use crate::connection::watch::ReceiveState;
 use crate::connection::{Connection, read_body};
-use crate::connection_error::ConnectionError;
+use crate::net::connection_error::ConnectionError;
 
 /// The first version with a transactional id.
 const TRANSACTIONS_FROM: i16 = 3;

@@ -22,19 +22,19 @@ use super::refused_response::refuse;
 use super::request::{HandlerResult, Header, KafkaRequest, Ticket};
 use super::{cost, names};
 use crate::connection::request::{ReceivedRequest, RequestResources};
-use crate::connection_error::ConnectionError;
-use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::limits::{INLINE_PARTITION_COUNT_MAX, UNPACED_BYTES_MAX, WORK_FREE_BYTES};
-use crate::paced::{Paced, pace_at};
-use crate::partition_requests::{DENIED_TOPIC, TransactionProtocol, UNKNOWN_TOPIC};
+use crate::net::connection_error::ConnectionError;
 use crate::partitions::produce::{self, Batch, Targets};
 use crate::partitions::produce_queues::{
     PartitionAppend, PendingProduce, ProduceConnection, ProduceQueues, may_keep_spare,
 };
+use crate::requests::error_map;
+use crate::requests::paced::{Paced, pace_at};
+use crate::requests::partition_requests::{DENIED_TOPIC, TransactionProtocol, UNKNOWN_TOPIC};
+use crate::requests::wire_protocol::TopicNaming;
 use crate::shard::refusals;
 use crate::shard::work_memory::Growth;
-use crate::wire_protocol::TopicNaming;
 
 const ACKS: [i16; 3] = [-1, 0, 1];
 

@@ -7,8 +7,8 @@ use ouzel_protocol::kafka::ApiKey;
 use crate::connection::Connection;
 use crate::connection::frame_reader::FrameReader;
 use crate::connection::watch::ReceiveState;
-use crate::connection_error::ConnectionError;
 use crate::limits::CLIENT_NAME_BYTES_MAX;
+use crate::net::connection_error::ConnectionError;
 
 /// Position of the client id's length, behind the API key, the version and the correlation id.
 const CLIENT_ID_AT: usize = 8;

@@ -14,7 +14,7 @@ use crate::kafka::connection::KafkaConnection;
 use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::limits::TEXT_COPY_COUNT;
-use crate::paced::Paced;
+use crate::requests::paced::Paced;
 use crate::shard::metadata_changes::refresh;
 
 /// Work memory of the quotas of one entity without its names, in bytes.

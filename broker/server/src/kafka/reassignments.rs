@@ -16,7 +16,7 @@ use super::refusal::{Refusal, change_all, error_code, error_message, repeated_pa
 use super::{metadata, replicas};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
-use crate::paced::Paced;
+use crate::requests::paced::Paced;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 

@@ -10,11 +10,11 @@ use ouzel_protocol::kafka::KafkaError;
 use ouzel_protocol::{ErrorCode, check_topic_name};
 use ouzel_runtime::pace;
 
-use crate::change_log::Requester;
-use crate::error_map;
 use crate::kafka::names;
 use crate::limits::INLINE_PLACEMENT_COUNT_MAX;
-use crate::paced::{Paced, offload_if};
+use crate::requests::change_log::Requester;
+use crate::requests::error_map;
+use crate::requests::paced::{Paced, offload_if};
 use crate::security::authorizer::Denial;
 use crate::shard::metadata_changes;
 use crate::shard::state::ShardState;

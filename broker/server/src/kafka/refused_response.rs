@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 
 use ouzel_protocol::kafka::*;
 
-use crate::connection_error::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket, unspeakable};
 use crate::limits::UNPACED_BYTES_MAX;
-use crate::paced::offload_if;
+use crate::net::connection_error::ConnectionError;
+use crate::requests::paced::offload_if;
 use crate::shard::work_memory::{Growth, OverBudget, WorkGrant};
 
 /// Most bytes of a refused row, or of a response without rows, apart from its strings.

@@ -13,15 +13,15 @@ use ouzel_protocol::{CorrelationId, ErrorCode};
 use ouzel_runtime::{Instant, Outgoing, pace};
 
 use super::response_order::ResponseSlot;
-use crate::change_log::Requester;
 use crate::connection::request::RequestResources;
-use crate::connection_error::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
 use crate::limits::TEXT_COPY_COUNT;
-use crate::paced::{pace_at, pace_bytes};
+use crate::net::connection_error::ConnectionError;
+use crate::requests::change_log::Requester;
+use crate::requests::paced::{pace_at, pace_bytes};
+use crate::requests::wire_protocol::RequestKind;
 use crate::shard::hold::Hold;
 use crate::shard::work_memory::OverBudget;
-use crate::wire_protocol::RequestKind;
 
 /// The result of a handler. An error ends the connection.
 pub(crate) type HandlerResult = Result<(), ConnectionError>;

@@ -4,11 +4,11 @@
 use ouzel_protocol::kafka::{Array, Field, Message, RowWriter};
 use ouzel_runtime::pace;
 
-use crate::connection_error::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket, unspeakable};
 use crate::limits::RESPONSE_COPY_COUNT;
+use crate::net::connection_error::ConnectionError;
 use crate::shard::work_memory::OverBudget;
 
 /// A response whose rows are being made.

@@ -16,11 +16,11 @@ use crate::connection::Connection;
 use crate::connection::frame_reader::FrameReader;
 use crate::connection::read_body;
 use crate::connection::request::RequestResources;
-use crate::connection_error::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::login_state::LoginStage;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::limits::{FAILED_LOGIN_LINGER, FAILED_LOGIN_PAUSE, LOGIN_FRAME_BYTES_MAX};
+use crate::net::connection_error::ConnectionError;
 use crate::security::logins::{LoginOrigin, TOO_MANY_FAILURES};
 
 /// Longest session that a client is told, in milliseconds. A token may name any expiry.

@@ -18,7 +18,7 @@ use super::metadata;
 use crate::connection::advertised_nodes::{AdvertisedNode, advertised_nodes};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
-use crate::paced::Paced;
+use crate::requests::paced::Paced;
 use crate::shard::metadata_changes::refresh;
 
 /// Most partitions of one page: Kafka's `max.request.partition.size.limit`.

@@ -18,15 +18,15 @@ use ouzel_protocol::{ErrorCode, Outcome, PartitionId, PartitionIndex, ProducerId
 use ouzel_transactions::Action;
 use ouzel_transactions::limits::PARTICIPANT_COUNT_MAX;
 
-use crate::connection_error::ConnectionError;
 use crate::coordinators::partition_of;
-use crate::error_map;
 use crate::groups::{ensure_offsets_topic, offsets_topic};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::limits::EVENT_ROW_COUNT_MAX;
-use crate::paced::Paced;
+use crate::net::connection_error::ConnectionError;
+use crate::requests::error_map;
+use crate::requests::paced::Paced;
 use crate::transactions::{TransactionError, ensure_topic};
 
 /// First version of InitProducerId with PRODUCER_FENCED.

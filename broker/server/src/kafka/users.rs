@@ -17,7 +17,7 @@ use super::refusal::{Refusal, change_all, error_code, error_message, repeated, r
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::kafka::row_response::RowResponse;
-use crate::paced::Paced;
+use crate::requests::paced::Paced;
 use crate::shard::metadata_changes::refresh;
 
 pub(super) async fn describe(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {

@@ -6,12 +6,12 @@ use std::rc::Rc;
 use ouzel_protocol::ErrorCode;
 use ouzel_protocol::kafka::{ApiKey, HeaderError};
 
-use crate::api_table;
 use crate::connection::request::Request;
-use crate::connection_error::ConnectionError;
 use crate::kafka::handlers;
 use crate::kafka::request::{Header, KafkaRequest, Ticket};
 use crate::native::connection::NativeConnection;
+use crate::net::connection_error::ConnectionError;
+use crate::requests::api_table;
 
 /// Returns whether a request is a step of a login.
 pub(super) fn is_of_login(request: &Request) -> bool {

@@ -10,12 +10,12 @@ use ouzel_protocol::native::{Api, DescribeTopicRequest, DescribeTopicResponse, D
 use ouzel_protocol::{ErrorCode, TopicId};
 
 use crate::connection::request::Request;
-use crate::connection_error::ConnectionError;
-use crate::error_map;
 use crate::limits;
 use crate::native::connection::NativeConnection;
-use crate::partition_requests::{PartitionRef, PartitionStatus};
+use crate::net::connection_error::ConnectionError;
 use crate::partitions::owners::statuses;
+use crate::requests::error_map;
+use crate::requests::partition_requests::{PartitionRef, PartitionStatus};
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 use crate::shard::work_memory::Growth;

@@ -11,14 +11,14 @@ use ouzel_protocol::native::{
 use ouzel_runtime::{Instant, Outgoing};
 
 use crate::connection::request::{ReceivedRequest, Request, RequestResources};
-use crate::connection_error::ConnectionError;
 use crate::limits;
 use crate::native::connection::NativeConnection;
-use crate::paced::Paced;
-use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
+use crate::net::connection_error::ConnectionError;
 use crate::partitions::fetch::{FetchLimits, collect, trim};
 use crate::partitions::local_fetch::{LocalResult, gather};
 use crate::partitions::owner_reads::Viewer;
+use crate::requests::paced::Paced;
+use crate::requests::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::shard::work_memory::Growth;
 
 /// Handles a fetch if all of its records are in this shard's memory and they are enough for a response. Otherwise

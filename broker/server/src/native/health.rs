@@ -5,10 +5,10 @@ use std::rc::Rc;
 use ouzel_protocol::native::{Api, HealthRequest, response_frame};
 
 use crate::connection::request::Request;
-use crate::connection_error::ConnectionError;
 use crate::health::survey::survey;
 use crate::limits::TEXT_COPY_COUNT;
 use crate::native::connection::NativeConnection;
+use crate::net::connection_error::ConnectionError;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::work_memory::Growth;
 

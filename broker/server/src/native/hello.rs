@@ -9,9 +9,9 @@ use ouzel_protocol::native::{
 };
 
 use crate::connection::request::Request;
-use crate::connection_error::ConnectionError;
 use crate::limits;
 use crate::native::connection::NativeConnection;
+use crate::net::connection_error::ConnectionError;
 use crate::shard::client_rack::ClientRack;
 
 /// Handles a Hello. Returns `false` without a common version, or without the TLS that the node demands. The connection

@@ -18,10 +18,10 @@ use ouzel_runtime::pace;
 
 use crate::connection::advertised_nodes::{AdvertisedNode, advertised_nodes};
 use crate::connection::request::Request;
-use crate::connection_error::ConnectionError;
 use crate::limits::{TEXT_COPY_COUNT, UNPACED_BYTES_MAX};
 use crate::native::connection::NativeConnection;
-use crate::paced::{Paced, offload_if};
+use crate::net::connection_error::ConnectionError;
+use crate::requests::paced::{Paced, offload_if};
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 use crate::shard::work_memory::{Growth, OverBudget, WorkGrant};

@@ -17,13 +17,13 @@ use ouzel_runtime::Instant;
 
 use crate::connection::Connection;
 use crate::connection::request::{ReceivedRequest, Request};
-use crate::connection_error::ConnectionError;
 use crate::limits;
 use crate::native::connection::NativeConnection;
-use crate::paced::{Paced, pace_partitions};
-use crate::partition_requests::{AppendOutcome, PartitionRef, TransactionProtocol};
+use crate::net::connection_error::ConnectionError;
 use crate::partitions::produce::{self, Batch, Targets, refused};
 use crate::partitions::produce_queues::{PartitionAppend, PendingProduce, ProduceConnection, ProduceQueues};
+use crate::requests::paced::{Paced, pace_partitions};
+use crate::requests::partition_requests::{AppendOutcome, PartitionRef, TransactionProtocol};
 use crate::shard::work_memory::Growth;
 
 /// The part of a request that its response needs.

@@ -6,11 +6,11 @@ use ouzel_protocol::ErrorCode;
 use ouzel_protocol::holders::Holder;
 use ouzel_protocol::native::{Api, PurgeRequest, PurgeResponse, response_frame};
 
-use crate::change_log::Requester;
 use crate::connection::request::Request;
-use crate::connection_error::ConnectionError;
 use crate::coordinators::CoordinatorError;
 use crate::native::connection::NativeConnection;
+use crate::net::connection_error::ConnectionError;
+use crate::requests::change_log::Requester;
 
 const INCOMPLETE: &str = "a coordinator is not available, so the purge is incomplete; see `ouzel cluster status`";
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use ouzel_runtime::{Listener, TaskHandle, pace};
 
-use crate::addresses::ShardListener;
 use crate::connection::Connection;
 use crate::connection::connections::{ConnectionGuard, Connections};
 use crate::connection::frame_reader::FrameReader;
@@ -16,10 +15,11 @@ use crate::kafka::connection::KafkaConnection;
 use crate::limits::ACCEPT_RETRY_MS;
 use crate::native;
 use crate::native::connection::NativeConnection;
+use crate::net::addresses::ShardListener;
 use crate::partitions::Scratch;
+use crate::requests::wire_protocol::WireProtocol;
 use crate::shard::state::ShardState;
 use crate::transactions::ShardCoordinators;
-use crate::wire_protocol::WireProtocol;
 
 /// The accept loops of a shard.
 pub(crate) struct AcceptLoops {

@@ -10,10 +10,10 @@ use ouzel_broker_core::{Cause, MetadataImage, Partition, Phase, ReplicaSet};
 use ouzel_protocol::{NodeId, Offset, ReplicaId, SetId};
 use ouzel_storage::{CommittedStart, LossPolicy, RecoveryResult, StoredSet};
 
-use crate::error::StartError;
+use crate::config::setup::ShardSetup;
 use crate::node::identity::Origin;
-use crate::setup::ShardSetup;
 use crate::shard::loss_batch::loss_batch;
+use crate::startup::error::StartError;
 
 /// Topics that an error names.
 const NAMED_COUNT_MAX: usize = 10;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ouzel_protocol::{ErrorCode, TopicId};
 
-use crate::declared_topics::DeclaredTopic;
+use crate::config::declared_topics::DeclaredTopic;
 use crate::shard::metadata_changes::{propose, refresh};
 use crate::shard::state::ShardState;
 

@@ -10,16 +10,16 @@ use ouzel_runtime::Shard;
 use ouzel_storage::format::node_state::{Fingerprint, NodeState};
 use ouzel_storage::{HistoryFile, NodeStateFile};
 
-use crate::addresses::Addresses;
 use crate::cluster::founding::{self, Claim};
 use crate::cluster::join::{Applicant, JoinError};
 use crate::cluster::roll_call::{Resumption, RollCall};
-use crate::error::{MetadataMismatch, StartError};
-use crate::join_list::JoinList;
-use crate::loopback;
+use crate::config::setup::ShardSetup;
+use crate::net::addresses::Addresses;
+use crate::net::join_list::JoinList;
+use crate::net::loopback;
 use crate::peers::callers::PeerPort;
-use crate::setup::ShardSetup;
 use crate::shard::controller::Controller;
+use crate::startup::error::{MetadataMismatch, StartError};
 
 /// The cluster id in the node state while `ouzel cluster recover` is not complete. No cluster draws it.
 pub(super) const IN_RECOVERY: ClusterId = ClusterId(u128::MAX);

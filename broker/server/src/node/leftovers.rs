@@ -13,8 +13,8 @@ use ouzel_storage::{
     list_copies,
 };
 
+use crate::config::setup::ShardSetup;
 use crate::node::identity::Origin;
-use crate::setup::ShardSetup;
 use crate::shard::set_aside::SetAside;
 
 pub(crate) struct Leftovers {

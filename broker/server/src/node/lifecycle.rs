@@ -18,16 +18,15 @@ use ouzel_runtime::{BoundListener, Inbox, Listener, Mailbox, Shard, timeout_at};
 use ouzel_storage::{HistoryFile, NodeStateFile, RecoveredShard, RecoveryProgress, StorageError, Store};
 use ouzel_transactions::TransactionConfig;
 
-use crate::addresses::{Addresses, ShardListener};
 use crate::cluster::{self, history, member::Member};
+use crate::config::setup::ShardSetup;
 use crate::connection::connections::{self, Connections};
 use crate::coordinators::{self, Coordinators, StateMachine};
-use crate::data_dir;
-use crate::error::StartError;
 use crate::groups::{Groups, SharedByGroups};
 use crate::handle::shard_handle::ShardHandle;
 use crate::handle::snapshots::ShardParts;
 use crate::limits;
+use crate::net::addresses::{Addresses, ShardListener};
 use crate::node::accept;
 use crate::node::declared;
 use crate::node::identity::{self, Identity};
@@ -37,15 +36,16 @@ use crate::node::pulse;
 use crate::node::recovery::{self, NodeRecovery, OldFiles};
 use crate::node::secure;
 use crate::node::set_aside;
-use crate::partition_requests::OwnerService;
 use crate::partitions::{compacting, owner, retention, scrubbing};
 use crate::peers::callers::PeerPort;
-use crate::setup::ShardSetup;
+use crate::requests::partition_requests::OwnerService;
 use crate::shard::calls;
 use crate::shard::calls::Call;
 use crate::shard::controller::{Controller, OpenError};
 use crate::shard::queues::{self, MetadataUpdate, ShardInboxes};
 use crate::shard::state::{ShardState, StartedNode};
+use crate::startup::data_dir;
+use crate::startup::error::StartError;
 use crate::transactions::{self, ShardCoordinators, SharedByTransactions, Transactions};
 
 /// The steps of a shard, in the order in which the thread that starts and stops the broker requests them. Each gets one

@@ -8,12 +8,12 @@ use ouzel_storage::format::node_state::NodeState;
 use ouzel_storage::{Proof, delete_copy};
 
 use crate::cluster::metadata_copy;
-use crate::data_dir::metadata_dir;
-use crate::error::{MetadataMismatch, StartError};
+use crate::config::setup::ShardSetup;
 use crate::peers::callers::PeerPort;
-use crate::setup::ShardSetup;
 use crate::shard::controller::{Controller, OpenError};
 use crate::shard::set_aside::SetAside;
+use crate::startup::data_dir::metadata_dir;
+use crate::startup::error::{MetadataMismatch, StartError};
 
 /// A node that can get the metadata from its peers, if it has a listener for them and has started before.
 pub(super) struct MetadataRepair<'a> {

@@ -11,8 +11,8 @@ use ouzel_protocol::FeatureLevel;
 use ouzel_storage::format::BLOCK;
 use ouzel_storage::format::metadata::{MetadataEntryError, MetadataHeader, MetadataKind, parse_metadata_entry};
 
-use crate::data_dir::metadata_dir;
-use crate::error::StartError;
+use crate::startup::data_dir::metadata_dir;
+use crate::startup::error::StartError;
 
 /// Checks the level at which the newest readable metadata log begins. A missing or damaged log passes, because opening
 /// the log handles these cases.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ouzel_runtime::host::open_files_max;
 
-use crate::descriptors::DescriptorNeeds;
+use crate::config::descriptors::DescriptorNeeds;
 use crate::shard::state::ShardState;
 
 /// The pause between two looks at the limit.

@@ -18,17 +18,17 @@ use ouzel_storage::{
     RecoveryResult, Stay, Store, recover_watched,
 };
 
-use crate::data_dir::{groups_dir, incarnation_of, journals_dir, partitions_dir};
-use crate::error::{MetadataMismatch, StartError};
+use crate::config::setup::ShardSetup;
 use crate::node::identity::{Identity, Origin};
 use crate::node::leftovers::Leftovers;
 use crate::node::{damage, identity};
 use crate::security::node_security::{Security, SecurityMode};
-use crate::setup::ShardSetup;
 use crate::shard::controller::Controller;
 use crate::shard::controller_messages::ProposeError;
 use crate::shard::set_aside::SetAside;
 use crate::shard::topic_table::{next_stay, partition_config};
+use crate::startup::data_dir::{groups_dir, incarnation_of, journals_dir, partitions_dir};
+use crate::startup::error::{MetadataMismatch, StartError};
 
 /// Producer ids that a single node skips with an accepted loss, which may include the end of its metadata log.
 const LOST_PRODUCER_ID_COUNT: u32 = 100_000_000;

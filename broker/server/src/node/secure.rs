@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use ouzel_broker_core::{ListenerProtocol, MetadataImage};
 
-use crate::addresses::Addresses;
-use crate::config::BrokerConfig;
-use crate::error::StartError;
-use crate::loopback;
+use crate::config::broker::BrokerConfig;
+use crate::net::addresses::Addresses;
+use crate::net::loopback;
 use crate::security::config::{TokenSource, token_link};
 use crate::security::keys::{KeySources, generate_token};
 use crate::security::node_security::{Security, SecurityMode};
 use crate::security::upkeep;
+use crate::startup::error::StartError;
 
 /// An address behind the default route (RFC 5737). Nothing is sent to it.
 const FAR_AWAY: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 9);

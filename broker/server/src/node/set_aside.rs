@@ -12,10 +12,10 @@ use ouzel_protocol::{MetadataVersion, PartitionId, ShardIndex};
 use ouzel_storage::format::stay::parse_prefixed_dir_name;
 use ouzel_storage::{Proof, delete_copy};
 
-use crate::data_dir::{journals_dir, partitions_dir};
 use crate::shard::queues::ShardLink;
 use crate::shard::set_aside::{SetAside, is_kept, is_set_aside};
 use crate::shard::state::ShardState;
+use crate::startup::data_dir::{journals_dir, partitions_dir};
 
 /// Time between two looks at the directories, and the time that each directory adds to it.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -13,20 +13,20 @@ use ouzel_runtime::sim::{MachineId, World};
 use ouzel_runtime::sync::{Event, oneshot};
 use ouzel_storage::{Store, StoreConfig};
 
-use crate::change_log::Requester;
 use crate::cluster::comparing::Replicas;
 use crate::cluster::moves::rescue;
-use crate::config::BrokerConfig;
-use crate::error::StartError;
+use crate::config::broker::BrokerConfig;
+use crate::config::setup::ShardSetup;
 use crate::health::shard::backlog;
 use crate::health::survey::survey;
-use crate::listeners;
 use crate::node::{lifecycle, steps};
-use crate::partition_requests::PartitionRef;
 use crate::partitions::owner;
-use crate::setup::ShardSetup;
+use crate::requests::change_log::Requester;
+use crate::requests::partition_requests::PartitionRef;
 use crate::shard::metadata_changes::propose;
 use crate::shard::state::ShardState;
+use crate::startup::error::StartError;
+use crate::startup::listeners;
 
 /// The logs of coordinators are short in a simulation, so snapshots must come early.
 const COORDINATOR_TAIL_BYTES: u64 = 2 * 1024;

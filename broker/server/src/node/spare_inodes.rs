@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use ouzel_runtime::private;
 
-use crate::data_dir::spare_inodes_dir;
+use crate::startup::data_dir::spare_inodes_dir;
 
 /// Inodes for the journal of a shard: its directory, a file with its mark, the witness, and two checkpoints.
 const OF_SHARD: usize = 6;

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use ouzel_runtime::remote_oneshot::{self, Receiver, Sender};
 use ouzel_storage::RecoveryProgress;
 
-use crate::addresses::{Addresses, ShardListener};
-use crate::error::{StartError, StopError};
+use crate::net::addresses::{Addresses, ShardListener};
 use crate::node::lifecycle::{Control, ServeSetup, ShardSenders};
 use crate::node::recovery::{NodeRecovery, RecoverySummary};
 use crate::shard::state::StartedNode;
+use crate::startup::error::{StartError, StopError};
 
 /// Starts all shards, and returns when they serve.
 pub(crate) async fn bring_up(

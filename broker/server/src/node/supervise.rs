@@ -10,10 +10,10 @@ use std::time::Duration;
 use futures_util::future::select_all;
 use ouzel_runtime::{Inbox, Mailbox, Shard, Signal, Signals};
 
-use crate::error::StopError;
+use crate::config::setup::Exit;
 use crate::limits::STOP_WAIT_MS_MAX;
 use crate::node::{AbortOnPanic, RunningBroker};
-use crate::setup::Exit;
+use crate::startup::error::StopError;
 
 /// The time between two checks for a signal during a start.
 const LOOK_MS: u64 = 50;

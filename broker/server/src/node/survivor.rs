@@ -12,10 +12,10 @@ use ouzel_broker_core::recovery::{Inventory, Recovery, SurvivorMismatch};
 use ouzel_protocol::NodeId;
 use ouzel_runtime::{RunConfig, Shard, private, probe};
 
-use crate::config::BrokerConfig;
-use crate::data_dir::DataDir;
-use crate::error::StartError;
+use crate::config::broker::BrokerConfig;
 use crate::node::older_data::refuse_older_data;
+use crate::startup::data_dir::DataDir;
+use crate::startup::error::StartError;
 use directory::SurvivingDirectory;
 
 const EXTENSION: &str = "inventory";

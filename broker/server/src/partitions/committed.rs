@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ouzel_protocol::{AbortedRange, BatchHeader, Offset, PartitionId};
 use ouzel_storage::{StorageError, Store};
 
-use crate::batch_walk::Walk;
+use crate::requests::batch_walk::Walk;
 
 /// The state of a partition before a read. The aborted list fits the records only if it has not changed since.
 #[derive(Clone, Copy)]

@@ -6,9 +6,9 @@ use ouzel_runtime::Instant;
 use ouzel_runtime::sync::oneshot;
 use ouzel_storage::Ack;
 
-use crate::error_map;
-use crate::partition_requests::{AppendOutcome, PartitionRef};
 use crate::replication::local::PendingProposal;
+use crate::requests::error_map;
+use crate::requests::partition_requests::{AppendOutcome, PartitionRef};
 use crate::shard::hold::Hold;
 use crate::shard::state::ShardState;
 

@@ -12,8 +12,8 @@ use ouzel_protocol::{ErrorCode, LeaderEpoch, Offset, PartitionId, PartitionIndex
 use ouzel_runtime::pace;
 use ouzel_storage::{LogOffsets, StorageError};
 
-use crate::error_map;
-use crate::partition_requests::{EpochEnd, PartitionRef};
+use crate::requests::error_map;
+use crate::requests::partition_requests::{EpochEnd, PartitionRef};
 use crate::shard::hold::Hold;
 use crate::shard::state::ShardState;
 

@@ -14,13 +14,13 @@ use ouzel_runtime::Instant;
 use ouzel_runtime::sync::Permit;
 
 use crate::connection::Connection;
-use crate::connection_error::ConnectionError;
-use crate::fair_semaphore::FairPermit;
 use crate::limits;
-use crate::paced::{Paced, pace_at, pace_partitions};
-use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
+use crate::memory::fair_semaphore::FairPermit;
+use crate::net::connection_error::ConnectionError;
 use crate::partitions::owner_reads::{self, Viewer};
 use crate::partitions::owners::{by_shard, routes};
+use crate::requests::paced::{Paced, pace_at, pace_partitions};
+use crate::requests::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::shard::hold::Hold;
 use crate::shard::state::ShardState;
 use crate::shard::topic_table::Route;

@@ -14,12 +14,12 @@ use ouzel_runtime::Instant;
 use ouzel_storage::producers::LeaderState;
 use ouzel_storage::{PartitionHandle, ProducerError, Reservation, StorageError};
 
-use crate::error_map;
-use crate::partition_requests::{
-    AppendOutcome, AppendTimes, CheckedBatch, NO_STAMP, PartitionRef, TransactionProtocol,
-};
 use crate::partitions::dispatched_batch::{DispatchedBatch, PendingAck};
 use crate::replication::local::LocalReplica;
+use crate::requests::error_map;
+use crate::requests::partition_requests::{
+    AppendOutcome, AppendTimes, CheckedBatch, NO_STAMP, PartitionRef, TransactionProtocol,
+};
 use crate::shard::state::ShardState;
 
 /// See the module.

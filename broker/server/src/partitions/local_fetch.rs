@@ -12,11 +12,11 @@ use ouzel_runtime::{Outgoing, SharedSlice};
 use ouzel_storage::LogOffsets;
 
 use crate::connection::Connection;
-use crate::fair_semaphore::FairPermit;
 use crate::limits;
-use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
+use crate::memory::fair_semaphore::FairPermit;
 use crate::partitions::fetch::{FetchLimits, bytes_most, trim};
 use crate::partitions::owner_reads::{self, Viewer};
+use crate::requests::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::shard::state::ShardState;
 
 /// The result for one partition. It has no aborted transaction.

@@ -17,11 +17,11 @@ use ouzel_protocol::{ErrorCode, IsolationLevel, Offset, OffsetSpec, PartitionId,
 use ouzel_runtime::{Inbox, Instant, is_turn_over, pace};
 use ouzel_storage::StorageError;
 
-use crate::error_map;
 use crate::limits;
-use crate::partition_requests::{AppendRequest, KnownProducer, OffsetOutcome, PartitionRef, PartitionStatus};
 use crate::partitions::dispatched_batch::{DispatchedBatch, produced};
 use crate::partitions::leader::PartitionLeader;
+use crate::requests::error_map;
+use crate::requests::partition_requests::{AppendRequest, KnownProducer, OffsetOutcome, PartitionRef, PartitionStatus};
 use crate::shard::hold::Hold;
 use crate::shard::queues::ProduceMessage;
 use crate::shard::state::ShardState;

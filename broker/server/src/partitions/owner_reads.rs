@@ -14,16 +14,17 @@ use ouzel_protocol::{AbortedRange, BatchHeader, ErrorCode, IsolationLevel, Offse
 use ouzel_runtime::{Instant, SharedSlice};
 use ouzel_storage::{LogOffsets, StorageError};
 
-use crate::batch_walk::Walk;
 use crate::cluster::repair::others::{FailedRead, read_instead};
-use crate::paced::pace_at;
-use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
+use crate::limits;
 use crate::partitions::committed::StableRead;
+use crate::requests::batch_walk::Walk;
+use crate::requests::error_map;
+use crate::requests::paced::pace_at;
+use crate::requests::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::shard::client_rack::ClientRack;
 use crate::shard::hold::Hold;
 use crate::shard::large_reads::ReadLoan;
 use crate::shard::state::ShardState;
-use crate::{error_map, limits};
 
 /// The properties of a consumer that decide what it reads, and where.
 #[derive(Clone, Copy, Debug)]

@@ -9,9 +9,9 @@ use ouzel_protocol::{ErrorCode, IsolationLevel, OffsetSpec};
 use ouzel_runtime::{Shard, cancel_safe, interruptible, pace, timeout_at};
 
 use crate::limits::{ABANDONED_CHECK_PAUSE, ADMIN_SLICE_COUNT};
-use crate::paced::Paced;
-use crate::partition_requests::{OffsetOutcome, PartitionRef, PartitionStatus};
 use crate::partitions::owner;
+use crate::requests::paced::Paced;
+use crate::requests::partition_requests::{OffsetOutcome, PartitionRef, PartitionStatus};
 use crate::shard::hold::Hold;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;

@@ -14,9 +14,9 @@ use ouzel_protocol::{ErrorCode, LeaderEpoch, Marker, Outcome, ProducerEpoch, Pro
 use ouzel_runtime::{Instant, timeout_at};
 use ouzel_transactions::{BatchStep, MarkerStep, Participation, ProducerView};
 
-use crate::error_map;
-use crate::partition_requests::TransactionProtocol;
 use crate::partitions::leader::PartitionLeader;
+use crate::requests::error_map;
+use crate::requests::partition_requests::TransactionProtocol;
 use crate::shard::owner_calls::call_coordinator;
 use crate::shard::participants::Participant;
 use crate::shard::state::ShardState;

@@ -27,10 +27,8 @@ use ouzel_runtime::{pace, remote_oneshot};
 use ouzel_storage::CodecRunner;
 
 use crate::connection::Connection;
-use crate::connection_error::ConnectionError;
-use crate::error_map;
 use crate::limits::INLINE_PARTITION_COUNT_MAX;
-use crate::partition_requests::{AppendOutcome, AppendRequest, CheckedBatch, NO_STAMP, PartitionRef};
+use crate::net::connection_error::ConnectionError;
 use crate::partitions::dispatched_batch::DispatchedBatch;
 use crate::partitions::inspection::{InlineInspector, InspectedBatch, inspect, read_whole};
 use crate::partitions::leader::PartitionLeader;
@@ -39,6 +37,8 @@ use crate::partitions::owners::{by_shard, routes};
 use crate::partitions::produce_queues::{
     DispatchedProduce, PartitionAppend, PendingProduce, ProduceConnection, RemoteAppend, respond_when_produced,
 };
+use crate::requests::error_map;
+use crate::requests::partition_requests::{AppendOutcome, AppendRequest, CheckedBatch, NO_STAMP, PartitionRef};
 use crate::shard::memory::BodyGrant;
 use crate::shard::queues::ProducePart;
 use crate::shard::state::ShardState;

@@ -19,11 +19,11 @@ use ouzel_runtime::remote_oneshot::Receiver;
 use crate::connection::Connection;
 use crate::connection::request::RequestResources;
 use crate::connection::work_queue::WorkQueue;
-use crate::connection_error::ConnectionError;
 use crate::limits::WORK_FREE_BYTES;
-use crate::paced::pace_partitions;
-use crate::partition_requests::{AppendOutcome, PartitionRef, TransactionProtocol};
+use crate::net::connection_error::ConnectionError;
 use crate::partitions::dispatched_batch::{DispatchedBatch, PendingAck, produced};
+use crate::requests::paced::pace_partitions;
+use crate::requests::partition_requests::{AppendOutcome, PartitionRef, TransactionProtocol};
 use crate::shard::memory::BodyGrant;
 use crate::shard::state::ShardState;
 

@@ -11,7 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use ouzel_protocol::peer::{Hello, Message};
 use ouzel_runtime::{Listener, Shard, timeout_at};
 
-use crate::lobby::Lobby;
+use crate::net::unauthenticated_connections::Lobby;
 use crate::peers::proof;
 use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
 use crate::security::node_security::Security;

@@ -12,10 +12,10 @@ use ouzel_security::Token;
 use ouzel_security::rustls::ServerConnection;
 use ouzel_security::server::link::{ChannelBinding, OFFER_BYTES, PROOF_BYTES};
 
+use crate::net::tls_stream::TlsStream;
+use crate::net::transport::{Transport, first_bytes};
 use crate::security::keys::Keys;
 use crate::security::node_security::{Security, SecurityMode};
-use crate::tls_stream::TlsStream;
-use crate::transport::{Transport, first_bytes};
 
 /// A connection that this node's mode admits.
 pub(crate) struct Proven {

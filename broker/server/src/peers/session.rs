@@ -10,10 +10,10 @@ use ouzel_protocol::peer::{Message, Response};
 use ouzel_runtime::sync::{Notify, oneshot};
 use ouzel_runtime::{Instant, Outgoing, Shard};
 
+use crate::net::transport::Transport;
 use crate::peers::backlog::Backlog;
 use crate::peers::lane::Lane;
 use crate::peers::window::Window;
-use crate::transport::Transport;
 
 /// Time between two pings of a quiet connection.
 const PING: Duration = Duration::from_millis(250);

@@ -11,9 +11,9 @@ use ouzel_protocol::peer::{Message, PEER_HEADER_BYTES, PeerHeader, decode_frame,
 use ouzel_runtime::Outgoing;
 use ouzel_security::Token;
 
+use crate::net::transport::Transport;
 use crate::peers::buffers::{Buffers, REUSED_BYTES};
 use crate::peers::proof::Proven;
-use crate::transport::Transport;
 
 /// Largest frame before the hello is accepted.
 pub(crate) const HELLO_BYTES_MAX: usize = 8 * 1024;

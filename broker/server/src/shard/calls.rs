@@ -10,7 +10,7 @@ use ouzel_protocol::MetadataVersion;
 use ouzel_runtime::remote_oneshot::{self, Receiver};
 use ouzel_runtime::{Account, Inbox, Mailbox, Shard, pace};
 
-use crate::fair_semaphore::FairSemaphore;
+use crate::memory::fair_semaphore::FairSemaphore;
 
 /// The state that a call can use on the called shard.
 pub(crate) trait Callee: 'static {

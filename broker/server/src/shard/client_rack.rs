@@ -8,7 +8,7 @@ use ouzel_broker_core::{MetadataImage, Partition};
 use ouzel_protocol::NodeId;
 use ouzel_protocol::mutation::Mutation;
 
-use crate::partition_requests::PartitionRef;
+use crate::requests::partition_requests::PartitionRef;
 use crate::shard::state::ShardState;
 use crate::shard::topic_table::Route;
 

@@ -7,7 +7,7 @@ use ouzel_protocol::PartitionId;
 use ouzel_runtime::sync::Semaphore;
 use ouzel_storage::Store;
 
-use crate::partition_requests::PartitionRef;
+use crate::requests::partition_requests::PartitionRef;
 
 /// The replicas of this shard that differ from the others, and the pace of its reads for comparisons.
 pub(crate) struct Comparisons {

@@ -27,12 +27,12 @@ use ouzel_runtime::{Inbox, Shard, pace};
 use ouzel_storage::metadata_log::{LoadedLog, METADATA_PAYLOAD_BYTES_MAX, METADATA_STEP_BYTES, MetadataLog};
 use ouzel_storage::{StorageError, open_metadata_log};
 
-use crate::data_dir::metadata_dir;
 use crate::limits;
 use crate::shard::controller_messages::{AppliedChange, ControllerMessage, ProposalSize, ProposeError, Shortfall};
 use crate::shard::queues::ShardLink;
 use crate::shard::state::ShardState;
 use crate::shard::{config_warnings, handovers};
+use crate::startup::data_dir::metadata_dir;
 
 /// Room in the log that only changes that can free space may use on a full disk: enough for 64 of them.
 const ROOM_FOR_FREEING_BYTES: u64 = METADATA_STEP_BYTES / 4;

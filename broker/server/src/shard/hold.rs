@@ -9,8 +9,8 @@ use ouzel_broker_core::Partition;
 use ouzel_protocol::{ErrorCode, Offset, PartitionId};
 use ouzel_runtime::{Instant, timeout_at};
 
-use crate::partition_requests::PartitionRef;
 use crate::replication::local::LocalReplica;
+use crate::requests::partition_requests::PartitionRef;
 use crate::shard::state::ShardState;
 
 /// Longest wait of a request. A leader without a majority resigns in half of this time.

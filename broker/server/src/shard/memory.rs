@@ -1,5 +1,5 @@
 //! The memory of one shard's connections, each part with its permits: request bodies, records in responses, other
-//! responses, fetch sessions. Owns the permits and reports a shortage. `budget.rs` has the sizes of the parts. A
+//! responses, fetch sessions. Owns the permits and reports a shortage. `memory/connection_budget.rs` has the sizes of the parts. A
 //! request that cannot have memory waits, in order. Nothing is allocated before its permit is taken. Lives on the
 //! connections' shard.
 //!
@@ -22,10 +22,10 @@ use std::cell::RefCell;
 use ouzel_runtime::Account;
 use ouzel_runtime::sync::{Notify, RemotePermit};
 
-use crate::budget::{BodyBudget, ConnectionBudget};
-use crate::fair_semaphore::{AccountCounts, FairPermit, FairSemaphore};
 use crate::limits::{BODY_GROWTH, SMALL_RECORDS_BYTES};
-use crate::node_pools::NodePools;
+use crate::memory::connection_budget::{BodyBudget, ConnectionBudget};
+use crate::memory::fair_semaphore::{AccountCounts, FairPermit, FairSemaphore};
+use crate::memory::node_pools::NodePools;
 
 /// The kinds of memory that requests wait for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -7,10 +7,10 @@ use ouzel_broker_core::metadata::internal::is_internal;
 use ouzel_broker_core::{Command, Record, Topic};
 use ouzel_protocol::{ErrorCode, MetadataVersion, ProducerId, TopicId};
 
-use crate::change_log::{self, Requester};
-use crate::error_map;
 use crate::limits;
-use crate::paced::Paced;
+use crate::requests::change_log::{self, Requester};
+use crate::requests::error_map;
+use crate::requests::paced::Paced;
 use crate::shard::controller_messages::{AppliedChange, ControllerMessage, ProposalSize, ProposeError};
 use crate::shard::forming;
 use crate::shard::producer_ids;

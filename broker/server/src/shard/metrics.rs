@@ -14,8 +14,8 @@ use ouzel_protocol::{ErrorCode, TopicId, counters};
 use ouzel_runtime::{Histogram, HistogramCounts, Instant};
 use strum::{IntoStaticStr, VariantArray};
 
-use crate::partition_requests::{AppendOutcome, AppendTimes};
-use crate::wire_protocol::{RequestKind, WireProtocol};
+use crate::requests::partition_requests::{AppendOutcome, AppendTimes};
+use crate::requests::wire_protocol::{RequestKind, WireProtocol};
 
 /// The stages of an acknowledgement, in order. Together they take as long as the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantArray)]

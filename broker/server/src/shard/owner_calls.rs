@@ -15,8 +15,8 @@ use ouzel_protocol::peer::{Call, OwnerCall, OwnerRequest, OwnerResponse};
 use ouzel_protocol::{ErrorCode, NodeId, PartitionId, ProducerId, SetId, ShardIndex};
 use ouzel_runtime::timeout_at;
 
-use crate::partition_requests::{OwnerResult, PartitionRef};
 use crate::peers::link::{Link, PeerResponse};
+use crate::requests::partition_requests::{OwnerResult, PartitionRef};
 use crate::shard::calls::CallLink;
 use crate::shard::hold::Hold;
 use crate::shard::metadata_changes::catch_up;

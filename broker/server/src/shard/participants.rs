@@ -12,7 +12,7 @@ use ouzel_runtime::Instant;
 use ouzel_runtime::sync::{Event, Notify, Semaphore};
 use ouzel_transactions::Participation;
 
-use crate::partition_requests::PartitionRef;
+use crate::requests::partition_requests::PartitionRef;
 
 /// One partition in the transactions of one producer, during one leader epoch.
 pub(crate) struct Participant {

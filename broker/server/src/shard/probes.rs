@@ -14,8 +14,8 @@ use ouzel_protocol::{NodeId, ShardIndex};
 use ouzel_runtime::sync::{Notify, Semaphore};
 use ouzel_runtime::{ALIGN, AlignedBuf, File, Fs, Instant, OpenMode, Shard, timeout_at};
 
-use crate::data_dir;
 use crate::peers::proof;
+use crate::startup::data_dir;
 
 /// Time in which a probe must succeed.
 pub(crate) const PROBE_WAIT: Duration = Duration::from_secs(1);

@@ -23,7 +23,7 @@ use ouzel_runtime::sync::Notify;
 use ouzel_runtime::{Inbox, Mailbox, Shard};
 
 use crate::limits;
-use crate::partition_requests::{AppendOutcome, AppendRequest};
+use crate::requests::partition_requests::{AppendOutcome, AppendRequest};
 use crate::shard::calls::{Call, CallLink, ShardGone};
 use crate::shard::controller_messages::{ControllerMessage, Shortfall};
 use crate::shard::state::ShardState;

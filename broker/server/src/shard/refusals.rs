@@ -11,7 +11,7 @@ use ouzel_protocol::holders::{Holder, Holdings};
 use ouzel_protocol::{BatchHeader, ErrorCode, PartitionIndex, ProducerId, ProducerStamp, Sequence, TopicId};
 use ouzel_storage::producers::RefusedBatches;
 
-use crate::partition_requests::PartitionRef;
+use crate::requests::partition_requests::PartitionRef;
 
 /// Time for which a refusal is at least kept if there is room: the longest delivery timeout of the clients' defaults.
 const GENERATION_MS: u64 = 300_000;

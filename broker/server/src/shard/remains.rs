@@ -11,7 +11,7 @@ use ouzel_protocol::{PartitionId, SetId};
 use ouzel_runtime::Fs;
 use ouzel_storage::{StorageError, Store, StoredSet, StoredSets};
 
-use crate::data_dir::{group_snapshot, groups_dir};
+use crate::startup::data_dir::{group_snapshot, groups_dir};
 
 /// Returns the bodies of the entries that a replica has stored, but not applied.
 pub(crate) fn stored_bodies(stored: &StoredSet) -> impl Iterator<Item = &[u8]> {

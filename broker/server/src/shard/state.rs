@@ -21,20 +21,22 @@ use ouzel_runtime::sync::{Event, Notify, Semaphore, oneshot};
 use ouzel_runtime::{Account, Instant, Shard};
 use ouzel_storage::{CodecRunner, MemoryScale, Store};
 
-use crate::addresses::Addresses;
-use crate::budget::ConnectionBudget;
-use crate::connection_table::{ConnectionId, ConnectionTable};
-use crate::declared_topics::DeclaredTopic;
-use crate::descriptors::DescriptorBudget;
-use crate::fair_semaphore::FairSemaphore;
-use crate::join_list::JoinList;
+use crate::config::declared_topics::DeclaredTopic;
+use crate::config::descriptors::DescriptorBudget;
+use crate::config::setup::{ClientLimits, ShardSetup};
 use crate::limits;
 use crate::log_limit::ConnectionLines;
-use crate::partition_requests::{OwnerService, PartitionRef};
+use crate::memory::connection_budget::ConnectionBudget;
+use crate::memory::fair_semaphore::FairSemaphore;
+use crate::memory::size_limits::SizeLimits;
+use crate::memory::state_memory::StateMemory;
+use crate::net::addresses::Addresses;
+use crate::net::connection_table::{ConnectionId, ConnectionTable};
+use crate::net::join_list::JoinList;
 use crate::replication::local::LocalReplica;
 use crate::replication::pool::ReplicaPools;
+use crate::requests::partition_requests::{OwnerService, PartitionRef};
 use crate::security::node_security::{Security, SecurityMode};
-use crate::setup::{ClientLimits, ShardSetup};
 use crate::shard::calls::Callee;
 use crate::shard::comparisons::Comparisons;
 use crate::shard::memory::{ConnectionMemory, Shortage};
@@ -47,8 +49,6 @@ use crate::shard::refusals::Refusals;
 use crate::shard::spare_bodies::SpareBodies;
 use crate::shard::topic_table::TopicTable;
 use crate::shard::work_memory::WorkMemory;
-use crate::size_limits::SizeLimits;
-use crate::state_memory::StateMemory;
 
 /// The state that the tasks of a serving shard share.
 pub(crate) struct ShardState {

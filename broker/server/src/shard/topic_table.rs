@@ -17,9 +17,9 @@ use ouzel_runtime::sync::Notify;
 use ouzel_storage::producers::MISSING_BATCH_WAIT_MS;
 use ouzel_storage::{PartitionConfig, Proof, Stay, Store};
 
+use crate::config::setup::ShardSetup;
 use crate::limits;
-use crate::partition_requests::PartitionRef;
-use crate::setup::ShardSetup;
+use crate::requests::partition_requests::PartitionRef;
 use crate::shard::controller_messages::Shortfall;
 use crate::shard::leaders::Leaders;
 use crate::shard::remains;

@@ -17,9 +17,9 @@ use ouzel_runtime::sync::{Notify, RemoteLock, RemotePermit, Semaphore};
 use ouzel_runtime::{Account, Shard};
 use ouzel_storage::MemoryScale;
 
-use crate::fair_semaphore::{FairPermit, FairSemaphore};
 use crate::limits::{WORK_CHECK_PAUSE, WORK_FREE_BYTES, WORK_SMALL_BYTES_MAX};
-use crate::work_budget::WorkBudget;
+use crate::memory::fair_semaphore::{FairPermit, FairSemaphore};
+use crate::memory::work_budget::WorkBudget;
 
 /// Error: a request needs more work memory than one request may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

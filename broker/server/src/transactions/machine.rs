@@ -13,9 +13,9 @@ use ouzel_transactions::{
     IdCursor, Response, TransactionConfig, TransactionCoordinator, TransactionCounts, TransactionRecord,
 };
 
-use crate::cluster_values;
+use crate::config::cluster_values;
 use crate::coordinators::{EffectsOf, StateMachine};
-use crate::state_memory::{Charge, StateMemory};
+use crate::memory::state_memory::{Charge, StateMemory};
 
 /// The part that all coordinators of transactions on a shard have in common.
 pub(crate) struct SharedByTransactions {

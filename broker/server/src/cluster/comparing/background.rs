@@ -12,7 +12,7 @@ use ouzel_protocol::Offset;
 
 use super::Replicas;
 use crate::limits;
-use crate::partition_requests::PartitionRef;
+use crate::requests::partition_requests::PartitionRef;
 use crate::shard::state::ShardState;
 
 /// Longest pause before a partition is compared again, if it differs or could not be compared.

@@ -8,9 +8,9 @@ use std::path::PathBuf;
 use ouzel_protocol::{PartitionId, SetId};
 use ouzel_runtime::OpenMode;
 
-use crate::data_dir::differing_dir;
-use crate::partition_requests::PartitionRef;
+use crate::requests::partition_requests::PartitionRef;
 use crate::shard::state::ShardState;
+use crate::startup::data_dir::differing_dir;
 
 /// Returns the sets whose replica on this shard differs in some partition (rule G32).
 pub(in crate::cluster) fn differing_sets(state: &ShardState) -> BTreeSet<SetId> {

@@ -10,10 +10,10 @@ use ouzel_protocol::{ErrorCode, Offset, PartitionId};
 use ouzel_storage::DigestScope;
 
 use super::marks;
-use crate::error_map;
 use crate::limits;
-use crate::partition_requests::PartitionRef;
 use crate::peers::link::PeerResponse;
+use crate::requests::error_map;
+use crate::requests::partition_requests::PartitionRef;
 use crate::shard::state::ShardState;
 
 /// Shortest pause after a response in the background.

@@ -17,9 +17,9 @@ use ouzel_storage::{LogOffsets, StorageError, Store};
 
 use super::level_6;
 use crate::cluster::member::Member;
-use crate::error_map;
 use crate::peers::link::PeerResponse;
 use crate::replication::local::LocalReplica;
+use crate::requests::error_map;
 use crate::shard::large_reads::ReadLoan;
 use crate::shard::state::ShardState;
 

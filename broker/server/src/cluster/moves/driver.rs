@@ -20,7 +20,7 @@ use ouzel_runtime::{Instant, timeout_at};
 
 use super::calls::{self, SEAL_TIME_MAX, decoded, encoded};
 use crate::cluster::member::Member;
-use crate::paced::offload_if;
+use crate::requests::paced::offload_if;
 use crate::shard::leaders::Leaders;
 use crate::shard::metadata_changes::propose;
 use crate::shard::state::ShardState;

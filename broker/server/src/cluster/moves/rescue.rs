@@ -11,7 +11,7 @@ use ouzel_protocol::peer::{Call, MoveRequest};
 use ouzel_protocol::{ErrorCode, NodeId, SetId};
 
 use super::calls::{Outcome, Remains, ask, encoded};
-use crate::change_log::Requester;
+use crate::requests::change_log::Requester;
 use crate::shard::metadata_changes::change_all;
 use crate::shard::state::ShardState;
 

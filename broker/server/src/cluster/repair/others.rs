@@ -15,8 +15,8 @@ use ouzel_protocol::{NodeId, Offset, PartitionId, SetId};
 use ouzel_runtime::timeout_at;
 use ouzel_storage::{ProvenRange, StorageError};
 
-use crate::error_map;
 use crate::peers::link::{Link, PeerResponse};
+use crate::requests::error_map;
 use crate::shard::large_reads::ReadLoan;
 use crate::shard::state::ShardState;
 

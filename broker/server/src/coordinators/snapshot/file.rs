@@ -12,8 +12,8 @@ use ouzel_storage::format::{FormatError, padded_to_block};
 
 use super::super::batches::RecordError;
 use super::format::{HEADER_BYTES, SnapshotHeader, equal};
-pub(super) use crate::data_dir::{group_snapshot as path, groups_dir as directory};
 use crate::limits;
+pub(super) use crate::startup::data_dir::{group_snapshot as path, groups_dir as directory};
 
 /// The reason why a snapshot was not written or cannot be used.
 #[derive(Debug, thiserror::Error)]

@@ -21,7 +21,7 @@ use crate::kafka::metadata;
 use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::limits::RESPONSE_COPY_COUNT;
-use crate::paced::Paced;
+use crate::requests::paced::Paced;
 use crate::shard::work_memory::{OverBudget, fitted};
 
 /// First version in which a missing group is an error (KIP-1043). Earlier versions describe the group as dead.

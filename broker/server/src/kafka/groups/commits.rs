@@ -19,16 +19,16 @@ use ouzel_runtime::{pace, remote_oneshot};
 
 use super::commit_plan::CommitPlan;
 use super::{EncodeResult, Frame, at_group, encode_codes, encode_response};
-use crate::change_log::Requester;
 use crate::groups::errors;
 use crate::groups::{CoordinatorRef, offsets_topic};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::limits::{EVENT_ROW_COUNT_MAX, LOGGED_ROW_COUNT_MAX};
-use crate::paced::{Paced, pace_at};
-use crate::partition_requests::DENIED_TOPIC;
-use crate::wire_protocol::TopicNaming;
+use crate::requests::change_log::Requester;
+use crate::requests::paced::{Paced, pace_at};
+use crate::requests::partition_requests::DENIED_TOPIC;
+use crate::requests::wire_protocol::TopicNaming;
 
 /// First version of OffsetCommit with errors for a stale member epoch and for an unknown group.
 const EPOCHS_FROM: i16 = 9;

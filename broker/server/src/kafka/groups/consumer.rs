@@ -27,7 +27,7 @@ use crate::kafka::metadata;
 use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::limits::RESPONSE_COPY_COUNT;
-use crate::paced::{Paced, pace_at};
+use crate::requests::paced::{Paced, pace_at};
 use crate::security::authorizer::Denial;
 
 /// First version in which members generate their own ids (KIP-1082).

@@ -10,12 +10,12 @@ use ouzel_protocol::kafka::{
 
 use crate::connection::advertised_nodes::{AdvertisedNode, advertised_nodes};
 use crate::coordinators::partition_of;
-use crate::error_map;
 use crate::groups::ensure_offsets_topic;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::metadata;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
-use crate::paced::Paced;
+use crate::requests::error_map;
+use crate::requests::paced::Paced;
 use crate::shard::state::ShardState;
 use crate::transactions;
 

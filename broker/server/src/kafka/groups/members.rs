@@ -13,13 +13,13 @@ use ouzel_protocol::kafka::{
 };
 
 use super::{EncodeResult, Frame, GroupResponse, assign_if_due, at_group, encode_codes};
-use crate::connection_error::ConnectionError;
 use crate::groups::CoordinatorRef;
 use crate::groups::errors::{self};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::limits::RESPONSE_COPY_COUNT;
-use crate::paced::Paced;
+use crate::net::connection_error::ConnectionError;
+use crate::requests::paced::Paced;
 
 /// First version in which a member gets its id before it joins (KIP-394).
 const ID_FIRST_FROM: i16 = 4;

@@ -21,9 +21,9 @@ use crate::kafka::connection::KafkaConnection;
 use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::limits::{EVENT_ROW_COUNT_MAX, TEXT_COPY_COUNT};
-use crate::paced::Paced;
+use crate::requests::paced::Paced;
+use crate::requests::wire_protocol::TopicNaming;
 use crate::shard::work_memory::OverBudget;
-use crate::wire_protocol::TopicNaming;
 
 /// First version of OffsetFetch that can ask for several groups.
 const SEVERAL_FROM: i16 = 8;

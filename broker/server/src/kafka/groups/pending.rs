@@ -18,17 +18,17 @@ use super::commit_plan::CommitPlan;
 use super::commits::{CheckedTopics, topic_of};
 use super::{EncodeResult, Frame, at_group, encode_codes};
 use crate::coordinators::Framing;
-use crate::error_map;
 use crate::groups::{CoordinatorRef, errors};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::refused_response::refuse_with;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::kafka::transactions::{check_id, identity};
-use crate::paced::{Paced, pace_at};
-use crate::partition_requests::TransactionProtocol;
 use crate::partitions::participation::{BatchTerms, ENROLMENT_WAIT};
+use crate::requests::error_map;
+use crate::requests::paced::{Paced, pace_at};
+use crate::requests::partition_requests::TransactionProtocol;
+use crate::requests::wire_protocol::TopicNaming;
 use crate::transactions::group_log::GroupLog;
-use crate::wire_protocol::TopicNaming;
 
 /// First version with TRANSACTION_ABORTABLE.
 const ABORTABLE_FROM: i16 = 4;
@@ -59,7 +59,7 @@ pub(in crate::kafka) async fn commit(
     let work = async move |coordinator: CoordinatorRef, frame| {
         let state = Rc::clone(coordinator.state());
         let committed = state.to_the_end(commit_here(coordinator, frame, producer, checked)).await;
-        committed.unwrap_or(Err(crate::connection_error::ConnectionError::Protocol("the broker stops")))
+        committed.unwrap_or(Err(crate::net::connection_error::ConnectionError::Protocol("the broker stops")))
     };
     let refused = |frame: &Frame, error| response(frame, std::iter::repeat(error));
     at_group(connection, request, ticket, body.group_id, true, work, refused).await

@@ -22,13 +22,13 @@ use ouzel_transactions::{IdCursor, TransactionCoordinator, TransactionState, Tra
 
 use super::{check_id, code, identity, topic_responses};
 use crate::coordinators::{CoordinatorError, CoordinatorRef};
-use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::kafka::row_response::RowResponse;
-use crate::paced::Paced;
-use crate::partition_requests::PartitionRef;
+use crate::requests::error_map;
+use crate::requests::paced::Paced;
+use crate::requests::partition_requests::PartitionRef;
 use crate::shard::owner_calls::call_coordinator;
 use crate::shard::work_memory::OverBudget;
 use crate::transactions::{Transactions, is_any_id_kept};

@@ -16,13 +16,13 @@ use ouzel_runtime::Shard;
 use ouzel_storage::format::node_state::{Fingerprint, NodeState};
 use ouzel_storage::{NodeStateFile, RecoveredShard, RecoveryProgress, Store, StoredSet};
 
-use crate::error::StartError;
+use crate::config::setup::ShardSetup;
 use crate::node::identity::{IN_RECOVERY, Origin};
 use crate::node::recovery::{self, NodeRecovery, OldFiles};
-use crate::setup::ShardSetup;
 use crate::shard::controller::Controller;
 use crate::shard::remains::{add_stored, apply_stored, remove_group_snapshots, stored_bodies};
 use crate::shard::topic_table::partition_config;
+use crate::startup::error::StartError;
 
 /// The data directory of a stopped member, after the replay of its journals.
 pub(super) struct SurvivingDirectory {

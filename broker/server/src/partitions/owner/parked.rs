@@ -7,10 +7,10 @@ use ouzel_protocol::{ErrorCode, LeaderEpoch, Marker, ProducerIdentity};
 use ouzel_runtime::Instant;
 use ouzel_runtime::sync::oneshot;
 
-use crate::partition_requests::{AppendOutcome, AppendRequest, TransactionProtocol};
 use crate::partitions::dispatched_batch::{DispatchedBatch, PendingAck, produced};
 use crate::partitions::leader::PartitionLeader;
 use crate::partitions::participation::{BatchTerms, ENROLMENT_WAIT, Leader, MarkerLog};
+use crate::requests::partition_requests::{AppendOutcome, AppendRequest, TransactionProtocol};
 use crate::shard::participants::{Participant, Turn};
 use crate::shard::state::ShardState;
 

@@ -6,7 +6,7 @@ use ouzel_broker_core::{Endpoint, ListenerProtocol, Registration};
 use ouzel_protocol::DirectoryId;
 use ouzel_runtime::BoundListener as Listening;
 
-use crate::wire_protocol::WireProtocol;
+use crate::requests::wire_protocol::WireProtocol;
 
 /// The addresses that the broker listens on, with the ports that were bound.
 #[derive(Clone, Debug, PartialEq, Eq)]

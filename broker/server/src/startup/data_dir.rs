@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use ouzel_runtime::{Fs, private};
 
-use crate::error::StartError;
+use crate::startup::error::StartError;
 
 /// The names of all that ouzel creates directly in a data directory.
 pub(crate) const ENTRIES: [&str; 13] = [

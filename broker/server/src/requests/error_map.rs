@@ -7,7 +7,7 @@ use ouzel_protocol::records::RecordFault;
 use ouzel_protocol::{BatchError, CodecError, ErrorCode, LeaderEpoch};
 use ouzel_storage::{ProducerError, StorageError};
 
-use crate::wire_protocol::TopicNaming;
+use crate::requests::wire_protocol::TopicNaming;
 
 /// Maps an error of a shard's store to the native code.
 pub(crate) fn of_storage(error: &StorageError) -> ErrorCode {

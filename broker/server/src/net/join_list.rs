@@ -2,7 +2,7 @@
 
 use ouzel_broker_core::ListenerProtocol;
 
-use crate::addresses::Addresses;
+use crate::net::addresses::Addresses;
 
 /// The nodes of `--join`, and this node's place among them.
 #[derive(Debug)]

@@ -8,7 +8,7 @@ use ouzel_broker_core::{TopicConfig, TopicSetting};
 use ouzel_groups::limits::{MEMBER_COUNT_MAX, SESSION_TIMEOUT_MS_MAX};
 use ouzel_runtime::ExecutorKind;
 
-use crate::config::BrokerConfig;
+use crate::config::broker::BrokerConfig;
 
 /// The nodes that need the same value of a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

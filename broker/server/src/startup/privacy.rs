@@ -7,7 +7,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::data_dir::ENTRIES;
+use crate::startup::data_dir::ENTRIES;
 
 /// The bits of a mode that give access to the group and to others.
 const SHARED_BITS: u32 = 0o077;

@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use ouzel_runtime::{Outgoing, PeerProgress, PoolBuf, Socket};
 use ouzel_security::tls::is_handshake;
 
-use crate::tls_stream::TlsStream;
+use crate::net::tls_stream::TlsStream;
 
 /// One connection. Clones share it.
 #[derive(Clone)]

@@ -12,16 +12,16 @@ use ouzel_protocol::{NodeId, ShardIndex};
 use ouzel_runtime::sync::RemoteLock;
 use ouzel_storage::{ExcessLines, StoreConfig};
 
-use crate::budget::ConnectionBudget;
-use crate::connection_table::ConnectionTable;
-use crate::declared_topics::DeclaredTopic;
-use crate::descriptors::DescriptorNeeds;
+use crate::config::declared_topics::DeclaredTopic;
+use crate::config::descriptors::DescriptorNeeds;
 use crate::limits;
-use crate::node_pools::NodePools;
+use crate::memory::connection_budget::ConnectionBudget;
+use crate::memory::node_pools::NodePools;
+use crate::memory::size_limits::SizeLimits;
+use crate::memory::state_memory::StateMemory;
+use crate::memory::work_budget::WorkBudget;
+use crate::net::connection_table::ConnectionTable;
 use crate::security::node_security::Security;
-use crate::size_limits::SizeLimits;
-use crate::state_memory::StateMemory;
-use crate::work_budget::WorkBudget;
 
 /// The configuration of one shard. `BrokerConfig` explains the settings.
 #[derive(Clone, Debug)]

@@ -5,7 +5,7 @@ use ouzel_broker_core::BatchLimits;
 use ouzel_protocol::kafka::limits::FRAME_BYTES_MAX;
 use ouzel_protocol::limits::BATCH_BYTES_MAX;
 
-use crate::budget::ConnectionBudget;
+use crate::memory::connection_budget::ConnectionBudget;
 
 const MIB: usize = 1024 * 1024;
 /// A journal of a given size takes batches of up to 1/4 of a shard's part.

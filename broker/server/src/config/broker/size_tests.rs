@@ -96,7 +96,7 @@ fn assert_sane(config: &BrokerConfig) {
 #[test]
 fn the_memory_that_a_refused_node_is_advised_to_set_holds_the_batch() {
     for (shards, batch_bytes) in [1, 3, 14].into_iter().flat_map(|shards| [(shards, 64 << 20), (shards, 60_000_001)]) {
-        let memory_bytes_max = (crate::size_limits::memory_mib_for(batch_bytes) as u64) << 20;
+        let memory_bytes_max = (crate::memory::size_limits::memory_mib_for(batch_bytes) as u64) << 20;
         let config = BrokerConfig { shards, memory_bytes_max, ..BrokerConfig::new("d") };
         assert!(config.size_limits().batch_limits().of_memory as usize >= batch_bytes, "{shards} shards");
     }

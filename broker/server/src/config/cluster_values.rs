@@ -4,7 +4,7 @@ use ouzel_broker_core::{ClusterKey, ClusterSettings, MetadataImage, TopicConfig}
 use ouzel_groups::GroupConfig;
 use ouzel_transactions::TransactionConfig;
 
-use crate::setup::TopicDefaults;
+use crate::config::setup::TopicDefaults;
 
 const MINUTE_MS: u64 = 60_000;
 
@@ -68,7 +68,7 @@ pub(crate) fn of_transactions(image: &MetadataImage, transactions: TransactionCo
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::{Kind, SETTINGS, Scope};
+    use crate::config::settings::{Kind, SETTINGS, Scope};
 
     #[test]
     fn the_metadata_has_every_cluster_setting_with_the_same_default_and_range() {

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use ouzel_broker_core::{Endpoint, ListenerProtocol, MetadataImage, Registration};
 use ouzel_protocol::NodeId;
 
-use crate::addresses::{Addresses, BoundListener};
+use crate::net::addresses::{Addresses, BoundListener};
 
 /// Returns whether a name or an address means the host that uses it.
 pub fn is_loopback(host: &str) -> bool {

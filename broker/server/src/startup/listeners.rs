@@ -10,15 +10,15 @@ use ouzel_broker_core::{Endpoint, ListenerProtocol};
 use ouzel_runtime::BoundListener as Listening;
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 
-use crate::addresses::{Addresses, BoundListener, ShardListener};
-use crate::advertise::ListenerPlan;
-use crate::config::BrokerConfig;
-use crate::error::StartError;
+use crate::config::advertise::ListenerPlan;
+use crate::config::broker::BrokerConfig;
 use crate::limits::{
     KEEPALIVE_EVERY_S, KEEPALIVE_PROBES, KEEPALIVE_S, LISTEN_BACKLOG, PORT_RETRY_MS, PORT_WAIT_MS_MAX,
     UNACKNOWLEDGED_MS_MAX, UNSENT_BYTES_MAX,
 };
-use crate::wire_protocol::WireProtocol;
+use crate::net::addresses::{Addresses, BoundListener, ShardListener};
+use crate::requests::wire_protocol::WireProtocol;
+use crate::startup::error::StartError;
 
 /// All addresses and sockets that are bound.
 #[derive(Debug)]

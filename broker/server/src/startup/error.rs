@@ -1,5 +1,5 @@
 //! Reasons why a broker did not start or did not stop cleanly. Each message is one line and says what to do. The error
-//! codes for clients are in `crate::error_map` and `groups/errors.rs`.
+//! codes for clients are in `crate::requests::error_map` and `groups/errors.rs`.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,8 +11,8 @@ use ouzel_runtime::ProbeError;
 use ouzel_security::SecurityError;
 use ouzel_storage::StorageError;
 
-use crate::config::ImpossibleSetting;
-use crate::descriptors::TooFewDescriptors;
+use crate::config::broker::ImpossibleSetting;
+use crate::config::descriptors::TooFewDescriptors;
 
 /// Reason why the broker did not start. It serves no client, and no durable data has changed.
 #[derive(Debug, thiserror::Error)]

@@ -3,7 +3,7 @@
 
 use ouzel_runtime::sync::RemoteSemaphore;
 
-use crate::budget::ConnectionBudget;
+use crate::memory::connection_budget::ConnectionBudget;
 
 /// The pools of one node, in bytes. Clones share them.
 #[derive(Clone, Debug)]

@@ -1,12 +1,12 @@
 //! The listeners that a configuration asks for, and the address that clients are told for each. Values only:
-//! `listeners.rs` binds the listeners.
+//! `startup/listeners.rs` binds the listeners.
 
 use std::net::{IpAddr, SocketAddr};
 
 use ouzel_broker_core::ListenerProtocol;
 
-use crate::config::{BrokerConfig, ImpossibleSetting, impossible};
-use crate::loopback::is_loopback;
+use crate::config::broker::{BrokerConfig, ImpossibleSetting, impossible};
+use crate::net::loopback::is_loopback;
 
 /// Longest host name in bytes (RFC 1035).
 const HOST_BYTES_MAX: usize = 253;
