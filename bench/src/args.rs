@@ -1,16 +1,16 @@
 //! The command line of `ouzel bench`: its loads, flags, defaults and examples. The loads run directly from these
-//! values. Also the parsers that other commands share with it.
+//! values.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
-use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use clap::builder::TypedValueParser;
 use clap::{Args, Subcommand};
 use ouzel_client::ClientSecurity;
 use ouzel_protocol::{Codec, Dialect, Durability, TopicId};
-use ouzel_toolkit::flags::{parse_pair, parse_seconds, parse_size};
+use ouzel_toolkit::flags::{acks, codec, names, parse_pair, parse_seconds, parse_size};
 use serde::Serialize;
 
 use crate::embedded::{EmbeddedOptions, own_binary};
@@ -345,26 +345,6 @@ pub enum HoldKind {
     ByteASecond,
     /// Fetch all records and read the response at one byte per second
     SlowReader,
-}
-
-/// Returns a parser for a choice between names, each with its help text.
-fn names<const N: usize>(names: [(&'static str, &'static str); N]) -> PossibleValuesParser {
-    PossibleValuesParser::new(names.map(|(name, help)| PossibleValue::new(name).help(help)))
-}
-
-/// Returns the parser of `--acks`: `all`, `1` or `0`.
-pub fn acks() -> PossibleValuesParser {
-    PossibleValuesParser::new([
-        PossibleValue::new("all").alias("-1").help("From all in-sync replicas, at the topic's durability level"),
-        PossibleValue::new("1").help("From the leader, at the topic's durability level"),
-        PossibleValue::new("0").help("None: fastest, but lost batches are not detected"),
-    ])
-}
-
-/// Returns the parser of `--compression`.
-pub fn codec() -> impl TypedValueParser<Value = Codec> {
-    let codecs = [("none", "No compression"), ("zstd", "zstd"), ("lz4", "lz4"), ("snappy", "snappy"), ("gzip", "gzip")];
-    names(codecs).try_map(|name| name.parse::<Codec>())
 }
 
 fn dialect() -> impl TypedValueParser<Value = Dialect> {

@@ -6,12 +6,13 @@ use std::ffi::OsString;
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use ouzel_toolkit::host::default_parent;
 use rustix::thread::sched_setaffinity;
 use tempfile::TempDir;
 
@@ -298,28 +299,6 @@ impl Drop for Embedded {
     }
 }
 
-/// Returns the default parent of the brokers' directories: the temporary directory. If that is in memory, direct I/O
-/// and its figures would be meaningless (docs/rules.md M1), so the current directory is used.
-pub fn default_parent() -> PathBuf {
-    let temporary = std::env::temp_dir();
-    let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
-    let canonical = temporary.canonicalize().unwrap_or_else(|_| temporary.clone());
-    if lies_in_memory(&mounts, &canonical) { PathBuf::from(".") } else { temporary }
-}
-
-/// Returns whether the longest mount point above `path` is a tmpfs or ramfs.
-fn lies_in_memory(mounts: &str, path: &Path) -> bool {
-    let mut longest = (0, false);
-    for line in mounts.lines() {
-        let mut fields = line.split_ascii_whitespace().skip(1);
-        let (Some(point), Some(kind)) = (fields.next(), fields.next()) else { continue };
-        if path.starts_with(point) && point.len() >= longest.0 {
-            longest = (point.len(), kind == "tmpfs" || kind == "ramfs");
-        }
-    }
-    longest.1
-}
-
 /// Reads the child's stdout until its ready line. A thread, which ends with the child, reads the rest.
 fn wait_ready(child: &mut Child) -> Result<ReadyLine> {
     let stdout = child.stdout.take().context("the child has no stdout")?;
@@ -359,14 +338,6 @@ mod tests {
         assert_eq!(ready.native.as_deref(), Some("127.0.0.1:9192"));
         assert_eq!((ready.kafka, ready.admin), (None, None));
         assert_eq!(ReadyLine::parse("ouzel is warming up"), None);
-    }
-
-    #[test]
-    fn the_longest_mount_point_decides_whether_a_path_is_in_memory() {
-        let mounts = "/dev/sda / ext4 rw 0 0\ntmpfs /tmp tmpfs rw 0 0\n/dev/sdb /tmp/disk xfs rw 0 0\n";
-        assert!(lies_in_memory(mounts, Path::new("/tmp/x")));
-        assert!(!lies_in_memory(mounts, Path::new("/tmp/disk/x")));
-        assert!(!lies_in_memory(mounts, Path::new("/var")));
     }
 
     #[test]

@@ -1,9 +1,9 @@
 //! The report of a run: one flat object, used for the table and for `--json`. It never prints. Runs on
 //! the generator's thread, once, at the end.
 
-use serde::Serialize;
-
 use ouzel_protocol::units::counted;
+use ouzel_toolkit::numbers::grouped;
+use serde::Serialize;
 
 use crate::latencies::rounded;
 use crate::measurement::StorageWork;
@@ -195,19 +195,6 @@ pub(crate) fn human_us(micros: f64) -> String {
     } else {
         format!("{micros:.0} us")
     }
-}
-
-/// Formats a number with thousands separators: 1,234,567.
-pub fn grouped(value: u64) -> String {
-    let digits = value.to_string();
-    let mut out = String::with_capacity(digits.len() + digits.len() / 3);
-    for (index, digit) in digits.chars().enumerate() {
-        if index > 0 && (digits.len() - index).is_multiple_of(3) {
-            out.push(',');
-        }
-        out.push(digit);
-    }
-    out
 }
 
 #[cfg(test)]

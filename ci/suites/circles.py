@@ -7,7 +7,8 @@ import re
 
 # The largest circle that each crate may have, in files. Numbers may only go down.
 LARGEST = {"bench": 2, "broker/admin": 1, "broker/core": 2, "broker/groups": 3, "broker/server": 5,
-           "broker/transactions": 1, "client": 3, "protocol": 5, "runtime": 2, "security": 1, "storage": 2}
+           "broker/transactions": 1, "client": 3, "protocol": 5, "runtime": 2, "security": 1, "storage": 2,
+           "broker/admin-api": 1, "tools/cli": 1, "tools/migration": 2, "tools/toolkit": 1}
 # The folders of a crate, from the lowest to the highest. A folder imports only from the folders before it. `*` stands
 # for the files outside of folders. Without it, such files lie between the folders, and only circles limit them.
 LAYERS = {
@@ -18,6 +19,7 @@ LAYERS = {
     "runtime": ["sync", "tail", "ring", "executor", "socket", "host", "sim"],
     "storage": ["format", "*", "metadata_log", "state", "space", "segment", "journal", "core", "read", "write", "cleanup",
                 "recovery", "store", "transactions", "replicated", "repair", "handover", "copy"],
+    "tools/cli": ["*", "commands", "args", "printed_commands", "main"],
 }
 
 COMMENTS_AND_STRINGS = re.compile(r'//[^\n]*|/\*.*?\*/|"(?:[^"\\]|\\.)*"|r#".*?"#', re.DOTALL)

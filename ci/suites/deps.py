@@ -91,7 +91,7 @@ def main():
     root = asked.root.resolve()
     faults = list(circles.faults(root, asked.circles))
     if not asked.circles:
-        faults += [*crate_faults(root), *handler_faults(root), *path_faults(root)]
+        faults += [*crate_faults(root), *handler_faults(root), *bench_faults(root), *path_faults(root)]
         faults += [*documents.guarantee_faults(root), *documents.limit_faults(root)]
     for line in [*faults, f"{len(faults)} fault(s)"]:
         print(f"ci/deps: {line}")
@@ -130,6 +130,14 @@ def handler_faults(root):
         for source in [server / f"{name}.rs", *sorted((server / name).rglob("*.rs"))]:
             if LOG_ACCESS.search(source.read_text()):
                 yield f"{source.relative_to(root)} must reach a log through PartitionLeader or PartitionLog"
+
+
+def bench_faults(root):
+    """Yields the files of the CLI that import the load generator, except those of `ouzel bench`."""
+    cli = root / "tools/cli/src"
+    for source in sorted(cli.rglob("*.rs")):
+        if "ouzel_bench" in source.read_text() and not source.with_suffix("").is_relative_to(cli / "commands/bench"):
+            yield f"{source.relative_to(root)} must not import ouzel-bench, which only measures"
 
 
 def feature_faults(package):
@@ -195,6 +203,8 @@ CASES = [
      "echo 'use crate::partitions::owner::Dispatched;' >> broker/server/src/shard/state.rs"),
     ("a handler that uses the store", "kafka/produce.rs must reach a log through",
      "echo 'state.store.flush()' >> broker/server/src/kafka/produce.rs"),
+    ("another command that uses the load generator", "top.rs must not import ouzel-bench",
+     "echo 'use ouzel_bench::report;' >> tools/cli/src/commands/top.rs"),
     ("a larger circle of imports", "client may have a circle of at most",
      "echo 'use crate::producer::Producer;' >> client/src/error.rs;"
      "echo 'use crate::error::ClientError;' >> client/src/accumulator.rs"),

@@ -6,11 +6,11 @@ use std::time::Duration;
 use ouzel_protocol::units::{counted, human_bytes};
 use ouzel_protocol::{Codec, Dialect};
 use ouzel_toolkit::kafka::RunError;
+use ouzel_toolkit::numbers::grouped;
 use serde::Serialize;
 
 use super::args::{RunArgs, Workload};
 use crate::payload::Shape;
-use crate::report::grouped;
 use crate::stamps::STAMP_BYTES;
 
 const RECORD_BYTES_MAX: usize = 1024 * 1024;

@@ -1,6 +1,6 @@
 //! Line plots as SVG elements for the HTML report. The page's style sheet has their colors. Pure.
 
-use crate::report::grouped;
+use ouzel_toolkit::numbers::grouped;
 
 const WIDTH: f64 = 520.0;
 const HEIGHT: f64 = 260.0;

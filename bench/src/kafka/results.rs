@@ -4,6 +4,7 @@
 use ouzel_protocol::units::counted;
 use ouzel_toolkit::host::now_ms;
 use ouzel_toolkit::kafka::{Layout, Target};
+use ouzel_toolkit::numbers::grouped;
 use serde::Serialize;
 
 use super::args::Workload;
@@ -11,7 +12,7 @@ use super::load::Load;
 use super::tally::Counts;
 use super::turn_result::{Percentiles, TurnResult};
 use crate::latencies::{Latencies, rounded};
-use crate::report::{grouped, human_us};
+use crate::report::human_us;
 
 /// The results of all workloads and targets.
 #[derive(Clone, Debug, Serialize)]

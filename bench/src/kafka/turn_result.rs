@@ -1,11 +1,12 @@
 //! The result of one turn, as `--json` prints it. MB are 10^6 bytes of record values. Pure.
 
+use ouzel_toolkit::numbers::grouped;
 use serde::Serialize;
 
 use super::load::Load;
 use super::tally::{Counts, Flow, Tally, Window};
 use crate::latencies::{Latencies, rounded};
-use crate::report::{grouped, human_us, is_client_bound};
+use crate::report::{human_us, is_client_bound};
 
 /// A producer that wakes up later than this at p99 distorts the latencies, if that is also half of their own p99.
 const WAKE_DELAY_US_MAX: f64 = 1_000.0;

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use ouzel_protocol::Offset;
+use ouzel_toolkit::host::default_parent;
 use parking_lot::Mutex;
 use rand::RngExt;
 use rand::rngs::SmallRng;
@@ -19,7 +20,7 @@ use super::layout;
 use super::ledger::{Ledger, Loss, LostRecords};
 use super::load::{Load, PRODUCERS};
 use crate::args::VerifyArgs;
-use crate::embedded::{Embedded, EmbeddedOptions, default_parent, own_binary};
+use crate::embedded::{Embedded, EmbeddedOptions, own_binary};
 
 /// Time of load before the broker is killed, in milliseconds.
 const LOAD_MS: std::ops::RangeInclusive<u64> = 200..=2000;

@@ -1,28 +1,35 @@
-//! The command line: subcommands, flags, defaults and examples. This module only parses; others run the commands. Runs
-//! on the CLI's main thread before anything else.
+//! The root of the command line: the list of commands, and the flags that all of them take. This module only parses.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
-use ouzel_toolkit::flags::parse_pair;
 
+use crate::commands::acl::AclCommand;
 use crate::commands::bench::BenchArgs;
-use crate::commands::cluster::args::{AdminArgs, ClusterCommand};
-use crate::commands::consume::args::{ConsumeArgs, ProduceArgs};
+use crate::commands::cluster::args::ClusterCommand;
+use crate::commands::completions::CompletionsArgs;
+use crate::commands::config::ConfigArgs;
+use crate::commands::consume::args::ConsumeArgs;
 use crate::commands::debug::args::DebugCommand;
+use crate::commands::doctor::DoctorArgs;
 use crate::commands::group::args::GroupCommand;
 use crate::commands::health::HealthArgs;
+use crate::commands::inspect::InspectArgs;
+use crate::commands::man::ManArgs;
 use crate::commands::migration::MigrationCommand;
+use crate::commands::produce::args::ProduceArgs;
 use crate::commands::profile::ProfileCommand;
-use crate::commands::security::args::{
-    AclCommand, QuotaCommand, SecurityCommand, TokenCommand, UserCommand, long_login_user,
-};
+use crate::commands::quota::QuotaCommand;
+use crate::commands::security::SecurityCommand;
+use crate::commands::serve::ServeArgs;
+use crate::commands::token::TokenCommand;
+use crate::commands::top::TopArgs;
 use crate::commands::topic::args::TopicCommand;
 use crate::commands::transaction::args::TransactionCommand;
+use crate::commands::user::UserCommand;
+use crate::connect::{BrokerArgs, bootstrap_behind_command};
 use crate::logging::LogFormat;
-use crate::login::LoginArgs;
-use crate::profile::{Port, Target};
+use crate::login::long_login_user;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -72,26 +79,6 @@ fn with_negative_values(command: clap::Command) -> clap::Command {
     command.mut_subcommands(with_negative_values)
 }
 
-/// The brokers that a command asks.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct BrokerArgs {
-    /// Brokers with their Kafka or native ports, separated by commas; a host alone has the port 9092 [env:
-    /// OUZEL_BOOTSTRAP] [default: the profile in use, or 127.0.0.1:9192]
-    #[arg(short, long, global = true, value_name = "HOST:PORT")]
-    pub(crate) bootstrap: Option<String>,
-    /// Take the brokers and the login from this profile [env: OUZEL_PROFILE]
-    #[arg(long, global = true, value_name = "PROFILE")]
-    pub(crate) profile: Option<String>,
-    #[command(flatten)]
-    pub(crate) login: LoginArgs,
-}
-
-impl BrokerArgs {
-    pub(crate) fn target(&self) -> anyhow::Result<Target> {
-        Port::BOOTSTRAP.choose(self.bootstrap.as_deref(), self.profile.as_deref(), &self.login)
-    }
-}
-
 /// Flags that are valid after any subcommand.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct GlobalArgs {
@@ -104,28 +91,6 @@ pub(crate) struct GlobalArgs {
     /// Form of the log; with json, each line is an object, also an error and the ready line of a broker
     #[arg(long, global = true, env = "OUZEL_LOG_FORMAT", value_name = "FORMAT", default_value = "text")]
     pub(crate) log_format: LogFormat,
-}
-
-/// Moves `--bootstrap` and `--profile` from before the command to after it. Scripts write these flags in either place,
-/// but clap accepts them only after a command that connects to a broker.
-pub(crate) fn bootstrap_behind_command(words: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
-    let mut words = words.into_iter();
-    let mut line: Vec<OsString> = words.next().into_iter().collect();
-    let mut moved = Vec::new();
-    while let Some(word) = words.next() {
-        let text = word.to_string_lossy().into_owned();
-        let is_moved = matches!(text.split('=').next(), Some("--bootstrap" | "-b" | "--profile"));
-        let target = if is_moved { &mut moved } else { &mut line };
-        target.push(word);
-        if (is_moved && !text.contains('=')) || matches!(&*text, "--log-level" | "--log-format") {
-            target.extend(words.next());
-        } else if !text.starts_with('-') && !matches!(&*text, "bench" | "cluster" | "security" | "profile" | "debug") {
-            break;
-        }
-    }
-    line.extend(moved);
-    line.extend(words);
-    line
 }
 
 /// The subcommands.
@@ -207,204 +172,6 @@ pub(crate) struct BrokerCommand<C: Subcommand> {
     pub(crate) command: C,
     #[command(flatten)]
     pub(crate) broker: BrokerArgs,
-}
-
-/// `ouzel serve`.
-#[derive(Clone, Debug, Default, Args)]
-#[command(after_help = "\
-Precedence: flags, then OUZEL_* variables (OUZEL_DATA_DIR, OUZEL_MEMORY_BYTES_MAX, ...), then the KAFKA_* variables of
-Kafka's images, then the file, then defaults.
-`ouzel config --explain` lists every key. Port 0 picks a free port.
-
-Examples:
-  ouzel serve --data-dir /var/lib/ouzel --shards 4
-  ouzel serve --set journal.bytes.max=1GiB
-  ouzel serve --advertise broker.example --secure         clients on other hosts, with TLS and logins
-  ouzel serve --advertise broker.example --insecure       without them: only on a trusted network
-  ouzel serve --advertise b --node-id 1 --join a,b,c --token-file token
-                                                          a cluster node; one list and token for all
-  ouzel serve --topics orders:6,prices:3:1:compact        create these topics if they are missing
-  ouzel serve --config /etc/ouzel/ouzel.toml
-  ouzel serve --config server.properties --insecure       the settings of a Kafka broker
-  ouzel doctor --data-dir /var/lib/ouzel                  before the first start")]
-pub(crate) struct ServeArgs {
-    #[command(flatten)]
-    pub(crate) settings: SettingArgs,
-    /// Start without acknowledged records that are damaged in the journal; the log names each lost range. In a cluster,
-    /// only partitions with one replica need it. Also lets an empty, copied or old data directory replace a node that
-    /// has the only replica of a partition
-    #[arg(long)]
-    pub(crate) accept_loss: bool,
-    /// Keep the replicas of a data directory that was moved while its node was stopped; never for a backup
-    #[arg(long)]
-    pub(crate) moved: bool,
-    /// Treat the data directory as a copy, because it is from a snapshot of the disk. If all nodes of a cluster have
-    /// copies, they restore the cluster; otherwise this node joins as a new member. Give it for one start only
-    #[arg(long, conflicts_with = "moved")]
-    pub(crate) restored: bool,
-    /// File outside of the data directory that remembers it; the start is refused if the data are gone, as on a missing
-    /// mount
-    #[arg(long, value_name = "FILE")]
-    pub(crate) data_dir_marker: Option<PathBuf>,
-    /// Stop when stdin is closed: for programs that start a broker and must not leave it behind
-    #[arg(long, hide = true)]
-    pub(crate) stop_with_stdin: bool,
-    /// Let the kernel kill the broker when this parent process ends, even while the broker starts or is frozen
-    #[arg(long, hide = true, value_name = "PID")]
-    pub(crate) die_with: Option<u32>,
-    /// Break one rule on purpose, to see a test fail; a release build does not have this flag
-    #[cfg(debug_assertions)]
-    #[arg(long, hide = true, value_name = "NAME")]
-    pub(crate) mutation: Option<ouzel_protocol::mutation::Mutation>,
-}
-
-/// The settings of a broker, as flags.
-#[derive(Clone, Debug, Default, Args)]
-pub(crate) struct SettingArgs {
-    /// Where the broker keeps its data [default: ./ouzel-data]
-    #[arg(long, value_name = "DIR")]
-    pub(crate) data_dir: Option<PathBuf>,
-    /// Address of the Kafka listener [default: 127.0.0.1:9092]
-    #[arg(long, value_name = "HOST:PORT")]
-    pub(crate) kafka: Option<String>,
-    /// Address of the native listener [default: 127.0.0.1:9192]
-    #[arg(long, value_name = "HOST:PORT")]
-    pub(crate) native: Option<String>,
-    /// Address of the admin listener [default: 127.0.0.1:9191]
-    #[arg(long, value_name = "HOST:PORT")]
-    pub(crate) admin: Option<String>,
-    /// Host advertised to clients, behind a published port, NAT or a load balancer; a port applies to Kafka clients
-    #[arg(long, value_name = "HOST[:PORT]")]
-    pub(crate) advertise: Option<String>,
-    /// Number of this node, unique in its cluster; required with --join [default: 0]
-    #[arg(long, value_name = "N")]
-    pub(crate) node_id: Option<String>,
-    /// Address for other nodes [default with --join: port 9492 of the native address]
-    #[arg(long, value_name = "HOST:PORT")]
-    pub(crate) peer: Option<String>,
-    /// All nodes of the cluster, the same list on each: their --advertise hosts, with the --peer port unless it is 9492
-    #[arg(long, value_name = "HOST[:PORT]")]
-    pub(crate) join: Option<String>,
-    /// Rack or zone of this node; replicas are placed in different ones if possible
-    #[arg(long, value_name = "NAME")]
-    pub(crate) rack: Option<String>,
-    /// Topics to create if they are missing, separated by commas, like orders:6 or prices:3:1:retention.ms=1d
-    #[arg(long, value_name = "TOPICS")]
-    pub(crate) topics: Option<String>,
-    /// Number of shards, one thread and one core each [default: the number of cores]
-    #[arg(long, value_name = "N")]
-    pub(crate) shards: Option<String>,
-    /// Executor of a shard: own (io_uring if allowed, else epoll), io_uring, epoll, glommio [default: own]
-    #[arg(long, value_name = "NAME")]
-    pub(crate) executor: Option<String>,
-    /// File of the cluster token, the same on all nodes: turns on TLS, logins and ACLs [env: OUZEL_TOKEN_FILE]
-    #[arg(long, value_name = "FILE")]
-    pub(crate) token_file: Option<String>,
-    /// Turn on TLS, logins and ACLs on a single node, with a token that the first start writes into the data directory
-    #[arg(long)]
-    pub(crate) secure: bool,
-    /// Listen to other hosts without a token: everybody who reaches the node may do everything [env: OUZEL_INSECURE=1]
-    #[arg(long)]
-    pub(crate) insecure: bool,
-    /// TOML file with settings, or Kafka's file if the name ends in .properties
-    #[arg(long, env = "OUZEL_CONFIG", value_name = "FILE")]
-    pub(crate) config: Option<PathBuf>,
-    /// Any other setting by its key
-    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = parse_pair)]
-    pub(crate) set: Vec<(String, String)>,
-}
-
-/// `ouzel top`.
-#[derive(Debug, Args)]
-#[command(after_help = "\
-Keys: 1-4 or Tab choose a list, arrows and PgUp/PgDn move, s sorts by the next column, / filters, p pauses, ? explains, q quits.
-If stdout is not a terminal, or with --json, it prints once and exits. NO_COLOR turns colours off.
-
-Examples:
-  ouzel top
-  ouzel top --admin 10.0.0.7:9191 --interval-ms 5000
-  ouzel top --once --json | jq .produce_p99_ms")]
-pub(crate) struct TopArgs {
-    #[command(flatten)]
-    pub(crate) port: AdminArgs,
-    /// Time between two samples; rates are computed over this interval
-    #[arg(long, default_value_t = 1_000, value_name = "MS", value_parser = clap::value_parser!(u64).range(100..))]
-    pub(crate) interval_ms: u64,
-    /// Take two samples, print everything as text, and exit
-    #[arg(long)]
-    pub(crate) once: bool,
-}
-
-/// `ouzel inspect`.
-#[derive(Debug, Args)]
-#[command(after_help = "Reads only; the broker may be running or stopped.\n\nExamples:\n  \
-                        ouzel inspect ./ouzel-data\n  \
-                        ouzel inspect --verify ./ouzel-data\n  \
-                        ouzel inspect ./ouzel-data/journals/0000000000000001-0000/00000000.journal")]
-pub(crate) struct InspectArgs {
-    /// A data directory, a directory in it, or one file: journal, checkpoint, segment, check, index, metadata log
-    #[arg(value_name = "FILE|DIR")]
-    pub(crate) path: PathBuf,
-    /// Check every checksum; exits 1 on damage and names file and offset
-    #[arg(long)]
-    pub(crate) verify: bool,
-    /// Print the sound records of a segment, or of the directory of a partition or a journal, as lines of JSON
-    #[arg(long, conflicts_with = "verify")]
-    pub(crate) records: bool,
-}
-
-/// `ouzel config`.
-#[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  ouzel config\n  ouzel config --explain\n  ouzel config --config /etc/ouzel/ouzel.toml --json"
-)]
-pub(crate) struct ConfigArgs {
-    #[command(flatten)]
-    pub(crate) settings: SettingArgs,
-    /// Explain every setting: meaning, unit, range, default and the reason for the default
-    #[arg(long)]
-    pub(crate) explain: bool,
-}
-
-/// `ouzel doctor`.
-#[derive(Debug, Args)]
-#[command(after_help = "\
-Takes about a second and leaves nothing behind; the data directory need not exist yet. Takes the flags of `serve`, and
-checks the host for that broker. Exit code 0 if a broker can start here, 1 if a finding is blocking.
-
-Examples:
-  ouzel doctor --data-dir /var/lib/ouzel
-  ouzel doctor --config /etc/ouzel/ouzel.toml --long
-  ouzel doctor --data-dir /var/lib/ouzel --json")]
-pub(crate) struct DoctorArgs {
-    #[command(flatten)]
-    pub(crate) settings: SettingArgs,
-    /// Measure for half a minute, in a file of 512 MiB, to exceed caches that make a device look faster than it is
-    #[arg(long)]
-    pub(crate) long: bool,
-}
-
-/// `ouzel completions`.
-#[derive(Debug, Args)]
-#[command(after_help = "The Debian package includes them.\n\nExamples:\n  \
-                        ouzel completions bash > ~/.local/share/bash-completion/completions/ouzel\n  \
-                        ouzel completions zsh > ~/.zfunc/_ouzel\n  \
-                        ouzel completions fish > ~/.config/fish/completions/ouzel.fish")]
-pub(crate) struct CompletionsArgs {
-    /// Shell to print completions for
-    #[arg(value_enum, value_name = "SHELL")]
-    pub(crate) shell: clap_complete::Shell,
-}
-
-/// `ouzel man`.
-#[derive(Debug, Args)]
-#[command(after_help = "One page for each command, in section 1. The Debian package includes them.\n\nExamples:\n  \
-                        ouzel man ~/.local/share/man/man1\n  \
-                        ouzel man /tmp/man && man -l /tmp/man/ouzel-serve.1")]
-pub(crate) struct ManArgs {
-    /// Output directory; created if it is missing
-    #[arg(value_name = "DIR")]
-    pub(crate) dir: PathBuf,
 }
 
 #[cfg(test)]

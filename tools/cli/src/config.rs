@@ -3,7 +3,9 @@
 //! a setting. Runs on the CLI's main thread before a broker starts.
 
 mod addresses;
+pub(crate) mod args;
 mod broker;
+mod effective;
 mod file;
 mod host;
 mod kafka;
@@ -17,78 +19,16 @@ use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
 use anyhow::{Result, anyhow, bail};
-use ouzel_security::SecurityError;
-
 pub(crate) use ouzel_broker::{SETTINGS, Scope, Setting};
 
+use self::args::SettingArgs;
+use self::effective::{DEFAULT, Layer};
+pub(crate) use self::effective::{EffectiveSettings, Value};
 use self::kafka::{Remarks, Translation, is_properties};
 pub(crate) use self::kafka::{check_remains_of_kafka, data_dir_of_kafka, is_in_container, is_variable_of_kafka};
 pub(crate) use self::security::Exposure;
+use self::setting::ENVIRONMENT_OTHERS;
 pub(crate) use self::warnings::unknown_variables;
-use crate::args::SettingArgs;
-use crate::units::parse_bytes;
-use crate::urls;
-
-/// Variables that begin with `OUZEL_` and are not settings: flags of the command line, and variables of the tools
-/// around the binary.
-const ENVIRONMENT_OTHERS: &[&str] = &[
-    "OUZEL_BOOTSTRAP",
-    "OUZEL_PROFILE",
-    "OUZEL_LOG",
-    "OUZEL_LOG_FORMAT",
-    "OUZEL_CONFIG",
-    "OUZEL_BIN",
-    INSECURE_VARIABLE,
-    "OUZEL_USER",
-    "OUZEL_PASSWORD",
-    "OUZEL_PASSWORD_FILE",
-    "OUZEL_MECHANISM",
-    "OUZEL_BEARER_FILE",
-    "OUZEL_TLS",
-    "OUZEL_CA_FILE",
-    "OUZEL_CERT_FILE",
-    "OUZEL_KEY_FILE",
-];
-
-/// The variable for the flag `--insecure`.
-const INSECURE_VARIABLE: &str = "OUZEL_INSECURE";
-
-/// The source of a value that nobody has set.
-const DEFAULT: &str = "default";
-
-/// A value as given, and its source, such as `file ouzel.toml:3`, `environment OUZEL_SHARDS` or `flag --shards`.
-#[derive(Clone, Debug)]
-pub(crate) struct Value {
-    pub(crate) text: String,
-    pub(crate) source: String,
-    layer: Layer,
-}
-
-impl Value {
-    /// Returns the text without the secrets of a URL.
-    pub(crate) fn shown(&self) -> String {
-        urls::hide_in_value(&self.text)
-    }
-}
-
-/// The kinds of sources. Each overrides those before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Layer {
-    Default,
-    File,
-    /// The variables of Kafka's images, and a properties file.
-    Kafka,
-    Environment,
-    Flag,
-}
-
-/// The effective value of every setting.
-#[derive(Clone, Debug)]
-pub(crate) struct EffectiveSettings {
-    values: BTreeMap<&'static str, Value>,
-    /// The remarks on Kafka's settings.
-    pub(crate) remarks: Remarks,
-}
 
 impl EffectiveSettings {
     /// Reads flags, environment and file. Checks each key and each value alone; `broker_config` checks the combination.
@@ -114,27 +54,6 @@ impl EffectiveSettings {
         let secure = |effective: &mut Self| effective.apply_security(arguments, &environment);
         effective.remarks = Translation::apply(&mut effective, properties, &environment, secure)?;
         Ok(effective)
-    }
-
-    /// Returns the value of a setting, and its source.
-    pub(crate) fn value(&self, key: &str) -> &Value {
-        self.values.get(key).expect("every setting has a value")
-    }
-
-    /// Returns a setting as a number of bytes or a count; `None` for `auto`.
-    pub(crate) fn number(&self, key: &str) -> Option<u64> {
-        let text = &self.value(key).text;
-        if text == "auto" { None } else { Some(parse_bytes(text).expect("checked when it was read")) }
-    }
-
-    /// Returns a setting as a list of cores; empty for `any`.
-    pub(crate) fn cores(&self, key: &str) -> Vec<usize> {
-        setting::parse_cores(&self.value(key).text).expect("checked when it was read")
-    }
-
-    /// Returns a setting that is `true` or `false`.
-    pub(crate) fn switch(&self, key: &str) -> bool {
-        self.value(key).text.parse().expect("checked when it was read")
     }
 
     fn apply_file(&mut self, path: &Path) -> Result<()> {
@@ -217,18 +136,6 @@ impl EffectiveSettings {
         }
         let place = format!("`{key}` from {source}");
         self.try_set(key, text, layer, source).map_err(|why| anyhow!("{place}: {why}; see `ouzel config --explain`"))
-    }
-
-    /// Sets a known key, or returns the fault of the value.
-    fn try_set(&mut self, key: &str, text: String, layer: Layer, source: String) -> Result<(), String> {
-        let setting = Setting::find(key).expect("a known key");
-        if security::is_token(&text) {
-            return Err(SecurityError::TokenAsPath.to_string());
-        }
-        let text = setting::without_time_unit(setting, &text).unwrap_or(text);
-        setting::check(setting, &text)?;
-        self.values.insert(setting.key, Value { text, source, layer });
-        Ok(())
     }
 }
 

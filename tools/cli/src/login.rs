@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use clap::Args;
+use clap::{Arg, Args};
 use ouzel_client::{ClientSecurity, Login, Tls};
+use ouzel_protocol::access::USER_PREFIX;
 use ouzel_security::rustls::pki_types::CertificateDer;
 use ouzel_security::rustls::pki_types::pem::PemObject;
 use ouzel_security::sasl::Mechanism;
@@ -14,7 +15,7 @@ use ouzel_security::server::authority;
 use ouzel_security::{Keyring, Secret, pem, tls};
 use serde::{Deserialize, Serialize};
 
-use crate::profile::variable;
+use crate::environment::variable;
 
 const HEADING: &str = "Login";
 /// The data directories in which a command looks for the token of a node: the default, and that of the packages.
@@ -236,6 +237,18 @@ fn parse_mechanism(text: &str) -> Result<String, &'static str> {
         Ok(Mechanism::OauthBearer) => Err("this mechanism has no password; use --bearer-file alone"),
         Ok(mechanism) => Ok(mechanism.name().to_owned()),
         Err(_) => Err("expected SCRAM-SHA-256, SCRAM-SHA-512 or PLAIN"),
+    }
+}
+
+/// Leaves the login only the flag `--login-user`, for commands in which `--user` names their subject.
+pub(crate) fn long_login_user(flag: Arg) -> Arg {
+    flag.long("login-user").alias(None::<&'static str>).help("Log in as this user [env: OUZEL_USER]")
+}
+
+pub(crate) fn parse_user(text: &str) -> Result<String, &'static str> {
+    match text.strip_prefix(USER_PREFIX).unwrap_or(text) {
+        "" => Err("expected the name of a user"),
+        name => Ok(name.to_owned()),
     }
 }
 

@@ -3,20 +3,10 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `args`, and the modules that end with `_args` | Define commands and flags. |
+//! | `args` | Lists the commands, and defines the flags that all of them take. |
+//! | `commands` | Has one module for each command, with its arguments. The modules below are shared by commands. |
 //! | `profile`, `login`, `connect` | Choose a broker and a login, and connect. |
-//! | `serve`, `notify`, `watchdog` | Run a broker, and report its state to systemd. |
-//! | `config`, `settings` | Combine flags, environment and file into settings, and print them. |
-//! | `topic`, `group`, `transaction`, `cluster`, `produce`, `consume` | Run commands against a broker. |
-//! | `token`, `user`, `acl`, `quota`, `security` | Secure a cluster, and manage its users and their rights. |
-//! | `health` | Tells a supervisor whether a node is ready. |
-//! | `top` | Shows a live view of a broker, from its admin port. |
-//! | `doctor` | Examines the host and suggests changes. |
-//! | `inspect` | Reads a data directory without a broker. |
-//! | `debug`, `version` | Write a bundle for a bug report, and describe the binary. |
-//! | `migration` | Starts the comparison of a Kafka cluster with its copy. |
-//! | `bench` | Starts the load generator. |
-//! | `completions`, `man` | Print shell completions and man pages. |
+//! | `config` | Combines flags, environment and file into the settings of a broker. |
 //! | `output`, `refusal`, `logging`, `urls` | Print tables, JSON, errors and the log, without the passwords of URLs. |
 #![forbid(unsafe_code)]
 
@@ -26,6 +16,7 @@ mod commands;
 mod config;
 mod confirm;
 mod connect;
+mod environment;
 mod escapes;
 mod interrupt;
 mod logging;
@@ -44,6 +35,7 @@ mod urls;
 
 use std::process::ExitCode;
 
+use clap::CommandFactory;
 use ouzel_runtime::MappingAllocator;
 
 use crate::args::{Cli, Command};
@@ -64,14 +56,14 @@ fn main() -> ExitCode {
     ouzel_runtime::map_large_c_blocks();
     let words: Vec<_> = std::env::args_os().collect();
     if words.get(1).is_some_and(|word| word == completions::NAMES_COMMAND) {
-        return completions::print_names(&words[1..]);
+        return completions::print_names(Cli::command(), &words[1..]);
     }
     if words.get(1).is_some_and(|word| word == ouzel_admin::SCHEMA_DECODER_COMMAND) {
         return ouzel_admin::run_schema_decoder();
     }
     let cli = match Cli::from_words(&words) {
         Ok(cli) => cli,
-        Err(error) => return refusal::report_usage(&error, &words),
+        Err(error) => return refusal::report_usage(&Cli::command(), &error, &words),
     };
     let json = cli.global.json || cli.global.log_format == LogFormat::Json;
     match run(cli) {
@@ -123,7 +115,7 @@ fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Doctor(args) => doctor::run(&args, cli.global.json),
         Command::Debug(DebugCommand::Bundle(args)) => debug::run(&args, cli.global.json),
         Command::Version => version::run(cli.global.json),
-        Command::Completions(args) => completions::run(&args, cli.global.json),
-        Command::Man(args) => man::run(&args, cli.global.json),
+        Command::Completions(args) => completions::run(&args, Cli::command(), cli.global.json),
+        Command::Man(args) => man::run(&args, Cli::command(), cli.global.json),
     }
 }

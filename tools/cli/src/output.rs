@@ -9,13 +9,22 @@ use rustix::fs::{FileType, Mode, fchmod, fstat};
 use serde::Serialize;
 
 use crate::printable::printable;
-use crate::refusal::StdoutClosed;
 
 const BUFFER_BYTES: usize = 64 * 1024;
 /// Width of a terminal that does not report one, in columns.
 const WIDTH_DEFAULT: u16 = 80;
 /// Smallest width to which a column of text is wrapped. If there is less room, the column moves to a table below.
 const TEXT_WIDTH_MIN: usize = 16;
+
+/// Marks an error as one of writing to stdout, so that a broken connection is not mistaken for a closed pipe.
+#[derive(Debug)]
+pub(crate) struct StdoutClosed;
+
+impl std::fmt::Display for StdoutClosed {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("cannot write to stdout")
+    }
+}
 
 /// Buffered stdout.
 pub(crate) struct Output {

@@ -1,9 +1,9 @@
 //! Positions in a partition and times, as people write them: `earliest`, `4711`, `-5`, `-1h`, `2026-01-01`.
 
 use std::str::FromStr;
-use std::time::UNIX_EPOCH;
 
 use ouzel_protocol::units::parse_ms;
+use ouzel_toolkit::host::now_ms;
 
 use crate::units::parse_timestamp_ms;
 
@@ -54,11 +54,6 @@ impl FromStr for Position {
 /// Parses a time into milliseconds since 1970.
 pub(crate) fn parse_time(text: &str) -> Result<i64, String> {
     time_ms(text, now_ms()).ok_or_else(|| format!("expected a time like {TIMES}"))
-}
-
-/// Returns the milliseconds since 1970.
-pub(crate) fn now_ms() -> i64 {
-    UNIX_EPOCH.elapsed().map_or(0, |elapsed| elapsed.as_millis() as i64)
 }
 
 fn time_ms(text: &str, now_ms: i64) -> Option<i64> {

@@ -1,5 +1,5 @@
 //! Connection profiles: named addresses and logins of clusters, in `~/.config/ouzel/profiles.toml`. This module owns
-//! that file, `ouzel profile`, and the choice of a command's address and login. Runs on the CLI's main thread.
+//! that file and the choice of a command's address and login. Runs on the CLI's main thread.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -7,10 +7,10 @@ use std::net::Ipv6Addr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
-use ouzel_client::Address;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::environment::variable;
 use crate::login::LoginArgs;
 
 /// The source of an address that nothing has named.
@@ -184,21 +184,4 @@ pub(crate) fn read_toml<T: DeserializeOwned>(path: &Path) -> Result<T> {
 fn path() -> Option<PathBuf> {
     let config = variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")? + "/.config"))?;
     Some(PathBuf::from(config).join("ouzel/profiles.toml"))
-}
-
-/// Returns a variable of the environment, unless it is empty.
-pub(crate) fn variable(name: &str) -> Option<String> {
-    std::env::var_os(name).map(|text| text.to_string_lossy().into_owned()).filter(|text| !text.is_empty())
-}
-
-pub(crate) fn parse_addresses(text: &str) -> Result<String, &'static str> {
-    Ok(Port::BOOTSTRAP.completed(text).split(',').map(parse_address).collect::<Result<Vec<_>, _>>()?.join(","))
-}
-
-pub(crate) fn parse_admin(text: &str) -> Result<String, &'static str> {
-    parse_address(&Port::ADMIN.completed(text))
-}
-
-pub(crate) fn parse_address(text: &str) -> Result<String, &'static str> {
-    Address::parse(text).map(|address| address.to_string()).map_err(|_| "expected a host and a port, like a.lan:9092")
 }

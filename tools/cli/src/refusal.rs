@@ -8,13 +8,15 @@ use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::process::ExitCode;
 
+use clap::Command;
 use clap::error::{Error as ClapError, ErrorKind as ClapErrorKind};
 use ouzel_admin_api::client::HttpError;
 use ouzel_client::ClientError;
 use serde_json::json;
 
-use crate::output::print_note;
+use crate::output::{StdoutClosed, print_note};
 use crate::urls;
+
 pub(crate) use remedy::{LOGIN_FLAGS, explained};
 
 /// Exit code for an invalid command line.
@@ -61,7 +63,7 @@ fn said_once(error: &anyhow::Error) -> String {
 }
 
 /// Prints the error of an invalid command line, or the requested help or version.
-pub(crate) fn report_usage(error: &ClapError, words: &[OsString]) -> ExitCode {
+pub(crate) fn report_usage(root: &Command, error: &ClapError, words: &[OsString]) -> ExitCode {
     if matches!(error.kind(), ClapErrorKind::DisplayHelp | ClapErrorKind::DisplayVersion) {
         // A reader that closes early (`ouzel --help | head`) has seen enough.
         let _ = error.print();
@@ -71,7 +73,7 @@ pub(crate) fn report_usage(error: &ClapError, words: &[OsString]) -> ExitCode {
         let _ = error.print();
         return ExitCode::from(EXIT_USAGE);
     }
-    print_error(&usage::line(error, words), words.iter().any(|word| word == "--json"));
+    print_error(&usage::line(root, error, words), words.iter().any(|word| word == "--json"));
     ExitCode::from(EXIT_USAGE)
 }
 
@@ -82,16 +84,6 @@ pub(crate) fn is_broken_pipe(error: &anyhow::Error) -> bool {
         .filter_map(|cause| cause.downcast_ref::<std::io::Error>())
         .any(|cause| cause.kind() == ErrorKind::BrokenPipe)
         && error.downcast_ref::<StdoutClosed>().is_some()
-}
-
-/// Marks an error as one of writing to stdout, so that a broken connection is not mistaken for a closed pipe.
-#[derive(Debug)]
-pub(crate) struct StdoutClosed;
-
-impl std::fmt::Display for StdoutClosed {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("cannot write to stdout")
-    }
 }
 
 fn print_error(text: &str, json: bool) {

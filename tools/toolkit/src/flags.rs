@@ -1,5 +1,7 @@
 //! The parsers of flag values that several commands share.
 
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use ouzel_protocol::Codec;
 use ouzel_protocol::units::parse_bytes;
 
 /// Parses `key=value`, and trims both. The error is a sentence for the person who wrote the text.
@@ -25,4 +27,24 @@ pub fn parse_seconds(text: &str) -> Result<f64, String> {
     } else {
         Err(format!("`{text}` is out of range: expected seconds between 0 and one day"))
     }
+}
+
+/// Returns the parser of `--acks`: `all`, `1` or `0`.
+pub fn acks() -> PossibleValuesParser {
+    PossibleValuesParser::new([
+        PossibleValue::new("all").alias("-1").help("From all in-sync replicas, at the topic's durability level"),
+        PossibleValue::new("1").help("From the leader, at the topic's durability level"),
+        PossibleValue::new("0").help("None: fastest, but lost batches are not detected"),
+    ])
+}
+
+/// Returns the parser of `--compression`.
+pub fn codec() -> impl TypedValueParser<Value = Codec> {
+    let codecs = [("none", "No compression"), ("zstd", "zstd"), ("lz4", "lz4"), ("snappy", "snappy"), ("gzip", "gzip")];
+    names(codecs).try_map(|name| name.parse::<Codec>())
+}
+
+/// Returns a parser for a choice between names, each with its help text.
+pub fn names<const N: usize>(names: [(&'static str, &'static str); N]) -> PossibleValuesParser {
+    PossibleValuesParser::new(names.map(|(name, help)| PossibleValue::new(name).help(help)))
 }

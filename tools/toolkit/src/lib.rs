@@ -5,4 +5,5 @@
 pub mod flags;
 pub mod host;
 pub mod kafka;
+pub mod numbers;
 pub mod wire;

@@ -1,6 +1,6 @@
 //! A bare connection with the native protocol, and the halves of a connection with either protocol. This module owns
 //! the socket and the combined writes. It never retries, batches, reconnects or renews a login, so that only the broker
-//! is measured. Runs on a thread of the generator.
+//! is measured. Runs on its caller's thread.
 
 use std::fmt::Debug;
 use std::io::IoSlice;

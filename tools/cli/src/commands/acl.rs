@@ -1,7 +1,10 @@
 //! `ouzel acl`: adds, lists and deletes ACLs. This module turns flags into ACLs and filters; the broker decides what
 //! they allow. Runs on the CLI's main thread.
 
+use std::net::IpAddr;
+
 use anyhow::{Result, ensure};
+use clap::{ArgGroup, Args, Subcommand};
 use ouzel_admin::presets::{self, Preset};
 use ouzel_client::Admin;
 use ouzel_protocol::access::{
@@ -11,13 +14,91 @@ use ouzel_protocol::access::{
 use ouzel_protocol::units::counted;
 use serde_json::{Value, json};
 
-use crate::args::BrokerArgs;
-use crate::commands::security::args::{AclArgs, AclCommand};
-use crate::connect::{block_on, connect};
+use crate::connect::{BrokerArgs, block_on, connect};
+use crate::login::parse_user;
 use crate::output::{print_json, print_line, print_note, table};
 
 /// The resources that one flag names.
 type Resource = (ResourceType, PatternType, String);
+
+/// `ouzel acl ...`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum AclCommand {
+    /// List the ACLs
+    #[command(after_help = "Examples:\n  ouzel acl list\n  ouzel acl list --user alice\n  \
+                            ouzel acl list --topic orders --json")]
+    List {
+        /// Only the ACLs of this user
+        #[arg(long, value_name = "USER", value_parser = parse_user)]
+        user: Option<String>,
+        /// Only the ACLs that apply to this topic
+        #[arg(long, value_name = "TOPIC", conflicts_with = "group")]
+        topic: Option<String>,
+        /// Only the ACLs that apply to this group
+        #[arg(long, value_name = "GROUP")]
+        group: Option<String>,
+        /// Only the ACLs that apply to this transactional id
+        #[arg(long, value_name = "ID", conflicts_with_all = ["topic", "group"])]
+        transactional_id: Option<String>,
+    },
+    /// Allow or deny operations to a user
+    #[command(after_help = "Examples:\n  ouzel acl add --user alice --preset producer --topic orders\n  \
+                            ouzel acl add --user alice --preset producer --topic orders --transactional-id shop-1\n  \
+                            ouzel acl add --user bob --preset consumer --topic-prefix shop. --group billing\n  \
+                            ouzel acl add --user carol --preset reader --topic '*' --group '*'\n  \
+                            ouzel acl add --user prometheus --operation describe --cluster\n  \
+                            ouzel acl add --user '*' --operation write --topic payments --deny")]
+    #[command(mut_arg("user", |user| user.required(true)))]
+    #[command(group = ArgGroup::new("action").required(true).args(["preset", "operations"]))]
+    Add(AclArgs),
+    /// Delete the ACLs that match all given flags: those that allow, or with --deny those that deny
+    #[command(after_help = "Examples:\n  ouzel acl delete --user alice --preset producer --topic orders\n  \
+                            ouzel acl delete --user bob\n  ouzel acl delete --topic payments --deny")]
+    Delete(AclArgs),
+}
+
+/// `ouzel acl add` and `ouzel acl delete`.
+#[derive(Debug, Args)]
+pub(crate) struct AclArgs {
+    /// User of the ACLs, with or without `User:`; '*' stands for all users
+    #[arg(long, value_name = "USER", value_parser = parse_user)]
+    pub(crate) user: Option<String>,
+    /// The operations of a role: producer, consumer, or reader (of the console)
+    #[arg(long, value_name = "ROLE", value_parser = parse_preset, requires = "user")]
+    #[arg(conflicts_with_all = ["operations", "cluster", "deny"])]
+    pub(crate) preset: Option<Preset>,
+    /// Operations: read, write, create, delete, alter, describe, describe-configs, alter-configs, idempotent-write, all
+    #[arg(long = "operation", value_name = "OPERATION", value_parser = parse_operation)]
+    #[arg(num_args = 1.., value_delimiter = ',')]
+    pub(crate) operations: Vec<Operation>,
+    /// A topic, may be repeated; '*' stands for all topics
+    #[arg(long = "topic", value_name = "TOPIC")]
+    pub(crate) topics: Vec<String>,
+    /// All topics whose names begin with this, may be repeated
+    #[arg(long = "topic-prefix", value_name = "PREFIX")]
+    pub(crate) topic_prefixes: Vec<String>,
+    /// A group, may be repeated; '*' stands for all groups
+    #[arg(long = "group", value_name = "GROUP")]
+    pub(crate) groups: Vec<String>,
+    /// All groups whose names begin with this, may be repeated
+    #[arg(long = "group-prefix", value_name = "PREFIX")]
+    pub(crate) group_prefixes: Vec<String>,
+    /// A transactional id, may be repeated; '*' stands for all ids
+    #[arg(long = "transactional-id", value_name = "ID")]
+    pub(crate) transactional_ids: Vec<String>,
+    /// All transactional ids that begin with this, may be repeated
+    #[arg(long = "transactional-id-prefix", value_name = "PREFIX")]
+    pub(crate) transactional_id_prefixes: Vec<String>,
+    /// The cluster itself
+    #[arg(long)]
+    pub(crate) cluster: bool,
+    /// Only for clients at this IP address
+    #[arg(long, value_name = "IP")]
+    pub(crate) host: Option<IpAddr>,
+    /// ACLs that deny; they win over all that allow
+    #[arg(long)]
+    pub(crate) deny: bool,
+}
 
 pub(crate) fn run(command: &AclCommand, broker: &BrokerArgs, json: bool) -> Result<()> {
     // Flags that no broker could accept are refused before the connection is made.
@@ -225,4 +306,18 @@ fn print(change: Option<&str>, mut acls: Vec<AclBinding>, json: bool) -> Result<
     let head = change.map(|change| format!("{change} {}\n", counted(acls.len(), "ACL"))).unwrap_or_default();
     let header = ["principal", "permission", "operation", "resource", "pattern", "name", "host"];
     print_line(&(head + &table(&header, &[], acls.iter().map(|acl| cells(acl).into()))))
+}
+
+fn parse_preset(text: &str) -> Result<Preset, &'static str> {
+    text.parse().map_err(|_| "expected producer, consumer or reader")
+}
+
+/// Parses an operation in our spelling or in Kafka's: `describe-configs`, `DescribeConfigs`, `DESCRIBE_CONFIGS`.
+fn parse_operation(text: &str) -> Result<Operation, &'static str> {
+    let letters = |name: &str| name.replace(['-', '_'], "").to_ascii_lowercase();
+    let mut all = (0..i8::MAX).filter_map(Operation::from_repr);
+    all.find(|operation| letters(&operation.to_string()) == letters(text)).ok_or(
+        "expected read, write, create, delete, alter, describe, describe-configs, alter-configs, idempotent-write \
+         or all",
+    )
 }

@@ -11,9 +11,10 @@ use clap::Args;
 use ouzel_bench::args::{BenchCommand, HoldArgs, VerifyArgs};
 use ouzel_bench::hold::HoldReport;
 use ouzel_bench::progress::Progress;
-use ouzel_bench::report::{Report, grouped};
+use ouzel_bench::report::Report;
 use ouzel_bench::verify::VerifyReport;
 use ouzel_bench::{consume, e2e, produce};
+use ouzel_toolkit::numbers::grouped;
 use serde_json::json;
 
 use self::progress_line::watched;

@@ -22,12 +22,12 @@ use ouzel_admin_api::client::{CLUSTER_PATH, ClusterStatus, Http, HttpError, Node
 use ouzel_protocol::counters;
 use serde_json::Value;
 
-use crate::commands::cluster::args::StatusArgs;
+use self::args::StatusArgs;
+use self::replication::Replication;
 use crate::connect::block_on;
 use crate::output::{print_json, print_line, table};
 use crate::refusal::Reported;
 use crate::units::human_bytes;
-use replication::Replication;
 
 const DIFFERENT: &str = "the broker has a different version";
 /// Pause between two requests of `--wait`.

@@ -7,12 +7,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use clap::CommandFactory;
+use clap::{Args, Command};
 use clap_complete::{Shell, generate};
 use serde_json::json;
 
-use crate::args::{BrokerArgs, Cli, CompletionsArgs, bootstrap_behind_command};
-use crate::connect::{block_on, connect};
+use crate::connect::{BrokerArgs, block_on, bootstrap_behind_command, connect};
 use crate::login::LoginArgs;
 use crate::output::{print_json, print_line};
 use crate::profile;
@@ -50,9 +49,21 @@ complete -c ouzel -n __fish_ouzel_names -f -a '$__fish_ouzel_found'
 complete -c ouzel -n __fish_ouzel_names -s t -l topic -s g -l group -l profile -x -a '$__fish_ouzel_found'
 "#;
 
-pub(crate) fn run(args: &CompletionsArgs, json: bool) -> Result<()> {
+/// `ouzel completions`.
+#[derive(Debug, Args)]
+#[command(after_help = "The Debian package includes them.\n\nExamples:\n  \
+                        ouzel completions bash > ~/.local/share/bash-completion/completions/ouzel\n  \
+                        ouzel completions zsh > ~/.zfunc/_ouzel\n  \
+                        ouzel completions fish > ~/.config/fish/completions/ouzel.fish")]
+pub(crate) struct CompletionsArgs {
+    /// Shell to print completions for
+    #[arg(value_enum, value_name = "SHELL")]
+    pub(crate) shell: clap_complete::Shell,
+}
+
+pub(crate) fn run(args: &CompletionsArgs, mut root: Command, json: bool) -> Result<()> {
     let mut script = Vec::new();
-    generate(args.shell, &mut Cli::command(), "ouzel", &mut script);
+    generate(args.shell, &mut root, "ouzel", &mut script);
     let script = String::from_utf8(script).context("the completions are not UTF-8")?;
     let script = match args.shell {
         Shell::Bash => script.replacen(FUNCTION, &[FUNCTION, BASH].concat(), 1),
@@ -67,20 +78,20 @@ pub(crate) fn run(args: &CompletionsArgs, json: bool) -> Result<()> {
 }
 
 /// Prints the names that can follow `words`. Fails without output if no name belongs there, or none can be found.
-pub(crate) fn print_names(words: &[OsString]) -> ExitCode {
-    let Some(mut names) = names_after(words.to_vec()) else { return ExitCode::FAILURE };
+pub(crate) fn print_names(root: Command, words: &[OsString]) -> ExitCode {
+    let Some(mut names) = names_after(root, words.to_vec()) else { return ExitCode::FAILURE };
     // Any client can choose the name of a group, and a shell would run the commands in it.
     names.retain(|name| name.chars().all(|char| char.is_alphanumeric() || "._-/@+".contains(char)));
     names.sort();
     if print_line(&names.join("\n")).is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn names_after(mut words: Vec<OsString>) -> Option<Vec<String>> {
+fn names_after(root: Command, mut words: Vec<OsString>) -> Option<Vec<String>> {
     match words.last_mut() {
         Some(flag) if flag.as_encoded_bytes().ends_with(b"=") => flag.push(CURSOR),
         _ => words.push(CURSOR.into()),
     }
-    let mut root = Cli::command().ignore_errors(true);
+    let mut root = root.ignore_errors(true);
     let all = root.try_get_matches_from_mut(bootstrap_behind_command(words)).ok()?;
     let mut command = &root;
     let mut matches = &all;

@@ -2,14 +2,28 @@
 //! anything. Runs on the CLI's main thread.
 
 use anyhow::Result;
+use clap::Args;
 use ouzel_broker::BrokerConfig;
 use serde_json::{Map, Value, json};
 
-use crate::args::ConfigArgs;
 use crate::commands::inspect::stored_metadata;
+use crate::config::args::SettingArgs;
 use crate::config::setting::{heading, range, unit, variable};
 use crate::config::{EffectiveSettings, SETTINGS, Scope, Setting};
 use crate::output::{print_json, print_line, print_note, table};
+
+/// `ouzel config`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  ouzel config\n  ouzel config --explain\n  ouzel config --config /etc/ouzel/ouzel.toml --json"
+)]
+pub(crate) struct ConfigArgs {
+    #[command(flatten)]
+    pub(crate) settings: SettingArgs,
+    /// Explain every setting: meaning, unit, range, default and the reason for the default
+    #[arg(long)]
+    pub(crate) explain: bool,
+}
 
 /// Prints every setting with its value and its source.
 pub(crate) fn run(args: &ConfigArgs, json: bool) -> Result<()> {

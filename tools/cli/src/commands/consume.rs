@@ -16,17 +16,17 @@ use ouzel_client::ConsumedRecord;
 use ouzel_protocol::units::counted;
 use tokio::time::{Instant, timeout};
 
-use crate::commands::consume::args::ConsumeArgs;
+use self::args::ConsumeArgs;
+use self::format::Format;
+use self::member::Member;
+use self::ranges::Ranges;
+use self::schemas::{Decoded, Schemas};
+use self::waiting::{Progress, Waiting};
 use crate::connect::{block_on, connect_from};
 use crate::interrupt::Interrupt;
 use crate::output::Output;
 use crate::position::Position;
 use crate::selection::Selection;
-use format::Format;
-use member::Member;
-use ranges::Ranges;
-use schemas::{Decoded, Schemas};
-use waiting::{Progress, Waiting};
 
 /// Interval between two looks at the clock while no record arrives.
 const LOOK_EVERY: Duration = Duration::from_millis(100);

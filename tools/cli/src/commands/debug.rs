@@ -13,16 +13,16 @@ use anyhow::{Context, Result};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use ouzel_protocol::units::counted;
+use ouzel_toolkit::host::now_ms;
 use serde_json::json;
 use tempfile::NamedTempFile;
 
-use crate::commands::debug::args::BundleArgs;
+use self::args::BundleArgs;
+use self::parts::Parts;
+use self::secrets::Secrets;
 use crate::connect::block_on;
 use crate::output::{print_json, print_line, print_note};
-use crate::position::now_ms;
 use crate::units::rfc_3339;
-use parts::Parts;
-use secrets::Secrets;
 
 pub(crate) fn run(args: &BundleArgs, json: bool) -> Result<()> {
     let now_ms = now_ms();

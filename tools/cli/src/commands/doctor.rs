@@ -23,6 +23,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use clap::Args;
 use ouzel_broker::BrokerConfig;
 use ouzel_runtime::host::{FlushPlan, FlushTimes, measure_flushes};
 
@@ -32,7 +33,7 @@ use self::finding::{Finding, State};
 use self::mount::Mount;
 use self::progress::Progress;
 use self::verdict::Verdict;
-use crate::args::DoctorArgs;
+use crate::config::args::SettingArgs;
 use crate::config::{EffectiveSettings, Exposure};
 
 const MIB: u64 = 1024 * 1024;
@@ -44,6 +45,24 @@ const LONG: FlushPlan =
     FlushPlan { file_bytes: 512 * MIB, small: Duration::from_secs(10), large: Duration::from_secs(20) };
 /// The measurement takes at most 1/4 of the free space.
 const SPACE_SHARE: u64 = 4;
+
+/// `ouzel doctor`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Takes about a second and leaves nothing behind; the data directory need not exist yet. Takes the flags of `serve`, and
+checks the host for that broker. Exit code 0 if a broker can start here, 1 if a finding is blocking.
+
+Examples:
+  ouzel doctor --data-dir /var/lib/ouzel
+  ouzel doctor --config /etc/ouzel/ouzel.toml --long
+  ouzel doctor --data-dir /var/lib/ouzel --json")]
+pub(crate) struct DoctorArgs {
+    #[command(flatten)]
+    pub(crate) settings: SettingArgs,
+    /// Measure for half a minute, in a file of 512 MiB, to exceed caches that make a device look faster than it is
+    #[arg(long)]
+    pub(crate) long: bool,
+}
 
 #[derive(Debug)]
 struct Examination {

@@ -14,11 +14,10 @@ use ouzel_protocol::MemberEpoch;
 use ouzel_protocol::units::counted;
 use serde_json::{Value, json};
 
-use crate::args::BrokerArgs;
+use self::args::{GroupCommand, GroupDeleteArgs, GroupListArgs, GroupNameArgs, GroupResetArgs};
 use crate::bounds::check_partitions;
-use crate::commands::group::args::{GroupCommand, GroupDeleteArgs, GroupListArgs, GroupNameArgs, GroupResetArgs};
 use crate::confirm::confirm_matches;
-use crate::connect::{block_on, connect};
+use crate::connect::{BrokerArgs, block_on, connect};
 use crate::output::{print_json, print_line, table};
 use crate::printable::printable;
 use crate::refusal::{explained, is_broken_pipe};

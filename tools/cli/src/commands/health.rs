@@ -8,8 +8,7 @@ use clap::Args;
 use ouzel_admin_api::client::{CLUSTER_PATH, Http};
 use serde_json::{Value, json};
 
-use crate::commands::cluster::args::AdminArgs;
-use crate::connect::block_on;
+use crate::connect::{AdminArgs, block_on};
 use crate::output::{print_json, print_line};
 
 /// Pause between two requests of `--wait`.

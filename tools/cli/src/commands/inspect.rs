@@ -17,22 +17,40 @@ mod set_aside;
 mod token;
 mod witness;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
+use clap::Args;
 use ouzel_broker_core::MetadataImage;
 use ouzel_storage::format::size_mark::SizeMark;
 use serde_json::Value;
 
-use crate::args::InspectArgs;
+use self::findings::{Findings, Section};
 use crate::output::{print_json, print_line};
-use findings::{Findings, Section};
 
 /// Largest number of times that everything is read again to confirm damage.
 const CONFIRMATIONS: usize = 2;
 
 /// Largest number of times that everything is read again because a file vanished.
 const VANISHED_COUNT_MAX: usize = 20;
+
+/// `ouzel inspect`.
+#[derive(Debug, Args)]
+#[command(after_help = "Reads only; the broker may be running or stopped.\n\nExamples:\n  \
+                        ouzel inspect ./ouzel-data\n  \
+                        ouzel inspect --verify ./ouzel-data\n  \
+                        ouzel inspect ./ouzel-data/journals/0000000000000001-0000/00000000.journal")]
+pub(crate) struct InspectArgs {
+    /// A data directory, a directory in it, or one file: journal, checkpoint, segment, check, index, metadata log
+    #[arg(value_name = "FILE|DIR")]
+    pub(crate) path: PathBuf,
+    /// Check every checksum; exits 1 on damage and names file and offset
+    #[arg(long)]
+    pub(crate) verify: bool,
+    /// Print the sound records of a segment, or of the directory of a partition or a journal, as lines of JSON
+    #[arg(long, conflicts_with = "verify")]
+    pub(crate) records: bool,
+}
 
 /// Kind of a path, by its name and its contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

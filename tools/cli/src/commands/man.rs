@@ -1,19 +1,29 @@
 //! `ouzel man`: writes one man page for each command, from the texts of `--help`. Runs on the CLI's main thread.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use clap::{Command, CommandFactory};
+use clap::{Args, Command};
 use clap_mangen::Man;
 use serde_json::json;
 
-use crate::args::{Cli, ManArgs};
 use crate::output::print_json;
 
-pub(crate) fn run(args: &ManArgs, json: bool) -> Result<()> {
+/// `ouzel man`.
+#[derive(Debug, Args)]
+#[command(after_help = "One page for each command, in section 1. The Debian package includes them.\n\nExamples:\n  \
+                        ouzel man ~/.local/share/man/man1\n  \
+                        ouzel man /tmp/man && man -l /tmp/man/ouzel-serve.1")]
+pub(crate) struct ManArgs {
+    /// Output directory; created if it is missing
+    #[arg(value_name = "DIR")]
+    pub(crate) dir: PathBuf,
+}
+
+pub(crate) fn run(args: &ManArgs, root: Command, json: bool) -> Result<()> {
     let dir = &args.dir;
-    let mut command = Cli::command().disable_help_subcommand(true);
+    let mut command = root.disable_help_subcommand(true);
     command.build();
     let mut pages = Vec::new();
     let written = std::fs::create_dir_all(dir).and_then(|()| write(&command, dir, &mut pages));

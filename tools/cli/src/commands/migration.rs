@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use clap::{ArgGroup, Args, Subcommand};
 use indicatif::ProgressBar;
-use ouzel_bench::report::grouped;
 use ouzel_migration::{CheckArgs, Finding, Kind, Report, Step};
 use ouzel_protocol::units::counted;
 use ouzel_toolkit::kafka::Target;
+use ouzel_toolkit::numbers::grouped;
 
-use crate::args::BrokerArgs;
+use crate::connect::BrokerArgs;
 use crate::output::{print_json, print_line, print_note};
 use crate::printable::printable;
 use crate::profile::{self, Port};

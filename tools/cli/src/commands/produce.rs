@@ -1,6 +1,7 @@
 //! `ouzel produce`: sends each line of stdin as a record. This module turns lines into records, and reports lines that
 //! are refused or have to wait. The client does batching, order and retries.
 
+pub(crate) mod args;
 mod input;
 mod lines;
 mod sink;
@@ -20,17 +21,17 @@ use tokio::sync::mpsc;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
 
+use self::args::ProduceArgs;
+use self::input::{Input, name_of, unit_of};
+use self::lines::split_key;
+use self::sink::Sink;
+use self::transactional::{in_transaction, is_aborted_by_broker};
 use crate::bounds::check_partitions;
-use crate::commands::consume::args::ProduceArgs;
-use crate::commands::produce::lines::split_key;
 use crate::connect::{block_on, connect};
 use crate::output::{print_json, print_line, print_note};
 use crate::record_json::JsonRecord;
 use crate::refusal::{explained, is_broken_pipe};
 use crate::units::{exact_bytes, human_bytes};
-use input::{Input, name_of, unit_of};
-use sink::Sink;
-use transactional::{in_transaction, is_aborted_by_broker};
 
 /// Most records whose offsets `--verbose` has yet to print.
 const UNPRINTED_MAX: usize = 64 * 1024;

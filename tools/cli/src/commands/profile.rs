@@ -8,11 +8,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use clap::{ArgGroup, Subcommand};
-use export::ExportArgs;
+use ouzel_client::Address;
 
+use self::export::ExportArgs;
 use crate::login::{InlinePassword, LoginArgs};
 use crate::output::{print_json, print_line, table};
-use crate::profile::{Profile, Profiles, parse_addresses, parse_admin, path, read_toml};
+use crate::profile::{Port, Profile, Profiles, read_toml};
 
 /// The flags of `ouzel profile set`, of which it needs at least one.
 const CHANGES: &str = "bootstrap admin import no_login token_file login_user password_file mechanism bearer_file \
@@ -112,4 +113,16 @@ pub(crate) fn run(command: ProfileCommand, json: bool) -> Result<()> {
         [Some(name), in_use, bootstrap, admin, login.summary()].map(|cell| cell.unwrap_or("-".to_owned())).to_vec()
     });
     print_line(&table(&["profile", "in use", "bootstrap", "admin", "login"], &[], rows))
+}
+
+fn parse_addresses(text: &str) -> Result<String, &'static str> {
+    Ok(Port::BOOTSTRAP.completed(text).split(',').map(parse_address).collect::<Result<Vec<_>, _>>()?.join(","))
+}
+
+fn parse_admin(text: &str) -> Result<String, &'static str> {
+    parse_address(&Port::ADMIN.completed(text))
+}
+
+fn parse_address(text: &str) -> Result<String, &'static str> {
+    Address::parse(text).map(|address| address.to_string()).map_err(|_| "expected a host and a port, like a.lan:9092")
 }

@@ -3,16 +3,69 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
+use clap::{ArgGroup, Args, Subcommand};
 use ouzel_protocol::access::{QuotaEntity, QuotaKey, QuotaName};
 use serde_json::{Value, json};
 
-use crate::args::BrokerArgs;
-use crate::commands::security::args::{QuotaClients, QuotaCommand};
-use crate::connect::{block_on, connect};
+use crate::connect::{BrokerArgs, block_on, connect};
+use crate::login::parse_user;
 use crate::output::{print_json, print_line, table};
-use crate::units::human_bytes;
+use crate::units::{human_bytes, parse_bytes};
 
 const KEYS: [QuotaKey; 2] = [QuotaKey::ProducerByteRate, QuotaKey::ConsumerByteRate];
+
+/// `ouzel quota ...`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum QuotaCommand {
+    /// List the quotas
+    #[command(after_help = "Example:\n  ouzel quota list --json")]
+    List,
+    /// Limit the bytes per second that some clients produce or consume at each node
+    #[command(after_help = "Examples:\n  ouzel quota set --user alice --produce 10MiB --consume 50MiB\n  \
+                            ouzel quota set --each-client-id --produce 1MiB")]
+    #[command(group = ArgGroup::new("rate").required(true).multiple(true))]
+    Set {
+        #[command(flatten)]
+        clients: QuotaClients,
+        /// Produced bytes per second, like 10MiB
+        #[arg(long, group = "rate", value_name = "RATE", value_parser = parse_rate)]
+        produce: Option<u64>,
+        /// Consumed bytes per second, like 10MiB
+        #[arg(long, group = "rate", value_name = "RATE", value_parser = parse_rate)]
+        consume: Option<u64>,
+    },
+    /// Delete both limits of some clients, or one of them
+    #[command(after_help = "Examples:\n  ouzel quota delete --user alice\n  \
+                            ouzel quota delete --each-client-id --produce")]
+    Delete {
+        #[command(flatten)]
+        clients: QuotaClients,
+        /// Only the limit for producing
+        #[arg(long)]
+        produce: bool,
+        /// Only the limit for consuming
+        #[arg(long)]
+        consume: bool,
+    },
+}
+
+/// The clients of a quota.
+#[derive(Debug, Args)]
+#[group(required = true, multiple = true)]
+pub(crate) struct QuotaClients {
+    /// The connections of this user
+    #[arg(long, value_name = "USER", value_parser = parse_user, conflicts_with = "each_user")]
+    pub(crate) user: Option<String>,
+    /// Each user that has no quota of its own
+    #[arg(long)]
+    pub(crate) each_user: bool,
+    /// The connections with this client id
+    #[arg(long, value_name = "ID", conflicts_with = "each_client_id")]
+    pub(crate) client_id: Option<String>,
+    /// Each client id that has no quota of its own
+    #[arg(long)]
+    pub(crate) each_client_id: bool,
+}
 
 /// Runs the command, and prints the quotas as they are afterwards. Without `json`, a deletion names the deleted ones.
 pub(crate) fn run(command: &QuotaCommand, broker: &BrokerArgs, json: bool) -> Result<()> {
@@ -78,4 +131,9 @@ fn print(quotas: &BTreeMap<QuotaEntity, BTreeMap<QuotaKey, u64>>, json: bool) ->
         [entity.to_string()].into_iter().chain(KEYS.map(rate)).collect()
     });
     print_line(&table(&["clients", "produce", "consume"], &[1, 2], rows))
+}
+
+fn parse_rate(text: &str) -> Result<u64, &'static str> {
+    let rate = parse_bytes(text.strip_suffix("/s").unwrap_or(text)).ok();
+    rate.filter(|rate| *rate > 0).ok_or("expected bytes per second above 0, like 10MiB")
 }

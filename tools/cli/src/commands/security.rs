@@ -1,20 +1,19 @@
 //! `ouzel security`: shows the security of a cluster, enforces it, and replaces its CA. The broker finds the clients
 //! that would fail, and decides whether it can enforce. Runs on the CLI's main thread.
 
-pub(crate) mod args;
-
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use clap::{Args, Subcommand};
 use ouzel_admin_api::client::{Http, HttpError};
 use ouzel_protocol::units::counted;
 use ouzel_security::Keyring;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::commands::security::args::{ReplaceCaArgs, SecurityCommand};
 use crate::commands::token::{copy_step, print_steps};
-use crate::connect::{admin_port, block_on};
+use crate::connect::{AdminArgs, admin_port, block_on};
 use crate::output::{print_json, print_line, print_note, table};
 use crate::printable::printable;
 use crate::units::human_age;
@@ -24,6 +23,52 @@ const ENFORCE_PATH: &str = "/api/v1/security/enforce";
 const TEST_CA_PATH: &str = "/api/v1/security/test-ca";
 const ENFORCE: &str = "`ouzel security enforce --token-file FILE`";
 const DIFFERENT: &str = "the broker has a different version";
+
+/// `ouzel security ...`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum SecurityCommand {
+    /// Show the mode of each node, the clients that would fail under enforcement, and the next step
+    #[command(after_help = "Examples:\n  ouzel security status\n  \
+                            ouzel security status --admin a.lan:9191 --token-file token --json")]
+    Status(AdminArgs),
+    /// Require TLS, logins and ACLs on all nodes, for good
+    #[command(after_help = "Examples:\n  ouzel security enforce --token-file token\n  ouzel security enforce --force")]
+    Enforce {
+        /// Enforce even though some clients will fail
+        #[arg(long)]
+        force: bool,
+        /// Trust the passwords that were set before all nodes had the token, when a stranger could set them too
+        #[arg(long)]
+        keep_passwords: bool,
+        #[command(flatten)]
+        port: AdminArgs,
+    },
+    /// After a rotation, test which clients trust the new CA, and drop the old one from the token file if all do
+    #[command(after_help = "The test makes all clients connect again. One that lacks the new CA sees a failed \
+                            handshake.\n\nExamples:\n  ouzel security replace-ca token --dry-run\n  \
+                            ouzel security replace-ca token")]
+    ReplaceCa(ReplaceCaArgs),
+}
+
+/// `ouzel security replace-ca`.
+#[derive(Debug, Args)]
+pub(crate) struct ReplaceCaArgs {
+    /// The token file; also the login, unless another one is given
+    #[arg(value_name = "FILE")]
+    pub(crate) file: PathBuf,
+    /// Duration of the test, in which each client must connect
+    // A node looks at its idle connections every 5 s.
+    #[arg(long, default_value_t = 30, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(6..))]
+    pub(crate) wait: u32,
+    /// Only test, and leave the file as it is
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Drop the old CA without a test; clients that lack the new one fail at once
+    #[arg(long, conflicts_with = "dry_run")]
+    pub(crate) force: bool,
+    #[command(flatten)]
+    pub(crate) port: AdminArgs,
+}
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]

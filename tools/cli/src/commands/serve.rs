@@ -6,9 +6,10 @@ mod notify;
 mod watchdog;
 
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Result, anyhow, ensure};
+use clap::Args;
 use ouzel_admin::AdminServer;
 use ouzel_broker::{Addresses, BrokerConfig, RecoveryProgress, RunningBroker, ServeError, StartError, serve};
 use ouzel_storage::StorageError;
@@ -16,10 +17,9 @@ use rustix::process::{Signal, getpid, kill_process, set_parent_process_death_sig
 use serde_json::{Value, json};
 
 use self::data_dir_marker::DataDirMarker;
-use crate::args::ServeArgs;
+use self::notify::notify;
 use crate::commands::doctor::{check_mounted, mount_in_memory};
-use crate::commands::serve::notify::notify;
-use crate::commands::serve::watchdog;
+use crate::config::args::SettingArgs;
 use crate::config::{EffectiveSettings, check_remains_of_kafka, is_in_container};
 use crate::output::{print_json, print_line};
 use crate::units::human_bytes;
@@ -27,6 +27,55 @@ use crate::units::human_bytes;
 /// Time that a recovery may take until its next progress, in microseconds. It syncs the data that it has read before it
 /// reads more.
 const EXTEND_TIMEOUT_US: u64 = 300_000_000;
+
+/// `ouzel serve`.
+#[derive(Clone, Debug, Default, Args)]
+#[command(after_help = "\
+Precedence: flags, then OUZEL_* variables (OUZEL_DATA_DIR, OUZEL_MEMORY_BYTES_MAX, ...), then the KAFKA_* variables of
+Kafka's images, then the file, then defaults.
+`ouzel config --explain` lists every key. Port 0 picks a free port.
+
+Examples:
+  ouzel serve --data-dir /var/lib/ouzel --shards 4
+  ouzel serve --set journal.bytes.max=1GiB
+  ouzel serve --advertise broker.example --secure         clients on other hosts, with TLS and logins
+  ouzel serve --advertise broker.example --insecure       without them: only on a trusted network
+  ouzel serve --advertise b --node-id 1 --join a,b,c --token-file token
+                                                          a cluster node; one list and token for all
+  ouzel serve --topics orders:6,prices:3:1:compact        create these topics if they are missing
+  ouzel serve --config /etc/ouzel/ouzel.toml
+  ouzel serve --config server.properties --insecure       the settings of a Kafka broker
+  ouzel doctor --data-dir /var/lib/ouzel                  before the first start")]
+pub(crate) struct ServeArgs {
+    #[command(flatten)]
+    pub(crate) settings: SettingArgs,
+    /// Start without acknowledged records that are damaged in the journal; the log names each lost range. In a cluster,
+    /// only partitions with one replica need it. Also lets an empty, copied or old data directory replace a node that
+    /// has the only replica of a partition
+    #[arg(long)]
+    pub(crate) accept_loss: bool,
+    /// Keep the replicas of a data directory that was moved while its node was stopped; never for a backup
+    #[arg(long)]
+    pub(crate) moved: bool,
+    /// Treat the data directory as a copy, because it is from a snapshot of the disk. If all nodes of a cluster have
+    /// copies, they restore the cluster; otherwise this node joins as a new member. Give it for one start only
+    #[arg(long, conflicts_with = "moved")]
+    pub(crate) restored: bool,
+    /// File outside of the data directory that remembers it; the start is refused if the data are gone, as on a missing
+    /// mount
+    #[arg(long, value_name = "FILE")]
+    pub(crate) data_dir_marker: Option<PathBuf>,
+    /// Stop when stdin is closed: for programs that start a broker and must not leave it behind
+    #[arg(long, hide = true)]
+    pub(crate) stop_with_stdin: bool,
+    /// Let the kernel kill the broker when this parent process ends, even while the broker starts or is frozen
+    #[arg(long, hide = true, value_name = "PID")]
+    pub(crate) die_with: Option<u32>,
+    /// Break one rule on purpose, to see a test fail; a release build does not have this flag
+    #[cfg(debug_assertions)]
+    #[arg(long, hide = true, value_name = "NAME")]
+    pub(crate) mutation: Option<ouzel_protocol::mutation::Mutation>,
+}
 
 /// Runs a broker until SIGINT or SIGTERM.
 pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {

@@ -1,15 +1,45 @@
 //! `ouzel token`: creates and rotates the cluster token, and prints its authority. This module works on files, and
 //! never connects. Runs on the CLI's main thread.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use clap::Subcommand;
 use ouzel_security::server::authority;
 use ouzel_security::{Keyring, Token, pem};
 use serde_json::json;
 
-use crate::commands::security::args::TokenCommand;
 use crate::output::{print_json, print_line, print_note, print_secret};
+
+/// `ouzel token ...`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum TokenCommand {
+    /// Print a new cluster token; all nodes of a cluster get the same one
+    #[command(after_help = "Example:\n  ouzel token create > token && chmod 600 token")]
+    Create,
+    /// Add a new token to a token file, or drop the old one; the cluster keeps running
+    #[command(after_help = "Examples:\n  \
+                            ouzel token rotate token             the file then has both tokens\n  \
+                            ouzel token rotate token --finish    the file then has only the new one")]
+    Rotate {
+        /// The token file
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+        /// Drop the old token, after all nodes have both; its CA stays until `ouzel security replace-ca`
+        #[arg(long)]
+        finish: bool,
+    },
+    /// Print the certificate authority that clients must trust, in PEM; it is no secret
+    #[command(
+        after_help = "This CA can sign for any name, so keep it out of browsers and of a system's trust store.\n\n\
+                            Example:\n  ouzel token authority token > ca.pem"
+    )]
+    Authority {
+        /// The token file
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+    },
+}
 
 pub(crate) fn run(command: &TokenCommand, json: bool) -> Result<()> {
     match command {

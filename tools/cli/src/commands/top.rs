@@ -33,10 +33,31 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use anyhow::Result;
+use clap::Args;
 
-use crate::args::TopArgs;
-use crate::connect::admin_port;
-use sampler::Sampler;
+use self::sampler::Sampler;
+use crate::connect::{AdminArgs, admin_port};
+
+/// `ouzel top`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Keys: 1-4 or Tab choose a list, arrows and PgUp/PgDn move, s sorts by the next column, / filters, p pauses, ? explains, q quits.
+If stdout is not a terminal, or with --json, it prints once and exits. NO_COLOR turns colours off.
+
+Examples:
+  ouzel top
+  ouzel top --admin 10.0.0.7:9191 --interval-ms 5000
+  ouzel top --once --json | jq .produce_p99_ms")]
+pub(crate) struct TopArgs {
+    #[command(flatten)]
+    pub(crate) port: AdminArgs,
+    /// Time between two samples; rates are computed over this interval
+    #[arg(long, default_value_t = 1_000, value_name = "MS", value_parser = clap::value_parser!(u64).range(100..))]
+    pub(crate) interval_ms: u64,
+    /// Take two samples, print everything as text, and exit
+    #[arg(long)]
+    pub(crate) once: bool,
+}
 
 /// Shows a broker: live, or once if that is requested or stdout is not a terminal.
 pub(crate) fn run(args: &TopArgs, is_json: bool) -> Result<()> {

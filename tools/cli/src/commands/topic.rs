@@ -16,15 +16,14 @@ use ouzel_client::{
 use ouzel_protocol::native::TopicHealth;
 use ouzel_protocol::units::counted;
 use ouzel_protocol::{PartitionIndex, check_topic_name};
+use ouzel_toolkit::host::now_ms;
 use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 
-use crate::args::BrokerArgs;
-use crate::commands::topic::args::{TopicAlterArgs, TopicCommand, TopicCreateArgs, TopicDeleteArgs};
+use self::args::{TopicAlterArgs, TopicCommand, TopicCreateArgs, TopicDeleteArgs};
 use crate::confirm::{confirm, confirm_matches};
-use crate::connect::{block_on, connect};
+use crate::connect::{BrokerArgs, block_on, connect};
 use crate::output::{listed, print_json, print_line, print_note, table};
-use crate::position::now_ms;
 use crate::refusal::{explained, is_broken_pipe};
 use crate::selection::{Selection, is_pattern};
 use crate::units::{human_age, human_bytes};

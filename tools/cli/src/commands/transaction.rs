@@ -6,13 +6,12 @@ pub(crate) mod args;
 use anyhow::{Result, anyhow, ensure};
 use ouzel_admin::{UNFINISHED_PHASES, is_unfinished, transaction_json};
 use ouzel_client::{Admin, ClientError, ErrorCode, TransactionDescription, TransactionListing, TransactionPhase};
+use ouzel_toolkit::host::now_ms;
 use serde_json::{Value, json};
 
-use crate::args::BrokerArgs;
-use crate::commands::transaction::args::{TransactionCommand, TransactionListArgs};
-use crate::connect::{block_on, connect};
+use self::args::{TransactionCommand, TransactionListArgs};
+use crate::connect::{BrokerArgs, block_on, connect};
 use crate::output::{listed, print_json, print_line, table};
-use crate::position::now_ms;
 use crate::printable::printable;
 use crate::units::{human_age, rfc_3339};
 

@@ -1,17 +1,64 @@
 //! `ouzel user`: creates, lists, deletes and purges users, and changes their passwords. The broker gets only salted
 //! keys, never a password. Runs on the CLI's main thread.
 
+use std::path::PathBuf;
+
 use anyhow::{Result, ensure};
+use clap::{Args, Subcommand};
 use ouzel_client::{Admin, Secret};
 use ouzel_protocol::access::{ADMIN_USER, ScramMechanism, TOKEN_USER};
 use ouzel_protocol::holders::Holder;
 use ouzel_protocol::native::PurgeRequest;
+use ouzel_protocol::native::limits::TEXT_BYTES_MAX;
 use serde_json::{Value, json};
 
-use crate::args::BrokerArgs;
-use crate::commands::security::args::{PasswordArgs, UserCommand};
-use crate::connect::{block_on, connect};
+use crate::connect::{BrokerArgs, block_on, connect};
+use crate::login::parse_user;
 use crate::output::{print_json, print_line, print_note, print_secret, table};
+
+/// `ouzel user ...`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum UserCommand {
+    /// List the users that have a password
+    #[command(after_help = "Example:\n  ouzel user list --json")]
+    List,
+    /// Create a user, without any permission, and print its generated password
+    #[command(after_help = "Examples:\n  ouzel user create alice > alice.pass\n  \
+                            ouzel user create bob --new-password-file bob.pass")]
+    Create(PasswordArgs),
+    /// Replace the password of a user, print the generated one, and close the user's connections
+    #[command(after_help = "Examples:\n  ouzel user password alice > alice.pass\n  \
+                            ouzel user password admin --new-password-file admin.pass")]
+    Password(PasswordArgs),
+    /// Delete a user, and close its connections; its ACLs and quotas stay
+    #[command(after_help = "Example:\n  ouzel user delete alice")]
+    Delete {
+        /// Name of the user
+        #[arg(value_name = "NAME", value_parser = parse_user)]
+        name: String,
+    },
+    /// Show or delete the idle groups and transactional ids that a user holds, also a deleted user
+    #[command(after_help = "Examples:\n  ouzel user purge alice\n  ouzel user purge Address:10.0.0.7 --execute")]
+    Purge {
+        /// Name of the user, or a holder as `ouzel cluster usage` shows it
+        #[arg(value_name = "NAME", value_parser = parse_holder)]
+        holder: Holder,
+        /// Delete them, with their committed offsets
+        #[arg(long)]
+        execute: bool,
+    },
+}
+
+/// `ouzel user create` and `ouzel user password`.
+#[derive(Debug, Args)]
+pub(crate) struct PasswordArgs {
+    /// Name of the user
+    #[arg(value_name = "NAME", value_parser = parse_user)]
+    pub(crate) name: String,
+    /// File with the new password; /dev/stdin reads it from a pipe [default: a generated password]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) new_password_file: Option<PathBuf>,
+}
 
 pub(crate) fn run(command: UserCommand, broker: &BrokerArgs, json: bool) -> Result<()> {
     block_on(async {
@@ -123,4 +170,13 @@ async fn purge(admin: &Admin, holder: &Holder, execute: bool, json: bool) -> Res
 async fn is_stored(admin: &Admin, name: &str) -> Result<bool> {
     ensure!(name != TOKEN_USER, "user {name} belongs to the cluster token; `ouzel token rotate` replaces its password");
     Ok(admin.users().await?.iter().any(|user| user.name == name))
+}
+
+fn parse_holder(text: &str) -> Result<Holder, &'static str> {
+    match text {
+        _ if text.len() > TEXT_BYTES_MAX => Err("expected a shorter name"),
+        _ if text == Holder::UNKNOWN.to_string() => Ok(Holder::UNKNOWN),
+        _ if text.starts_with("Address:") => Ok(Holder::named(text)),
+        _ => parse_user(text).map(|name| Holder::user(&name)),
+    }
 }

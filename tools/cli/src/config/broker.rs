@@ -5,10 +5,11 @@ use std::cell::LazyCell;
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 
 use anyhow::{Context, Result, anyhow, bail};
-use ouzel_broker::{BrokerConfig, DeclaredTopic, ListenerConfig, ListenerProtocol, ShownSetting};
+use ouzel_broker::{BrokerConfig, DeclaredTopic, ListenerConfig, ListenerProtocol, SETTINGS, ShownSetting};
 use ouzel_broker_core::TopicConfig;
 
-use super::{DEFAULT, EffectiveSettings, SETTINGS, Value, addresses, host, setting, warnings};
+use super::effective::{DEFAULT, EffectiveSettings, Value};
+use super::{addresses, host, setting, warnings};
 use crate::units::exact_bytes;
 
 impl EffectiveSettings {
@@ -213,7 +214,7 @@ mod tests {
     use ouzel_broker::Kind;
 
     use super::*;
-    use crate::args::SettingArgs;
+    use crate::config::args::SettingArgs;
 
     fn load(pairs: &[(&str, &str)]) -> EffectiveSettings {
         let set = pairs.iter().map(|(key, text)| (key.to_string(), text.to_string())).collect();

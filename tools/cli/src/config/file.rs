@@ -36,7 +36,7 @@ fn parse(file_name: &str, text: &str) -> Result<Vec<Entry>> {
         let line = error.span().map_or(1, |span| line_of(text, span.start));
         // The line may come from Kafka's server.properties.
         let pair = text.lines().nth(line - 1).and_then(|line| line.split_once('='));
-        let unknown = pair.map(|(key, _)| key.trim()).filter(|key| super::Setting::find(key).is_none());
+        let unknown = pair.map(|(key, _)| key.trim()).filter(|key| ouzel_broker::Setting::find(key).is_none());
         let with_name = |hint| format!("{hint}; the name of a file in Kafka's format must end in .properties");
         let hint = unknown.and_then(of_kafka).map(with_name).unwrap_or_default();
         anyhow!("{file_name}:{line} is not TOML: {}{hint}", error.message())

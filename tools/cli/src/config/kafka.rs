@@ -8,6 +8,8 @@ mod properties;
 mod quorum;
 mod remarks;
 mod security;
+mod sources;
+mod translation;
 mod unused;
 mod volume;
 
@@ -18,14 +20,15 @@ use std::path::Path;
 use anyhow::Result;
 use ouzel_broker::{Kind, Scope, Setting};
 
-use self::given::Given;
-pub(crate) use self::given::is_variable_of_kafka;
+use self::given::{Given, first_directory, items};
 use self::listeners::Listeners;
 pub(super) use self::properties::is_properties;
 pub(crate) use self::remarks::Remarks;
 use self::remarks::Verdict;
+pub(crate) use self::sources::is_variable_of_kafka;
+pub(super) use self::translation::Translation;
 pub(crate) use self::volume::{check_remains_of_kafka, data_dir_of_kafka, is_in_container};
-use super::{EffectiveSettings, Layer};
+use super::effective::{EffectiveSettings, Layer};
 
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
@@ -50,14 +53,6 @@ const OF_NODES: [(&str, &str); 5] = [
 const LIMITS: [&str; 4] =
     ["connections.max", "connections.max.idle.ms", "connections.per.source.max", "group.max.size"];
 
-/// Kafka's settings on their way into ouzel's.
-pub(super) struct Translation<'a> {
-    settings: &'a mut EffectiveSettings,
-    /// The settings that no step has taken yet, by Kafka's keys.
-    given: BTreeMap<String, Given>,
-    remarks: Remarks,
-}
-
 impl<'a> Translation<'a> {
     /// Applies Kafka's settings to `settings`, which has all other sources already. `secure` applies the remaining
     /// sources of security. It runs in between, because a properties file may name the token.
@@ -68,7 +63,7 @@ impl<'a> Translation<'a> {
         secure: impl FnOnce(&mut EffectiveSettings) -> Result<()>,
     ) -> Result<Remarks> {
         let mut remarks = Remarks::default();
-        let given = given::collect(file, environment, &mut remarks)?;
+        let given = sources::collect(file, environment, &mut remarks)?;
         let mut translation = Self { settings, given, remarks };
         let node = translation.node_id();
         translation.data_dir();
@@ -159,46 +154,6 @@ impl<'a> Translation<'a> {
             }
         }
     }
-
-    fn take(&mut self, key: &str) -> Option<Given> {
-        self.given.remove(key)
-    }
-
-    /// Takes all of these keys, and returns the first that is given. The others get a remark.
-    fn take_first(&mut self, keys: impl IntoIterator<Item = &'static str>) -> Option<(&'static str, Given)> {
-        let mut found = keys.into_iter().filter_map(|key| Some((key, self.given.remove(key)?)));
-        let first = found.next()?;
-        found.for_each(|(_, weaker)| self.remarks.overridden(&weaker, &first.1.source));
-        Some(first)
-    }
-
-    /// Returns whether a flag or an `OUZEL_*` variable has set a key.
-    fn is_overridden(&self, key: &str) -> bool {
-        self.settings.value(key).layer > Layer::Kafka
-    }
-
-    /// Sets one of ouzel's settings, unless a stronger source has set it.
-    fn offer(&mut self, key: &str, text: String, given: &Given) {
-        if self.is_overridden(key) {
-            return self.remarks.overridden(given, &self.settings.value(key).source);
-        }
-        if text.contains(char::REPLACEMENT_CHARACTER) {
-            return self.remarks.add(Verdict::Refused, given, "the value is not UTF-8; set it to text");
-        }
-        match self.settings.try_set(key, text, Layer::Kafka, given.source.clone()) {
-            Ok(()) => self.remarks.obeyed(given),
-            Err(why) => self.remarks.add(Verdict::Refused, given, why),
-        }
-    }
-}
-
-fn first_directory(list: &str) -> &str {
-    items(list).next().unwrap_or_default()
-}
-
-/// Splits one of Kafka's lists.
-fn items(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
 /// Returns a value of Kafka's as the setting `key` takes it.

@@ -8,12 +8,14 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, anyhow, bail};
-use ouzel_broker::{BearerConfig, BrokerConfig, SecurityConfig, TokenSource};
+use ouzel_broker::{BearerConfig, BrokerConfig, SETTINGS, SecurityConfig, TokenSource};
 use ouzel_security::rustls::pki_types::ServerName;
 use ouzel_security::server::bearer::ExpectedClaims;
 
-use super::{EffectiveSettings, INSECURE_VARIABLE, Layer, SETTINGS, addresses};
-use crate::args::SettingArgs;
+use super::addresses;
+use super::args::SettingArgs;
+use super::effective::{EffectiveSettings, Layer};
+use super::setting::INSECURE_VARIABLE;
 
 const TOKEN_FILE: &str = "token.file";
 const MODE: &str = "security.mode";
@@ -194,18 +196,13 @@ impl EffectiveSettings {
 
     /// Returns the value of a setting, unless that is `none` or the default.
     fn given(&self, key: &str) -> Option<&str> {
-        let default = super::Setting::find(key).expect("a known key").default;
+        let default = ouzel_broker::Setting::find(key).expect("a known key").default;
         Some(self.value(key).text.as_str()).filter(|text| *text != default && *text != "none")
     }
 
     fn refusal(&self, key: &str, reason: impl Display) -> anyhow::Error {
         anyhow!("`{key}` from {}: {reason}", self.value(key).source)
     }
-}
-
-/// Returns whether a value has a cluster token in it. Values are shown and logged, so no setting may hold one.
-pub(super) fn is_token(text: &str) -> bool {
-    text.contains(TOKEN_PREFIX) && !Path::new(text).exists()
 }
 
 fn split(list: Option<&str>, separator: char) -> Vec<String> {

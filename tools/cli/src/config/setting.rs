@@ -13,6 +13,30 @@ use crate::urls;
 /// Prefix of the environment variables that are settings.
 pub(super) const ENVIRONMENT_PREFIX: &str = "OUZEL_";
 
+/// Variables that begin with `OUZEL_` and are not settings: flags of the command line, and variables of the tools
+/// around the binary.
+pub(super) const ENVIRONMENT_OTHERS: &[&str] = &[
+    "OUZEL_BOOTSTRAP",
+    "OUZEL_PROFILE",
+    "OUZEL_LOG",
+    "OUZEL_LOG_FORMAT",
+    "OUZEL_CONFIG",
+    "OUZEL_BIN",
+    INSECURE_VARIABLE,
+    "OUZEL_USER",
+    "OUZEL_PASSWORD",
+    "OUZEL_PASSWORD_FILE",
+    "OUZEL_MECHANISM",
+    "OUZEL_BEARER_FILE",
+    "OUZEL_TLS",
+    "OUZEL_CA_FILE",
+    "OUZEL_CERT_FILE",
+    "OUZEL_KEY_FILE",
+];
+
+/// The variable for the flag `--insecure`.
+pub(super) const INSECURE_VARIABLE: &str = "OUZEL_INSECURE";
+
 pub(crate) fn heading(scope: Scope) -> &'static str {
     match scope {
         Scope::Cluster => {

@@ -2,10 +2,10 @@
 
 use std::ffi::OsString;
 
-use ouzel_broker::{BrokerConfig, HostSize};
+use ouzel_broker::{BrokerConfig, HostSize, SETTINGS};
 
-use super::setting::{ENVIRONMENT_PREFIX, variable};
-use super::{ENVIRONMENT_OTHERS, SETTINGS, host, nearest};
+use super::setting::{ENVIRONMENT_OTHERS, ENVIRONMENT_PREFIX, variable};
+use super::{host, nearest};
 use crate::units::human_bytes;
 
 /// Returns the warning for a setting of a broker; `None` if the broker obeys its value.

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use ouzel_toolkit::host::now_ms;
 use serde_json::{Map, Value};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
@@ -9,7 +10,6 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
-use crate::position::now_ms;
 use crate::units::rfc_3339;
 
 /// A format that writes `timestamp`, `level`, `target`, `message` and the other fields of an event.

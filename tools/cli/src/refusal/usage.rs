@@ -3,10 +3,8 @@
 
 use std::ffi::OsString;
 
-use clap::CommandFactory;
+use clap::Command;
 use clap::error::{ContextKind, Error, ErrorKind};
-
-use crate::args::Cli;
 
 /// Words of other tools: the start of ouzel's command, the words, and the replacement. The first row that fits counts.
 const HINTS: &[(&str, &str, &str)] = &[
@@ -73,8 +71,8 @@ const NUMBERS: [(&str, &str); 4] = [
 ];
 
 /// Returns the problem, a hint if there is one, and the command that shows the help.
-pub(super) fn line(error: &Error, words: &[OsString]) -> String {
-    let command = command_of(words);
+pub(super) fn line(root: &Command, error: &Error, words: &[OsString]) -> String {
+    let command = command_of(root, words);
     let text = error.to_string();
     let lines =
         text.lines().take_while(|line| !line.starts_with("Usage:") && !line.starts_with("For more information"));
@@ -87,9 +85,8 @@ pub(super) fn line(error: &Error, words: &[OsString]) -> String {
 }
 
 /// Returns the command that the words name, from the name of the binary on.
-fn command_of(words: &[OsString]) -> String {
-    let root = Cli::command();
-    let mut command = &root;
+fn command_of(root: &Command, words: &[OsString]) -> String {
+    let mut command = root;
     let mut names = vec![root.get_name()];
     for word in words {
         if let Some(below) = command.find_subcommand(word) {
@@ -130,11 +127,14 @@ fn without_rust(problem: String) -> String {
 
 #[cfg(test)]
 mod tests {
+    use clap::CommandFactory;
+
     use super::*;
+    use crate::args::Cli;
 
     fn refusal_of(text: &str) -> String {
         let words: Vec<OsString> = ["ouzel"].into_iter().chain(text.split_whitespace()).map(Into::into).collect();
-        line(&Cli::from_words(&words).expect_err(text), &words)
+        line(&Cli::command(), &Cli::from_words(&words).expect_err(text), &words)
     }
 
     #[test]

@@ -1,5 +1,5 @@
 //! The requests about a cluster: its nodes, the leaders of a topic, new and deleted topics, and producer ids. This
-//! module moves on to the next node if one fails. It never sends a record. Runs on a thread of the generator.
+//! module moves on to the next node if one fails. It never sends a record. Runs on its caller's thread.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};

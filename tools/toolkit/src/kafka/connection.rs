@@ -1,5 +1,5 @@
 //! A connection in Kafka's protocol, with the versions that both sides have. Responses have the order of the requests.
-//! This module never retries or reconnects. Runs on a thread of the generator.
+//! This module never retries or reconnects. Runs on its caller's thread.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use anyhow::{Context, Result, bail};
 use ouzel_bench::kafka::{self, Comparison, RunArgs, Table, TargetName};
 use ouzel_bench::progress::Progress;
-use ouzel_bench::report::grouped;
 use ouzel_toolkit::kafka::Target;
+use ouzel_toolkit::numbers::grouped;
 
 use super::progress_line::watched;
 use crate::login::LoginArgs;

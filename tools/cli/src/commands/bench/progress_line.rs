@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use indicatif::{ProgressBar, ProgressStyle};
 use ouzel_bench::progress::{Phase, Progress};
-use ouzel_bench::report::grouped;
+use ouzel_toolkit::numbers::grouped;
 
 use crate::output::print_note;
 

@@ -3,15 +3,10 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use ouzel_admin_api::client::Http;
-use ouzel_client::ClientSecurity;
 use ouzel_toolkit::flags::parse_pair;
 
-use crate::args::BrokerArgs;
-use crate::connect::admin_port;
+use crate::connect::{AdminArgs, BrokerArgs};
 use crate::logging::parse_level;
-use crate::login::LoginArgs;
-use crate::profile::{Port, Target};
 
 /// `ouzel cluster ...`.
 #[derive(Debug, Subcommand)]
@@ -110,36 +105,6 @@ fn peer_address(text: &str) -> Result<(String, u16), &'static str> {
     let parts =
         text.rsplit_once(':').and_then(|(host, port)| Some((host.trim_matches(['[', ']']), port.parse().ok()?)));
     parts.map(|(host, port)| (host.to_owned(), port)).ok_or("expected HOST:PORT")
-}
-
-/// The admin port that a command reads.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct AdminArgs {
-    /// Admin port of the broker [env: OUZEL_ADMIN] [default: the profile in use, or 127.0.0.1:9191]
-    #[arg(long, value_name = "HOST:PORT")]
-    admin: Option<String>,
-    /// Take the admin port and the login from this profile [env: OUZEL_PROFILE]
-    #[arg(long, value_name = "PROFILE")]
-    profile: Option<String>,
-    #[command(flatten)]
-    login: LoginArgs,
-}
-
-impl AdminArgs {
-    /// Returns the address of the port, and the settings for TLS and the login.
-    pub(crate) fn choose(&self) -> anyhow::Result<(String, ClientSecurity)> {
-        let target = self.target()?;
-        Ok((target.address, target.login.security()?))
-    }
-
-    pub(crate) fn target(&self) -> anyhow::Result<Target> {
-        Port::ADMIN.choose(self.admin.as_deref(), self.profile.as_deref(), &self.login)
-    }
-
-    /// Returns a client of the port.
-    pub(crate) fn http(&self) -> anyhow::Result<Http> {
-        self.choose().map(|(address, security)| admin_port(&address, &security))
-    }
 }
 
 /// `ouzel cluster status`.

@@ -6,8 +6,8 @@ use ouzel_admin_api::client::Http;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::args::LogLevelArgs;
 use super::nodes::{LOG_PATH, Node};
-use crate::commands::cluster::args::LogLevelArgs;
 use crate::connect::{admin_port, block_on};
 use crate::output::{print_json, print_line, table};
 

@@ -12,8 +12,8 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::DIFFERENT;
-use crate::commands::cluster::args::{AdminArgs, BalanceArgs, DepartureArgs, ShrinkArgs};
-use crate::connect::block_on;
+use super::args::{BalanceArgs, DepartureArgs, ShrinkArgs};
+use crate::connect::{AdminArgs, block_on};
 use crate::output::{listed, print_json, print_line, print_note, table};
 use crate::printable::printable;
 use crate::units::{human_age, human_bytes};

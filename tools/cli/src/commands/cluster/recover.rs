@@ -9,7 +9,7 @@ use ouzel_broker_core::recovery::Recovery;
 use ouzel_protocol::units::counted;
 use serde_json::{Value, json};
 
-use crate::commands::cluster::args::RecoverArgs;
+use super::args::RecoverArgs;
 use crate::output::{listed, print_json, print_line, table};
 
 /// Runs the command. Without `--accept-loss`, it only prints, and fails.

@@ -6,8 +6,8 @@ use ouzel_protocol::units::counted;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::args::RescueArgs;
 use super::moves::{ROW_COUNT_MAX, parse};
-use crate::commands::cluster::args::RescueArgs;
 use crate::connect::block_on;
 use crate::output::{listed, print_json, print_line, table};
 

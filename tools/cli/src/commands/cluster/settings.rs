@@ -4,7 +4,7 @@ use anyhow::Result;
 use ouzel_broker_core::TopicConfig;
 use serde_json::{Map, Value, json};
 
-use crate::commands::cluster::args::ClusterConfigArgs;
+use super::args::ClusterConfigArgs;
 use crate::commands::topic::config_change;
 use crate::connect::{block_on, connect};
 use crate::output::{print_json, print_line, print_note, table};

@@ -8,19 +8,19 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use ouzel_admin_api::client::{CLUSTER_PATH, Http};
-use ouzel_bench::embedded::default_parent;
 use ouzel_client::{ErrorCode, NewTopic};
 use ouzel_protocol::units::counted;
 use ouzel_runtime::private;
 use ouzel_security::{Keyring, Token};
+use ouzel_toolkit::host::default_parent;
 use serde::Serialize;
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
+use super::args::TryArgs;
 use super::child::{ChildNode, Port};
 use super::replication::Replication;
-use crate::commands::cluster::args::TryArgs;
 use crate::commands::profile::export;
 use crate::connect::{admin_port, block_on, connect_to};
 use crate::login::LoginArgs;

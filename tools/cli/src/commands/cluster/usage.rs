@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::commands::cluster::args::UsageArgs;
+use super::args::UsageArgs;
 use crate::connect::block_on;
 use crate::output::{print_json, print_line, print_note, table};
 use crate::units::human_bytes;

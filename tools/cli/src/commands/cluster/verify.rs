@@ -9,7 +9,7 @@ use ouzel_protocol::units::counted;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::commands::cluster::args::VerifyArgs;
+use super::args::VerifyArgs;
 use crate::connect::block_on;
 use crate::output::{listed, print_json, print_line, print_note};
 use crate::units::human_bytes;

@@ -6,8 +6,8 @@ use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use ouzel_client::ConsumedRecord;
 
+use super::args::{ConsumeArgs, Field};
 use super::schemas::{Decoded, text_of};
-use crate::commands::consume::args::{ConsumeArgs, Field};
 use crate::escapes::unescape;
 use crate::record_json::as_json;
 use crate::units::rfc_3339;

@@ -9,8 +9,8 @@ use ouzel_client::{
     OutOfRange, PartitionIndex, StartAt, TopicPartition,
 };
 
+use super::args::ConsumeArgs;
 use crate::bounds::Bounds;
-use crate::commands::consume::args::ConsumeArgs;
 use crate::position::Position;
 use crate::selection::{Selection, Topics};
 

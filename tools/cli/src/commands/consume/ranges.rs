@@ -8,11 +8,12 @@ use ouzel_client::{
     Admin, Client, ClientError, ConsumedRecord, Consumer, ConsumerConfig, IsolationLevel, Offset, OffsetSpec,
     PartitionIndex, Partitions, StartAt, TopicPartition,
 };
+use ouzel_toolkit::host::now_ms;
 use tokio::time::{Instant, timeout};
 
+use super::args::ConsumeArgs;
 use crate::bounds::{Bounds, check_partitions};
-use crate::commands::consume::args::ConsumeArgs;
-use crate::position::{Position, now_ms};
+use crate::position::Position;
 use crate::selection::{Selection, Topics};
 
 /// Interval between two searches for new topics, and the longest time that a search may hold up the records.

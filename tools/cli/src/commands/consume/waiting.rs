@@ -9,7 +9,7 @@ use ouzel_client::{Admin, ClientError, IsolationLevel, OffsetSpec, PartitionInde
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::commands::consume::args::ConsumeArgs;
+use super::args::ConsumeArgs;
 use crate::output::print_note;
 use crate::position::Position;
 use crate::selection::Selection;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use crate::commands::cluster::args::AdminArgs;
+use crate::connect::AdminArgs;
 
 /// `ouzel debug ...`.
 #[derive(Debug, Subcommand)]

@@ -10,9 +10,9 @@ use anyhow::{Context, Result, ensure};
 use tokio::process::Command;
 use tokio::time::timeout;
 
+use super::args::BundleArgs;
 use super::parts::Parts;
 use super::secrets::Secrets;
-use crate::commands::debug::args::BundleArgs;
 use crate::commands::version;
 use crate::login::{LoginArgs, local_token};
 

@@ -7,8 +7,8 @@ use anyhow::{Context, Result, ensure};
 use ouzel_protocol::limits::BATCH_BYTES_MAX;
 use tokio::io::{BufReader, Stdin};
 
-use crate::commands::consume::args::ProduceArgs;
-use crate::commands::produce::lines::next_line;
+use super::args::ProduceArgs;
+use super::lines::next_line;
 use crate::units::human_bytes;
 
 /// Most bytes that are read from stdin at once.

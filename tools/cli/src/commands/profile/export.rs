@@ -17,8 +17,7 @@ use ouzel_security::{Secret, Token, pem, tls};
 use serde_json::{Value, json};
 
 use super::formats::ClientSettings;
-use crate::args::BrokerArgs;
-use crate::connect::{admin_port, block_on, client_config, connect_to};
+use crate::connect::{BrokerArgs, admin_port, block_on, client_config, connect_to};
 use crate::login::{LoginArgs, local_token};
 use crate::output::{print_line, print_note, print_secret};
 use crate::profile::{Port, Target};

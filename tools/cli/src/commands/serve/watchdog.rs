@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ouzel_broker::{NoPulse, Pulse};
 
-use crate::commands::serve::notify::notify;
+use super::notify::notify;
 
 /// Notifications in one watchdog period. There are several, so that systemd does not restart the broker if a busy host
 /// delays one.

@@ -7,8 +7,8 @@ use ouzel_client::{Admin, ClientError, ErrorCode, IsolationLevel, PartitionIndex
 use ouzel_protocol::units::counted;
 use serde_json::{Value, json};
 
+use super::args::DeleteRecordsArgs;
 use crate::bounds::{Bounds, check_partitions};
-use crate::commands::topic::args::DeleteRecordsArgs;
 use crate::confirm::confirm;
 use crate::output::{print_json, print_line, table};
 use crate::position::Position;

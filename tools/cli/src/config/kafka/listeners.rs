@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use ouzel_broker::is_loopback;
 
-use super::given::{BITNAMI_PREFIX, Given};
+use super::given::{Given, items};
 use super::remarks::Verdict;
-use super::{Translation, items};
-use crate::config::{Layer, addresses};
+use super::sources::BITNAMI_PREFIX;
+use super::translation::Translation;
+use crate::config::addresses;
+use crate::config::effective::Layer;
 
 pub(super) const PLAINTEXT: &str = "PLAINTEXT";
 const PROTOCOLS: [&str; 4] = [PLAINTEXT, "SSL", "SASL_PLAINTEXT", "SASL_SSL"];

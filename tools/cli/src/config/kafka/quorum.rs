@@ -2,10 +2,10 @@
 
 use ouzel_broker::is_loopback;
 
-use super::given::Given;
+use super::given::{Given, items};
 use super::listeners::{ANY, Listeners, address, host_name};
 use super::remarks::Verdict;
-use super::{Translation, items};
+use super::translation::Translation;
 use crate::config::addresses::{PEER_PORT, host_and_port};
 
 const VOTERS: &str = "controller.quorum.voters";

@@ -1,10 +1,10 @@
 //! Judges Kafka's settings that ask for security. Each is obeyed or stops the start, so that a node is never more open
 //! than its operator believes.
 
-use super::given::Given;
+use super::given::{Given, items};
 use super::listeners::{Listeners, PLAINTEXT, Protocol};
 use super::remarks::Verdict;
-use super::{Translation, items};
+use super::translation::Translation;
 
 /// The settings of security that have the same key and meaning here.
 pub(super) const SAME_KEYS: [&str; 6] = [

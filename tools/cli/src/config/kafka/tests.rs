@@ -1,7 +1,7 @@
 //! Tests of the translation, from variables and files to settings and remarks.
 
 use super::*;
-use crate::args::SettingArgs;
+use crate::config::args::SettingArgs;
 
 const IMAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../container/ouzel.toml");
 const SECRET: &str = "hunter2";

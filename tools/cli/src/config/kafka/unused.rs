@@ -1,8 +1,10 @@
 //! Gives a remark to each of Kafka's settings that has no counterpart here.
 
-use super::Translation;
+use ouzel_broker::{SETTINGS, Scope};
+
 use super::remarks::Verdict;
-use crate::config::{SETTINGS, Scope, nearest};
+use super::translation::Translation;
+use crate::config::nearest;
 
 /// Families of settings that nobody misses: parts of their keys, and the reason.
 const NOT_NEEDED: &[(&[&str], &str)] = &[

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, ensure};
 use ouzel_storage::format::node_state::FILE_NAME;
 
-use super::first_directory;
-use crate::profile::variable;
+use super::given::first_directory;
+use crate::environment::variable;
 
 /// The data directory of ouzel's image.
 pub(super) const IMAGE_DATA_DIR: &str = "/var/lib/ouzel";
