@@ -65,7 +65,7 @@ def prepare_python():
 def prepare_clients():
     """Installs the programs that Kafka's clients need. A client whose program stays missing fails."""
     prepare_python()
-    prepared("install_programs", "kcat:kcat", "java:default-jdk-headless", "mvn:maven", "node:nodejs", "npm:npm")
+    prepared("install_programs", "kcat:kcat", "java:default-jdk-headless", "mvn:maven", "node:nodejs", "npm:npm", "openssl:openssl")
 
 
 def build(name, profile, *words, **environment):

@@ -8,13 +8,14 @@ step ran and passed. See docs/internals/testing.md.
 import dataclasses
 
 from harness.results import Results
-from suites import ecosystem, security, tier
+from suites import ecosystem, tier
 from suites.tier.step import BUILD_CLIENTS, BUILD_DEV, BUILD_OLDER, BUILD_RELEASE, Load, Step, cargo_test, nextest, on_dev, on_release, simulator
 
 UNTIMED = "-m 'not timed'"
 NODE_FAULTS = "--rounds 5 --node-faults kill,stop,term,power-cut,blackout"
-# The scenarios of ci/security that judge a rate or a deadline.
-TIMED_SCENARIOS = ("permissions", "impostors", "strangers", "sessions", "quotas")
+# The modules of ci/tests/security that have a step of their own. The timed ones judge a rate or a deadline.
+TIMED_SECURITY = ("permissions", "impostors", "strangers", "sessions", "quotas")
+SECURITY = (*TIMED_SECURITY, "clients", "tools", "hosts", "operations")
 
 
 def on_glommio(name, usual_s, words, load=Load.WAITS):
@@ -88,12 +89,12 @@ WAITING = [
     on_glommio("groups", 100, "ci/groups --short"),
     on_release("kafka-images", 40, "ci/kafka-images"),
     on_release("console", 250, "ci/console"),
-    on_release("runbooks", 190, "ci/runbooks"),
-    on_release("moves", 60, "ci/moves --short"),
-    on_release("security-tests", 120, f"ci/pytest ci/tests/security {UNTIMED} -k 'not test_turns'"),
+    on_release("runbooks", 190, "ci/pytest ci/tests/runbooks"),
+    on_release("moves", 60, "ci/pytest ci/tests/test_moves.py -s"),
+    on_release("security-tests", 120, "ci/pytest ci/tests/security -m 'not timed and not full' -k 'not test_turns'"),
     on_release("security-turns", 200, "ci/pytest ci/tests/security/test_turns.py"),
-    *(on_release(f"security-{name}", 80, f"ci/security --only {name}", Load.TIMED if name in TIMED_SCENARIOS else Load.WAITS)
-      for name in security.SCENARIOS),
+    *(on_release(f"security-{name}", 80, f"ci/pytest ci/tests/security/test_{name}.py", Load.TIMED if name in TIMED_SECURITY else Load.WAITS)
+      for name in SECURITY),
     *(on_release(f"ecosystem-{name}", 240, f"ci/ecosystem --only {name}") for name in ecosystem.TOOLS),
 ]
 STALLING = [
@@ -105,8 +106,8 @@ STALLING = [
     nemesis("secure", 100, "--seed 2 --minutes 1 --serial --secure"),
     nemesis("faults-5", 210, "--seed 1 --minutes 3 --serial --nodes 5"),
     nemesis("moves", 220, "--seed 1 --minutes 3 --moves --upgrade", [BUILD_OLDER.name]),
-    on_release("cluster-growth", 150, "ci/elastic --grow 1,3,5 --shrink 3", Load.STALLS),
-    on_release("cluster-upgrade", 100, "ci/elastic --upgrade", Load.STALLS, [BUILD_OLDER.name]),
+    on_release("cluster-growth", 150, "ci/pytest ci/tests/elastic/test_growth.py -s", Load.STALLS),
+    on_release("cluster-upgrade", 100, "ci/pytest ci/tests/elastic/test_upgrade.py -s", Load.STALLS, [BUILD_OLDER.name]),
     nemesis("slow-links", 40, "--scenario slow-links"),
 ]
 TIMED = [
@@ -115,8 +116,8 @@ TIMED = [
     # Its clients leave no CPU for a second nemesis.
     on_release("nemesis-aged", 200, "ci/nemesis --seed 7 --minutes 2 --aged", Load.TIMED),
     on_release("nemesis-mistakes", 200, "ci/nemesis --seed 3 --minutes 2 --mistakes", Load.TIMED),
-    on_release("security-timed", 150, "ci/pytest ci/tests/security -m timed", Load.TIMED),
-    on_release("catch-up", 70, "ci/catch-up", Load.TIMED),
+    on_release("security-timed", 150, "ci/pytest ci/tests/security -m 'timed and not full'", Load.TIMED),
+    on_release("catch-up", 70, "ci/pytest ci/tests/test_catch_up.py", Load.TIMED),
     on_release("disk-faults", 40, "ci/power-cut --long -m timed -k ext4 --rounds 10", Load.TIMED),
     on_release("power-cut-xfs", 80, "ci/power-cut --long -m timed -k xfs --rounds 50", Load.TIMED),
     on_release("cluster-timed", 30, f"ci/cluster {NODE_FAULTS} -m timed", Load.TIMED),

@@ -1,21 +1,19 @@
-"""Lets a node of three return while producers write, with the smallest memory, and so the smallest window, of a shard.
-
-  busy     all of 10,000 partitions get records. The node must get in sync, lead its partitions, and stay in sync
-  unequal  one node has 64 shards, and another one has a single shard. The small node gets large batches in entries and
-           in a copy. All nodes must refuse the same batches
-
-The last line is `N passed, N failed, N skipped`.
-"""
+"""A node of three returns while producers write, with the smallest memory, and so the smallest window, of a shard."""
 import itertools
 import os
 import struct
 import threading
 import time
 
-from harness import command, nodes, wire
-from harness.results import Results, some, until
+import pytest
+
+from harness import nodes, wire
+from harness.results import some, until
+
+pytestmark = [pytest.mark.full, pytest.mark.timed]
 
 TOPIC = "load"
+BUSY_PARTITIONS = 10_000
 MIB = 1 << 20
 LEADER_NOT_AVAILABLE, MESSAGE_TOO_LARGE = 5, 10
 # Partitions in one request, and the shortest time between two requests to one node. The disk must hold the records.
@@ -25,16 +23,12 @@ OUTAGE_S, STEADY_S = 3, 10
 IN_SYNC_MIN = 0.9
 
 
-def main():
-    parser = command.parser("ci/catch-up", __doc__)
-    parser.add_argument("--only", choices=SCENARIOS, help="only this scenario")
-    parser.add_argument("--partitions", type=int, default=10_000, help="partitions of `busy` (default: 10000)")
-    asked, results = parser.parse_args(), Results()
-    binary = command.ouzel(asked.profile)
-    for name in [asked.only] if asked.only else SCENARIOS:
-        with results.directory(f"catch-up-{name}", asked.keep) as directory:
-            SCENARIOS[name](nodes.Cluster(binary, directory, 3, shards=64), results, asked.partitions)
-    return results.end()
+@pytest.fixture
+def cluster(testbed):
+    """Three nodes that have not started yet, with ports for 64 shards each."""
+    cluster = nodes.Cluster(testbed.binary, testbed.directory, 3, shards=64)
+    testbed.callback(cluster.kill)
+    return cluster
 
 
 def size(node, shards, memory_mib=16, journal_mib=8):
@@ -96,50 +90,55 @@ class Load:
         return until(0, lambda: sum(now == was for now, was in zip(self.ends, before, strict=True)), nodes.WHOLE_WITHIN_S)
 
 
-def busy(cluster, results, partitions):
+def test_a_node_gets_in_sync_and_stays_so_while_all_partitions_get_records(cluster):
     for node in cluster.nodes:
         # The metadata of the partitions needs the memory of four such shards. The journal is the default one.
         size(node, 4, journal_mib=64)
-    with cluster:
-        cluster.nodes[0].run("topic", "create", TOPIC, "--partitions", partitions)
-        cluster.wait_until_whole()
-        with Load(cluster, partitions) as load:
-            results.equal("idle partitions before the outage", load.wait_for_all(), 0)
-            cluster.nodes[-1].kill()
-            time.sleep(OUTAGE_S)
-            results.equal("idle partitions during the outage", load.wait_for_all(), 0)
-            begun, before = time.monotonic(), sum(load.ends)
-            whole_s = cluster.start()
-            # During a handover the nodes name different leaders, although all replicas are in sync.
-            cluster.wait_for_preferred_leaders()
-            looks, deadline = [], time.monotonic() + STEADY_S
-            while time.monotonic() < deadline:
-                looks.append(cluster.lack() is None)
-                time.sleep(0.2)
-            rate = (sum(load.ends) - before) / (time.monotonic() - begun)
-            results.check(sum(looks) >= IN_SYNC_MIN * len(looks),
-                          f"in sync after {whole_s:.1f} s, and then in {sum(looks)} of {len(looks)} looks, at {rate:.0f} batches a second")
-            results.equal("idle partitions when the node leads again", load.wait_for_all(), 0)
-        results.check(not load.faults, some(load.faults) or "no offset was given twice")
+    cluster.start()
+    cluster.nodes[0].run("topic", "create", TOPIC, "--partitions", BUSY_PARTITIONS)
+    cluster.wait_until_whole()
+
+    with Load(cluster, BUSY_PARTITIONS) as load:
+        assert load.wait_for_all() == 0, "idle partitions before the outage"
+
+        cluster.nodes[-1].kill()
+        time.sleep(OUTAGE_S)
+        assert load.wait_for_all() == 0, "idle partitions during the outage"
+
+        begun, before = time.monotonic(), sum(load.ends)
+        whole_s = cluster.start()
+        # During a handover the nodes name different leaders, although all replicas are in sync.
+        cluster.wait_for_preferred_leaders()
+        looks, deadline = [], time.monotonic() + STEADY_S
+        while time.monotonic() < deadline:
+            looks.append(cluster.lack() is None)
+            time.sleep(0.2)
+        rate = (sum(load.ends) - before) / (time.monotonic() - begun)
+        assert sum(looks) >= IN_SYNC_MIN * len(looks), \
+            f"in sync after {whole_s:.1f} s, and then in {sum(looks)} of {len(looks)} looks, at {rate:.0f} batches a second"
+        assert load.wait_for_all() == 0, "idle partitions when the node leads again"
+    assert not load.faults, some(load.faults)
 
 
-def unequal(cluster, results, _):
+def test_nodes_with_1_and_with_64_shards_take_the_same_batches(cluster):
     large, small, middle = cluster.nodes
     size(large, 64), size(small, 1), size(middle, 2, 256, 64)
-    with cluster:
-        large.run("topic", "create", TOPIC, "--partitions", 12, "--config", f"max.message.bytes={64 * MIB}")
-        cluster.wait_until_whole()
-        cluster.wait_for_preferred_leaders()
-        # The small node takes requests of 4.25 MiB. Only the journal of the middle one has room for such a batch.
-        fitting, too_large = (wire.batch(os.urandom(mib * MIB), timestamp=int(time.time() * 1000)) for mib in (4, 5))
-        refused = until({MESSAGE_TOO_LARGE}, lambda: errors(cluster, too_large))
-        results.equal("errors for a batch that the small node cannot take", refused, {MESSAGE_TOO_LARGE})
-        results.equal("errors for the largest batch", until({0}, lambda: errors(cluster, fitting)), {0})
-        small.kill()
-        cluster.wait_for_successors(small)
-        results.equal("errors while the small node is away", until({0}, lambda: errors(cluster, fitting)), {0})
-        whole_s = cluster.start()
-        print(f"the small node is in sync after {whole_s:.1f} s, and has had {small.memory_bytes('VmHWM') // MIB} MiB")
+    cluster.start()
+    large.run("topic", "create", TOPIC, "--partitions", 12, "--config", f"max.message.bytes={64 * MIB}")
+    cluster.wait_until_whole()
+    cluster.wait_for_preferred_leaders()
+
+    # The small node takes requests of 4.25 MiB. Only the journal of the middle one has room for such a batch.
+    fitting, too_large = (wire.batch(os.urandom(mib * MIB), timestamp=int(time.time() * 1000)) for mib in (4, 5))
+    refused = until({MESSAGE_TOO_LARGE}, lambda: errors(cluster, too_large))
+    assert refused == {MESSAGE_TOO_LARGE}, "errors for a batch that the small node cannot take"
+    assert until({0}, lambda: errors(cluster, fitting)) == {0}, "errors for the largest batch"
+
+    small.kill()
+    cluster.wait_for_successors(small)
+    assert until({0}, lambda: errors(cluster, fitting)) == {0}, "errors while the small node is away"
+    whole_s = cluster.start()
+    print(f"the small node is in sync after {whole_s:.1f} s, and has had {small.memory_bytes('VmHWM') // MIB} MiB")
 
 
 def errors(cluster, records):
@@ -152,6 +151,3 @@ def errors(cluster, records):
         with wire.Client(cluster.node(leader).bootstrap) as client:
             found.update(produce(client, [partition], records)[0][1] for _, partition in led)
     return found
-
-
-SCENARIOS = {"busy": busy, "unequal": unequal}

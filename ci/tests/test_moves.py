@@ -1,11 +1,6 @@
 """Measures moves of partitions on four nodes that share this machine. Checks that the moves end, but judges no speed.
 
-  pause   the longest time without an acknowledgement in each move of a partition, for a producer that retries at once
-  others  the p99 of another topic's producer while the cluster balances, in turns with a time without moves
-  drain   the bytes that a drain writes, and its rate beside a direct copy of a file on the same disk
-  many    the time until a fourth node has its share of many partitions with records
-
-The last line is `N passed, N failed, N skipped`. docs/reference/benchmarks.md has results.
+The figures need `--long --profile release -s`. docs/reference/benchmarks.md has results.
 """
 import contextlib
 import functools
@@ -17,35 +12,37 @@ import subprocess
 import threading
 import time
 
-from harness import admin_wire, command, nodes, wire
-from harness.results import Results, until
+import pytest
+
+from harness import admin_wire, wire
+from harness.results import until
+
+pytestmark = [pytest.mark.full, pytest.mark.timeout(3600)]
 
 TOPIC, MIB = "load", 1 << 20
 ROUNDS, TOPIC_COUNT, ENDED_WITHIN_S = 3, 10, 900
-# The sizes of a whole run, and of a short one.
-SIZES = {"moves": (200, 20), "mib": (1024, 64), "partitions": (100_000, 2_000)}
+# The sizes of a usual run, and of a long one.
+SIZES = {"moves": (20, 200), "mib": (64, 1024), "partitions": (2_000, 100_000)}
+SETTINGS = {"balance.enable": "false", "memory.bytes.max": "1GiB"}
 
 
-def main():
-    parser = command.parser("ci/moves", __doc__)
-    parser.add_argument("--only", choices=SCENARIOS, action="append", help="only these scenarios")
-    parser.add_argument("--short", action="store_true", help="small sizes, whose figures mean little")
-    asked, results = parser.parse_args(), Results()
-    binary, sizes = command.ouzel(asked.profile), {name: both[asked.short] for name, both in SIZES.items()}
-    for name in asked.only or SCENARIOS:
-        with results.directory(f"moves-{name}", asked.keep) as directory:
-            settings = {"balance.enable": "false", "memory.bytes.max": "1GiB"}
-            with nodes.Cluster(binary, directory, 3 if name == "many" else 4, settings=settings) as cluster:
-                results.check(True, f"{name}: {SCENARIOS[name](cluster, sizes)}")
-    return results.end()
+@pytest.fixture
+def sizes(options):
+    return {name: both[options.long] for name, both in SIZES.items()}
+
+
+@pytest.fixture
+def cluster(testbed):
+    return testbed.cluster(4, settings=SETTINGS)
 
 
 def wait_for_moves(cluster, every_s):
-    if left := until(0, lambda: cluster.nodes[0].api("cluster/moves", 60)["count"], ENDED_WITHIN_S, every_s):
-        raise RuntimeError(f"{left} moves have not ended after {ENDED_WITHIN_S} s")
+    left = until(0, lambda: cluster.nodes[0].api("cluster/moves", 60)["count"], ENDED_WITHIN_S, every_s)
+    assert not left, f"{left} moves have not ended after {ENDED_WITHIN_S} s"
 
 
-def pause(cluster, sizes):
+def test_the_pause_of_a_producer_in_each_move(cluster, sizes):
+    """Measures the longest time without an acknowledgement, for a producer that retries at once."""
     cluster.run("topic", "create", TOPIC, "--partitions", 1)
     cluster.wait_until_whole()
     acked, ending, pauses = [], threading.Event(), []
@@ -60,7 +57,7 @@ def pause(cluster, sizes):
         pauses.append(1000 * max(later - earlier for earlier, later in itertools.pairwise(acked[first:])))
     ending.set()
     p50, p99 = statistics.median(pauses), statistics.quantiles(pauses, n=100, method="inclusive")[-1]
-    return f"{len(pauses)} moves with a new leader pause for {p50:.0f} ms at p50, and {p99:.0f} ms at p99"
+    print(f"{len(pauses)} moves with a new leader pause for {p50:.0f} ms at p50, and {p99:.0f} ms at p99")
 
 
 def await_more(acked, count):
@@ -82,8 +79,7 @@ def produce_until(cluster, ending, acked):
 
 def bench(cluster, topic, *words):
     report = json.loads(cluster.run("bench", "produce", "--topic", topic, "--json", *words))
-    if report["errors"]:
-        raise RuntimeError(f"a producer gets errors: {report['first_error']}")
+    assert not report["errors"], report["first_error"]
     return report
 
 
@@ -95,7 +91,7 @@ def fill(cluster, mib):
     cluster.start()
 
 
-def others(cluster, sizes):
+def test_the_p99_of_another_topic_while_the_cluster_balances(cluster, sizes):
     fill(cluster, sizes["mib"])
     cluster.run("topic", "create", "other", "--partitions", 3)
     with admin_wire.Client(cluster.bootstrap) as client:
@@ -111,10 +107,10 @@ def others(cluster, sizes):
         pairs.append((bench(cluster, "other", *load)["p99_us"], without))
         wait_for_moves(cluster, 0.2)
     ratio = statistics.median(during / without for during, without in pairs)
-    return f"p99 is {ratio:.2f} x that without moves; in microseconds: {pairs}"
+    print(f"p99 is {ratio:.2f} x that without moves; in microseconds: {pairs}")
 
 
-def drain(cluster, sizes):
+def test_the_rate_of_a_drain_beside_the_copy_of_a_file(cluster, sizes):
     fill(cluster, sizes["mib"])
     ratios, shares = [], []
     for _ in range(ROUNDS):
@@ -127,7 +123,7 @@ def drain(cluster, sizes):
         shares.append((sum(node.device_bytes()[1] for node in cluster.nodes) - before) / stored)
         cluster.order("drain", 4, "--cancel")
     ratio, rate = statistics.median_low(ratios)
-    return f"{statistics.median(shares):.2f} bytes written for each byte, at {ratio:.2f} x a copy of {rate:.0f} MB/s"
+    print(f"{statistics.median(shares):.2f} bytes written for each byte, at {ratio:.2f} x a copy of {rate:.0f} MB/s")
 
 
 def copy_s(directory, mib):
@@ -142,7 +138,8 @@ def copy_s(directory, mib):
     return seconds
 
 
-def many(cluster, sizes):
+def test_the_time_until_a_fourth_node_has_its_share_of_many_partitions(testbed, sizes):
+    cluster = testbed.cluster(3, settings=SETTINGS)
     count = sizes["partitions"] // TOPIC_COUNT
     topics = [f"{TOPIC}-{number}" for number in range(TOPIC_COUNT)]
     cluster.run("topic", "create", *topics, "--partitions", count)
@@ -151,19 +148,16 @@ def many(cluster, sizes):
         # Without a rate, the first connection would send all records.
         bench(cluster, topic, "--rate", count, "--seconds", 3, "--record-bytes", 100, "--batch-bytes", 100,
               "--batches-per-request", 10)
-        if empty := until(0, functools.partial(empty_count, cluster, topic)):
-            raise RuntimeError(f"{empty} partitions of {topic} have no record")
+        empty = until(0, functools.partial(empty_count, cluster, topic))
+        assert not empty, f"{empty} partitions of {topic} have no record"
     began = time.monotonic()
     cluster.add()
     cluster.start()
     cluster.order("balance", "--no-wait")
     wait_for_moves(cluster, 1)
     copies = [node["copies"] for node in cluster.nodes[0].api("cluster/moves")["nodes"]]
-    return f"{time.monotonic() - began:.0f} s after the start of the fourth node, the nodes have {copies} copies"
+    print(f"{time.monotonic() - began:.0f} s after the start of the fourth node, the nodes have {copies} copies")
 
 
 def empty_count(cluster, topic):
     return sum(one["end_offset"] == 0 for one in cluster.nodes[0].api(f"topics/{topic}", 60)["partitions"])
-
-
-SCENARIOS = {"pause": pause, "others": others, "drain": drain, "many": many}

@@ -95,6 +95,7 @@ class Provider(http.server.ThreadingHTTPServer):
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def publish(self, *keys):
+        self.keys = keys
         self.key_set = json.dumps({"keys": [key.public() for key in keys]}).encode()
 
     def settings(self):

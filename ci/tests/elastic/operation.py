@@ -2,43 +2,54 @@
 import contextlib
 import time
 
-from harness.results import some, until
-from suites.nemesis import load, probes, records, run
+from harness import nodes
+from harness.results import some, table, until
+from suites.nemesis import load, machines, page, probes, records, run
 from suites.nemesis.history import CHECKS, Fault
 
 # Time limit for the end of a node that is removed.
 ENDED_WITHIN_S = 30
 # The factor of a topic that names none.
 DEFAULT_FACTOR = -1
+# A small journal is created fast, and wraps under a light load.
+SETTINGS = {**machines.SETTINGS, "journal.bytes.max": "32MiB"}
 
 
 class Operation(run.Run):
-    """The steps that growth and upgrade share. A subclass has their order in `operate`."""
+    """The steps that growth and upgrade share."""
 
     has_defaults = True
     checks = {check: fact for check, fact in CHECKS.items() if check != "status"}
 
-    def __init__(self, cluster, installed, directory, seed, results):
-        super().__init__(cluster, installed, directory, seed)
-        self.results = results
+    def __init__(self, testbed, binary, count, seed):
+        cluster = nodes.Cluster(binary, testbed.directory, count, shards=testbed.options.shards or 2, settings=SETTINGS)
+        if count == 1:
+            cluster.nodes[0].stand_alone()
+        super().__init__(testbed.start(cluster), testbed.installed, testbed.directory, seed)
 
     def factor_of(self, topic):
         return DEFAULT_FACTOR
 
-    def play(self, *plan):
-        """Returns the outcome of the run."""
+    @contextlib.contextmanager
+    def under_load(self):
+        """Runs the clients during the block, and then checks their history."""
         with self.loaded():
             if not until(True, self.groups.are_balanced):
                 raise RuntimeError(f"the members of the groups do not share the partitions; see {self.groups.host.log}")
             calm_ns = time.monotonic_ns()
-            self.operate(*plan)
+            yield
+
         errors = [f"{member.name} at {event['t'] / 1e9 - self.began:.0f} s: {event['why']}"
                   for found in self.groups.members.values() for member in found for event in member.said("refused")
                   if event["t"] > calm_ns]
-        self.results.check(not errors, some(errors) or "no member of a group gets an error")
         self.judge_records()
         self.judge_files()
-        return self.outcome()
+        outcome = self.outcome()
+        print(table(page.fault_rows(outcome)))
+
+        violations = [f"{check}: {outcome.verdict(check)}" for check in outcome.checks if outcome.texts(check)]
+        assert not violations, "\n".join(violations)
+        assert not errors, some(errors)
 
     @contextlib.contextmanager
     def step(self, kind, ids, away=()):
@@ -59,7 +70,7 @@ class Operation(run.Run):
     def expect(self, fact, fault):
         """Checks that the function `fault` comes to return nothing, while no node ends."""
         found = self.outlast(lambda: self.cluster.expect_running() or fault())
-        self.results.check(not found, f"{fact}: {found}" if found else fact)
+        assert not found, f"{fact}: {found}"
 
     def expect_copies(self, count, topics):
         def fault():
@@ -93,7 +104,7 @@ class Operation(run.Run):
             self.cluster.order("remove", node.id)
             if not is_dead:
                 self.cluster.let_leave(node)
-                self.results.equal(f"node {node.id} ends with", until(0, node.process.poll, ENDED_WITHIN_S), 0)
+                assert until(0, node.process.poll, ENDED_WITHIN_S) == 0, f"node {node.id} ends with"
             self.expect(f"no node counts node {node.id} any more", self.cluster.strangers)
         # The probes and the streams would not notice a copy that has lost old records.
         self.note(records.bulk_faults(self.reader, self.records.ledgers[load.BULK]), time.monotonic())

@@ -1,15 +1,29 @@
-"""The steps of `ci/elastic --grow` and `--shrink`."""
+"""A cluster grows from one node to five, and balances itself. It shrinks to three, and replaces its first nodes."""
 import collections
 
+import pytest
+
 from harness.results import some
-from suites.elastic.operation import Operation
 from suites.nemesis import load
+from tests.elastic.operation import Operation
+
+pytestmark = [pytest.mark.full, pytest.mark.timed]
 
 # A topic that is written only at the start. It has enough partitions for an even share of its own.
 OLD, OLD_PARTITIONS, OLD_RECORDS = "old", 60, 600
 # The only topic with a named factor.
 SINGLE = load.BULK
 DEVIATION_MAX = 0.1
+
+
+def test_a_cluster_grows_and_shrinks_under_load(testbed, seed):
+    growth = Growth(testbed, testbed.binary, 1, seed)
+    with growth.under_load():
+        growth.grow(3)
+        first = list(growth.cluster.nodes)
+        growth.grow(5)
+        growth.shrink(3, first)
+        assert growth.reader.read_partitions(OLD) == growth.old
 
 
 class Growth(Operation):
@@ -25,16 +39,11 @@ class Growth(Operation):
             raise RuntimeError(f"{OLD} refuses records: {some(errors)}")
         self.old = self.reader.read_partitions(OLD)
 
-    def operate(self, sizes, last_size):
-        for size in sizes:
-            first = list(self.cluster.nodes)
-            self.join(size - len(first))
-            self.expect_copies(3, [topic for topic in self.all_topics() if topic != SINGLE])
-            self.expect_even()
-            self.expect_copies(1, [SINGLE])
-        if last_size:
-            self.shrink(last_size, first)
-        self.results.check(self.reader.read_partitions(OLD) == self.old, f"{OLD} has its {OLD_RECORDS} records")
+    def grow(self, size):
+        self.join(size - len(self.cluster.nodes))
+        self.expect_copies(3, [topic for topic in self.all_topics() if topic != SINGLE])
+        self.expect_even()
+        self.expect_copies(1, [SINGLE])
 
     def shrink(self, size, first):
         """Removes the oldest nodes, and replaces those of the `first` nodes that are left."""

@@ -51,9 +51,9 @@ class Billing:
         self.commit()
         self.begin(b"never committed")
 
-    def expect_working(self, results):
+    def expect_working(self):
         self.commit()
         client = kafka.Client(self.cluster.bootstrap)
         read = until(self.committed, lambda: client.read(TOPIC), WITHIN_S)
-        results.equal("the transactional id works, and its open transaction is aborted", read, self.committed)
-        results.equal("a group reads these records", client.read_as("auditors", TOPIC)[self.partition], self.committed)
+        assert read == self.committed, "the transactional id works, and its open transaction is aborted"
+        assert client.read_as("auditors", TOPIC)[self.partition] == self.committed, "a group reads these records"

@@ -28,12 +28,12 @@ class Topic:
         for record in sent:
             self.written[record["partition"]].append((None, record["value"]))
 
-    def expect_whole(self, results):
+    def expect_whole(self):
         """Checks the records, and again after a further write."""
-        for when in "", ", also after a write":
+        for when in "", " after a write":
             if when:
                 self.write()
             found = self.client().read_partitions(self.name)
             faults = [f"partition {index} has {len(found.get(index, []))} of {len(records)}"
                       for index, records in self.written.items() if found.get(index, []) != records]
-            results.check(not faults, some(faults) or f"{self.name} has exactly the expected records{when}")
+            assert not faults, f"{self.name}{when}: {some(faults)}"

@@ -7,10 +7,13 @@ import re
 import subprocess
 
 import confluent_kafka
+import pytest
 
 from harness import install, kafka
 from harness.results import until
-from suites.runbooks.records import PARTITIONS, Topic
+from tests.runbooks.records import PARTITIONS, Topic
+
+pytestmark = pytest.mark.full
 
 TOPIC, RECORD_BYTES = "orders", 1000
 # Without a rack, a node sends a third of the bytes.
@@ -18,28 +21,30 @@ NEAR_SHARE_MIN = 0.95
 SHARDS = 4
 
 
-def racks(cluster, results):
+def test_clients_read_in_their_rack_and_go_on_when_its_node_ends(cluster):
     for node in cluster.nodes:
         node.extra += ["--rack", f"zone-{node.id}"]
-    with cluster:
-        orders, near = Topic(cluster, TOPIC), cluster.nodes[-1]
-        orders.write(100, RECORD_BYTES)
-        cluster.order("verify")
-        count = sum(map(len, orders.written.values()))
-        for name, read in READERS.items():
-            before = [sent_bytes(node) for node in cluster.nodes]
-            results.equal(f"records that {name} reads", read(cluster, f"zone-{near.id}", count), count)
-            sent = [sent_bytes(node) - old for node, old in zip(cluster.nodes, before, strict=True)]
-            results.check(sent[-1] >= NEAR_SHARE_MIN * sum(sent) > 0, f"it reads in its rack; bytes by node: {sent}")
-            results.equal("records that it reads in a rack without a node", read(cluster, "elsewhere", count), count)
-        with concurrent.futures.ThreadPoolExecutor() as pool:
-            before, total = sent_bytes(near), count + 25 * PARTITIONS
-            reads = {name: pool.submit(read, cluster, f"zone-{near.id}", total) for name, read in READERS.items()}
-            until(True, lambda: sent_bytes(near) - before >= len(READERS) * NEAR_SHARE_MIN * sum(sent))
-            near.end()
-            orders.write()
-            for name, read in reads.items():
-                results.equal(f"records that {name} reads while the node of its rack ends", read.result(), total)
+    cluster.start()
+    orders, near = Topic(cluster, TOPIC), cluster.nodes[-1]
+    orders.write(100, RECORD_BYTES)
+    cluster.order("verify")
+    count = sum(map(len, orders.written.values()))
+
+    for name, read in READERS.items():
+        before = [sent_bytes(node) for node in cluster.nodes]
+        assert read(cluster, f"zone-{near.id}", count) == count, f"records that {name} reads"
+        sent = [sent_bytes(node) - old for node, old in zip(cluster.nodes, before, strict=True)]
+        assert sent[-1] >= NEAR_SHARE_MIN * sum(sent) > 0, f"it reads in its rack; bytes by node: {sent}"
+        assert read(cluster, "elsewhere", count) == count, "records that it reads in a rack without a node"
+
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        before, total = sent_bytes(near), count + 25 * PARTITIONS
+        reads = {name: pool.submit(read, cluster, f"zone-{near.id}", total) for name, read in READERS.items()}
+        until(True, lambda: sent_bytes(near) - before >= len(READERS) * NEAR_SHARE_MIN * sum(sent))
+        near.end()
+        orders.write()
+        for name, read in reads.items():
+            assert read.result() == total, f"records that {name} reads while the node of its rack ends"
 
 
 def sent_bytes(node):
@@ -78,7 +83,8 @@ def lines_of(*words):
 READERS = {"librdkafka": read_with_librdkafka, "Java": read_with_java, "the native client": read_natively}
 
 
-def returns(cluster, results):
+@pytest.mark.parametrize("cluster", [4], indirect=True)
+def test_partitions_that_leave_a_node_and_return_have_sound_files(cluster):
     def drain(node_id):
         cluster.order("drain", node_id)
         cluster.wait_for_preferred_leaders()
@@ -87,74 +93,79 @@ def returns(cluster, results):
         return not cluster.moving() and {row["shard"] for row in cluster.nodes[0].api(f"topics/{TOPIC}")["partitions"]}
     for node in cluster.nodes:
         node.shards = 1
-    with cluster:
-        cluster.run("cluster", "config", "balance.enable=false")
-        cluster.run("topic", "create", TOPIC, "--partitions", 12)
-        cluster.stop()
-        for node in cluster.nodes:
-            node.shards = 2
-        cluster.start()
-        drain(4)
-        # Large batches go straight into a segment, and the journal refers to it.
-        cluster.run("bench", "produce", "--topic", TOPIC, "--records", 48 * 512, "--batch-bytes", "512KiB")
-        cluster.run("cluster", "config", "balance.enable=true")
-        results.equal("shards with partitions", until({0, 1}, shards), {0, 1})
-        # The second stay has other files.
-        cluster.run("topic", "alter", TOPIC, "--config", "segment.bytes=1048576")
-        for staying, leaving in (4, 3), (3, 4):
-            cluster.order("drain", staying, "--cancel")
-            drain(leaving)
-        node = cluster.node(3)
-        node.end(is_clean=True)
-        done = subprocess.run([node.binary, "inspect", node.data, "--verify"], capture_output=True, text=True)
-        results.check(done.returncode == 0, done.stderr.strip() if done.returncode else "the files are sound")
+    cluster.start()
+    cluster.run("cluster", "config", "balance.enable=false")
+    cluster.run("topic", "create", TOPIC, "--partitions", 12)
+    cluster.stop()
+    for node in cluster.nodes:
+        node.shards = 2
+    cluster.start()
+    drain(4)
+    # Large batches go straight into a segment, and the journal refers to it.
+    cluster.run("bench", "produce", "--topic", TOPIC, "--records", 48 * 512, "--batch-bytes", "512KiB")
+    cluster.run("cluster", "config", "balance.enable=true")
+    assert until({0, 1}, shards) == {0, 1}, "shards with partitions"
+
+    # The second stay has other files.
+    cluster.run("topic", "alter", TOPIC, "--config", "segment.bytes=1048576")
+    for staying, leaving in (4, 3), (3, 4):
+        cluster.order("drain", staying, "--cancel")
+        drain(leaving)
+
+    node = cluster.node(3)
+    node.end(is_clean=True)
+    done = subprocess.run([node.binary, "inspect", node.data, "--verify"], capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
 
 
-def arrival(cluster, results):
+@pytest.mark.parametrize("cluster", [4], indirect=True)
+def test_a_node_copies_the_lost_segments_of_a_move_again(cluster):
     node = cluster.node(4)
 
     def copied():
         return glob.glob(os.path.join(node.data, "partitions", "*", "*.segment"))
-    with cluster:
-        cluster.run("cluster", "config", "balance.enable=false")
-        cluster.order("drain", node.id)
-        orders = Topic(cluster, TOPIC)
-        orders.write(2000, RECORD_BYTES)
-        cluster.order("drain", node.id, "--cancel")
-        cluster.run("cluster", "config", "balance.bytes.per.second=1048576")
-        cluster.order("balance", "--no-wait")
-        until(True, lambda: bool(copied()), every_s=0.01)
-        node.end(is_clean=True)
-        results.check(copied(), "a node stops during a copy, and loses the segments of it")
-        for path in copied():
-            os.remove(path)
-        cluster.nodes[0].run("cluster", "config", "balance.bytes.per.second=104857600")
-        cluster.start()
-        results.equal("moves that have not ended", until(None, lambda: cluster.moving() or None), None)
-        orders.expect_whole(results)
-        cluster.order("verify")
+    cluster.start()
+    cluster.run("cluster", "config", "balance.enable=false")
+    cluster.order("drain", node.id)
+    orders = Topic(cluster, TOPIC)
+    orders.write(2000, RECORD_BYTES)
+    cluster.order("drain", node.id, "--cancel")
+    cluster.run("cluster", "config", "balance.bytes.per.second=1048576")
+    cluster.order("balance", "--no-wait")
+    until(True, lambda: bool(copied()), every_s=0.01)
+    node.end(is_clean=True)
+    assert copied(), "a node stops during a copy, and loses the segments of it"
+
+    for path in copied():
+        os.remove(path)
+    cluster.nodes[0].run("cluster", "config", "balance.bytes.per.second=104857600")
+    cluster.start()
+    assert until(None, lambda: cluster.moving() or None) is None, "moves that have not ended"
+    orders.expect_whole()
+    cluster.order("verify")
 
 
-def cores(cluster, results):
+def test_an_old_topic_spreads_over_added_shards(cluster):
     for node in cluster.nodes:
         node.shards = 1
-    with cluster:
-        orders = Topic(cluster, TOPIC)
-        for node in cluster.nodes:
-            node.end(is_clean=True)
-            node.shards = SHARDS
-            cluster.start()
-            orders.write()
-
-        def spread():
-            orders.write(1)
-            rows = cluster.nodes[0].api(f"topics/{TOPIC}")["partitions"]
-            return not cluster.moving() and sorted(collections.Counter(row["shard"] for row in rows).values())
-        even = [PARTITIONS // SHARDS] * SHARDS
-        results.equal("partitions by shard, without a command", until(even, spread), even)
-        orders.expect_whole(results)
-        for node in cluster.nodes:
-            node.end()
+    cluster.start()
+    orders = Topic(cluster, TOPIC)
+    for node in cluster.nodes:
+        node.end(is_clean=True)
+        node.shards = SHARDS
         cluster.start()
-        orders.expect_whole(results)
-        cluster.order("verify")
+        orders.write()
+
+    def spread():
+        orders.write(1)
+        rows = cluster.nodes[0].api(f"topics/{TOPIC}")["partitions"]
+        return not cluster.moving() and sorted(collections.Counter(row["shard"] for row in rows).values())
+
+    even = [PARTITIONS // SHARDS] * SHARDS
+    assert until(even, spread) == even, "partitions by shard, without a command"
+    orders.expect_whole()
+    for node in cluster.nodes:
+        node.end()
+    cluster.start()
+    orders.expect_whole()
+    cluster.order("verify")

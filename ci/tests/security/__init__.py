@@ -1,1 +1,1 @@
-"""Checks of secured clusters. The program ci/security has more scenarios."""
+"""Checks of TLS, authentication, ACLs and quotas, with real brokers and clients."""

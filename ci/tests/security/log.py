@@ -13,9 +13,10 @@ def lines_with(path, words, start=0):
     return lines()
 
 
-def check_explained(results, node, title, attempt, *words):
+def check_explained(node, title, attempt, *words):
     """Checks that `attempt()` is refused, which it reports with a true result, and that one line has these words."""
     start = len(node.logged())
-    is_refused = bool(attempt())
-    count = len(lines_with(node.log, ['"result":"failed"', *words], start))
-    results.equal(f"{title} is refused, and one line of the log says `{words[0]}`", (is_refused, count), (True, 1))
+    assert attempt(), f"{title} is accepted"
+
+    lines = lines_with(node.log, ['"result":"failed"', *words], start)
+    assert len(lines) == 1, f"{title}: the lines with {words} are {lines}"

@@ -6,10 +6,9 @@ import re
 
 from harness import command, install
 from harness.connections import Kafka
-from harness.results import some
-from harness.security.stage import ADMIN, basic, password_of
-from suites.security import users
-from suites.security.cases import GROUP, PREFIX, PRIVATE, PUBLIC, RECORD, TOPIC
+from harness.security.stage import basic, password_of
+from tests.security import users
+from tests.security.cases import GROUP, PUBLIC, TOPIC
 
 SOURCE = os.path.join(command.ROOT, "broker", "admin", "src", "routes.rs")
 HEADERS = {"Content-Type": "application/json", "X-Ouzel-Console": "1"}
@@ -54,25 +53,9 @@ OPEN = {("DELETE", "/session")}
 NAMING_ALL = {"/metrics", "/history", "/acls"}
 
 
-def check(results, node):
-    offered = set(re.findall(r'\.add\((\w+), "(/[^"]*)"', install.contents(SOURCE)))
-    results.equal("each route of the admin port has a case", sorted((offered - OPEN) ^ {route[:2] for route in ROUTES}), [])
-    for route in ROUTES:
-        faults = list(faults_of(node, route))
-        results.check(not faults, f"HTTP {route.method} {route.path} needs {route.needs or 'a login'}{': ' * bool(faults)}{some(faults)}")
-    results.equal("/health and /ready need neither TLS nor a login", [status_without_tls(node, path) for path in ("/health", "/ready")], [200, 200])
-    results.check(status_without_tls(node, "/api/v1/topics", basic(ADMIN, node.stage.admin_password)) >= 400, "a password without TLS is refused")
-    reads = [route for route in ROUTES if route.method == "GET" and route.path not in NAMING_ALL]
-    rows = [("Describe Group", [TOPIC]), ("Describe Topic", [GROUP, RECORD.decode(), "retention.ms"]), ("Describe Cluster", [TOPIC, GROUP]),
-            ("Describe TransactionalId", [TOPIC, GROUP])]
-    for needs, hidden in rows:
-        responses = {route.path: send(node, route, users.exact(needs).name) for route in reads}
-        results.equal(f"HTTP omits everything else for a user with only {needs}",
-                      [(path, word) for path, (status, body) in responses.items() for word in [*hidden, PRIVATE] if status == 200 and word in body], [])
-    listed = [name in send(node, Route("GET", path, needs), users.exact(needs).name)[1]
-              for path, needs, name in [("/topics", "Describe Topic", TOPIC), ("/groups", "Describe Group", GROUP),
-                                        ("/transactions", "Describe TransactionalId", PREFIX)]]
-    results.equal("HTTP lists the topics, groups and transactions that a user may see", listed, [True] * 3)
+def offered():
+    """Returns the method and the path of each route of the admin port."""
+    return set(re.findall(r'\.add\((\w+), "(/[^"]*)"', install.contents(SOURCE)))
 
 
 def faults_of(node, route):

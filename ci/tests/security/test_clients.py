@@ -2,11 +2,14 @@
 import dataclasses
 import json
 
+import pytest
+
 from harness import hosts, logins
-from harness.results import table
 from harness.security.authority import AUDIENCE, ISSUER, Authority, SigningKey
 from harness.security.stage import password_of
-from suites.security import log
+from tests.security import log
+
+pytestmark = pytest.mark.full
 
 WRITER, READER, TOPIC_PREFIX, GROUP_PREFIX = "writer", "reader", "topic-", "group-"
 CERTIFICATE, NATIVE = "certificate", "ouzel"
@@ -17,8 +20,23 @@ LACKING = {("kafka-go", logins.BEARER), ("kcat", logins.BEARER)}
 WITHIN_S = 60
 
 
-def run(results, stage):
-    authority, key = Authority(stage, "clients"), SigningKey(stage, "provider")
+@pytest.fixture(scope="module")
+def stage(module_stage):
+    return module_stage
+
+
+@pytest.fixture(scope="module")
+def authority(stage):
+    return Authority(stage, "clients")
+
+
+@pytest.fixture(scope="module")
+def key(stage):
+    return SigningKey(stage, "provider")
+
+
+@pytest.fixture(scope="module")
+def node(stage, authority, key):
     node = stage.node(settings={
         "tls.client.ca.file": authority.file, "ssl.principal.mapping.rules": "RULE:^CN=(.*)$/$1/",
         "sasl.oauthbearer.jwks.endpoint.url": f"file://{stage.write('keys.json', json.dumps({'keys': [key.public()]}))}",
@@ -28,16 +46,27 @@ def run(results, stage):
         stage.create_user(node, user)
     node.run("acl", "add", "--user", WRITER, "--preset", "producer", "--topic-prefix", TOPIC_PREFIX)
     node.run("acl", "add", "--user", READER, "--preset", "consumer", "--topic-prefix", TOPIC_PREFIX, "--group-prefix", GROUP_PREFIX)
-    found = {mechanism: [login_of(stage, authority, key, user, mechanism) for user in (WRITER, READER)] for mechanism in MECHANISMS}
-    rows = [["client", *MECHANISMS]]
-    for name in [*LIBRARIES, NATIVE]:
-        client = CommandLine(stage, node) if name == NATIVE else Library(stage, node, name)
-        rows.append([name, *(round_trip(results, node, name, client, mechanism, *found[mechanism]) for mechanism in MECHANISMS)])
-        check_wrong_password(results, node, name, client, found[logins.SCRAM_256][0])
-        client.end()
-        # The failures of this library must not delay the logins of the next one.
-        node.run("user", "password", WRITER, "--new-password-file", stage.write("password", password_of(WRITER)))
-    print(table(rows))
+    return node
+
+
+@pytest.fixture
+def client(stage, node, name):
+    client = CommandLine(stage, node) if name == NATIVE else Library(stage, node, name)
+    yield client
+
+    client.end()
+    # The failures of this library must not delay the logins of the next one.
+    node.run("user", "password", WRITER, "--new-password-file", stage.write("password", password_of(WRITER)))
+
+
+@pytest.mark.parametrize("name", [*LIBRARIES, NATIVE])
+def test_a_client_authenticates_with_each_mechanism_and_reports_a_wrong_password(stage, authority, key, node, client, name):
+    for mechanism in MECHANISMS:
+        if (name, mechanism) not in LACKING:
+            writer, reader = (login_of(stage, authority, key, user, mechanism) for user in (WRITER, READER))
+            check_round_trip(node, name, client, mechanism, writer, reader)
+
+    check_wrong_password(node, name, client, login_of(stage, authority, key, WRITER, logins.SCRAM_256))
 
 
 def login_of(stage, authority, key, user, mechanism):
@@ -49,23 +78,20 @@ def login_of(stage, authority, key, user, mechanism):
     return logins.Login(stage.authority_file, user, password_of(user), mechanism)
 
 
-def round_trip(results, node, name, client, mechanism, writer, reader):
-    """Produces a record, and reads it in a group. Returns the cell of the table."""
-    if (name, mechanism) in LACKING:
-        return "–"
+def check_round_trip(node, name, client, mechanism, writer, reader):
+    """Produces a record, and reads it in a group."""
     topic, value = f"{TOPIC_PREFIX}{name}-{mechanism}", f"from {name} with {mechanism}"
     node.run("topic", "create", topic, "--partitions", 1)
-    response = client.send_as(writer, topic, value)
-    if "ok" in response:
-        response = client.read_as(reader, topic, f"{GROUP_PREFIX}{name}-{mechanism}")
-    return "yes" if results.equal(f"{name} produces and consumes with {mechanism}", response, {"ok": value}) else "fails"
+
+    assert "ok" in client.send_as(writer, topic, value), mechanism
+    assert client.read_as(reader, topic, f"{GROUP_PREFIX}{name}-{mechanism}") == {"ok": value}
 
 
-def check_wrong_password(results, node, name, client, login):
+def check_wrong_password(node, name, client, login):
     logged, topic = len(node.logged()), f"{TOPIC_PREFIX}{name}-{login.mechanism}"
     response = client.send_as(dataclasses.replace(login, password="a-wrong-password"), topic, "never stored")
-    results.check("error" in response and client.explains(response["error"]["text"]), f"{name} fails with a wrong password, and says so")
-    results.check(log.lines_with(node.log, ['"event":"login"', '"result":"failed"'], logged), "the audit log has that login")
+    assert "error" in response and client.explains(response["error"]["text"]), f"{name} fails with a wrong password, and says so"
+    assert log.lines_with(node.log, ['"event":"login"', '"result":"failed"'], logged), "the audit log has that login"
 
 
 class Library:

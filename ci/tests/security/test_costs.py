@@ -1,6 +1,6 @@
 """Measures the costs of security, and prints them. It judges no speed: that needs a release build on a quiet machine.
 
-The modes take turns, and each figure is the median of the rounds.
+The modes take turns, and each figure is the median of the rounds. Run it with `--long -s`.
 """
 import collections
 import contextlib
@@ -12,10 +12,14 @@ import statistics
 import time
 
 import confluent_kafka
+import pytest
 
 from harness import brokers, hosts, kafka, logins, wire
+from harness.options import only_if
 from harness.results import table
 from harness.security.stage import TOKEN_USER
+
+pytestmark = [only_if(lambda options: options.long), pytest.mark.timed]
 
 USER, TOPIC_PREFIX = "measured", "costs-"
 CPU_ROUNDS, RECORDS, RECORD_BYTES = 11, 16_384, 16_384
@@ -27,12 +31,7 @@ OPEN, PLAIN, SCRAM, TLS = "no token", "token, plain", "ACLs and SCRAM", "ACLs, S
 CALM = "none"
 
 
-def run(results, stage):
-    measure_cpu(results, stage)
-    measure_latency(results, stage)
-
-
-def measure_cpu(results, stage):
+def test_the_cpu_time_of_acls_scram_and_tls(stage):
     # Only a permissive node accepts a login without TLS.
     plain, node = stage.started(brokers.Ouzel(stage.binary, stage.path("open")), True), stage.node("permissive", settings={"security.mode": "permissive"})
     add_user(stage, node)
@@ -49,9 +48,7 @@ def measure_cpu(results, stage):
     cipher_s = openssl_s_per_gb()
     added = [f"{(tls - scram) / cipher_s:.1f} x" for tls, scram in zip(medians[TLS], medians[SCRAM])]
     print(f"`openssl speed -evp aes-128-gcm` takes {cipher_s:.3f} s per GB; TLS adds {added[0]} that to produce, and {added[1]} to consume")
-    results.equal("each mode has moved all its records", [len(found[name]) for name in modes], [CPU_ROUNDS + 1] * len(modes))
-    plain.kill()
-    node.kill()
+    assert [len(found[name]) for name in modes] == [CPU_ROUNDS + 1] * len(modes), "each mode has moved all its records"
 
 
 def add_user(stage, node):
@@ -100,7 +97,7 @@ def openssl_s_per_gb():
     return 1e9 / float(re.search(r"^\+F:.*:([\d.]+)$", printed, re.MULTILINE)[1])
 
 
-def measure_latency(results, stage):
+def test_the_latency_during_failed_logins(stage):
     node, other, topic = stage.node("enforcing"), stage.node("other"), f"{TOPIC_PREFIX}latency"
     for one in (node, other):
         add_user(stage, one)
@@ -127,7 +124,7 @@ def measure_latency(results, stage):
     p99 = {name: statistics.median(values) for name, values in p99s.items()}
     rows = [[name, f"{statistics.median(rates[name]):.0f}", f"{value:.2f} ms, {value / p99[CALM]:.2f} x"] for name, value in p99.items()]
     print(table([["failed logins", "per second", "p99 of another client's produce"], *rows]))
-    results.check(all(min(rates[name]) > 0 for name in floods if name != CALM), "logins have failed during each of these rounds")
+    assert all(min(rates[name]) > 0 for name in floods if name != CALM), "logins have failed during each of these rounds"
 
 
 def p99_ms(client, topic):

@@ -2,19 +2,24 @@
 
 The scenario runs in network and mount namespaces of its own. Each host has another network namespace and a directory.
 """
+import concurrent.futures
+import ctypes
 import json
 import os
 import secrets
 import shutil
 import subprocess
-import sys
 
-from harness import command, kafka, logins, wire
+import pytest
+
+from harness import command, kafka, logins, verdict, wire
 from harness.program import Program
-from harness.results import Results, Steps, until
+from harness.results import until
 from harness.security.load import Load
 from suites.nemesis import UNSHARE, machines, network
-from suites.security.capture import Capture
+from tests.security.capture import Capture
+
+pytestmark = pytest.mark.full
 
 CREATE_TOKEN = "ouzel token create > token"
 SERVE = "ouzel serve --advertise {name} --node-id {id} --join a.lan,b.lan,c.lan"
@@ -26,33 +31,35 @@ BOOTSTRAP = f"a.lan:{machines.KAFKA_PORT}"
 LISTENERS = {"Kafka": range(9092, 9093), "admin": range(9191, 9192), "native": range(9192, 9492), "peer": range(9492, 9792)}
 TOPIC, USER = "topic-of-secrets", "shop"
 WITHIN_S = 60
+CLONE_NEWNS, CLONE_NEWNET = 0x20000, 0x40000000
 
 
-def run(results, stage):
-    if not command.prepared("install_programs", "ip:iproute2", "setpriv:util-linux"):
-        return results.fail("the scenario needs iproute2 and util-linux")
+def test_three_hosts_show_no_secret_refuse_strangers_and_rotate_their_token(testbed):
+    assert command.prepared("install_programs", "ip:iproute2", "setpriv:util-linux")
     if subprocess.run([*UNSHARE, "true"]).returncode:
-        return results.excuse("this needs network and mount namespaces")
-    inner = Steps()
-    inner.suite("in namespaces", *UNSHARE, "setpriv", "--pdeathsig", "KILL", sys.executable, "-m", "suites", __name__, stage.binary, stage.directory)
-    results.add(inner.passed, inner.failed, inner.skipped)
+        verdict.excuse("this needs network and mount namespaces")
+
+    # Namespaces belong to a thread, so the later tests stay outside them.
+    with concurrent.futures.ThreadPoolExecutor(1) as thread:
+        thread.submit(check_hosts, testbed.binary, testbed.directory).result()
 
 
-def main():
-    binary, directory = sys.argv[1:3]
-    results, hosts = Results(), prepare(binary, directory)
+def check_hosts(binary, directory):
+    assert ctypes.CDLL(None).unshare(CLONE_NEWNS | CLONE_NEWNET) == 0
+    network.run("mount", "--make-rprivate", "/")
+
+    hosts = prepare(binary, directory)
     *members, stranger = hosts
     try:
-        check_control(results, members)
+        check_control(members)
         with Capture() as capture:
-            hidden = check_quick_start(results, members)
-            check_strangers(results, members, stranger)
-        check_capture(results, capture, hidden)
-        check_rotation(results, members)
+            hidden = check_quick_start(members)
+            check_strangers(members, stranger)
+        check_capture(capture, hidden)
+        check_rotation(members)
     finally:
         for host in hosts:
             host.node.kill()
-    return results.end()
 
 
 def prepare(binary, directory):
@@ -140,27 +147,29 @@ def listeners_with(capture, wanted=b""):
     return [name for name, own in LISTENERS.items() if ports.intersection(own)]
 
 
-def check_control(results, hosts):
+def check_control(hosts):
     """Shows that the capture would find a record if it were sent in the clear."""
     record = f"plain-record-{secrets.token_hex(8)}"
     with Capture() as capture:
         start(hosts, "--insecure")
-        results.check(passes_through_kcat(record, "-b", BOOTSTRAP), "control: kcat uses a cluster with --insecure")
+        assert passes_through_kcat(record, "-b", BOOTSTRAP), "control: kcat uses a cluster with --insecure"
         hosts[0].run(f"ouzel consume {TOPIC} -e --bootstrap b.lan:{machines.NATIVE_PORT}")
         hosts[1].run(f"ouzel consume {TOPIC} -e --bootstrap a.lan:{machines.NATIVE_PORT}")
-    results.equal("control: the capture finds its record", listeners_with(capture, record.encode()), ["Kafka", "native", "peer"])
+    assert listeners_with(capture, record.encode()) == ["Kafka", "native", "peer"], "control: the capture finds its record"
+
     for host in hosts:
         host.wipe()
 
 
-def check_quick_start(results, hosts):
+def check_quick_start(hosts):
     """Returns name -> bytes that must not appear on the network."""
     first, record, password = hosts[0], f"secret-record-{secrets.token_hex(8)}", secrets.token_hex(12)
     first.run(CREATE_TOKEN)
     copy_token(hosts)
     start(hosts, WITH_TOKEN)
     exported = logins.write_secret(os.path.abspath("client.conf"), first.run(EXPORT))
-    results.check(passes_through_kcat(record, "-F", exported), "after the three lines, kcat produces and consumes with the exported settings")
+    assert passes_through_kcat(record, "-F", exported), "after the three lines, kcat produces and consumes with the exported settings"
+
     logins.write_secret(first.path("password"), password)
     first.run(f"ouzel user create {USER} --new-password-file password")
     first.run(f"ouzel acl add --user {USER} --preset producer --topic {TOPIC}")
@@ -168,10 +177,11 @@ def check_quick_start(results, hosts):
     # PLAIN and HTTP send the password itself.
     settings = logins.Login(admin.authority, admin.user, admin.password, logins.PLAIN).librdkafka()
     words = [word for name, value in settings.items() for word in ("-X", f"{name}={value}")]
-    results.check(passes_through_kcat(f"{record}-2", "-b", BOOTSTRAP, *words), "kcat does the same with PLAIN")
+    assert passes_through_kcat(f"{record}-2", "-b", BOOTSTRAP, *words), "kcat does the same with PLAIN"
+
     for host, other in zip(hosts, hosts[1:]):
         read = host.run(f"ouzel consume {TOPIC} -e --bootstrap {other.name}:{machines.NATIVE_PORT} {WITH_TOKEN}")
-        results.check(record in read.splitlines(), f"`ouzel consume` on {host.name} reads the record with the token")
+        assert record in read.splitlines(), f"`ouzel consume` on {host.name} reads the record with the token"
     first.run(f"ouzel cluster status --admin b.lan:{machines.ADMIN_PORT} {WITH_TOKEN}")
     [token] = logins.tokens_of(first.path("token"))
     texts = {"record": record, "name of the topic": TOPIC, "password of a user": password, "password of admin": admin.password,
@@ -179,29 +189,31 @@ def check_quick_start(results, hosts):
     return {name: text.encode() for name, text in texts.items()} | {"bytes of the token": logins.token_bytes(token)}
 
 
-def check_strangers(results, members, stranger):
+def check_strangers(members, stranger):
     refused = stranger.attempt(SERVE.format(name=stranger.name, id=stranger.id))
-    results.check(refused.returncode and "--token-file" in refused.stderr and "--insecure" in refused.stderr,
-                  "a node with neither a token nor --insecure refuses to start, and names both")
+    assert refused.returncode and "--token-file" in refused.stderr and "--insecure" in refused.stderr, \
+        "a node with neither a token nor --insecure refuses to start, and names both"
+
     stranger.run(CREATE_TOKEN)
     for name, flags, remedy in (("without a token", "--insecure", "give this node --token-file"),
                                 ("with another token", WITH_TOKEN, "the same token")):
         stranger.serve(flags)
-        results.check(stranger.says(remedy), f"a node {name} says why it cannot join")
+        assert stranger.says(remedy), f"a node {name} says why it cannot join"
         with wire.Client(BOOTSTRAP) as client:
             client.secure(NAMES[0], logins.admin_of("ouzel", members[0].path("token")))
             reader = client.ask(wire.request(wire.METADATA, 1, wire.array([])))
-            results.equal("the cluster still has three nodes", len(reader.elements()), len(members))
+            assert len(reader.elements()) == len(members), "the cluster still has three nodes"
         stranger.wipe()
 
 
-def check_capture(results, capture, hidden):
-    results.equal("the capture has lost no packet, and has those of all listeners", (capture.dropped, listeners_with(capture)), (0, list(LISTENERS)))
+def check_capture(capture, hidden):
+    assert (capture.dropped, listeners_with(capture)) == (0, list(LISTENERS)), "the capture has lost no packet, and has those of all listeners"
+
     for name, wanted in hidden.items():
-        results.equal(f"no connection has carried the {name}", capture.ports_with(wanted), set())
+        assert capture.ports_with(wanted) == set(), f"no connection has carried the {name}"
 
 
-def check_rotation(results, hosts):
+def check_rotation(hosts):
     first = hosts[0]
     shutil.copy(first.path("token"), first.path("old-token"))
     old = logins.admin_of("ouzel", first.path("old-token"))
@@ -209,37 +221,39 @@ def check_rotation(results, hosts):
     both = logins.write_secret(first.path("both.pem"), first.run("ouzel token authority token"))
     user = logins.Login(both, USER, logins.text_of(first.path("password")))
     with Load("rotation", TOPIC, {"bootstrap.servers": ",".join(NAMES[:len(hosts)]), **user.librdkafka()}) as load:
-        results.check(load.goes_on(), "a client with both authorities produces while one node has two tokens")
-        spread_token(results, hosts, 2)
-        results.check(load.goes_on(), "the client goes on")
+        assert load.goes_on(), "a client with both authorities produces while one node has two tokens"
+        spread_token(hosts, 2)
+        assert load.goes_on(), "the client goes on"
         first.run("ouzel token rotate token --finish")
-        results.check(load.goes_on(), "the client goes on while one node has only the new token")
-        spread_token(results, hosts, 1)
+        assert load.goes_on(), "the client goes on while one node has only the new token"
+        spread_token(hosts, 1)
         hosts[-1].node.stop()
         start(hosts[-1:], WITH_TOKEN)
-        results.check(load.goes_on(), "the client goes on after a node has joined again with only the new token")
+        assert load.goes_on(), "the client goes on after a node has joined again with only the new token"
         first.run("ouzel security replace-ca token --wait 6")
         copy_token(hosts)
         has_old_ca = until(False, lambda: json.loads(first.run("ouzel security status --json"))["has_old_ca"], WITHIN_S)
-        results.check(not has_old_ca and load.goes_on(), "the client goes on with the new CA")
+        assert not has_old_ca and load.goes_on(), "the client goes on with the new CA"
     reader = kafka.Client(BOOTSTRAP, login=logins.admin_of("ouzel", first.path("token")).librdkafka())
-    results.equal("each record is acknowledged, and stored once", load.faults(reader), [])
+    assert load.faults(reader) == [], "each record is acknowledged, and stored once"
+
     refused = first.attempt(f"ouzel topic list --bootstrap {BOOTSTRAP} --token-file old-token")
-    results.check(refused.returncode, f"the old token fails: {refused.stderr.strip()[:200]}")
-    results.check(not logs_in(logins.Login(both, old.user, old.password)), "the old password of admin fails")
+    assert refused.returncode, f"the old token fails: {refused.stderr.strip()[:200]}"
+    assert not logs_in(logins.Login(both, old.user, old.password)), "the old password of admin fails"
+
     hosts[-1].node.stop()
     shutil.copy(first.path("old-token"), hosts[-1].path("token"))
     hosts[-1].serve(WITH_TOKEN)
-    results.check(hosts[-1].says("the same token"), "a member with the old token gets no link, and says why")
+    assert hosts[-1].says("the same token"), "a member with the old token gets no link, and says why"
 
 
-def spread_token(results, hosts, count):
+def spread_token(hosts, count):
     """Copies the token file of the first host, and waits until each node has read it."""
     def counts():
         shown = json.loads(hosts[0].attempt("ouzel security status --json").stdout or "{}")
         return [len(node["tokens"]) for node in shown.get("nodes", [])]
     copy_token(hosts)
-    results.equal(f"each node has {count} token(s), without a restart", until([count] * len(hosts), counts, WITHIN_S), [count] * len(hosts))
+    assert until([count] * len(hosts), counts, WITHIN_S) == [count] * len(hosts), f"each node has {count} token(s), without a restart"
 
 
 def logs_in(login):

@@ -3,17 +3,22 @@ no secret: they stand in every batch. Each such request must fail, and must leav
 """
 import time
 
+import pytest
+
 from harness import connections, wire
 from harness.connections import Native, acl, log_in
 from harness.nodes import nodes_of
 from harness.security.stage import ADMIN
 from harness.transactions import client, errors, records
 from harness.transactions.producer import PROTOCOLS, Producer
-from suites.security.permissions import REVOKED_WITHIN_S, TRANSACTION_DENIED
+
+pytestmark = [pytest.mark.full, pytest.mark.timed]
 
 GROUP, OWNER, IMPOSTOR, OPERATOR = "shared", "owner", "impostor", "operator"
 # With this many partitions, a cluster has leaders on the coordinator's node and on others.
 PARTITIONS = range(3)
+TRANSACTION_DENIED = 53
+GRANTED_WITHIN_S = 1
 
 
 class Client(client.Client):
@@ -34,14 +39,18 @@ class Client(client.Client):
             return connection.produce_natively(self.topic_ids[topic], partition, batch)
 
 
-def run(results, stage):
-    for title, start in [("one node", lambda: stage.node(shards=2)), ("three nodes", stage.cluster)]:
-        broker = start()
-        admin = Client(broker, ADMIN)
-        grant(admin.at(admin.any_node()))
-        for protocol in PROTOCOLS:
-            check(results, f"{title}, protocol {protocol}", broker, admin, protocol)
-        broker.kill()
+@pytest.fixture(scope="module", params=["node", "cluster"])
+def broker(request, module_stage):
+    broker = module_stage.node(shards=2) if request.param == "node" else module_stage.cluster()
+    yield broker
+    broker.kill()
+
+
+@pytest.fixture(scope="module")
+def admin(broker):
+    admin = Client(broker, ADMIN)
+    grant(admin.at(admin.any_node()))
+    return admin
 
 
 def grant(admin):
@@ -50,10 +59,11 @@ def grant(admin):
         admin.grant(acl(user, "All", "Topic", "*"), acl(user, "All", "Group", GROUP),
                     acl(user, "Write", "TransactionalId", user, connections.PREFIXED))
     admin.grant(acl(OPERATOR, "ClusterAction", "Cluster"))
-    time.sleep(REVOKED_WITHIN_S)
+    time.sleep(GRANTED_WITHIN_S)
 
 
-def check(results, title, broker, admin, protocol):
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+def test_nobody_uses_the_producer_id_of_another_user(broker, admin, protocol):
     topic = admin.create(len(PARTITIONS))
     owner, impostor = [
         Producer(Client(broker, user), protocol, client.fresh(user)).init() for user in (OWNER, IMPOSTOR)
@@ -62,7 +72,7 @@ def check(results, title, broker, admin, protocol):
 
     def expect_refusals(moment):
         forged = owner.but(client=impostor.client, name=impostor.name)
-        results.equal(f"{title}: {moment}, no forged request passes", accepted(forged, topic), [])
+        assert accepted(forged, topic) == [], f"{moment}, no forged request passes"
         named = forged.but(name=owner.name)
         # FindCoordinator would deny the impostor this address.
         impostor.client.routes[client.OF_TRANSACTION, owner.name] = owner.client.coordinator(owner.name)()
@@ -72,27 +82,29 @@ def check(results, title, broker, admin, protocol):
             named.try_end(True),
             named.try_init()[0],
         ]
-        results.equal(f"{title}: {moment}, the owner's transactional id is denied", found, [TRANSACTION_DENIED] * 4)
+        assert found == [TRANSACTION_DENIED] * 4, f"{moment}, the owner's transactional id is denied"
+
     expect_refusals("before a transaction")
+
     owner.add(*((topic, partition) for partition in PARTITIONS))
     owner.try_add_group(GROUP)
     expect_refusals("after the additions")
+
     owner.send_to_all(topic, PARTITIONS, "first")
     owner.send_offset(GROUP, topic, 1)
     expect_refusals("after the first batches")
+
     batch = records.build_native("native", (*owner.identity, 1))
-    results.equal(
-        f"{title}: the owner's native batch passes", owner.client.produce_natively(topic, 0, batch), errors.NONE
-    )
+    assert owner.client.produce_natively(topic, 0, batch) == errors.NONE, "the owner's native batch passes"
+
     owner.commit()
     found = [admin.values(topic, partition, isolation=client.UNCOMMITTED) for partition in PARTITIONS]
-    results.equal(
-        f"{title}: the topic has only the owner's records", found, [["first", "native"], ["first"], ["first"]]
-    )
-    results.equal(f"{title}: the group has the owner's offset", admin.stable_offset(GROUP, topic), 1)
+    assert found == [["first", "native"], ["first"], ["first"]], "the topic has only the owner's records"
+    assert admin.stable_offset(GROUP, topic) == 1, "the group has the owner's offset"
+
     owner.send(topic, "lost", partition=1)
     error = owner.but(client=Client(broker, OPERATOR)).try_marker(topic, route=admin.any_node)
-    results.equal(f"{title}: ClusterAction allows an abort", (error, admin.settled(topic, 1)), (errors.NONE, ["first"]))
+    assert (error, admin.settled(topic, 1)) == (errors.NONE, ["first"]), "ClusterAction allows an abort"
 
 
 def accepted(forged, topic):

@@ -1,17 +1,21 @@
 """The life of a secure cluster: it grows, shrinks, loses a disk, and is recovered from one node. Its users and ACLs last."""
 import shutil
 
+import pytest
+
 from harness import kafka
 from harness.connections import log_in, refusal
 from harness.results import until
 from harness.security.load import Load
 from harness.security.stage import output_of
 
+pytestmark = pytest.mark.full
+
 TOPIC, USER, FORMER_USER = "orders", "shop", "former"
 WITHIN_S = 60
 
 
-def run(results, stage):
+def test_users_and_acls_outlast_each_change_of_a_cluster(stage):
     cluster = stage.cluster()
     first = cluster.nodes[0]
     first.run("topic", "create", TOPIC, "--partitions", 6)
@@ -20,16 +24,18 @@ def run(results, stage):
     first.run("user", "delete", FORMER_USER)
     first.run("acl", "add", "--user", USER, "--preset", "producer", "--topic", TOPIC)
     acls = first.run("acl", "list")
+
     with Load("changes", TOPIC, stage.librdkafka(cluster, USER)) as load:
         for change in (grow, replace_disk, shrink):
             change(cluster)
-            results.check(load.goes_on(), f"{change.__name__}: the client goes on")
-            check_access(results, change.__name__, cluster, acls)
+            assert load.goes_on(), f"{change.__name__}: the client goes on"
+            check_access(change.__name__, cluster, acls)
+
     cluster.order("verify")
     recover(stage, cluster)
-    check_access(results, "recover", cluster, acls)
+    check_access("recover", cluster, acls)
     reader = kafka.Client(cluster.bootstrap, login=stage.librdkafka(cluster))
-    results.equal("each record is acknowledged, and stored once", load.faults(reader), [])
+    assert load.faults(reader) == [], "each record is acknowledged, and stored once"
 
 
 def grow(cluster):
@@ -49,8 +55,7 @@ def replace_disk(cluster):
 def shrink(cluster):
     node = cluster.nodes[2]
     cluster.let_leave(node)
-    if "ouzel token rotate" not in cluster.order("remove", node.id):
-        raise RuntimeError("the removal advises no rotation of the token")
+    assert "ouzel token rotate" in cluster.order("remove", node.id)
     cluster.wait_until_whole()
 
 
@@ -64,9 +69,10 @@ def recover(stage, cluster):
     cluster.start()
 
 
-def check_access(results, change, cluster, acls):
+def check_access(change, cluster, acls):
     enforcing = ["enforcing"] * len(cluster.nodes)
-    results.equal(f"{change}: all nodes enforce", until(enforcing, cluster.nodes[0].security_modes, WITHIN_S), enforcing)
+    assert until(enforcing, cluster.nodes[0].security_modes, WITHIN_S) == enforcing, f"{change}: all nodes enforce"
+
     found = {node.id: ([not refusal(lambda: log_in(node, user)) for user in (USER, FORMER_USER)], node.run("acl", "list") == acls)
              for node in cluster.nodes}
-    results.equal(f"{change}: each node has the same users and ACLs", found, {node.id: ([True, False], True) for node in cluster.nodes})
+    assert found == {node.id: ([True, False], True) for node in cluster.nodes}, f"{change}: each node has the same users and ACLs"

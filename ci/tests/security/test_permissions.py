@@ -2,17 +2,20 @@
 and with a deny. The errors must be equal, and so must the names and records that a response reveals. Repeats that with
 the native protocol and over HTTP.
 """
-import concurrent.futures
 import functools
 import struct
 import time
 
+import pytest
+
 from harness import brokers, connections, schemas, wire
 from harness.connections import Kafka, Native, acl, log_in, native_id, native_text
-from harness.results import some, until
-from harness.security.stage import password_of
-from suites.security import cases, routes, users
-from suites.security.cases import CASES, GROUP, PUBLIC, RECORD, TOPIC
+from harness.results import until
+from harness.security.stage import ADMIN, basic, password_of
+from tests.security import cases, routes, users
+from tests.security.cases import CASES, GROUP, PREFIX, PRIVATE, PUBLIC, RECORD, TOPIC
+
+pytestmark = [pytest.mark.full, pytest.mark.timed, pytest.mark.usefixtures("scene")]
 
 TOPIC_DENIED, GROUP_DENIED, CLUSTER_DENIED, TRANSACTION_DENIED = DENIALS = 29, 30, 31, 53
 REVOKED_WITHIN_S = 1
@@ -26,42 +29,50 @@ DIFFERENCES = {
 }
 # Kafka's denial has the name of the topic if the user may describe it. ouzel's never has.
 DISCREET = {("DeleteTopics", "by id")}
+NEEDS = [case.needs for case in CASES] + [route.needs for route in routes.ROUTES] + [NATIVE_SETTINGS]
+EVERYBODY = sorted({user for needs in NEEDS for user in users.of(needs)})
 
 
-def run(results, stage):
-    needs = [case.needs for case in CASES] + [route.needs for route in routes.ROUTES] + [NATIVE_SETTINGS]
-    everybody = sorted({user for one in needs for user in users.of(one)})
-    with concurrent.futures.ThreadPoolExecutor() as pool:
-        reference = pool.submit(kafka, stage, everybody)
-        node = stage.node(shards=2, extra=["--node-id", cases.NODE])
-        admin = log_in(node)
-        admin.add_users(*(user.name for user in everybody))
-        admin.grant(*users.acls(everybody))
-        scene, offered = cases.Scene(admin), admin.versions()
-        results.equal("each API that ouzel offers has a case", sorted(set(offered) - {case.api for case in CASES} - cases.OF_LOGIN), [])
-        broker, their_scene, their_login = reference.result()
+@pytest.fixture(scope="module")
+def node(module_stage):
+    return module_stage.node(shards=2, extra=["--node-id", cases.NODE])
+
+
+@pytest.fixture(scope="module")
+def admin(node):
+    return log_in(node)
+
+
+@pytest.fixture(scope="module")
+def scene(admin):
+    admin.add_users(*(user.name for user in EVERYBODY))
+    admin.grant(*users.acls(EVERYBODY))
+    return cases.Scene(admin)
+
+
+@pytest.fixture(scope="module")
+def comparison(module_stage, node, admin, scene):
+    """The outcomes of Kafka, and those of ouzel by protocol."""
+    broker, their_scene, their_login = kafka(module_stage)
+    offered = admin.versions()
     common = {api: [version for version in versions if version in offered.get(api, [])] for api, versions in their_scene.admin.versions().items()}
     expected = outcomes(their_scene, their_login, common)
     broker.kill()
-    logins = {kind: functools.cache(lambda user, kind=kind: log_in(node, user, kind)) for kind in (Kafka, Native)}
-    found = {"Kafka's protocol": outcomes(scene, logins[Kafka], common),
-             "Control": outcomes(scene, logins[Native], {**common, "Produce": [], "Fetch": []})}
-    for case in CASES:
-        compare(results, case, expected, found)
-    native_requests(results, scene, logins[Native])
-    routes.check(results, node)
-    patterns(results, scene, logins[Kafka])
-    hosts_and_wildcards(results, node, admin)
-    revocation(results, node, admin)
-    node.kill()
-    on_other_nodes(results, stage)
+
+    return expected, {"Kafka's protocol": outcomes(scene, logins_at(node, Kafka), common),
+                      "Control": outcomes(scene, logins_at(node, Native), {**common, "Produce": [], "Fetch": []})}
 
 
-def kafka(stage, everybody):
+def logins_at(node, kind):
+    """Returns a function that gives the connection of a user."""
+    return functools.cache(lambda user: log_in(node, user, kind))
+
+
+def kafka(stage):
     """Starts Apache Kafka with its authorizer. Returns it, its scene, and a function that logs a user in."""
     port, sasl = brokers.free_ports(), brokers.free_ports()
     broker = stage.own(brokers.Kafka(stage.installed.jars(), stage.path("kafka"), heap="512M", port=port))
-    passwords = " ".join(f'user_{user.name}="{password_of(user.name)}"' for user in everybody)
+    passwords = " ".join(f'user_{user.name}="{password_of(user.name)}"' for user in EVERYBODY)
     listeners = f"PLAINTEXT://127.0.0.1:{port},SASL_PLAINTEXT://127.0.0.1:{sasl}"
     with open(broker.config, "a") as config:
         config.write(f"""listeners={listeners},CONTROLLER://127.0.0.1:{broker.controller}
@@ -78,7 +89,7 @@ group.consumer.assignor.offload.enable=false
 """)
     broker.start()
     admin = Kafka(broker.bootstrap)
-    admin.grant(*users.acls(everybody))
+    admin.grant(*users.acls(EVERYBODY))
     # The topics follow the ACLs in the metadata, so the ACLs are in force when the scene is ready.
     return broker, cases.Scene(admin), functools.cache(lambda user: Kafka(f"127.0.0.1:{sasl}").plain(user, password_of(user)))
 
@@ -99,28 +110,29 @@ def outcome(scene, connection, case, version):
         raise RuntimeError(f"{case.api} v{version} {case.about} gets no response: {error}") from error
     response = schemas.response(case.api, version, data)
     secrets = {"topic": TOPIC.encode(), "topic id": scene.topic_id, "group": GROUP.encode(), "record": RECORD,
-               "a guarded name": cases.PREFIX.encode(), "a private name": cases.PRIVATE.encode()}
+               "a guarded name": PREFIX.encode(), "a private name": PRIVATE.encode()}
     # An error of the whole response makes those of its rows irrelevant.
     errors = [response["ErrorCode"]] if response.get("ErrorCode") else sorted(code for code in schemas.values(response, ".*ErrorCode") if code)
     return {"errors": errors, "shown": sorted(value for value in schemas.values(response, case.shown) if value != -1),
             "reveals": [name for name, secret in secrets.items() if secret in data and secret not in request]}
 
 
-def compare(results, case, expected, found):
-    expected, faults = expected[case[:2]], []
+def test_each_api_has_a_case(admin):
+    assert set(admin.versions()) - {case.api for case in CASES} - cases.OF_LOGIN == set()
+
+
+@pytest.mark.parametrize("case", CASES, ids=lambda case: f"{case.api} {case.about}".strip())
+def test_a_request_needs_the_same_permissions_as_in_kafka(comparison, case):
+    all_expected, found = comparison
+    expected = all_expected[case[:2]]
     exact = users.exact(case.needs).name
-    if any(set(one["errors"]) & set(DENIALS) for (_, user), one in expected.items() if user == exact):
-        faults.append("Kafka denies the exact permission")
-    if case.needs and all(one == expected[version, exact] for (version, _), one in expected.items()):
-        faults.append("Kafka treats all users alike")
+    assert not any(set(one["errors"]) & set(DENIALS) for (_, user), one in expected.items() if user == exact), "Kafka denies the exact permission"
+    if case.needs:
+        assert any(one != expected[version, exact] for (version, _), one in expected.items()), "Kafka treats all users alike"
+
     for protocol, all_found in found.items():
         for (version, user), ours in all_found[case[:2]].items():
-            theirs = with_differences(case, expected[version, user])
-            if ours != theirs:
-                differing = "; ".join(f"{name} {ours[name]}, Kafka {theirs[name]}" for name in ours if ours[name] != theirs[name])
-                faults.append(f"v{version} as {user} by {protocol}: {differing}")
-    title = f"{case.api}{', ' * bool(case.about)}{case.about} needs {case.needs or 'a login'}"
-    results.check(not faults, f"{title}: {some(faults) or f'{len(expected)} responses as from Kafka'}")
+            assert ours == with_differences(case, expected[version, user]), f"v{version} as {user} by {protocol}"
 
 
 def with_differences(case, theirs):
@@ -131,7 +143,8 @@ def with_differences(case, theirs):
     return theirs if denial in theirs["errors"] else {**theirs, **different}
 
 
-def native_requests(results, scene, login):
+def test_a_native_request_needs_its_exact_permission(node, scene):
+    login = logins_at(node, Native)
     batch = wire.batch(RECORD, timestamp=-1)
     place = native_id(scene.topic_id) + bytes(4)
     # The API, its need, its body, the denial, and bytes that only an allowed response has.
@@ -149,33 +162,65 @@ def native_requests(results, scene, login):
     for title, needs, api, body, denial, proof in rows:
         bodies = {user.name: login(user.name).native(api, body)[1] for user in users.of(needs)}
         passed = [user for user, response in bodies.items() if proof in response or denial not in response and user != users.exact(needs).name]
-        results.equal(f"native {title} needs {needs}", passed, [users.exact(needs).name])
+        assert passed == [users.exact(needs).name], f"native {title} needs {needs}"
     health = {user.name: login(user.name).native(connections.HEALTH, b"\0") for user in users.of("Describe Cluster")}
-    results.equal("native Health needs Describe Cluster", [error for error, _ in health.values()], [0, *[CLUSTER_DENIED] * 3])
+    assert [error for error, _ in health.values()] == [0, *[CLUSTER_DENIED] * 3], "native Health needs Describe Cluster"
 
 
-def patterns(results, scene, login):
+def test_each_route_has_a_case():
+    assert routes.offered() - routes.OPEN == {route[:2] for route in routes.ROUTES}
+
+
+@pytest.mark.parametrize("route", routes.ROUTES, ids=lambda route: f"{route.method} {route.path}")
+def test_a_route_needs_its_exact_permission(node, route):
+    assert list(routes.faults_of(node, route)) == []
+
+
+def test_only_the_probes_work_without_tls(node):
+    assert [routes.status_without_tls(node, path) for path in ("/health", "/ready")] == [200, 200], "/health and /ready need neither TLS nor a login"
+    assert routes.status_without_tls(node, "/api/v1/topics", basic(ADMIN, node.stage.admin_password)) >= 400, "a password without TLS is refused"
+
+
+def test_http_shows_only_the_permitted_topics_and_groups(node):
+    reads = [route for route in routes.ROUTES if route.method == "GET" and route.path not in routes.NAMING_ALL]
+    rows = [("Describe Group", [TOPIC]), ("Describe Topic", [GROUP, RECORD.decode(), "retention.ms"]), ("Describe Cluster", [TOPIC, GROUP]),
+            ("Describe TransactionalId", [TOPIC, GROUP])]
+    for needs, hidden in rows:
+        responses = {route.path: routes.send(node, route, users.exact(needs).name) for route in reads}
+        assert [(path, word) for path, (status, body) in responses.items() for word in [*hidden, PRIVATE] if status == 200 and word in body] == [], \
+            f"HTTP omits everything else for a user with only {needs}"
+    listed = [name in routes.send(node, routes.Route("GET", path, needs), users.exact(needs).name)[1]
+              for path, needs, name in [("/topics", "Describe Topic", TOPIC), ("/groups", "Describe Group", GROUP),
+                                        ("/transactions", "Describe TransactionalId", PREFIX)]]
+    assert listed == [True] * 3, "HTTP lists the topics, groups and transactions that a user may see"
+
+
+def test_a_subscription_pattern_must_stay_within_the_permitted_prefix(node, scene):
     """Kafka leaves out the topics that a member may not see. ouzel refuses a pattern that could match one."""
+    member = log_in(node, "only-ReadGroup-DescribeTopic")
+
     def errors(pattern):
-        return schemas.errors(login("only-ReadGroup-DescribeTopic").request("ConsumerGroupHeartbeat", 1, **scene.joining(SubscribedTopicRegex=pattern)))
-    results.equal("a pattern within the permitted prefix is accepted", errors(f"{cases.PREFIX}.*"), [])
+        return schemas.errors(member.request("ConsumerGroupHeartbeat", 1, **scene.joining(SubscribedTopicRegex=pattern)))
+    assert errors(f"{PREFIX}.*") == [], "a pattern within the permitted prefix is accepted"
+
     wider = [".*", "guarded-?.*", "guarded-.*|nobodys.*", "(?i)guarded-.*", "(guarded-)*.*", "guarded-{0}.*", "(|guarded-).*", "^guarded-.*$|.*"]
-    results.equal("a pattern that could match other topics is denied", [pattern for pattern in wider if errors(pattern) != [TOPIC_DENIED]], [])
+    assert [pattern for pattern in wider if errors(pattern) != [TOPIC_DENIED]] == [], "a pattern that could match other topics is denied"
 
 
-def hosts_and_wildcards(results, node, admin):
+def test_an_acl_holds_for_its_host_and_a_deny_wins(node, admin):
     admin.add_users("traveller")
     admin.grant(acl("traveller", "Read", "Topic", "*", host="127.0.0.2"), acl("traveller", "Read", "Topic", TOPIC, host="127.0.0.3"),
                 acl("*", "All", "Topic", "*", permission=connections.DENY, host="127.0.0.3"))
     found = [schemas.errors(log_in(node, "traveller", source=f"127.0.0.{host}").read(TOPIC)) for host in (1, 2, 3)]
-    results.equal("an ACL holds only for its host, and a deny for all users wins", found, [[TOPIC_DENIED], [], [TOPIC_DENIED]])
+    assert found == [[TOPIC_DENIED], [], [TOPIC_DENIED]], "an ACL holds only for its host, and a deny for all users wins"
+
     connection = log_in(node, "traveller")
     connection.post("Produce", 9, **connections.produce_fields(TOPIC, wire.batch(RECORD), acks=0))
-    results.check(connection.is_closed(), "a denied Produce with acks=0 closes the connection")
-    results.check(schemas.errors(admin.append("__consumer_offsets", wire.batch(RECORD))), "no permission lets a client write commits as records")
+    assert connection.is_closed(), "a denied Produce with acks=0 closes the connection"
+    assert schemas.errors(admin.append("__consumer_offsets", wire.batch(RECORD))), "no permission lets a client write commits as records"
 
 
-def revocation(results, node, admin):
+def test_a_revoked_permission_stops_running_fetches(node, admin):
     topic = "revoked"
     place = native_id(admin.create_topic(topic)) + bytes(4)
     admin.add_users("leaver")
@@ -189,36 +234,41 @@ def revocation(results, node, admin):
     admin.revoke("leaver")
     time.sleep(REVOKED_WITHIN_S)
     admin.append(topic, wire.batch(RECORD, timestamp=-1))
-    results.check(RECORD not in waiting.next_message(), "a waiting fetch gets no record that is produced a second after Read is revoked")
-    results.check(RECORD not in native.next_frame()[1], "nor does a waiting native fetch")
+    assert RECORD not in waiting.next_message(), "a waiting fetch gets no record that is produced a second after Read is revoked"
+    assert RECORD not in native.next_frame()[1], "nor does a waiting native fetch"
+
     response = in_session.request("Fetch", 12, SessionId=session, SessionEpoch=1) if session else in_session.read(topic)
-    results.equal("a running consumer is denied in its next fetch", (schemas.errors(response), any(schemas.values(response, "Records"))),
-                  ([TOPIC_DENIED], False))
+    assert (schemas.errors(response), any(schemas.values(response, "Records"))) == ([TOPIC_DENIED], False), \
+        "a running consumer is denied in its next fetch"
 
 
-def on_other_nodes(results, stage):
+def test_users_and_acls_hold_on_all_nodes(stage):
     cluster = stage.cluster(3, settings={"super.users": "User:boss;User:deputy"})
     admin = log_in(cluster.nodes[0])
     admin.add_users("alice", "deputy")
     admin.create_topic(TOPIC)
-    admin.grant(acl("alice", "All", "Topic", "*"), acl("alice", "All", "Topic", cases.PREFIX, connections.PREFIXED, connections.DENY))
+    admin.grant(acl("alice", "All", "Topic", "*"), acl("alice", "All", "Topic", PREFIX, connections.PREFIXED, connections.DENY))
 
     def errors(connection, topic=TOPIC):
         return schemas.errors(connection.request("Metadata", 12, Topics=[{"Name": topic}], AllowAutoTopicCreation=False))
     time.sleep(REVOKED_WITHIN_S)
     alices = [log_in(node, "alice") for node in cluster.nodes]
-    results.equal("users and ACLs hold on all nodes", [errors(one) + errors(one, "absent") for one in alices], [[TOPIC_DENIED, 3]] * 3)
-    results.equal("a user in super.users needs no ACL", errors(log_in(cluster.nodes[1], "deputy"), "absent"), [3])
+    assert [errors(one) + errors(one, "absent") for one in alices] == [[TOPIC_DENIED, 3]] * 3, "users and ACLs hold on all nodes"
+    assert errors(log_in(cluster.nodes[1], "deputy"), "absent") == [3], "a user in super.users needs no ACL"
+
     changes = [schemas.errors(one.request("DeleteTopics", 5, TopicNames=[TOPIC], TimeoutMs=30_000)) for one in alices]
-    results.equal("no node forwards a denied change", changes, [[TOPIC_DENIED]] * 3)
+    assert changes == [[TOPIC_DENIED]] * 3, "no node forwards a denied change"
+
     last = cluster.nodes[-1]
     last.end()
     cluster.wait_for_successors(last)
     admin.grant(acl("alice", "All", "Topic", "absent", permission=connections.DENY))
     time.sleep(REVOKED_WITHIN_S)
-    results.equal("a deny reaches the connections of other nodes within a second", errors(alices[1], "absent"), [TOPIC_DENIED])
+    assert errors(alices[1], "absent") == [TOPIC_DENIED], "a deny reaches the connections of other nodes within a second"
+
     cluster.start()
     time.sleep(REVOKED_WITHIN_S)
-    results.equal("a node that was down learns the deny", errors(log_in(last, "alice"), "absent"), [TOPIC_DENIED])
+    assert errors(log_in(last, "alice"), "absent") == [TOPIC_DENIED], "a node that was down learns the deny"
+
     admin.set_passwords({"alice": "changed"})
-    results.check(alices[1].is_closed(), "a changed password closes the connections of other nodes")
+    assert alices[1].is_closed(), "a changed password closes the connections of other nodes"

@@ -6,10 +6,13 @@ import struct
 import time
 
 import confluent_kafka
+import pytest
 
 from harness import connections, schemas, wire
 from harness.connections import Native, acl, log_in
 from harness.results import until
+
+pytestmark = [pytest.mark.full, pytest.mark.timed]
 
 BYTES_PER_S, TOLERANCE = 400_000, 0.1
 # A client can save one second of its quota, at the start and whenever the machine stalls. That is within the tolerance.
@@ -25,7 +28,7 @@ CROWD = 80
 Load = collections.namedtuple("Load", "title user count move kind client_ids", defaults=[connections.Kafka, ["suites"]])
 
 
-def run(results, stage):
+def test_each_client_gets_its_quota_until_it_is_removed(stage):
     node = stage.node(shards=2)
     admin = log_in(node)
     source, sink = (connections.native_id(admin.create_topic(topic)) + bytes(4) for topic in (SOURCE, SINK))
@@ -34,6 +37,7 @@ def run(results, stage):
     admin.create_topic(BACKLOG)
     for _ in range(100):
         until([], lambda: schemas.errors(admin.append(BACKLOG, LARGE_BATCH)))
+
     loads = [Load("a producer with 1 connection", "producer-1", 1, produce_large),
              Load("a producer with 8 connections and client ids", "producer-8", 8, produce, client_ids=list("abcdefgh")),
              Load("a producer with 5 requests in flight", "hasty", 2, lambda connection: produce(connection, 5)),
@@ -49,30 +53,35 @@ def run(results, stage):
     set_quota(admin, "client-id", "limited", BYTES_PER_S)
     for user in ["librdkafka", *(load.user for load in loads[:-1])]:
         set_quota(admin, "user", user, BYTES_PER_S)
+
     clients = {load.title: [client(node, load, name) for name in itertools.islice(itertools.cycle(load.client_ids), load.count)] for load in loads}
     assignments = []
     members = [library_consumer(stage.librdkafka(node, "librdkafka"), group, assignments) for group in "ab"]
+
     start = time.monotonic() + SKIPPED_S
     with concurrent.futures.ThreadPoolExecutor(sum(load.count for load in loads) + 3) as pool:
         running = {load.title: [pool.submit(measure, start, lambda one=one, load=load: load.move(one)) for one in clients[load.title]] for load in loads}
         running["a producer of librdkafka"] = [pool.submit(measure, start, library_producer(stage.librdkafka(node, "librdkafka")))]
         running["a pair of librdkafka's consumers"] = [pool.submit(measure, start, move) for _, move in members]
         time.sleep(SKIPPED_S)
-        results.equal("a user without a quota is not throttled meanwhile", [produce(admin, 20)[1] for _ in range(10)], [0] * 10)
+        assert [produce(admin, 20)[1] for _ in range(10)] == [0] * 10, "a user without a quota is not throttled meanwhile"
         time.sleep(max(0, start + MEASURED_S - time.monotonic()))
         set_quota(admin, "user", "crowd", None)
+
     for consumer, _ in members:
         consumer.close()
-    results.equal("librdkafka's consumers stay in their groups", sorted(assignments), ["a", "b"])
+    assert sorted(assignments) == ["a", "b"], "librdkafka's consumers stay in their groups"
+
     for title, futures in running.items():
         moved, throttles = zip(*(future.result() for future in futures))
         share = sum(moved) / MEASURED_S / BYTES_PER_S
-        results.check(abs(share - 1) <= TOLERANCE, f"{title} gets its quota: {share:.0%}")
+        assert abs(share - 1) <= TOLERANCE, f"{title} gets its quota: {share:.0%}"
         if 1 < len(moved) < CROWD and "reconnects" not in title:
-            results.check(min(moved) >= max(moved) / 2, f"and its connections take turns: {moved}")
+            assert min(moved) >= max(moved) / 2, f"the connections of {title} take turns: {moved}"
         if "native" not in title:
-            results.check(max(throttles) > 0, "and is told of its pauses in throttle_time_ms")
-    removal(results, node, admin)
+            assert max(throttles) > 0, f"{title} is told of its pauses in throttle_time_ms"
+
+    check_removal(node, admin)
 
 
 def set_quota(admin, kind, name, bytes_per_s):
@@ -158,9 +167,10 @@ def library_consumer(settings, group, assignments):
     return consumer, lambda: (len(consumer.poll(0.1) or b""), max(throttles, default=0))
 
 
-def removal(results, node, admin):
+def check_removal(node, admin):
     set_quota(admin, "user", None, 1000)
     connection = log_in(node, "shared")
-    results.check(5000 < produce(connection)[1] <= 10_000, "the default quota holds for a user without an entry, and throttle_time_ms is its debt")
+    assert 5000 < produce(connection)[1] <= 10_000, "the default quota holds for a user without an entry, and throttle_time_ms is its debt"
+
     set_quota(admin, "user", None, None)
-    results.equal("a removed quota throttles no more", until(0, lambda: produce(log_in(node, "shared"), 20)[1], 5), 0)
+    assert until(0, lambda: produce(log_in(node, "shared"), 20)[1], 5) == 0, "a removed quota throttles no more"

@@ -1,5 +1,5 @@
 """Attacks of clients that have not logged in, and of users who want more than they have. Each kind is a fault that
-another broker has had.
+another broker has had. The tests share one node. The last test stops it, and searches all its output.
 """
 import base64
 import concurrent.futures
@@ -11,14 +11,19 @@ import ssl
 import struct
 import subprocess
 import time
+import types
 
-from harness import brokers, connections, schemas, wire
+import pytest
+
+from harness import brokers, connections, nodes, schemas, wire
 from harness.connections import AUTHENTICATION_FAILED, Kafka, Native, Refused, acl, connect, log_in, refusal
 from harness.results import until
 from harness.security.authority import Authority, contents, showing
-from harness.security.stage import ADMIN, TOKEN_PREFIX, TOKEN_USER, basic, derived_password, password_of
-from suites.security import links
-from suites.security.log import check_explained
+from harness.security.stage import ADMIN, TOKEN_PREFIX, TOKEN_USER, Node, basic, derived_password, output_of, password_of
+from tests.security.links import PROOF_BYTES, Impostor, relayed
+from tests.security.log import check_explained, lines_with
+
+pytestmark = [pytest.mark.full, pytest.mark.timed]
 
 TOPIC, RECORD = "vault", b"a confidential record"
 BEFORE_LOGIN = {"ApiVersions", "SaslHandshake", "SaslAuthenticate"}
@@ -34,32 +39,47 @@ SECURITY_SETTINGS = ["token.file", "security.mode", "super.users", "tls.cert.fil
                      "connections.max.reauth.ms", "listener.name.sasl_ssl.ssl.keystore.location"]
 
 
-def run(results, stage):
-    authority = Authority(stage, "clients")
-    expired = authority.issue("expired", days=0)
+@pytest.fixture(scope="module")
+def stage(module_stage):
+    return module_stage
+
+
+@pytest.fixture(scope="module")
+def authority(stage):
+    return Authority(stage, "clients")
+
+
+@pytest.fixture(scope="module", autouse=True)
+def expired(authority):
+    """A certificate that expires while the node starts."""
+    return authority.issue("expired", days=0)
+
+
+@pytest.fixture(scope="module")
+def node(stage, authority):
     cluster = stage.cluster(1, start=False, shards=2, settings={"tls.client.ca.file": authority.file})
     [node] = cluster.nodes
     node.extra += ["--log-level", "trace"]
     cluster.start()
+
     admin = log_in(node)
     stage.create_user(node, "alice")
     admin.add_users("mallory")
     admin.create_topic(TOPIC)
     until([], lambda: schemas.errors(admin.append(TOPIC, wire.batch(RECORD, timestamp=-1))))
+    return node
+
+
+@pytest.fixture
+def admin(node):
+    return log_in(node)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def idlers_closed(node):
+    """The future result of `closes` for each idler. The idlers wait during the first tests."""
     with concurrent.futures.ThreadPoolExecutor(16) as pool:
-        waiting = {name: pool.submit(closes, *how) for name, how in idlers(node).items()}
-        bad_logins(results, node)
-        bad_certificates(results, stage, node, authority, expired)
-        bad_files(results, stage, authority)
-        links.check(results, stage, node)
-        results.equal(f"a connection that does not log in is closed within {CLOSED_WITHIN_S} s",
-                      [name for name, closed in waiting.items() if not closed.result()], [])
-    requests_without_login(results, node, admin)
-    more_than_granted(results, node, admin)
-    large_frames(results, node)
-    flood(results, node)
-    damage(results, node)
-    secrets(results, stage, node)
+        yield {name: pool.submit(closes, *how) for name, how in idlers(node).items()}
 
 
 def idlers(node):
@@ -96,14 +116,14 @@ def closes(connection, repeated):
     return False
 
 
-def bad_logins(results, node):
+def test_a_bad_login_is_refused_and_explained(node):
     password = password_of("alice")
 
     def explained(title, login, *words):
-        check_explained(results, node, title, lambda: refusal(login), *words)
+        check_explained(node, title, lambda: refusal(login), *words)
     explained("a Kafka client without TLS", lambda: Kafka(node.bootstrap).scram("alice", password), "TLS")
-    check_explained(results, node, "a native client without TLS", lambda: Native(node.native).hello(), "TLS")
-    check_explained(results, node, "a client without a login", lambda: not connect(node).is_served(), "log")
+    check_explained(node, "a native client without TLS", lambda: Native(node.native).hello(), "TLS")
+    check_explained(node, "a client without a login", lambda: not connect(node).is_served(), "log")
     explained("a wrong password", lambda: connect(node).scram("alice", WRONG_PASSWORD), "the password is wrong", "alice")
     explained("a wrong password by PLAIN", lambda: connect(node, Native).plain("alice", WRONG_PASSWORD), "the password is wrong")
     explained("an empty password", lambda: connect(node).plain(ADMIN, ""), "the password is wrong")
@@ -112,18 +132,20 @@ def bad_logins(results, node):
     explained("a bearer token without a provider", lambda: connect(node).bearer("e30.e30."), "mechanism")
     for mechanism in (Kafka.plain, Kafka.scram):
         explained(f"a {mechanism.__name__} login on behalf of another user", lambda: mechanism(connect(node), "alice", password, ADMIN), "another user")
-        results.check(mechanism(connect(node), "alice", password, version=0).is_served(), f"a {mechanism.__name__} login works after handshake v0")
-        results.equal("and a wrong password closes the connection", refusal(lambda: mechanism(connect(node), "alice", "x", version=0)), "closed")
+        assert mechanism(connect(node), "alice", password, version=0).is_served(), f"a {mechanism.__name__} login works after handshake v0"
+        assert refusal(lambda: mechanism(connect(node), "alice", "x", version=0)) == "closed", "and a wrong password closes the connection"
     overheard = connect(node).scram("alice", password, nonce="same")
-    results.equal("a replayed SCRAM login fails", refusal(lambda: connect(node).scram("alice", "x", nonce="same", last=overheard.proof)),
-                  AUTHENTICATION_FAILED)
+    assert refusal(lambda: connect(node).scram("alice", "x", nonce="same", last=overheard.proof)) == AUTHENTICATION_FAILED, \
+        "a replayed SCRAM login fails"
+
     known, unknown = (seen_by_a_guesser(node, user) for user in ("alice", "absent"))
-    results.equal("an unknown user looks like a wrong password", unknown, known)
+    assert unknown == known, "an unknown user looks like a wrong password"
+
     forged = '{"audit":"forged"}'
     liar = connect(node)
     liar.client_id = f"x\n{forged}"
     refusal(lambda: liar.plain(f"x\n{forged}", "x"))
-    results.check(f"\n{forged}" not in node.logged(), "a name cannot forge a line of the log")
+    assert f"\n{forged}" not in node.logged(), "a name cannot forge a line of the log"
 
 
 def seen_by_a_guesser(node, user):
@@ -138,21 +160,22 @@ def seen_by_a_guesser(node, user):
     return errors, first["s"] == second["s"], len(first["s"]), first["i"]
 
 
-def bad_certificates(results, stage, node, authority, expired):
+def test_a_bad_certificate_is_refused_and_explained(stage, node, authority, expired):
     def is_refused(tls):
         with contextlib.suppress(OSError):
             return not connect(node, tls=tls).is_served()
         return True
-    results.check(not is_refused(showing(stage, authority.issue("good"))), "a client certificate of the authority logs in")
+    assert not is_refused(showing(stage, authority.issue("good"))), "a client certificate of the authority logs in"
+
     rows = [("a certificate of another authority", Authority(stage, "others").issue("foreign"), "tls.client.ca.file"),
             ("an expired certificate", expired, "has expired"),
             ("a certificate of version 1", authority.issue("ancient", is_version_1=True), "version 1")]
     for title, identity, words in rows:
-        check_explained(results, node, title, lambda: is_refused(showing(stage, identity)), words)
-    check_explained(results, node, "a client that lacks the authority", lambda: is_refused(ssl.create_default_context()), "profile export")
+        check_explained(node, title, lambda: is_refused(showing(stage, identity)), words)
+    check_explained(node, "a client that lacks the authority", lambda: is_refused(ssl.create_default_context()), "profile export")
 
 
-def bad_files(results, stage, authority):
+def test_a_bad_file_stops_the_start_and_is_explained(stage, authority):
     store = stage.path("store.jks")
     subprocess.run(["keytool", "-importcert", "-noprompt", "-storetype", "JKS", "-storepass", "changeit", "-keystore", store, "-file", authority.file],
                    check=True, capture_output=True)
@@ -166,11 +189,36 @@ def bad_files(results, stage, authority):
     for number, (title, settings, words) in enumerate(rows):
         done = stage.ouzel(*brokers.Ouzel(stage.binary, stage.path(f"refused-{number}"), settings=settings).command()[1:])
         said = done.stdout + done.stderr
-        holds = done.returncode != 0 and words in said and stage.token not in said
-        results.check(holds, f"{title} stops the start, with the words `{words}`" + ("" if holds else f": {said[-400:]}"))
+        assert done.returncode != 0 and words in said and stage.token not in said, f"{title}: {said[-400:]}"
 
 
-def requests_without_login(results, node, admin):
+def test_no_node_joins_without_the_token(stage, node):
+    other_token = stage.write("other-token", output_of(stage.ouzel("token", "create")))
+    rows = [("no token", {}, "--token-file"), ("another token", {"token.file": other_token}, "same token file")]
+    for title, settings, words in rows:
+        start = len(node.logged())
+        stranger = stage.own(nodes.Node(stage.binary, stage.path(title.replace(" ", "-")), [node], settings=settings))
+        stranger.spawn()
+        assert lines_with(node.log, ['"result":"failed"', words], start), f"a node with {title} is refused, with the words `{words}`"
+        assert lines_with(stranger.log, ["WARN", "cluster token"]), "and its own log names the token as the cause"
+        stranger.kill()
+    identity = Authority(stage, "attacker").issue("middle")
+    for title, respond in [("a relay that ends TLS", lambda offer: relayed(node, offer)), ("a mirror", lambda offer: offer[:PROOF_BYTES])]:
+        with Impostor(identity, respond) as impostor:
+            dialer = stage.own(Node(stage.binary, stage.path(title.replace(" ", "-")), [types.SimpleNamespace(id=node.id, peer=impostor.address)],
+                                    stage=stage))
+            dialer.spawn()
+            until(True, lambda: len(impostor.seen) >= 2, 20, 0.05)
+            dialer.kill()
+            assert impostor.seen[:2] == [(b"", b"")] * 2, f"{title} gets no frame from either node"
+    assert [one["id"] for one in node.api("cluster/moves")["nodes"]] == [node.id], "none of them has become a member"
+
+
+def test_a_connection_that_does_not_authenticate_is_closed(idlers_closed):
+    assert [name for name, closed in idlers_closed.items() if not closed.result()] == []
+
+
+def test_no_request_is_handled_before_authentication(node, admin):
     def begun(kind):
         connection = connect(node, kind)
         connection.handshake("SCRAM-SHA-256")
@@ -190,14 +238,17 @@ def requests_without_login(results, node, admin):
               "in a Control frame before a login": lambda: connect(node, Native), "in a Control frame amid a login": lambda: begun(Native),
               "in pieces before a login": lambda: in_pieces(Kafka), "in pieces of a Control frame before a login": lambda: in_pieces(Native)}
     for state, connection in states.items():
-        results.equal(f"none of {len(offered)} APIs is handled {state}", [api for api, all_ in offered.items() if is_handled(connection(), api, all_[-1])], [])
+        assert [api for api, all_ in offered.items() if is_handled(connection(), api, all_[-1])] == [], \
+            f"none of {len(offered)} APIs is handled {state}"
     long_named = connect(node)
     long_named.client_id = "x" * 32_000
-    results.check(not is_handled(long_named, "Metadata", 12), "nor is a request that fills several records of TLS")
+    assert not is_handled(long_named, "Metadata", 12), "nor is a request that fills several records of TLS"
+
     bodies = {connections.METADATA: b"\0", connections.PRODUCE: b"\1" + bytes(9), connections.FETCH: bytes(16),
               connections.DESCRIBE_TOPIC: connections.native_text(TOPIC), connections.HEALTH: b"\0"}
-    results.equal("each native request closes the connection before a login",
-                  [api for api, body in bodies.items() if refusal(lambda: connect(node, Native).native(api, body)) != "closed"], [])
+    assert [api for api, body in bodies.items() if refusal(lambda: connect(node, Native).native(api, body)) != "closed"] == [], \
+        "each native request closes the connection before a login"
+
     for kind in (Kafka, Native):
         connection = connect(node, kind)
         connection.handshake("PLAIN")
@@ -205,33 +256,35 @@ def requests_without_login(results, node, admin):
         requests = [("SaslAuthenticate", 2, {"AuthBytes": f"\0{ADMIN}\0x"}), ("CreateTopics", 7, creation), ("SaslHandshake", 1, {"Mechanism": "PLAIN"})]
         connection.socket.sendall(b"".join(connection.frame(schemas.request(*request)) for request in requests))
         refusal(connection.next_message)
-        results.check(connection.is_closed(), f"{kind.__name__}: requests that follow a failed login are not handled")
-    results.check("smuggled" not in str(admin.request("Metadata", 12, Topics=None)), "and they change nothing")
+        assert connection.is_closed(), f"{kind.__name__}: requests that follow a failed login are not handled"
+    assert "smuggled" not in str(admin.request("Metadata", 12, Topics=None)), "and they change nothing"
 
 
-def more_than_granted(results, node, admin):
+def test_a_user_gets_no_more_than_its_acls_grant(node, admin):
     admin.grant(acl("mallory", "All", "Cluster"))
     mallory = log_in(node, "mallory")
     until([], lambda: schemas.errors(mallory.request("DescribeLogDirs", 4)))
     rows = [{"Topic": TOPIC, "Name": TOPIC, "Partitions": [{"PartitionMaxBytes": 1000}]}]
     found = [schemas.errors(mallory.request(api, version, ReplicaId=replica, Topics=rows))
              for api, version in [("Fetch", 12), ("ListOffsets", 7), ("OffsetForLeaderEpoch", 4)] for replica in (1, 2, -2)]
-    results.equal("a replica id grants nothing, not even with ClusterAction", found, [[29]] * len(found))
+    assert found == [[29]] * len(found), "a replica id grants nothing, not even with ClusterAction"
+
     session = admin.expect("Fetch", 12, **connections.fetch_fields(TOPIC, 1, SessionEpoch=0))["SessionId"]
     admin.append(TOPIC, wire.batch(RECORD, timestamp=-1))
-    results.check(not any(schemas.values(mallory.request("Fetch", 12, SessionId=session, SessionEpoch=1), "Records")),
-                  "the fetch session of another user gives no record")
-    results.check(schemas.errors(mallory.request("AlterUserScramCredentials", 0, Upsertions=[
-        {"Name": TOKEN_USER, "Mechanism": 1, "Iterations": 4096, "Salt": bytes(16), "SaltedPassword": bytes(32)}])),
-        f"nobody can set a password for {TOKEN_USER}")
+    assert not any(schemas.values(mallory.request("Fetch", 12, SessionId=session, SessionEpoch=1), "Records")), \
+        "the fetch session of another user gives no record"
+    assert schemas.errors(mallory.request("AlterUserScramCredentials", 0, Upsertions=[
+        {"Name": TOKEN_USER, "Mechanism": 1, "Iterations": 4096, "Salt": bytes(16), "SaltedPassword": bytes(32)}])), \
+        f"nobody can set a password for {TOKEN_USER}"
+
     changed = [(api, name, target) for api in ("AlterConfigs", "IncrementalAlterConfigs") for name in SECURITY_SETTINGS for target in ("", str(node.id))
                if not schemas.errors(admin.request(api, 1, Resources=[{"ResourceType": 4, "ResourceName": target,
                                                                         "Configs": [{"Name": name, "Value": "/etc/passwd"}]}]))]
-    results.equal("not even a superuser can change a security setting by a request", changed, [])
+    assert changed == [], "not even a superuser can change a security setting by a request"
     admin.revoke("mallory")
 
 
-def large_frames(results, node):
+def test_large_frames_take_no_memory_before_authentication(node):
     def after(step, kind=Kafka):
         connection = connect(node, kind)
         step(connection)
@@ -248,7 +301,8 @@ def large_frames(results, node):
         for name, connection, first in rows:
             connection.socket.sendall(first)
             left_open += [] if connection.is_closed(3) else [f"{name}, {size} bytes"]
-    results.equal("before a login, the length of a large frame closes the connection", left_open, [])
+    assert left_open == [], "before a login, the length of a large frame closes the connection"
+
     for kind in (Kafka, Native):
         connection = connect(node, kind, within_s=1)
         requests = connection.frame(schemas.request("ApiVersions", 0, {})) * 10_000
@@ -256,10 +310,10 @@ def large_frames(results, node):
             for _ in range(20):
                 connection.socket.sendall(requests)
             time.sleep(1)
-    results.check(node.memory_bytes() - before < GROWTH_BYTES_MAX, "neither these frames nor requests whose responses nobody reads take memory")
+    assert node.memory_bytes() - before < GROWTH_BYTES_MAX, "neither these frames nor requests whose responses nobody reads take memory"
 
 
-def flood(results, node):
+def test_a_flood_of_connections_keeps_nobody_out(node):
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     probe = b"GET /health HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n"
@@ -281,11 +335,10 @@ def flood(results, node):
             served = [refusal(login) for login in (lambda: slow.plain("alice", password_of("alice")), lambda: log_in(node), lambda: log_in(node, kind=Native),
                                                    lambda: node.api("topics", 30))]
             found = served, time.monotonic() - started < 5, node.memory_bytes() - before < GROWTH_BYTES_MAX
-            results.equal(f"a flood of {title} keeps nobody out", found, ([None] * 4, True, True))
+            assert found == ([None] * 4, True, True), f"a flood of {title} keeps nobody out"
 
 
-def damage(results, node):
-    seed = random.randrange(1 << 32)
+def test_damaged_logins_leave_the_node_serving(node, seed):
     dice = random.Random(seed)
     outgoing = ssl.MemoryBIO()
     with contextlib.suppress(ssl.SSLWantReadError):
@@ -314,10 +367,10 @@ def damage(results, node):
             for _ in range(dice.randint(1, 3)):
                 data[dice.randrange(len(data))] = dice.choice([0, 0x7F, 0x80, 0xFF, dice.randrange(256)])
             pool.submit(send, address, settings, data)
-    results.check(node.runs() and log_in(node).is_served(), f"{DAMAGE_COUNT} damaged logins leave the node serving (seed {seed})")
+    assert node.runs() and log_in(node).is_served()
 
 
-def secrets(results, stage, node):
+def test_no_output_has_a_secret(stage, node):
     passwords = {ADMIN: stage.admin_password, TOKEN_USER: derived_password(stage.token, TOKEN_USER), "alice": password_of("alice"), "absent": WRONG_PASSWORD}
     hidden = [stage.token.removeprefix(TOKEN_PREFIX), *passwords.values(), *(base64.b64encode(f"{user}:{password}".encode()).decode()
                                                                             for user, password in passwords.items())]
@@ -329,11 +382,13 @@ def secrets(results, stage, node):
     outputs["DescribeConfigs"] = str(admin.expect("DescribeConfigs", 4, Resources=broker, IncludeSynonyms=True))
     outputs["DescribeUserScramCredentials"] = str(admin.expect("DescribeUserScramCredentials", 0, Users=None))
     outputs["the arguments"] = str(contents(f"/proc/{node.process.pid}/cmdline"))
-    results.check(node.stop(), "the node stops with status 0")
+    assert node.stop(), "the node stops with status 0"
+
     outputs["the trace log"] = node.logged()
     inspected = stage.ouzel("inspect", "--verify", node.data)
     outputs["ouzel inspect"] = inspected.stdout + inspected.stderr
-    results.equal("each output has a content", [name for name, output in outputs.items() if not output], [])
-    results.equal(f"no secret is in {', '.join(outputs)}", [name for name, output in outputs.items() if any(secret in output for secret in hidden)], [])
+    assert [name for name, output in outputs.items() if not output] == [], "each output has a content"
+    assert [name for name, output in outputs.items() if any(secret in output for secret in hidden)] == [], f"no secret is in {', '.join(outputs)}"
+
     search = subprocess.run(["grep", "-rlF", "-f", stage.write("hidden", "\n".join(hidden)), node.data], capture_output=True, text=True)
-    results.equal("nor in a file of the data directory", (search.returncode, search.stdout), (1, ""))
+    assert (search.returncode, search.stdout) == (1, ""), "nor in a file of the data directory"

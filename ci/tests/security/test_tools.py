@@ -3,26 +3,36 @@ import os
 import re
 import subprocess
 
+import pytest
+
 from harness import brokers, hosts, install, kafka, logins, mirror
 from harness.results import until
+
+pytestmark = pytest.mark.full
 
 USER, PASSWORD, TOPIC = "alice", "the-password-of-alice", "payments"
 KAFKA_LOGIN = f'{logins.JAVA_PACKAGE}.plain.PlainLoginModule required username="mirror" password="mirror-secret"'
 
 
-def run(results, stage):
-    node = stage.node(settings=mirror.BROKER_SETTINGS)
-    exported = node.run("profile", "export", "--for", "java")
+@pytest.fixture
+def node(stage):
+    return stage.node(settings=mirror.BROKER_SETTINGS)
+
+
+@pytest.fixture
+def exported(node):
+    return node.run("profile", "export", "--for", "java")
+
+
+def test_the_tools_of_kafka_manage_users_acls_and_quotas(stage, node, exported):
     tools = Tools(stage, node, stage.write("admin.properties", exported))
     node.run("topic", "create", TOPIC)
-    check_users(results, stage, node, tools)
-    check_acls(results, stage, node, tools)
-    check_quotas(results, node, tools)
+    check_users(stage, node, tools)
+    check_acls(stage, node, tools)
+    check_quotas(node, tools)
     tools.configs("--alter", "--user", USER, "--delete-config", "SCRAM-SHA-256,SCRAM-SHA-512")
-    results.check(USER not in node.run("user", "list"), "kafka-configs deletes the user")
-    results.check(node.command_line("topic", "list", login=stage.login(USER, PASSWORD)).returncode, "the deleted user cannot log in")
-    tools.host.kill()
-    check_mirror(results, stage, node, exported)
+    assert USER not in node.run("user", "list"), "kafka-configs deletes the user"
+    assert node.command_line("topic", "list", login=stage.login(USER, PASSWORD)).returncode, "the deleted user cannot log in"
 
 
 class Tools:
@@ -47,17 +57,18 @@ class Tools:
         return response["ok"]["printed"] if "ok" in response else response["error"]["text"]
 
 
-def check_users(results, stage, node, tools):
+def check_users(stage, node, tools):
     for credential in (f"SCRAM-SHA-256=[iterations=8192,password={PASSWORD}]", f"SCRAM-SHA-512=[password={PASSWORD}]"):
         tools.configs("--alter", "--user", USER, "--add-config", credential)
     described = re.findall(r"(SCRAM-SHA-\d+)=iterations=(\d+)", tools.configs("--describe", "--user", USER))
-    results.equal("kafka-configs creates and describes a user", sorted(described), [("SCRAM-SHA-256", "8192"), ("SCRAM-SHA-512", "4096")])
-    results.check(USER in node.run("user", "list"), "`ouzel user list` shows that user")
+    assert sorted(described) == [("SCRAM-SHA-256", "8192"), ("SCRAM-SHA-512", "4096")], "kafka-configs creates and describes a user"
+    assert USER in node.run("user", "list"), "`ouzel user list` shows that user"
+
     stage.create_user(node, "bob")
-    results.check("'bob'" in tools.configs("--describe", "--entity-type", "users"), "kafka-configs lists a user of `ouzel user create`")
+    assert "'bob'" in tools.configs("--describe", "--entity-type", "users"), "kafka-configs lists a user of `ouzel user create`"
 
 
-def check_acls(results, stage, node, tools):
+def check_acls(stage, node, tools):
     def produces():
         return node.command_line("produce", TOPIC, lines="record\n", login=stage.login(USER, PASSWORD)).returncode == 0
 
@@ -66,44 +77,50 @@ def check_acls(results, stage, node, tools):
 
     producer = ["--allow-principal", f"User:{USER}", "--producer", "--topic", TOPIC]
     denial = ["--deny-principal", f"User:{USER}", "--operation", "Write", "--topic", TOPIC[:3], "--resource-pattern-type", "prefixed"]
-    results.check(not produces(), "the user cannot produce without an ACL")
+    assert not produces(), "the user cannot produce without an ACL"
+
     tools.acls("--add", *producer)
     allowed = [(USER, operation, "ALLOW") for operation in ("CREATE", "DESCRIBE", "WRITE")]
-    results.equal("kafka-acls adds and lists the ACLs of a producer", listed("--topic", TOPIC), allowed)
-    results.check(produces(), "the user produces, with the password that kafka-configs has set")
-    results.check(TOPIC in node.run("acl", "list"), "`ouzel acl list` shows those ACLs")
+    assert listed("--topic", TOPIC) == allowed, "kafka-acls adds and lists the ACLs of a producer"
+    assert produces(), "the user produces, with the password that kafka-configs has set"
+    assert TOPIC in node.run("acl", "list"), "`ouzel acl list` shows those ACLs"
+
     tools.acls("--add", *denial)
-    results.check(not produces(), "a denial for a prefix wins")
-    results.equal("kafka-acls finds all ACLs that match the topic", listed("--topic", TOPIC, "--resource-pattern-type", "match"),
-                  [*allowed, (USER, "WRITE", "DENY")])
+    assert not produces(), "a denial for a prefix wins"
+    assert listed("--topic", TOPIC, "--resource-pattern-type", "match") == [*allowed, (USER, "WRITE", "DENY")], \
+        "kafka-acls finds all ACLs that match the topic"
+
     own = node.run("profile", "export", "--for", "java", "--as", USER, "--as-password-file", stage.write("password", PASSWORD))
     printed = tools.acls("--remove", "--force", *denial, settings=stage.write("user.properties", own), may_fail=True)
-    results.check("ClusterAuthorizationException" in printed, "the user may not remove that denial")
+    assert "ClusterAuthorizationException" in printed, "the user may not remove that denial"
+
     tools.acls("--remove", "--force", *denial)
     tools.acls("--remove", "--force", *producer)
-    results.equal("kafka-acls removes the ACLs", listed(), [])
+    assert listed() == [], "kafka-acls removes the ACLs"
+
     node.run("acl", "add", "--user", "bob", "--preset", "consumer", "--topic", TOPIC, "--group", "billing")
-    results.check(("bob", "READ", "ALLOW") in listed("--group", "billing"), "kafka-acls lists an ACL of `ouzel acl add`")
+    assert ("bob", "READ", "ALLOW") in listed("--group", "billing"), "kafka-acls lists an ACL of `ouzel acl add`"
 
 
-def check_quotas(results, node, tools):
+def check_quotas(node, tools):
     entities = {"a user": ["--user", USER], "each user": ["--user-defaults"], "a client id": ["--client", "importer"],
                 "a client id of a user": ["--user", USER, "--client", "importer"]}
     for number, (name, entity) in enumerate(entities.items(), 1):
         quotas = {"consumer_byte_rate": 2_000_000.0 * number, "producer_byte_rate": 1_000_000.0 * number}
         tools.configs("--alter", *entity, "--add-config", ",".join(f"{key}={value:.0f}" for key, value in quotas.items()))
-        results.equal(f"kafka-configs sets and describes the quotas of {name}", rates(tools.configs("--describe", *entity)), quotas)
-    results.check("importer" in node.run("quota", "list"), "`ouzel quota list` shows those quotas")
+        assert rates(tools.configs("--describe", *entity)) == quotas, f"kafka-configs sets and describes the quotas of {name}"
+    assert "importer" in node.run("quota", "list"), "`ouzel quota list` shows those quotas"
+
     for entity in entities.values():
         tools.configs("--alter", *entity, "--delete-config", "producer_byte_rate,consumer_byte_rate")
-    results.equal("kafka-configs deletes the quotas", [rates(tools.configs("--describe", *entity)) for entity in entities.values()], [{}] * len(entities))
+    assert [rates(tools.configs("--describe", *entity)) for entity in entities.values()] == [{}] * len(entities), "kafka-configs deletes the quotas"
 
 
 def rates(printed):
     return {key: float(value) for key, value in re.findall(r"(\w+_byte_rate)=([\d.E]+)", printed)}
 
 
-def check_mirror(results, stage, node, exported):
+def test_mirror_maker_copies_from_a_kafka_with_sasl(stage, node, exported):
     """Runs the steps of docs/guides/migration.md with a login at both clusters."""
     apache = stage.own(brokers.Kafka(stage.installed.jars(), stage.path("kafka"), heap="512M", settings={
         "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:SASL_PLAINTEXT", "inter.broker.listener.name": "PLAINTEXT",
@@ -113,7 +130,8 @@ def check_mirror(results, stage, node, exported):
     apache.start()
     login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "mirror", "sasl.password": "mirror-secret"}
     source, target = mirror.Cluster("kafka", kafka.Client(apache.bootstrap, login=login), 3), kafka.Client(node.bootstrap, login=stage.librdkafka(node))
-    results.equal("a Kafka with SASL acknowledges records", source.produce(), [])
+    assert source.produce() == [], "a Kafka with SASL acknowledges records"
+
     source.kafka.read_as(mirror.GROUP, mirror.TOPIC)
     text = install.contents(os.path.join(mirror.SHIPPED, "mirror.properties")).replace("kafka.example:9092", apache.bootstrap)
     text += f"kafka.security.protocol = SASL_PLAINTEXT\nkafka.sasl.mechanism = PLAIN\nkafka.sasl.jaas.config = {KAFKA_LOGIN};\n"
@@ -121,6 +139,6 @@ def check_mirror(results, stage, node, exported):
     maker = mirror.MirrorMaker(text, stage.installed.jars(*mirror.JARS), stage.directory)
     stage.own(maker.program).start()
     is_copied = until(True, lambda: mirror.TOPIC in target.topics() and target.read_partitions(mirror.TOPIC) == source.records, every_s=1)
-    if results.check(is_copied, "MirrorMaker copies the records into the secured ouzel"):
-        results.equal("MirrorMaker copies the offsets of the group", until(0, lambda: target.lag(mirror.GROUP, [mirror.TOPIC]), every_s=1), 0)
-    results.equal("MirrorMaker logs no error", maker.errors(), [])
+    assert is_copied, "MirrorMaker copies the records into the secured ouzel"
+    assert until(0, lambda: target.lag(mirror.GROUP, [mirror.TOPIC]), every_s=1) == 0, "MirrorMaker copies the offsets of the group"
+    assert maker.errors() == [], "MirrorMaker logs no error"

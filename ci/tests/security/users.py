@@ -2,7 +2,7 @@
 import collections
 
 from harness.connections import DENY, OPERATIONS, PREFIXED, RESOURCES, acl
-from suites.security.cases import PREFIX, PUBLIC
+from tests.security.cases import PREFIX, PUBLIC
 
 # In Kafka, ClusterAction lets a client act as a broker. In ouzel it grants only WriteTxnMarkers, so no user here
 # has it.
