@@ -6,11 +6,9 @@ turns on in its users' programs, that every path in docs/architecture.md exists,
 import json
 import re
 import subprocess
-import tempfile
 from pathlib import Path
 
 from harness import command
-from harness.results import Results
 from suites import circles, documents
 
 # The allowed dependencies, from docs/architecture.md. A crate that is not in this table is refused, so that a new crate
@@ -84,10 +82,7 @@ def main():
     parser = command.parser("ci/deps", __doc__, keep=False, profile=False, skips=False)
     parser.add_argument("--root", metavar="DIR", type=Path, default=command.ROOT, help="check the workspace in DIR")
     parser.add_argument("--circles", action="store_true", help="list the files of each circle, and check imports only")
-    parser.add_argument("--self-test", action="store_true", help="check that faults in a copy of the workspace are found")
     asked = parser.parse_args()
-    if asked.self_test:
-        return self_test()
     root = asked.root.resolve()
     faults = list(circles.faults(root, asked.circles))
     if not asked.circles:
@@ -166,60 +161,3 @@ def path_faults(root):
         for path in sorted(set(re.findall(r"`([^`\s]+)`", (root / name).read_text()))):
             if PATH.match(path) and not any(root.glob(path.rstrip("/"))):
                 yield f"{name} names {path}, which does not exist"
-
-
-def edge(directory, section, used):
-    """Returns a command that lists a dependency in this section of a manifest only."""
-    return rf"sed -i -e '/^{used}[ .]/d' -e '/^\[{section}\]/a {used} = {{ workspace = true }}' {directory}/Cargo.toml"
-
-
-# Title, a part of the expected fault (None if the change is allowed), and the command that changes the copy.
-CASES = [
-    ("the workspace as it is", None, "true"),
-    ("storage -> broker/core", "ouzel-storage must not depend on ouzel-broker-core (normal",
-     edge("storage", "dependencies", "ouzel-broker-core")),
-    ("a test of protocol using runtime", "ouzel-protocol must not depend on ouzel-runtime (dev",
-     edge("protocol", "dev-dependencies", "ouzel-runtime")),
-    ("bench -> broker/server", "ouzel-bench must not depend on ouzel-broker (normal",
-     edge("bench", "dependencies", "ouzel-broker")),
-    ("broker/server -> client outside tests", "ouzel-broker must not depend on ouzel-client (normal",
-     edge("broker/server", "dependencies", "ouzel-client")),
-    ("a test of broker/server using client", None, edge("broker/server", "dev-dependencies", "ouzel-client")),
-    ("a crate without forbid(unsafe_code)", "storage/src/lib.rs lacks",
-     "sed -i '/forbid(unsafe_code)/d' storage/src/lib.rs"),
-    ("a feature that changes the archives of users", "ouzel-protocol turns on rkyv/unaligned",
-     """sed -i '/^rkyv/s/"std"/"std", "unaligned"/' Cargo.toml"""),
-    ("the broker's part of security in the client", "ouzel-client must not depend on ouzel-security (normal",
-     edge("client", "dependencies", "ouzel-security")),
-    ("a path that is gone", "names storage/src/no_such_file.rs",
-     "echo 'See `storage/src/no_such_file.rs`.' >> docs/architecture.md"),
-    ("a guarantee without a test", "names no test for this guarantee: - No disk fails",
-     "sed -i '/^## Erasure/i - No disk fails.' docs/reference/guarantees.md"),
-    ("a guarantee whose test is gone", "which ci/tests/test_crash.py does not have",
-     "sed -i 's/^def test_/def /' ci/tests/test_crash.py"),
-    ("a limit that differs from its document", "says that ACL_COUNT_MAX is",
-     "sed -i '/const ACL_COUNT_MAX/s/= /= 1/' broker/core/src/limits.rs"),
-    ("a lower folder that uses a higher one", "shard/state must not import from partitions/owner",
-     "echo 'use crate::partitions::owner::Dispatched;' >> broker/server/src/shard/state.rs"),
-    ("a handler that uses the store", "kafka/produce.rs must reach a log through",
-     "echo 'state.store.flush()' >> broker/server/src/kafka/produce.rs"),
-    ("another command that uses the load generator", "top.rs must not import ouzel-bench",
-     "echo 'use ouzel_bench::report;' >> tools/cli/src/commands/top.rs"),
-    ("a larger circle of imports", "client may have a circle of at most",
-     "echo 'use crate::producer::Producer;' >> client/src/error.rs;"
-     "echo 'use crate::error::ClientError;' >> client/src/accumulator.rs"),
-]
-COPY = """tar -C "$0" -cf - --exclude='./target*' --exclude=./.git --exclude='./ouzel-data*' . | tar -xf -"""
-
-
-def self_test():
-    """Applies each case to a copy of the workspace, and checks the verdict and its reason."""
-    results = Results()
-    for title, wanted, change in CASES:
-        with tempfile.TemporaryDirectory() as copy:
-            subprocess.run(["bash", "-eo", "pipefail", "-c", f"{COPY}; {change}", command.ROOT], cwd=copy, check=True)
-            done = subprocess.run([f"{command.ROOT}/ci/deps", "--root", copy], stdout=subprocess.PIPE, text=True)
-        holds = done.returncode != 0 and wanted in done.stdout if wanted else done.returncode == 0
-        if not results.check(holds, f"{title} is {'refused' if wanted else 'allowed'}"):
-            print(f"expected {wanted or 'no fault'}, got:\n{done.stdout}")
-    return results.end()

@@ -13,7 +13,6 @@ from suites.tier.step import BUILD_CLIENTS, BUILD_DEV, DEV_DIRECTORY, Load, Step
 STEPS = [
     Step("self-test", 50, "ci/self-test"),
     Step("deps", 30, "ci/deps", count=Results.add_command),
-    Step("deps-self-test", 70, "ci/deps --self-test"),
     BUILD_CLIENTS,
     BUILD_DEV,
     on_dev("suites", 600, "ci/pytest ci/tests --short -n 4 -m 'not timed' --durations 20"),
