@@ -1,4 +1,4 @@
-"""Checks documents against the code: docs/internals/guarantee-tests.md, docs/guides/stuck-operations.md and docs/reference/limits.md."""
+"""Checks documents against the code: docs/internals/guarantee-tests.md and docs/reference/limits.md."""
 import re
 
 # The limits of state machines. Each count in them bounds a table, unless it is in NO_TABLES.
@@ -22,10 +22,9 @@ def guarantee_faults(root):
     for quoted, cell in rows:
         if not re.search(TEST_LINK, cell) and cell.strip() != "no promise":
             yield f"docs/internals/guarantee-tests.md names no test for {quoted}"
-    for page in ("docs/internals/guarantee-tests.md", "docs/guides/stuck-operations.md"):
-        for name, path in re.findall(TEST_LINK, (root / page).read_text()):
-            if not has_test(root / path, name):
-                yield f"{page} names the test {name}, which {path} does not have"
+    for name, path in re.findall(TEST_LINK, (root / "docs/internals/guarantee-tests.md").read_text()):
+        if not has_test(root / path, name):
+            yield f"docs/internals/guarantee-tests.md names the test {name}, which {path} does not have"
 
 
 def paragraphs(text):

@@ -1,11 +1,10 @@
 """Checks the source: rustfmt, ruff (ci/suites/ruff.toml), licences of all dependencies and crates that are in the build
-in two versions (cargo-deny, ci/suites/deny.toml), ci/deps, links in the documents, plain English and the width of
+in two versions (cargo-deny, ci/suites/deny.toml), ci/deps, the site (tools/book), plain English and the width of
 comments in added lines (ci/suites/english.py), the workflows (actionlint), and clippy with warnings denied. The cheap
 checks come first. The exit code is 0 only when all hold.
 """
 import glob
 import os
-import re
 
 from harness import command, dependencies, install
 from harness.results import Steps
@@ -44,9 +43,7 @@ def check_source(steps, since):
     if actionlint := tool(steps, *ACTIONLINT, is_from_conda=True):
         steps.step("workflows", actionlint, *glob.glob(".github/workflows/*"))
 
-    steps.heading("links in documents")
-    broken = broken_links()
-    steps.check(not broken, "each leads to a file" if not broken else "; ".join(broken))
+    steps.step("documents", "tools/book")
     steps.heading("plain English in added lines")
     # The patterns are tried on planted faults first.
     steps.check(not english.self_test() and not english.check(english.since(since)), "no fault")
@@ -69,12 +66,3 @@ def tool(steps, name, packages, is_from_conda=False):
     except install.Unavailable as why:
         steps.fail(f"{name}: {why}")
         return None
-
-
-def broken_links():
-    """Returns the relative links in documents that lead to no file of this repository."""
-    found = []
-    for document in [*glob.glob("*.md"), *glob.glob("docs/**/*.md", recursive=True)]:
-        found += [f"{document}: {link}" for link in re.findall(r"\]\(([^)# ]+)", install.contents(document))
-                  if "://" not in link and not os.path.exists(os.path.join(os.path.dirname(document), link))]
-    return found

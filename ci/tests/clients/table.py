@@ -59,7 +59,9 @@ def write(versions):
     with open(DOCUMENT, "w") as document:
         document.write(f"""# Kafka clients
 
-Written by `ci/clients --long` if all tests pass. Every client runs unmodified, against one ouzel with an empty data
+Kafka's clients need no change, unless they use very old [protocol versions](#oldest-protocol-versions).
+
+A run of the tests writes these tables. Every client runs unmodified, against one ouzel with an empty data
 directory. `yes`: each outcome was the one that the same client has with Apache Kafka {install.KAFKA}; with numbers: except for
 these differences, which are listed below and checked too. `–`: the client lacks the feature.
 
@@ -67,17 +69,17 @@ these differences, which are listed below and checked too. `–`: the client lac
   client; keys, values, headers, timestamps, offsets and the partition of each key equal those of the generator. kcat and
   Kafka's console producer send lines with keys, the others also nulls, empty and large values, and repeated headers.
 - *reads the others*: the records of every other client. The console consumer reads only lines.
-- The other columns are lists of steps, in `ci/tests/clients/features.py`, whose outcomes are in `ci/tests/clients/expected.json`.
+- The other columns are lists of steps, such as creating a topic twice or seeking by time.
 
 {feature_table(versions)}
 
 {TRANSACTIONS}
 {transaction_table(versions)}
 
-## Differences from Kafka
+## Different outcomes
 
 {differences()}
 
-Consumers are given their partitions here; groups have scenarios of their own, `ci/groups`.
+Consumers are given their partitions here; groups have tests of their own.
 
 {heading}{rest}""")
