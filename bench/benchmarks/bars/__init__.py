@@ -15,7 +15,7 @@ import traceback
 
 from benchmarks import measuring
 from benchmarks.bars import bars, slices
-from benchmarks.bars.stage import Stages
+from benchmarks.bars.fixtures import Fixtures
 from benchmarks.measuring import Machine, Missing
 
 HEADER = ("bar", "required", "verdict", "measured")
@@ -35,10 +35,10 @@ def main():
     rounds, rows = [{"before": {}} if args.before else {} for _ in range(args.rounds)], []
     output = sys.stderr if args.json else sys.stdout
     with measuring.prepared(args) as machine, contextlib.ExitStack() as stack:
-        sides = [(stack.enter_context(Stages(machine)), rounds)]
+        sides = [(stack.enter_context(Fixtures(machine)), rounds)]
         if args.before:
             before = Machine(args.before, machine.directory, args.quick)
-            sides.append((stack.enter_context(Stages(before)), [samples["before"] for samples in rounds]))
+            sides.append((stack.enter_context(Fixtures(before)), [samples["before"] for samples in rounds]))
         print(LINE.format(*HEADER), file=output)
         for group in groups(wanted):
             take(sides, dict.fromkeys(name for bar in group for name in bar.samples), args.rounds)
@@ -74,27 +74,27 @@ def groups(wanted):
 
 def take(sides, names, rounds):
     """Takes these samples once in each round. Two binaries take turns at being first."""
-    for stages, _ in sides:
-        stages.keep_for([bars.SAMPLES[name] for name in names])
+    for fixtures, _ in sides:
+        fixtures.keep_for([bars.SAMPLES[name] for name in names])
     for number in range(rounds):
         for name in names:
             started = time.monotonic()
-            for stages, taken in sides[::-1 if number % 2 else 1]:
+            for fixtures, taken in sides[::-1 if number % 2 else 1]:
                 # After a failure, further rounds cannot save the bar.
                 has_failed = number and isinstance(taken[number - 1][name], Missing)
-                taken[number][name] = taken[number - 1][name] if has_failed else sample(name, stages)
+                taken[number][name] = taken[number - 1][name] if has_failed else sample(name, fixtures)
             print(f"  round {number + 1} of {rounds}: {name}, {time.monotonic() - started:.0f} s", file=sys.stderr)
 
 
-def sample(name, stages):
+def sample(name, fixtures):
     """Returns a sample, or the reason why it cannot be taken. A failed build raises SystemExit."""
     try:
-        return stages.take(bars.SAMPLES[name])
+        return fixtures.take(bars.SAMPLES[name])
     except (Exception, SystemExit) as error:
         if not isinstance(error, Missing):
             traceback.print_exc()
-        # The broker may have ended. The next sample gets a new stage.
-        stages.keep_for([])
+        # The broker may have ended. The next sample gets a new fixture.
+        fixtures.keep_for([])
         return Missing(f"{name}: {error}")
 
 

@@ -5,7 +5,7 @@ import time
 from functools import partial
 
 from benchmarks.bars.slices import Probe
-from benchmarks.bars.stage import on
+from benchmarks.bars.fixtures import on
 from benchmarks.measuring import GENERATOR_CORE, Missing, Serve, drop_pages
 
 

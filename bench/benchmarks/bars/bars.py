@@ -8,7 +8,7 @@ from typing import Callable
 
 from benchmarks.bars import backfill, cluster, slices
 from benchmarks.bars import samples as take
-from benchmarks.compare import report as comparison
+from benchmarks.compare import tables as comparison
 from benchmarks.compare import servers
 from benchmarks.measuring import REFERENCE_SPREAD_MAX, spread
 
@@ -129,7 +129,7 @@ def judge_cluster_catch_up(rounds):
     return verdict(is_met, f"{took}; it missed {missed:.0f} MB in {cluster.OUTAGE_S} s, and the producer then sent {rate:.0f} MB/s")
 
 
-# Neighbours share their stage.
+# Neighbours share their fixture.
 BARS = [
     peer_bar("large-batches", "large-batches", "Kafka", 0.6),
     Bar("written-once", "<= 1.15 device bytes per byte", ("large-batches",), judge_written_once),

@@ -8,7 +8,7 @@ import subprocess
 import time
 
 from benchmarks.bars.slices import Probe
-from benchmarks.bars.stage import on
+from benchmarks.bars.fixtures import on
 from benchmarks.measuring import Missing
 from harness import nodes, vdisk, wire
 

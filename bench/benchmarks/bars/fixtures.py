@@ -1,32 +1,32 @@
-"""Stages: brokers and data that several samples or rounds share. A stage is a context manager that takes the machine."""
+"""Brokers and data that several samples or rounds share. A fixture is a context manager that takes the machine."""
 import contextlib
 
 
-def on(stage):
-    """Marks a sample that gets the value of this stage as its second argument."""
+def on(fixture):
+    """Marks a sample that gets the value of this fixture as its second argument."""
     def marked(sample):
-        sample.stage = stage
+        sample.fixture = fixture
         return sample
     return marked
 
 
-class Stages(contextlib.ExitStack):
-    """The open stage of a machine. There is one at most, so that stages do not disturb each other."""
+class Fixtures(contextlib.ExitStack):
+    """The open fixture of a machine. There is one at most, so that fixtures do not disturb each other."""
 
     def __init__(self, machine):
         super().__init__()
-        self.machine, self.stage, self.value = machine, None, None
+        self.machine, self.fixture, self.value = machine, None, None
 
     def take(self, sample):
-        if not hasattr(sample, "stage"):
+        if not hasattr(sample, "fixture"):
             return sample(self.machine)
         self.keep_for([sample])
-        if not self.stage:
-            self.value, self.stage = self.enter_context(sample.stage(self.machine)), sample.stage
+        if not self.fixture:
+            self.value, self.fixture = self.enter_context(sample.fixture(self.machine)), sample.fixture
         return sample(self.machine, self.value)
 
     def keep_for(self, samples):
-        """Closes the stage, unless one of these samples needs it."""
-        if self.stage not in [getattr(sample, "stage", None) for sample in samples]:
-            self.stage = None
+        """Closes the fixture, unless one of these samples needs it."""
+        if self.fixture not in [getattr(sample, "fixture", None) for sample in samples]:
+            self.fixture = None
             self.close()

@@ -4,7 +4,7 @@ machine, and returns the report of its run."""
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from benchmarks.bars.stage import on
+from benchmarks.bars.fixtures import on
 from benchmarks.compare import loads
 from benchmarks.measuring import Serve
 

@@ -6,7 +6,7 @@ method.
 Uses cores 0 (servers, fio) and 1 (generator), and 15 GB of disk. Installs Kafka with Maven, NATS with Go (1.21 or
 later), and Redis, librdkafka and fio with apt-get.
 
-Example: bench/compare glommio,kafka,nats,redis --rounds 3 --report out.html
+Example: bench/compare glommio,kafka,nats,redis --rounds 3
 """
 import ctypes
 import json
@@ -18,7 +18,7 @@ import sys
 import time
 
 from benchmarks import measuring
-from benchmarks.compare import loads, report, servers
+from benchmarks.compare import loads, servers, tables
 from harness import install, wire
 
 ERRORS = (measuring.Missing, install.Unavailable, wire.Refused, OSError, RuntimeError)
@@ -32,13 +32,10 @@ def main():
             found = {"facts": facts(asked, contest), "loads": {},
                      "modes": {mode.name: {"version": mode.server.version(), "is_durable": mode.is_durable, "syncs": mode.syncs} for mode in contest.modes}}
             output = sys.stderr if asked.json else sys.stdout
-            print(report.modes_text(found["modes"]), file=output)
+            print(tables.modes_text(found["modes"]), file=output)
             for name in dict.fromkeys(asked.only or loads.LOADS):
                 found["loads"][name] = measure(contest, name, asked.rounds)
-                print(report.load_text(found["loads"][name], found["modes"]), file=output)
-                if asked.report:
-                    with open(asked.report, "w", encoding="utf-8") as file:
-                        file.write(report.page(found))
+                print(tables.load_text(found["loads"][name], found["modes"]), file=output)
     except ERRORS as error:
         raise SystemExit(f"bench/compare: {error}") from error
     if asked.json:
@@ -52,7 +49,6 @@ def arguments():
                         help=f"some of {','.join(servers.PEERS)} (default: ouzel alone)")
     parser.add_argument("--only", action="extend", type=measuring.names_of(loads.LOADS), metavar="LOAD,...", help=f"some of {', '.join(loads.LOADS)}")
     parser.add_argument("--seconds", type=float, help="measured time of a producer in each round (default: 1.5)")
-    parser.add_argument("--report", metavar="FILE", help="write one HTML page with plots")
     return parser.parse_args()
 
 
