@@ -7,7 +7,7 @@ import re
 import struct
 import zipfile
 
-from harness import install, wire
+from harness import install
 
 NUMBERS = {"bool": "?", "int8": "b", "int16": "h", "uint16": "H", "int32": "i", "int64": "q", "float64": "d"}
 NO_ID = bytes(16)
@@ -37,13 +37,13 @@ def has(versions, version):
 def request(api, version, fields, client_id="suites"):
     """Returns the header and the body of a request. A missing field has its default, and an unknown one is ignored."""
     layout = Layout(f"{api}Request", version)
-    header = struct.pack(">hhi", layout.schema["apiKey"], version, 1) + wire.text(client_id) + b"\0" * layout.is_flexible
+    header = struct.pack(">hhi", layout.schema["apiKey"], version, 1) + text(client_id) + b"\0" * layout.is_flexible
     return header + layout.structure(layout.schema["fields"], fields)
 
 
 def response(api, version, data):
     """Reads a response that begins with its header. Skips tagged fields."""
-    layout, reader = Layout(f"{api}Response", version), wire.Reader(data)
+    layout, reader = Layout(f"{api}Response", version), Reader(data)
     reader.bytes(4 + (layout.is_flexible and api != "ApiVersions"))
     return layout.read_structure(layout.schema["fields"], reader)
 
@@ -62,6 +62,10 @@ def errors(message):
     return sorted(set(values(message, ".*ErrorCode")) - {0})
 
 
+def text(value):
+    return struct.pack(">h", len(value)) + value.encode()
+
+
 def unsigned(value):
     return bytes([value]) if value < 0x80 else bytes([value & 0x7F | 0x80]) + unsigned(value >> 7)
 
@@ -69,6 +73,46 @@ def unsigned(value):
 def read_unsigned(reader):
     byte = reader.take("B")
     return byte if byte < 0x80 else byte & 0x7F | read_unsigned(reader) << 7
+
+
+class Reader:
+    """Reads the fields of a response, in their order."""
+
+    def __init__(self, data):
+        self.data, self.at = data, 0
+
+    def take(self, form):
+        values = struct.unpack_from(">" + form, self.data, self.at)
+        self.at += struct.calcsize(">" + form)
+        return values[0] if len(values) == 1 else values
+
+    def bytes(self, count):
+        self.at += max(count, 0)
+        return self.data[self.at - max(count, 0):self.at]
+
+    def text(self):
+        return self.bytes(self.take("h")).decode()
+
+    def varint(self):
+        value = shift = 0
+        while (byte := self.take("B")) & 0x80:
+            value, shift = value | (byte & 0x7F) << shift, shift + 7
+        value |= byte << shift
+        return value >> 1 ^ -(value & 1)
+
+    def sized(self):
+        """Reads a key or a value of a record."""
+        count = self.varint()
+        return None if count < 0 else self.bytes(count)
+
+    def elements(self):
+        """Returns the indices of the elements of an array."""
+        return range(self.take("i"))
+
+    def only_partition(self):
+        """Reads up to the only partition of the only topic."""
+        self.take("i"), self.text(), self.take("i")
+        return self
 
 
 class Layout:

@@ -1,12 +1,15 @@
-"""A client for the requests of Kafka's protocol that the suites send themselves: without a library, byte for byte, and
-with unchanged error codes.
+"""A client for the requests of Kafka's protocol that the suites send themselves, with unchanged error codes.
+
+schemas.py encodes the messages. Only the login, ApiVersions, Metadata, Produce and Fetch have fixed layouts here,
+because measurements send them at high rates, and on machines without Java.
 """
 import socket
 import struct
 
-from harness import logins
+from harness import logins, schemas
+from harness.schemas import Reader, text
 
-PRODUCE, FETCH, LIST_OFFSETS, METADATA, OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR, API_VERSIONS = 0, 1, 2, 3, 8, 9, 10, 18
+PRODUCE, FETCH, METADATA, API_VERSIONS = 0, 1, 3, 18
 SASL_HANDSHAKE, SASL_AUTHENTICATE = 17, 36
 OFFSET_OUT_OF_RANGE, CORRUPT_MESSAGE = 1, 2
 # LEADER_NOT_AVAILABLE and NOT_LEADER_OR_FOLLOWER.
@@ -38,10 +41,6 @@ def varint(value):
         out.append(value & 0x7F | 0x80)
         value >>= 7
     return bytes([*out, value])
-
-
-def text(value):
-    return struct.pack(">h", len(value)) + value.encode()
 
 
 def array(elements):
@@ -105,46 +104,6 @@ class Refused(Exception):
     """An error code of the broker."""
 
 
-class Reader:
-    """Reads the fields of a response, in their order."""
-
-    def __init__(self, data):
-        self.data, self.at = data, 0
-
-    def take(self, form):
-        values = struct.unpack_from(">" + form, self.data, self.at)
-        self.at += struct.calcsize(">" + form)
-        return values[0] if len(values) == 1 else values
-
-    def bytes(self, count):
-        self.at += max(count, 0)
-        return self.data[self.at - max(count, 0):self.at]
-
-    def text(self):
-        return self.bytes(self.take("h")).decode()
-
-    def varint(self):
-        value = shift = 0
-        while (byte := self.take("B")) & 0x80:
-            value, shift = value | (byte & 0x7F) << shift, shift + 7
-        value |= byte << shift
-        return value >> 1 ^ -(value & 1)
-
-    def sized(self):
-        """Reads a key or a value of a record."""
-        count = self.varint()
-        return None if count < 0 else self.bytes(count)
-
-    def elements(self):
-        """Returns the indices of the elements of an array."""
-        return range(self.take("i"))
-
-    def only_partition(self):
-        """Reads up to the only partition of the only topic."""
-        self.take("i"), self.text(), self.take("i")
-        return self
-
-
 class Client:
     def __init__(self, address, within_s=WITHIN_MS / 1000):
         """Connects to an address, or to the first of a list."""
@@ -197,6 +156,21 @@ class Client:
     def call(self, api, version, body=b""):
         return self.ask(request(api, version, body))
 
+    def request(self, api, version, **fields):
+        return self.pipeline(api, version, [fields])[0]
+
+    def pipeline(self, api, version, requests):
+        """Sends several requests at once. Returns their responses."""
+        messages = [schemas.request(api, version, fields) for fields in requests]
+        self.socket.sendall(b"".join(struct.pack(">i", len(message)) + message for message in messages))
+        return [schemas.response(api, version, self.receive().data) for _ in messages]
+
+    def change(self, api, version, **fields):
+        """Sends a request, and raises Refused if its response has an error."""
+        response = self.request(api, version, **fields)
+        if errors := schemas.errors(response):
+            raise Refused(f"error {errors[0]} for {api}: {str(response)[:500]}")
+
     def apis(self):
         """Returns the keys of the APIs that the broker offers."""
         found = self.call(API_VERSIONS, 0)
@@ -237,6 +211,13 @@ class Client:
         """Appends one batch to partition 0."""
         self.send(produce_request(topic, batch(*values, **fields)))
 
+    def produce_to_each(self, topic, partitions, records):
+        """Appends a batch to each partition, in one request. Returns (partition, error, offset) for each."""
+        rows = array([struct.pack(">ii", partition, len(records)) + records for partition in partitions])
+        reader = self.call(PRODUCE, 3, struct.pack(">hhi", -1, -1, WITHIN_MS) + array([text(topic) + rows]))
+        reader.take("i"), reader.text()
+        return [reader.take("ihqq")[:3] for _ in reader.elements()]
+
     def send(self, frame):
         """Sends a produce request and waits for its response."""
         self.socket.sendall(frame)
@@ -266,50 +247,77 @@ class Client:
         return error, high, reader.bytes(reader.take("i"))
 
     def high_watermarks(self, places):
-        """Returns (topic, partition) -> high watermark, for those of the places that get no error."""
-        rows = [text(topic) + array([struct.pack(">iq", index, -1) for name, index in places if name == topic]) for topic in dict(places)]
-        reader, found = self.call(LIST_OFFSETS, 1, struct.pack(">i", -1) + array(rows)), {}
-        for _ in reader.elements():
-            topic = reader.text()
-            for _ in reader.elements():
-                index, error, _, offset = reader.take("ihqq")
-                if not error:
-                    found[topic, index] = offset
-        return found
+        return self.latest_offsets(places, 1)
 
-    def find_coordinator(self, group):
+    def stable_offsets(self, places):
+        return self.latest_offsets(places, 2, IsolationLevel=1)
+
+    def latest_offsets(self, places, version, **fields):
+        """Returns (topic, partition) -> offset, for those of the places that get no error."""
+        topics = [{"Name": topic, "Partitions": [{"PartitionIndex": index, "Timestamp": -1} for name, index in places if name == topic]}
+                  for topic in dict(places)]
+        response = self.request("ListOffsets", version, ReplicaId=-1, Topics=topics, **fields)
+        return {place: row["Offset"] for place, row in rows_of(response).items() if not row["ErrorCode"]}
+
+    def find_coordinator(self, key, key_type=0):
         """Returns the error."""
-        reader = self.call(FIND_COORDINATOR, 1, text(group) + b"\0")
-        reader.take("i")
-        return reader.take("h")
+        return self.request("FindCoordinator", 1, Key=key, KeyType=key_type)["ErrorCode"]
 
     def coordinator(self, group):
         """Returns the id of the node that coordinates a group."""
-        error, node = self.call(FIND_COORDINATOR, 0, text(group)).take("hi")
-        if error:
+        response = self.request("FindCoordinator", 0, Key=group)
+        if error := response["ErrorCode"]:
             raise Refused(f"group {group} has no coordinator: error {error}")
-        return node
+        return response["NodeId"]
 
     def commit(self, group, topic, offset, note, partitions=1):
         """Commits an offset of the first partitions. Returns the error of the first one."""
-        entries = [struct.pack(">iq", partition, offset) + text(note) for partition in range(partitions)]
-        body = text(group) + struct.pack(">i", -1) + text("") + struct.pack(">q", -1) + array([text(topic) + array(entries)])
-        return self.call(OFFSET_COMMIT, 2, body).only_partition().take("ih")[1]
+        rows = [{"PartitionIndex": index, "CommittedOffset": offset, "CommittedMetadata": note} for index in range(partitions)]
+        response = self.request("OffsetCommit", 2, GroupId=group, Topics=[{"Name": topic, "Partitions": rows}])
+        return rows_of(response)[topic, 0]["ErrorCode"]
 
     def all_committed(self, group):
         """Returns all committed offsets of a group (place -> [offset, metadata]), and the error."""
-        reader, found, failed = self.call(OFFSET_FETCH, 2, text(group) + struct.pack(">i", -1)), {}, 0
-        for _ in reader.elements():
-            topic = reader.text()
-            for _ in reader.elements():
-                partition, offset = reader.take("iq")
-                found[f"{topic}/{partition}"] = [offset, reader.text()]
-                failed = reader.take("h") or failed
-        return found, reader.take("h") or failed
+        response = self.request("OffsetFetch", 2, GroupId=group, Topics=None)
+        found = {f"{topic}/{index}": [row["CommittedOffset"], row["Metadata"] or ""] for (topic, index), row in rows_of(response).items()}
+        return found, response["ErrorCode"] or max(schemas.errors(response), default=0)
 
     def committed(self, group, topic):
         """Returns (offset, error) of partition 0."""
-        reader = self.call(OFFSET_FETCH, 1, text(group) + array([text(topic) + array([struct.pack(">i", 0)])])).only_partition()
-        _, offset = reader.take("iq")
-        reader.text()
-        return offset, reader.take("h")
+        response = self.request("OffsetFetch", 1, GroupId=group, Topics=[{"Name": topic, "PartitionIndexes": [0]}])
+        row = rows_of(response)[topic, 0]
+        return row["CommittedOffset"], row["ErrorCode"]
+
+    def describe(self, topics):
+        """Returns (topic, partition) -> its row of Metadata."""
+        response = self.request("Metadata", 7, Topics=[{"Name": topic} for topic in topics], AllowAutoTopicCreation=False)
+        return rows_of(response)
+
+    def init_producers(self, transactional_ids):
+        """Returns the response to InitProducerId for each id. None stands for an idempotent producer."""
+        return self.pipeline("InitProducerId", 1, [{"TransactionalId": name, "TransactionTimeoutMs": WITHIN_MS} for name in transactional_ids])
+
+    def create_topics(self, names, partitions=1, config=(), replicas=1):
+        """Creates topics. `config` has pairs of name and value."""
+        settings = [{"Name": name, "Value": value} for name, value in config]
+        topics = [{"Name": name, "NumPartitions": partitions, "ReplicationFactor": replicas, "Configs": settings} for name in names]
+        self.change("CreateTopics", 4, Topics=topics, timeoutMs=WITHIN_MS)
+
+    def delete_topics(self, names):
+        self.change("DeleteTopics", 3, TopicNames=names, TimeoutMs=WITHIN_MS)
+
+    def delete_records(self, topic, partitions, offset):
+        """Deletes the records before an offset. Returns the set of error codes."""
+        rows = [{"PartitionIndex": index, "Offset": offset} for index in partitions]
+        response = self.request("DeleteRecords", 1, Topics=[{"Name": topic, "Partitions": rows}], TimeoutMs=WITHIN_MS)
+        return set(schemas.values(response, "ErrorCode"))
+
+    def reassign(self, topic, targets):
+        """Begins to move a topic. `targets` has the ids of the new nodes of each partition."""
+        rows = [{"PartitionIndex": index, "Replicas": nodes} for index, nodes in enumerate(targets)]
+        self.change("AlterPartitionReassignments", 0, Topics=[{"Name": topic, "Partitions": rows}], TimeoutMs=WITHIN_MS)
+
+
+def rows_of(response):
+    """Returns (topic, partition) -> its row in a response."""
+    return {(topic["Name"], row["PartitionIndex"]): row for topic in response["Topics"] for row in topic["Partitions"]}

@@ -1,7 +1,6 @@
 """A node of three returns while producers write, with the smallest memory, and so the smallest window, of a shard."""
 import itertools
 import os
-import struct
 import threading
 import time
 
@@ -37,15 +36,6 @@ def size(node, shards, memory_mib=16, journal_mib=8):
     node.settings = {"memory.bytes.max": shards * memory_mib * MIB, "journal.bytes.max": shards * journal_mib * MIB}
 
 
-def produce(client, partitions, records):
-    """Appends a batch to each partition. Returns (partition, error, offset) for each."""
-    entries = [struct.pack(">ii", partition, len(records)) + records for partition in partitions]
-    topics = wire.array([wire.text(TOPIC) + wire.array(entries)])
-    reader = client.call(wire.PRODUCE, 3, struct.pack(">hhi", -1, -1, wire.WITHIN_MS) + topics)
-    reader.take("i"), reader.text()
-    return [reader.take("ihqq")[:3] for _ in reader.elements()]
-
-
 class Load:
     """One producer for each node, which writes to all partitions that the node leads."""
 
@@ -77,7 +67,7 @@ class Load:
         for at in range(0, len(led), PARTITIONS_IN_REQUEST):
             due, partitions = time.monotonic() + REQUEST_S, led[at:at + PARTITIONS_IN_REQUEST]
             known = {partition: self.ends[partition] for partition in partitions}
-            for partition, error, offset in produce(client, partitions, self.records):
+            for partition, error, offset in client.produce_to_each(TOPIC, partitions, self.records):
                 if not error and offset < known[partition]:
                     self.faults.append(f"partition {partition} gave offset {offset} again")
                 if not error:
@@ -149,5 +139,5 @@ def errors(cluster, records):
         if leader < 0:
             return {LEADER_NOT_AVAILABLE}
         with wire.Client(cluster.node(leader).bootstrap) as client:
-            found.update(produce(client, [partition], records)[0][1] for _, partition in led)
+            found.update(client.produce_to_each(TOPIC, [partition], records)[0][1] for _, partition in led)
     return found

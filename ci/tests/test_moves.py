@@ -14,7 +14,7 @@ import time
 
 import pytest
 
-from harness import admin_wire, wire
+from harness import wire
 from harness.results import until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(3600)]
@@ -50,7 +50,7 @@ def test_the_pause_of_a_producer_in_each_move(cluster, sizes):
     for number in range(sizes["moves"]):
         await_more(acked, 1)
         first = len(acked) - 1
-        with admin_wire.Client(cluster.bootstrap) as client:
+        with wire.Client(cluster.bootstrap) as client:
             client.reassign(TOPIC, [[cluster.nodes[(number + at) % 4].id for at in range(3)]])
         wait_for_moves(cluster, 0.05)
         await_more(acked, 10)
@@ -94,7 +94,7 @@ def fill(cluster, mib):
 def test_the_p99_of_another_topic_while_the_cluster_balances(cluster, sizes):
     fill(cluster, sizes["mib"])
     cluster.run("topic", "create", "other", "--partitions", 3)
-    with admin_wire.Client(cluster.bootstrap) as client:
+    with wire.Client(cluster.bootstrap) as client:
         client.reassign("other", [[1, 2, 3], [2, 3, 1], [3, 1, 2]])
     pairs, load = [], ["--rate", 2000, "--batch-bytes", "1KiB", "--seconds", 4]
     for _ in range(ROUNDS):

@@ -4,8 +4,8 @@ import signal
 import time
 from functools import partial
 
-from benchmarks.bars.slices import Probe
 from benchmarks.bars.fixtures import on
+from benchmarks.bars.slices import Probe
 from benchmarks.measuring import GENERATOR_CORE, Missing, Serve, drop_pages
 
 

@@ -8,8 +8,8 @@ from typing import Callable
 
 from benchmarks.bars import backfill, cluster, slices
 from benchmarks.bars import samples as take
-from benchmarks.compare import tables as comparison
 from benchmarks.compare import servers
+from benchmarks.compare import tables as comparison
 from benchmarks.measuring import REFERENCE_SPREAD_MAX, spread
 
 # The loads that try to exceed the memory budget.

@@ -3,12 +3,11 @@ rates of comparisons are far below saturation. ci/cluster --bars measures the ga
 
 import collections
 import contextlib
-import struct
 import subprocess
 import time
 
-from benchmarks.bars.slices import Probe
 from benchmarks.bars.fixtures import on
+from benchmarks.bars.slices import Probe
 from benchmarks.measuring import Missing
 from harness import nodes, vdisk, wire
 
@@ -171,12 +170,8 @@ def produce_to_each(cluster, topic, partitions):
 
 def acknowledged(node, topic, partitions):
     """Sends one request with a record for each partition. Returns the partitions that have no error."""
-    batch = wire.batch(b"one")
-    rows = wire.array([struct.pack(">ii", partition, len(batch)) + batch for partition in partitions])
     with wire.Client(node.bootstrap) as client:
-        reader = client.call(wire.PRODUCE, 3, struct.pack(">hhi", -1, -1, wire.WITHIN_MS) + wire.array([wire.text(topic) + rows]))
-    reader.take("i"), reader.text()
-    return [partition for partition, error, *_ in (reader.take("ihqq") for _ in reader.elements()) if not error]
+        return [partition for partition, error, _ in client.produce_to_each(topic, partitions, wire.batch(b"one")) if not error]
 
 
 SAMPLES = {

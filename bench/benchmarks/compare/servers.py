@@ -6,7 +6,7 @@ import socket
 from dataclasses import dataclass
 
 from benchmarks.measuring import BROKER_CORE, Missing, Serve, drop_pages, run
-from harness import admin_wire, brokers, cache, command, install, wire
+from harness import brokers, cache, command, install, wire
 from harness.results import until
 
 # Debian 12 has 2.9, which cannot sync before it acknowledges.
@@ -27,6 +27,8 @@ class Mode:
 
 
 def ouzel(machine, directory):
+    # The requests that create topics follow the schemas in the jar of Kafka's clients.
+    command.prepared("install_programs", "java:default-jdk-headless", "mvn:maven")
     yield Mode("ouzel", Ouzel(machine, directory), True, "Each record, before its acknowledgement. This is the default.")
 
 
@@ -35,7 +37,6 @@ def glommio(machine, directory):
 
 
 def kafka(_, directory):
-    command.prepared("install_programs", "java:default-jdk-headless", "mvn:maven")
     # Deleted topics leave the disk before the next server's turn, and the idle controller syncs nothing.
     settings = {"log.segment.delete.delay.ms": 200, "log.initial.task.delay.ms": 200, "metadata.max.idle.interval.ms": 0}
     server = Kafka(install.Installed().jars(), directory, settings=settings, cpus=BROKER_CORE)
@@ -99,13 +100,13 @@ class KafkaWire(Server):
     protocol, synced = "kafka", ()
 
     def create(self, topic, partitions, is_durable):
-        with admin_wire.Client(self.bootstrap) as client:
+        with wire.Client(self.bootstrap) as client:
             client.create_topics([topic], partitions, self.synced if is_durable else ())
             if until(False, lambda: any(client.fetch(topic, partition, 0)[0] for partition in range(partitions)), every_s=0.02):
                 raise wire.Refused(f"topic {topic} has no leader")
 
     def delete(self, topic):
-        with admin_wire.Client(self.bootstrap) as client:
+        with wire.Client(self.bootstrap) as client:
             client.delete_topics([topic])
 
 

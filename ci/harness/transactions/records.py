@@ -4,7 +4,7 @@ import itertools
 import struct
 import time
 
-from harness import wire
+from harness import schemas, wire
 
 NATIVE_MAGIC, NATIVE_LAYOUT = 79, 1 << 8
 ABORT_KEY, COMMIT_KEY = b"\0\0\0\0", b"\0\0\0\1"
@@ -51,9 +51,9 @@ def fetched(partition):
 
 def parse(base, end, data):
     attributes, producer, epoch, count = struct.unpack_from(">h20xqh4xi", data, 21)
-    reader, records = wire.Reader(data[HEADER_BYTES:]), []
+    reader, records = schemas.Reader(data[HEADER_BYTES:]), []
     for _ in range(count):
-        record = wire.Reader(reader.sized())
+        record = schemas.Reader(reader.sized())
         record.take("b"), record.varint()
         records.append(Record(base + record.varint(), record.sized(), record.sized()))
     return Batch(base, end, attributes, producer, epoch, records, len(data))

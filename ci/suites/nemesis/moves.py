@@ -7,7 +7,7 @@ returns the reason why the change has not ended, or None.
 import contextlib
 import functools
 
-from harness import admin_wire
+from harness import wire
 from suites.nemesis import load, probes
 
 # The topics with three copies that an operator reassigns.
@@ -75,6 +75,6 @@ def reassign(topics, cluster, chance):
     def lack():
         found = cluster.replicas_of(topic)
         return None if found == targets else cluster.moving() or f"its replicas are {found}, and not {targets}"
-    with admin_wire.Client(cluster.bootstrap) as client:
+    with wire.Client(cluster.bootstrap) as client:
         client.reassign(topic, targets)
     yield f"{topic} is reassigned", lack

@@ -2,7 +2,6 @@
 import glob
 import os
 import random
-import struct
 import time
 
 from harness import wire
@@ -13,7 +12,6 @@ from suites.nemesis.mistakes import planted as planted_mistakes
 from suites.nemesis.overlaps import planted as overlaps
 from suites.nemesis.transactions import planted as transactions
 
-DELETE_RECORDS = 21
 # The check, the planted fault, and words of the violation that it must cause.
 PLANTED = [
     ("lost", "the first record of a stream is deleted", "kafka-clients: partition 0: record 0"),
@@ -90,10 +88,11 @@ def plant_in_history(run):
 def plant_in_records(run):
     run.cluster.wait_for_preferred_leaders()
     for topic in (load.JAVA, load.BULK, probes.TOPIC):
-        body = wire.array([wire.text(topic) + wire.array([struct.pack(">iq", 0, 1)])]) + struct.pack(">i", wire.WITHIN_MS)
-        at_leader(run.cluster, topic, 0, wire.request(DELETE_RECORDS, 0, body))
+        with leader_of(run.cluster, topic, 0) as client:
+            client.delete_records(topic, [0], 1)
     for index, value in ((1, b"0"), (2, b"-1")):
-        at_leader(run.cluster, load.JAVA, index, wire.produce_request(load.JAVA, wire.batch(value, timestamp=probes.NO_TIMESTAMP), index))
+        with leader_of(run.cluster, load.JAVA, index) as client:
+            client.ask(wire.produce_request(load.JAVA, wire.batch(value, timestamp=probes.NO_TIMESTAMP), index))
     members = run.groups.members["classic"]
     until(True, lambda: sum(len(member.said("read")) for member in members) > 2)
     with run.groups.host.changed:
@@ -101,9 +100,8 @@ def plant_in_records(run):
         member.events.remove(event)
 
 
-def at_leader(cluster, topic, index, request):
-    with wire.Client(cluster.node(cluster.nodes[0].leaders(topic)[index]).bootstrap) as client:
-        return client.ask(request)
+def leader_of(cluster, topic, index):
+    return wire.Client(cluster.node(cluster.nodes[0].leaders(topic)[index]).bootstrap)
 
 
 def plant_in_nodes(run):

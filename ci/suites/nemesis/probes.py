@@ -11,7 +11,7 @@ import os
 import threading
 import time
 
-from harness import admin_wire, wire
+from harness import wire
 from suites.nemesis.history import STALL_S_MAX, Call, Service
 
 TOPIC = "probe"
@@ -129,7 +129,7 @@ class Probes:
 
         def create():
             while not ending.is_set():
-                with contextlib.suppress(OSError, wire.Refused), admin_wire.Client(node.bootstrap, RESPONSE_S_MAX) as client:
+                with contextlib.suppress(OSError, wire.Refused), wire.Client(node.bootstrap, RESPONSE_S_MAX) as client:
                     client.create_topics([topic], len(self.cluster.nodes), replicas=3)
                 with contextlib.suppress(OSError), wire.Client(node.bootstrap, RESPONSE_S_MAX) as client:
                     if partitions := [index for name, index in client.leaders() if name == topic]:

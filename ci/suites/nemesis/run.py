@@ -6,7 +6,7 @@ import random
 import time
 import traceback
 
-from harness import admin_wire, kafka, wire
+from harness import kafka, wire
 from harness.results import until
 from suites.nemesis import faults, load, moves, probes, records
 from suites.nemesis.history import CHECKS, NOTICED_WITHIN_S, STALL_S_MAX, Call, Fault, History
@@ -106,7 +106,7 @@ class Run:
         return contextlib.nullcontext()
 
     def create_topics(self):
-        with admin_wire.Client(self.cluster.bootstrap) as client:
+        with wire.Client(self.cluster.bootstrap) as client:
             client.create_topics([probes.TOPIC], 3 * len(self.cluster.nodes), load.COMMON.items(),
                                  self.factor_of(probes.TOPIC))
             for topic, settings in load.TOPICS.items():

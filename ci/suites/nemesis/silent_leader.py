@@ -9,7 +9,7 @@ import itertools
 import statistics
 import time
 
-from harness import admin_wire
+from harness import wire
 from harness.results import until
 from suites.nemesis import load, machines, network, probes
 from suites.nemesis.history import Fault, History
@@ -37,7 +37,7 @@ def play(cluster, installed, directory):
     history, pauses = History(), {}
     streams = [load.stream(installed, client, f"{client}-{title}", cluster.bootstrap, directory, TURN_MS) for client, title, *_ in ROWS]
     with contextlib.ExitStack() as stack:
-        with admin_wire.Client(cluster.bootstrap) as client:
+        with wire.Client(cluster.bootstrap) as client:
             client.create_topics([probes.TOPIC, *(stream.name for stream in streams)], load.PARTITIONS, replicas=3)
             until(0, lambda: client.find_coordinator(probes.GROUPS[0]))
         cluster.wait_until_whole()

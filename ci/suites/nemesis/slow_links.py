@@ -5,7 +5,7 @@ import time
 
 import confluent_kafka
 
-from harness import admin_wire, ledger, logins
+from harness import ledger, logins, wire
 from harness.results import until
 from suites.nemesis.history import Fault, History
 from suites.nemesis.outcome import Outcome
@@ -31,7 +31,7 @@ CHECKS = {
 
 
 def play(cluster):
-    with admin_wire.Client(cluster.bootstrap) as client:
+    with wire.Client(cluster.bootstrap) as client:
         client.create_topics([TOPIC], PARTITIONS, [("max.message.bytes", "16000000")], replicas=3)
     cluster.wait_until_whole()
     cluster.wait_for_preferred_leaders()

@@ -18,7 +18,6 @@ from harness.results import until
 from .copies import SETTINGS, SHARDS, SHARDS_MAX, broker_on_copy
 
 BLOCK = 4096
-INIT_PRODUCER_ID = 22
 GROUP = "group"
 TOPICS = ["small", "half", "direct"]
 DISCARDED = re.compile(r'records are discarded.* topic="?([^" ]+)"? partition=(\d+) from=(\d+) end=(\d+)')
@@ -171,7 +170,8 @@ def fill(broker):
     for topic in TOPICS:
         broker.run("topic", "create", topic, "--partitions", 1)
     with wire.Client(broker.bootstrap) as client:
-        producer = client.call(INIT_PRODUCER_ID, 0, struct.pack(">hi", -1, wire.WITHIN_MS)).take("ihqh")[2:]
+        [created] = client.init_producers([None])
+        producer = created["ProducerId"], created["ProducerEpoch"]
         commit_offset(client, 0)
         for topic, size in [("small", 10), ("half", 100), ("half", 300_000), ("direct", 100)]:
             produce(topic, size)

@@ -1,7 +1,6 @@
 """The largest request that Kafka takes. Some producers put the batches of all partitions into one request, so its size
 must not depend on the broker's number of shards.
 """
-import struct
 
 from harness import wire
 
@@ -17,13 +16,5 @@ def assert_largest_request_is_stored(clients):
     batch = wire.batch(b"x" * (REQUEST_BYTES // PARTITIONS - ROW_BYTES), timestamp=clients.base)
 
     with wire.Client(clients.broker.bootstrap) as client:
-        errors = produce(client, topic, batch)
-    assert errors == {0}
-
-
-def produce(client, topic, batch):
-    """Sends the batch to every partition in one request. Returns the set of error codes."""
-    rows = [struct.pack(">ii", partition, len(batch)) + batch for partition in range(PARTITIONS)]
-    body = struct.pack(">hhi", -1, -1, wire.WITHIN_MS) + wire.array([wire.text(topic) + wire.array(rows)])
-    response = client.call(wire.PRODUCE, 7, body).only_partition()
-    return {response.take("ihqqq")[1] for _ in range(PARTITIONS)}
+        errors = [error for _, error, _ in client.produce_to_each(topic, range(PARTITIONS), batch)]
+    assert errors == [0] * PARTITIONS

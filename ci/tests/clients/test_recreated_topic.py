@@ -2,11 +2,11 @@
 import confluent_kafka
 import confluent_kafka.admin
 
-from harness import admin_wire, results
+from harness import results, wire
 
 
 def create(broker, topic, values):
-    with admin_wire.Client(broker.bootstrap) as client:
+    with wire.Client(broker.bootstrap) as client:
         client.create_topics([topic])
     producer = confluent_kafka.Producer({"bootstrap.servers": broker.bootstrap, "enable.idempotence": True})
     for value in values:
@@ -15,7 +15,7 @@ def create(broker, topic, values):
 
 
 def recreate(broker, topic, values):
-    with admin_wire.Client(broker.bootstrap) as client:
+    with wire.Client(broker.bootstrap) as client:
         client.delete_topics([topic])
     create(broker, topic, values)
 

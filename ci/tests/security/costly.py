@@ -155,7 +155,7 @@ class Filled(schemas.Layout):
         self.api, self.scope, self.path, self.is_distinct, self.has_long_names = api, scope, path, is_distinct, has_long_names
 
     def request(self, name):
-        header = struct.pack(">hhi", self.schema["apiKey"], self.version, 1) + wire.text("suites") + b"\0" * self.is_flexible
+        header = struct.pack(">hhi", self.schema["apiKey"], self.version, 1) + schemas.text("suites") + b"\0" * self.is_flexible
         return Costly(f"{self.api}: {name}", framed(header + self.row(self.schema["fields"], ())))
 
     def arrays(self, fields, at=()):
@@ -266,7 +266,7 @@ def api_versions(scope):
 
 def join_group(scope):
     count = min(scope.row_count_max, 262_144)
-    subscription = struct.pack(">hi", 0, count) + numbered(wire.text(scope.prefix + TEXT_MARK), count) + struct.pack(">i", -1)
+    subscription = struct.pack(">hi", 0, count) + numbered(schemas.text(scope.prefix + TEXT_MARK), count) + struct.pack(">i", -1)
     yield written("JoinGroup", "a long subscription", GroupId=scope.prefix + "subscribed", GroupInstanceId="member", SessionTimeoutMs=60_000,
                   RebalanceTimeoutMs=1000, ProtocolType="consumer", Protocols=[{"Name": "range", "Metadata": subscription}])
 

@@ -1,7 +1,6 @@
 """One user's groups and transactional ids leave room for those of others, and an operator can delete them."""
 import contextlib
 import json
-import struct
 
 import pytest
 
@@ -10,7 +9,6 @@ from harness.results import until
 from harness.security.stage import basic, password_of
 
 TOPIC, PARTITIONS = "orders", 20
-INIT_PRODUCER_ID = 22
 COORDINATOR_NOT_AVAILABLE, POLICY_VIOLATION = 15, 44
 SETTINGS = {"memory.bytes.max": 32 << 20}
 WITHIN_S = 30
@@ -41,7 +39,7 @@ def commit(client, name):
 
 def init(client, name):
     """Creates a long transactional id. Returns the error."""
-    return client.call(INIT_PRODUCER_ID, 0, wire.text(name.ljust(30_000, "x")) + struct.pack(">i", 60_000)).take("ih")[1]
+    return client.init_producers([name.ljust(30_000, "x")])[0]["ErrorCode"]
 
 
 def is_admitted(clients, create, name):

@@ -36,6 +36,8 @@ CLONE_NEWNS, CLONE_NEWNET = 0x20000, 0x40000000
 
 def test_three_hosts_show_no_secret_refuse_strangers_and_rotate_their_token(testbed):
     assert command.prepared("install_programs", "ip:iproute2", "setpriv:util-linux")
+    # The namespaces have no way to a registry.
+    testbed.installed.jars()
     if subprocess.run([*UNSHARE, "true"]).returncode:
         verdict.excuse("this needs network and mount namespaces")
 
@@ -201,8 +203,7 @@ def check_strangers(members, stranger):
         assert stranger.says(remedy), f"a node {name} says why it cannot join"
         with wire.Client(BOOTSTRAP) as client:
             client.secure(NAMES[0], logins.admin_of("ouzel", members[0].path("token")))
-            reader = client.ask(wire.request(wire.METADATA, 1, wire.array([])))
-            assert len(reader.elements()) == len(members), "the cluster still has three nodes"
+            assert len(client.request("Metadata", 1)["Brokers"]) == len(members), "the cluster still has three nodes"
         stranger.wipe()
 
 

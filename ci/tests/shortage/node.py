@@ -1,13 +1,10 @@
 """A broker with few resources, and the requests of the tests."""
 import contextlib
 import functools
-import struct
 import time
 
 from harness import brokers, wire
 from harness.results import until
-
-DELETE_RECORDS = 21
 
 
 @functools.cache
@@ -51,11 +48,8 @@ class Node(brokers.Ouzel):
 
     def delete_records(self, topic, partitions):
         """Deletes all records of the partitions. Returns the set of error codes."""
-        rows = wire.array([struct.pack(">iq", partition, -1) for partition in range(partitions)])
         with wire.Client(self.bootstrap) as client:
-            reader = client.call(DELETE_RECORDS, 1, wire.array([wire.text(topic) + rows]) + struct.pack(">i", wire.WITHIN_MS))
-        reader.take("ii"), reader.text()
-        return {reader.take("iqh")[2] for _ in reader.elements()}
+            return client.delete_records(topic, range(partitions), -1)
 
 
 def errors(client, topic, partitions, record_bytes):

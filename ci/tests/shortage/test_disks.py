@@ -2,7 +2,6 @@
 import json
 import os
 import shutil
-import struct
 import subprocess
 import tempfile
 import time
@@ -15,7 +14,6 @@ from .node import Node
 from .shards import with_shards
 
 RECORD_BYTES = 200_000
-JOIN_GROUP, HEARTBEAT, LEAVE_GROUP, SYNC_GROUP = 11, 12, 13, 14
 SESSION_MS = 6_000
 
 
@@ -67,7 +65,7 @@ def test_a_broker_survives_a_lack_of_inodes(testbed, shards):
     disk.take_inodes()
     with wire.Client(node.bootstrap) as client:
         for number in range(1100):
-            client.call(wire.METADATA, 8, wire.array([wire.text(f"t{number}")]) + b"\1\0\0")
+            client.request("Metadata", 8, Topics=[{"Name": f"t{number}"}], AllowAutoTopicCreation=True)
     produce_until_refused(node, "t", partitions)
     assert node.logged("disk full")
 
@@ -95,7 +93,7 @@ def test_a_topic_can_be_deleted_while_the_metadata_log_is_full(testbed, shards):
     disk.fill()
     with wire.Client(node.bootstrap) as client:
         for number in range(300):
-            client.call(wire.METADATA, 8, wire.array([wire.text(f"t{number}")]) + b"\1\0\0")
+            client.request("Metadata", 8, Topics=[{"Name": f"t{number}"}], AllowAutoTopicCreation=True)
         assert len(client.partitions()) < 300, "no new topic is refused"
 
     node.kill()
@@ -112,40 +110,36 @@ def test_a_member_outlives_a_full_disk_and_a_kill(testbed, shards):
     disk = Disk(testbed, shards)
     node = disk.node
     node.create("t", 1)
-    group = wire.text("g")
     with wire.Client(node.bootstrap) as client:
         assert until(0, lambda: client.find_coordinator("g") or client.commit("g", "t", 0, "")) == 0
-        generation, member = join_alone(client, "g")
+        member = join_alone(client, "g")
         disk.fill()
-        heartbeat = group + struct.pack(">i", generation) + member
         while node.errors("t", 1, RECORD_BYTES) == {0}:
-            assert client.call(HEARTBEAT, 0, heartbeat).take("h") == 0
+            assert client.request("Heartbeat", 0, **member)["ErrorCode"] == 0
 
         assert client.commit("other", "t", 1, "") in wire.NO_COORDINATOR_HERE
-        assert client.call(LEAVE_GROUP, 0, group + member).take("h") in wire.NO_COORDINATOR_HERE
+        assert client.request("LeaveGroup", 0, **member)["ErrorCode"] in wire.NO_COORDINATOR_HERE
         time.sleep(SESSION_MS / 1000 + 1)
         shutil.rmtree(disk.other)
         assert node.takes_records("t", 1)
         # The coordinator checks its deadlines once a second.
         time.sleep(1.5)
-        assert client.call(HEARTBEAT, 0, heartbeat).take("h") == 0
+        assert client.request("Heartbeat", 0, **member)["ErrorCode"] == 0
 
     node.kill()
     node.start()
     with wire.Client(node.bootstrap) as client:
-        assert until(0, lambda: client.call(HEARTBEAT, 0, heartbeat).take("h")) == 0
+        assert until(0, lambda: client.request("Heartbeat", 0, **member)["ErrorCode"]) == 0
 
 
 def join_alone(client, group):
-    """Forms a stable group with one member. Returns the generation and the encoded id of the member."""
-    protocols = wire.text("other") + wire.array([wire.text("any") + struct.pack(">i", 0)])
-    reader = client.call(JOIN_GROUP, 0, wire.text(group) + struct.pack(">i", SESSION_MS) + wire.text("") + protocols)
-    error, generation = reader.take("hi")
-    assert error == 0
-    reader.text()
-    leader = wire.text(reader.text())
-    assert client.call(SYNC_GROUP, 0, wire.text(group) + struct.pack(">i", generation) + leader + wire.array([])).take("h") == 0
-    return generation, leader
+    """Forms a stable group with one member. Returns the fields that name the member in a request."""
+    joined = client.request("JoinGroup", 0, GroupId=group, SessionTimeoutMs=SESSION_MS, ProtocolType="other", Protocols=[{"Name": "any"}])
+    assert joined["ErrorCode"] == 0
+
+    member = {"GroupId": group, "GenerationId": joined["GenerationId"], "MemberId": joined["Leader"]}
+    assert client.request("SyncGroup", 0, **member)["ErrorCode"] == 0
+    return member
 
 
 class Disk:

@@ -1,7 +1,7 @@
 """Transactions in all their phases across kills, restarts, other numbers of shards, and moves."""
 from confluent_kafka import Consumer, TopicPartition
 
-from harness import admin_wire
+from harness import wire
 from harness.nodes import nodes_of
 from harness.results import until
 from harness.transactions import errors
@@ -158,7 +158,7 @@ def test_transactions_survive_moves(broker, client, new_producer):
 def move(cluster, topics):
     """Makes the node without a copy the leader of each partition."""
     ids, all_targets = {node.id for node in cluster.nodes}, {}
-    with admin_wire.Client(cluster.bootstrap) as client:
+    with wire.Client(cluster.bootstrap) as client:
         for topic in topics:
             all_targets[topic] = [[*(ids - set(old)), *old[1:]] for old in cluster.replicas_of(topic)]
             client.reassign(topic, all_targets[topic])

@@ -1,9 +1,9 @@
 """The part of the scenario `planted` that breaks the checks of mistakes."""
 import os
 
+from harness import wire
 from harness.results import until
 from suites.nemesis.mistakes import canaries, remedies
-from suites.nemesis.overlaps.connection import Connection
 
 # The check, the planted fault, and words of the violation that it must cause.
 PLANTED = [
@@ -19,7 +19,7 @@ def plant(run):
 
     def write():
         for node in cluster.nodes:
-            with Connection(node.bootstrap) as connection:
+            with wire.Client(node.bootstrap) as connection:
                 ledger.write(node, connection)
             if ledger.acked:
                 return True

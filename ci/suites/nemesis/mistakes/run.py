@@ -5,7 +5,7 @@ import random
 import shutil
 import time
 
-from harness import admin_wire
+from harness import wire
 from suites.nemesis import load, moves, run
 from suites.nemesis.mistakes import CHECKS, canaries, kinds, remedies
 from suites.nemesis.overlaps import run as overlaps
@@ -85,7 +85,7 @@ class Run(overlaps.Run):
         return is_whole
 
     def create_only_copies(self, topic):
-        with admin_wire.Client(self.cluster.bootstrap) as client:
+        with wire.Client(self.cluster.bootstrap) as client:
             client.create_topics([topic], 2 * len(self.cluster.nodes), load.COMMON.items(), 1)
         self.canaries.topics.add(topic)
         time.sleep(WRITTEN_S)

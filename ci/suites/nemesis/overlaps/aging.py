@@ -8,10 +8,9 @@ import itertools
 import re
 import time
 
-from harness import admin_wire, schemas, wire
+from harness import schemas, wire
 from harness.results import until
 from suites.nemesis import load, machines, probes
-from suites.nemesis.overlaps.connection import Connection
 
 TOPIC, PARTITIONS = "jobs", 48
 # A node remembers one producer of one partition for each 8 KiB of its memory.
@@ -34,7 +33,7 @@ class Aging:
         """Fills the tables. A full table refuses newcomers, so the ids and groups of the load come first. `groups` has
         the topic of each group.
         """
-        with admin_wire.Client(self.cluster.bootstrap) as client:
+        with wire.Client(self.cluster.bootstrap) as client:
             client.create_topics([TOPIC], PARTITIONS, load.COMMON.items(), 3)
         self.cluster.wait_until_whole()
         self.cluster.wait_for_preferred_leaders()
@@ -63,7 +62,7 @@ class Aging:
 
         def attempt():
             for node in self.cluster.nodes:
-                with Connection(node.bootstrap) as connection:
+                with wire.Client(node.bootstrap) as connection:
                     waiting[:] = [name for name, response in zip(waiting, send(connection, waiting)) if schemas.errors(response)]
             return waiting
         if until([], attempt):
@@ -74,7 +73,7 @@ class Aging:
         def fills(add, sizes):
             return all(any(add(size) for _ in range(turns_max)) for size in sizes)
 
-        with Connection(node.bootstrap, within_s) as connection:
+        with wire.Client(node.bootstrap, within_s) as connection:
             add_producers(node, connection, producers)
             are_full = {"transactional ids": fills(lambda size: self.add_ids(connection, size), ID_BYTES),
                         "groups": fills(lambda size: self.add_groups(connection, size), GROUP_OFFSETS),
@@ -119,7 +118,7 @@ def commit(connection, groups, partitions, note):
 
 def open_session(node, partitions, within_s):
     """Returns a connection with a fetch session, or None. A session also keeps partitions that do not exist."""
-    connection = Connection(node.bootstrap, within_s)
+    connection = wire.Client(node.bootstrap, within_s)
     rows = [{"Partition": PARTITIONS + index} for index in range(partitions)]
     if connection.request("Fetch", 7, ReplicaId=-1, SessionEpoch=0, Topics=[{"Topic": TOPIC, "Partitions": rows}])["SessionId"]:
         return connection

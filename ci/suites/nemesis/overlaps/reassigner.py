@@ -3,7 +3,7 @@ import concurrent.futures
 import contextlib
 import threading
 
-from harness import admin_wire, wire
+from harness import wire
 from suites.nemesis import load, probes
 
 TURN_S = 1.5
@@ -33,7 +33,7 @@ def reassigning(cluster, topics, chance):
 
 
 def reassign(cluster, topic, chance):
-    with admin_wire.Client(chance.choice(cluster.nodes).bootstrap, probes.RESPONSE_S_MAX) as client:
+    with wire.Client(chance.choice(cluster.nodes).bootstrap, probes.RESPONSE_S_MAX) as client:
         leaders, targets = client.leaders(topic), []
         for index in range(load.PARTITIONS):
             ids = [node.id for node in chance.sample(cluster.nodes, len(cluster.nodes))]

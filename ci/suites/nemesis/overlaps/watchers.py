@@ -12,7 +12,6 @@ from harness.transactions.client import by_topic, error_of
 from suites.nemesis import load, probes
 from suites.nemesis.history import Service
 from suites.nemesis.overlaps.checker import Fetch, Produced, Refusal
-from suites.nemesis.overlaps.connection import Connection
 from suites.nemesis.transactions import stable
 from suites.nemesis.transactions.run import STATE_TOPIC
 
@@ -65,7 +64,7 @@ class Watchers(stable.Probes):
 
     def repeat(self, node, turn, pause_s):
         while not self.ending.wait(probes.TURN_S):
-            with contextlib.suppress(OSError), Connection(node.bootstrap, probes.RESPONSE_S_MAX) as connection:
+            with contextlib.suppress(OSError), wire.Client(node.bootstrap, probes.RESPONSE_S_MAX) as connection:
                 turn(node, connection)
                 while not self.ending.wait(pause_s):
                     turn(node, connection)

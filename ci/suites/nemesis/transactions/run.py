@@ -4,7 +4,7 @@ import os
 import random
 import time
 
-from harness import admin_wire, logins
+from harness import logins, wire
 from harness.hosts import transactors
 from harness.results import until
 from suites.nemesis import history, load, probes, run
@@ -49,11 +49,11 @@ class Run(run.Run):
     def create_topics(self):
         if login := logins.current():
             self.cluster.run("acl", "add", "--user", login.user, "--operation", "all", "--transactional-id", "*")
-        with admin_wire.Client(self.cluster.bootstrap) as client:
+        with wire.Client(self.cluster.bootstrap) as client:
             for topic, settings in self.own_topics.items():
                 client.create_topics([topic], load.PARTITIONS, settings.items(), 3)
             # The first such request creates the state topic, which a move may need before any producer has started.
-            until(0, lambda: stable.find_coordinator(client, self.producers[0].name))
+            until(0, lambda: client.find_coordinator(self.producers[0].name, key_type=1))
         super().create_topics()
 
     @contextlib.contextmanager
