@@ -28,6 +28,7 @@ def main():
     programs = Path(install.Installed().conda(*TOOLS))
     with tempfile.TemporaryDirectory() as book:
         shutil.copy("docs/book.toml", book)
+        shutil.copy("docs/book.css", book)
         gather(pages, Path(book, "src"))
         subprocess.run([programs / "mdbook", "build", book, "--dest-dir", SITE], check=True)
 
