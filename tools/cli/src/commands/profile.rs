@@ -3,7 +3,6 @@
 pub(crate) mod export;
 mod formats;
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;

@@ -15,6 +15,9 @@ use crate::urls;
 /// The source of a value that nobody has set.
 pub(super) const DEFAULT: &str = "default";
 
+/// The beginning of every token.
+const TOKEN_PREFIX: &str = "ouzel-token-1-";
+
 /// A value as given, and its source, such as `file ouzel.toml:3`, `environment OUZEL_SHARDS` or `flag --shards`.
 #[derive(Clone, Debug)]
 pub(crate) struct Value {
@@ -85,6 +88,6 @@ impl EffectiveSettings {
 }
 
 /// Returns whether a value has a cluster token in it. Values are shown and logged, so no setting may hold one.
-pub(super) fn is_token(text: &str) -> bool {
+fn is_token(text: &str) -> bool {
     text.contains(TOKEN_PREFIX) && !Path::new(text).exists()
 }

@@ -28,8 +28,6 @@ const GENERATED: &str = "generated";
 const INSECURE: &str = "insecure";
 /// The name under which systemd passes the token to a service.
 const CREDENTIAL: &str = "ouzel.token";
-/// The beginning of every token.
-const TOKEN_PREFIX: &str = "ouzel-token-1-";
 
 /// Listeners that other hosts can reach, on a node with neither a token nor `--insecure`. Such a node does not start.
 #[derive(Debug, thiserror::Error)]
