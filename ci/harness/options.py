@@ -24,6 +24,7 @@ def pytest_addoption(parser):
     add("--older", metavar="BINARY|REVISION", help="the binary before an upgrade (default: the last commit with a lower feature level)")
     add("--bars", action="store_true", help="judge the gaps of a fail-over as well, on a quiet machine")
     add("--data-dir", type=os.path.abspath, help="the place for data and logs (default: the temporary directory)")
+    add("--packages", type=os.path.abspath, metavar="DIR", help="ci/tests/package: only run the files that tools/release has written to DIR")
     add("--keep", action="store_true", help="keep the data and logs of tests that passed as well")
 
 

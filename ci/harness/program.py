@@ -1,6 +1,16 @@
 """Programs that a suite starts and ends."""
 import subprocess
 
+from harness.command import ROOT
+
+
+def execute(*words, status=0, **options):
+    """Runs a command in the repository. Returns its output. It must succeed with `status` 0, and fail with 1."""
+    options = {"stdin": subprocess.DEVNULL, "stderr": subprocess.STDOUT, "cwd": ROOT, **options}
+    done = subprocess.run(list(map(str, words)), stdout=subprocess.PIPE, text=True, **options)
+    assert status is None or (done.returncode == 0) == (status == 0), f"{words[0]} ended with {done.returncode}: {done.stdout[-3000:]}"
+    return done.stdout
+
 
 class Child:
     """A child process: `start` of a subclass puts it into `process`."""

@@ -69,6 +69,9 @@ class Testbed(contextlib.ExitStack):
         child.start()
         return child
 
+    def path(self, *parts):
+        return os.path.join(self.directory, *parts)
+
     def mkdir(self, name):
         """Returns a new directory for data and logs."""
         self.names[name] += 1

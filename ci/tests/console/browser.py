@@ -10,13 +10,11 @@ from selenium.webdriver.common.by import By
 from selenium.webdriver.support.expected_conditions import alert_is_present
 from selenium.webdriver.support.ui import WebDriverWait
 
+from .console import SCREENSHOTS
+
 # Time limit for a page, long enough for slow machines.
 PATIENCE_S = 30
 SCREENSHOT_HEIGHT_MAX = 1800
-
-
-class Failed(Exception):
-    """A page that is not as expected."""
 
 
 class Browser:
@@ -32,6 +30,8 @@ class Browser:
         self.driver = webdriver.Chrome(options, webdriver.ChromeService(driver, log_output=log))
         self.run, self.cdp = self.driver.execute_script, self.driver.execute_cdp_cmd
         self.said, self.asked = [], []
+        # The addresses whose pages the tests have opened.
+        self.opened = set()
 
     def size(self, width, height):
         self.cdp("Emulation.setDeviceMetricsOverride", {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 700})
@@ -48,7 +48,7 @@ class Browser:
         try:
             return WebDriverWait(self.driver, PATIENCE_S, 0.03).until(lambda _: condition())
         except TimeoutException:
-            raise Failed(f"{what}: not so within {PATIENCE_S} s") from None
+            raise AssertionError(f"{what}: not so within {PATIENCE_S} s") from None
 
     def see(self, text, where="main"):
         """Waits until the page shows this text."""
@@ -71,8 +71,7 @@ class Browser:
         script = """const node = document.querySelector(arguments[0]); node.value = arguments[1];
                     node.dispatchEvent(new Event("change", { bubbles: true })); return node.value === arguments[1]"""
         self.find(selector)
-        if not self.run(script, selector, value):
-            raise Failed(f"{selector} has no choice {value}")
+        assert self.run(script, selector, value), f"{selector} has no choice {value}"
 
     def confirm(self):
         """Waits for a question of the page, and agrees."""
@@ -82,12 +81,12 @@ class Browser:
         """Presses keys one after the other, with the current focus."""
         webdriver.ActionChains(self.driver, duration=0).send_keys(*keys).perform()
 
-    def screenshot(self, path):
+    def screenshot(self, name):
         """Saves a screenshot of the page, also below the screen."""
         width, height = self.run("return [innerWidth, Math.max(innerHeight, document.documentElement.scrollHeight)]")
         clip = {"x": 0, "y": 0, "width": width, "height": min(height, SCREENSHOT_HEIGHT_MAX), "scale": 1}
         data = self.cdp("Page.captureScreenshot", {"format": "png", "optimizeForSpeed": True, "captureBeyondViewport": True, "clip": clip})["data"]
-        with open(path, "wb") as file:
+        with open(f"{SCREENSHOTS}/{name}.png", "wb") as file:
             file.write(base64.b64decode(data))
 
     def listen(self):

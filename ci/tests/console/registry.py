@@ -95,6 +95,10 @@ class Registry(ThreadingHTTPServer):
             (JSONSerializer('{"title": "Sizes", "type": "array"}', self.client)([4711], SerializationContext("sizes", "value")), "[4711]"),
         ]
 
+    def unknown(self):
+        """Returns payloads whose ids have no schema."""
+        return [(framed(1000 + n, b""), "") for n in range(200)]
+
     def hostile(self):
         """Returns payloads with a part of the reason why they are not decoded."""
         def avro(subject, schema, payload, **rest):

@@ -1,16 +1,18 @@
-"""The checks of daily work with a broker as in a container: it listens on all addresses, and the browser uses the name
-of an ingress, without TLS. Later checks need the results of earlier ones.
+"""Tests of daily work with a broker as in a container: it listens on all addresses, and the browser uses the name
+of an ingress, without TLS. Later tests need the results of earlier ones.
 """
 import json
 import os
 import subprocess
 import time
 
-from selenium.webdriver.common.keys import Keys
+import pytest
 
-from harness import brokers, nodes, wire
-from suites.console import checks
-from suites.console.checks import expect, total_lag
+from harness import brokers, wire
+
+from .console import CONTROL, ENTER, SETTINGS, Console
+
+pytestmark = [pytest.mark.full, pytest.mark.xdist_group("console")]
 
 INGRESS, STRANGER = "ouzel.example", "evil.example"
 LAPTOP_SCREEN = (1280, 720)
@@ -26,166 +28,177 @@ class Exposed(brokers.Ouzel):
         return [f"0.0.0.0:{self.port}" if word == self.bootstrap else word for word in super().command()] + ["--insecure"]
 
 
-class Checks(checks.Checks):
-    def under(self, name, hash_, *texts):
-        """Opens a page under a host name."""
-        self.browser.driver.get(f"http://{self.broker.admin.replace('127.0.0.1', name)}/#/{hash_}")
-        for text in texts:
-            self.browser.see(text)
-
-    def consumed(self, topic):
-        return [json.loads(line) for line in self.broker.run("consume", topic, "-e", "--format", "json").splitlines()]
-
-    def copied(self, selector):
-        """Clicks a button that copies. Returns the text that a paste then inserts."""
-        self.browser.click(selector)
-        self.browser.see("copied", selector)
-        self.browser.run("document.body.append(Object.assign(document.createElement('textarea'), { id: 'pasted' })); pasted.focus()")
-        self.browser.find("#pasted").send_keys(Keys.CONTROL, "v")
-        return self.browser.run("const { value } = pasted; pasted.remove(); return value")
-
-    def exported(self, topic, outcome):
-        """Exports the matches of the filter. Returns the records of the file."""
-        path = os.path.join(self.broker.directory, f"{topic}.jsonl")
-        self.browser.cdp("Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": self.broker.directory})
-        self.browser.click("#export")
-        self.browser.see(outcome)
-        self.browser.wait(f"{path} is saved", lambda: os.path.exists(path) and os.path.getsize(path))
-        with open(path, encoding="utf-8") as file:
-            rows = [json.loads(line) for line in file]
-        os.remove(path)
-        return rows
-
-    def sorted_by(self, name, column):
-        """Sorts by the column `name`. Returns the cells of `column`."""
-        # A refresh may replace the table, so one script finds the button and clicks it.
-        self.browser.run("[...document.querySelectorAll('th button')].find((node) => node.textContent === arguments[0]).click()", name)
-        return self.texts(f"[data-name='{column}']")
-
-    def ingress(self):
-        """A name in admin.hosts shows the console. Another name gets the advice to use that setting."""
-        self.under(STRANGER, "topics", f"under the name {STRANGER}", "admin.hosts")
-        self.under(INGRESS, "topics", "There are no topics yet")
-
-    def addresses(self):
-        """No page shows 0.0.0.0 as an address, and both show the use of the disk."""
-        for page in ("overview", "cluster"):
-            self.under(INGRESS, page, f"port {self.broker.port} of this host", self.broker.native, "Disk in use", " % of ")
-            expect("0.0.0.0" not in self.browser.find("main").text, f"{page} shows no wildcard")
-
-    def header_search(self):
-        """A topic opens on its messages. The search finds names and values of headers."""
-        self.broker.run("topic", "create", "traced", "--partitions", 1)
-        for header, value in (("trace-id=4BF9", "one"), ("trace-id=77aa", "two"), ("tenant=4bf9", "three")):
-            self.broker.run("produce", "traced", "--header", header, lines=f"{value}\n")
-        self.under(INGRESS, "topics", "traced")
-        self.browser.run("document.querySelector('tbody a').click()")
-        self.listed(["three", "two", "one"])
-        for search, values in (("trace-id", ["two", "one"]), ("trace-id=4bf9", ["one"]), ("4bf9", ["three", "one"])):
-            self.browser.type("#field-search", search + Keys.ENTER)
-            self.listed(values)
-
-    def copy(self):
-        """A whole value and a whole record are copied, on localhost and under a name without TLS."""
-        value = "long " * 2000
-        self.broker.run("produce", "traced", "--header", "a=b", lines=f"{value}\n")
-        for name in ("localhost", INGRESS):
-            self.under(name, "topics/traced", "Shown: 4.")
-            expect(self.copied("[aria-label='Copy the value at offset 3']") == value, f"the whole value is copied under {name}")
-            record = json.loads(self.copied("[aria-label='Copy the record at offset 0']"))
-            expect(record == self.consumed("traced")[0], f"the record is copied as the command prints it: {record}")
-
-    def export(self):
-        """The file has all matches with their original bytes, as `ouzel consume` prints them, and names its gaps."""
-        self.broker.run("topic", "create", "mixed", "--partitions", 1)
-        payloads = [payload for payload, _ in self.registry.sound()]
-        with wire.Client(self.broker.bootstrap) as client:
-            client.produce("mixed", *payloads, (b"\xff", b"\xfe"), (b"gone", None), b"x" * 9000, *(b"line %d" % n for n in range(600)),
-                           timestamp=int(time.time()) * 1000)
-        all_rows = self.consumed("mixed")
-        for query in ("", "order=oldest"):
-            self.under(INGRESS, f"topics/mixed?{query}", "Shown: 50.")
-            rows = self.exported("mixed", f"Exported {len(all_rows)} records")
-            expect(rows == all_rows, f"the file has all records with “{query}”")
-        self.broker.run("topic", "create", "replayed", "--partitions", 1)
-        self.broker.run("produce", "replayed", "--format", "json", lines="".join(f"{json.dumps(row)}\n" for row in rows))
-        expect([{**row, "topic": "mixed"} for row in self.consumed("replayed")] == all_rows, "the file is replayed")
-        self.broker.run("topic", "delete", "replayed")
-        self.under(INGRESS, "topics/mixed?search=-12.50", "Shown: 1.")
-        expect(self.exported("mixed", "Exported 1 record") == all_rows[:1], "the file has only the match")
-        self.broker.run("produce", "traced", lines="y" * 500_000)
-        self.under(INGRESS, "topics/traced", "Shown: 5.")
-        expect(len(self.exported("traced", "It lacks 1 record")) == 4, "no record is saved in part")
-        self.browser.screenshot(f"{self.pictures}/export.png")
-        command = self.browser.find(".notice .command").text.replace("ouzel", self.broker.binary, 1)
-        printed = subprocess.run([*command.split(), "--bootstrap", self.broker.native], capture_output=True, text=True, timeout=60)
-        expect(len(printed.stdout.splitlines()) == 5, f"{command} prints all records: {printed.stderr}")
-
-    def sorting(self):
-        """Columns sort by name, number and size, in both directions. The order outlasts a refresh."""
-        self.broker.run("topic", "create", "wide", "--partitions", 10)
-        self.broker.run("produce", "wide", lines="z" * 700)
-        self.under(INGRESS, "topics", "wide")
-        self.browser.wait("the size of wide is shown", lambda: self.texts("[data-name=Stored]")[-1] not in ("–", "0 B"))
-        expect(self.sorted_by("Stored", "Topic") == ["traced", "mixed", "wide"], "sizes sort by their bytes")
-        expect(self.sorted_by("Partitions", "Partitions") == ["10", "1", "1"], "the greatest number is the first")
-        expect(self.sorted_by("Topic", "Topic") == ["mixed", "traced", "wide"], "names ascend")
-        expect(self.sorted_by("Topic", "Topic") == ["wide", "traced", "mixed"], "a second click reverses the order")
-        self.broker.run("topic", "create", "under")
-        self.browser.see("under")
-        expect(self.texts("[data-name=Topic]") == ["wide", "under", "traced", "mixed"], "a new row takes its place")
-        expect(self.texts("th[aria-sort=descending]") == ["Topic"], "the heading names the order")
-
-    def reset_partition(self):
-        """A reset of one partition leaves the others. A partition that does not exist is refused."""
-        browser = self.browser
-        self.broker.run("topic", "create", "pair", "--partitions", 2)
-        for partition, lines in enumerate(("a\nb\n", "c\nd\ne\n")):
-            self.broker.run("produce", "pair", "--partition", partition, lines=lines)
-        self.broker.run("consume", "pair", "--group", "billing", "--from", "earliest", "--count", 5)
-        self.under(INGRESS, "groups/billing", "The group has no members")
-        browser.click("#reset summary")
-        browser.see("pair", "#reset-topic")
-        browser.choose("#reset-topic", "pair")
-        browser.type("#reset-partition", "2" + Keys.ENTER)
-        browser.see("pair has 2 partitions and no partition 2")
-        browser.type("#reset-partition", "1" + Keys.ENTER)
-        browser.click("#reset-apply")
-        total_lag(browser, "3")
-        offsets = json.loads(self.broker.run("--json", "group", "describe", "billing"))["offsets"]
-        expect([row["lag"] for row in offsets] == [0, 3], f"only partition 1 has moved: {offsets}")
-
-    def node_down(self):
-        """At 1280 px no badge breaks and no table scrolls. With a node down, every page says that all is not well."""
-        browser, directory = self.browser, os.path.join(self.broker.directory, "cluster")
-        with nodes.Cluster(self.broker.binary, directory, 3, settings=self.broker.settings) as cluster:
-            node = cluster.nodes[0]
-            there = Checks(browser, node, self.pictures, self.registry)
-            for topic, copies in (("safe", 3), ("single", 1)):
-                node.run("topic", "create", topic, "--partitions", 3, "--replication-factor", copies)
-                for partition in range(3):
-                    node.run("produce", topic, "--partition", partition, lines="one\n")
-            node.run("consume", "single", "--group", "audit", "--from", "earliest", "--count", 3)
-            there.every_page("well")
-            [lost] = [index for index, replicas in enumerate(cluster.replicas_of("single")) if replicas == [3]]
-            cluster.nodes[2].kill()
-            there.page("topics/single/partitions", f"Partition {lost} is offline.")
-            there.page("topics/safe/partitions", "Partitions 0, 1 and 2 are under-replicated.")
-            expect(there.texts("[data-name=State]") == ["under-replicated"] * 3, "no partition looks well")
-            there.page("groups/audit", "The lag is not known for all partitions", "at least 0")
-            there.every_page("not well")
-
-    def every_page(self, verdict):
-        browser, faults = self.browser, []
-        for name, hash_ in PAGES.items():
-            self.page(hash_.format(topic="safe", group="audit"))
-            browser.until(f"{name} is loaded", "return document.querySelector('main h1') && !document.querySelector('[aria-busy]')")
-            browser.wait(f"{name} says “{verdict}”", lambda: self.texts("#state .badge")[:1] == [verdict])
-            browser.screenshot(f"{self.pictures}/{name}-1280-{verdict.replace(' ', '-')}.png")
-            faults += browser.run("""return [...document.querySelectorAll(".badge, .scroll")]
-                .filter((node) => node.getClientRects().length > 1 || node.scrollWidth > node.clientWidth)
-                .map((node) => `${arguments[0]}: ${node.ariaLabel ?? node.textContent}`)""", name)
-        expect(not faults, f"everything fits: {faults}")
+@pytest.fixture(scope="module")
+def broker(module_testbed, binary, registry):
+    settings = {**SETTINGS, "schema.registry.url": registry.url, "admin.hosts": f"other.example,{INGRESS}"}
+    return module_testbed.start(Exposed(binary, module_testbed.mkdir("broker"), settings=settings))
 
 
-ALL = ["ingress", "addresses", "header_search", "copy", "export", "sorting", "reset_partition", "node_down"]
+@pytest.fixture(scope="module", autouse=True)
+def laptop_screen(browser):
+    browser.size(*LAPTOP_SCREEN)
+
+
+def test_only_a_name_in_admin_hosts_shows_the_console(console):
+    open_under(console, STRANGER, "topics", f"under the name {STRANGER}", "admin.hosts")
+    open_under(console, INGRESS, "topics", "There are no topics yet")
+
+
+def test_pages_show_the_use_of_the_disk_and_no_wildcard_address(console, browser, broker):
+    for page in ("overview", "cluster"):
+        open_under(console, INGRESS, page, f"port {broker.port} of this host", broker.native, "Disk in use", " % of ")
+        assert "0.0.0.0" not in browser.find("main").text, f"{page} shows no wildcard"
+
+
+def test_the_search_finds_names_and_values_of_headers(console, browser, broker):
+    broker.run("topic", "create", "traced", "--partitions", 1)
+    for header, value in (("trace-id=4BF9", "one"), ("trace-id=77aa", "two"), ("tenant=4bf9", "three")):
+        broker.run("produce", "traced", "--header", header, lines=f"{value}\n")
+    open_under(console, INGRESS, "topics", "traced")
+    browser.run("document.querySelector('tbody a').click()")
+    console.listed(["three", "two", "one"])
+    for search, values in (("trace-id", ["two", "one"]), ("trace-id=4bf9", ["one"]), ("4bf9", ["three", "one"])):
+        browser.type("#field-search", search + ENTER)
+        console.listed(values)
+
+
+def test_a_whole_value_and_a_whole_record_are_copied_without_tls(console, broker):
+    value = "long " * 2000
+    broker.run("produce", "traced", "--header", "a=b", lines=f"{value}\n")
+    for name in ("localhost", INGRESS):
+        open_under(console, name, "topics/traced", "Shown: 4.")
+        assert copied(console, "[aria-label='Copy the value at offset 3']") == value, f"the whole value is copied under {name}"
+        record = json.loads(copied(console, "[aria-label='Copy the record at offset 0']"))
+        assert record == consumed(console, "traced")[0], f"the record is copied as the command prints it: {record}"
+
+
+def test_an_export_has_the_original_bytes_of_all_matches_and_names_its_gaps(console, browser, broker, registry):
+    broker.run("topic", "create", "mixed", "--partitions", 1)
+    payloads = [payload for payload, _ in registry.sound()]
+    with wire.Client(broker.bootstrap) as client:
+        client.produce("mixed", *payloads, (b"\xff", b"\xfe"), (b"gone", None), b"x" * 9000, *(b"line %d" % n for n in range(600)),
+                       timestamp=int(time.time()) * 1000)
+    all_rows = consumed(console, "mixed")
+    for query in ("", "order=oldest"):
+        open_under(console, INGRESS, f"topics/mixed?{query}", "Shown: 50.")
+        rows = exported(console, "mixed", f"Exported {len(all_rows)} records")
+        assert rows == all_rows, f"the file has all records with “{query}”"
+    broker.run("topic", "create", "replayed", "--partitions", 1)
+    broker.run("produce", "replayed", "--format", "json", lines="".join(f"{json.dumps(row)}\n" for row in rows))
+    assert [{**row, "topic": "mixed"} for row in consumed(console, "replayed")] == all_rows, "the file is replayed"
+    broker.run("topic", "delete", "replayed")
+    open_under(console, INGRESS, "topics/mixed?search=-12.50", "Shown: 1.")
+    assert exported(console, "mixed", "Exported 1 record") == all_rows[:1], "the file has only the match"
+    broker.run("produce", "traced", lines="y" * 500_000)
+    open_under(console, INGRESS, "topics/traced", "Shown: 5.")
+    assert len(exported(console, "traced", "It lacks 1 record")) == 4, "no record is saved in part"
+    browser.screenshot("export")
+    command = browser.find(".notice .command").text.replace("ouzel", broker.binary, 1)
+    printed = subprocess.run([*command.split(), "--bootstrap", broker.native], capture_output=True, text=True, timeout=60)
+    assert len(printed.stdout.splitlines()) == 5, f"{command} prints all records: {printed.stderr}"
+
+
+def test_columns_sort_in_both_directions_and_the_order_outlasts_a_refresh(console, browser, broker):
+    broker.run("topic", "create", "wide", "--partitions", 10)
+    broker.run("produce", "wide", lines="z" * 700)
+    open_under(console, INGRESS, "topics", "wide")
+    browser.wait("the size of wide is shown", lambda: console.texts("[data-name=Stored]")[-1] not in ("–", "0 B"))
+    assert sorted_by(console, "Stored", "Topic") == ["traced", "mixed", "wide"], "sizes sort by their bytes"
+    assert sorted_by(console, "Partitions", "Partitions") == ["10", "1", "1"], "the greatest number is the first"
+    assert sorted_by(console, "Topic", "Topic") == ["mixed", "traced", "wide"], "names ascend"
+    assert sorted_by(console, "Topic", "Topic") == ["wide", "traced", "mixed"], "a second click reverses the order"
+    broker.run("topic", "create", "under")
+    browser.see("under")
+    assert console.texts("[data-name=Topic]") == ["wide", "under", "traced", "mixed"], "a new row takes its place"
+    assert console.texts("th[aria-sort=descending]") == ["Topic"], "the heading names the order"
+
+
+def test_a_reset_of_one_partition_leaves_the_others(console, browser, broker):
+    broker.run("topic", "create", "pair", "--partitions", 2)
+    for partition, lines in enumerate(("a\nb\n", "c\nd\ne\n")):
+        broker.run("produce", "pair", "--partition", partition, lines=lines)
+    broker.run("consume", "pair", "--group", "billing", "--from", "earliest", "--count", 5)
+    open_under(console, INGRESS, "groups/billing", "The group has no members")
+    browser.click("#reset summary")
+    browser.see("pair", "#reset-topic")
+    browser.choose("#reset-topic", "pair")
+    browser.type("#reset-partition", "2" + ENTER)
+    browser.see("pair has 2 partitions and no partition 2")
+    browser.type("#reset-partition", "1" + ENTER)
+    browser.click("#reset-apply")
+    console.total_lag("3")
+    offsets = json.loads(broker.run("--json", "group", "describe", "billing"))["offsets"]
+    assert [row["lag"] for row in offsets] == [0, 3], f"only partition 1 has moved: {offsets}"
+
+
+def test_each_page_fits_a_laptop_and_reports_a_node_that_is_down(testbed, browser, broker):
+    cluster = testbed.cluster(settings=broker.settings)
+    node = cluster.nodes[0]
+    remote = Console(browser, node)
+    for topic, copies in (("safe", 3), ("single", 1)):
+        node.run("topic", "create", topic, "--partitions", 3, "--replication-factor", copies)
+        for partition in range(3):
+            node.run("produce", topic, "--partition", partition, lines="one\n")
+    node.run("consume", "single", "--group", "audit", "--from", "earliest", "--count", 3)
+    every_page(remote, "well")
+    [lost] = [index for index, replicas in enumerate(cluster.replicas_of("single")) if replicas == [3]]
+    cluster.nodes[2].kill()
+    remote.page("topics/single/partitions", f"Partition {lost} is offline.")
+    remote.page("topics/safe/partitions", "Partitions 0, 1 and 2 are under-replicated.")
+    assert remote.texts("[data-name=State]") == ["under-replicated"] * 3, "no partition looks well"
+    remote.page("groups/audit", "The lag is not known for all partitions", "at least 0")
+    every_page(remote, "not well")
+
+
+def open_under(console, name, hash_, *texts):
+    """Opens a page under a host name."""
+    console.browser.driver.get(f"http://{console.broker.admin.replace('127.0.0.1', name)}/#/{hash_}")
+    for text in texts:
+        console.browser.see(text)
+
+
+def consumed(console, topic):
+    return [json.loads(line) for line in console.broker.run("consume", topic, "-e", "--format", "json").splitlines()]
+
+
+def copied(console, selector):
+    """Clicks a button that copies. Returns the text that a paste then inserts."""
+    console.browser.click(selector)
+    console.browser.see("copied", selector)
+    console.browser.run("document.body.append(Object.assign(document.createElement('textarea'), { id: 'pasted' })); pasted.focus()")
+    console.browser.find("#pasted").send_keys(CONTROL, "v")
+    return console.browser.run("const { value } = pasted; pasted.remove(); return value")
+
+
+def exported(console, topic, outcome):
+    """Exports the matches of the filter. Returns the records of the file."""
+    path = os.path.join(console.broker.directory, f"{topic}.jsonl")
+    console.browser.cdp("Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": console.broker.directory})
+    console.browser.click("#export")
+    console.browser.see(outcome)
+    console.browser.wait(f"{path} is saved", lambda: os.path.exists(path) and os.path.getsize(path))
+    with open(path, encoding="utf-8") as file:
+        rows = [json.loads(line) for line in file]
+    os.remove(path)
+    return rows
+
+
+def sorted_by(console, name, column):
+    """Sorts by the column `name`. Returns the cells of `column`."""
+    # A refresh may replace the table, so one script finds the button and clicks it.
+    console.browser.run("[...document.querySelectorAll('th button')].find((node) => node.textContent === arguments[0]).click()", name)
+    return console.texts(f"[data-name='{column}']")
+
+
+def every_page(console, verdict):
+    browser = console.browser
+    faults = []
+    for name, hash_ in PAGES.items():
+        console.page(hash_.format(topic="safe", group="audit"))
+        browser.until(f"{name} is loaded", "return document.querySelector('main h1') && !document.querySelector('[aria-busy]')")
+        browser.wait(f"{name} says “{verdict}”", lambda: console.texts("#state .badge")[:1] == [verdict])
+        browser.screenshot(f"{name}-1280-{verdict.replace(' ', '-')}")
+        faults += browser.run("""return [...document.querySelectorAll(".badge, .scroll")]
+            .filter((node) => node.getClientRects().length > 1 || node.scrollWidth > node.clientWidth)
+            .map((node) => `${arguments[0]}: ${node.ariaLabel ?? node.textContent}`)""", name)
+    assert not faults, f"everything fits: {faults}"

@@ -1,86 +1,88 @@
-"""The checks of the console of a broker with a token, in the order in which a person would use it."""
-import os
+"""Tests of the console of a broker with a token, in the order in which a person would use it."""
+
+import pytest
 
 from harness import logins
-from suites.console.checks import expect
+
+from .console import SETTINGS
+
+pytestmark = [pytest.mark.full, pytest.mark.xdist_group("console")]
 
 USER, PASSWORD = "zoë", "a: pässword"
 
 
-class Checks:
-    def __init__(self, browser, broker, pictures):
-        self.browser, self.broker, self.pictures = browser, broker, pictures
-        self.token = os.path.join(broker.data, "token")
-        # The browser does not know the cluster's authority.
-        browser.cdp("Security.setIgnoreCertificateErrors", {"ignore": True})
-
-    def ouzel(self, *words):
-        return self.broker.run(*words, "--token-file", self.token)
-
-    def page(self, hash_):
-        self.browser.driver.get(f"https://{self.broker.admin}/#/{hash_}")
-
-    def log_in(self, user, password):
-        self.browser.type("#login-user", user)
-        self.browser.type("#login-password", password)
-        self.browser.click(".login button")
-
-    def delete(self, subject):
-        self.browser.click(f"button[aria-label^='Delete {subject}']")
-        self.browser.driver.switch_to.alert.accept()
-        self.browser.see(f"Deleted: {subject}")
-
-    def login(self):
-        """A stranger sees only the form. A wrong password is refused, and no script can read the session."""
-        self.page("topics")
-        self.log_in("admin", "wrong")
-        self.browser.see("The user or the password is wrong.")
-        self.browser.screenshot(f"{self.pictures}/login.png")
-        self.ouzel("topic", "create", "orders")
-        self.ouzel("topic", "create", "salaries")
-        self.log_in("admin", logins.admin_of(self.broker.binary, self.token).password)
-        self.browser.see("salaries")
-        self.browser.see("admin", "#account")
-        expect(self.browser.run("return document.cookie") == "", "scripts see no cookie")
-
-    def access(self):
-        """A user is created and gets a role, and an ACL is added and deleted."""
-        browser = self.browser
-        browser.click("#nav a[href='#/access']")
-        browser.click("#user summary")
-        browser.type("#user-name", USER)
-        browser.type("#user-password", PASSWORD)
-        browser.click("#user button.main")
-        browser.see("SCRAM-SHA-256, SCRAM-SHA-512")
-        browser.click("#preset summary")
-        browser.type("#preset-user", USER)
-        browser.type("#preset-topics", "ord*")
-        browser.click("#preset button")
-        browser.see("topic prefix ord")
-        browser.click("#acl summary")
-        browser.type("#acl-user", "*")
-        browser.type("#acl-name", "salaries")
-        browser.click("#acl button")
-        browser.see("topic salaries")
-        browser.screenshot(f"{self.pictures}/access.png")
-        self.delete("the ACL “allow User:* read on topic salaries")
-
-    def filtered(self):
-        """After a logout, another user sees only its own topics and pages."""
-        browser = self.browser
-        self.page("topics")
-        browser.click("#logout")
-        self.log_in(USER, PASSWORD)
-        browser.see("orders")
-        expect("salaries" not in browser.find("main").text, "the other topic is hidden")
-        expect(browser.find("#nav").text.split() == ["Topics", "Groups", "Transactions"], "the pages of the cluster are hidden")
-        self.page("topics/salaries")
-        browser.see(f"User:{USER} lacks describe on topic salaries")
-
-    def revoked(self):
-        """The session of a deleted user ends."""
-        self.ouzel("user", "delete", USER)
-        self.browser.find("#login-user")
+@pytest.fixture(scope="module")
+def broker(module_testbed, browser):
+    # The browser does not know the cluster's CA.
+    browser.cdp("Security.setIgnoreCertificateErrors", {"ignore": True})
+    return module_testbed.ouzel(settings=SETTINGS, extra=["--secure"])
 
 
-ALL = ["login", "access", "filtered", "revoked"]
+def test_only_the_right_password_logs_in_and_no_script_reads_the_session(console, browser, broker):
+    page(console, "topics")
+    log_in(console, "admin", "wrong")
+    browser.see("The user or the password is wrong.")
+    browser.screenshot("login")
+    ouzel(console, "topic", "create", "orders")
+    ouzel(console, "topic", "create", "salaries")
+    log_in(console, "admin", logins.admin_of(broker.binary, f"{broker.data}/token").password)
+    browser.see("salaries")
+    browser.see("admin", "#account")
+    assert browser.run("return document.cookie") == "", "scripts see no cookie"
+
+
+def test_a_user_gets_a_role_and_an_acl_is_added_and_deleted(console, browser):
+    browser.click("#nav a[href='#/access']")
+    browser.click("#user summary")
+    browser.type("#user-name", USER)
+    browser.type("#user-password", PASSWORD)
+    browser.click("#user button.main")
+    browser.see("SCRAM-SHA-256, SCRAM-SHA-512")
+    browser.click("#preset summary")
+    browser.type("#preset-user", USER)
+    browser.type("#preset-topics", "ord*")
+    browser.click("#preset button")
+    browser.see("topic prefix ord")
+    browser.click("#acl summary")
+    browser.type("#acl-user", "*")
+    browser.type("#acl-name", "salaries")
+    browser.click("#acl button")
+    browser.see("topic salaries")
+    browser.screenshot("access")
+    delete(console, "the ACL “allow User:* read on topic salaries")
+
+
+def test_another_user_sees_only_its_own_topics_and_pages(console, browser):
+    page(console, "topics")
+    browser.click("#logout")
+    log_in(console, USER, PASSWORD)
+    browser.see("orders")
+    assert "salaries" not in browser.find("main").text, "the other topic is hidden"
+    assert browser.find("#nav").text.split() == ["Topics", "Groups", "Transactions"], "the pages of the cluster are hidden"
+    page(console, "topics/salaries")
+    browser.see(f"User:{USER} lacks describe on topic salaries")
+
+
+def test_the_session_of_a_deleted_user_ends(console, browser):
+    ouzel(console, "user", "delete", USER)
+    browser.find("#login-user")
+
+
+def ouzel(console, *words):
+    return console.broker.run(*words, "--token-file", f"{console.broker.data}/token")
+
+
+def page(console, hash_):
+    console.browser.driver.get(f"https://{console.broker.admin}/#/{hash_}")
+
+
+def log_in(console, user, password):
+    console.browser.type("#login-user", user)
+    console.browser.type("#login-password", password)
+    console.browser.click(".login button")
+
+
+def delete(console, subject):
+    console.browser.click(f"button[aria-label^='Delete {subject}']")
+    console.browser.driver.switch_to.alert.accept()
+    console.browser.see(f"Deleted: {subject}")

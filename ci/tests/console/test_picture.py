@@ -1,19 +1,23 @@
-"""The picture of the console in README.md: the orders of a shop, in Avro."""
+"""`--record -k picture` writes the picture of the console in README.md: the orders of a shop, in Avro."""
 import decimal
 import random
 import time
 
+import pytest
 from confluent_kafka import Producer
 
-from suites.console.checks import expect
-from suites.console.registry import avro_record
+from harness import command
+from harness.options import only_if
+
+pytestmark = [pytest.mark.full, only_if(lambda options: options.record)]
 
 
-def take(checks, path):
-    broker, browser, draw = checks.broker, checks.browser, random.Random(7)
+def test_the_picture_is_written(console, browser, broker, registry):
+    from .registry import avro_record
+    draw = random.Random(7)
     broker.run("topic", "create", "orders", "--partitions", 6)
     total = {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}
-    serialize = checks.registry.avro("orders", avro_record("Order", status="string", city="string", items="int", total=total))
+    serialize = registry.avro("orders", avro_record("Order", status="string", city="string", items="int", total=total))
     producer, at = Producer({"bootstrap.servers": broker.bootstrap}), int(time.time() - 3600) * 1000
     for number in range(12_000):
         at += draw.randrange(600)
@@ -22,7 +26,7 @@ def take(checks, path):
         producer.produce("orders", serialize(order), f"order-{48_000 + number}", timestamp=at)
     producer.flush()
     browser.size(1400, 585)
-    checks.page("topics/orders", "Shown: 50")
-    expect(not checks.texts(".value .hint"), "all values are decoded; a busy machine may be too slow for that")
+    console.page("topics/orders", "Shown: 50")
+    assert not console.texts(".value .hint"), "all values are decoded; a busy machine may be too slow for that"
     browser.see("well", "#state")
-    browser.driver.save_screenshot(path)
+    browser.driver.save_screenshot(f"{command.ROOT}/docs/console.png")

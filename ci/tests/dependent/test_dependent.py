@@ -1,23 +1,16 @@
-"""Tests the Rust client as its users get it. Needs cargo, and the index of crates.io.
-
-examples   Each example runs against a broker.
-program    A crate outside the workspace keeps archives of its own with rkyv. For each choice of rkyv's features, its
-           archives must have the bytes of that choice, and the client must read and write the golden native batches.
-           With `unaligned`, it must read the values of records without a copy.
-features   The client has no warning without features, with each one alone, and with all.
-documents  `cargo doc` has no warning.
-packages   `cargo publish --dry-run` passes.
-"""
+"""The examples, the features, the documentation and the packages of the client, and a program that depends on it."""
+import json
 import os
 import shutil
-import subprocess
-import tempfile
 from pathlib import Path
 
+import pytest
+
 from harness import command, dependencies
-from harness.brokers import Ouzel
-from harness.results import Steps
-from suites import deps
+from harness.program import execute
+
+# ci/full compiles with the CPU that other suites leave.
+pytestmark = [pytest.mark.full, pytest.mark.xdist_group("dependent"), pytest.mark.timeout(7200)]
 
 ROOT = Path(command.ROOT)
 # The program's features of rkyv, its archive of `(1u8, 1000usize)` without ouzel, and how it reads misaligned values.
@@ -54,76 +47,60 @@ CRATES = ("--package", "ouzel-protocol", "--package", "ouzel-client")
 TARGET = ("--target-dir", os.path.join(command.TARGET, "dependent"))
 
 
-def main():
-    parser = command.parser("ci/dependent", __doc__, keep=False)
-    parser.add_argument("--only", action="append", choices=PARTS, help="only this part; may be repeated")
-    asked = parser.parse_args()
-    os.chdir(ROOT)
-    command.prepare_rust()
-    steps = Steps()
+@pytest.fixture(scope="module", autouse=True)
+def cached_dependencies():
     with dependencies.cached("dependent/debug"):
-        for name in asked.only or PARTS:
-            PARTS[name](steps, asked.profile)
-    return steps.end()
+        yield
 
 
-def examples(steps, profile):
-    steps.heading("examples")
-    binary = command.ouzel(profile)
+def test_the_examples_run(testbed, binary, options):
     if not os.environ.get("CI_PREBUILT"):
-        command.build("an example", profile, "--package", "ouzel-client", "--all-features", "--examples")
-    with tempfile.TemporaryDirectory() as directory:
-        broker = Ouzel(binary, directory)
-        broker.start()
-        try:
-            broker.run("topic", "create", "capitals")
-            for name, wanted in EXAMPLES.items():
-                program = Path(command.TARGET, command.directory_of(profile), "examples", name)
-                done = subprocess.run([program, broker.native], env={**os.environ, "OUZEL_BIN": binary}, text=True,
-                                      stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=EXAMPLE_WITHIN_S)
-                if not steps.check(done.returncode == 0 and wanted in done.stdout, f"{name} prints `{wanted}`"):
-                    print(done.stdout[-2000:])
-        finally:
-            broker.stop()
+        command.build("an example", options.profile, "--package", "ouzel-client", "--all-features", "--examples")
+    broker = testbed.ouzel()
+    broker.run("topic", "create", "capitals")
+
+    for name, wanted in EXAMPLES.items():
+        program = Path(command.TARGET, command.directory_of(options.profile), "examples", name)
+        assert wanted in execute(program, broker.native, env={**os.environ, "OUZEL_BIN": binary}, timeout=EXAMPLE_WITHIN_S), name
 
 
-def program(steps, profile):
-    steps.heading("a program outside the workspace")
-    environment = {**os.environ, "OUZEL_BIN": command.ouzel(profile)}
-    with tempfile.TemporaryDirectory() as directory:
-        crate = Path(directory)
-        (crate / "src").mkdir()
-        shutil.copy(Path(__file__).with_name("main.rs"), crate / "src")
-        # The lock file keeps the versions of the workspace. It has no say in features.
-        for name in ("Cargo.lock", "rust-toolchain.toml"):
-            shutil.copy(ROOT / name, crate)
-        for choice, wanted in CHOICES.items():
-            (crate / "Cargo.toml").write_text(MANIFEST.format(root=ROOT, features=choice.split()))
-            words = ["cargo", "run", "--quiet", *TARGET, "--", ROOT / "protocol/tests/golden"]
-            done = subprocess.run(words, cwd=crate, env=environment, stdout=subprocess.PIPE, text=True)
-            title = choice or "default features"
-            steps.check(done.returncode == 0, f"{title}: the client reads and writes native batches")
-            steps.equal(f"{title}: the program's archive, and its way to read values", done.stdout.split(), wanted.split())
+@pytest.fixture(scope="module")
+def crate(module_testbed):
+    """A crate outside the workspace, without its manifest."""
+    directory = Path(module_testbed.directory)
+    (directory / "src").mkdir()
+    shutil.copy(Path(__file__).with_name("main.rs"), directory / "src")
+    # The lock file keeps the versions of the workspace. It has no say in features.
+    for name in ("Cargo.lock", "rust-toolchain.toml"):
+        shutil.copy(ROOT / name, directory)
+    return directory
 
 
-def features(steps, _):
-    client, = (package for package in deps.metadata(ROOT, "--no-deps")["packages"] if package["name"] == "ouzel-client")
+@pytest.mark.parametrize("choice", CHOICES)
+def test_a_program_keeps_its_format_of_rkyv_and_the_client_keeps_the_golden_batches(crate, binary, choice):
+    (crate / "Cargo.toml").write_text(MANIFEST.format(root=ROOT, features=choice.split()))
+    printed = execute("cargo", "run", "--quiet", *TARGET, "--", ROOT / "protocol/tests/golden",
+                      cwd=crate, env={**os.environ, "OUZEL_BIN": binary}, stderr=None)
+    assert printed.split() == CHOICES[choice].split()
+
+
+def test_the_client_has_no_warning_without_features_with_each_one_and_with_all():
+    metadata = json.loads(execute("cargo", "metadata", "--format-version=1", "--no-deps", stderr=None))
+    [client] = [package for package in metadata["packages"] if package["name"] == "ouzel-client"]
     names = sorted(set(client["features"]) - {"default"})
+
     for choice in ("", *names, ",".join(names)):
-        steps.step(f"features: {choice or 'none'}", "cargo", "clippy", "--quiet", "--locked", *TARGET, "--package", "ouzel-client",
-                   "--no-default-features", f"--features={choice}", "--", "-D", "warnings")
+        print(f"features: {choice or 'none'}")
+        execute("cargo", "clippy", "--quiet", "--locked", *TARGET, "--package", "ouzel-client", "--no-default-features", f"--features={choice}",
+                "--", "-D", "warnings")
 
 
-def documents(steps, _):
-    for flags in ((), ("--all-features",)):
-        steps.step(" ".join(["cargo doc", *flags]), "env", "RUSTDOCFLAGS=-D warnings", "cargo", "doc", "--quiet", "--locked", "--no-deps",
-                   *TARGET, *CRATES, *flags)
+@pytest.mark.parametrize("flags", [(), ("--all-features",)], ids=["default", "all"])
+def test_the_documentation_has_no_warning(flags):
+    execute("env", "RUSTDOCFLAGS=-D warnings", "cargo", "doc", "--quiet", "--locked", "--no-deps", *TARGET, *CRATES, *flags)
 
 
-def packages(steps, _):
+def test_the_crates_can_be_published():
     # The client gets the protocol from a temporary registry, and cargo never compiles a crate of a registry again.
-    steps.step("cargo clean", "cargo", "clean", "--quiet", "--locked", *TARGET, "--package", "ouzel-protocol")
-    steps.step("cargo publish --dry-run", "cargo", "publish", "--dry-run", "--allow-dirty", "--locked", *TARGET, *CRATES)
-
-
-PARTS = {part.__name__: part for part in (examples, program, features, documents, packages)}
+    execute("cargo", "clean", "--quiet", "--locked", *TARGET, "--package", "ouzel-protocol")
+    execute("cargo", "publish", "--dry-run", "--allow-dirty", "--locked", *TARGET, *CRATES)

@@ -11,6 +11,8 @@ KAFKA = ("ecosystem/kafka", (f"org.apache.kafka:kafka-streams:{install.KAFKA}", 
 POSTGRES_CONNECTOR = ("ecosystem/debezium", ("io.debezium:debezium-connector-postgres:3.7.1.Final",))
 FLINK = ("ecosystem/flink", (*(f"org.apache.flink:{name}:{FLINK_VERSION}" for name in ("flink-clients", "flink-streaming-java", "flink-connector-base")),
                              "org.apache.flink:flink-connector-kafka:5.0.0-2.2", LOGGER))
+# Flink's own start script opens these packages.
+FLINK_FLAGS = [f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in ("java.lang", "java.util")]
 # The registry's distribution. It needs a newer Java than Debian 12 has, which comes from conda-forge.
 APICURIO = "io.apicurio:apicurio-registry-app:3.3.3:tar.gz:all"
 JAVA_21 = ("ecosystem/java-21", ("openjdk=21",))

@@ -6,7 +6,7 @@ import subprocess
 import tempfile
 import time
 
-from harness import brokers, install
+from harness import brokers, command, install
 from harness.program import Child
 
 READY_WITHIN_S = 60
@@ -18,6 +18,8 @@ class Postgres(Child):
     """
 
     def __init__(self, log):
+        if not os.path.exists("/usr/lib/postgresql"):
+            command.prepared("install_programs", "initdb:postgresql")
         programs = sorted(glob.glob("/usr/lib/postgresql/*/bin/initdb"))
         if not programs:
             raise install.Unavailable("PostgreSQL is not installed")

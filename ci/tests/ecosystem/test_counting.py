@@ -1,11 +1,17 @@
-"""The checks of a Python application that counts words."""
+"""Faust and Quix Streams count words in a state store, which they restore from its changelog."""
 import collections
 import os
 import shutil
 
+import pytest
+
+from harness import install
 from harness.program import Program
 from harness.results import until
-from suites.ecosystem import packages
+
+from . import packages
+
+pytestmark = pytest.mark.full
 
 INPUT, OUTPUT, GROUP = "words", "counts", "counting"
 PARTITIONS = 3
@@ -14,7 +20,7 @@ RECORDS = 1_000
 
 
 class Application:
-    """An application of ci/suites/ecosystem/applications, and the words that were produced for it."""
+    """An application of ci/tests/ecosystem/applications, and the words that were produced for it."""
 
     def __init__(self, kafka, interpreter, script, directory, arguments=()):
         self.kafka, self.produced, self.state = kafka, collections.Counter(), os.path.join(directory, "state")
@@ -49,29 +55,52 @@ class Application:
         return self.kafka.lag(GROUP, [INPUT])
 
 
-def run(application, changelog, checks):
+class Faust(Application):
+    def times_ready(self):
+        return install.contents(self.program.log).count("Worker ready")
+
+    def produce_and_start(self):
+        """Starts the application, then produces. Returns the errors.
+
+        Faust 0.15.3 can lose records that wait while it restores a table, with Apache Kafka as well.
+        """
+        ready = self.times_ready() + 1
+        self.program.start()
+        until(ready, self.times_ready)
+        return self.produce()
+
+
+def test_faust_restores_its_counts(testbed, kafka):
+    # Faust needs to know the number of partitions before it creates the changelog.
+    application = Faust(kafka, testbed.installed.python(*packages.FAUST), "faust_counts.py", testbed.directory, [str(PARTITIONS)])
+    check_counts(testbed, application, f"{GROUP}-table-changelog")
+
+
+def test_quix_restores_its_counts(testbed, kafka):
+    application = Application(kafka, testbed.installed.python(*packages.QUIX), "quix_counts.py", testbed.directory)
+    check_counts(testbed, application, f"changelog__{GROUP}--{INPUT}--default")
+
+
+def check_counts(testbed, application, changelog):
     kafka, program = application.kafka, application.program
     for topic in (INPUT, OUTPUT):
         kafka.create(topic, PARTITIONS)
-    checks.equal("words are acknowledged", application.produce(), [])
-    program.start()
-    try:
-        if not checks.equal("the counts are right", application.counted(), True):
-            return
-        checks.equal("the changelog has the cleanup policy compact", kafka.config(changelog, "cleanup.policy"), "compact")
-        checks.equal("the application commits all its offsets", until(0, application.lag), 0)
+    assert application.produce() == []
+    testbed.start(program)
 
-        program.kill()
-        shutil.rmtree(application.state)
-        checks.equal("more words are acknowledged", application.produce_and_start(), [])
-        checks.equal("after kill -9 and without local state, the counts go on and are right", application.counted(), True)
+    assert application.counted(), "the counts are right"
+    assert kafka.config(changelog, "cleanup.policy") == "compact", "the changelog has the cleanup policy compact"
+    assert until(0, application.lag) == 0, "the application commits all its offsets"
 
-        # The broker is killed at once, while the application counts these words.
-        checks.equal("more words are acknowledged", application.produce(), [])
-        kafka.broker.restart()
-        checks.equal("more words are acknowledged after kill -9 of the broker", application.produce(), [])
-        # Both frameworks guarantee at-least-once.
-        checks.equal("no word is missing from the counts", application.counted_at_least_once(), True)
-        checks.equal("the application commits all its offsets", until(0, application.lag), 0)
-    finally:
-        program.stop()
+    program.kill()
+    shutil.rmtree(application.state)
+    assert application.produce_and_start() == []
+    assert application.counted(), "after kill -9 and without local state, the counts go on and are right"
+
+    # The broker is killed at once, while the application counts these words.
+    assert application.produce() == []
+    kafka.broker.restart()
+    assert application.produce() == []
+    # Both frameworks guarantee at-least-once.
+    assert application.counted_at_least_once(), "no word is missing from the counts"
+    assert until(0, application.lag) == 0, "the application commits all its offsets"

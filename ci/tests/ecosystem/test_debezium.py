@@ -2,10 +2,15 @@
 import json
 import os
 
+import pytest
+
 from harness.results import until
-from suites.ecosystem import packages
-from suites.ecosystem.connect import Worker
-from suites.ecosystem.postgres import Postgres
+
+from . import packages
+from .connect import Worker
+from .postgres import Postgres
+
+pytestmark = pytest.mark.full
 
 TOPIC = "shop.public.orders"
 JSON = {f"{part}.converter{setting}": value for part in ("key", "value")
@@ -27,35 +32,32 @@ def order(number, item, **columns):
     return {"id": number, "item": item, **columns}
 
 
-def run(kafka, found, checks, directory):
-    connector = os.path.dirname(found.jars(*packages.POSTGRES_CONNECTOR))
-    database = Postgres(os.path.join(directory, "postgres.log"))
-    worker = Worker(kafka, found, directory, [connector])
-    try:
-        database.start()
-        database.run("CREATE TABLE orders (id int PRIMARY KEY, item text)", "ALTER TABLE orders REPLICA IDENTITY FULL",
-                     "INSERT INTO orders VALUES (1, 'tea'), (2, 'salt')")
-        worker.start()
-        if not checks.equal("a worker starts", worker.ready(), True):
-            return
-        checks.equal("the connector is configured", worker.configure("orders", **JSON, **{
-            "connector.class": "io.debezium.connector.postgresql.PostgresConnector", "plugin.name": "pgoutput", "topic.prefix": "shop",
-            "database.hostname": "127.0.0.1", "database.port": str(database.port), "database.user": "postgres", "database.password": "none",
-            "database.dbname": "postgres", "table.include.list": "public.orders", "topic.creation.default.partitions": "1",
-            "topic.creation.default.replication.factor": "1", "topic.creation.default.cleanup.policy": "compact"}), True)
-        expected = [("r", None, order(1, "tea")), ("r", None, order(2, "salt"))]
-        checks.equal("the rows of the table arrive", until(expected, lambda: changes(kafka)), expected)
+def test_debezium_sends_each_change_of_a_table_also_after_a_kill(testbed, kafka):
+    connector = os.path.dirname(testbed.installed.jars(*packages.POSTGRES_CONNECTOR))
+    database = Postgres(os.path.join(testbed.directory, "postgres.log"))
+    testbed.callback(database.stop)
+    worker = Worker(kafka, testbed, [connector])
 
-        database.run("INSERT INTO orders VALUES (3, 'rice')", "UPDATE orders SET item = 'green tea' WHERE id = 1", "DELETE FROM orders WHERE id = 2")
-        expected += [("c", None, order(3, "rice")), ("u", order(1, "tea"), order(1, "green tea")), ("d", order(2, "salt"), None),
-                     ("tombstone", {"id": 2}, None)]
-        checks.equal("an inserted, an updated and a deleted row arrive", until(expected, lambda: changes(kafka)), expected)
+    database.start()
+    database.run("CREATE TABLE orders (id int PRIMARY KEY, item text)", "ALTER TABLE orders REPLICA IDENTITY FULL",
+                 "INSERT INTO orders VALUES (1, 'tea'), (2, 'salt')")
+    worker.start()
+    assert worker.ready(), "a worker starts"
+    assert worker.configure("orders", **JSON, **{
+        "connector.class": "io.debezium.connector.postgresql.PostgresConnector", "plugin.name": "pgoutput", "topic.prefix": "shop",
+        "database.hostname": "127.0.0.1", "database.port": str(database.port), "database.user": "postgres", "database.password": "none",
+        "database.dbname": "postgres", "table.include.list": "public.orders", "topic.creation.default.partitions": "1",
+        "topic.creation.default.replication.factor": "1", "topic.creation.default.cleanup.policy": "compact"}), "the connector is configured"
+    expected = [("r", None, order(1, "tea")), ("r", None, order(2, "salt"))]
+    assert until(expected, lambda: changes(kafka)) == expected, "the rows of the table arrive"
 
-        worker.program.kill()
-        database.run("INSERT INTO orders VALUES (4, 'milk')", "ALTER TABLE orders ADD COLUMN count int", "INSERT INTO orders VALUES (5, 'bread', 7)")
-        worker.start()
-        expected += [("c", None, order(4, "milk")), ("c", None, order(5, "bread", count=7))]
-        checks.equal("after kill -9, the connector goes on with the changes since then", until(expected, lambda: changes(kafka)), expected)
-    finally:
-        worker.program.stop()
-        database.stop()
+    database.run("INSERT INTO orders VALUES (3, 'rice')", "UPDATE orders SET item = 'green tea' WHERE id = 1", "DELETE FROM orders WHERE id = 2")
+    expected += [("c", None, order(3, "rice")), ("u", order(1, "tea"), order(1, "green tea")), ("d", order(2, "salt"), None),
+                 ("tombstone", {"id": 2}, None)]
+    assert until(expected, lambda: changes(kafka)) == expected, "an inserted, an updated and a deleted row arrive"
+
+    worker.program.kill()
+    database.run("INSERT INTO orders VALUES (4, 'milk')", "ALTER TABLE orders ADD COLUMN count int", "INSERT INTO orders VALUES (5, 'bread', 7)")
+    worker.start()
+    expected += [("c", None, order(4, "milk")), ("c", None, order(5, "bread", count=7))]
+    assert until(expected, lambda: changes(kafka)) == expected, "after kill -9, the connector goes on with the changes since then"

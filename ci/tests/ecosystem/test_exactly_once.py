@@ -1,19 +1,28 @@
-"""The checks of an application that promises exactly once. Its input keeps growing, while the application, a
+"""Tests of applications that promise exactly once. The input keeps growing, while the application, a
 leader and all nodes are killed with -9. A `read_committed` consumer must get each result once.
 """
 import collections
 import contextlib
+import glob
+import os
 import signal
 import threading
 import time
 
 import confluent_kafka
+import pytest
 
 from harness import nodes
+from harness.program import Jvm
 from harness.results import WITHIN_S, until
+
+from . import connect, packages
+
+pytestmark = pytest.mark.full
 
 INPUT, OUTPUT, PARTITIONS = "input", "output", 3
 NODES = 3
+PAGES = 20
 # The input grows by this many records in each turn.
 TURN_RECORDS, TURN_S = 10, 0.05
 # The input stops growing this far ahead of the results, so that a slow machine catches up.
@@ -54,6 +63,84 @@ class Application:
         return []
 
 
+class Counts(Application):
+    """Kafka Streams with `exactly_once_v2`: counts pass a repartition topic and a state store."""
+
+    def __init__(self, kafka, classes, directory):
+        super().__init__(kafka)
+        self.program = Jvm("StreamsCounts", classes, os.path.join(directory, "streams.log"), [
+            kafka.bootstrap, "counts", os.path.join(directory, "streams-state"), INPUT, OUTPUT])
+
+    def input(self, number):
+        return f"page-{number % PAGES}"
+
+    def results(self, count):
+        """Each page has the counts 1, 2, 3 and so on."""
+        return [(self.input(number).encode(), b"%d" % (number // PAGES + 1)) for number in range(count)]
+
+
+class Job(Application):
+    """Apache Flink with its exactly-once sink: a job copies a topic, and resumes from its last checkpoint."""
+
+    def __init__(self, kafka, classes, directory):
+        super().__init__(kafka)
+        self.checkpoints = os.path.join(directory, "checkpoints")
+        self.program = Jvm("FlinkCopy", classes, os.path.join(directory, "flink.log"),
+                           [kafka.bootstrap, INPUT, OUTPUT, self.checkpoints, "exactly-once"],
+                           heap="512M", flags=packages.FLINK_FLAGS)
+        self.first_command = self.program.command
+
+    def start(self):
+        last = self.last_checkpoint()
+        self.program.command = [*self.first_command, *([last] if last else [])]
+        self.program.start()
+
+    def last_checkpoint(self):
+        """Returns the directory of the last complete checkpoint, or None. A resumed job continues the numbers."""
+        complete = map(os.path.dirname, glob.glob(os.path.join(self.checkpoints, "*", "chk-*", "_metadata")))
+        return max(complete, key=lambda path: int(path.rpartition("-")[2]), default=None)
+
+    def more_faults(self):
+        return [("the application at a checkpoint, and all nodes", Job.kill_at_checkpoint)]
+
+    def kill_at_checkpoint(self):
+        """Aims at the moment between a checkpoint and its commit. The next process then has to commit a transaction
+        that has been open while all nodes were down.
+        """
+        before = self.last_checkpoint()
+        resume(self)
+        until(True, lambda: self.last_checkpoint() != before, every_s=0.0005)
+        self.program.kill()
+        self.kafka.broker.kill()
+        self.kafka.broker.start()
+        self.start()
+
+
+class Source(Application):
+    """Kafka Connect with an exactly-once source: each line of a growing file becomes one record."""
+
+    def __init__(self, kafka, testbed):
+        super().__init__(kafka)
+        self.worker = connect.Worker(kafka, testbed, settings={"exactly.once.source.support": "enabled"})
+        self.program, self.file, self.is_configured = self.worker.program, os.path.join(testbed.directory, "source.txt"), False
+        self.feed([])
+
+    def start(self):
+        self.worker.start()
+        # A worker that starts again finds the configuration in its topic.
+        self.is_configured = self.is_configured or self.worker.ready() and self.worker.configure("source", **{
+            "connector.class": "FileLines$Source", "file": self.file, "topic": OUTPUT,
+            "exactly.once.support": "required", "transaction.boundary": "interval",
+            # The producer changes the partition after this many bytes, so a transaction spans all partitions.
+            "producer.override.batch.size": "256"})
+        if not self.is_configured:
+            raise RuntimeError(f"the worker does not accept the source; its log: {self.program.log}")
+
+    def feed(self, numbers):
+        with open(self.file, "a") as file:
+            file.writelines(f"{number}\n" for number in numbers)
+
+
 class Feeder(threading.Thread):
     """Feeds an application with the numbers 0, 1, 2 and so on."""
 
@@ -89,39 +176,54 @@ class Reader:
         return until(True, lambda: self.count() > count)
 
 
-def run(application, checks):
+def test_streams_writes_each_count_once(testbed, new_kafka):
+    classes = testbed.installed.compiled("ecosystem/streams", packages.path("StreamsCounts.java"), *packages.KAFKA)
+    check_exactly_once(testbed, Counts(new_kafka(count=NODES), classes, testbed.directory))
+
+
+def test_flink_copies_each_record_once(testbed, new_kafka):
+    classes = testbed.installed.compiled("ecosystem/flink-job", packages.path("FlinkCopy.java"), *packages.FLINK)
+    # The sink asks for a timeout of one hour.
+    kafka = new_kafka({"transaction.max.timeout.ms": 3_600_000}, NODES)
+    check_exactly_once(testbed, Job(kafka, classes, testbed.directory))
+
+
+def test_connect_sends_each_line_once(testbed, new_kafka):
+    check_exactly_once(testbed, Source(new_kafka(count=NODES), testbed))
+
+
+def check_exactly_once(testbed, application):
     kafka = application.kafka
     for topic in (INPUT, OUTPUT):
         kafka.create(topic, PARTITIONS)
     reader = Reader(kafka)
     feeder = Feeder(application, reader)
-    with contextlib.ExitStack() as running:
-        running.callback(reader.consumer.close)
-        running.callback(application.program.kill)
-        feeder.start()
-        running.callback(feeder.stop)
-        application.start()
-        if not checks.equal("the first results are committed", reader.passes(0), True):
-            return
-        for name, fault in [("the application", kill_application), ("a leader", kill_leader), ("all nodes", kill_nodes),
-                            *application.more_faults()]:
-            is_paused = until(True, lambda: reader.count() > 0 and pause_in_transaction(application), every_s=0.5)
-            checks.equal("a transaction is open", is_paused, True)
-            fault(application)
-            # Some of these results belong to input that has arrived after the fault.
-            if not checks.equal(f"after kill -9 of {name}, new results are committed", reader.passes(feeder.count), True):
-                return
-            if isinstance(kafka.broker, nodes.Cluster):
-                kafka.broker.start()
-        feeder.stop()
-        checks.equal(f"the input of {feeder.count} records is acknowledged", application.flush(), [])
-        expected = application.results(feeder.count)
-        reader.passes(len(expected) - 1)
-        checks.equal("no transaction stays open", until(False, lambda: is_open(kafka)), False)
-        checks.equal("a new consumer reads each result once", faults(kafka.read(OUTPUT), expected), {})
-        reader.count()
-        checks.equal("the consumer that saw the faults has read each result once", faults(reader.records, expected), {})
-        checks.equal("the application has not ended", application.program.runs(), True)
+    testbed.callback(reader.consumer.close)
+    testbed.callback(application.program.kill)
+    feeder.start()
+    testbed.callback(feeder.stop)
+    application.start()
+    assert reader.passes(0), "the first results are committed"
+
+    for name, fault in [("the application", kill_application), ("a leader", kill_leader), ("all nodes", kill_nodes),
+                        *application.more_faults()]:
+        is_paused = until(True, lambda: reader.count() > 0 and pause_in_transaction(application), every_s=0.5)
+        assert is_paused, "a transaction is open"
+        fault(application)
+        # Some of these results belong to input that has arrived after the fault.
+        assert reader.passes(feeder.count), f"after kill -9 of {name}, new results are committed"
+        if isinstance(kafka.broker, nodes.Cluster):
+            kafka.broker.start()
+
+    feeder.stop()
+    assert application.flush() == []
+    expected = application.results(feeder.count)
+    reader.passes(len(expected) - 1)
+    assert until(False, lambda: is_open(kafka)) is False, "no transaction stays open"
+    assert faults(kafka.read(OUTPUT), expected) == {}, "a new consumer reads each result once"
+    reader.count()
+    assert faults(reader.records, expected) == {}, "the consumer that saw the faults has read each result once"
+    assert application.program.runs(), "the application has not ended"
 
 
 def pause_in_transaction(application):

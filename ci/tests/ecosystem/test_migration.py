@@ -6,11 +6,18 @@ import dataclasses
 import time
 
 import confluent_kafka
+import pytest
 
 from harness import kafka
-from harness.mirror import COMPACTED, GROUP, TOPIC
+from harness.mirror import BROKER_SETTINGS, COMPACTED, GROUP, TOPIC
+from harness.options import only_if
 from harness.results import until
-from suites.ecosystem.migration_stage import add_acl, delete_acls, delete_records
+from harness.security.stage import Stage
+
+from .migration_clusters import Migration, add_acl, delete_acls, delete_records
+from .migration_guide import AUDIT, PAYMENTS, RETENTION_MS, follow
+
+pytestmark = [pytest.mark.full, pytest.mark.xdist_group("migration"), only_if(lambda options: options.broker == "ouzel")]
 
 NOW_MS, HOUR_MS = int(time.time() * 1000), 3_600_000
 COMPACT = {"cleanup.policy": "compact"}
@@ -78,21 +85,32 @@ CASES = [
 ]
 
 
-def run(move, checks):
-    for number, case in enumerate(CASES):
-        check_case(move, checks, f"case-{number}", case)
-    for plant in (check_topics, check_compaction, check_activity, check_access, check_rights):
-        plant(move, checks)
+@pytest.fixture(scope="module")
+def move(module_testbed, binary):
+    """Both clusters, after the steps of the guide. Only the last test leaves a difference behind."""
+    plain = kafka.Client(module_testbed.ouzel(shards=2, settings=BROKER_SETTINGS).bootstrap)
+    stage = module_testbed.enter_context(Stage(binary, module_testbed.directory, module_testbed.installed))
+    made = Migration(stage, [{"log.retention.ms": RETENTION_MS}, BROKER_SETTINGS])
+    follow(made, plain)
+    return made
 
 
-def expect(move, checks, fact, findings, *words, **rest):
+@pytest.fixture
+def topic(move):
+    """The name of a new topic, which later tests leave out."""
+    name = f"case-{len(move.skipped_topics)}"
+    yield name
+    move.skipped_topics.append(name)
+
+
+def expect(move, fact, findings, *words, **rest):
     """Checks that the findings which forbid the switch start with these texts. A change takes a moment to reach all nodes."""
     def starts():
         status, found = move.verdict("--keys-max", KEYS_MAX, "--skip-topic", COMPACTED, *words, **rest)
         return status, [next((start for start in findings if text.startswith(start)), text) for text in found]
 
     expected = (int(bool(findings)), findings)
-    return checks.equal(f"the check {'fails' if findings else 'passes'} if {fact}", until(expected, starts, 5), expected)
+    assert until(expected, starts, 5) == expected, f"the check {'fails' if findings else 'passes'} if {fact}"
 
 
 def plant_topic(move, topic, of_kafka, of_ouzel, **config):
@@ -102,7 +120,8 @@ def plant_topic(move, topic, of_kafka, of_ouzel, **config):
             raise RuntimeError(f"topic {topic} refuses a record: {errors[0]}")
 
 
-def check_case(move, checks, topic, case):
+@pytest.mark.parametrize("case", CASES, ids=lambda case: case.fact)
+def test_the_check_fails_only_for_a_loss(move, topic, case):
     plant_topic(move, topic, case.kafka, case.ouzel, **case.config)
     for client, start, position in zip((move.source, move.target), case.starts, case.positions):
         if start:
@@ -110,41 +129,40 @@ def check_case(move, checks, topic, case):
         if position is not None:
             # The name needs quotes in the command that mends the position.
             client.commit("Ann's group", topic, 0, position, "")
-    expect(move, checks, case.fact, [case.finding] if case.finding else [])
+    expect(move, case.fact, [case.finding] if case.finding else [])
     kind = case.finding.partition(":")[0]
     if kind in ("extra-records", "expired-records"):
-        expect(move, checks, "that is accepted", [], "--accept", kind)
+        expect(move, "that is accepted", [], "--accept", kind)
     elif kind == "position" and "has not read" not in case.finding:
         move.mend()
-        expect(move, checks, "the printed command has run", [])
-    move.skipped_topics.append(topic)
+        expect(move, "the printed command has run", [])
 
 
-def check_topics(move, checks):
+def test_the_check_finds_missing_topics_partitions_and_settings(move):
     # MirrorMaker leaves out the topics with such a name.
     move.source.create("__own", 2)
-    expect(move, checks, "a topic is missing", ["topic: is missing at ouzel"])
+    expect(move, "a topic is missing", ["topic: is missing at ouzel"])
     move.target.create("__own", 1)
-    expect(move, checks, "a partition is missing", ["topic: has 2 partitions at Kafka and 1 at ouzel"])
+    expect(move, "a partition is missing", ["topic: has 2 partitions at Kafka and 1 at ouzel"])
     move.target.grow("__own", 2)
     move.source.configure("__own", "cleanup.policy", "delete,compact")
-    expect(move, checks, "a setting differs", ["setting: cleanup.policy is delete,compact at Kafka and delete at ouzel"])
-    expect(move, checks, "that setting is left out", [], "--skip-setting", "cleanup.*")
+    expect(move, "a setting differs", ["setting: cleanup.policy is delete,compact at Kafka and delete at ouzel"])
+    expect(move, "that setting is left out", [], "--skip-setting", "cleanup.*")
     move.mend()
-    expect(move, checks, "the printed command has run", [])
+    expect(move, "the printed command has run", [])
 
 
-def check_compaction(move, checks):
+def test_the_check_passes_after_real_compaction(move):
     topic, versions = "cleaned", [record for version in range(5) for record in records(f"a={version} b={version} c=", timestamp=NOW_MS - HOUR_MS)]
     plant_topic(move, topic, versions, versions, **COMPACT, **{"segment.ms": "1000", "min.cleanable.dirty.ratio": "0"})
     # A later record rolls the segment.
     for client in (move.source, move.target):
         client.produce(topic, records("d=1"))
-    checks.equal("Kafka compacts a topic", until(4, lambda: len(move.source.read(topic))), 4)
-    expect(move, checks, "the clusters have compacted by themselves", [])
+    assert until(4, lambda: len(move.source.read(topic))) == 4, "Kafka compacts a topic"
+    expect(move, "the clusters have compacted by themselves", [])
 
 
-def check_activity(move, checks):
+def test_the_check_finds_clients_that_still_use_kafka(move):
     topic = "busy"
     plant_topic(move, topic, ABCD, ABCD)
     producer = confluent_kafka.Producer({**move.source.settings, "transactional.id": "late"})
@@ -152,36 +170,35 @@ def check_activity(move, checks):
     producer.begin_transaction()
     producer.produce(topic, **records("e")[0])
     producer.flush()
-    expect(move, checks, "a transaction is open", ["activity: a transaction is open at Kafka, from offset 4 on"])
+    expect(move, "a transaction is open", ["activity: a transaction is open at Kafka, from offset 4 on"])
     producer.abort_transaction()
-    expect(move, checks, "it is aborted", [])
+    expect(move, "it is aborted", [])
     move.target.produce(topic, records("e"))
-    expect(move, checks, "its record was copied", ["extra-records: only ouzel has 1 record"])
+    expect(move, "its record was copied", ["extra-records: only ouzel has 1 record"])
     with concurrent.futures.ThreadPoolExecutor() as pool:
         verdict = pool.submit(move.verdict, watch="2s")
         while not verdict.done():
             move.source.produce(topic, records("e"))
-    checks.check("activity: got new records at Kafka during the check" in verdict.result()[1], "the check notices a producer that still runs")
+    assert "activity: got new records at Kafka during the check" in verdict.result()[1], "the check notices a producer that still runs"
     move.skipped_topics.append(topic)
     consumer = move.source.consumer(GROUP)
     consumer.subscribe([TOPIC])
     consumer.poll(kafka.WITHIN_S)
-    expect(move, checks, "a consumer still runs", ["activity: has members at Kafka"])
-    expect(move, checks, "its group is left out", [], "--skip-group", GROUP)
+    expect(move, "a consumer still runs", ["activity: has members at Kafka"])
+    expect(move, "its group is left out", [], "--skip-group", GROUP)
     consumer.close()
 
 
-def check_access(move, checks):
+def test_the_check_finds_different_denials(move):
     add_acl(move.source, "eve", "WRITE", "TOPIC", "pay", "DENY", "PREFIXED")
-    expect(move, checks, "a denial is lost", ["access: ouzel lacks the ACL: deny User:eve write on topic prefix pay"])
+    expect(move, "a denial is lost", ["access: ouzel lacks the ACL: deny User:eve write on topic prefix pay"])
     delete_acls(move.source, "eve")
     add_acl(move.target, "eve", "READ", "GROUP", GROUP, "DENY")
-    expect(move, checks, "only ouzel has a denial", ["access: only ouzel has the ACL: deny User:eve read on group billing"])
+    expect(move, "only ouzel has a denial", ["access: only ouzel has the ACL: deny User:eve read on group billing"])
     delete_acls(move.target, "eve")
 
 
-def check_rights(move, checks):
-    """Checks with a login that may not see everything at Kafka."""
+def test_the_check_fails_if_its_login_may_not_see_everything(move):
     def allow(operation, resource, name, *rest):
         add_acl(move.source, READER, operation, resource, name, *rest)
 
@@ -194,7 +211,7 @@ def check_rights(move, checks):
             allow(operation, "BROKER", "kafka-cluster")
 
     def expect_of_reader(fact, findings):
-        expect(move, checks, fact, findings, "--skip-user", READER, "--accept", "access", user=READER)
+        expect(move, fact, findings, "--skip-user", READER, "--accept", "access", user=READER)
 
     move.add_user(READER)
     allow_reading(TOPIC)
@@ -202,7 +219,7 @@ def check_rights(move, checks):
     allow_cluster()
     expect_of_reader("the login sees only some topics", ["unchecked: the login at Kafka may not describe every topic"])
     allow_reading("*")
-    expect(move, checks, "the login has the rights that the guide names", [], "--skip-user", READER, user=READER)
+    expect(move, "the login has the rights that the guide names", [], "--skip-user", READER, user=READER)
     for fact, finding, denial in (
             ("a denial hides a topic", "the login at Kafka may not describe the topics with the prefix pay", ("DESCRIBE", "TOPIC", "pay", "DENY", "PREFIXED")),
             ("the login may not read a topic", "offset 50 cannot be read at Kafka", ("READ", "TOPIC", "payments", "DENY")),
@@ -214,3 +231,15 @@ def check_rights(move, checks):
         expect_of_reader(fact, [f"unchecked: {finding}"])
         delete_acls(move.source, READER)
     move.stage.create_user(move.cluster, READER)
+
+
+def test_the_check_passes_while_a_node_is_down(move):
+    move.cluster.nodes[0].kill()
+    assert move.verdict() == (0, [])
+    move.cluster.start()
+
+
+def test_clients_go_on_at_ouzel(move):
+    assert move.target.read_as(AUDIT, PAYMENTS) == move.source.read_as(AUDIT, PAYMENTS), "the group that lags gets the same records in both clusters"
+    assert move.target.produce(TOPIC, [{"partition": 0, "value": b"new"}]) == [], "producers go on at ouzel"
+    assert move.target.read_as(GROUP, TOPIC) == {0: [(None, b"new")]}, "the group goes on there, without a gap or a repetition"

@@ -1,8 +1,12 @@
 """MirrorMaker 2: each of two clusters, A and B, has copies of the other one's topics."""
 import re
 
+import pytest
+
 from harness.mirror import COMPACTED, GROUP, HEARTBEATS, JARS, TOPIC, Cluster, MirrorMaker, without_repetitions
 from harness.results import until
+
+pytestmark = pytest.mark.full
 
 # MirrorMaker stores the copy's offset for at least every 100th record (offset.lag.max). It translates committed offsets
 # to such offsets.
@@ -42,7 +46,7 @@ def both_ways(clusters):
     return "".join(f"{setting}={value}\n" for setting, value in (SETTINGS | of_workers).items())
 
 
-def check_settings(a, b, checks):
+def check_settings(a, b):
     """Checks that a topic's settings are copied when the copy is created, and when they change."""
     copy, settings = f"A.{COMPACTED}", {"cleanup.policy": "compact", "retention.ms": "86400000"}
 
@@ -50,65 +54,62 @@ def check_settings(a, b, checks):
         return {name: b.kafka.config(copy, name) for name in settings} if copy in b.kafka.topics() else None
 
     a.kafka.create(COMPACTED, **settings)
-    checks.equal("the copy of a new topic has the topic's settings", until(settings, copied), settings)
+    assert until(settings, copied) == settings, "the copy of a new topic has the topic's settings"
     settings["retention.ms"] = "172800000"
     a.kafka.configure(COMPACTED, "retention.ms", settings["retention.ms"])
-    checks.equal("a changed setting is copied", until(settings, copied), settings)
+    assert until(settings, copied) == settings, "a changed setting is copied"
 
 
-def check_group(a, b, checks):
+def check_group(a, b):
     """Checks that a group can move from A to B."""
     copy, repeated_max = f"A.{TOPIC}", REPEATED_MAX * len(a.records)
     read = a.kafka.read_as(GROUP, TOPIC)
-    checks.equal("a group reads all records at A", read == a.records, True)
+    assert read == a.records, "a group reads all records at A"
     translated = until(True, lambda: (lag := b.kafka.lag(GROUP, [copy])) is not None and lag <= repeated_max)
-    checks.equal("the group's committed offsets are translated for B", translated, True)
-    checks.equal("more records are acknowledged at A", a.produce(), [])
-    checks.equal("all records arrive at B", a.copied(b), True)
+    assert translated, "the group's committed offsets are translated for B"
+    assert a.produce() == []
+    assert a.copied(b), "all records arrive at B"
     for partition, records in b.kafka.read_as(GROUP, copy).items():
         read[partition] += records
-    checks.equal("the group goes on at B without a gap", without_repetitions(read) == a.records, True)
+    assert without_repetitions(read) == a.records, "the group goes on at B without a gap"
     repeated = sum(map(len, read.values())) - sum(map(len, a.records.values()))
-    checks.equal(f"the group reads at most {repeated_max} records again", repeated <= repeated_max, True)
+    assert repeated <= repeated_max, f"the group reads at most {repeated_max} records again"
 
 
-def run(kafka, found, checks, directory):
-    jars = found.jars(*JARS)
-    a, b = Cluster("A", kafka, 3), Cluster("B", kafka.start_another("other-broker"), 2)
-    mirror = MirrorMaker(both_ways([a, b]), jars, directory)
-    checks.equal("records are acknowledged at both clusters", a.produce() + b.produce(), [])
+def test_two_clusters_copy_each_other_when_mirror_maker_or_a_broker_is_killed(testbed, new_kafka):
+    jars = testbed.installed.jars(*JARS)
+    a, b = Cluster("A", new_kafka(), 3), Cluster("B", new_kafka(), 2)
+    mirror = MirrorMaker(both_ways([a, b]), jars, testbed.directory)
+    assert a.produce() + b.produce() == []
+    testbed.start(mirror.program)
+
+    copied = [a.copied(b), b.copied(a)]
+    assert copied == [True] * 2, "all records arrive at the other cluster, in their partitions and order"
+    copy = f"A.{HEARTBEATS}"
+    assert until(True, lambda: copy in b.kafka.topics() and b.kafka.range(copy)[1] > 0), "heartbeats arrive"
+    directions = {"A->B", "B->A"}
+    assert until(directions, mirror.without_access_rules, 30) == directions, "MirrorMaker finds that there is no access control"
+    check_settings(a, b)
+    check_group(a, b)
+
+    a.add_partition()
+    assert a.produce() == []
+    assert a.copied(b), "the copy gets the new partition and its records"
+
+    mirror.program.kill()
+    assert a.produce() + b.produce() == []
     mirror.program.start()
-    try:
-        copied = [a.copied(b), b.copied(a)]
-        if not checks.equal("all records arrive at the other cluster, in their partitions and order", copied, [True] * 2):
-            return
-        copy = f"A.{HEARTBEATS}"
-        checks.equal("heartbeats arrive", until(True, lambda: copy in b.kafka.topics() and b.kafka.range(copy)[1] > 0), True)
-        directions = {"A->B", "B->A"}
-        checks.equal("MirrorMaker finds that there is no access control", until(directions, mirror.without_access_rules, 30), directions)
-        check_settings(a, b, checks)
-        check_group(a, b, checks)
+    copied = [a.copied_at_least_once(b), b.copied_at_least_once(a)]
+    assert copied == [True] * 2, "after kill -9 of MirrorMaker, no record is missing"
+    assert mirror.errors() == [], "MirrorMaker logs no error"
 
-        a.add_partition()
-        checks.equal("records are acknowledged in a new partition", a.produce(), [])
-        checks.equal("the copy gets the new partition and its records", a.copied(b), True)
-
-        mirror.program.kill()
-        checks.equal("more records are acknowledged at both clusters", a.produce() + b.produce(), [])
-        mirror.program.start()
-        copied = [a.copied_at_least_once(b), b.copied_at_least_once(a)]
-        checks.equal("after kill -9 of MirrorMaker, no record is missing", copied, [True] * 2)
-        checks.equal("MirrorMaker logs no error", mirror.errors(), [])
-
-        b.kafka.broker.kill()
-        checks.equal("more records are acknowledged at A", a.produce(), [])
-        b.kafka.broker.start()
-        checks.equal("more records are acknowledged at B", b.produce(), [])
-        copied = [a.copied_at_least_once(b), b.copied_at_least_once(a)]
-        checks.equal("after kill -9 of a broker, no record is missing", copied, [True] * 2)
-        errors = [error for error in mirror.errors() if not ERRORS_OF_AN_OUTAGE.search(error)]
-        checks.equal("MirrorMaker logs no errors but those of the outage", errors, [])
-        topics = {topic for topic in b.kafka.topics() if not topic.startswith("__") and not topic.endswith(".internal")}
-        checks.equal("no copy is copied back", topics, {TOPIC, HEARTBEATS, f"A.{TOPIC}", f"A.{COMPACTED}", f"A.{HEARTBEATS}"})
-    finally:
-        mirror.program.stop()
+    b.kafka.broker.kill()
+    assert a.produce() == []
+    b.kafka.broker.start()
+    assert b.produce() == []
+    copied = [a.copied_at_least_once(b), b.copied_at_least_once(a)]
+    assert copied == [True] * 2, "after kill -9 of a broker, no record is missing"
+    errors = [error for error in mirror.errors() if not ERRORS_OF_AN_OUTAGE.search(error)]
+    assert errors == [], "MirrorMaker logs no errors but those of the outage"
+    topics = {topic for topic in b.kafka.topics() if not topic.startswith("__") and not topic.endswith(".internal")}
+    assert topics == {TOPIC, HEARTBEATS, f"A.{TOPIC}", f"A.{COMPACTED}", f"A.{HEARTBEATS}"}, "no copy is copied back"

@@ -9,15 +9,19 @@ import subprocess
 import urllib.error
 import urllib.request
 
+import pytest
+
 from harness import brokers, cache, command, install
 from harness.program import Program
 from harness.results import WITHIN_S, until
-from suites.ecosystem import packages
+
+from . import packages
+
+pytestmark = pytest.mark.full
 
 PAGE = install.contents(os.path.join(command.ROOT, "docs", "guides/schema-registry.md"))
 PORT = brokers.free_ports(2)
 URL = f"http://127.0.0.1:{PORT}/apis/ccompat/v7"
-BROKER_SETTINGS = {"schema.registry.url": URL}
 JOURNAL = "kafkasql-journal"
 
 FIELDS = [{"name": "id", "type": "int"}, {"name": "item", "type": "string"}]
@@ -75,27 +79,27 @@ def schemas():
             for subject in request("/subjects")[1] for version in request(f"/subjects/{subject}/versions")[1]}
 
 
-def registry_of(bootstrap, found, directory):
+def registry_of(bootstrap, installed, directory):
     """Installs the registry. Returns its program."""
     def unpack_into(place):
-        found.maven(place, "dependency:copy", f"-Dartifact={packages.APICURIO}", "-DoutputDirectory=.")
+        installed.maven(place, "dependency:copy", f"-Dartifact={packages.APICURIO}", "-DoutputDirectory=.")
         [archive] = glob.glob(os.path.join(place, "*.tar.gz"))
-        found.run(["tar", "-xzf", archive, "-C", place])
+        installed.run(["tar", "-xzf", archive, "-C", place])
         os.remove(archive)
 
     jar = os.path.join(cache.entry("ecosystem/apicurio", [packages.APICURIO], unpack_into), "quarkus-run.jar")
     settings = os.path.join(directory, "registry.properties")
     with open(settings, "w") as file:
         file.write(block("properties").replace("localhost:9092", bootstrap).replace("=8081", f"={PORT}").replace("=8082", f"={PORT + 1}"))
-    return Program([os.path.join(found.conda(*packages.JAVA_21), "java"), "-Xmx384M", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
+    return Program([os.path.join(installed.conda(*packages.JAVA_21), "java"), "-Xmx384M", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
                     f"-Dquarkus.config.locations={settings}", "-jar", jar], os.path.join(directory, "registry.log"))
 
 
 class Serializers:
     """The programs that use the serializers of confluent-kafka."""
 
-    def __init__(self, bootstrap, found, directory):
-        self.bootstrap, self.interpreter, self.directory = bootstrap, found.python(*packages.SERIALIZERS), directory
+    def __init__(self, bootstrap, installed, directory):
+        self.bootstrap, self.interpreter, self.directory = bootstrap, installed.python(*packages.SERIALIZERS), directory
         self.python("-m", "grpc_tools.protoc", "-I", packages.path("applications"), "--python_out", directory, "address.proto", "parcel.proto")
 
     def python(self, *words, lines=""):
@@ -120,38 +124,39 @@ def in_command_line(broker, topic):
     return [json.loads(line) for line in lines.splitlines()]
 
 
-def run(kafka, found, checks, directory):
-    registry, serializers = registry_of(kafka.bootstrap, found, directory), Serializers(kafka.bootstrap, found, directory)
+def test_schemas_survive_kills_and_decode_records(testbed, new_kafka):
+    kafka = new_kafka({"schema.registry.url": URL})
+    registry = registry_of(kafka.bootstrap, testbed.installed, testbed.directory)
+    testbed.callback(registry.kill)
+    serializers = Serializers(kafka.bootstrap, testbed.installed, testbed.directory)
     kafka.create("orders")
     kafka.create("parcels")
-    try:
-        start(registry)
-        checks.equal("its topic keeps all records", [kafka.config(JOURNAL, name) for name in ("retention.ms", "retention.bytes")], ["-1", "-1"])
-        checks.equal("it takes a rule of compatibility", request("/config")[1], {"compatibilityLevel": "BACKWARD"})
-        serializers.python("-c", block("python"), kafka.bootstrap, URL)
-        serializers.run("orders", "write", order_schema(COUNT | {"default": 1}), values=ORDERS[1:])
-        serializers.run("parcels", "write", values=PARCELS)
-        stored = schemas()
-        checks.equal("the serializers register their schemas", {("orders-value", 2), ("parcels-value", 1), ("address.proto", 1)} - set(stored), set())
 
-        registry.kill()
-        kafka.broker.restart()
-        start(registry)
-        checks.equal("after kill -9 of the registry and the broker, all schemas have their ids", schemas(), stored)
-        note = {"name": "note", "type": "string"}
-        checks.equal("an incompatible schema is refused", register("orders-value", order_schema(note))[0], 409)
-        status, added = register("orders-value", order_schema(note | {"default": ""}))
-        checks.check(status == 200 and added["id"] > max(schema["id"] for schema in stored.values()), "a new schema gets a new id")
+    start(registry)
+    assert [kafka.config(JOURNAL, name) for name in ("retention.ms", "retention.bytes")] == ["-1", "-1"], "its topic keeps all records"
+    assert request("/config")[1] == {"compatibilityLevel": "BACKWARD"}, "it takes a rule of compatibility"
+    serializers.python("-c", block("python"), kafka.bootstrap, URL)
+    serializers.run("orders", "write", order_schema(COUNT | {"default": 1}), values=ORDERS[1:])
+    serializers.run("parcels", "write", values=PARCELS)
+    stored = schemas()
+    assert {("orders-value", 2), ("parcels-value", 1), ("address.proto", 1)} - set(stored) == set(), "the serializers register their schemas"
 
-        copy_with_text_schema(kafka)
-        for name, topic, values in (("Avro", "orders", ORDERS), ("Protobuf", "parcels", PARCELS), ("Protobuf from text", "texts", PARCELS)):
-            expected = [[f"id-{value['id']}", value] for value in values]
-            if topic != "texts":
-                checks.equal(f"the stock deserializer reads {name}", serializers.run(topic, "read", str(len(values))), expected)
-            if isinstance(kafka.broker, brokers.Ouzel):
-                # The first conversion of a text takes a new registry longer than a lookup may.
-                shown = until(expected, lambda topic=topic: in_console(kafka.broker, topic), every_s=1)
-                checks.equal(f"the console decodes {name}", shown, expected)
-                checks.equal(f"ouzel consume decodes {name}", in_command_line(kafka.broker, topic), expected)
-    finally:
-        registry.stop()
+    registry.kill()
+    kafka.broker.restart()
+    start(registry)
+    assert schemas() == stored, "after kill -9 of the registry and the broker, all schemas have their ids"
+    note = {"name": "note", "type": "string"}
+    assert register("orders-value", order_schema(note))[0] == 409, "an incompatible schema is refused"
+    status, added = register("orders-value", order_schema(note | {"default": ""}))
+    assert status == 200 and added["id"] > max(schema["id"] for schema in stored.values()), "a new schema gets a new id"
+
+    copy_with_text_schema(kafka)
+    for name, topic, values in (("Avro", "orders", ORDERS), ("Protobuf", "parcels", PARCELS), ("Protobuf from text", "texts", PARCELS)):
+        expected = [[f"id-{value['id']}", value] for value in values]
+        if topic != "texts":
+            assert serializers.run(topic, "read", str(len(values))) == expected, f"the stock deserializer reads {name}"
+        if isinstance(kafka.broker, brokers.Ouzel):
+            # The first conversion of a text takes a new registry longer than a lookup may.
+            shown = until(expected, lambda topic=topic: in_console(kafka.broker, topic), every_s=1)
+            assert shown == expected, f"the console decodes {name}"
+            assert in_command_line(kafka.broker, topic) == expected, f"ouzel consume decodes {name}"

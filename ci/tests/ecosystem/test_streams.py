@@ -4,9 +4,14 @@ import os
 import shutil
 import time
 
+import pytest
+
 from harness.program import Jvm
 from harness.results import until
-from suites.ecosystem import packages
+
+from . import packages
+
+pytestmark = pytest.mark.full
 
 INPUT = "visits"
 APPLICATION = "counts"
@@ -82,47 +87,44 @@ class Application:
         return self.kafka.lag(APPLICATION, [INPUT, REPARTITION])
 
 
-def run(kafka, found, checks, directory):
-    classes = found.compiled("ecosystem/streams", packages.path("StreamsCounts.java"), *packages.KAFKA)
+def test_streams_restores_its_counts_from_compacted_changelogs(testbed, kafka):
+    classes = testbed.installed.compiled("ecosystem/streams", packages.path("StreamsCounts.java"), *packages.KAFKA)
     kafka.create(INPUT, PARTITIONS)
-    counts, application = Counts(kafka), Application(kafka, classes, directory)
+    counts, application = Counts(kafka), Application(kafka, classes, testbed.directory)
+    testbed.start(application.program)
+
+    assert counts.produce_expired() == []
+    expired = (len(USERS), len(USERS))
+    deleted = until(expired, lambda: kafka.range(BY_MINUTE) if BY_MINUTE in kafka.topics() else None)
+    assert deleted == expired, "the windows' changelog deletes expired records"
+
+    assert counts.produce(RECORDS) == []
+    assert until(counts.expected(), application.contents) == counts.expected(), "both stores have the right counts"
+    assert until(0, application.lag) == 0, "the application commits all its offsets"
+    assert [kafka.config(topic, "cleanup.policy") for topic in (BY_VALUE, BY_MINUTE)] == ["compact", "compact,delete"], \
+        "the changelogs have their cleanup policies"
+    purged = until(True, lambda: len(set(kafka.range(REPARTITION))) == 1)
+    assert purged, "processed records are deleted from the repartition topic"
+    compacted = until(True, lambda: len(kafka.read(BY_VALUE)) < RECORDS / 2, 30)
+    assert compacted, "the changelog is compacted"
+
+    # The broker is killed before the application has committed all offsets of these records.
+    assert counts.produce(RECORDS // 2) == []
+    kafka.broker.restart()
+    # The guarantee is at_least_once.
+    all_counted = until(True, lambda: reached(application.contents(), counts.expected()))
+    assert all_counted, "after kill -9 of the broker, no record is missing from the counts"
+    assert until(0, application.lag) == 0, "the application commits all its offsets"
+
+    contents = application.contents()
+    application.program.kill()
+    shutil.rmtree(application.state)
     application.program.start()
-    try:
-        checks.equal("records of expired windows are acknowledged", counts.produce_expired(), [])
-        expired = (len(USERS), len(USERS))
-        deleted = until(expired, lambda: kafka.range(BY_MINUTE) if BY_MINUTE in kafka.topics() else None)
-        checks.equal("the windows' changelog deletes expired records", deleted, expired)
+    assert until(contents, application.contents) == contents, "after kill -9 and without local state, both stores are the same"
+    restored = application.stores()[2]
+    assert [restored.get(store, 0) > 0 for store in ("by-value", "by-minute")] == [True] * 2, "both stores are restored from the changelogs"
 
-        checks.equal(f"{RECORDS} records are acknowledged", counts.produce(RECORDS), [])
-        if not checks.equal("both stores have the right counts", until(counts.expected(), application.contents) == counts.expected(), True):
-            return
-        checks.equal("the application commits all its offsets", until(0, application.lag), 0)
-        checks.equal("the changelogs have their cleanup policies", [kafka.config(topic, "cleanup.policy") for topic in (BY_VALUE, BY_MINUTE)],
-                     ["compact", "compact,delete"])
-        purged = until(True, lambda: len(set(kafka.range(REPARTITION))) == 1)
-        checks.equal("processed records are deleted from the repartition topic", purged, True)
-        compacted = until(True, lambda: len(kafka.read(BY_VALUE)) < RECORDS / 2, 30)
-        checks.equal("the changelog is compacted", compacted, True)
-
-        # The broker is killed before the application has committed all offsets of these records.
-        checks.equal("more records are acknowledged", counts.produce(RECORDS // 2), [])
-        kafka.broker.restart()
-        # The guarantee is at_least_once.
-        all_counted = until(True, lambda: reached(application.contents(), counts.expected()))
-        checks.equal("after kill -9 of the broker, no record is missing from the counts", all_counted, True)
-        checks.equal("the application commits all its offsets", until(0, application.lag), 0)
-
-        contents = application.contents()
-        application.program.kill()
-        shutil.rmtree(application.state)
-        application.program.start()
-        checks.equal("after kill -9 and without local state, both stores are the same", until(contents, application.contents) == contents, True)
-        restored = application.stores()[2]
-        checks.equal("both stores are restored from the changelogs", [restored.get(store, 0) > 0 for store in ("by-value", "by-minute")], [True] * 2)
-
-        more = Counts(kafka)
-        checks.equal("more records are acknowledged", more.produce(1000), [])
-        expected = tuple(dict(collections.Counter(before) + collections.Counter(added)) for before, added in zip(contents, more.expected()))
-        checks.equal("new records are added to the restored counts", until(expected, application.contents) == expected, True)
-    finally:
-        application.program.stop()
+    more = Counts(kafka)
+    assert more.produce(1000) == []
+    expected = tuple(dict(collections.Counter(before) + collections.Counter(added)) for before, added in zip(contents, more.expected()))
+    assert until(expected, application.contents) == expected, "new records are added to the restored counts"

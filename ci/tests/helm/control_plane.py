@@ -9,7 +9,7 @@ from pathlib import Path
 
 from harness import install
 from harness.brokers import free_ports
-from harness.program import Program
+from harness.program import Program, execute
 from harness.results import until
 
 HELM = ("helm", ("kubernetes-helm=4.2.0",))
@@ -39,15 +39,15 @@ def path_of(kind, name="", version="v1"):
 
 
 class ControlPlane:
-    def __init__(self, unit):
-        self.unit, self.programs, self.token = unit, [], secrets.token_hex()
+    def __init__(self, testbed):
+        self.testbed, self.programs, self.token = testbed, [], secrets.token_hex()
         self.url = self.tls = None
 
     def start(self):
-        programs, file = install.Installed().conda(*KUBERNETES), self.unit.path
+        programs, file = install.Installed().conda(*KUBERNETES), self.testbed.path
         store, peer, port = (free_ports() for _ in range(3))
         self.url, authority = f"https://127.0.0.1:{port}", file("certificates", "apiserver.crt")
-        self.unit.says("openssl", "genrsa", "-out", file("accounts.key"), 2048)
+        execute("openssl", "genrsa", "-out", file("accounts.key"), 2048)
         Path(file("tokens.csv")).write_text(f"{self.token},admin,admin,system:masters\n")
         Path(file("kubeconfig")).touch(0o600)
         Path(file("kubeconfig")).write_text(json.dumps({
@@ -102,7 +102,7 @@ class ControlPlane:
     def helm(self, *words, values=None, program=HELM, **options):
         """Runs Helm, and returns its output."""
         if values is not None:
-            Path(self.unit.path("values.json")).write_text(json.dumps(values))
-            words = [*words, "--values", self.unit.path("values.json")]
-        return self.unit.says(os.path.join(install.Installed().conda(*program), "helm"), *words,
-                              env={"HOME": self.unit.path("home"), "KUBECONFIG": self.unit.path("kubeconfig")}, **options)
+            Path(self.testbed.path("values.json")).write_text(json.dumps(values))
+            words = [*words, "--values", self.testbed.path("values.json")]
+        return execute(os.path.join(install.Installed().conda(*program), "helm"), *words,
+                       env={"HOME": self.testbed.path("home"), "KUBECONFIG": self.testbed.path("kubeconfig")}, **options)

@@ -10,11 +10,11 @@ import re
 import shutil
 import threading
 import time
-import traceback
 from pathlib import Path
 
 from harness.program import Program
-from suites.helm.control_plane import NAMESPACE, Refused, path_of
+
+from .control_plane import NAMESPACE, Refused, path_of
 
 LOOK_EVERY_S = 0.5
 # The address at which clients outside reach node ports. A load balancer gets the address in its annotation.
@@ -36,10 +36,10 @@ def create_network(podman):
     """
     podman.podman("network", "create", "--subnet=10.99.0.0/24", "pods")
     bridge = podman.podman("network", "inspect", "--format={{.NetworkInterface}}", "pods").split()[-1]
-    podman.says("ip", "link", "add", bridge, "address", "02:00:0a:63:00:01", "up", "type", "bridge")
-    podman.says("ip", "address", "add", "10.99.0.1/24", "dev", bridge)
+    podman.execute("ip", "link", "add", bridge, "address", "02:00:0a:63:00:01", "up", "type", "bridge")
+    podman.execute("ip", "address", "add", "10.99.0.1/24", "dev", bridge)
     # netavark removes a bridge with its last port.
-    podman.says("ip", "link", "add", "unused", "master", bridge, "type", "veth")
+    podman.execute("ip", "link", "add", "unused", "master", bridge, "type", "veth")
 
 
 class Hosts(threading.Thread):
@@ -47,7 +47,7 @@ class Hosts(threading.Thread):
 
     def __init__(self, plane, podman):
         super().__init__(daemon=True)
-        self.plane, self.podman, self.unit = plane, podman, plane.unit
+        self.plane, self.podman, self.testbed = plane, podman, plane.testbed
         # All pods so far, and the newest object of each one that still exists, by their ids.
         self.pods, self.objects = {}, {}
         # The numbers of the hosts that are down, and the names of the pods that were stopped and are not ready again.
@@ -56,7 +56,7 @@ class Hosts(threading.Thread):
         self.addresses = (f"10.99.0.{last}" for last in itertools.count(2))
         create_network(podman)
         for address in (NODE_PORTS, *(f"192.0.2.{last}" for last in range(10, 14))):
-            podman.says("ip", "address", "add", address, "dev", "lo")
+            podman.execute("ip", "address", "add", address, "dev", "lo")
 
     def run(self):
         while not self.is_ending:
@@ -66,7 +66,7 @@ class Hosts(threading.Thread):
                 self.pods[uid].start()
             time.sleep(LOOK_EVERY_S)
 
-    def end(self):
+    def kill(self):
         self.is_ending = True
         self.join()
         for pod in self.pods.values():
@@ -85,24 +85,20 @@ class Pod(threading.Thread):
         self.uid, self.labels, self.path = metadata["uid"], metadata["labels"], path_of("pods", self.name)
         self.index = int(self.labels.get("apps.kubernetes.io/pod-index", -1))
         [self.container] = self.spec["containers"]
-        self.log = hosts.unit.path(f"{self.name}-{len(hosts.pods)}.log")
+        self.log = hosts.testbed.path(f"{self.name}-{len(hosts.pods)}.log")
         self.program = self.address = self.reported = None
         # The output of preStop, the time that it has taken, and the exit code of the container after it.
         self.stop_verdict = self.stop_wait_s = self.stop_status = None
 
     def run(self):
-        try:
-            self.schedule()
-            while not self.hosts.is_ending and (found := self.hosts.objects.get(self.uid)):
-                if "deletionTimestamp" in found["metadata"]:
-                    self.terminate()
-                    break
-                self.look()
-                time.sleep(LOOK_EVERY_S)
-            self.remove()
-        except Exception as error:
-            traceback.print_exc()
-            self.hosts.unit.fail(f"the pod {self.name} runs: {error}")
+        self.schedule()
+        while not self.hosts.is_ending and (found := self.hosts.objects.get(self.uid)):
+            if "deletionTimestamp" in found["metadata"]:
+                self.terminate()
+                break
+            self.look()
+            time.sleep(LOOK_EVERY_S)
+        self.remove()
 
     def schedule(self):
         self.plane.ask("POST", f"{self.path}/binding", {"metadata": {"name": self.name}, "target": {"name": f"host-{max(self.index, 0)}"}})
@@ -130,7 +126,7 @@ class Pod(threading.Thread):
         """Returns whether the probes succeed. The first success counts for the life of the container."""
         probes = [self.container[name]["httpGet"] for name in ("startupProbe", "readinessProbe", "livenessProbe") if name in self.container]
         ports = {port["name"]: port["containerPort"] for port in self.container.get("ports", [])}
-        status = lambda get: self.podman.says("curl", "--silent", "--max-time", 5, "--output", "/dev/null", "--write-out", "%{http_code}",
+        status = lambda get: self.podman.execute("curl", "--silent", "--max-time", 5, "--output", "/dev/null", "--write-out", "%{http_code}",
                                               f"{self.address}:{ports[get['port']]}{get['path']}", status=None)
         return self.reported == ("Running", True) or all(status(get) == "200" for get in probes)
 
@@ -180,9 +176,9 @@ class Pod(threading.Thread):
         """Yields the flags for the volumes. These belong to root and to the pod's group, as a kubelet leaves them."""
         volumes, group = {one["name"]: one for one in self.spec.get("volumes", [])}, self.spec["securityContext"]["fsGroup"]
         for mount in self.container.get("volumeMounts", []):
-            volume, place, files = volumes[mount["name"]], Path(self.hosts.unit.path("volumes", self.uid, mount["name"])), {}
+            volume, place, files = volumes[mount["name"]], Path(self.hosts.testbed.path("volumes", self.uid, mount["name"])), {}
             if claim := volume.get("persistentVolumeClaim"):
-                place = Path(self.hosts.unit.path("volumes", self.plane.all("persistentvolumeclaims")[claim["claimName"]]["metadata"]["uid"]))
+                place = Path(self.hosts.testbed.path("volumes", self.plane.all("persistentvolumeclaims")[claim["claimName"]]["metadata"]["uid"]))
                 (place / "lost+found").mkdir(0o700, parents=True, exist_ok=True)
             elif secret := volume.get("secret"):
                 data = self.plane.all("secrets")[secret["secretName"]]["data"]

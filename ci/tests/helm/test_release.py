@@ -1,15 +1,22 @@
-"""The life of a release with real nodes, in the order of an operator. Each step builds on the one before."""
+"""The life of a release with real nodes, in the order of an operator. Each test builds on the one before."""
 import json
 import re
 import shlex
 import shutil
 from pathlib import Path
 
-from harness import install
+import pytest
+
+from harness import containers, install
+from harness.containers import Client
+from harness.fixtures import FAILED
+from harness.program import execute
 from harness.results import until
-from suites.helm.control_plane import CHART, NAMESPACE, Refused, path_of
-from suites.helm.pods import BALANCER_ANNOTATION, NODE_PORTS, Hosts, selects
-from suites.package.containers import Client
+
+from .control_plane import CHART, NAMESPACE, Refused, path_of
+from .pods import BALANCER_ANNOTATION, NODE_PORTS, Hosts, selects
+
+pytestmark = [pytest.mark.full, pytest.mark.xdist_group("helm")]
 
 STOP_WAIT_S = 15
 VALUES = {
@@ -19,36 +26,11 @@ VALUES = {
 }
 
 
-def check(unit, plane, podman):
-    hosts = Hosts(plane, podman)
-    hosts.start()
-    release = Release(hosts, "ouzel", VALUES)
-    try:
-        for title, step in [
-                ("three pods form a secure cluster on io_uring, with their zones as racks", forms),
-                ("a Kafka client outside reaches each pod through its load balancer", lambda release: release.read_outside("192.0.2.10:9094")),
-                ("the ServiceMonitor's login and authority fit each pod", is_scraped),
-                ("a fourth replica gets partitions and an address, and no other pod restarts", grows),
-                ("an upgrade to too few nodes for the copies fails, and changes nothing", keeps_needed_nodes),
-                ("with three replicas again, the fourth node leaves before its pod", shrinks),
-                ("it returns with a new volume, and a rollback removes it although it is dead", returns),
-                ("an update to node ports, epoll and an existing Secret restarts one pod at a time", rolls),
-                ("while a host is down, an eviction and an upgrade are refused", guards),
-                ("without hooks, that update waits for each pod's time limit, and goes on", rolls_with_a_lost_node),
-                ("after a stop of all hosts, a first pod without its volume waits for the others", starts_cold),
-                ("the token and the records survive all of that, and a new installation", survives),
-                ("a single node without security and without a zone grows to three", grows_from_one)]:
-            if not unit.holds(title, step, release):
-                break
-    finally:
-        hosts.end()
-
-
 class Release:
     def __init__(self, hosts, name, values):
-        self.hosts, self.plane, self.unit, self.podman = hosts, hosts.plane, hosts.unit, hosts.podman
+        self.hosts, self.plane, self.testbed, self.podman = hosts, hosts.plane, hosts.testbed, hosts.podman
         self.name, self.values, self.token = name, values, None
-        self.client = Client(self.unit, None, f"{name}.{NAMESPACE}.svc:9192")
+        self.client = Client(None, f"{name}.{NAMESPACE}.svc:9192")
 
     def apply(self, *flags, status=0, **changes):
         """Installs or upgrades the release. Returns Helm's output. If the upgrade succeeds, the changes stay."""
@@ -68,7 +50,7 @@ class Release:
 
     def nodes(self):
         """Returns the members by their ids."""
-        return {node["id"]: node for node in json.loads(self.inside().says("cluster", "moves", "--json"))["nodes"]}
+        return {node["id"]: node for node in json.loads(self.inside().execute("cluster", "moves", "--json"))["nodes"]}
 
     def settle(self, count):
         """Waits until this many pods are ready and up to date, and checks that their nodes are the whole cluster."""
@@ -77,20 +59,20 @@ class Release:
             is_seen = found["status"].get("observedGeneration") == found["metadata"]["generation"]
             return is_seen and {found["status"].get(f"{kind}Replicas") for kind in ("ready", "updated")} | {len(self.pod_ids())}
         assert until({count}, counts, within_s=240, every_s=1) == {count}, f"the pods are not ready: {counts()}"
-        self.inside().says("cluster", "status", "--wait", 60)
+        self.inside().execute("cluster", "status", "--wait", 60)
         assert sorted(self.nodes()) == list(range(count)), self.nodes()
 
     def authority(self):
-        file = Path(self.unit.path("ca.pem"))
-        file.write_text(self.inside().says("token", "authority", "/etc/ouzel-token/token"))
+        file = Path(self.testbed.path("ca.pem"))
+        file.write_text(self.inside().execute("token", "authority", "/etc/ouzel-token/token"))
         return file
 
     def read_outside(self, bootstrap):
         """Reads all records with kcat, which cannot resolve the names of the pods. Returns the brokers that it sees."""
-        settings = Path(self.unit.path("kcat.conf"))
+        settings = Path(self.testbed.path("kcat.conf"))
         settings.write_text(f"security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-256\nssl.ca.location={self.authority()}\n"
                             f"sasl.username=admin\nsasl.password={self.inside().export('java')['password']}\n")
-        kcat = lambda *words: self.podman.says("kcat", "-F", settings, "-b", bootstrap, "-q", *words)
+        kcat = lambda *words: self.podman.execute("kcat", "-F", settings, "-b", bootstrap, "-q", *words)
         self.client.compare(kcat("-C", "-t", "orders", "-e"))
         return set(re.findall(r"broker \d+ at (\S+)", kcat("-L")))
 
@@ -99,24 +81,46 @@ class Release:
         assert not until(False, lambda: name in self.plane.all("persistentvolumeclaims")), f"{name} stays"
 
 
-def forms(release):
+@pytest.fixture(scope="module")
+def shared_release(module_testbed, plane, binary):
+    containers.prepare()
+    execute("tools/release", "--binary", binary, "--only", "image", "--output", module_testbed.directory)
+    [archive] = Path(module_testbed.directory).glob("*-image.tar")
+
+    podman = module_testbed.start(containers.Host(plane.testbed, archive))
+    return Release(module_testbed.start(Hosts(plane, podman)), "ouzel", VALUES)
+
+
+@pytest.fixture
+def release(request, shared_release):
+    """The release as the test before has left it."""
+    if FAILED in request.node.parent.stash:
+        pytest.fail("an earlier test of the release has failed", pytrace=False)
+    return shared_release
+
+
+def test_three_pods_form_a_secure_cluster_on_io_uring_with_their_zones_as_racks(release):
     notes = release.apply("--wait")
     release.token = release.plane.all("secrets")["ouzel-token"]
     commands = re.findall(rf"kubectl -n {NAMESPACE} exec ouzel-0 -- ouzel (.*)", notes)
     assert len(commands) == 2, notes
     for words in commands:
-        release.inside().says(*shlex.split(words))
+        release.inside().execute(*shlex.split(words))
     release.plane.helm("test", release.name)
     release.inside().begin()
-    nodes = json.loads(release.inside().says("cluster", "status", "--json"))["nodes"]
+    nodes = json.loads(release.inside().execute("cluster", "status", "--json"))["nodes"]
     assert {node["id"]: node["rack"] for node in nodes} == {index: f"zone-{index}" for index in range(3)}, nodes
     assert all(map(release.podman.has_ring, release.pod_ids().values())), "a node runs without io_uring"
 
 
-def is_scraped(release):
+def test_a_client_outside_reaches_each_pod_through_its_load_balancer(release):
+    release.read_outside("192.0.2.10:9094")
+
+
+def test_the_login_and_the_ca_of_the_service_monitor_fit_each_pod(release):
     client, plane = release.inside(), release.plane
-    password = json.loads(client.says("user", "create", "prometheus", "--json"))["password"]
-    client.says("acl", "add", "--user", "prometheus", "--operation", "describe", "--cluster", "--topic", "*", "--group", "*")
+    password = json.loads(client.execute("user", "create", "prometheus", "--json"))["password"]
+    client.execute("acl", "add", "--user", "prometheus", "--operation", "describe", "--cluster", "--topic", "*", "--group", "*")
     secret = {"username": "prometheus", "password": password, "ca.pem": release.authority()}
     monitor = plane.all("servicemonitors", "monitoring.coreos.com/v1")["ouzel"]["spec"]
     [endpoint] = monitor["endpoints"]
@@ -124,13 +128,13 @@ def is_scraped(release):
     [port] = [one["targetPort"] for one in service["ports"] if one["name"] == endpoint["port"]]
     tls, login = endpoint["tlsConfig"], ":".join(secret[endpoint["basicAuth"][part]["key"]] for part in ("username", "password"))
     for name in release.pod_ids():
-        said = release.podman.says("curl", "--silent", "--fail-with-body", "--user", login, "--cacert", secret[tls["ca"]["secret"]["key"]],
+        said = release.podman.execute("curl", "--silent", "--fail-with-body", "--user", login, "--cacert", secret[tls["ca"]["secret"]["key"]],
                                    "--resolve", f"{tls['serverName']}:{port}:{release.hosts.newest(name).address}",
                                    f"{endpoint['scheme']}://{tls['serverName']}:{port}{endpoint['path']}")
         assert "\nouzel_cluster_well " in said, said[:500]
 
 
-def grows(release):
+def test_a_fourth_pod_gets_partitions_and_an_address_and_no_other_restarts(release):
     before = release.pod_ids()
     release.apply("--wait", replicas=4)
     release.settle(4)
@@ -140,7 +144,7 @@ def grows(release):
     assert before.items() <= release.pod_ids().items(), "a pod has restarted"
 
 
-def keeps_needed_nodes(release):
+def test_an_upgrade_to_too_few_nodes_fails_and_changes_nothing(release):
     before = release.pod_ids()
     release.apply(replicas=1, status=1)
     log = install.contents(release.hosts.newest("ouzel-shrink").log)
@@ -148,7 +152,7 @@ def keeps_needed_nodes(release):
     assert release.pod_ids() == before and not any(node["departure"] for node in release.nodes().values()), release.nodes()
 
 
-def shrinks(release):
+def test_the_fourth_node_leaves_before_its_pod(release):
     before = release.pod_ids()
     notes = release.apply("--wait", replicas=3)
     release.settle(3)
@@ -157,7 +161,7 @@ def shrinks(release):
     release.delete_volume(*re.findall(r"delete pvc (\S+)", notes))
 
 
-def returns(release):
+def test_the_fourth_node_returns_and_a_rollback_removes_it_although_it_is_dead(release):
     release.apply("--wait", replicas=4)
     release.settle(4)
     release.hosts.down = {3}
@@ -169,7 +173,7 @@ def returns(release):
     release.inside().go_on()
 
 
-def rolls(release):
+def test_an_update_to_node_ports_epoll_and_an_existing_secret_restarts_one_pod_at_a_time(release):
     hosts, old = release.hosts, [release.hosts.pods[uid] for uid in release.pod_ids().values()]
     hosts.absent, hosts.absent_count_max = set(), 0
     release.plane.ask("POST", path_of("secrets"), {"metadata": {"name": "mine"}, "data": release.token["data"]})
@@ -183,7 +187,7 @@ def rolls(release):
     assert release.read_outside(f"{NODE_PORTS}:30094") == {f"{NODE_PORTS}:{30094 + index}" for index in range(3)}
 
 
-def guards(release):
+def test_an_eviction_and_an_upgrade_are_refused_while_a_host_is_down(release):
     def may_evict():
         try:
             return bool(release.plane.ask("POST", path_of("pods", "ouzel-0/eviction?dryRun=All"),
@@ -202,7 +206,7 @@ def guards(release):
     release.settle(3)
 
 
-def rolls_with_a_lost_node(release):
+def test_an_update_without_hooks_goes_on_after_the_time_limit_of_each_pod(release):
     hosts, old = release.hosts, [release.hosts.newest(f"ouzel-{index}") for index in range(3)]
     hosts.down = {0}
     assert until(("Running", False), lambda: old[0].reported) == ("Running", False)
@@ -216,11 +220,11 @@ def rolls_with_a_lost_node(release):
     release.inside().go_on()
 
 
-def starts_cold(release):
+def test_a_first_pod_without_its_volume_waits_for_the_others_after_a_stop_of_all_hosts(release):
     hosts, first = release.hosts, release.hosts.newest("ouzel-0")
     hosts.down = {0, 1, 2}
     assert not until(False, lambda: any(hosts.newest(name).program for name in release.pod_ids())), "a node still runs"
-    shutil.rmtree(release.unit.path("volumes", release.plane.all("persistentvolumeclaims")["data-ouzel-0"]["metadata"]["uid"]))
+    shutil.rmtree(release.testbed.path("volumes", release.plane.all("persistentvolumeclaims")["data-ouzel-0"]["metadata"]["uid"]))
     hosts.down = {1, 2}
     assert until(True, lambda: "waiting to join" in install.contents(first.log)), install.contents(first.log)
     hosts.down = set()
@@ -228,7 +232,7 @@ def starts_cold(release):
     release.inside().go_on()
 
 
-def survives(release):
+def test_the_token_and_the_records_survive_a_new_installation(release):
     release.plane.helm("uninstall", release.name)
     assert not until({}, release.pod_ids), "the pods stay"
     release.apply("--wait", security={})
@@ -238,12 +242,12 @@ def survives(release):
     release.plane.helm("uninstall", release.name)
 
 
-def grows_from_one(first):
-    first.hosts.has_zones = False
-    release = Release(first.hosts, "small-ouzel", {"replicas": 1, "shards": 1, "security": {"enabled": False}, "settings": VALUES["settings"]})
-    release.apply("--wait")
-    release.inside().begin()
-    release.apply("--wait", replicas=3)
-    release.settle(3)
-    release.inside().go_on()
-    assert all(node["copies"] >= 6 for node in release.nodes().values()), release.nodes()
+def test_a_single_node_without_security_and_without_a_zone_grows_to_three(release):
+    release.hosts.has_zones = False
+    small = Release(release.hosts, "small-ouzel", {"replicas": 1, "shards": 1, "security": {"enabled": False}, "settings": VALUES["settings"]})
+    small.apply("--wait")
+    small.inside().begin()
+    small.apply("--wait", replicas=3)
+    small.settle(3)
+    small.inside().go_on()
+    assert all(node["copies"] >= 6 for node in small.nodes().values()), small.nodes()

@@ -3,9 +3,15 @@ import re
 import tomllib
 from pathlib import Path
 
-from harness import install
-from suites.helm.control_plane import CHART, HELM, path_of
-from suites.package.containers import tool
+import pytest
+
+from harness import command, install
+from harness.containers import tool
+from harness.program import execute
+
+from .control_plane import CHART, HELM, path_of
+
+pytestmark = [pytest.mark.full, pytest.mark.xdist_group("helm")]
 
 HELM_3 = ("helm-3", ("kubernetes-helm=3.19.0",))
 OUTSIDE = {"enabled": True, "host": "kafka-{index}.example.com"}
@@ -52,17 +58,13 @@ REFUSED = [
 ]
 
 
-def check(unit, plane):
-    version = tomllib.loads(install.contents("Cargo.toml"))["workspace"]["package"]["version"]
-    unit.check(f"\nappVersion: {version}\n" in install.contents(f"{CHART}/Chart.yaml"), "the chart names the image of this version")
-    for name, values, texts in ACCEPTED:
-        unit.holds(f"{name}: Helm 3 and 4 lint and render the chart, and Kubernetes accepts the objects", accepts, plane, values, texts)
-    for values, reason in REFUSED:
-        unit.holds(f"the chart refuses {values}", refuses, plane, values, reason)
-    unit.holds("Helm accepts the values of the documentation", accepts_documentation, plane)
+def test_the_chart_names_the_image_of_this_version():
+    version = tomllib.loads(install.contents(f"{command.ROOT}/Cargo.toml"))["workspace"]["package"]["version"]
+    assert f"\nappVersion: {version}\n" in install.contents(f"{command.ROOT}/{CHART}/Chart.yaml")
 
 
-def accepts(plane, values, texts):
+@pytest.mark.parametrize(("values", "texts"), [pytest.param(values, texts, id=name) for name, values, texts in ACCEPTED])
+def test_helm_3_and_4_render_the_chart_and_kubernetes_accepts_the_objects(plane, values, texts):
     for program in (HELM_3, HELM):
         plane.helm("lint", "--strict", CHART, values=values, program=program)
         rendered = plane.helm("template", "events", CHART, "--is-upgrade", values=values, program=program)
@@ -73,18 +75,19 @@ def accepts(plane, values, texts):
         version, kind = (re.search(rf"^{field}: (.*)", text, re.MULTILINE)[1] for field in ("apiVersion", "kind"))
         plane.ask("POST", path_of(re.sub("y$", "ie", kind.lower()) + "s", version=version) + "?dryRun=All&fieldValidation=Strict", text)
     # The schemas are of a newer Kubernetes than the API server.
-    file = Path(plane.unit.path("rendered.yaml"))
+    file = Path(plane.testbed.path("rendered.yaml"))
     file.write_text("---\n".join(text for text in objects if "kind: ServiceMonitor" not in text))
-    plane.unit.says(tool("kubernetes-validate"), "--strict", file)
+    execute(tool("kubernetes-validate"), "--strict", file)
 
 
-def refuses(plane, values, reason):
+@pytest.mark.parametrize(("values", "reason"), REFUSED)
+def test_the_chart_refuses_wrong_values(plane, values, reason):
     said = plane.helm("template", CHART, values=values, status=1)
     assert reason in said, said
 
 
-def accepts_documentation(plane):
-    blocks = re.findall(r"```yaml\n(.*?)```", install.contents("docs/guides/kubernetes.md"), re.DOTALL)
+def test_helm_accepts_the_values_of_the_documentation(plane):
+    blocks = re.findall(r"```yaml\n(.*?)```", install.contents(f"{command.ROOT}/docs/guides/kubernetes.md"), re.DOTALL)
     assert blocks, "the page has no values"
     for block in blocks:
         plane.helm("template", CHART, "--values", "-", stdin=None, input=block)

@@ -1,4 +1,4 @@
-"""The part of the suite that runs in its namespaces. These are the host: it knows no names of containers."""
+"""Each test runs in namespaces of its own. These are the host, which knows no names of containers."""
 import concurrent.futures
 import contextlib
 import json
@@ -8,15 +8,17 @@ import socket
 import socketserver
 import subprocess
 import sys
-import tempfile
 import threading
 from pathlib import Path
 
-from harness import command, logins
+import pytest
+
+from harness import command, logins, network
 from harness.program import Program
-from harness.results import Results
-from suites.kafka_images.files import FILES
-from suites.nemesis import network
+
+from .files import FILES
+
+pytestmark = pytest.mark.full
 
 CLIENT = os.path.join(os.path.dirname(__file__), "client.py")
 TOPIC, PARTITIONS = "orders", 6
@@ -28,46 +30,40 @@ ENTER = 'echo "$1" > /proc/sys/kernel/hostname; mount --bind "$2" /etc/hosts; sh
 AS_IMAGE = 'mount --bind "$1" "$0/lib/program"; mount --rbind "$0/lib" /var/lib; mount --bind "$0/tmp" /tmp; shift'
 
 
-def main():
-    binary, directory, python = sys.argv[1:]
-    results = Results()
+@pytest.mark.parametrize("file", FILES, ids=lambda file: file.title)
+def test_each_advertised_listener_serves_a_client(testbed, binary, file):
+    network.isolated(check, testbed, binary, file)
+
+
+def check(testbed, binary, file):
     network.create_bridge()
-    interfaces = [network.Interface(number, directory) for number in range(1, 5)]
-    for file in FILES:
-        print(file.title)
-        with contextlib.ExitStack() as stack:
-            check(results, Project(file, binary, Path(tempfile.mkdtemp(dir=directory)), interfaces), python, stack)
-    return results.end()
+    interfaces = [network.Interface(number, testbed.directory) for number in range(1, 5)]
+    project = Project(file, binary, Path(testbed.directory), interfaces)
 
-
-def check(results, project, python, stack):
-    file, nodes = project.file, project.nodes
-    for node in nodes:
-        node.start()
-        stack.callback(node.kill)
+    nodes = [testbed.start(node) for node in project.nodes]
     for address, node in zip(file.outside, nodes):
-        stack.enter_context(published(int(address.split(":")[1]), (node.interface.ip, file.published)))
+        testbed.enter_context(published(int(address.split(":")[1]), (node.interface.ip, file.published)))
     said = [node.run("health", "--cluster", "--wait", "60") for node in nodes]
-    if not results.equal("`ouzel health --cluster` passes in each container", said, ["ready"] * len(nodes)):
-        return
+    assert said == ["ready"] * len(nodes), "`ouzel health --cluster` passes in each container"
 
     def client(place, addresses, enter):
         settings = {"bootstrap.servers": addresses[0], "broker.address.family": "v4", **project.login}
-        done = subprocess.run([*enter, python, CLIENT, json.dumps(settings), TOPIC, place], capture_output=True, text=True, timeout=150)
+        done = subprocess.run([*enter, sys.executable, CLIENT, json.dumps(settings), TOPIC, place], capture_output=True, text=True, timeout=150)
         found = done.stderr if done.returncode else json.loads(done.stdout)
         # For an empty advertised host, the asked node names the address that the client has connected to.
         found = json.loads(json.dumps(found).replace(nodes[0].interface.ip, nodes[0].name))
-        results.equal(f"a client {place} gets {', '.join(addresses)}, and reads its records", found, [list(addresses), PARTITIONS])
+        assert found == [list(addresses), PARTITIONS], f"a client {place} gets {', '.join(addresses)}, and reads its records"
 
     places = [("in a container", file.inside, project.enter_client), ("on the host", file.outside, [])]
     with concurrent.futures.ThreadPoolExecutor() as pool:
         list(pool.map(lambda place: client(*place), [place for place in places if place[1]]))
+
     for node in nodes:
         log = Path(node.log).read_text()
         counts = {name: len(re.findall(rf"\b{name}\b", log)) for name in file.services[node.name]}
-        results.equal(f"the log of {node.name} names each variable once", {name: count for name, count in counts.items() if count != 1}, {})
+        assert {name: count for name, count in counts.items() if count != 1} == {}, f"the log of {node.name} names each variable once"
         data_dir = "tmp/kraft-combined-logs" if "KAFKA_LOG_DIRS" in counts else "lib/ouzel"
-        results.check((node.directory / data_dir / "node-state").exists() and "a-secret" not in log, f"its data are in {data_dir}")
+        assert (node.directory / data_dir / "node-state").exists() and "a-secret" not in log, f"its data are in {data_dir}"
 
 
 class Project:

@@ -1,0 +1,35 @@
+"""The console of a broker, as the browser shows it."""
+import os
+
+from harness import command
+
+SETTINGS = {"memory.bytes.max": "128MiB", "journal.bytes.max": "32MiB", "group.initial.rebalance.delay.ms": 0}
+SCREENSHOTS = os.path.join(command.TARGET, "console")
+SMALL_SCREEN = (375, 800)
+LARGE_SCREEN = (1600, 1000)
+# The codes of keys in the WebDriver standard.
+TAB, ENTER, CONTROL = "\ue004", "\ue007", "\ue009"
+
+
+class Console:
+    def __init__(self, browser, broker):
+        self.browser = browser
+        self.broker = broker
+        browser.opened.add(broker.admin)
+
+    def page(self, hash_, *texts):
+        self.browser.driver.get(f"http://{self.broker.admin}/#/{hash_}")
+        for text in texts:
+            self.browser.see(text)
+
+    def texts(self, selector):
+        return self.browser.run("return [...document.querySelectorAll(arguments[0])].map((node) => node.textContent)", selector)
+
+    def listed(self, values):
+        """Waits until the list of records has exactly these values."""
+        self.browser.see(f"Shown: {len(values)}.")
+        shown = self.texts(".records pre")
+        assert shown == list(values), f"the list has {values}, and not {shown}"
+
+    def total_lag(self, lag):
+        self.browser.until(f"the lag is {lag}", "return document.querySelector('.total-lag')?.textContent === arguments[0]", lag)
