@@ -4,6 +4,7 @@ import os
 import subprocess
 
 CLIENTS_IP = "10.77.0.100"
+UNSHARE = ["unshare", "--net", "--mount"]
 
 
 def run(*words, script=None):

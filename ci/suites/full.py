@@ -8,7 +8,7 @@ step ran and passed. See docs/internals/testing.md.
 import dataclasses
 
 from harness.results import Results
-from suites import ecosystem, tier
+from suites import tier
 from suites.tier.step import BUILD_CLIENTS, BUILD_DEV, BUILD_OLDER, BUILD_RELEASE, Load, Step, cargo_test, nextest, on_dev, on_release, simulator
 
 UNTIMED = "-m 'not timed'"
@@ -16,6 +16,11 @@ NODE_FAULTS = "--rounds 5 --node-faults kill,stop,term,power-cut,blackout"
 # The modules of ci/tests/security that have a step of their own. The timed ones judge a rate or a deadline.
 TIMED_SECURITY = ("permissions", "impostors", "strangers", "sessions", "quotas")
 SECURITY = (*TIMED_SECURITY, "clients", "tools", "hosts", "operations")
+ECOSYSTEM = {
+    **{tool: f"test_{tool}.py" for tool in ("streams", "connect", "debezium", "flink", "mirror", "migration", "registry")},
+    **{tool: f"test_counting.py -k {tool}" for tool in ("faust", "quix")},
+    **{f"{tool}-once": f"test_exactly_once.py -k {tool}" for tool in ("streams", "flink", "connect")},
+}
 
 
 def on_glommio(name, usual_s, words, load=Load.WAITS):
@@ -40,7 +45,7 @@ def with_spare_cpu(step):
 
 BUILDS = [
     # The README's commands make the release build, as they do for a new user.
-    Step("readme", 1200, "ci/readme", Load.COMPUTES, Results.add_command),
+    Step("readme", 1200, "ci/pytest ci/tests/test_readme.py -m full -s", Load.COMPUTES),
     BUILD_RELEASE,
     Step("lint", 300, "ci/lint", Load.COMPUTES),
     BUILD_DEV,
@@ -66,7 +71,7 @@ COMPUTING = [
     compaction_power_cuts("sim-compaction", 60, 50),
     *MUTATIONS,
     # These two steps compile with other features: that is their check. Every other build has glommio.
-    on_release("dependent", 480, "ci/dependent", Load.COMPUTES),
+    on_release("dependent", 480, "ci/pytest ci/tests/dependent", Load.COMPUTES),
     cargo_test("without-glommio", 60, "--package ouzel-runtime --lib"),
 ]
 WAITING = [
@@ -87,19 +92,19 @@ WAITING = [
     on_glommio("cluster", 25, f"ci/cluster --short {UNTIMED}"),
     on_glommio("clients", 120, "ci/clients -k '(confluent-kafka or kafka-python or native or largest) and not shards'"),
     on_glommio("groups", 100, "ci/groups --short"),
-    on_release("kafka-images", 40, "ci/kafka-images"),
-    on_release("console", 250, "ci/console"),
+    on_release("kafka-images", 40, "ci/pytest ci/tests/kafka_images"),
+    on_release("console", 250, "ci/pytest ci/tests/console"),
     on_release("runbooks", 190, "ci/pytest ci/tests/runbooks"),
     on_release("moves", 60, "ci/pytest ci/tests/test_moves.py -s"),
     on_release("security-tests", 120, "ci/pytest ci/tests/security -m 'not timed and not full' -k 'not test_turns'"),
     on_release("security-turns", 200, "ci/pytest ci/tests/security/test_turns.py"),
     *(on_release(f"security-{name}", 80, f"ci/pytest ci/tests/security/test_{name}.py", Load.TIMED if name in TIMED_SECURITY else Load.WAITS)
       for name in SECURITY),
-    *(on_release(f"ecosystem-{name}", 240, f"ci/ecosystem --only {name}") for name in ecosystem.TOOLS),
+    *(on_release(f"ecosystem-{name}", 240, f"ci/pytest ci/tests/ecosystem/{tests}") for name, tests in ECOSYSTEM.items()),
 ]
 STALLING = [
     # A pod waits 15 s for a healthy cluster, in which each name must resolve within a second.
-    on_release("helm", 400, "ci/helm", Load.STALLS),
+    on_release("helm", 400, "ci/pytest ci/tests/helm", Load.STALLS),
     nemesis("transactions", 260, "--seed 1 --minutes 3 --transactions"),
     nemesis("faults-3", 210, "--seed 1 --minutes 3 --serial --nodes 3"),
     nemesis("planted", 70, "--planted"),
@@ -112,7 +117,7 @@ STALLING = [
 ]
 TIMED = [
     # It has a short watchdog, and it needs the host's dpkg for itself.
-    on_release("package", 200, "ci/package", Load.TIMED),
+    on_release("package", 200, "ci/pytest ci/tests/package", Load.TIMED),
     # Its clients leave no CPU for a second nemesis.
     on_release("nemesis-aged", 200, "ci/nemesis --seed 7 --minutes 2 --aged", Load.TIMED),
     on_release("nemesis-mistakes", 200, "ci/nemesis --seed 3 --minutes 2 --mistakes", Load.TIMED),

@@ -33,7 +33,7 @@ ONCE = [
     # These runs check the expectations of the suites.
     on_dev("kafka-clients", 200, "ci/clients --broker kafka -k 'not kill'"),
     on_dev("kafka-groups", 1200, "ci/groups -n 0 --broker kafka -k 'not broker_kills'"),
-    on_dev("kafka-ecosystem", 600, "ci/ecosystem --broker kafka"),
+    on_dev("kafka-ecosystem", 600, "ci/pytest ci/tests/ecosystem --broker kafka -k 'not exactly_once'"),
     Step("release-files", 2700, "tools/release --check"),
 ]
 # This build replaces the programs of the dev profile, so it is the last step.

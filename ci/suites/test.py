@@ -4,11 +4,10 @@ crates, the simulators, the README's tour, and short forms of the suites with a 
 Installs a C compiler (apt-get), the pinned toolchain (rustup) and Kafka's clients when they are missing. The last line
 is `N passed, N failed, N skipped`. The exit code is 0 only if every step ran and passed. See docs/internals/testing.md.
 """
-import os
 
 from harness.results import Results
 from suites import tier
-from suites.tier.step import BUILD_CLIENTS, BUILD_DEV, DEV_DIRECTORY, Load, Step, cargo_test, nextest, on_dev, simulator
+from suites.tier.step import BUILD_CLIENTS, BUILD_DEV, Load, Step, cargo_test, nextest, on_dev, simulator
 
 STEPS = [
     Step("self-test", 50, "ci/self-test"),
@@ -16,8 +15,6 @@ STEPS = [
     BUILD_CLIENTS,
     BUILD_DEV,
     on_dev("suites", 600, "ci/pytest ci/tests --short -n 4 -m 'not timed' --durations 20"),
-    Step("readme", 30, "ci/readme", count=Results.add_command, environment={"OUZEL_BIN": os.path.join(DEV_DIRECTORY, "ouzel")},
-         needs=(BUILD_DEV.name,)),
     simulator("sim-replicas", 100, "replicas --seeds 2000 --mutations"),
     simulator("sim-cluster", 500, "cluster --seeds 500"),
     simulator("sim-transactions", 150, "cluster --transactions --seeds 60"),

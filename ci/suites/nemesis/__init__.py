@@ -47,6 +47,7 @@ import threading
 
 from harness import command, install, older, vdisk
 from harness.hosts import transactors
+from harness.network import UNSHARE
 from harness.results import Results, table
 from suites.nemesis import faults, machines, page
 from suites.nemesis.mistakes.kinds import MISTAKES
@@ -59,7 +60,6 @@ SCENARIOS = {"overlaps": "the faults above, several at a time (default)",
              "planted": "breaks each rule on purpose, and passes if the checks notice"}
 WITH_FAULTS = ("overlaps", "serial")
 PROGRAMS = ["nft:nftables", "ip:iproute2", "tc:iproute2", "setpriv:util-linux", "faketime:faketime", "java:default-jdk-headless", "mvn:maven"]
-UNSHARE = ["unshare", "--net", "--mount"]
 
 Job = collections.namedtuple("Job", "binary scenario seed nodes minutes faults moves older secure transactor stream aged keep")
 

@@ -9,8 +9,9 @@ import signal
 import subprocess
 import time
 
+from harness import network
 from harness.full_disk import fill
-from suites.nemesis import damage, machines, network
+from suites.nemesis import damage, machines
 from suites.nemesis.history import Fault
 
 # Sizes of a jump of the clock. Producers expire after a day.

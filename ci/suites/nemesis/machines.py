@@ -7,9 +7,8 @@ import itertools
 import os
 import shutil
 
-from harness import logins, nodes
-from suites.nemesis import network
-from suites.nemesis.network import run
+from harness import logins, network, nodes
+from harness.network import run
 
 KAFKA_PORT, ADMIN_PORT, NATIVE_PORT, PEER_PORT = 9092, 9191, 9192, 9492
 SHARDS = (1, 2, 3, 4)

@@ -4,9 +4,9 @@ import os
 import random
 import time
 
-from harness import wire
+from harness import network, wire
 from harness.results import until
-from suites.nemesis import damage, faults, load, mistakes, network, probes, records, slow_links
+from suites.nemesis import damage, faults, load, mistakes, probes, records, slow_links
 from suites.nemesis.history import CHECKS, NOTICED_WITHIN_S, STALL_S_MAX, Fault, Violation
 from suites.nemesis.mistakes import planted as planted_mistakes
 from suites.nemesis.overlaps import planted as overlaps

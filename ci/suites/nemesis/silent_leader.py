@@ -9,9 +9,9 @@ import itertools
 import statistics
 import time
 
-from harness import wire
+from harness import network, wire
 from harness.results import until
-from suites.nemesis import load, machines, network, probes
+from suites.nemesis import load, machines, probes
 from suites.nemesis.history import Fault, History
 from suites.nemesis.outcome import Outcome
 

@@ -1,5 +1,4 @@
 """Tests of the console of a broker with a token, in the order in which a person would use it."""
-
 import pytest
 
 from harness import logins

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import command, logins, network
+from harness import command, logins, namespaces, network
 from harness.program import Program
 
 from .files import FILES
@@ -32,7 +32,7 @@ AS_IMAGE = 'mount --bind "$1" "$0/lib/program"; mount --rbind "$0/lib" /var/lib;
 
 @pytest.mark.parametrize("file", FILES, ids=lambda file: file.title)
 def test_each_advertised_listener_serves_a_client(testbed, binary, file):
-    network.isolated(check, testbed, binary, file)
+    namespaces.isolated(check, testbed, binary, file)
 
 
 def check(testbed, binary, file):

@@ -2,8 +2,6 @@
 
 The scenario runs in network and mount namespaces of its own. Each host has another network namespace and a directory.
 """
-import concurrent.futures
-import ctypes
 import json
 import os
 import secrets
@@ -12,11 +10,11 @@ import subprocess
 
 import pytest
 
-from harness import command, kafka, logins, verdict, wire
+from harness import kafka, logins, namespaces, network, wire
 from harness.program import Program
 from harness.results import until
 from harness.security.load import Load
-from suites.nemesis import UNSHARE, machines, network
+from suites.nemesis import machines
 from tests.security.capture import Capture
 
 pytestmark = pytest.mark.full
@@ -31,25 +29,15 @@ BOOTSTRAP = f"a.lan:{machines.KAFKA_PORT}"
 LISTENERS = {"Kafka": range(9092, 9093), "admin": range(9191, 9192), "native": range(9192, 9492), "peer": range(9492, 9792)}
 TOPIC, USER = "topic-of-secrets", "shop"
 WITHIN_S = 60
-CLONE_NEWNS, CLONE_NEWNET = 0x20000, 0x40000000
 
 
 def test_three_hosts_show_no_secret_refuse_strangers_and_rotate_their_token(testbed):
-    assert command.prepared("install_programs", "ip:iproute2", "setpriv:util-linux")
     # The namespaces have no way to a registry.
     testbed.installed.jars()
-    if subprocess.run([*UNSHARE, "true"]).returncode:
-        verdict.excuse("this needs network and mount namespaces")
-
-    # Namespaces belong to a thread, so the later tests stay outside them.
-    with concurrent.futures.ThreadPoolExecutor(1) as thread:
-        thread.submit(check_hosts, testbed.binary, testbed.directory).result()
+    namespaces.isolated(check_hosts, testbed.binary, testbed.directory)
 
 
 def check_hosts(binary, directory):
-    assert ctypes.CDLL(None).unshare(CLONE_NEWNS | CLONE_NEWNET) == 0
-    network.run("mount", "--make-rprivate", "/")
-
     hosts = prepare(binary, directory)
     *members, stranger = hosts
     try:

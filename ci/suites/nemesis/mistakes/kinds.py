@@ -8,10 +8,10 @@ import shutil
 import time
 
 from harness import brokers
+from harness.network import run
 from harness.results import until
 from suites.nemesis.faults import ids
 from suites.nemesis.history import Fault
-from suites.nemesis.network import run
 
 ONLY_COPIES = "only-copies-"
 # Time in which some nodes miss records, and time in which they could then elect a leader without those records.
