@@ -125,7 +125,8 @@ mod tests {
 
     #[test]
     fn a_frame_reads_back_and_every_flipped_bit_is_noticed() {
-        let mut message = Message::Request(Request { id: 7, call: Call::Copy, body: Payload::new("123456789") });
+        let mut message =
+            Message::Request(Request { id: 7, call: Call::GetLegacyRecords, body: Payload::new("123456789") });
         let mut frame = Vec::new();
         encode_frame(&mut message, &mut frame);
         message.payloads().for_each(|payload| frame.extend_from_slice(payload.bytes()));

@@ -97,62 +97,33 @@ choices! {
         12: InquiryResponse;
     }
 
-    /// The kinds of requests.
+    /// The kinds of requests. `broker/server/src/peers/calls.rs` defines their bodies and responses.
     #[derive(Copy)]
     Call {
-        /// Has commands for the leader of the metadata. The response has their outcomes.
-        1: Propose;
-        /// Has the id and the registration of a new member, whether records may be lost, and its limits for batches.
-        /// The response is a snapshot of the metadata.
-        2: Join;
-        /// Has a [`CopyRequest`](super::CopyRequest). The response is a [`CopyResponse`](super::CopyResponse).
-        3: Copy;
-        /// Is sent in place of a hello, and has the lowest version that the sender takes. The response is a snapshot of
-        /// the metadata.
-        4: Metadata;
-        /// Has a [`RepairRequest`](super::RepairRequest). The response is a [`RepairResponse`](super::RepairResponse).
-        5: Repair;
-        /// Has a [`CompactedRequest`](super::CompactedRequest).
-        6: Compacted;
-        /// Has a [`DigestRequest`](super::DigestRequest).
-        7: Digests;
-        /// Has a node, and a call for that node. The response is that node's response.
-        8: Relay;
-        /// Has a [`ListRequest`](super::ListRequest). The response is a [`Manifest`].
-        9: List;
-        /// Has a [`ReportRequest`](super::ReportRequest). The response is a [`NodeReport`](super::NodeReport).
-        11: Report;
-        /// Has a [`LogStartsRequest`]. The response has [`operations`](super::operations()) with the higher log starts.
-        12: LogStarts;
-        /// Has a [`Verdict`](super::Verdict). The response is empty.
-        13: Verdict;
-        /// Has a [`MoveRequest`](super::MoveRequest). The response is a list of [`SizedExtent`](super::SizedExtent).
-        14: Extents;
-        /// Is empty. The response is a list of [`MoveProgress`](super::MoveProgress).
-        15: Progress;
-        /// Has a [`MoveRequest`](super::MoveRequest). The response is a list of [`SealedEnd`](super::SealedEnd).
-        16: End;
-        /// Has an [`ArriveRequest`](super::ArriveRequest). The response is empty.
-        17: Arrive;
-        /// Is empty, and goes to the leader of the metadata. The response is a [`MoveOutlook`](super::MoveOutlook).
-        18: Outlook;
-        /// Is empty. The response is a [`DiskUse`](super::DiskUse).
-        19: Sizes;
-        /// Has a [`MoveRequest`](super::MoveRequest). The response is a list of [`Extent`]s, which include the entries
-        /// that the receiver has stored but not applied.
-        20: Remains;
-        /// Has the seconds of a test of the new CA (`u32`), or 0. The response is a
-        /// [`SecurityReport`](super::SecurityReport) and [`SecurityDetails`](super::SecurityDetails). A binary without
-        /// feature level 7 sends an empty request, and neither sends nor gets the details.
-        21: Security;
-        /// Has an [`OwnerCall`](super::OwnerCall). The response is an [`OwnerResponse`](super::OwnerResponse).
-        22: Owner;
-        /// Replaces `Copy` from feature level 7 on. The response has nothing in place of removed batches.
-        30: Records;
-        /// Has a [`ProducersRequest`](super::ProducersRequest).
-        31: Producers;
-        /// Replaces `Digests` from feature level 7 on. The digests cover the leader epochs.
-        32: EpochDigests;
+        1: ProposeCommands;
+        2: JoinCluster;
+        3: GetLegacyRecords;
+        4: GetMetadata;
+        5: GetSoundBatches;
+        6: GetCompactedOffsets;
+        7: GetLegacyDigests;
+        8: RelayCall;
+        9: GetManifest;
+        11: GetReport;
+        12: GetLogStarts;
+        13: ApplyVerdict;
+        14: GetExtents;
+        15: GetMoveProgress;
+        16: GetFinalOffsets;
+        17: AwaitRecords;
+        18: GetMoveEstimate;
+        19: GetDiskUse;
+        20: GetSurvivingOffsets;
+        21: GetSecurityReport;
+        22: CallOwner;
+        30: GetRecords;
+        31: GetProducers;
+        32: GetDigests;
     }
 }
 
@@ -257,7 +228,7 @@ structures! {
         index: u64;
         term: u64;
         members: Members;
-        /// The metadata, which may be newer than `index`. In other sets it is empty: see [`Call::List`].
+        /// The metadata, which may be newer than `index`. In other sets it is empty: see [`Call::GetManifest`].
         content: Payload;
     }
 

@@ -1,5 +1,5 @@
-//! The report of a node about itself: the bodies of [`Call::Report`](super::Call::Report). Their tables are their
-//! layouts.
+//! The report of a node about itself: the bodies of [`Call::GetReport`](super::Call::GetReport). Their tables are
+//! their layouts.
 
 use super::message::{SetStatus, choices};
 use crate::ids::{MetadataVersion, NodeId, PartitionId, SetId, ShardIndex};

@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
 use ouzel_broker_core::comparison::{Comparison, Progress, Question};
-use ouzel_protocol::native::Field;
-use ouzel_protocol::peer::{Call, Difference, DigestRequest, DigestResponse, Verdict};
+use ouzel_protocol::peer::{Difference, DigestRequest, DigestResponse, Verdict};
 use ouzel_protocol::{FeatureLevel, NodeId, SetId};
 use ouzel_runtime::timeout_at;
 
+use crate::peers::calls::{ApplyVerdict, BACKGROUND_COMPARISON_WAIT, GetDigests, GetLegacyDigests, PeerCall};
 use crate::requests::partition_requests::PartitionRef;
 use crate::shard::state::ShardState;
 
@@ -23,10 +23,6 @@ use crate::shard::state::ShardState;
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Pause before a question is repeated.
 const RETRY: Duration = Duration::from_millis(25);
-/// Longest wait for a response.
-const RESPONSE_WAIT: Duration = Duration::from_secs(15);
-/// The same in the background, where a request waits behind those of all other shards.
-const BACKGROUND_RESPONSE_WAIT: Duration = Duration::from_secs(300);
 /// A comparison takes this part of the memory that a compaction has for its keys.
 const KEY_MEMORY_DIVISOR: usize = 2;
 
@@ -163,10 +159,12 @@ impl Replicas {
         let request =
             DigestRequest { topic_id, partition, from: offsets.start, end: offsets.end, is_by_record, is_background };
         let has_epochs = self.state.topics.image().level() >= FeatureLevel::HISTORY;
-        let call = if has_epochs { Call::EpochDigests } else { Call::Digests };
         let ask = async |node: &NodeId| {
-            let body = self.call(*node, call, &request).await?;
-            DigestResponse::decode(&body).map_err(|error| Obstacle::Unreadable(*node, error.to_string()))
+            if has_epochs {
+                self.call(*node, &GetDigests(request)).await
+            } else {
+                self.call(*node, &GetLegacyDigests(request)).await
+            }
         };
         // All calls end before the next question, so that a replica never has more than one.
         join_all(self.nodes.iter().map(ask)).await.into_iter().collect()
@@ -174,26 +172,27 @@ impl Replicas {
 
     async fn tell(&self, node: NodeId, difference: Option<Difference>, repairs: bool) -> Result<(), Obstacle> {
         let PartitionRef { topic_id, partition } = self.at;
-        self.call(node, Call::Verdict, &Verdict { topic_id, partition, difference, repairs }).await.map(drop)
+        self.call(node, &ApplyVerdict(Verdict { topic_id, partition, difference, repairs })).await
     }
 
     /// Sends a request to a replica, over the link of its set or else over that of the metadata.
-    async fn call(&self, node: NodeId, call: Call, request: &impl Field) -> Result<bytes::Bytes, Obstacle> {
+    async fn call<C: PeerCall>(&self, node: NodeId, call: &C) -> Result<C::Response, Obstacle> {
         let state = &self.state;
-        let mut body = Vec::new();
-        request.write(&mut body);
         let link =
             [self.set, SetId::METADATA].iter().find_map(|set| state.replica(*set)?.links.borrow().get(&node).cloned());
         let responded = async {
             let refused = |(_, reason)| Obstacle::Unreadable(node, reason);
             if node == state.node {
-                return replica::handle(state, call, &body).await.map_err(refused);
+                return replica::handle(state, C::KIND, &call.encode()).await.map_err(refused);
             }
             let link = link.ok_or(Obstacle::Unreachable(node))?;
-            let response = link.call(call, body).await;
+            let response = link.call_encoded(C::KIND, call.encode()).await;
             response.map_err(|error| if link.is_up() { refused(error) } else { Obstacle::Unreachable(node) })
         };
-        let wait = if self.is_background { BACKGROUND_RESPONSE_WAIT } else { RESPONSE_WAIT };
-        timeout_at(&state.shard, state.shard.now() + wait, responded).await.map_err(|_| Obstacle::Silent(node))?
+
+        let wait = if self.is_background { BACKGROUND_COMPARISON_WAIT } else { C::TIME_LIMIT };
+        let response = timeout_at(&state.shard, state.shard.now() + wait, responded).await;
+        let body = response.map_err(|_| Obstacle::Silent(node))??;
+        C::decode_response(&body).map_err(|error| Obstacle::Unreadable(node, error.to_string()))
     }
 }

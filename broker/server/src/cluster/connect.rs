@@ -22,6 +22,7 @@ use super::{
 };
 use crate::health;
 use crate::net::unauthenticated_connections::{Lobby, Seat};
+use crate::peers::calls::{PeerResponse, malformed};
 use crate::peers::lane::Lane;
 use crate::peers::link::{Link, response};
 use crate::peers::proof;
@@ -111,7 +112,7 @@ async fn respond_before_link(
             Message::Refusal(Refusal { is_final: true, reason: REMOVED.to_owned() })
         }
         Message::Testimony(Testimony { replica, .. }) => history::testify(member, replica),
-        Message::Request(Request { id, call: Call::Join, body }) => {
+        Message::Request(Request { id, call: Call::JoinCluster, body }) => {
             response(id, join::admit(member, greeted, wire, body.bytes()).await)
         }
         _ => return Err(io::ErrorKind::InvalidData.into()),
@@ -285,7 +286,7 @@ async fn open(member: &Member, peer: Peer, lane: Lane, is_probe: bool) -> io::Re
             }
             Err(io::Error::other(reason))
         }
-        Message::Request(Request { id, call: Call::Metadata, body }) => {
+        Message::Request(Request { id, call: Call::GetMetadata, body }) => {
             wire.send(response(id, metadata_copy::handle(&image, body.bytes()))).await.map(|()| None)
         }
         _ => Err(io::Error::other(format!("another node listens on {host}:{port}"))),
@@ -356,40 +357,45 @@ fn handle(member: &Rc<Member>, peer: Peer, session: &Rc<Session>, message: Messa
             let member = Rc::clone(member);
             let session = Rc::clone(session);
             member.state.shard.clone().spawn(async move {
-                let malformed = |error: DecodeError| Err((ErrorCode::InvalidRequest, error.to_string()));
-                let is_plain = session.is_plain();
-                let responded = match call {
-                    Call::Propose => proposing::handle(&member, body.bytes(), is_plain).await.unwrap_or_else(malformed),
-                    Call::Metadata => metadata_copy::handle(&member.state.topics.image(), body.bytes()),
-                    Call::Repair => others::handle(&member.state, body.bytes()).await.unwrap_or_else(malformed),
-                    Call::Compacted => tombstones::handle(&member.state, body.bytes()).unwrap_or_else(malformed),
-                    Call::Producers => {
-                        copy::producers::handle(&member.state, body.bytes()).await.unwrap_or_else(malformed)
-                    }
-                    Call::Copy | Call::Records => {
-                        copy::source::handle(&member, peer.0, call, body.bytes()).await.unwrap_or_else(malformed)
-                    }
-                    Call::List => member.changes.handle(&member.state, peer.0, body.bytes()).unwrap_or_else(malformed),
-                    Call::Report => health::node::handle(&member.state, body.bytes()).await.unwrap_or_else(malformed),
-                    Call::Owner => owner_calls::handle(&member.state, body.bytes()).await.unwrap_or_else(malformed),
-                    Call::Security => health::security::handle(&member.state, body.bytes()).await,
-                    Call::LogStarts => log_starts::handle(&member.state.store, body.bytes()).unwrap_or_else(malformed),
-                    Call::Relay => relay::handle(&member, body.bytes(), is_plain).await.unwrap_or_else(malformed),
-                    Call::Digests | Call::EpochDigests | Call::Verdict => {
-                        comparing::replica::handle(&member.state, call, body.bytes()).await
-                    }
-                    Call::Extents
-                    | Call::Progress
-                    | Call::End
-                    | Call::Arrive
-                    | Call::Outlook
-                    | Call::Sizes
-                    | Call::Remains => moves::calls::handle(&member.state, call, body.bytes()).await,
-                    Call::Join => Err((ErrorCode::InvalidRequest, "a member cannot join".to_owned())),
-                };
-                session.send(response(id, responded));
+                let handled = handle_call(&member, peer.0, call, body.bytes(), session.is_plain()).await;
+                session.send(response(id, handled.unwrap_or_else(|error| Err(malformed(error)))));
             });
         }
         _ => {}
     }
+}
+
+async fn handle_call(
+    member: &Rc<Member>,
+    sender: NodeId,
+    call: Call,
+    body: &[u8],
+    is_plain: bool,
+) -> Result<PeerResponse, DecodeError> {
+    let state = &member.state;
+    Ok(match call {
+        Call::ProposeCommands => proposing::handle(member, body, is_plain).await?,
+        Call::GetMetadata => metadata_copy::handle(&state.topics.image(), body),
+        Call::GetSoundBatches => others::handle(state, body).await?,
+        Call::GetCompactedOffsets => tombstones::handle(state, body)?,
+        Call::GetProducers => copy::producers::handle(state, body).await?,
+        Call::GetLegacyRecords | Call::GetRecords => copy::source::handle(member, sender, call, body).await?,
+        Call::GetManifest => member.changes.handle(state, sender, body)?,
+        Call::GetReport => health::node::handle(state, body).await?,
+        Call::CallOwner => owner_calls::handle(state, body).await?,
+        Call::GetSecurityReport => health::security::handle(state, body).await,
+        Call::GetLogStarts => log_starts::handle(&state.store, body)?,
+        Call::RelayCall => relay::handle(member, body, is_plain).await?,
+        Call::GetLegacyDigests | Call::GetDigests | Call::ApplyVerdict => {
+            comparing::replica::handle(state, call, body).await
+        }
+        Call::GetExtents
+        | Call::GetMoveProgress
+        | Call::GetFinalOffsets
+        | Call::AwaitRecords
+        | Call::GetMoveEstimate
+        | Call::GetDiskUse
+        | Call::GetSurvivingOffsets => moves::calls::handle(state, call, body).await,
+        Call::JoinCluster => Err((ErrorCode::InvalidRequest, "a member cannot join".to_owned())),
+    })
 }

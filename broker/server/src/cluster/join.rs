@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use ouzel_broker_core::{BatchLimits, Command, MetadataError, MetadataImage, Registration};
-use ouzel_protocol::native::{FRAME_BYTES_MAX, Field, Reader};
-use ouzel_protocol::peer::{Call, Hello, Message, Payload, Request};
+use ouzel_protocol::native::Reader;
+use ouzel_protocol::peer::{Hello, Message};
 use ouzel_protocol::{ErrorCode, FeatureLevel, NodeId, ReplicaId, SetId, ShardIndex};
 use ouzel_runtime::timeout_at;
 
@@ -19,7 +19,8 @@ use crate::net::addresses::Addresses;
 use crate::net::join_list::JoinList;
 use crate::net::loopback;
 use crate::peers::callers::PeerPort;
-use crate::peers::link::{PeerResponse, opened};
+use crate::peers::calls::{JoinCluster, PeerCall, PeerResponse, malformed};
+use crate::peers::link::call_once;
 use crate::peers::proof;
 use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
 use crate::shard::metadata_changes::propose;
@@ -27,7 +28,7 @@ use crate::shard::metadata_changes::propose;
 const RETRY: Duration = Duration::from_millis(100);
 /// Longest time for one attempt, and the time between two log lines. Most refusals are retried for as long, because the
 /// cluster may not have noticed yet that the node's last process has ended.
-const PATIENCE: Duration = Duration::from_secs(5);
+const PATIENCE: Duration = JoinCluster::TIME_LIMIT;
 
 /// Reason why a node cannot join.
 #[derive(Debug, thiserror::Error)]
@@ -194,13 +195,9 @@ impl Applicant<'_> {
             }
             _ => {}
         }
-        let mut request = Vec::new();
-        ((self.node, self.registration.clone()), (self.may_lose, self.limits)).write(&mut request);
-        wire.send(Message::Request(Request { id: 0, call: Call::Join, body: Payload::new(request) })).await?;
-        match wire.receive(FRAME_BYTES_MAX).await? {
-            Message::Response(response) => Ok(Reception::Decided(opened(response))),
-            _ => Err(io::ErrorKind::InvalidData.into()),
-        }
+
+        let call = JoinCluster(((self.node, self.registration.clone()), (self.may_lose, self.limits)));
+        Ok(Reception::Decided(call_once(&mut wire, &call).await?))
     }
 }
 
@@ -211,8 +208,7 @@ impl Applicant<'_> {
 pub(super) async fn admit(member: &Member, greeted: &MetadataImage, caller: &Wire, request: &[u8]) -> PeerResponse {
     let state = &member.state;
     let read = Reader::new("request to join", request).read("node");
-    let ((node, registration), (may_lose, limits)) =
-        read.map_err(|error| (ErrorCode::InvalidRequest, error.to_string()))?;
+    let ((node, registration), (may_lose, limits)) = read.map_err(malformed)?;
     let flaw = loopback::flaw_of_join(node, &registration, greeted);
     if let Some(flaw) = flaw.or_else(|| loopback::flaw_of_node(state.node, &state.addresses))
         && loopback::is_another_host(caller.peer())

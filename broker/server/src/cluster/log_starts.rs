@@ -8,13 +8,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ouzel_protocol::native::DecodeError;
-use ouzel_protocol::peer::{Call, LogStartsRequest, Operation, operations, write_log_start};
+use ouzel_protocol::peer::{LogStartsRequest, Operation, operations, write_log_start};
 use ouzel_protocol::{Offset, PartitionId, SetId};
 use ouzel_storage::Store;
 
 use super::copy::pull::raise_log_starts;
 use super::member::Member;
-use crate::peers::link::{Link, PeerResponse};
+use crate::peers::calls::{GetLogStarts, PeerResponse};
+use crate::peers::link::Link;
 use crate::replication::machine::ApplyError;
 use crate::shard::state::ShardState;
 
@@ -33,7 +34,7 @@ pub(super) async fn follow(member: Rc<Member>) {
             let Some(replica) = state.replica(set) else { continue };
             let links: Vec<_> = replica.links.borrow().values().cloned().collect();
             for link in links {
-                if let Err(error) = ask(&state.store, &link, known.clone()).await {
+                if let Err(error) = ask(state, &link, known.clone()).await {
                     tracing::debug!(set = set.0, %error, "a replica has not told its log starts");
                 }
             }
@@ -56,10 +57,11 @@ fn log_starts_by_set(state: &ShardState) -> BTreeMap<SetId, Vec<(PartitionId, Of
     by_set
 }
 
-async fn ask(store: &Store, link: &Link, known: Vec<(PartitionId, Offset)>) -> Result<(), ApplyError> {
-    let mut request = Vec::new();
-    LogStartsRequest { known }.encode(&mut request);
-    let response = link.call(Call::LogStarts, request).await.map_err(|(_, text)| ApplyError::Leader(text))?;
+async fn ask(state: &ShardState, link: &Link, known: Vec<(PartitionId, Offset)>) -> Result<(), ApplyError> {
+    let store = &state.store;
+    let call = GetLogStarts(LogStartsRequest { known });
+    let response = link.call(&state.shard, &call).await.map_err(|(_, text)| ApplyError::Leader(text))?;
+
     let mut raised = Vec::new();
     for operation in operations(&response) {
         if let (id, Operation::LogStart(offset)) = operation?

@@ -5,17 +5,17 @@ use std::io;
 use std::time::Duration;
 
 use ouzel_broker_core::MetadataImage;
-use ouzel_protocol::native::{FRAME_BYTES_MAX, Field, Reader};
-use ouzel_protocol::peer::{Call, Message, Payload, Request};
+use ouzel_protocol::native::Reader;
 use ouzel_protocol::{ClusterId, ErrorCode, MetadataVersion};
 use ouzel_runtime::timeout_at;
 
 use crate::peers::callers::{Callers, PeerPort};
-use crate::peers::link::{PeerResponse, opened};
+use crate::peers::calls::{GetMetadata, PeerCall, PeerResponse, malformed};
+use crate::peers::link::call_once;
 use crate::peers::wire::Wire;
 
 /// Time between two log lines, and longest time for one connection.
-const PATIENCE: Duration = Duration::from_secs(5);
+const PATIENCE: Duration = GetMetadata::TIME_LIMIT;
 
 /// Waits until a member of the cluster connects whose metadata has at least `version_min`, and returns that metadata.
 pub(crate) async fn receive(port: PeerPort<'_>, cluster_id: ClusterId, version_min: MetadataVersion) -> MetadataImage {
@@ -53,13 +53,8 @@ pub(super) async fn ask(
     cluster_id: ClusterId,
     version_min: MetadataVersion,
 ) -> io::Result<Result<MetadataImage, String>> {
-    let mut request = Vec::new();
-    version_min.write(&mut request);
-    wire.send(Message::Request(Request { id: 0, call: Call::Metadata, body: Payload::new(request) })).await?;
-    let Message::Response(response) = wire.receive(FRAME_BYTES_MAX).await? else {
-        return Err(io::ErrorKind::InvalidData.into());
-    };
-    Ok(opened(response).map_err(|(_, reason)| reason).and_then(|snapshot| {
+    let response = call_once(&mut wire, &GetMetadata(version_min)).await?;
+    Ok(response.map_err(|(_, reason)| reason).and_then(|snapshot| {
         let image = MetadataImage::decode_snapshot(&snapshot).map_err(|error| error.to_string())?;
         let fits = image.cluster_id() == Some(cluster_id) && image.version() >= version_min;
         if fits { Ok(image) } else { Err("a node has sent other metadata than it was asked for".to_owned()) }
@@ -69,7 +64,7 @@ pub(super) async fn ask(
 /// Handles the request of a node that does not serve yet.
 pub(super) fn handle(image: &MetadataImage, request: &[u8]) -> PeerResponse {
     let read = Reader::new("request for the metadata", request).read::<MetadataVersion>("version");
-    if image.version() < read.map_err(|error| (ErrorCode::InvalidRequest, error.to_string()))? {
+    if image.version() < read.map_err(malformed)? {
         return Err((ErrorCode::NotController, format!("another node has only version {}", image.version())));
     }
     Ok(image.encode_snapshot().into())

@@ -10,13 +10,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use ouzel_broker_core::{Command, Departure, MetadataError, Record, encode_entry};
 use ouzel_protocol::native::{DecodeError, Field, Reader};
-use ouzel_protocol::peer::Call;
-use ouzel_protocol::{ErrorCode, FeatureLevel, MetadataVersion, SetId};
+use ouzel_protocol::{ErrorCode, FeatureLevel, MetadataVersion, SetId, ShardIndex};
 use ouzel_runtime::{Inbox, timeout_at};
 
 use super::member::Member;
-use super::{plain_links, relay};
-use crate::peers::link::PeerResponse;
+use super::plain_links;
+use crate::peers::calls::{PeerCall, PeerResponse, ProposeCommands};
 use crate::requests::error_map;
 use crate::shard::controller::Draft;
 use crate::shard::controller_messages::{AppliedChange, ControllerMessage, ProposeError};
@@ -24,8 +23,6 @@ use crate::shard::hold::Hold;
 
 /// Longest wait for a leader.
 const LEADER_WAIT: Duration = Duration::from_secs(3);
-/// Longest wait for the outcome.
-const OUTCOME_WAIT: Duration = Duration::from_secs(15);
 /// Longest wait until other nodes have a change too, and until new replica sets have leaders.
 const SPREAD_WAIT: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(20);
@@ -50,7 +47,7 @@ pub(super) async fn serve(member: Rc<Member>, mut inbox: Inbox<ControllerMessage
 async fn propose(member: &Rc<Member>, commands: Vec<Command>) -> Outcomes {
     let shard = &member.state.shard;
     let count = commands.len();
-    let outcomes = timeout_at(shard, shard.now() + OUTCOME_WAIT, forward(member, commands)).await;
+    let outcomes = timeout_at(shard, shard.now() + ProposeCommands::TIME_LIMIT, forward(member, commands)).await;
     outcomes
         .unwrap_or_else(|_| Err(unknown()))
         .unwrap_or_else(|(code, text)| vec![Err(ProposeError::Cluster(code, text)); count])
@@ -79,9 +76,7 @@ async fn forward(member: &Rc<Member>, commands: Vec<Command>) -> Result<Outcomes
             None => Err(leaderless()),
             Some(leader) if leader == state.node => decide(member, commands.clone()).await,
             Some(leader) => {
-                let mut request = Vec::new();
-                commands.write(&mut request);
-                relay::call(member, leader, Call::Propose, request).await
+                member.link((leader, ShardIndex(0))).call_by_any_way(&ProposeCommands(commands.clone())).await
             }
         };
         match responded {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use ouzel_broker_core::{Cause, Phase};
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::{Call, ListRequest, Manifest, Operation, SetStatus, Snapshot, operations};
+use ouzel_protocol::peer::{ListRequest, Manifest, Operation, SetStatus, Snapshot, operations};
 use ouzel_protocol::{LeaderEpoch, PartitionId, SetId};
 use ouzel_storage::BatchOrigin;
 
@@ -20,6 +20,7 @@ use crate::cluster::copy::changes::Changes;
 use crate::cluster::copy::pull::{Puller, Terms, raise_log_starts, unless_deleted};
 use crate::cluster::copy::source::await_metadata;
 use crate::cluster::member::Member;
+use crate::peers::calls::GetManifest;
 use crate::replication::machine::{ApplyError, Machine, Source};
 use crate::shard::state::ShardState;
 
@@ -75,10 +76,8 @@ impl Records {
     /// Asks the leader for a manifest with the entries up to `index`, and waits until this shard knows its partitions.
     async fn list(&self, leader: &Source, index: u64) -> Result<Manifest, ApplyError> {
         let state = &self.state;
-        let mut request = Vec::new();
-        ListRequest { set: self.set, index, copied: self.copied.take() }.encode(&mut request);
-        let response = leader.link.call(Call::List, request).await.map_err(|(_, text)| ApplyError::Leader(text))?;
-        let manifest = Manifest::decode(&response)?;
+        let call = GetManifest(ListRequest { set: self.set, index, copied: self.copied.take() });
+        let manifest = leader.link.call(&state.shard, &call).await.map_err(|(_, text)| ApplyError::Leader(text))?;
         await_metadata(state, manifest.version).await.map_err(|(_, text)| ApplyError::Leader(text))?;
         let image = state.topics.image();
         // A start may have lost a copy that had arrived. The metadata of that start lifts the seal, or has the switch.

@@ -12,7 +12,8 @@ use ouzel_runtime::Instant;
 
 use super::member::Member;
 use super::plain_links;
-use crate::peers::link::{Detour, PeerResponse};
+use crate::peers::calls::PeerResponse;
+use crate::peers::link::Detour;
 
 /// Time between two messages with gossip on a detour. They replace the pings of a link.
 const GOSSIP_PAUSE: Duration = Duration::from_millis(100);
@@ -89,22 +90,17 @@ pub(super) fn pass(member: &Member, sender: NodeId, relay: Relay) -> Option<(Nod
     Some((relay.from, message))
 }
 
-/// Calls shard 0 of a node, through a third node if necessary. Cancel-safe.
-pub(super) async fn call(member: &Member, node: NodeId, call: Call, body: Vec<u8>) -> PeerResponse {
-    member.link((node, ShardIndex(0))).call_by_any_way(call, body).await
-}
-
 /// Handles a call for another node.
 pub(super) async fn handle(member: &Member, request: &[u8], is_plain: bool) -> Result<PeerResponse, DecodeError> {
     let mut reader = Reader::new("relayed call", request);
     let node: NodeId = reader.read("node")?;
     let call: Call = reader.read("call")?;
     let body = request.get(NodeId::BYTES_MIN + Call::BYTES_MIN..).unwrap_or_default();
-    if call == Call::Relay {
+    if call == Call::RelayCall {
         return Ok(Err((ErrorCode::InvalidRequest, "a call is relayed only once".to_owned())));
     }
     // The leader sees only the link from this node.
-    if call == Call::Propose
+    if call == Call::ProposeCommands
         && let Err(refusal) = plain_links::read_commands(&member.state, body, is_plain)?
     {
         return Ok(Err(refusal));
@@ -112,5 +108,5 @@ pub(super) async fn handle(member: &Member, request: &[u8], is_plain: bool) -> R
     if !member.state.topics.leaders().linked.contains(&node) {
         return Ok(Err((ErrorCode::RequestTimedOut, format!("node {} has no link to node {node}", member.state.node))));
     }
-    Ok(member.link((node, ShardIndex(0))).call(call, body.to_vec()).await)
+    Ok(member.link((node, ShardIndex(0))).call_encoded(call, body.to_vec()).await)
 }

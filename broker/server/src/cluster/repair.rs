@@ -26,6 +26,7 @@ use ouzel_storage::{DamagedRange, ProvenRange, RepairOutcome, StorageError};
 
 use crate::cluster::member::Member;
 use crate::cluster::moves::copier;
+use crate::peers::calls::{GetSoundBatches, PeerCall};
 use crate::shard::loss_batch::loss_batch;
 use crate::shard::remains::remove_group_snapshots;
 use crate::shard::state::ShardState;
@@ -37,8 +38,6 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Time after which the log repeats that a repair cannot end.
 const REPORT_EVERY: Duration = Duration::from_secs(60);
-/// Longest wait for the response of another replica. The largest batch must pass a slow link in that time.
-const COPY_WAIT: Duration = Duration::from_secs(60);
 const COPY_BYTES: usize = 1024 * 1024;
 
 /// A partition with damage.
@@ -188,12 +187,12 @@ async fn ask(member: &Rc<Member>, extent: Extent) -> Found {
     let Some((.., partition)) = image.locate(extent.partition) else { return Found::NotYet };
     if !image.replicas(partition).contains(&state.node) {
         let links = Vec::from_iter(copier::sources(member, &image, partition).into_iter().map(|source| source.link));
-        let copied = others::ask_in_turn(state, &links, request(extent.end), COPY_WAIT).await;
+        let copied = others::ask_in_turn(state, &links, request(extent.end), GetSoundBatches::TIME_LIMIT).await;
         return copied.map_or(Found::NotYet, Found::Proven);
     }
 
     let found = match partition.set {
-        Some(set) => others::ask(state, set, request(extent.end), COPY_WAIT).await,
+        Some(set) => others::ask(state, set, request(extent.end), GetSoundBatches::TIME_LIMIT).await,
         None if state.topics.leaders().is_started => Found::Nowhere { end: extent.end },
         // Newer metadata may have further copies.
         None => Found::NotYet,
@@ -202,7 +201,7 @@ async fn ask(member: &Rc<Member>, extent: Extent) -> Found {
     let link = |node| copier::source(member, &image, partition, node).map(|source| source.link).unwrap_or_default();
     let links: Vec<_> =
         image.assigned(partition).filter(|node| image.is_arriving(partition, *node)).map(link).collect();
-    others::ask_all(state, &links, request(end), COPY_WAIT).await
+    others::ask_all(state, &links, request(end), GetSoundBatches::TIME_LIMIT).await
 }
 
 impl Obstacle {

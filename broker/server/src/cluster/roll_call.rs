@@ -221,7 +221,7 @@ impl RollCall<'_> {
         wire.send(Message::Hello(own)).await?;
         match wire.receive(HELLO_BYTES_MAX).await? {
             Message::Testimony(theirs) => wire.send(self.testify(theirs.replica)).await,
-            Message::Request(Request { id, call: Call::Metadata, body }) => {
+            Message::Request(Request { id, call: Call::GetMetadata, body }) => {
                 wire.send(response(id, metadata_copy::handle(self.known, body.bytes()))).await
             }
             Message::Request(Request { id, .. }) => {

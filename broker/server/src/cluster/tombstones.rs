@@ -12,17 +12,15 @@ use futures_util::future::join_all;
 use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::native::DecodeError;
-use ouzel_protocol::peer::{Call, CompactedPartition, CompactedRequest, CompactedResponse};
+use ouzel_protocol::peer::{CompactedPartition, CompactedRequest, CompactedResponse};
 use ouzel_protocol::{NodeId, Offset, PartitionId, SetId};
-use ouzel_runtime::{Instant, timeout_at};
+use ouzel_runtime::Instant;
 
-use crate::peers::link::PeerResponse;
+use crate::peers::calls::{GetCompactedOffsets, PeerCall, PeerResponse};
 use crate::shard::state::ShardState;
 
 /// Partitions in one request. Such a request is small enough for the control lane.
 const PARTITION_COUNT_MAX: usize = 2048;
-/// Longest wait for a response. The compaction of the shard waits meanwhile.
-const RESPONSE_WAIT: Duration = Duration::from_secs(2);
 /// Longest pause between two questions about tombstones that wait for another replica.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
@@ -94,8 +92,7 @@ async fn lowest_compacted_to(
     set: SetId,
     partitions: &[CompactedPartition],
 ) -> Vec<Offset> {
-    let mut request = Vec::new();
-    CompactedRequest { partitions: partitions.to_vec() }.encode(&mut request);
+    let request = GetCompactedOffsets(CompactedRequest { partitions: partitions.to_vec() });
     let nodes = &image.set(set).expect("the set of a partition exists").nodes;
     let mut lowest = vec![Offset::MAX; partitions.len()];
     for _ in 0..2 {
@@ -112,11 +109,9 @@ async fn lowest_compacted_to(
     lowest
 }
 
-async fn ask(state: &ShardState, set: SetId, node: NodeId, request: &[u8]) -> Option<CompactedResponse> {
+async fn ask(state: &ShardState, set: SetId, node: NodeId, request: &GetCompactedOffsets) -> Option<CompactedResponse> {
     let link = state.replica(set)?.links.borrow().get(&node).cloned()?;
-    let call = link.call(Call::Compacted, request.to_vec());
-    let body = timeout_at(&state.shard, state.shard.now() + RESPONSE_WAIT, call).await.ok()?.ok()?;
-    CompactedResponse::decode(&body).ok()
+    link.call(&state.shard, request).await.ok()
 }
 
 /// Handles a request for the progress of compaction.
@@ -126,7 +121,5 @@ pub(super) fn handle(state: &ShardState, request: &[u8]) -> Result<PeerResponse,
         state.store.hasten_compaction(partition, awaited);
         compacted_to.push(state.store.compaction_progress(partition).compacted_to);
     }
-    let mut response = Vec::new();
-    CompactedResponse { version: state.topics.version(), compacted_to }.encode(&mut response);
-    Ok(Ok(response.into()))
+    Ok(Ok(GetCompactedOffsets::encode_response(&CompactedResponse { version: state.topics.version(), compacted_to })))
 }

@@ -12,19 +12,13 @@ use ouzel_protocol::{MetadataVersion, ShardIndex};
 use ouzel_runtime::timeout_at;
 
 use super::{set_aside, shard};
-use crate::peers::link::PeerResponse;
+use crate::peers::calls::{FullReport, PeerResponse, WITH_WARNINGS};
 use crate::security::node_security::CertificateExpiry;
 use crate::shard::probes::PROBE_WAIT;
 use crate::shard::state::ShardState;
 
 /// Time in which a shard must report.
 pub(super) const SHARD_WAIT: Duration = PROBE_WAIT.saturating_add(Duration::from_millis(250));
-
-/// The byte behind a request that asks for a [`FullReport`]. Older binaries neither send nor accept it (decision 55).
-pub(super) const WITH_WARNINGS: u8 = 1;
-
-/// The report of a node, its warnings, and its tables. An older binary reports no tables.
-pub(super) type FullReport = (NodeReport, Vec<Finding>, Vec<TableReport>);
 
 /// Handles the request of another node.
 pub(crate) async fn handle(state: &ShardState, body: &[u8]) -> Result<PeerResponse, DecodeError> {

@@ -7,17 +7,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ouzel_protocol::access::ScramMechanism;
 use ouzel_protocol::native::{Field, Reader};
-use ouzel_protocol::peer::{Call, SecurityDetails, SecurityReport};
+use ouzel_protocol::peer::{SecurityDetails, SecurityReport};
 use ouzel_protocol::security::scram::hash;
 use ouzel_protocol::security::secret::hex;
 use ouzel_protocol::{NodeId, SetId};
-use ouzel_runtime::timeout_at;
 
-use crate::peers::link::PeerResponse;
+use crate::peers::calls::{GetSecurityReport, PeerResponse};
 use crate::shard::state::ShardState;
-
-/// Time in which another node must report.
-const NODE_WAIT: Duration = Duration::from_secs(2);
 
 /// The report of each node on its security; `None` for a node that does not respond.
 pub type SecurityReports = BTreeMap<NodeId, Option<(SecurityReport, SecurityDetails)>>;
@@ -36,16 +32,7 @@ pub(crate) async fn handle(state: &ShardState, request: &[u8]) -> PeerResponse {
 pub(crate) async fn reports(state: &ShardState, ca_test_s: u32) -> SecurityReports {
     let image = state.topics.image();
     let links = state.replica(SetId::METADATA).map(|replica| replica.links.borrow().clone()).unwrap_or_default();
-    let ask = async |node: &NodeId| {
-        let link = links.get(node)?;
-        let mut request = Vec::new();
-        ca_test_s.write(&mut request);
-        let call = link.call(Call::Security, request);
-        let response = timeout_at(&state.shard, state.shard.now() + NODE_WAIT, call).await.ok()?.ok()?;
-        let mut reader = Reader::new("security report", &response);
-        // A binary without feature level 7 sends no details.
-        Some((reader.read("report").ok()?, reader.read("details").unwrap_or_default()))
-    };
+    let ask = async |node: &NodeId| links.get(node)?.call(&state.shard, &GetSecurityReport(ca_test_s)).await.ok();
     let others = join_all(image.members().keys().map(async |node| (*node, ask(node).await))).await;
     let own = own_report(state, ca_test_s).await;
     others.into_iter().chain([(state.node, Some(own))]).collect()

@@ -9,18 +9,20 @@ use futures_util::future::{join_all, join3};
 use ouzel_broker_core::MetadataImage;
 use ouzel_broker_core::health::{Survey, judge};
 use ouzel_broker_core::tables::TableReport;
-use ouzel_protocol::native::{Field, Finding, Health, Reader};
-use ouzel_protocol::peer::{Call, MoveOutlook, NodeReport, ReportRequest};
+use ouzel_protocol::native::{Finding, Health};
+use ouzel_protocol::peer::{MoveOutlook, NodeReport, ReportRequest};
 use ouzel_protocol::{ErrorCode, MetadataVersion, NodeId, SetId};
-use ouzel_runtime::timeout_at;
+use ouzel_runtime::{Shard, timeout_at};
 
-use super::node::{self, FullReport, SHARD_WAIT, WITH_WARNINGS};
+use super::node::{self, SHARD_WAIT};
+use crate::peers::calls::{FullReport, GetFullReport, GetMoveEstimate, GetReport, PeerCall};
 use crate::peers::link::Link;
 use crate::shard::leaders::Leaders;
 use crate::shard::state::ShardState;
 
 /// Time in which another node must report.
-const NODE_WAIT: Duration = SHARD_WAIT.saturating_add(Duration::from_millis(250));
+const NODE_WAIT: Duration = GetReport::TIME_LIMIT;
+const _: () = assert!(SHARD_WAIT.as_millis() < NODE_WAIT.as_millis());
 /// Time in which this node must get the metadata that another node has reported.
 const METADATA_WAIT: Duration = Duration::from_millis(200);
 /// Time after which shard 0 counts as silent.
@@ -70,7 +72,7 @@ async fn gather(state: Rc<ShardState>, request: ReportRequest) -> Reports {
     let links = state.replica(SetId::METADATA).map(|replica| replica.links.borrow().clone()).unwrap_or_default();
     let deadline = state.shard.now() + NODE_WAIT;
     let others = join_all(links.iter().map(async |(node, link)| {
-        let report = timeout_at(&state.shard, deadline, ask(link, request)).await;
+        let report = timeout_at(&state.shard, deadline, ask(&state.shard, link, request)).await;
         Some((*node, report.ok()??))
     }));
     let (own, others, outlook) = join3(node::report(&state, request), others, outlook(&state)).await;
@@ -89,28 +91,17 @@ pub(crate) async fn outlook(state: &ShardState) -> Option<MoveOutlook> {
         return Some(state.outlook.borrow().clone());
     }
     let link = state.replica(SetId::METADATA)?.links.borrow().get(&leader).cloned()?;
-    let response = timeout_at(&state.shard, state.shard.now() + NODE_WAIT, link.call(Call::Outlook, Vec::new())).await;
-    Reader::new("outlook of moves", &response.ok()?.ok()?).read("outlook").ok()
+    link.call(&state.shard, &GetMoveEstimate).await.ok()
 }
 
-async fn ask(link: &Link, request: ReportRequest) -> Option<FullReport> {
-    let mut body = Vec::new();
-    (request, WITH_WARNINGS).write(&mut body);
-    match link.call(Call::Report, body).await {
-        Ok(response) => {
-            let mut reader = Reader::new("report of a node", &response);
-            let (report, warnings) = reader.read("report").ok()?;
-            Some((report, warnings, reader.read("tables").unwrap_or_default()))
+async fn ask(shard: &Shard, link: &Link, request: ReportRequest) -> Option<FullReport> {
+    match link.call(shard, &GetFullReport(request)).await {
+        // The node has an older binary.
+        Err((ErrorCode::InvalidRequest, _)) => {
+            Some((link.call(shard, &GetReport(request)).await.ok()?, Vec::new(), Vec::new()))
         }
-        Err((ErrorCode::InvalidRequest, _)) => Some((ask_older_binary(link, request).await?, Vec::new(), Vec::new())),
-        Err(_) => None,
+        response => response.ok(),
     }
-}
-
-async fn ask_older_binary(link: &Link, request: ReportRequest) -> Option<NodeReport> {
-    let mut body = Vec::new();
-    request.encode(&mut body);
-    NodeReport::decode(&link.call(Call::Report, body).await.ok()?).ok()
 }
 
 fn with_knowledge(state: &ShardState, mut linked: BTreeSet<NodeId>, reports: BTreeMap<NodeId, FullReport>) -> Reports {

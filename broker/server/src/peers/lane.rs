@@ -1,10 +1,6 @@
-//! The two connections of a link, and the messages that each one carries.
+//! The two connections of a link.
 
-use ouzel_protocol::SetId;
-use ouzel_protocol::peer::{Call, Message, RaftKind};
-
-/// Most bytes of payloads in an entry or a request that takes the control lane.
-const CONTROL_BYTES_MAX: usize = 64 * 1024;
+use ouzel_protocol::peer::Message;
 
 /// One connection of a link. A response takes the lane of its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,25 +14,6 @@ pub(crate) enum Lane {
 }
 
 impl Lane {
-    /// Returns the lane for a message.
-    pub(super) fn of(message: &mut Message) -> Self {
-        let is_urgent = match message {
-            Message::Raft(raft) if raft.kind == RaftKind::Append => raft.set == SetId::METADATA,
-            Message::Raft(raft) => raft.kind != RaftKind::Snapshot,
-            Message::Request(request) => {
-                let is_of_move = matches!(request.call, Call::Extents | Call::Progress | Call::End | Call::Arrive);
-                let is_report =
-                    matches!(request.call, Call::Report | Call::Security | Call::Outlook | Call::Sizes | Call::Remains);
-                is_of_move
-                    || is_report
-                    || matches!(request.call, Call::Propose | Call::Compacted | Call::Relay | Call::Owner)
-            }
-            // Relayed messages keep their order, because their sender cannot see that one of them waits.
-            _ => return Self::Control,
-        };
-        if is_urgent && payload_bytes(message) <= CONTROL_BYTES_MAX { Self::Control } else { Self::Bulk }
-    }
-
     /// Returns the message with which the dialer confirms a connection as this lane.
     pub(crate) fn confirmation(self) -> Message {
         match self {

@@ -7,15 +7,15 @@ use std::pin::pin;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::{Either, select};
 use ouzel_protocol::native::{FRAME_BYTES_MAX, Field};
-use ouzel_protocol::peer::{Call, Message, Payload, Relay, Request, Response};
+use ouzel_protocol::peer::{Call, Message, Payload, RaftKind, Relay, Request, Response};
 use ouzel_protocol::{ErrorCode, NodeId, SetId};
 use ouzel_runtime::sync::{Notify, oneshot};
 use ouzel_runtime::{Instant, Shard, timeout_at};
 
-use crate::peers::lane::Lane;
+use crate::peers::calls::{self, PeerCall, PeerResponse, UNLIMITED, malformed, timed_out};
+use crate::peers::lane::{Lane, payload_bytes};
 use crate::peers::session::Session;
 use crate::peers::wire::Wire;
 use crate::security::node_security::Security;
@@ -24,11 +24,10 @@ use crate::security::node_security::Security;
 const SILENCE: Duration = Duration::from_millis(150);
 /// Longest time between the two connections of a link.
 const OTHER_LANE_WAIT: Duration = Duration::from_secs(2);
+/// Most bytes of payloads in an entry or a request that takes the control lane.
+const CONTROL_BYTES_MAX: usize = 64 * 1024;
 /// Bytes in the control lane at which it takes no more messages of other links.
 const RELAYED_BYTES_MAX: usize = 8 * 1024 * 1024;
-
-/// The body of a response, or an error with a message for people.
-pub(crate) type PeerResponse = Result<Bytes, (ErrorCode, String)>;
 
 #[derive(Default)]
 pub(crate) struct Link {
@@ -97,8 +96,19 @@ impl Link {
         session.inspect(|session| session.send(message));
     }
 
+    /// Sends a call and waits for its response, until its time limit or the end of the connection. Cancel-safe.
+    pub(crate) async fn call<C: PeerCall>(&self, shard: &Shard, call: &C) -> PeerResponse<C::Response> {
+        let response = self.call_encoded(C::KIND, call.encode());
+        let body = if C::TIME_LIMIT == UNLIMITED {
+            response.await?
+        } else {
+            timeout_at(shard, shard.now() + C::TIME_LIMIT, response).await.map_err(|_| timed_out())??
+        };
+        C::decode_response(&body).map_err(malformed)
+    }
+
     /// Sends a request and waits for its response, or until the connection ends. Cancel-safe.
-    pub(crate) async fn call(&self, call: Call, body: Vec<u8>) -> PeerResponse {
+    pub(crate) async fn call_encoded(&self, call: Call, body: Vec<u8>) -> PeerResponse {
         let (sender, receiver) = oneshot::channel();
         let id = self.last_id.replace(self.last_id.get() + 1);
         let mut request = Message::Request(Request { id, call, body: Payload::new(body) });
@@ -113,15 +123,19 @@ impl Link {
         opened(receiver.await.map_err(lost)?)
     }
 
-    /// Calls as [`Self::call`] does, through a third node if the link is down and has a detour. The relayed call has
-    /// the id of its receiver (`u32`), the kind of the call, and then the body.
-    pub(crate) async fn call_by_any_way(&self, call: Call, body: Vec<u8>) -> PeerResponse {
+    /// Sends a call, through a third node if the link is down and has a detour. The relayed call has the id of its
+    /// receiver (`u32`), the kind of the call, and then the body. The caller applies the time limit. Cancel-safe.
+    pub(crate) async fn call_by_any_way<C: PeerCall>(&self, call: &C) -> PeerResponse<C::Response> {
         let detour = self.detour.borrow().as_ref().and_then(|detour| Some((detour.via.upgrade()?, detour.to)));
-        let Some((via, node)) = detour.filter(|_| !self.is_up()) else { return self.call(call, body).await };
-        let mut request = Vec::new();
-        (node, call).write(&mut request);
-        request.extend(body);
-        via.call(Call::Relay, request).await
+        let body = if let Some((via, node)) = detour.filter(|_| !self.is_up()) {
+            let mut request = Vec::new();
+            (node, C::KIND).write(&mut request);
+            request.extend(call.encode());
+            via.call_encoded(Call::RelayCall, request).await?
+        } else {
+            self.call_encoded(C::KIND, call.encode()).await?
+        };
+        C::decode_response(&body).map_err(malformed)
     }
 
     /// Makes a connection the present one of its lane, and ends an earlier one. A dialer begins with the control
@@ -192,12 +206,21 @@ impl Link {
 
     /// Returns the connection that carries a message, if the link is up.
     fn session_for(&self, message: &mut Message) -> Option<Rc<Session>> {
-        self.sessions.borrow()[Lane::of(message) as usize].clone().filter(|_| self.is_up())
+        self.sessions.borrow()[lane_of(message) as usize].clone().filter(|_| self.is_up())
     }
 
     fn has(&self, session: &Rc<Session>) -> bool {
         self.sessions.borrow()[session.lane as usize].as_ref().is_some_and(|present| Rc::ptr_eq(present, session))
     }
+}
+
+/// Sends a call on a connection that belongs to no link. The caller applies the time limit.
+pub(crate) async fn call_once<C: PeerCall>(wire: &mut Wire, call: &C) -> io::Result<PeerResponse<C::Response>> {
+    wire.send(Message::Request(Request { id: 0, call: C::KIND, body: Payload::new(call.encode()) })).await?;
+    let Message::Response(response) = wire.receive(FRAME_BYTES_MAX).await? else {
+        return Err(io::ErrorKind::InvalidData.into());
+    };
+    Ok(opened(response).and_then(|body| C::decode_response(&body).map_err(malformed)))
 }
 
 /// Returns the response to request `id`.
@@ -206,7 +229,18 @@ pub(crate) fn response(id: u64, responded: PeerResponse) -> Message {
     Message::Response(Response { id, error, body: Payload::new(body) })
 }
 
-pub(crate) fn opened(Response { error, body, .. }: Response) -> PeerResponse {
+fn lane_of(message: &mut Message) -> Lane {
+    let is_urgent = match message {
+        Message::Raft(raft) if raft.kind == RaftKind::Append => raft.set == SetId::METADATA,
+        Message::Raft(raft) => raft.kind != RaftKind::Snapshot,
+        Message::Request(request) => calls::lane(request.call) == Lane::Control,
+        // Relayed messages keep their order, because their sender cannot see that one of them waits.
+        _ => return Lane::Control,
+    };
+    if is_urgent && payload_bytes(message) <= CONTROL_BYTES_MAX { Lane::Control } else { Lane::Bulk }
+}
+
+fn opened(Response { error, body, .. }: Response) -> PeerResponse {
     if error.is_none() {
         Ok(body.bytes().clone())
     } else {

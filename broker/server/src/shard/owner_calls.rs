@@ -5,29 +5,26 @@
 //! a queue of their own between shards (rule T2).
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use ouzel_broker_core::Partition;
 use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
 use ouzel_protocol::native::DecodeError;
-use ouzel_protocol::peer::{Call, OwnerCall, OwnerRequest, OwnerResponse};
+use ouzel_protocol::peer::{OwnerCall, OwnerRequest};
 use ouzel_protocol::{ErrorCode, NodeId, PartitionId, ProducerId, SetId, ShardIndex};
 use ouzel_runtime::timeout_at;
 
-use crate::peers::link::{Link, PeerResponse};
+use crate::peers::calls::{CallOwner, PeerCall, PeerResponse};
+use crate::peers::link::Link;
 use crate::requests::partition_requests::{OwnerResult, PartitionRef};
 use crate::shard::calls::CallLink;
 use crate::shard::hold::Hold;
 use crate::shard::metadata_changes::catch_up;
 use crate::shard::state::ShardState;
 
-/// Longest wait for the response to a call. The owner waits for less.
-const CALL_WAIT: Duration = Duration::from_secs(8);
-
 /// Calls the owner of a partition. After an error that passes, the call may have had its effect. Cancel-safe.
 pub(crate) async fn call(state: &ShardState, call: OwnerCall) -> OwnerResult {
-    let routed = timeout_at(&state.shard, state.shard.now() + CALL_WAIT, route(state, call)).await;
+    let routed = timeout_at(&state.shard, state.shard.now() + CallOwner::TIME_LIMIT, route(state, call)).await;
     routed.unwrap_or(Err(ErrorCode::RequestTimedOut))
 }
 
@@ -65,10 +62,7 @@ fn route(state: &ShardState, call: OwnerCall) -> LocalBoxFuture<'_, OwnerResult>
             return deliver(state, call).await;
         }
         if let Some(link) = link_to(state, node, partition.set) {
-            let mut request = Vec::new();
-            call.encode(&mut request);
-            let response = link.call_by_any_way(Call::Owner, request).await.map_err(|(error, _)| error)?;
-            return OwnerResponse::decode(&response).map_err(|_| ErrorCode::InvalidRequest);
+            return link.call_by_any_way(&CallOwner(call)).await.map_err(|(error, _)| error);
         }
         if state.index == ShardIndex(0) {
             return Err(ErrorCode::LeaderNotAvailable);

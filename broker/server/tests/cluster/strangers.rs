@@ -21,7 +21,7 @@ fn a_program_that_is_no_member_gets_no_link() {
     let hello = hello_for(address);
     for id in [ReplicaId::first(NodeId(77)), ReplicaId::first(NodeId(1)).next()] {
         let mut stream = support::raw(address);
-        let request = Request { id: 1, call: Call::Copy, body: Payload::default() };
+        let request = Request { id: 1, call: Call::GetLegacyRecords, body: Payload::default() };
         let greeting = Message::Hello(Hello { replica: Some(id), ..hello });
         send(&mut stream, [greeting, testimony(id), Message::Ping, Message::Request(request)]);
         assert!(matches!(receive(&mut stream), Some(Message::Hello(_))));

@@ -102,7 +102,7 @@ fn messages() -> Vec<Message> {
         Message::Testimony(History::default().testify(REPLICA, MetadataVersion(4), REPLICA)),
         Message::Step(Default::default()),
         Message::Relay(Relay::of(NodeId(1), NodeId(2), Message::Ping)),
-        Message::Request(Request { id: 1, call: Call::Copy, body: body.clone() }),
+        Message::Request(Request { id: 1, call: Call::GetLegacyRecords, body: body.clone() }),
         Message::Response(Response { id: 1, error: ErrorCode::NotLeader, body }),
     ]
 }

@@ -4,14 +4,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ouzel_protocol::native::DecodeError;
 use ouzel_protocol::peer::{Call, Difference, DigestRequest, Verdict};
 use ouzel_protocol::{ErrorCode, Offset, PartitionId};
 use ouzel_storage::DigestScope;
 
 use super::marks;
 use crate::limits;
-use crate::peers::link::PeerResponse;
+use crate::peers::calls::{GetDigests, PeerCall, PeerResponse, malformed};
 use crate::requests::error_map;
 use crate::requests::partition_requests::PartitionRef;
 use crate::shard::state::ShardState;
@@ -21,8 +20,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(10);
 
 /// Handles a request for digests, or a verdict.
 pub(in crate::cluster) async fn handle(state: &Rc<ShardState>, call: Call, body: &[u8]) -> PeerResponse {
-    let malformed = |error: DecodeError| (ErrorCode::InvalidRequest, error.to_string());
-    if call == Call::Verdict {
+    if call == Call::ApplyVerdict {
         let verdict = Verdict::decode(body).map_err(malformed)?;
         let at = PartitionRef { topic_id: verdict.topic_id, partition: verdict.partition };
         return at_owner(state, at, move |owner, id| take_verdict(owner, id, verdict)).await;
@@ -61,7 +59,7 @@ async fn digests(state: Rc<ShardState>, id: PartitionId, call: Call, request: Di
     if from == Offset::ZERO && !is_background {
         state.store.check_files(id).await.map_err(|error| (error_map::of_storage(&error), error.to_string()))?;
     }
-    let scope = DigestScope { is_by_record, has_epoch: call == Call::EpochDigests };
+    let scope = DigestScope { is_by_record, has_epoch: call == Call::GetDigests };
     let read = state.store.digests(id, from..end, scope).await;
     let read_bytes = read.as_ref().map_or(limits::SCRUB_BYTES as u64, |response| response.read_bytes);
     if let Some(permit) = permit {
@@ -75,9 +73,7 @@ async fn digests(state: Rc<ShardState>, id: PartitionId, call: Call, request: Di
     let mut response = read.map_err(|error| (error_map::of_storage(&error), error.to_string()))?;
     comparisons.read_bytes.update(|bytes| bytes + read_bytes);
     response.is_marked = comparisons.marked.borrow().contains_key(&id);
-    let mut body = Vec::new();
-    response.encode(&mut body);
-    Ok(body.into())
+    Ok(GetDigests::encode_response(&response))
 }
 
 async fn take_verdict(state: Rc<ShardState>, id: PartitionId, verdict: Verdict) -> PeerResponse {

@@ -14,7 +14,7 @@ use ouzel_protocol::peer::{Extent, ListRequest, Manifest, operations};
 use ouzel_protocol::{ErrorCode, MetadataVersion, NodeId, Offset, PartitionId, SetId};
 use ouzel_runtime::Instant;
 
-use crate::peers::link::PeerResponse;
+use crate::peers::calls::{GetManifest, PeerCall, PeerResponse};
 use crate::shard::state::ShardState;
 
 /// Time after a manifest for which changes are noted. Beside a longer round, a whole manifest costs little.
@@ -79,8 +79,6 @@ impl Changes {
             Some(Extent { partition, from: store.log_start(partition).ok()?, end: store.end_offset(partition).ok()? })
         };
         let partitions = listed.into_iter().filter_map(extent).filter(|extent| extent.end > Offset::ZERO).collect();
-        let mut response = Vec::new();
-        Manifest { version: image.version(), token, partitions }.encode(&mut response);
-        Ok(Ok(response.into()))
+        Ok(Ok(GetManifest::encode_response(&Manifest { version: image.version(), token, partitions })))
     }
 }

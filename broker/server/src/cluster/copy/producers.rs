@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 
 use ouzel_protocol::native::{DecodeError, FRAME_BYTES_MAX, Field, Reader};
-use ouzel_protocol::peer::{Call, Operation, ProducersRequest, operations};
+use ouzel_protocol::peer::{Operation, ProducersRequest, operations};
 use ouzel_protocol::{MetadataVersion, Offset, PartitionId};
 use ouzel_storage::Store;
 use ouzel_storage::format::producers::{PRODUCER_BYTES_MAX, ProducerSnapshot};
 
 use super::source::await_metadata;
-use crate::peers::link::PeerResponse;
+use crate::peers::calls::{GetProducers, PeerResponse};
 use crate::replication::machine::{ApplyError, Source};
 use crate::shard::state::ShardState;
 
@@ -23,7 +23,7 @@ const PARTITION_COUNT_MAX: usize = 1024;
 
 /// Asks a source for the producers of partitions, and saves them with one checkpoint. Cancel-safe.
 pub(super) async fn copy(
-    store: &Store,
+    state: &ShardState,
     source: &Source,
     version: MetadataVersion,
     mut ids: &[PartitionId],
@@ -31,12 +31,11 @@ pub(super) async fn copy(
     if ids.is_empty() {
         return Ok(());
     }
-    let mut states = store.copy_states()?;
+    let mut states = state.store.copy_states()?;
     while !ids.is_empty() {
         let partitions = ids.iter().copied().take(PARTITION_COUNT_MAX).collect();
-        let mut request = Vec::new();
-        ProducersRequest { version, count_max: states.count_max(), partitions }.encode(&mut request);
-        let response = source.link.call(Call::Producers, request).await.map_err(|(_, text)| source.failed(text))?;
+        let call = GetProducers(ProducersRequest { version, count_max: states.count_max(), partitions });
+        let response = source.link.call(&state.shard, &call).await.map_err(|(_, text)| source.failed(text))?;
 
         let mut reader = Reader::new("producers of a copy", &response);
         while let Some(id) = ids.split_off_first() {

@@ -20,6 +20,7 @@ use ouzel_storage::{StorageError, Store};
 
 use super::producers;
 use super::source::{COPY_BYTES_MIN, copy_bytes_max};
+use crate::peers::calls::{GetLegacyRecords, GetRecords};
 use crate::replication::machine::{ApplyError, Source};
 use crate::shard::state::ShardState;
 
@@ -79,12 +80,16 @@ impl Puller {
             |extent: &Extent| Some((extent.partition, extent.from.min(store.end_offset(extent.partition).ok()?)));
         raise_log_starts(store, extents.iter().filter_map(reachable).collect()).await?;
 
-        let call = if self.state.topics.image().level() >= FeatureLevel::HISTORY { Call::Records } else { Call::Copy };
-        if let Some(first) = sources.first().filter(|_| call == Call::Records) {
+        let call = if self.state.topics.image().level() >= FeatureLevel::HISTORY {
+            Call::GetRecords
+        } else {
+            Call::GetLegacyRecords
+        };
+        if let Some(first) = sources.first().filter(|_| call == Call::GetRecords) {
             // Later rounds are short, and must stay cheap. Their batches give the state, unless they have a gap.
             let is_new = |id: &PartitionId| store.copied_state_end(*id).is_ok_and(|end| end == Offset::ZERO);
             let missing = extents.iter().filter_map(|extent| Some(self.missing(*extent)?.partition));
-            producers::copy(store, first, terms.version, &Vec::from_iter(missing.filter(is_new))).await?;
+            producers::copy(&self.state, first, terms.version, &Vec::from_iter(missing.filter(is_new))).await?;
         }
 
         let mut pull =
@@ -137,10 +142,15 @@ impl Puller {
         let _turn = turns.acquire(1).await;
         let rate = (pull.terms.rate)();
         let bytes_max = rate.map_or(pull.bytes_max, |rate| pull.bytes_max.min(rate.try_into().unwrap_or(usize::MAX)));
-        let mut request = Vec::new();
-        CopyRequest { version: pull.terms.version, bytes_max, partitions: extents.to_vec() }.encode(&mut request);
-        let begun = self.state.shard.now();
-        let response = source.link.call(pull.call, request).await.map_err(|(_, text)| source.failed(text))?;
+        let request = CopyRequest { version: pull.terms.version, bytes_max, partitions: extents.to_vec() };
+
+        let begun = shard.now();
+        let response = if pull.call == Call::GetRecords {
+            source.link.call(shard, &GetRecords(request)).await
+        } else {
+            source.link.call(shard, &GetLegacyRecords(request)).await
+        };
+        let response = response.map_err(|(_, text)| source.failed(text))?;
         let took = self.state.shard.now() - begun;
         // The rate may have changed meanwhile.
         if let Some(rate) = rate.and((pull.terms.rate)()) {
@@ -153,7 +163,7 @@ impl Puller {
         pull.bytes_max = fitting.clamp(COPY_BYTES_MIN, copy_bytes_max(&self.state));
 
         let response = CopyResponse::decode(&response)?;
-        if pull.call == Call::Records {
+        if pull.call == Call::GetRecords {
             self.prepare_gaps(pull, source, extents, response.operations).await?;
         }
         let imported = self.import(pull, response).await;
@@ -180,7 +190,7 @@ impl Puller {
                     || store.copied_state_end(extent.partition).is_ok_and(|end| end < extent.end)
             };
             let due = Vec::from_iter(extents.iter().filter(is_due).map(|extent| extent.partition));
-            producers::copy(store, source, pull.terms.version, &due).await?;
+            producers::copy(&self.state, source, pull.terms.version, &due).await?;
             if let Some(id) = producers::uncovered(store, body).first() {
                 return Err(source.failed(format!("the producers of partition {id} are missing")));
             }

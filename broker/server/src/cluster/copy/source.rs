@@ -17,7 +17,7 @@ use ouzel_storage::{LogOffsets, StorageError, Store};
 
 use super::level_6;
 use crate::cluster::member::Member;
-use crate::peers::link::PeerResponse;
+use crate::peers::calls::PeerResponse;
 use crate::replication::local::LocalReplica;
 use crate::requests::error_map;
 use crate::shard::large_reads::ReadLoan;
@@ -166,12 +166,12 @@ async fn read(
     let bytes = proven.batches;
     out.reserve(bytes.len() + bytes.len() / 8);
     // The asker may have batches whose markers are deleted. It must not serve them.
-    if call == Call::Records && next < log_start && (log_start == end || proven.end > log_start) {
+    if call == Call::GetRecords && next < log_start && (log_start == end || proven.end > log_start) {
         write_deletion(id, log_start, LeaderEpoch(0), out);
     }
     let stand_ins = LazyCell::new(|| level_6::stand_ins(store, id));
     let write_gap = |from: Offset, end: Offset, out: &mut Vec<u8>| {
-        if from < end && call == Call::Copy {
+        if from < end && call == Call::GetLegacyRecords {
             let at = |offset| stand_ins.partition_point(|(header, _)| header.base_offset < offset);
             stand_ins[at(from)..at(end)].iter().for_each(|(header, batch)| write_batch(id, header, batch, out));
         }

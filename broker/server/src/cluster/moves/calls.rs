@@ -5,7 +5,6 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
@@ -13,7 +12,6 @@ use ouzel_broker_core::outlook::Copies;
 use ouzel_broker_core::rescue::SurvivingCopy;
 use ouzel_broker_core::{Cause, Partition};
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::peer::{
     ArriveRequest, Call, DiskUse, Extent, MoveProgress, MoveRequest, NodeReport, ReportRequest, SealedEnd, SizedExtent,
     write_fence,
@@ -25,51 +23,46 @@ use ouzel_storage::Store;
 use crate::cluster::copy::pull::raise_log_starts;
 use crate::cluster::copy::source::await_metadata;
 use crate::health;
-use crate::peers::link::PeerResponse;
+use crate::peers::calls::{
+    GetDiskUse, GetExtents, GetFinalOffsets, GetMoveEstimate, GetMoveProgress, GetReport, GetSurvivingOffsets,
+    MOVE_REPORT_WAIT, PeerCall, PeerResponse, SEAL_TIME_MAX, SurvivingOffsets, field, malformed, timed_out,
+};
 use crate::shard::remains;
 use crate::shard::state::ShardState;
 
-/// Longest time for which partitions stay sealed.
-pub(super) const SEAL_TIME_MAX: Duration = Duration::from_secs(2);
-/// Longest wait for the report of a node.
-const REPORT_WAIT: Duration = Duration::from_millis(500);
 /// Partitions whose sizes a node reports.
 const LARGEST_COUNT_MAX: usize = 1_024;
-
-pub(super) type Outcome<T> = Result<T, (ErrorCode, String)>;
-/// The copies of a node, as two lists in the same order. A binary of level 6 reads only the first one.
-pub(super) type Remains = (Vec<Extent>, Vec<SurvivingCopy>);
 
 /// Handles a call about moves.
 pub(crate) async fn handle(state: &ShardState, call: Call, body: &[u8]) -> PeerResponse {
     match call {
-        Call::Extents => {
-            let MoveRequest { version, partitions } = decoded(body)?;
+        Call::GetExtents => {
+            let MoveRequest { version, partitions } = field(body).map_err(malformed)?;
             await_metadata(state, version).await?;
             let sized =
                 |id| Some(SizedExtent { extent: extent(&state.store, id)?, bytes: state.store.stored_bytes(id).ok()? });
-            Ok(encoded(&Vec::from_iter(partitions.into_iter().filter_map(sized))).into())
+            Ok(GetExtents::encode_response(&Vec::from_iter(partitions.into_iter().filter_map(sized))))
         }
-        Call::End => {
-            let MoveRequest { version, partitions } = decoded(body)?;
+        Call::GetFinalOffsets => {
+            let MoveRequest { version, partitions } = field(body).map_err(malformed)?;
             let first = partitions.first().copied();
             let ends = at_holder(state, version, first, async move |there| end(&there, version, &partitions).await);
-            Ok(encoded(&ends.await?).into())
+            Ok(GetFinalOffsets::encode_response(&ends.await?))
         }
-        Call::Arrive => {
-            let ArriveRequest { seal, partitions } = decoded(body)?;
+        Call::AwaitRecords => {
+            let ArriveRequest { seal, partitions } = field(body).map_err(malformed)?;
             let first = partitions.first().map(|extent| extent.partition);
             at_holder(state, seal, first, async move |there| arrive(&there, seal, &partitions).await).await?;
             Ok(Bytes::new())
         }
-        Call::Remains => {
-            let MoveRequest { version, partitions } = decoded(body)?;
+        Call::GetSurvivingOffsets => {
+            let MoveRequest { version, partitions } = field(body).map_err(malformed)?;
             await_metadata(state, version).await?;
-            Ok(encoded(&own_remains(state, &partitions).await?).into())
+            Ok(GetSurvivingOffsets::encode_response(&own_remains(state, &partitions).await?))
         }
-        Call::Outlook => Ok(encoded(&*state.outlook.borrow()).into()),
-        Call::Sizes => Ok(encoded(&own_sizes(state).await?).into()),
-        _ => Ok(encoded(&own_progress(state).await).into()),
+        Call::GetMoveEstimate => Ok(GetMoveEstimate::encode_response(&state.outlook.borrow())),
+        Call::GetDiskUse => Ok(GetDiskUse::encode_response(&own_sizes(state).await?)),
+        _ => Ok(GetMoveProgress::encode_response(&own_progress(state).await)),
     }
 }
 
@@ -80,7 +73,7 @@ pub(crate) async fn progress(state: &ShardState) -> Copies {
     nodes.sort_unstable();
     nodes.dedup();
     let of_node = async |node| {
-        let all: Vec<MoveProgress> = ask(state, node, Call::Progress, Vec::new()).await.ok()?;
+        let all = ask(state, node, &GetMoveProgress).await.ok()?;
         Some(all.into_iter().map(move |progress| ((progress.partition, node), progress)))
     };
     join_all(nodes.into_iter().map(of_node)).await.into_iter().flatten().flatten().collect()
@@ -89,7 +82,7 @@ pub(crate) async fn progress(state: &ShardState) -> Copies {
 /// Returns the stored bytes of the members that respond in time. Runs on shard 0.
 pub(crate) async fn disk_uses(state: &ShardState) -> BTreeMap<NodeId, DiskUse> {
     let image = state.topics.image();
-    let of_node = async |node| Some((node, ask(state, node, Call::Sizes, Vec::new()).await.ok()?));
+    let of_node = async |node| Some((node, ask(state, node, &GetDiskUse).await.ok()?));
     join_all(image.staying().map(of_node)).await.into_iter().flatten().collect()
 }
 
@@ -101,35 +94,26 @@ pub(super) async fn reports(state: &ShardState) -> BTreeMap<NodeId, NodeReport> 
         if node == state.node {
             return Some((node, health::node::report(state, request).await.0));
         }
-        Some((node, ask(state, node, Call::Report, encoded(&request)).await.ok()?))
+        Some((node, ask(state, node, &GetReport(request)).await.ok()?))
     };
     join_all(image.staying().map(of_node)).await.into_iter().flatten().collect()
 }
 
 /// Calls a node for a report, and waits a short while for it. Runs on shard 0. Cancel-safe.
-pub(super) async fn ask<T: Field>(state: &ShardState, node: NodeId, kind: Call, body: Vec<u8>) -> Outcome<T> {
-    let response = timeout_at(&state.shard, state.shard.now() + REPORT_WAIT, call(state, node, kind, body)).await;
-    decoded(&response.map_err(|_| (ErrorCode::RequestTimedOut, "no response".to_owned()))??)
+pub(super) async fn ask<C: PeerCall>(state: &ShardState, node: NodeId, request: &C) -> PeerResponse<C::Response> {
+    let deadline = state.shard.now() + C::TIME_LIMIT.min(MOVE_REPORT_WAIT);
+    timeout_at(&state.shard, deadline, call(state, node, request)).await.map_err(|_| timed_out())?
 }
 
-/// Calls shard 0 of a node, which may be this one. Runs on shard 0. Cancel-safe.
-pub(super) async fn call(state: &ShardState, node: NodeId, call: Call, body: Vec<u8>) -> PeerResponse {
-    if node == state.node {
-        return Box::pin(handle(state, call, &body)).await;
-    }
-    let link = state.replica(SetId::METADATA).and_then(|metadata| metadata.links.borrow().get(&node).cloned());
-    link.unwrap_or_default().call(call, body).await
-}
-
-pub(super) fn encoded(body: &impl Field) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    body.write(&mut bytes);
-    bytes
-}
-
-pub(super) fn decoded<T: Field>(bytes: &[u8]) -> Outcome<T> {
-    let malformed = |error: DecodeError| (ErrorCode::InvalidRequest, error.to_string());
-    Reader::new("call about moves", bytes).read("body").map_err(malformed)
+/// Calls shard 0 of a node, which may be this one. The caller applies the time limit. Runs on shard 0. Cancel-safe.
+pub(super) async fn call<C: PeerCall>(state: &ShardState, node: NodeId, call: &C) -> PeerResponse<C::Response> {
+    let body = if node == state.node {
+        Box::pin(handle(state, C::KIND, &call.encode())).await?
+    } else {
+        let link = state.replica(SetId::METADATA).and_then(|metadata| metadata.links.borrow().get(&node).cloned());
+        link.unwrap_or_default().call_encoded(C::KIND, call.encode()).await?
+    };
+    C::decode_response(&body).map_err(malformed)
 }
 
 async fn own_progress(state: &ShardState) -> Vec<MoveProgress> {
@@ -142,7 +126,7 @@ async fn own_progress(state: &ShardState) -> Vec<MoveProgress> {
     of_all_shards(state, of_shard).await.unwrap_or_default()
 }
 
-async fn own_sizes(state: &ShardState) -> Outcome<DiskUse> {
+async fn own_sizes(state: &ShardState) -> PeerResponse<DiskUse> {
     let of_shard = |there: &ShardState| {
         let image = there.topics.image();
         let ids = image.partitions().map(|(.., partition)| partition.partition_id);
@@ -155,7 +139,7 @@ async fn own_sizes(state: &ShardState) -> Outcome<DiskUse> {
     Ok(DiskUse { stored_bytes, largest })
 }
 
-async fn own_remains(state: &ShardState, ids: &[PartitionId]) -> Outcome<Remains> {
+async fn own_remains(state: &ShardState, ids: &[PartitionId]) -> PeerResponse<SurvivingOffsets> {
     let ids: Arc<[_]> = ids.into();
     let of_shard = move |there: &ShardState| {
         let store = &there.store;
@@ -180,7 +164,7 @@ async fn own_remains(state: &ShardState, ids: &[PartitionId]) -> Outcome<Remains
 async fn of_all_shards<T: Send + 'static>(
     state: &ShardState,
     list: impl Fn(&ShardState) -> Vec<T> + Clone + Send + 'static,
-) -> Outcome<Vec<T>> {
+) -> PeerResponse<Vec<T>> {
     let calls = state.links.iter().map(|link| {
         let list = list.clone();
         link.requests.call(MetadataVersion(0), async move |there: Rc<ShardState>| list(&there))
@@ -189,12 +173,12 @@ async fn of_all_shards<T: Send + 'static>(
 }
 
 /// Runs `work` on the shard that holds a partition, once that shard knows the seal.
-async fn at_holder<T: Send + 'static, F: Future<Output = Outcome<T>> + 'static>(
+async fn at_holder<T: Send + 'static, F: Future<Output = PeerResponse<T>> + 'static>(
     state: &ShardState,
     seal: MetadataVersion,
     id: Option<PartitionId>,
     work: impl FnOnce(Rc<ShardState>) -> F + Send + 'static,
-) -> Outcome<T> {
+) -> PeerResponse<T> {
     await_metadata(state, seal).await?;
     let image = state.topics.image();
     let shards = state.links.len() as u16;
@@ -208,7 +192,7 @@ async fn at_holder<T: Send + 'static, F: Future<Output = Outcome<T>> + 'static>(
 }
 
 /// Returns the final ends of sealed partitions of one home that this shard leads (rule V2).
-async fn end(state: &ShardState, seal: MetadataVersion, ids: &[PartitionId]) -> Outcome<Vec<SealedEnd>> {
+async fn end(state: &ShardState, seal: MetadataVersion, ids: &[PartitionId]) -> PeerResponse<Vec<SealedEnd>> {
     let not_leader = || (ErrorCode::NotLeader, format!("node {} does not lead the partitions", state.node));
     let first = sealed(state, seal, ids.iter().copied())?[0];
     let terms = if let Some(set) = first.set {
@@ -241,7 +225,7 @@ async fn end(state: &ShardState, seal: MetadataVersion, ids: &[PartitionId]) -> 
 }
 
 /// Waits until this shard has sealed partitions on its disk, up to their ends (rule V3).
-async fn arrive(state: &ShardState, seal: MetadataVersion, extents: &[Extent]) -> Outcome<()> {
+async fn arrive(state: &ShardState, seal: MetadataVersion, extents: &[Extent]) -> PeerResponse<()> {
     let store = &state.store;
     let ids = || extents.iter().map(|extent| extent.partition);
     let partitions = sealed(state, seal, ids())?;
@@ -284,7 +268,7 @@ fn sealed(
     state: &ShardState,
     seal: MetadataVersion,
     ids: impl Iterator<Item = PartitionId>,
-) -> Outcome<Vec<Partition>> {
+) -> PeerResponse<Vec<Partition>> {
     let image = state.topics.image();
     let partition = |id| image.locate(id).filter(|_| image.seal(id) == Some(seal)).map(|(.., partition)| *partition);
     ids.map(partition).collect::<Option<_>>().ok_or_else(unsealed)

@@ -15,14 +15,14 @@ use futures_util::stream::FuturesUnordered;
 use ouzel_broker_core::planner::space;
 use ouzel_broker_core::{ClusterKey, MetadataImage, Partition};
 use ouzel_protocol::native::DiskSpace;
-use ouzel_protocol::peer::{Call, MoveProgress, MoveRequest, SizedExtent};
+use ouzel_protocol::peer::{MoveProgress, MoveRequest, SizedExtent};
 use ouzel_protocol::{NodeId, PartitionId};
 use ouzel_runtime::timeout_at;
 
-use super::calls::{decoded, encoded};
 use crate::cluster::connect::kept_link;
 use crate::cluster::copy::pull::{Puller, Terms};
 use crate::cluster::member::Member;
+use crate::peers::calls::GetExtents;
 use crate::replication::machine::Source;
 use crate::shard::state::ShardState;
 
@@ -132,9 +132,8 @@ async fn round(
     let begun = state.shard.now();
     let sources = sources(member, image, arriving(state, image, ids[0]).expect("the batch is up to date"));
     let source = sources.first().ok_or("no node with a copy can be reached")?;
-    let request = encoded(&MoveRequest { version: image.version(), partitions: ids.to_vec() });
-    let response = source.link.call(Call::Extents, request).await;
-    let mut sized: Vec<SizedExtent> = response.and_then(|body| decoded(&body)).map_err(|(_, text)| text)?;
+    let request = GetExtents(MoveRequest { version: image.version(), partitions: ids.to_vec() });
+    let mut sized = source.link.call(&state.shard, &request).await.map_err(|(_, text)| text)?;
     sized.retain(|one| ids.binary_search(&one.extent.partition).is_ok());
     let is_short = |one: &SizedExtent| store.end_offset(one.extent.partition).is_ok_and(|end| end < one.extent.end);
     let lacking = |one: &SizedExtent| one.bytes.saturating_sub(store.stored_bytes(one.extent.partition).unwrap_or(0));

@@ -14,12 +14,13 @@ use ouzel_broker_core::outlook::{Copies, Pace};
 use ouzel_broker_core::planner::{self, Balancer, DRIFT, space};
 use ouzel_broker_core::{ClusterKey, Command, MetadataImage};
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::{ArriveRequest, Call, MoveOutlook, MoveRequest, SealedEnd};
+use ouzel_protocol::peer::{ArriveRequest, MoveOutlook, MoveRequest, SealedEnd};
 use ouzel_protocol::{LeaderEpoch, MetadataVersion, NodeId, PartitionId, ReplicaId, SetId};
 use ouzel_runtime::{Instant, timeout_at};
 
-use super::calls::{self, SEAL_TIME_MAX, decoded, encoded};
+use super::calls;
 use crate::cluster::member::Member;
+use crate::peers::calls::{AwaitRecords, GetFinalOffsets, SEAL_TIME_MAX};
 use crate::requests::paced::offload_if;
 use crate::shard::leaders::Leaders;
 use crate::shard::metadata_changes::propose;
@@ -317,19 +318,22 @@ async fn arrive(
     ids: &[PartitionId],
 ) -> Result<Vec<(PartitionId, LeaderEpoch)>, String> {
     let image = &known.image;
-    let call = async |node, call, body| {
-        calls::call(state, node, call, body).await.map_err(|(_, text)| format!("node {node}: {text}"))
-    };
+    let failed = |node: NodeId, (_, text): (_, String)| format!("node {node}: {text}");
     let leader = image.locate(ids[0]).and_then(|(.., partition)| known.situation().leader(partition));
-    let request = encoded(&MoveRequest { version: seal, partitions: ids.to_vec() });
-    let response = call(leader.ok_or("their home has no leader")?, Call::End, request).await?;
-    let ends: Vec<SealedEnd> = decoded(&response).map_err(|(_, text)| text)?;
+    let leader = leader.ok_or("their home has no leader")?;
+    let request = GetFinalOffsets(MoveRequest { version: seal, partitions: ids.to_vec() });
+    let ends = calls::call(state, leader, &request).await.map_err(|error| failed(leader, error))?;
+
     let mut wanted = BTreeMap::<NodeId, Vec<_>>::new();
     for SealedEnd { extent, .. } in &ends {
         let moving = image.begun_move(extent.partition).ok_or("the leader has named another partition")?;
         moving.nodes.iter().for_each(|node| wanted.entry(*node).or_default().push(*extent));
     }
-    let ask = |(node, partitions)| call(node, Call::Arrive, encoded(&ArriveRequest { seal, partitions }));
+
+    let ask = async |(node, partitions)| {
+        let request = AwaitRecords(ArriveRequest { seal, partitions });
+        calls::call(state, node, &request).await.map_err(|error| failed(node, error))
+    };
     let needed = if Mutation::MajorityArrives.is_active() { wanted.len() / 2 + 1 } else { wanted.len() };
     FuturesUnordered::from_iter(wanted.into_iter().map(ask)).take(needed).try_for_each(async |_| Ok(())).await?;
     Ok(ends.iter().map(|end| (end.extent.partition, end.epoch)).collect())

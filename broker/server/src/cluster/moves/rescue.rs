@@ -7,10 +7,11 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ouzel_broker_core::rescue::{Rescue, RescueScope};
 use ouzel_broker_core::{Home, MetadataImage};
-use ouzel_protocol::peer::{Call, MoveRequest};
+use ouzel_protocol::peer::MoveRequest;
 use ouzel_protocol::{ErrorCode, NodeId, SetId};
 
-use super::calls::{Outcome, Remains, ask, encoded};
+use super::calls::ask;
+use crate::peers::calls::{GetSurvivingOffsets, PeerResponse};
 use crate::requests::change_log::Requester;
 use crate::shard::metadata_changes::change_all;
 use crate::shard::state::ShardState;
@@ -23,7 +24,7 @@ pub(crate) async fn run(
     state: &ShardState,
     lost: &BTreeSet<NodeId>,
     accepted: Option<(Requester, String)>,
-) -> Outcome<(Rescue, RescueScope)> {
+) -> PeerResponse<(Rescue, RescueScope)> {
     let earlier = leaderless(state)?;
     if !earlier.is_empty() {
         state.shard.sleep(LEADERLESS_TIME).await;
@@ -48,7 +49,7 @@ pub(crate) async fn run(
 }
 
 /// Checks that the lost nodes are members that are down.
-fn check_lost(state: &ShardState, lost: &BTreeSet<NodeId>) -> Outcome<()> {
+fn check_lost(state: &ShardState, lost: &BTreeSet<NodeId>) -> PeerResponse<()> {
     let Some(node) = lost.difference(&state.topics.nodes_down()).next().copied() else { return Ok(()) };
     Err(if state.topics.leaders().is_live(node) {
         (ErrorCode::PolicyViolation, format!("node {node} runs: name only the nodes that are lost for good"))
@@ -58,7 +59,7 @@ fn check_lost(state: &ShardState, lost: &BTreeSet<NodeId>) -> Outcome<()> {
 }
 
 /// Returns the homes without a leader, also the empty sets.
-fn leaderless(state: &ShardState) -> Outcome<BTreeSet<Home>> {
+fn leaderless(state: &ShardState) -> PeerResponse<BTreeSet<Home>> {
     let image = state.topics.image();
     let leaders = state.topics.leaders();
     if image.members().is_empty() {
@@ -73,13 +74,13 @@ fn leaderless(state: &ShardState) -> Outcome<BTreeSet<Home>> {
     Ok(homes.filter(|home| !leaders.has_leader(*home)).collect())
 }
 
-async fn plan(state: &ShardState, image: &MetadataImage, homes: &BTreeSet<Home>) -> Outcome<Rescue> {
+async fn plan(state: &ShardState, image: &MetadataImage, homes: &BTreeSet<Home>) -> PeerResponse<Rescue> {
     let stranded = image.partitions().filter(|(.., one)| image.home(one).is_some_and(|home| homes.contains(&home)));
     let partitions = stranded.map(|(.., partition)| partition.partition_id).collect();
-    let request = encoded(&MoveRequest { version: image.version(), partitions });
+    let request = GetSurvivingOffsets(MoveRequest { version: image.version(), partitions });
     let is_live = |node: &NodeId| state.topics.leaders().is_live(*node) && image.node(*node).is_some();
     let live: Vec<NodeId> = image.members().keys().copied().filter(is_live).collect();
-    let responses = join_all(live.iter().map(|node| ask::<Remains>(state, *node, Call::Remains, request.clone())));
+    let responses = join_all(live.iter().map(|node| ask(state, *node, &request)));
     let mut surviving = BTreeMap::new();
     for (node, response) in live.iter().zip(responses.await) {
         // That node may have the longest copy.

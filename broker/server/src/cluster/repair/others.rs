@@ -10,12 +10,13 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use ouzel_broker_core::Departure;
 use ouzel_protocol::native::DecodeError;
-use ouzel_protocol::peer::{Call, Extent, RepairRequest, RepairResponse};
+use ouzel_protocol::peer::{Extent, RepairRequest, RepairResponse};
 use ouzel_protocol::{NodeId, Offset, PartitionId, SetId};
 use ouzel_runtime::timeout_at;
 use ouzel_storage::{ProvenRange, StorageError};
 
-use crate::peers::link::{Link, PeerResponse};
+use crate::peers::calls::{GetSoundBatches, PeerResponse};
+use crate::peers::link::Link;
 use crate::requests::error_map;
 use crate::shard::large_reads::ReadLoan;
 use crate::shard::state::ShardState;
@@ -108,7 +109,7 @@ pub(super) async fn ask_in_turn(
     let mut calls = FuturesUnordered::new();
     let mut lacking_ends = Vec::new();
     while state.shard.now() < deadline {
-        calls.extend(unasked.next().map(|link| call(link, request)));
+        calls.extend(unasked.next().map(|link| call(state, link, request)));
         let until = if unasked.len() > 0 { deadline.min(state.shard.now() + NEXT_AFTER) } else { deadline };
         match timeout_at(&state.shard, until, calls.next()).await {
             Ok(Some(Some(RepairResponse::Proven { batches, end }))) => return Ok(ProvenRange { batches, end }),
@@ -121,10 +122,8 @@ pub(super) async fn ask_in_turn(
 }
 
 /// Returns the response of one replica, if it says something about the first offset.
-async fn call(link: &Link, request: RepairRequest) -> Option<RepairResponse> {
-    let mut body = Vec::new();
-    request.encode(&mut body);
-    let response = RepairResponse::decode(&link.call(Call::Repair, body).await.ok()?).ok()?;
+async fn call(state: &ShardState, link: &Link, request: RepairRequest) -> Option<RepairResponse> {
+    let response = link.call(&state.shard, &GetSoundBatches(request)).await.ok()?;
     let (RepairResponse::Proven { end, .. } | RepairResponse::Lacking { end }) = response;
     (end > request.extent.from).then_some(response)
 }
