@@ -46,10 +46,10 @@ impl Registration {
         peer.map_or(("", &[]), |peer| (peer.host.as_deref().unwrap_or_default(), &peer.shard_ports))
     }
 
-    /// Returns the host and the port at which peers reach shard 0. The node must have a peer port, as each member has.
+    /// Returns the host and the port at which peers reach shard 0. The port is 0 if the node has named none.
     pub fn first_peer_address(&self) -> (&str, u16) {
         let (host, ports) = self.peer_address();
-        (host, ports[0])
+        (host, ports.first().copied().unwrap_or(0))
     }
 
     /// Returns the number of the node's shards.
