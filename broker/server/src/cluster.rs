@@ -12,7 +12,7 @@ pub(crate) mod join;
 mod log_starts;
 pub(crate) mod member;
 pub(crate) mod metadata_copy;
-mod metadata_set;
+pub(crate) mod metadata_set;
 pub(crate) mod moves;
 mod plain_links;
 mod proposing;

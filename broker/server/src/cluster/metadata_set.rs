@@ -27,6 +27,22 @@ pub(super) fn machine(state: &Rc<ShardState>, controller: Controller) -> Rc<dyn 
     Rc::new(Metadata { state: Rc::clone(state), controller: Cell::new(Some(controller)) })
 }
 
+/// Returns the metadata after an entry, or `None` if the entry was decided for an earlier version.
+pub(crate) fn apply_entry(image: &MetadataImage, body: &[u8]) -> Result<Option<Draft>, ApplyError> {
+    let base: MetadataVersion = Reader::new("entry of the metadata", body).read("version")?;
+    if base > image.version() {
+        return Err(ApplyError::MetadataBehind { expected: base, got: image.version() });
+    }
+    if base < image.version() {
+        return Ok(None);
+    }
+
+    let records = decode_entry(body.get(size_of::<u64>()..).unwrap_or_default())?;
+    let mut image = image.clone();
+    records.iter().try_for_each(|record| image.apply(record))?;
+    Ok(Some(Draft { image, records }))
+}
+
 impl Metadata {
     async fn change(
         &self,
@@ -44,16 +60,8 @@ impl Metadata {
 impl Machine for Metadata {
     fn apply<'a>(&'a self, _: u64, body: &'a Bytes) -> LocalBoxFuture<'a, Result<(), ApplyError>> {
         Box::pin(self.change(async |controller| {
-            let base: MetadataVersion = Reader::new("entry of the metadata", body).read("version")?;
-            let version = controller.image().version();
-            let mut image = controller.image().clone();
-            if base > version {
-                return Err(ApplyError::MetadataBehind { expected: base, got: version });
-            }
-            if base == version {
-                let records = decode_entry(body.get(size_of::<u64>()..).unwrap_or_default())?;
-                records.iter().try_for_each(|record| image.apply(record))?;
-                controller.carry_out(Draft { image, records }, &self.state.links).await?;
+            if let Some(draft) = apply_entry(controller.image(), body)? {
+                controller.carry_out(draft, &self.state.links).await?;
             }
             Ok(())
         }))

@@ -13,7 +13,7 @@ use futures_util::future::LocalBoxFuture;
 use ouzel_broker_core::{Cause, Phase};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{ListRequest, Manifest, Operation, SetStatus, Snapshot, operations};
-use ouzel_protocol::{LeaderEpoch, PartitionId, SetId};
+use ouzel_protocol::{PartitionId, SetId};
 use ouzel_storage::BatchOrigin;
 
 use crate::cluster::copy::changes::Changes;
@@ -22,6 +22,7 @@ use crate::cluster::copy::source::await_metadata;
 use crate::cluster::member::Member;
 use crate::peers::calls::GetManifest;
 use crate::replication::machine::{ApplyError, Machine, Source};
+use crate::shard::remains::is_late;
 use crate::shard::state::ShardState;
 
 struct Records {
@@ -102,9 +103,12 @@ impl Records {
                     id < state.topics.image().next_partition_id() || Mutation::DeletionByStaleMetadata.is_active()
                 })
                 .await;
-            if let Some(epoch) = operation.epoch() {
-                state.topics.until(|| self.is_late(id, epoch) || !self.awaits_handover(id)).await;
-                if self.is_late(id, epoch) && !Mutation::LateRowsApplied.is_active() {
+            if operation.epoch().is_some() {
+                state
+                    .topics
+                    .until(|| is_late(&state.topics.image(), id, &operation) || !self.awaits_handover(id))
+                    .await;
+                if is_late(&state.topics.image(), id, &operation) && !Mutation::LateRowsApplied.is_active() {
                     continue;
                 }
             }
@@ -133,10 +137,5 @@ impl Records {
             .is_some_and(|moving| moving.set == Some(self.set) && matches!(moving.cause, Cause::Cores { .. }))
             && image.locate(id).is_some_and(|(.., partition)| !self.state.topics.stores(partition))
             && !Mutation::AppliedBeforeHandover.is_active()
-    }
-
-    /// Returns whether an operation is from an earlier stay of its partition in this set (rule V5).
-    fn is_late(&self, id: PartitionId, epoch: LeaderEpoch) -> bool {
-        self.state.topics.image().locate(id).is_some_and(|(.., partition)| epoch < partition.leader_epoch)
     }
 }

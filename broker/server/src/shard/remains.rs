@@ -67,7 +67,13 @@ pub(crate) async fn remove_group_snapshots(
     if has_removed { fs.sync_dir(&groups_dir(store.data_dir())).await.or_else(if_there) } else { Ok(()) }
 }
 
-/// Returns the stored operations, without those from earlier stays of their partitions (rule V5).
+/// Returns whether an operation is from an earlier assignment of its partition to the set (rule V5).
+pub(crate) fn is_late(image: &MetadataImage, id: PartitionId, operation: &Operation<'_>) -> bool {
+    let Some((.., partition)) = image.locate(id) else { return false };
+    operation.epoch().is_some_and(|epoch| epoch < partition.leader_epoch)
+}
+
+/// Returns the stored operations for the present partitions of each set, without the late ones.
 fn stored_operations<'a>(
     sets: &'a StoredSets,
     image: &'a MetadataImage,
@@ -75,9 +81,8 @@ fn stored_operations<'a>(
     sets.iter().filter(|(set, _)| **set != SetId::METADATA).flat_map(move |(set, stored)| {
         let all = stored_bodies(stored).flat_map(|body| operations(body).map_while(Result::ok));
         all.filter(move |(id, operation)| {
-            image.locate(*id).is_some_and(|(.., partition)| {
-                partition.set == Some(*set) && operation.epoch().is_none_or(|epoch| epoch >= partition.leader_epoch)
-            })
+            image.locate(*id).is_some_and(|(.., partition)| partition.set == Some(*set))
+                && !is_late(image, *id, operation)
         })
     })
 }

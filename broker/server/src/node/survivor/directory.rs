@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 
 use ouzel_broker_core::recovery::Inventory;
 use ouzel_broker_core::rescue::SurvivingCopy;
-use ouzel_broker_core::{MetadataImage, Registration, decode_entry};
-use ouzel_protocol::native::Reader;
-use ouzel_protocol::{ClusterId, MetadataVersion, PartitionId, SetId};
+use ouzel_broker_core::{MetadataImage, Registration};
+use ouzel_protocol::{ClusterId, PartitionId, SetId};
 use ouzel_runtime::Shard;
 use ouzel_storage::format::node_state::{Fingerprint, NodeState};
 use ouzel_storage::{NodeStateFile, RecoveredShard, RecoveryProgress, Store, StoredSet};
 
+use crate::cluster::metadata_set::apply_entry;
 use crate::config::setup::ShardSetup;
 use crate::node::identity::{IN_RECOVERY, Origin};
 use crate::node::recovery::{self, NodeRecovery, OldFiles};
@@ -141,14 +141,13 @@ impl PendingStart {
 
 /// Returns the metadata after all stored entries that follow from it.
 fn with_stored_changes(image: &MetadataImage, stored: Option<&StoredSet>) -> MetadataImage {
-    let changed = |image: &MetadataImage, body: &[u8]| {
-        let base: MetadataVersion = Reader::new("entry of the metadata", body).read("version").ok()?;
-        let records = decode_entry(&body[size_of::<u64>()..]).ok().filter(|_| base == image.version())?;
-        let mut next = image.clone();
-        records.iter().try_for_each(|record| next.apply(record)).ok().map(|()| next)
-    };
-    let bodies = stored.into_iter().flat_map(stored_bodies);
-    bodies.fold(image.clone(), |image, body| changed(&image, body).unwrap_or(image))
+    let mut image = image.clone();
+    for body in stored.into_iter().flat_map(stored_bodies) {
+        if let Ok(Some(draft)) = apply_entry(&image, body) {
+            image = draft.image;
+        }
+    }
+    image
 }
 
 /// Returns the copies that the `committed` metadata gives to the node, and those that the stored changes create.
