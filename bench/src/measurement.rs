@@ -5,7 +5,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use ouzel_admin_api::client::{Http, HttpError, NodeStatus};
+use ouzel_admin_api::NodeStatus;
+use ouzel_admin_api::client::{Http, HttpError};
 use ouzel_protocol::counters;
 use serde::Serialize;
 
@@ -179,7 +180,7 @@ fn work_between(before: &NodeStatus, after: &NodeStatus) -> StorageWork {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ouzel_admin_api::client::ShardStatus;
+    use ouzel_admin_api::ShardStatus;
 
     #[tokio::test]
     async fn a_load_that_ends_before_the_admin_port_responds_has_its_cpu_time() {

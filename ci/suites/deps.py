@@ -24,7 +24,7 @@ ALLOWED = {
     "ouzel-broker": "ouzel-protocol ouzel-security ouzel-runtime ouzel-storage ouzel-broker-core ouzel-groups "
                     "ouzel-transactions",
     "ouzel-admin": "ouzel-protocol ouzel-security ouzel-runtime ouzel-broker-core ouzel-groups ouzel-broker "
-                   "ouzel-client",
+                   "ouzel-client ouzel-admin-api",
     "ouzel-client": "ouzel-protocol",
     "ouzel-admin-api": "ouzel-client ouzel-protocol",
     "ouzel-toolkit": "ouzel-client ouzel-protocol",

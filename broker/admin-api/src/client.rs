@@ -1,7 +1,6 @@
 //! Reads the admin port of a broker: requests over one connection that is kept open, and the status of the node.
 //! This module limits the time and the size of a response. `ouzel top` and `ouzel cluster status` use it too. On tokio.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -14,8 +13,11 @@ use hyper::{Method, Request, Response, StatusCode, body::Incoming};
 use hyper_util::rt::TokioIo;
 use ouzel_client::wire::Stream;
 use ouzel_client::{ClientSecurity, Login, Secret};
-use serde::Deserialize;
+use serde::Serialize;
 use tokio::net::TcpStream;
+
+use crate::cluster::{ClusterStatus, NodeStatus};
+use crate::error::ErrorBody;
 
 /// Timeout of one request, in milliseconds. The broker itself gives up after ten seconds, but a person does so sooner.
 const RESPONSE_MS_MAX: u64 = 5_000;
@@ -24,7 +26,6 @@ const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
 /// Reason why a request to the admin port at `address` failed.
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages name the fields")]
 pub enum HttpError {
     /// Nobody listens at the address, or the name has no address.
     #[error("cannot reach the admin port of a broker at {address}")]
@@ -48,56 +49,6 @@ pub enum HttpError {
 
 /// The path of the status of the cluster.
 pub const CLUSTER_PATH: &str = "/api/v1/cluster";
-
-/// The status of the cluster, as far as this version reads it.
-#[derive(Clone, Debug, Deserialize)]
-pub struct ClusterStatus {
-    /// Id of the cluster.
-    pub cluster_id: Option<String>,
-    /// The nodes. The first is the one that responds; only that one has counters and shards.
-    pub nodes: Vec<NodeStatus>,
-}
-
-/// The status of one node. [`counters`](ouzel_protocol::counters) has the names of the counters.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct NodeStatus {
-    /// Id of the node.
-    pub node: u32,
-    /// Milliseconds since the node became ready.
-    pub uptime_ms: u64,
-    /// Counters of the process.
-    pub counters: BTreeMap<String, u64>,
-    /// The shards by index.
-    pub shards: Vec<ShardStatus>,
-}
-
-/// The status of one shard.
-#[derive(Clone, Debug, Default, Deserialize)]
-pub struct ShardStatus {
-    /// Index of the shard.
-    pub shard: u16,
-    /// State in one word, such as `online`.
-    pub state: String,
-    /// Reason why the shard is not online. Empty if it is online.
-    pub reason: String,
-    /// Counters of the shard. There are none if the shard does not respond.
-    pub counters: BTreeMap<String, u64>,
-}
-
-impl NodeStatus {
-    /// Returns the sum of a counter over all shards; 0 if no shard has it.
-    pub fn shard_total(&self, name: &str) -> u64 {
-        self.shards.iter().filter_map(|shard| shard.counters.get(name)).fold(0, |sum, value| sum.saturating_add(*value))
-    }
-}
-
-/// Body of the admin server's response if the status is not 200.
-#[derive(Deserialize)]
-struct Refusal {
-    what: String,
-    why: String,
-}
 
 /// A client of one admin port.
 #[derive(Debug)]
@@ -139,9 +90,10 @@ impl Http {
     }
 
     /// Posts JSON to `path`, and returns the response body.
-    pub async fn post(&mut self, path: &str, json: String) -> Result<Bytes, HttpError> {
+    pub async fn post(&mut self, path: &str, request: &impl Serialize) -> Result<Bytes, HttpError> {
         // A request on a kept connection may be sent twice.
         self.connection = None;
+        let json = serde_json::to_vec(request).expect("all keys are strings");
         self.send(path, Some(json.into())).await
     }
 
@@ -191,7 +143,7 @@ impl Http {
         let status = serde_json::from_slice::<ClusterStatus>(&body);
         let broken = |source| HttpError::Broken { address: self.address.clone(), source };
         let nodes = status.map_err(|error| broken(error.into()))?.nodes;
-        nodes.into_iter().next().ok_or_else(|| broken("the response lists no node".into()))
+        nodes.into_iter().next().and_then(|node| node.status).ok_or_else(|| broken("the response lists no node".into()))
     }
 
     async fn respond(
@@ -247,7 +199,7 @@ impl Http {
     }
 
     fn refusal(&self, path: &str, status: StatusCode, body: &[u8]) -> HttpError {
-        let said = serde_json::from_slice(body).map(|Refusal { what, why }| format!("{what}: {why}"));
+        let said = serde_json::from_slice(body).map(|ErrorBody { what, why, .. }| format!("{what}: {why}"));
         let reason = match (status, self.login(), said) {
             (StatusCode::UNAUTHORIZED, Some(_), _) => {
                 "the login has failed; check --token-file, or --user and its password".to_owned()

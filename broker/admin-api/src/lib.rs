@@ -1,4 +1,33 @@
-//! ouzel-admin-api: the client of the admin API. This crate knows nothing of the inside of a broker.
+//! ouzel-admin-api: the types and the client of the admin API. This crate knows nothing of the inside of a broker.
+//!
+//! The comments of the types appear in the OpenAPI document. A field of a response has a default only if a node may
+//! omit it. `left_out` counts the rows that a list omits.
 #![forbid(unsafe_code)]
+#![expect(missing_docs, reason = "the names of most fields suffice")]
 
+mod access;
 pub mod client;
+mod cluster;
+mod error;
+mod groups;
+mod moves;
+mod node;
+mod records;
+mod security;
+mod topics;
+mod transactions;
+mod usage;
+mod verifications;
+
+pub use access::*;
+pub use cluster::*;
+pub use error::*;
+pub use groups::*;
+pub use moves::*;
+pub use node::*;
+pub use records::*;
+pub use security::*;
+pub use topics::*;
+pub use transactions::*;
+pub use usage::*;
+pub use verifications::*;

@@ -1,100 +1,31 @@
-//! Changes over HTTP: of topics, of their records and of groups. Owns their JSON. Commands about topics are proposed on
+//! Changes over HTTP: of topics, of their records and of groups. Commands about topics are proposed on
 //! shard 0. Records and groups go through a client (`remote.rs`), so the checks for all clients apply.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::StatusCode;
+use ouzel_admin_api::{self as api, ResetTarget};
 use ouzel_broker_core::Command;
 use ouzel_broker_core::access::Resource;
 use ouzel_client::{Client, ClientError, OffsetReset, ProducerConfig, Record, ResetTo, TopicPartition};
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::{Offset, PartitionIndex, ShardIndex, TopicId};
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
 
 use super::Admin;
 use super::gate::HttpClient;
 use super::remote::{CLIENT_TIMEOUT, Failure, RemoteClient};
-use super::responses::{HandlerResult, PathParams, Refusal, json_of, with_status};
+use super::responses::{Created, HandlerResult, Json, JsonBody, PathParams, Refusal};
 use super::topics;
 use crate::limits;
 
-/// A topic to create. Absent fields have their defaults.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NewTopic {
-    topic: String,
-    #[serde(default)]
-    partitions: u32,
-    #[serde(default)]
-    configs: BTreeMap<String, String>,
-}
-
-/// A change of a topic: its new number of partitions, and settings. Null returns a setting to its default.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct TopicChange {
-    partitions: Option<u32>,
-    #[serde(default)]
-    configs: BTreeMap<String, Option<String>>,
-}
-
-/// A record to produce.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NewRecord {
-    /// The partition; `None` lets the key select it.
-    partition: Option<u32>,
-    /// The key, if any.
-    key: Option<String>,
-    /// The value. The field is required, so that only an explicit null makes a tombstone.
-    #[serde(deserialize_with = "Option::deserialize")]
-    value: Option<String>,
-    /// Names and values, in order.
-    #[serde(default)]
-    headers: Vec<(String, String)>,
-}
-
-/// A request to move the offsets of a group.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Reset {
-    /// The topic; `None` for all topics in which the group has offsets.
-    topic: Option<String>,
-    /// One partition of `topic`; `None` for all of them.
-    partition: Option<u32>,
-    /// The target, which is limited to the offsets that each partition has.
-    to: ResetTarget,
-    /// Whether the offsets stay as they are.
-    dry_run: bool,
-}
-
-/// The target of a reset. A timestamp is in milliseconds since 1970, and a shift counts from the committed offset.
-#[derive(Clone, Copy, Debug, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum ResetTarget {
-    Earliest,
-    Latest,
-    Offset(u64),
-    Timestamp(u64),
-    Shift(i64),
-}
-
-/// The committed offset of one partition before and after a reset.
-#[derive(Debug, Serialize)]
-struct MovedOffset {
-    topic: String,
-    partition: u32,
-    from: Option<u64>,
-    to: u64,
-}
-
-pub(super) async fn create(State(admin): State<Arc<Admin>>, client: HttpClient, body: Bytes) -> HandlerResult {
-    let NewTopic { topic, partitions, configs } = parse(&body, "create a topic")?;
+pub(super) async fn create(
+    State(admin): State<Arc<Admin>>,
+    client: HttpClient,
+    body: JsonBody<api::NewTopic>,
+) -> Result<Created<api::TopicCreated>, Refusal> {
+    let api::NewTopic { topic, partitions, configs } = body.parse("create a topic")?;
     client.authorizer.check_cluster_or_topic(Operation::Create, &topic)?;
     let topic_id = TopicId(rand::random::<u128>().max(1));
     let command = Command::CreateTopic {
@@ -105,33 +36,27 @@ pub(super) async fn create(State(admin): State<Arc<Admin>>, client: HttpClient, 
         configs: configs.into_iter().collect(),
     };
     let shortfall = propose(&admin, &client, command, &topic, "created").await?;
-    let created = json!({
-        "topic": topic,
-        "topic_id": topic_id.to_string(),
-        "created": true,
-        "shortfall": shortfall,
-        "warnings": warnings(&admin, &client, &topic).await,
-    });
-    Ok(with_status(StatusCode::CREATED, &created))
+    let warnings = warnings(&admin, &client, &topic).await;
+    Ok(Created(api::TopicCreated { topic, topic_id: topic_id.to_string(), created: true, shortfall, warnings }))
 }
 
 pub(super) async fn delete(
     State(admin): State<Arc<Admin>>,
     client: HttpClient,
     PathParams(topic): PathParams<String>,
-) -> HandlerResult {
+) -> HandlerResult<api::TopicDeleted> {
     let command = Command::DeleteTopic { name: topic.clone() };
     let shortfall = propose(&admin, &client, command, &topic, "deleted").await?;
-    Ok(json_of(&json!({ "topic": topic, "deleted": true, "shortfall": shortfall })))
+    Ok(Json(api::TopicDeleted { topic, deleted: true, shortfall }))
 }
 
 pub(super) async fn alter(
     State(admin): State<Arc<Admin>>,
     client: HttpClient,
     PathParams(topic): PathParams<String>,
-    body: Bytes,
-) -> HandlerResult {
-    let TopicChange { partitions, configs } = parse(&body, "change a topic")?;
+    body: JsonBody<api::TopicChange>,
+) -> HandlerResult<api::TopicChanged> {
+    let api::TopicChange { partitions, configs } = body.parse("change a topic")?;
     if partitions.is_some() {
         client.authorizer.check(Operation::Alter, Resource::topic(&topic))?;
     }
@@ -141,32 +66,32 @@ pub(super) async fn alter(
     let command = Command::AlterTopic { name: topic.clone(), partitions, configs: configs.into_iter().collect() };
     let shortfall = propose(&admin, &client, command, &topic, "changed").await?;
     let warnings = warnings(&admin, &client, &topic).await;
-    Ok(json_of(&json!({ "topic": topic, "changed": true, "shortfall": shortfall, "warnings": warnings })))
+    Ok(Json(api::TopicChanged { topic, changed: true, shortfall, warnings }))
 }
 
 pub(super) async fn produce(
     State(admin): State<Arc<Admin>>,
     client: HttpClient,
     PathParams(topic): PathParams<String>,
-    body: Bytes,
-) -> HandlerResult {
-    let record: NewRecord = parse(&body, "produce a record")?;
+    body: JsonBody<api::NewRecord>,
+) -> Result<Created<api::RecordProduced>, Refusal> {
+    let record = body.parse("produce a record")?;
     let remote = RemoteClient::new(&admin, limits::ADMIN_TASK_MS_MAX);
     let mut write = AuditedWrite { client: &client, topic: &topic, is_done: false };
     let produced = remote.ask(|client| send_record(client, &topic, &record)).await;
     write.is_done = produced.is_ok();
     drop(write);
     let (partition, offset) = produced.map_err(|failure| failed("the record", "produced", failure))?;
-    Ok(with_status(StatusCode::CREATED, &json!({ "topic": topic, "partition": partition.0, "offset": offset.0 })))
+    Ok(Created(api::RecordProduced { topic, partition: partition.0, offset: offset.0 }))
 }
 
 pub(super) async fn reset_group(
     State(admin): State<Arc<Admin>>,
     client: HttpClient,
     PathParams(group): PathParams<String>,
-    body: Bytes,
-) -> HandlerResult {
-    let reset: Reset = parse(&body, "reset offsets")?;
+    body: JsonBody<api::Reset>,
+) -> HandlerResult<api::MovedOffsets> {
+    let reset = body.parse("reset offsets")?;
     if reset.partition.is_some() && reset.topic.is_none() {
         return Err(Refusal::of(StatusCode::BAD_REQUEST, "a partition needs its topic", "name a topic too"));
     }
@@ -185,7 +110,7 @@ pub(super) async fn reset_group(
             format_args!("set offsets of group {group} in topic {}", Vec::from_iter(topics).join(", topic ")),
         );
     }
-    let moved = plan.iter().map(|change| MovedOffset {
+    let moved = plan.iter().map(|change| api::MovedOffset {
         topic: change.at.topic.to_string(),
         partition: change.at.partition.0,
         from: change.from.map(|offset| offset.0),
@@ -194,19 +119,19 @@ pub(super) async fn reset_group(
     let mut moved = Vec::from_iter(moved);
     let left_out = moved.len().saturating_sub(limits::ADMIN_ROW_COUNT_MAX);
     moved.truncate(limits::ADMIN_ROW_COUNT_MAX);
-    Ok(json_of(&json!({ "group": group, "dry_run": reset.dry_run, "offsets": moved, "left_out": left_out })))
+    Ok(Json(api::MovedOffsets { group, dry_run: reset.dry_run, offsets: moved, left_out }))
 }
 
 pub(super) async fn delete_group(
     State(admin): State<Arc<Admin>>,
     client: HttpClient,
     PathParams(group): PathParams<String>,
-) -> HandlerResult {
+) -> HandlerResult<api::GroupDeleted> {
     let remote = RemoteClient::new(&admin, limits::ADMIN_TASK_MS_MAX).on_behalf_of(&client);
     let deleted = remote.ask(|client| async { client.admin().delete_group(&group).await }).await;
     deleted.map_err(|failure| failed(&format!("group {group}"), "deleted", failure))?;
     audit(&client, format_args!("delete group {group}"));
-    Ok(json_of(&json!({ "group": group, "deleted": true })))
+    Ok(Json(api::GroupDeleted { group, deleted: true }))
 }
 
 /// A guard that puts a write into the audit log, also if its client disconnects before the acknowledgement.
@@ -226,7 +151,7 @@ impl Drop for AuditedWrite<'_> {
 async fn send_record(
     client: &Client,
     topic: &str,
-    record: &NewRecord,
+    record: &api::NewRecord,
 ) -> Result<(PartitionIndex, Offset), ClientError> {
     let headers: Vec<_> = record.headers.iter().map(|(name, value)| (&**name, Some(value.as_bytes()))).collect();
     let mut new = Record::to(topic).key(record.key.as_ref()).value(record.value.as_ref()).headers(&headers);
@@ -236,7 +161,7 @@ async fn send_record(
 }
 
 /// Plans a reset of a group without members.
-async fn plan_reset(client: &Client, group: &str, reset: &Reset) -> Result<Vec<OffsetReset>, ClientError> {
+async fn plan_reset(client: &Client, group: &str, reset: &api::Reset) -> Result<Vec<OffsetReset>, ClientError> {
     let to = match reset.to {
         ResetTarget::Earliest => ResetTo::Earliest,
         ResetTarget::Latest => ResetTo::Latest,
@@ -250,12 +175,6 @@ async fn plan_reset(client: &Client, group: &str, reset: &Reset) -> Result<Vec<O
         }
         (topic, _) => client.admin().plan_offset_reset(group, topic.as_slice(), to).await,
     }
-}
-
-pub(super) fn parse<T: DeserializeOwned>(body: &[u8], purpose: &str) -> Result<T, Refusal> {
-    serde_json::from_slice(body).map_err(|error| {
-        Refusal::of(StatusCode::BAD_REQUEST, format!("the request to {purpose} is invalid"), error.to_string())
-    })
 }
 
 /// Proposes a command. Returns the part of the change that failed after the commit, as text for a person, usually
@@ -285,7 +204,7 @@ pub(super) async fn propose_about(
 }
 
 /// Returns the warnings for the settings of a topic that was just changed; `None` if they cannot be read.
-async fn warnings(admin: &Admin, client: &HttpClient, topic: &str) -> Option<Map<String, Value>> {
+async fn warnings(admin: &Admin, client: &HttpClient, topic: &str) -> Option<BTreeMap<String, String>> {
     let image = admin.calls().view().await.ok()?.image;
     image.topic_named(topic).filter(|_| client.sees_settings(topic)).map(|topic| topics::warnings(topic))
 }

@@ -3,21 +3,20 @@
 use std::sync::Arc;
 
 use axum::extract::State;
-use axum::response::Response;
+use ouzel_admin_api as api;
 use ouzel_broker::ShownSetting;
 use ouzel_broker_core::MetadataImage;
-use serde_json::json;
 
 use super::Admin;
-use super::responses::json_of;
+use super::responses::Json;
 
-pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Response {
+pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Json<api::Configuration> {
     // Before the broker serves, there is no image, and the response has the settings of the start.
     let mut settings = admin.settings.clone();
     if let Some(image) = admin.calls().view().await.ok().map(|view| view.image) {
         show_cluster(&mut settings, &image);
     }
-    json_of(&json!({ "settings": settings }))
+    Json(api::Configuration { settings: settings.into_iter().map(row).collect() })
 }
 
 /// Replaces the values that the cluster hides.
@@ -34,4 +33,9 @@ fn show_cluster(settings: &mut [ShownSetting], image: &MetadataImage) {
         let warning = warnings.iter().find(|warning| warning.key == setting.key);
         setting.warning = warning.map(|warning| warning.message.clone()).or_else(|| differing.map(ToString::to_string));
     }
+}
+
+fn row(setting: ShownSetting) -> api::Setting {
+    let ShownSetting { key, value, effective, source, default, range, explain, why, warning } = setting;
+    api::Setting { key, value, effective, source, default, range, explain, why, warning }
 }

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use axum::extract::State;
+use ouzel_admin_api as api;
 use ouzel_broker::handle::ConnectionsSnapshot;
 use ouzel_protocol::ShardIndex;
-use serde_json::json;
 
 use super::Admin;
-use super::responses::{HandlerResult, Refusal, json_of};
+use super::responses::{HandlerResult, Json, Refusal};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 
-pub(super) async fn list(State(admin): State<Arc<Admin>>) -> HandlerResult {
+pub(super) async fn list(State(admin): State<Arc<Admin>>) -> HandlerResult<api::Connections> {
     let count_max = ADMIN_ROW_COUNT_MAX / admin.broker.shards().len().max(1);
     let responses = admin.calls().all(|shard| shard.connections(count_max)).await;
     let mut rows = Vec::new();
@@ -19,7 +19,14 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>) -> HandlerResult {
     for (shard, response) in (0..).map(ShardIndex).zip(responses) {
         let ConnectionsSnapshot { connections, left_out } = response.map_err(|why| Refusal::by_shard(shard, why))?;
         left_out_count += left_out;
-        rows.extend(connections);
+        rows.extend(connections.into_iter().map(|open| api::Connection {
+            peer: open.peer.to_string(),
+            client: open.client,
+            protocol: open.protocol.to_owned(),
+            requests_in_flight: open.requests_in_flight as u64,
+            age_ms: open.age_ms,
+            shard: open.shard,
+        }));
     }
-    Ok(json_of(&json!({ "connections": rows, "left_out": left_out_count })))
+    Ok(Json(api::Connections { connections: rows, left_out: left_out_count }))
 }

@@ -3,11 +3,9 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::{IntoResponse, Response};
-use axum::routing::MethodFilter;
-
 use super::gate::{Need, Routes};
+use axum::http::{HeaderMap, Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
 
 /// The content security policy: scripts, styles and requests of this server alone.
 const POLICY: &str =
@@ -70,7 +68,7 @@ pub(super) fn pages(routes: Routes) -> Routes {
     ASSETS.iter().fold(routes, |routes, asset| {
         let tag = tag(asset);
         let handler = async move |headers: HeaderMap| serve(asset, &tag, &headers);
-        routes.add(MethodFilter::GET, asset.path, Need::Nothing, handler)
+        routes.add(Method::GET, asset.path, Need::Nothing, handler)
     })
 }
 

@@ -10,10 +10,11 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::{FromRequestParts, Request, State};
 use axum::handler::Handler;
+use axum::http::Method;
 use axum::http::request::Parts;
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{MethodFilter, on};
+use axum::routing::{MethodRouter, on};
 use ouzel_broker::handle::{Authorizer, Lack, Requester, SecurityMode, ShardHandle};
 use ouzel_broker_core::access::Resource;
 use ouzel_protocol::ShardIndex;
@@ -22,6 +23,7 @@ use ouzel_security::server::login::Identity;
 
 use super::Admin;
 use super::logins::{Origin, unauthorized, user_agent};
+use super::openapi::{Documented, DocumentedHandler, Endpoint};
 use super::responses::{PathParams, Refusal};
 
 /// The permission that a route needs.
@@ -48,29 +50,30 @@ pub(super) enum Need {
 }
 
 /// Routes behind the gate.
-pub(super) struct Routes {
-    admin: Arc<Admin>,
-    router: Router<Arc<Admin>>,
-}
+#[derive(Default)]
+pub(super) struct Routes(Vec<(Endpoint, Need, MethodRouter<Arc<Admin>>)>);
 
 impl Routes {
-    pub(super) fn new(admin: &Arc<Admin>) -> Self {
-        Self { admin: Arc::clone(admin), router: Router::new() }
+    pub(super) fn add<T: 'static, A, H>(mut self, method: Method, path: &'static str, need: Need, handler: H) -> Self
+    where
+        H: Handler<T, Arc<Admin>> + DocumentedHandler<A>,
+    {
+        let route = on(method.clone().try_into().expect("a standard method"), handler);
+        self.0.push((Endpoint { method, path, document: H::document }, need, route));
+        self
     }
 
-    pub(super) fn add<T: 'static>(
-        self,
-        method: MethodFilter,
-        path: &str,
-        need: Need,
-        handler: impl Handler<T, Arc<Admin>>,
-    ) -> Self {
-        let gate = from_fn_with_state((Arc::clone(&self.admin), need), pass);
-        Self { router: self.router.route(path, on(method, handler).route_layer(gate)), ..self }
+    pub(super) fn endpoints(self) -> Vec<Endpoint> {
+        self.0.into_iter().map(|(endpoint, ..)| endpoint).collect()
     }
 
-    pub(super) fn finish(self) -> Router<Arc<Admin>> {
-        self.router
+    pub(super) fn finish(self, admin: &Arc<Admin>) -> Router<Arc<Admin>> {
+        let mut router = Router::new();
+        for (endpoint, need, route) in self.0 {
+            let gate = from_fn_with_state((Arc::clone(admin), need), pass);
+            router = router.route(endpoint.path, route.route_layer(gate));
+        }
+        router
     }
 }
 
@@ -98,6 +101,8 @@ impl HttpClient {
         self.authorizer.allows(Operation::DescribeConfigs, Resource::topic(topic))
     }
 }
+
+impl Documented for HttpClient {}
 
 impl<S: Sync> FromRequestParts<S> for HttpClient {
     type Rejection = Infallible;

@@ -6,20 +6,20 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::extract::State;
+use ouzel_admin_api as api;
 use ouzel_broker::handle::GroupDetail;
-use serde_json::{Value, json};
 
 use super::Admin;
 use super::gate::HttpClient;
 use super::groups::{Sources, lag, of_node};
 use super::remote::LOOK_MS_MAX;
-use super::responses::{HandlerResult, PathParams, Refusal, json_of};
+use super::responses::{HandlerResult, Json, PathParams, Refusal, json_bytes};
 use crate::limits::{ADMIN_LIST_BYTES_MAX, ADMIN_ROW_COUNT_MAX};
 
 /// Topics that the summary of one group names.
 const TOPIC_COUNT_MAX: usize = 8;
 
-pub(super) async fn all(State(admin): State<Arc<Admin>>, client: HttpClient) -> HandlerResult {
+pub(super) async fn all(State(admin): State<Arc<Admin>>, client: HttpClient) -> HandlerResult<api::GroupSummaries> {
     list(&admin, &client, None).await
 }
 
@@ -28,11 +28,11 @@ pub(super) async fn of_topic(
     State(admin): State<Arc<Admin>>,
     client: HttpClient,
     PathParams(topic): PathParams<String>,
-) -> HandlerResult {
+) -> HandlerResult<api::GroupSummaries> {
     list(&admin, &client, Some(&topic)).await
 }
 
-async fn list(admin: &Admin, client: &HttpClient, topic: Option<&str>) -> HandlerResult {
+async fn list(admin: &Admin, client: &HttpClient, topic: Option<&str>) -> HandlerResult<api::GroupSummaries> {
     let mut sources = Sources::new(admin, client).await?;
     if let Some(name) = topic {
         sources.view.image.topic_named(name).ok_or_else(|| Refusal::no_topic(name))?;
@@ -59,7 +59,7 @@ async fn list(admin: &Admin, client: &HttpClient, topic: Option<&str>) -> Handle
         match detail {
             Some(detail) => {
                 let row = summary(admin, &mut sources, &name, detail, topic).await;
-                bytes += row.as_ref().map_or(0, |row| row.to_string().len());
+                bytes += row.as_ref().map_or(0, json_bytes);
                 groups.extend(row);
             }
             None => {
@@ -68,7 +68,7 @@ async fn list(admin: &Admin, client: &HttpClient, topic: Option<&str>) -> Handle
             }
         }
     }
-    Ok(json_of(&json!({ "groups": groups, "unexamined": unexamined, "complete": is_complete })))
+    Ok(Json(api::GroupSummaries { groups, unexamined, complete: is_complete }))
 }
 
 /// Returns `None` if the group does not read `topic`. The lag is null unless all end offsets are known.
@@ -78,7 +78,7 @@ async fn summary(
     name: &str,
     detail: GroupDetail,
     topic: Option<&str>,
-) -> Option<Value> {
+) -> Option<api::GroupSummary> {
     let GroupDetail { describe, committed, committed_count } = detail;
     let (described, _) = describe(&sources.view.image, ADMIN_ROW_COUNT_MAX);
     let mut topics: BTreeSet<&str> = committed.iter().map(|commit| commit.topic.as_str()).collect();
@@ -94,14 +94,16 @@ async fn summary(
         }
     }
     let total = lags.into_iter().reduce(|sum, lag| Some(sum?.saturating_add(lag?))).flatten();
-    Some(json!({
-        "group": name,
-        "kind": described.kind,
-        "state": described.state,
-        "protocol_type": described.protocol_type,
-        "members": described.members.len(),
-        "topics": topics.iter().take(TOPIC_COUNT_MAX).collect::<Vec<_>>(),
-        "topics_left_out": topics.len().saturating_sub(TOPIC_COUNT_MAX),
-        "lag": total.filter(|_| committed_count == committed.len()),
-    }))
+    Some(api::GroupSummary {
+        listed: api::ListedGroup {
+            group: name.to_owned(),
+            kind: described.kind,
+            state: described.state,
+            protocol_type: described.protocol_type,
+            members: described.members.len(),
+        },
+        topics: topics.iter().take(TOPIC_COUNT_MAX).map(ToString::to_string).collect(),
+        topics_left_out: topics.len().saturating_sub(TOPIC_COUNT_MAX),
+        lag: total.filter(|_| committed_count == committed.len()),
+    })
 }

@@ -6,28 +6,34 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::State;
+use ouzel_admin_api as api;
 use ouzel_broker::handle::{
     CoordinatorError, GroupDetail, GroupsSnapshot, PartitionCommit, PartitionRef, View, partition_of,
 };
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_broker_core::{MetadataImage, Partition};
 use ouzel_groups::TopicName;
-use ouzel_protocol::{AssignedTopic, MemberDescription, Offset, PartitionIndex, ShardIndex};
-use serde_json::{Value, json};
+use ouzel_protocol::{MemberDescription, Offset, PartitionIndex, ShardIndex};
 
 use super::Admin;
 use super::gate::HttpClient;
 use super::remote::{LOOK_MS_MAX, RemoteClient};
-use super::responses::{HandlerResult, PathParams, Refusal, first_rows, json_of};
+use super::responses::{HandlerResult, Json, PathParams, Refusal, first_rows};
 use super::shards::ShardCalls;
 use super::topics::{of_topic, statuses};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 
-pub(super) async fn list(State(admin): State<Arc<Admin>>, client: HttpClient) -> HandlerResult {
+pub(super) async fn list(State(admin): State<Arc<Admin>>, client: HttpClient) -> HandlerResult<api::Groups> {
     let GroupsSnapshot { groups, group_count, unread_count, .. } = of_node(&admin, &client).await?;
-    let groups = first_rows(groups.iter().map(|group| json!(group)));
+    let groups = first_rows(groups.into_iter().map(|group| api::ListedGroup {
+        group: group.group_id,
+        kind: group.kind.to_owned(),
+        protocol_type: group.protocol_type,
+        state: group.state.to_owned(),
+        members: group.members,
+    }));
     let left_out = group_count - groups.len();
-    Ok(json_of(&json!({ "groups": groups, "left_out": left_out, "coordinators_not_loaded": unread_count })))
+    Ok(Json(api::Groups { groups, left_out, coordinators_not_loaded: unread_count }))
 }
 
 /// Returns the groups that this node coordinates and that the client may describe, sorted by id and without offsets.
@@ -133,7 +139,7 @@ pub(super) async fn describe(
     State(admin): State<Arc<Admin>>,
     client: HttpClient,
     PathParams(group_id): PathParams<String>,
-) -> HandlerResult {
+) -> HandlerResult<api::Group> {
     let mut sources = Sources::new(&admin, &client).await?;
     let GroupDetail { describe, committed, committed_count } = sources.group(&group_id).await?;
     let (described, members_left_out) = describe(&sources.view.image, ADMIN_ROW_COUNT_MAX);
@@ -144,30 +150,30 @@ pub(super) async fn describe(
         ends.push(sources.end(&mut calls, *at).await);
     }
     let offsets = rows.iter().zip(ends).map(|((&(topic, partition), &GroupPartition { committed, member }), end)| {
-        json!({
-            "topic": topic,
-            "partition": partition.0,
-            "committed_offset": committed.map(|offset| offset.0),
-            "end_offset": end.map(|end| end.0),
-            "lag": committed.zip(end).map(|(committed, end)| lag(committed, end)),
-            "member": member,
-        })
+        api::GroupOffset {
+            topic: topic.to_owned(),
+            partition: partition.0,
+            committed_offset: committed.map(|offset| offset.0),
+            end_offset: end.map(|end| end.0),
+            lag: committed.zip(end).map(|(committed, end)| lag(committed, end)),
+            member: member.map(String::from),
+        }
     });
     let offsets = first_rows(offsets);
-    let members = first_rows(described.members.iter().map(member));
-    Ok(json_of(&json!({
-        "group": group_id,
-        "kind": described.kind,
-        "state": described.state,
-        "protocol_type": described.protocol_type,
-        "assignor": described.assignor,
-        "epoch": described.epoch.map(|epoch| epoch.0),
-        "assignment_epoch": described.assignment_epoch.map(|epoch| epoch.0),
-        "members": members,
-        "members_left_out": members_left_out + described.members.len() - members.len(),
-        "offsets": offsets,
-        "left_out": left_out + rows.len() - offsets.len(),
-    })))
+    let members = first_rows(described.members.iter().map(api::GroupMember::from));
+    Ok(Json(api::Group {
+        group: group_id,
+        kind: described.kind,
+        state: described.state,
+        protocol_type: described.protocol_type,
+        assignor: described.assignor,
+        epoch: described.epoch.map(|epoch| epoch.0),
+        assignment_epoch: described.assignment_epoch.map(|epoch| epoch.0),
+        members_left_out: members_left_out + described.members.len() - members.len(),
+        members,
+        left_out: left_out + rows.len() - offsets.len(),
+        offsets,
+    }))
 }
 
 /// One partition of a group.
@@ -204,25 +210,6 @@ fn rows<'a>(
     (rows, unknown_count + behind.map_or(0, |behind| behind.len()))
 }
 
-fn member(member: &MemberDescription) -> Value {
-    json!({
-        "member": member.member_id,
-        "instance": member.instance_id,
-        "client": member.client_id,
-        "host": member.host,
-        "epoch": member.epoch.map(|epoch| epoch.0),
-        "topics": member.topics,
-        "pattern": member.pattern,
-        "assignment": assigned(&member.assignment),
-        "target": assigned(&member.target),
-    })
-}
-
-fn assigned(topics: &[AssignedTopic]) -> Vec<Value> {
-    let numbers = |topic: &AssignedTopic| topic.partitions.iter().map(|partition| partition.0).collect::<Vec<_>>();
-    topics.iter().map(|topic| json!({ "topic": topic.name, "partitions": numbers(topic) })).collect()
-}
-
 /// Returns the number of offsets from the committed offset to the end of the partition.
 pub(super) fn lag(committed: Offset, end: Offset) -> u64 {
     end.0.saturating_sub(committed.0)
@@ -247,7 +234,7 @@ pub(super) async fn ends(
 
 #[cfg(test)]
 mod tests {
-    use ouzel_protocol::MemberEpoch;
+    use ouzel_protocol::{AssignedTopic, MemberEpoch};
 
     use super::*;
 

@@ -11,44 +11,42 @@ use std::sync::atomic::Ordering;
 
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
-use axum::response::Response;
+use ouzel_admin_api as api;
 use ouzel_broker::handle::{BrokerHandle, NoResponse, Phase, ShardHandle};
-use serde_json::{Value, json};
 
 use super::Admin;
-use super::responses::with_status;
+use super::responses::Json;
 
 /// Returns 200 if every shard responds, else 503. Lists the state of each shard.
-pub(super) async fn health(State(admin): State<Arc<Admin>>) -> Response {
+pub(super) async fn health(State(admin): State<Arc<Admin>>) -> (StatusCode, Json<api::Liveness>) {
     let responses = admin.calls().all(ShardHandle::probe).await;
     let responses: Vec<_> = responses.into_iter().map(|probed| probed?.ok_or(NoResponse::Late)).collect();
     let is_healthy = responses.iter().all(Result::is_ok);
-    let shards: Vec<Value> = (0..)
+    let shards = (0..)
         .zip(&responses)
         .map(|(shard, response): (u16, _)| match response {
             // The error of a write may have the name of a topic.
             Ok(response) if response.state == "poisoned" && admin.logins.is_enforcing() => {
-                json!({ "shard": shard, "state": response.state, "reason": "see /api/v1/shards" })
+                api::ShardProbe { shard, state: response.state.to_owned(), reason: "see /api/v1/shards".to_owned() }
             }
-            Ok(response) => json!({ "shard": shard, "state": response.state, "reason": response.reason }),
-            Err(why) => json!({ "shard": shard, "state": "silent", "reason": why.to_string() }),
+            Ok(response) => {
+                api::ShardProbe { shard, state: response.state.to_owned(), reason: response.reason.clone() }
+            }
+            Err(why) => api::ShardProbe { shard, state: "silent".to_owned(), reason: why.to_string() },
         })
         .collect();
     let status = if is_healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    with_status(status, &json!({ "healthy": is_healthy, "phase": admin.broker.phase(), "shards": shards }))
+    (status, Json(api::Liveness { healthy: is_healthy, phase: admin.broker.phase().to_string(), shards }))
 }
 
 /// Returns 200 if the broker is ready, else 503 with the reason.
-pub(super) async fn ready(State(admin): State<Arc<Admin>>, uri: Uri) -> Response {
+pub(super) async fn ready(State(admin): State<Arc<Admin>>, uri: Uri) -> (StatusCode, Json<api::Readiness>) {
     let is_local = uri.query().is_some_and(|query| query.split('&').any(|part| part == "local"));
     let why = if is_local { not_serving(&admin.broker) } else { unready(&admin).await };
-    match why {
-        None => with_status(StatusCode::OK, &json!({ "ready": true })),
-        Some(why) => {
-            let refusal = json!({ "ready": false, "what": "the broker is not ready", "why": why });
-            with_status(StatusCode::SERVICE_UNAVAILABLE, &refusal)
-        }
-    }
+    let status = if why.is_none() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    let error =
+        why.map(|why| api::ErrorBody { what: "the broker is not ready".to_owned(), why, obstacles: Vec::new() });
+    (status, Json(api::Readiness { ready: error.is_none(), error }))
 }
 
 /// Returns the reason why the broker is not ready; `None` if it is. A node that has caught up stays ready when other

@@ -6,14 +6,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use axum::extract::State;
-use axum::response::Response;
+use ouzel_admin_api::{self as api, Sample};
 use ouzel_broker::handle::ShardHandle;
 use ouzel_runtime::HistogramCounts;
-use serde::Serialize;
-use serde_json::json;
 
 use super::Admin;
-use super::responses::json_of;
+use super::responses::Json;
 
 const EVERY_MS: u64 = 5_000;
 const SAMPLE_COUNT_MAX: usize = (3_600_000 / EVERY_MS) as usize;
@@ -21,18 +19,6 @@ const SAMPLE_COUNT_MAX: usize = (3_600_000 / EVERY_MS) as usize;
 /// The samples, the oldest first. Only the admin thread locks them.
 #[derive(Debug, Default)]
 pub(super) struct History(Mutex<VecDeque<Sample>>);
-
-/// The interval that ends at `at_ms`: bytes and requests per second, and the latency of produce requests.
-#[derive(Debug, Default, Serialize)]
-struct Sample {
-    at_ms: u64,
-    received: f64,
-    sent: f64,
-    requests: f64,
-    connections: u64,
-    p50_us: Option<u64>,
-    p99_us: Option<u64>,
-}
 
 /// The sums over all shards since their start.
 #[derive(Default)]
@@ -44,9 +30,9 @@ struct Totals {
     produce: HistogramCounts,
 }
 
-pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Response {
+pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Json<api::History> {
     let samples = admin.history.0.lock().unwrap_or_else(PoisonError::into_inner);
-    json_of(&json!({ "every_ms": EVERY_MS, "samples": *samples }))
+    Json(api::History { every_ms: EVERY_MS, samples: samples.iter().cloned().collect() })
 }
 
 /// Takes samples until the admin thread ends. Skips a sample unless all shards respond.

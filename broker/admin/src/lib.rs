@@ -27,6 +27,7 @@ mod logins;
 mod metrics;
 mod moves;
 mod open_connections;
+mod openapi;
 pub mod presets;
 mod process;
 mod records;
@@ -62,7 +63,7 @@ pub use remote::token_security;
 pub use schemas::{DecodedPayload, Registry as SchemaRegistry, SCHEMA_DECODER_COMMAND, run_schema_decoder};
 pub use security::TRIAL_CLIENT_NAME;
 use shards::ShardCalls;
-pub use transactions::{UNFINISHED_PHASES, is_unfinished, transaction_json};
+pub use transactions::{UNFINISHED_PHASES, is_unfinished};
 
 /// State that all request handlers share.
 #[derive(Debug)]

@@ -3,16 +3,13 @@
 
 use std::sync::{Arc, OnceLock};
 
-use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::StatusCode;
-use serde::Deserialize;
-use serde_json::json;
+use ouzel_admin_api as api;
 
 use super::Admin;
-use super::changes::parse;
 use super::gate::HttpClient;
-use super::responses::{HandlerResult, Refusal, json_of};
+use super::responses::{HandlerResult, Json, JsonBody, Refusal};
 
 /// A process has one log, however many brokers it runs.
 static LEVEL: OnceLock<Box<dyn LogLevel>> = OnceLock::new();
@@ -37,21 +34,17 @@ pub fn offer_log_level(level: impl LogLevel + 'static) {
     LEVEL.get_or_init(|| Box::new(level));
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct LevelChange {
-    /// The new level; `None` for the initial one. The field is required.
-    #[serde(deserialize_with = "Option::deserialize")]
-    level: Option<String>,
-}
-
-pub(super) async fn describe(State(admin): State<Arc<Admin>>) -> HandlerResult {
+pub(super) async fn describe(State(admin): State<Arc<Admin>>) -> HandlerResult<api::NodeLevel> {
     let log = offered()?;
-    Ok(json_of(&json!({ "node": admin.node.0, "level": log.current(), "initial_level": log.initial() })))
+    Ok(Json(api::NodeLevel { node: admin.node.0, level: log.current(), initial_level: log.initial() }))
 }
 
-pub(super) async fn change(admin: State<Arc<Admin>>, client: HttpClient, body: Bytes) -> HandlerResult {
-    let LevelChange { level } = parse(&body, "change the log level")?;
+pub(super) async fn change(
+    admin: State<Arc<Admin>>,
+    client: HttpClient,
+    body: JsonBody<api::LevelChange>,
+) -> HandlerResult<api::NodeLevel> {
+    let api::LevelChange { level } = body.parse("change the log level")?;
     let log = offered()?;
     let level = level.unwrap_or_else(|| log.initial());
     log.set(&level).map_err(|why| Refusal::of(StatusCode::BAD_REQUEST, "the log level was not changed", why))?;

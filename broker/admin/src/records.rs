@@ -11,8 +11,9 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::extract::{RawQuery, State};
+use axum::extract::State;
 use axum::http::StatusCode;
+use ouzel_admin_api as api;
 use ouzel_broker::handle::{PartitionRef, ReadPart, ReadStart, View};
 use ouzel_broker_core::access::Resource;
 use ouzel_broker_core::{ListenerProtocol, Topic};
@@ -24,12 +25,11 @@ use ouzel_protocol::{
     PartitionIndex, Record, batches, check_batch,
 };
 use ouzel_runtime::remote_oneshot;
-use serde_json::{Value, json};
 
 use super::Admin;
 use super::gate::HttpClient;
 use super::remote::RemoteClient;
-use super::responses::{HandlerResult, PathParams, Refusal, json_of};
+use super::responses::{HandlerResult, Json, PathParams, Refusal, json_bytes};
 use super::schemas::{DecodedPayload, Registry};
 use crate::limits;
 use query::{Filter, Query};
@@ -46,7 +46,7 @@ struct RecordPage<'a> {
     registry: Option<&'a Registry>,
     limit: usize,
     record_bytes: usize,
-    rows: Vec<Value>,
+    rows: Vec<api::RecordRow>,
     /// Size of the rows as JSON.
     row_bytes: usize,
     /// Size of the batches that were read, and of their keys and values after decompression.
@@ -65,9 +65,8 @@ pub(super) async fn list(
     State(admin): State<Arc<Admin>>,
     client: HttpClient,
     PathParams((name, partition)): PathParams<(String, u32)>,
-    RawQuery(query): RawQuery,
-) -> HandlerResult {
-    let query = Query::parse(query.as_deref().unwrap_or_default())?;
+    query: Query,
+) -> HandlerResult<api::Records> {
     let view = admin.calls().view().await?;
     let topic = view.image.topic_named(&name).ok_or_else(|| Refusal::no_topic(&name))?;
     let mut from = query.from;
@@ -86,18 +85,18 @@ pub(super) async fn list(
                 client.authorizer.renewed().check(Operation::Read, Resource::topic(&name))?;
                 client.authorizer.audit_read(&name);
             }
-            return Ok(json_of(&json!({
-                "topic": name,
-                "partition": partition,
-                "log_start_offset": part.log_start.0,
-                "end_offset": part.high_watermark.0,
-                "last_stable_offset": last_stable.map(|offset| offset.0),
-                "first_offset": first.0,
-                "next_offset": gathered.next.0,
-                "scanned": gathered.scanned,
-                "scanned_ms": gathered.scanned_ms,
-                "records": gathered.rows,
-            })));
+            return Ok(Json(api::Records {
+                topic: name,
+                partition,
+                log_start_offset: part.log_start.0,
+                end_offset: part.high_watermark.0,
+                last_stable_offset: last_stable.map(|offset| offset.0),
+                first_offset: first.0,
+                next_offset: gathered.next.0,
+                scanned: gathered.scanned,
+                scanned_ms: gathered.scanned_ms,
+                records: gathered.rows,
+            }));
         }
         from = ReadStart::Offset(gathered.next);
     }
@@ -295,8 +294,8 @@ impl<'a> RecordPage<'a> {
     }
 
     /// Adds a row. Returns false if the response has no room for it. The first row always fits.
-    fn push(&mut self, row: Value) -> bool {
-        let bytes = row.to_string().len();
+    fn push(&mut self, row: api::RecordRow) -> bool {
+        let bytes = json_bytes(&row);
         if !self.rows.is_empty() && self.row_bytes + bytes > limits::ADMIN_RESPONSE_BYTES_MAX {
             self.row_bytes = limits::ADMIN_RESPONSE_BYTES_MAX;
             return false;

@@ -1,38 +1,51 @@
-//! Responses of the JSON API: JSON, or an error with `what` failed and `why`. Owns the format and the status codes of
+//! Bodies and responses of the JSON API: JSON, or an error with `what` failed and `why`. Owns the status codes of
 //! errors. Knows no route.
 
-use crate::limits::ADMIN_LIST_BYTES_MAX;
-use axum::extract::{FromRequestParts, Path};
+use std::marker::PhantomData;
+
+use axum::body::Bytes;
+use axum::extract::rejection::BytesRejection;
+use axum::extract::{FromRequest, FromRequestParts, Path, Request};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use ouzel_admin_api::ErrorBody;
 use ouzel_broker::handle::{Denial, NoResponse};
 use ouzel_protocol::{ErrorCode, ShardIndex};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+
+use crate::limits::ADMIN_LIST_BYTES_MAX;
 
 /// An error response: its status, `what` failed, and `why`.
 #[derive(Debug)]
 pub(super) struct Refusal {
     status: StatusCode,
-    what: String,
-    why: String,
+    body: ErrorBody,
 }
 
 impl Refusal {
     /// Returns a 404 response: the request names something that does not exist.
     pub(super) fn not_found(what: impl Into<String>, why: impl Into<String>) -> Self {
-        Self { status: StatusCode::NOT_FOUND, what: what.into(), why: why.into() }
+        Self::of(StatusCode::NOT_FOUND, what, why)
     }
 
     /// Returns a 503 response: the broker cannot handle the request now.
     pub(super) fn unavailable(what: impl Into<String>, why: impl Into<String>) -> Self {
-        Self { status: StatusCode::SERVICE_UNAVAILABLE, what: what.into(), why: why.into() }
+        Self::of(StatusCode::SERVICE_UNAVAILABLE, what, why)
     }
 
     /// Returns an error response with this status.
     pub(super) fn of(status: StatusCode, what: impl Into<String>, why: impl Into<String>) -> Self {
-        Self { status, what: what.into(), why: why.into() }
+        Self { status, body: ErrorBody { what: what.into(), why: why.into(), obstacles: Vec::new() } }
+    }
+
+    /// Returns a 409 response that lists the obstacles.
+    pub(super) fn conflict(what: &str, obstacles: Vec<String>) -> Self {
+        Self {
+            status: StatusCode::CONFLICT,
+            body: ErrorBody { what: what.into(), why: obstacles.join("; "), obstacles },
+        }
     }
 
     /// Returns a response with the status that suits an error code.
@@ -75,7 +88,7 @@ impl From<Denial> for Refusal {
 
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
-        with_status(self.status, &json!({ "what": self.what, "why": self.why }))
+        (self.status, Json(self.body)).into_response()
     }
 }
 
@@ -94,28 +107,65 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for PathPar
     }
 }
 
+/// The body of a request. The handler parses it, so that an error names the purpose of the request.
+pub(super) struct JsonBody<T>(Bytes, PhantomData<T>);
+
+impl<T: DeserializeOwned> JsonBody<T> {
+    pub(super) fn parse(&self, purpose: &str) -> Result<T, Refusal> {
+        serde_json::from_slice(&self.0).map_err(|error| {
+            Refusal::of(StatusCode::BAD_REQUEST, format!("the request to {purpose} is invalid"), error.to_string())
+        })
+    }
+}
+
+impl<T, S: Send + Sync> FromRequest<S> for JsonBody<T> {
+    type Rejection = BytesRejection;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, BytesRejection> {
+        Ok(Self(Bytes::from_request(request, state).await?, PhantomData))
+    }
+}
+
 /// The result of a handler of the JSON API.
-pub(super) type HandlerResult = Result<Response, Refusal>;
+pub(super) type HandlerResult<T> = Result<Json<T>, Refusal>;
+
+/// A 200 response. Clients must not cache it.
+pub(super) struct Json<T>(pub(super) T);
+
+impl<T: Serialize> IntoResponse for Json<T> {
+    fn into_response(self) -> Response {
+        let headers = [(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")];
+        (headers, json_text(self.0) + "\n").into_response()
+    }
+}
+
+/// A 201 response.
+pub(super) struct Created<T>(pub(super) T);
+
+impl<T: Serialize> IntoResponse for Created<T> {
+    fn into_response(self) -> Response {
+        (StatusCode::CREATED, Json(self.0)).into_response()
+    }
+}
 
 /// Returns the first rows that have at most [`ADMIN_LIST_BYTES_MAX`] of JSON together. Makes no row after these.
-pub(super) fn first_rows(rows: impl Iterator<Item = Value>) -> Vec<Value> {
+pub(super) fn first_rows<T: Serialize>(rows: impl Iterator<Item = T>) -> Vec<T> {
     let mut bytes = 0;
     rows.take_while(|row| {
-        bytes += row.to_string().len();
+        bytes += json_bytes(row);
         bytes <= ADMIN_LIST_BYTES_MAX
     })
     .collect()
 }
 
-/// Returns a 200 response with this JSON.
-pub(super) fn json_of(value: &Value) -> Response {
-    with_status(StatusCode::OK, value)
+/// Returns the size of a row in a response.
+pub(super) fn json_bytes(row: &impl Serialize) -> usize {
+    json_text(row).len()
 }
 
-/// Returns a response with this status and JSON. Clients must not cache it.
-pub(super) fn with_status(status: StatusCode, value: &Value) -> Response {
-    let headers = [(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")];
-    (status, headers, format!("{value}\n")).into_response()
+/// Returns JSON with sorted keys.
+fn json_text(value: impl Serialize) -> String {
+    serde_json::to_value(value).expect("all keys are strings").to_string()
 }
 
 /// Returns the time since `since_ms` on this node's clock, because a browser's clock may be wrong.
@@ -130,7 +180,7 @@ mod tests {
 
     #[test]
     fn a_list_that_repeats_a_long_name_ends_at_its_limit() {
-        let row = json!("x".repeat(ADMIN_LIST_BYTES_MAX / 4 - 2));
+        let row = "x".repeat(ADMIN_LIST_BYTES_MAX / 4 - 2);
         assert_eq!(first_rows(std::iter::repeat(row)).len(), 4);
     }
 }

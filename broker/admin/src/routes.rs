@@ -7,46 +7,51 @@ use axum::Router;
 use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::{from_fn, from_fn_with_state, map_response};
 use axum::response::Response;
-use axum::routing::MethodFilter;
 use ouzel_protocol::access::Operation::{Alter, Delete, Describe, DescribeConfigs, Read, Write};
+use serde_json::Value;
 
 use super::gate::Need::{Cluster, Filtered, Grant, Group, InBody, Nothing, Session, Status, Topic};
 use super::gate::Routes;
-use super::responses::Refusal;
+use super::responses::{Json, Refusal};
 use super::{
     Admin, access, api_thread, changes, cluster, configuration, connections, console, group_summaries, groups, guard,
-    health, history, log_level, metrics, moves, records, security, session, topics, transactions, usage, verifications,
+    health, history, log_level, metrics, moves, openapi, records, security, session, topics, transactions, usage,
+    verifications,
 };
 
-const GET: MethodFilter = MethodFilter::GET;
-const POST: MethodFilter = MethodFilter::POST;
-const PATCH: MethodFilter = MethodFilter::PATCH;
-const DELETE: MethodFilter = MethodFilter::DELETE;
+const GET: Method = Method::GET;
+const POST: Method = Method::POST;
+const PATCH: Method = Method::PATCH;
+const DELETE: Method = Method::DELETE;
 
 /// The paths that supervisors request.
 pub(super) const PROBES: [&str; 2] = [HEALTH, READY];
 const HEALTH: &str = "/health";
 const READY: &str = "/ready";
+const API: &str = "/api/v1";
 
 /// Returns the router for all parts of the server.
 pub(super) fn router(admin: Arc<Admin>) -> Router {
-    let watched = Routes::new(&admin)
-        .add(GET, "/metrics", Cluster(Describe), metrics::respond)
-        .add(GET, HEALTH, Nothing, health::health)
-        .add(GET, READY, Nothing, health::ready);
-    let api = api(&admin).finish().route_layer(from_fn_with_state(admin.api_runtime.clone(), api_thread::run));
+    let api = api().finish(&admin).route_layer(from_fn_with_state(admin.api_runtime.clone(), api_thread::run));
     Router::new()
-        .merge(watched.finish().route_layer(from_fn(guard::no_other_site)))
-        .merge(console::pages(Routes::new(&admin)).finish())
-        .nest("/api/v1", api.route_layer(from_fn_with_state(Arc::clone(&admin), guard::own_pages)))
+        .merge(watched().finish(&admin).route_layer(from_fn(guard::no_other_site)))
+        .merge(console::pages(Routes::default()).finish(&admin))
+        .nest(API, api.route_layer(from_fn_with_state(Arc::clone(&admin), guard::own_pages)))
         .fallback(unknown)
         .method_not_allowed_fallback(not_allowed)
         .layer(map_response(as_it_says))
         .with_state(admin)
 }
 
-fn api(admin: &Arc<Admin>) -> Routes {
-    Routes::new(admin)
+fn watched() -> Routes {
+    Routes::default()
+        .add(GET, "/metrics", Cluster(Describe), metrics::respond)
+        .add(GET, HEALTH, Nothing, health::health)
+        .add(GET, READY, Nothing, health::ready)
+}
+
+fn api() -> Routes {
+    Routes::default()
         .add(GET, "/cluster", Cluster(Describe), cluster::cluster)
         .add(GET, "/cluster/groups", Filtered, group_summaries::all)
         .add(GET, "/cluster/moves", Cluster(Describe), moves::list)
@@ -92,6 +97,11 @@ fn api(admin: &Arc<Admin>) -> Routes {
         .add(GET, "/session", Session, session::describe)
         .add(POST, "/session", Session, session::begin)
         .add(DELETE, "/session", Nothing, session::end)
+        .add(GET, "/openapi.json", Filtered, async || Json(document()))
+}
+
+fn document() -> Value {
+    openapi::document(&[("", watched().endpoints()), (API, api().endpoints())])
 }
 
 /// Forbids browsers to guess a content type other than the one in the response.
@@ -114,4 +124,29 @@ async fn not_allowed(method: Method, uri: Uri) -> Refusal {
         format!("{method} is not allowed at {}", uri.path()),
         "the header `Allow` has the methods of this path",
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_openapi_document_covers_every_route_and_its_references_resolve() {
+        let document = document();
+        for (prefix, routes) in [("", watched()), (API, api())] {
+            for openapi::Endpoint { method, path, .. } in routes.endpoints() {
+                let responses =
+                    &document["paths"][format!("{prefix}{path}")][method.as_str().to_lowercase()]["responses"];
+                let has_json = ["200", "201"].iter().any(|status| responses[status]["content"].is_object());
+                assert!(has_json || path == "/metrics", "{method} {path}: {responses}");
+            }
+        }
+
+        let text = document.to_string();
+        let references: Vec<_> = text.split("\"$ref\":\"#").skip(1).filter_map(|rest| rest.split('"').next()).collect();
+        assert!(references.contains(&"/components/schemas/NewTopic"), "{references:?}");
+        for reference in references {
+            assert!(document.pointer(reference).is_some(), "{reference}");
+        }
+    }
 }

@@ -4,22 +4,19 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use axum::body::Bytes;
 use axum::extract::State;
-use axum::http::StatusCode;
+use ouzel_admin_api::{self as api, Enforcement};
 use ouzel_broker::handle::{SecurityMode, SecurityReports};
 use ouzel_broker_core::Command;
 use ouzel_broker_core::access::{Access, AccessChange};
 use ouzel_protocol::peer::{CaClient, SecurityDetails, SecurityReport, Violation};
 use ouzel_protocol::{ErrorCode, NodeId, ShardIndex};
-use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::Admin;
-use super::changes::{parse, propose_about};
+use super::changes::propose_about;
 use super::gate::HttpClient;
 use super::remote::CLIENT_NAME;
-use super::responses::{HandlerResult, Refusal, first_rows, json_of, with_status};
+use super::responses::{HandlerResult, Json, JsonBody, Refusal, first_rows};
 
 /// The client id with which `ouzel profile export` tries a login. That client never returns, so no new CA waits for it.
 pub const TRIAL_CLIENT_NAME: &str = "ouzel-profile-export";
@@ -29,70 +26,55 @@ const CA_TEST_S_MAX: u32 = 24 * 3600;
 /// Users that an obstacle names.
 const NAMED_USER_COUNT_MAX: usize = 50;
 
-#[derive(Clone, Copy, Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct Enforcement {
-    /// Whether clients that would fail are no obstacle.
-    force: bool,
-    /// Whether passwords that a stranger may have set are no obstacle.
-    keep_passwords: bool,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct CaTest {
-    seconds: u32,
-}
-
 /// The facts that decide about enforcement, and about the replacement of the CA.
 struct Status {
     access: Arc<Access>,
     reports: SecurityReports,
 }
 
-pub(super) async fn status(State(admin): State<Arc<Admin>>) -> HandlerResult {
+pub(super) async fn status(State(admin): State<Arc<Admin>>) -> HandlerResult<api::SecurityStatus> {
     let status = Status::gather(&admin, 0).await?;
-    let violation = |(node, Violation { host, client_id, principal, lack, seconds_ago }): (NodeId, &Violation)| {
-        json!({
-            "node": node.0,
-            "host": host,
-            "client_id": client_id,
-            "principal": principal,
-            "lack": lack,
-            "seconds_ago": seconds_ago,
-        })
+    let violation = |(node, violation): (NodeId, &Violation)| {
+        let Violation { host, client_id, principal, lack, seconds_ago } = violation.clone();
+        api::Violation { node: node.0, host, client_id, principal, lack, seconds_ago: seconds_ago.into() }
     };
-    Ok(json_of(&json!({
-        "is_enforced": status.access.is_enforced(),
-        "is_token_required": status.access.is_token_required(),
-        "has_old_ca": status.has_old_ca(),
-        "nodes": Vec::from_iter(status.reports.iter().map(|(node, report)| row(*node, report.as_ref()))),
-        "violations": first_rows(status.violations().map(violation)),
-        "early_users": first_rows(status.access.early_users().into_iter().map(Value::from)),
-        "unready_clients": first_rows(status.unready_clients().into_iter()),
-        "obstacles": status.obstacles(Enforcement::default()),
-        "warnings": status.warnings(),
-    })))
+    Ok(Json(api::SecurityStatus {
+        is_enforced: status.access.is_enforced(),
+        is_token_required: status.access.is_token_required(),
+        has_old_ca: status.has_old_ca(),
+        nodes: Vec::from_iter(status.reports.iter().map(|(node, report)| row(*node, report.as_ref()))),
+        violations: first_rows(status.violations().map(violation)),
+        early_users: first_rows(status.access.early_users().into_iter().map(String::from)),
+        unready_clients: first_rows(status.unready_clients().into_iter()),
+        obstacles: status.obstacles(Enforcement::default()),
+        warnings: status.warnings().into_iter().map(String::from).collect(),
+    }))
 }
 
-pub(super) async fn enforce(State(admin): State<Arc<Admin>>, client: HttpClient, body: Bytes) -> HandlerResult {
-    let enforcement = parse(&body, "enforce security")?;
+pub(super) async fn enforce(
+    State(admin): State<Arc<Admin>>,
+    client: HttpClient,
+    body: JsonBody<Enforcement>,
+) -> HandlerResult<api::Enforced> {
+    let enforcement = body.parse("enforce security")?;
     let status = Status::gather(&admin, 0).await?;
     let obstacles = status.obstacles(enforcement);
     if !obstacles.is_empty() {
-        let refusal =
-            json!({ "what": "security was not enforced", "why": obstacles.join("; "), "obstacles": obstacles });
-        return Ok(with_status(StatusCode::CONFLICT, &refusal));
+        return Err(Refusal::conflict("security was not enforced", obstacles));
     }
     if !status.access.is_enforced() {
         let command = Command::AlterAccess { change: AccessChange::Enforce };
         propose_about(&admin, &client, command, "security", "enforced").await?;
     }
-    Ok(json_of(&json!({ "is_enforced": true, "changed": !status.access.is_enforced() })))
+    Ok(Json(api::Enforced { is_enforced: true, changed: !status.access.is_enforced() }))
 }
 
-pub(super) async fn test_ca(State(admin): State<Arc<Admin>>, client: HttpClient, body: Bytes) -> HandlerResult {
-    let CaTest { seconds } = parse(&body, "test the new CA")?;
+pub(super) async fn test_ca(
+    State(admin): State<Arc<Admin>>,
+    client: HttpClient,
+    body: JsonBody<api::CaTest>,
+) -> HandlerResult<api::CaTest> {
+    let api::CaTest { seconds } = body.parse("test the new CA")?;
     let refused = |why: String| Refusal::of_code(ErrorCode::InvalidRequest, "the new CA is not tested", why);
     if !(1..=CA_TEST_S_MAX).contains(&seconds) {
         return Err(refused(format!("a test takes 1 to {CA_TEST_S_MAX} seconds")));
@@ -104,28 +86,28 @@ pub(super) async fn test_ca(State(admin): State<Arc<Admin>>, client: HttpClient,
     client.requester().log(format_args!("test the new CA for {seconds} s"));
     match status.reports.iter().find(|(_, report)| report.is_none()) {
         Some((node, _)) => Err(refused(format!("node {node} does not report: start it, or remove it"))),
-        None => Ok(json_of(&json!({ "seconds": seconds }))),
+        None => Ok(Json(api::CaTest { seconds })),
     }
 }
 
-fn row(node: NodeId, reported: Option<&(SecurityReport, SecurityDetails)>) -> Value {
+fn row(node: NodeId, reported: Option<&(SecurityReport, SecurityDetails)>) -> api::NodeSecurity {
     let report = reported.map(|(report, _)| report);
     let is_closed = reported.map(|(report, details)| report.is_enforcing || details.refuses_plain_links);
-    let mode = report.map_or(json!("unknown"), |report| match report {
-        SecurityReport { tokens, .. } if tokens.is_empty() => json!(SecurityMode::Open),
-        SecurityReport { is_enforcing: true, .. } => json!(SecurityMode::Enforcing),
-        _ => json!(SecurityMode::Permissive),
+    let mode = report.map_or("unknown".to_owned(), |report| match report {
+        SecurityReport { tokens, .. } if tokens.is_empty() => SecurityMode::Open.to_string(),
+        SecurityReport { is_enforcing: true, .. } => SecurityMode::Enforcing.to_string(),
+        _ => SecurityMode::Permissive.to_string(),
     });
     let SecurityReport { tokens, certificate_seconds_left, warnings, .. } = report.cloned().unwrap_or_default();
-    json!({
-        "node": node.0,
-        "mode": mode,
-        "tokens": tokens,
-        "ca": reported.map(|(_, details)| &details.ca).filter(|ca| !ca.is_empty()),
-        "refuses_plain_links": is_closed,
-        "certificate_seconds_left": certificate_seconds_left,
-        "warnings": warnings,
-    })
+    api::NodeSecurity {
+        node: node.0,
+        mode,
+        tokens,
+        ca: reported.map(|(_, details)| &details.ca).filter(|ca| !ca.is_empty()).cloned(),
+        refuses_plain_links: is_closed,
+        certificate_seconds_left,
+        warnings,
+    }
 }
 
 impl Status {
@@ -157,7 +139,7 @@ impl Status {
     }
 
     /// Returns the clients that are not known to trust the new CA. No client stands for another one of its principal.
-    fn unready_clients(&self) -> Vec<Value> {
+    fn unready_clients(&self) -> Vec<api::UnreadyClient> {
         fn key(client: &CaClient) -> [&str; 3] {
             [&client.principal, &client.host, &client.client_id]
         }
@@ -176,7 +158,12 @@ impl Status {
         unready.extend(refusing.difference(&named).map(|host| ["", *host, ""]));
         let row = |[principal, host, client_id]: [&str; 3]| {
             let has_refused = refusing.contains(host);
-            json!({ "host": host, "client_id": client_id, "principal": principal, "has_refused": has_refused })
+            api::UnreadyClient {
+                host: host.to_owned(),
+                client_id: client_id.to_owned(),
+                principal: principal.to_owned(),
+                has_refused,
+            }
         };
         unready.into_iter().map(row).collect()
     }

@@ -3,37 +3,45 @@
 use std::sync::Arc;
 
 use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::http::{HeaderMap, HeaderName, StatusCode, header};
+use ouzel_admin_api as api;
 use ouzel_broker_core::access::Resource;
 use ouzel_protocol::access::ResourceType;
-use serde_json::json;
 
 use super::Admin;
 use super::gate::HttpClient;
-use super::responses::{HandlerResult, Refusal, json_of};
+use super::responses::{Json, Refusal};
+
+type WithCookie<T> = ([(HeaderName, String); 1], Json<T>);
 
 /// Returns the user, and the operations that it may do with the cluster.
-pub(super) async fn describe(State(admin): State<Arc<Admin>>, HttpClient { authorizer, .. }: HttpClient) -> Response {
+pub(super) async fn describe(
+    State(admin): State<Arc<Admin>>,
+    HttpClient { authorizer, .. }: HttpClient,
+) -> Json<api::Session> {
     let operations = ResourceType::Cluster.operations().iter();
     let allowed = operations.filter(|operation| authorizer.allows(**operation, Resource::CLUSTER));
-    json_of(&json!({
-        "mode": admin.broker.security().mode(),
-        "user": authorizer.identity().map(|identity| &identity.user),
-        "cluster": Vec::from_iter(allowed.map(ToString::to_string)),
-    }))
+    Json(api::Session {
+        mode: admin.broker.security().mode().to_string(),
+        user: authorizer.identity().map(|identity| identity.user.to_string()),
+        cluster: Vec::from_iter(allowed.map(ToString::to_string)),
+    })
 }
 
-pub(super) async fn begin(State(admin): State<Arc<Admin>>, client: HttpClient, headers: HeaderMap) -> HandlerResult {
+pub(super) async fn begin(
+    State(admin): State<Arc<Admin>>,
+    client: HttpClient,
+    headers: HeaderMap,
+) -> Result<WithCookie<api::Session>, Refusal> {
     // A session that could begin the next one would never end.
     let identity = client.authorizer.identity().filter(|_| headers.contains_key(header::AUTHORIZATION));
     let why = "send a user and its password with HTTP Basic, over TLS, to a node with a cluster token";
     let identity = identity.ok_or_else(|| Refusal::of(StatusCode::BAD_REQUEST, "no session was begun", why))?;
     admin.logins.end_session(&headers);
     let cookie = admin.logins.begin_session(identity.clone());
-    Ok(([(header::SET_COOKIE, cookie)], describe(State(admin), client).await).into_response())
+    Ok(([(header::SET_COOKIE, cookie)], describe(State(admin), client).await))
 }
 
-pub(super) async fn end(State(admin): State<Arc<Admin>>, headers: HeaderMap) -> Response {
-    ([(header::SET_COOKIE, admin.logins.end_session(&headers))], json_of(&json!({ "user": null }))).into_response()
+pub(super) async fn end(State(admin): State<Arc<Admin>>, headers: HeaderMap) -> WithCookie<api::SessionEnded> {
+    ([(header::SET_COOKIE, admin.logins.end_session(&headers))], Json(api::SessionEnded { user: () }))
 }

@@ -4,46 +4,44 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::State;
+use ouzel_admin_api as api;
 use ouzel_broker::handle::{PartitionRef, PartitionStatus, ShardHandle, View};
 use ouzel_broker_core::{ConfigOrigin, Partition, Topic};
 use ouzel_protocol::native::TopicHealth;
 use ouzel_protocol::{Offset, OffsetSpec, PartitionIndex, ShardIndex};
-use serde_json::{Map, Value, json};
 
 use super::Admin;
 use super::gate::HttpClient;
 use super::remote::{LOOK_MS_MAX, RemoteClient};
-use super::responses::{HandlerResult, PathParams, Refusal, age_ms, json_of};
+use super::responses::{HandlerResult, Json, PathParams, Refusal, age_ms};
 use super::shards::ShardCalls;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 
 /// The state of a partition without a copy on this node.
 const REMOTE: &str = "remote";
 
-pub(super) async fn list(State(admin): State<Arc<Admin>>, client: HttpClient) -> HandlerResult {
+pub(super) async fn list(State(admin): State<Arc<Admin>>, client: HttpClient) -> HandlerResult<api::Topics> {
     let mut calls = admin.calls();
     let view = calls.view().await?;
     let mut health = calls.health(&view, false).await?;
     health.topics.retain(|topic| client.authorizer.sees_topic(&topic.name));
-    let row = |topic: &TopicHealth| {
-        json!({
-            "topic": topic.name,
-            "topic_id": topic.topic_id.to_string(),
-            "partitions": topic.partitions,
-            "replicas": topic.replicas,
-            "health": topic.state(),
-        })
+    let row = |topic: &TopicHealth| api::ListedTopic {
+        topic: topic.name.clone(),
+        topic_id: topic.topic_id.to_string(),
+        partitions: topic.partitions,
+        replicas: topic.replicas,
+        health: topic.state().to_owned(),
     };
-    let topics: Vec<Value> = health.topics.iter().take(ADMIN_ROW_COUNT_MAX).map(row).collect();
+    let topics: Vec<_> = health.topics.iter().take(ADMIN_ROW_COUNT_MAX).map(row).collect();
     let left_out = health.topics.len() - topics.len();
-    Ok(json_of(&json!({ "topics": topics, "left_out": left_out })))
+    Ok(Json(api::Topics { topics, left_out }))
 }
 
 pub(super) async fn describe(
     State(admin): State<Arc<Admin>>,
     client: HttpClient,
     PathParams(name): PathParams<String>,
-) -> HandlerResult {
+) -> HandlerResult<api::Topic> {
     let mut calls = admin.calls();
     let view = calls.view().await?;
     let topic = view.image.topic_named(&name).ok_or_else(|| Refusal::no_topic(&name))?;
@@ -54,39 +52,36 @@ pub(super) async fn describe(
         let led = view.resolve(partition);
         let state = if led.leader.is_some() { status.state } else { PartitionStatus::OFFLINE.state };
         let last_stable = stable.get(&index).filter(|_| led.leader.is_some());
-        let mut row = json!({
-            "partition": index.0,
-            "shard": led.shard.0,
-            "leader": led.leader.map(|node| node.0),
-            "leader_epoch": led.leader_epoch.0,
-            "replicas": view.image.replicas(partition).iter().map(|node| node.0).collect::<Vec<_>>(),
-            "in_sync": view.leaders.in_sync(&view.image, partition).map(|node| node.0).collect::<Vec<_>>(),
-            "log_start_offset": status.log_start.0,
-            "end_offset": status.end_offset.0,
-            "last_stable_offset": last_stable.map(|offset| offset.min(&status.end_offset).0),
-            "bytes": status.bytes,
-            "segments": status.segments.count,
-            "oldest_ms": status.segments.oldest_ms,
-            "newest_ms": status.segments.newest_ms,
-            "uncompacted_bytes": status.segments.uncompacted_bytes,
-            "state": state,
-        });
-        if let Some(since_ms) = status.open_since_ms {
-            row["open_for_ms"] = age_ms(since_ms).into();
+        api::Partition {
+            partition: index.0,
+            shard: led.shard.0,
+            leader: led.leader.map(|node| node.0),
+            leader_epoch: led.leader_epoch.0,
+            replicas: view.image.replicas(partition).iter().map(|node| node.0).collect(),
+            in_sync: view.leaders.in_sync(&view.image, partition).map(|node| node.0).collect(),
+            log_start_offset: status.log_start.0,
+            end_offset: status.end_offset.0,
+            last_stable_offset: last_stable.map(|offset| offset.min(&status.end_offset).0),
+            bytes: status.bytes,
+            segments: status.segments.count,
+            oldest_ms: status.segments.oldest_ms,
+            newest_ms: status.segments.newest_ms,
+            uncompacted_bytes: status.segments.uncompacted_bytes,
+            state: state.to_owned(),
+            open_for_ms: status.open_since_ms.map(age_ms),
         }
-        row
     });
     let (configs, warnings) =
         if client.sees_settings(&name) { (configs(topic), warnings(topic)) } else { Default::default() };
     let topic_id = topic.topic_id.to_string();
-    let mut described = json!({ "topic": name, "topic_id": topic_id, "configs": configs, "warnings": warnings });
-    // `json!` would copy all rows.
-    described["partitions"] = partitions.collect();
-    Ok(json_of(&described))
+    Ok(Json(api::Topic { topic: name, topic_id, configs, warnings, partitions: partitions.collect() }))
 }
 
 /// Returns each setting with its value and source, and with the default that holds unless the topic overrides it.
-pub(super) async fn settings(State(admin): State<Arc<Admin>>, PathParams(name): PathParams<String>) -> HandlerResult {
+pub(super) async fn settings(
+    State(admin): State<Arc<Admin>>,
+    PathParams(name): PathParams<String>,
+) -> HandlerResult<api::TopicSettings> {
     let image = admin.calls().view().await?.image;
     let topic = image.topic_named(&name).ok_or_else(|| Refusal::no_topic(&name))?;
     let warnings = warnings(topic);
@@ -100,17 +95,17 @@ pub(super) async fn settings(State(admin): State<Arc<Admin>>, PathParams(name): 
             ConfigOrigin::Cluster => "cluster",
             ConfigOrigin::Topic => "topic",
         };
-        Some(json!({
-            "key": setting.name,
-            "value": value,
-            "source": source,
-            "default": default,
-            "explain": setting.about,
-            "range": setting.expected(),
-            "warning": warnings.get(setting.name),
-        }))
+        Some(api::TopicSetting {
+            key: setting.name,
+            value: value.to_owned(),
+            source,
+            default: default.to_owned(),
+            explain: setting.about,
+            range: setting.expected(),
+            warning: warnings.get(setting.name).cloned(),
+        })
     });
-    Ok(json_of(&json!({ "topic": name, "settings": rows.collect::<Vec<_>>() })))
+    Ok(Json(api::TopicSettings { topic: name, settings: rows.collect() }))
 }
 
 /// Returns the status of each partition of a topic. A partition without a copy on this node has the state `remote` and
@@ -169,12 +164,12 @@ async fn stable_offsets(
 }
 
 /// Returns the warning for each setting that ouzel does not obey as written, by the name of the setting.
-pub(super) fn warnings(topic: &Topic) -> Map<String, Value> {
-    topic.warnings().into_iter().map(|warning| (warning.key.to_owned(), warning.message.into())).collect()
+pub(super) fn warnings(topic: &Topic) -> BTreeMap<String, String> {
+    topic.warnings().into_iter().map(|warning| (warning.key.to_owned(), warning.message)).collect()
 }
 
-fn configs(topic: &Topic) -> Map<String, Value> {
-    topic.config.describe().into_iter().map(|entry| (entry.key.to_owned(), entry.value.into())).collect()
+fn configs(topic: &Topic) -> BTreeMap<String, String> {
+    topic.config.describe().into_iter().map(|entry| (entry.key.to_owned(), entry.value)).collect()
 }
 
 /// Returns the status of each partition, in the given order. A partition is offline if it has no shard on this

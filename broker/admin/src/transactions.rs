@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use futures_util::{StreamExt, stream};
+use ouzel_admin_api as api;
 use ouzel_broker_core::access::Resource;
-use ouzel_client::{ErrorCode, TransactionDescription, TransactionPhase};
+use ouzel_client::{ErrorCode, TransactionPhase};
 use ouzel_protocol::access::{Operation, ResourceType};
-use serde_json::{Value, json};
 
 use super::Admin;
 use super::changes::{audit, failed};
 use super::gate::HttpClient;
 use super::remote::{LOOK_MS_MAX, RemoteClient};
-use super::responses::{HandlerResult, PathParams, Refusal, age_ms, first_rows, json_of};
+use super::responses::{HandlerResult, Json, PathParams, Refusal, age_ms, first_rows};
 use crate::limits::{ADMIN_TASK_MS_MAX, TRANSACTION_COUNT_MAX, TRANSACTION_REQUEST_COUNT_MAX};
 
 /// The phases in which a transaction may hold back consumers.
@@ -26,24 +26,8 @@ pub fn is_unfinished(phase: TransactionPhase) -> bool {
     UNFINISHED_PHASES.contains(&phase)
 }
 
-/// Returns the JSON of a transaction, for the admin port and for `ouzel transaction describe`.
-#[must_use]
-pub fn transaction_json(described: &TransactionDescription) -> Value {
-    let partitions =
-        described.partitions.iter().map(|(topic, partition)| json!({ "topic": topic, "partition": partition.0 }));
-    json!({
-        "transactional_id": described.id,
-        "state": <&str>::from(described.phase),
-        "producer_id": described.producer_id.0,
-        "epoch": described.epoch.0,
-        "timeout_ms": described.timeout.as_millis() as u64,
-        "started_ms": described.started_ms,
-        "partitions": partitions.collect::<Value>(),
-    })
-}
-
 /// Lists the unfinished transactions whose ids the client may describe, the oldest first.
-pub(super) async fn list(State(admin): State<Arc<Admin>>, client: HttpClient) -> HandlerResult {
+pub(super) async fn list(State(admin): State<Arc<Admin>>, client: HttpClient) -> HandlerResult<api::Transactions> {
     let remote = &RemoteClient::new(&admin, LOOK_MS_MAX);
     let listings = remote
         .look("the transactions", |client| async { client.admin().transactions_in(UNFINISHED_PHASES).await })
@@ -72,11 +56,9 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>, client: HttpClient) ->
     let rows = first_rows(found.iter_mut().map(|described| {
         described.partitions.retain(|(topic, _)| client.authorizer.sees_topic(topic));
         described.partitions.sort();
-        let mut row = transaction_json(described);
-        row["open_for_ms"] = described.started_ms.map(age_ms).into();
-        row
+        api::OpenTransaction { transaction: (&*described).into(), open_for_ms: described.started_ms.map(age_ms) }
     }));
-    Ok(json_of(&json!({ "left_out": excess_count + found.len() - rows.len(), "transactions": rows })))
+    Ok(Json(api::Transactions { left_out: excess_count + found.len() - rows.len(), transactions: rows }))
 }
 
 /// Aborts the open transaction of an id, and fences its producer.
@@ -84,7 +66,7 @@ pub(super) async fn abort(
     State(admin): State<Arc<Admin>>,
     client: HttpClient,
     PathParams(id): PathParams<String>,
-) -> HandlerResult {
+) -> HandlerResult<api::TransactionAborted> {
     let remote = RemoteClient::new(&admin, ADMIN_TASK_MS_MAX).on_behalf_of(&client);
     let aborted = remote.ask(|client| async { client.admin().abort_transaction(&id).await }).await;
     let is_aborted = aborted.map_err(|failure| failed(&format!("the transaction of {id}"), "aborted", failure))?;
@@ -93,5 +75,5 @@ pub(super) async fn abort(
     }
     let described = remote.ask(|client| async { client.admin().describe_transaction(&id).await }).await;
     let state = described.ok().map(|described| <&str>::from(described.phase));
-    Ok(json_of(&json!({ "transactional_id": id, "aborted": is_aborted, "state": state })))
+    Ok(Json(api::TransactionAborted { transactional_id: id, aborted: is_aborted, state }))
 }

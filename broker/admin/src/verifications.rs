@@ -3,45 +3,73 @@
 
 use std::sync::Arc;
 
-use axum::body::Bytes;
 use axum::extract::State;
+use ouzel_admin_api as api;
+use ouzel_broker::handle::VerificationReport;
 use ouzel_protocol::{ErrorCode, ShardIndex};
-use serde::Deserialize;
-use serde_json::json;
 
 use super::Admin;
-use super::changes::parse;
 use super::gate::HttpClient;
-use super::responses::{HandlerResult, PathParams, Refusal, json_of};
+use super::responses::{HandlerResult, Json, JsonBody, PathParams, Refusal};
 
-/// A verification to begin.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NewVerification {
-    /// The topic; `None` for all.
-    topic: Option<String>,
-    /// Whether replicas that differ are rewritten.
-    #[serde(default)]
-    repair: bool,
-}
-
-pub(super) async fn begin(State(admin): State<Arc<Admin>>, client: HttpClient, body: Bytes) -> HandlerResult {
-    let NewVerification { topic, repair } = parse(&body, "compare replicas")?;
+pub(super) async fn begin(
+    State(admin): State<Arc<Admin>>,
+    client: HttpClient,
+    body: JsonBody<api::NewVerification>,
+) -> HandlerResult<api::Verification> {
+    let api::NewVerification { topic, repair } = body.parse("compare replicas")?;
     match admin.calls().one_slow(ShardIndex(0), |shard| shard.verify(topic.clone(), repair)).await? {
         Ok(report) => {
             if repair {
                 let topics = topic.map_or("all topics".to_owned(), |topic| format!("topic {topic}"));
                 client.requester().log(format_args!("replace the records that differ in {topics}"));
             }
-            Ok(json_of(&json!(report)))
+            Ok(Json(response(report)))
         }
         Err(ErrorCode::UnknownTopicOrPartition) => Err(Refusal::no_topic(&topic.unwrap_or_default())),
         Err(_) => Err(Refusal::unavailable("too many verifications run on this node", "try again when one has ended")),
     }
 }
 
-pub(super) async fn report(State(admin): State<Arc<Admin>>, PathParams(id): PathParams<u64>) -> HandlerResult {
+pub(super) async fn report(
+    State(admin): State<Arc<Admin>>,
+    PathParams(id): PathParams<u64>,
+) -> HandlerResult<api::Verification> {
     let report = admin.calls().one_slow(ShardIndex(0), |shard| shard.verification(id)).await?;
     let why = "the node has restarted, or nobody has asked for its progress for ten seconds; begin another one";
-    Ok(json_of(&json!(report.ok_or_else(|| Refusal::not_found(format!("there is no verification {id}"), why))?)))
+    Ok(Json(response(report.ok_or_else(|| Refusal::not_found(format!("there is no verification {id}"), why))?)))
+}
+
+fn response(report: VerificationReport) -> api::Verification {
+    let findings = report.findings.into_iter().map(|finding| {
+        let differences = finding.differences.iter().map(|difference| api::Difference {
+            node: difference.node,
+            first_offset: difference.first_offset,
+            last_offset: difference.last_offset,
+            records: difference.records,
+        });
+        api::PartitionFinding {
+            topic: finding.topic,
+            partition: finding.partition,
+            not_compared: finding.not_compared,
+            can_repair: finding.can_repair,
+            is_repaired: finding.is_repaired,
+            differences: differences.collect(),
+        }
+    });
+
+    api::Verification {
+        id: report.id,
+        is_done: report.is_done,
+        is_agreed: report.is_agreed,
+        partitions: report.partitions,
+        agreeing: report.agreeing,
+        repaired: report.repaired,
+        differing: report.differing,
+        not_compared: report.not_compared,
+        single_copy: report.single_copy,
+        read_bytes: report.read_bytes,
+        left_out: report.left_out,
+        findings: findings.collect(),
+    }
 }

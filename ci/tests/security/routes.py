@@ -29,7 +29,7 @@ ROUTES = [
         ("DELETE", "/users/{user}", None), ("POST", "/users", {"user": "by-http", "password": "new"}), ("POST", "/acls", NEW_ACLS),
         ("DELETE", "/acls", NEW_ACLS), ("POST", "/log", {"level": None}), ("POST", "/security/test-ca", {"seconds": 1})]),
     *(Route(method, path, "") for method, path in [("GET", "/topics"), ("GET", "/groups"), ("GET", "/cluster/groups"), ("GET", "/session"),
-                                                   ("POST", "/session"), ("GET", "/transactions")]),
+                                                   ("POST", "/session"), ("GET", "/transactions"), ("GET", "/openapi.json")]),
     Route("POST", "/transactions/{id}/abort", "Alter Cluster", {}),
     Route("GET", "/configuration", "DescribeConfigs Cluster"),
     Route("POST", "/topics", "Create Topic", {"topic": f"{TOPIC}-by-http"}),

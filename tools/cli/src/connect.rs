@@ -4,10 +4,11 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Context, Result, anyhow};
 use clap::Args;
 use ouzel_admin_api::client::Http;
 use ouzel_client::{Client, ClientConfig, ClientError, ClientSecurity};
+use serde::de::DeserializeOwned;
 
 use crate::login::LoginArgs;
 use crate::profile::{Port, Target};
@@ -115,6 +116,11 @@ pub(crate) fn client_config(security: ClientSecurity) -> ClientConfig {
 /// Returns a client of an admin port. It connects with its first request.
 pub(crate) fn admin_port(address: &str, security: &ClientSecurity) -> Http {
     Http::new(address).with_security(security)
+}
+
+/// Parses a response of the admin port.
+pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
+    serde_json::from_slice(body).context("the broker has a different version")
 }
 
 /// Returns the flags that can help after a login has failed with these settings.

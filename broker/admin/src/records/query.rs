@@ -1,11 +1,15 @@
 //! The query of a request for records: their range, a filter, their number, and the shown bytes of each. Refuses
 //! unknown parameters and values instead of ignoring them.
 
+use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
+use axum::http::request::Parts;
 use ouzel_broker::handle::ReadStart;
 use ouzel_protocol::{IsolationLevel, Offset, OffsetSpec};
 use percent_encoding::percent_decode_str;
+use serde_json::json;
 
+use super::super::openapi::{Documented, Operation};
 use super::super::responses::Refusal;
 use crate::limits::{
     ADMIN_RECORD_BYTES_DEFAULT, ADMIN_RECORD_BYTES_MAX, ADMIN_RECORD_COUNT_DEFAULT, ADMIN_RECORD_COUNT_MAX,
@@ -13,7 +17,7 @@ use crate::limits::{
 
 /// A parsed query.
 #[derive(Debug)]
-pub(super) struct Query {
+pub(crate) struct Query {
     pub(super) from: ReadStart,
     pub(super) limit: usize,
     /// The limit for the shown bytes of one record: key, headers and value together.
@@ -63,6 +67,26 @@ impl Filter {
             _ => return Ok(false),
         }
         Ok(true)
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for Query {
+    type Rejection = Refusal;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Refusal> {
+        Self::parse(parts.uri.query().unwrap_or_default())
+    }
+}
+
+impl Documented for Query {
+    fn document(operation: &mut Operation<'_>) {
+        for name in ["offset", "timestamp", "limit", "record_bytes", "end", "since", "until"] {
+            operation.parameter("query", name, &json!({ "type": "integer" }));
+        }
+        operation.parameter("query", "from", &json!({ "enum": ["earliest", "latest"] }));
+        operation.parameter("query", "isolation", &json!({ "enum": ["read_committed", "read_uncommitted"] }));
+        operation.parameter("query", "decode", &json!({ "type": "boolean" }));
+        operation.parameter("query", "search", &json!({ "type": "string" }));
     }
 }
 

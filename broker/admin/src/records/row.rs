@@ -1,52 +1,50 @@
 //! One record as JSON. Bytes are shown as text if they are UTF-8 without invisible characters, else as hex. The shown
 //! part of a record is limited, and `bytes` has the full size of each field.
 
+use ouzel_admin_api::{Content, Field, FieldSchema, Header, RecordRow};
 use ouzel_protocol::{BatchError, BatchHeader, Record};
-use serde_json::{Value, json};
 
 use super::super::schemas::DecodedPayload;
 use crate::limits::ADMIN_RECORD_HEADER_COUNT_MAX;
 
 /// Returns a record as JSON. Key, headers and value share `bytes_max`, in this order.
-pub(super) fn of(record: &Record<'_>, [key, value]: &[Option<DecodedPayload>; 2], bytes_max: usize) -> Value {
+pub(super) fn of(record: &Record<'_>, [key, value]: &[Option<DecodedPayload>; 2], bytes_max: usize) -> RecordRow {
     let mut left = bytes_max;
     let key = payload(record.key, key.as_ref(), &mut left);
     let header_count = record.headers.len();
-    let headers: Vec<Value> = record
+    let headers: Vec<_> = record
         .headers
         .clone()
         .take(ADMIN_RECORD_HEADER_COUNT_MAX)
-        .map(|header| json!({ "key": field(Some(header.key), &mut left), "value": field(header.value, &mut left) }))
+        .map(|header| Header { key: field(Some(header.key), &mut left), value: field(header.value, &mut left) })
         .collect();
-    json!({
-        "offset": record.offset.0,
-        "timestamp": record.timestamp,
-        "key": key,
-        "headers_left_out": header_count - headers.len(),
-        "headers": headers,
-        "value": payload(record.value, value.as_ref(), &mut left),
-    })
+    RecordRow::Record {
+        offset: record.offset.0,
+        timestamp: record.timestamp,
+        key,
+        headers_left_out: header_count - headers.len(),
+        headers,
+        value: payload(record.value, value.as_ref(), &mut left),
+    }
 }
 
 /// Returns one row for all records of a batch that cannot be decoded.
-pub(super) fn unreadable(header: &BatchHeader, why: &BatchError) -> Value {
-    json!({
-        "offset": header.base_offset.0,
-        "last_offset": header.last_offset().0,
-        "unreadable": why.to_string(),
-    })
+pub(super) fn unreadable(header: &BatchHeader, why: &BatchError) -> RecordRow {
+    RecordRow::Unreadable {
+        offset: header.base_offset.0,
+        last_offset: header.last_offset().0,
+        unreadable: why.to_string(),
+    }
 }
 
 /// Returns a key or a value: the JSON that its schema gives, or else its bytes.
-fn payload(bytes: Option<&[u8]>, decoded: Option<&DecodedPayload>, left: &mut usize) -> Value {
+fn payload(bytes: Option<&[u8]>, decoded: Option<&DecodedPayload>, left: &mut usize) -> Option<Field> {
     let Some(DecodedPayload { id, json }) = decoded else { return field(bytes, left) };
-    let (mut shown, schema) = match json {
-        Ok((format, text)) => (field(Some(escaped(text).as_bytes()), left), json!({ "id": id, "format": format })),
-        Err(why) => (field(bytes, left), json!({ "id": id, "error": why })),
+    let (shown, schema) = match json {
+        Ok((format, text)) => (field(Some(escaped(text).as_bytes()), left), FieldSchema::Decoded { id: *id, format }),
+        Err(why) => (field(bytes, left), FieldSchema::Failed { id: *id, error: why.clone() }),
     };
-    shown["bytes"] = bytes.map(<[u8]>::len).into();
-    shown["schema"] = schema;
-    shown
+    Some(Field { bytes: bytes?.len(), schema: Some(schema), ..shown? })
 }
 
 /// Writes the invisible characters of a JSON text as escapes, so that the text is not shown as hex.
@@ -61,20 +59,21 @@ fn escaped(json: &str) -> String {
     json.chars().map(escape).collect()
 }
 
-fn field(bytes: Option<&[u8]>, left: &mut usize) -> Value {
-    let Some(bytes) = bytes else { return Value::Null };
-    match std::str::from_utf8(bytes).ok().filter(|text| is_shown(text)) {
+fn field(bytes: Option<&[u8]>, left: &mut usize) -> Option<Field> {
+    let bytes = bytes?;
+    let (content, end) = match std::str::from_utf8(bytes).ok().filter(|text| is_shown(text)) {
         Some(text) => {
             let end = text.floor_char_boundary(*left);
-            *left -= end;
-            json!({ "bytes": bytes.len(), "text": text.get(..end).unwrap_or_default(), "cut": end < bytes.len() })
+            (Content::Text(text.get(..end).unwrap_or_default().to_owned()), end)
         }
         None => {
             let part = bytes.get(..*left).unwrap_or(bytes);
-            *left -= part.len();
-            json!({ "bytes": bytes.len(), "hex": hex(part), "cut": part.len() < bytes.len() })
+            (Content::Hex(hex(part)), part.len())
         }
-    }
+    };
+
+    *left -= end;
+    Some(Field { bytes: bytes.len(), content, cut: end < bytes.len(), schema: None })
 }
 
 /// Returns whether a reader sees all characters of a text, in their order. JSON needs at most two characters for each
@@ -115,7 +114,13 @@ fn hex(bytes: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use serde_json::{Value, json};
+
+    use super::hex;
+
+    fn field(bytes: Option<&[u8]>, left: &mut usize) -> Value {
+        json!(super::field(bytes, left))
+    }
 
     #[test]
     fn text_is_cut_between_characters_and_bytes_are_hex() {

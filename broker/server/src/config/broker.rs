@@ -108,7 +108,7 @@ pub struct BrokerConfig {
 }
 
 /// A setting as it is displayed.
-#[derive(Clone, Debug, serde::Serialize)]
+#[derive(Clone, Debug)]
 pub struct ShownSetting {
     /// Key in the configuration file.
     pub key: String,

@@ -26,7 +26,6 @@ use ouzel_protocol::holders::Holdings;
 use ouzel_protocol::{GroupDescription, MetadataVersion, Offset, PartitionIndex, TopicId};
 use ouzel_runtime::{Shard, Stalls, timeout_at};
 use ouzel_storage::{StoreMeasures, StoreStats};
-use serde::Serialize;
 
 use crate::connection::connections::Connections;
 use crate::coordinators::CoordinatorError;
@@ -154,16 +153,14 @@ impl PartitionCommit {
 }
 
 /// The summary of one group.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug)]
 #[expect(missing_docs, reason = "the names of the fields suffice")]
 pub struct GroupSnapshot {
-    #[serde(rename = "group")]
     pub group_id: String,
     pub kind: &'static str,
     pub protocol_type: String,
     pub state: &'static str,
     pub members: usize,
-    #[serde(skip)]
     pub committed: Vec<PartitionCommit>,
 }
 
@@ -195,15 +192,16 @@ pub struct GroupDetail {
 }
 
 /// The summary of one connection.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "the names of the fields suffice")]
 pub struct ConnectionSnapshot {
-    shard: u16,
-    peer: std::net::SocketAddr,
-    protocol: &'static str,
+    pub shard: u16,
+    pub peer: std::net::SocketAddr,
+    pub protocol: &'static str,
     /// The name that the client gave itself, once it has sent one.
-    client: Option<String>,
-    age_ms: u64,
-    requests_in_flight: usize,
+    pub client: Option<String>,
+    pub age_ms: u64,
+    pub requests_in_flight: usize,
 }
 
 /// The connections of one shard.

@@ -14,7 +14,6 @@ use ouzel_protocol::peer::Difference;
 use ouzel_protocol::{ErrorCode, NodeId};
 use ouzel_runtime::Instant;
 use ouzel_runtime::sync::Semaphore;
-use serde::Serialize;
 
 use crate::cluster::comparing::{Obstacle, Outcome, Replicas};
 use crate::requests::partition_requests::PartitionRef;
@@ -38,43 +37,44 @@ const FINDING_COUNT_MAX: usize = 1_000;
 const REPAIR_WAIT: (u32, Duration) = (20, Duration::from_millis(500));
 
 /// The progress of a verification, and its result.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default)]
+#[expect(missing_docs, reason = "the names of the fields suffice")]
 pub struct VerificationReport {
-    id: u64,
-    is_done: bool,
+    pub id: u64,
+    pub is_done: bool,
     /// Set if the verification is done, and has compared all replicas and found no difference.
-    is_agreed: bool,
-    partitions: u64,
-    agreeing: u64,
+    pub is_agreed: bool,
+    pub partitions: u64,
+    pub agreeing: u64,
     /// The part of `agreeing` that has differed before a repair.
-    repaired: u64,
-    differing: u64,
-    not_compared: u64,
+    pub repaired: u64,
+    pub differing: u64,
+    pub not_compared: u64,
     /// Partitions without a second replica, or that were deleted meanwhile.
-    single_copy: u64,
-    read_bytes: u64,
-    findings: Vec<Finding>,
-    left_out: u64,
+    pub single_copy: u64,
+    pub read_bytes: u64,
+    pub findings: Vec<Finding>,
+    pub left_out: u64,
 }
 
 /// A partition that differs, has differed, or was not compared.
-#[derive(Clone, Debug, Serialize)]
-struct Finding {
-    topic: String,
-    partition: u32,
-    differences: Vec<NodeDifference>,
+#[derive(Clone, Debug)]
+pub struct Finding {
+    pub topic: String,
+    pub partition: u32,
+    pub differences: Vec<NodeDifference>,
     /// The reason why the comparison has not reached its end.
-    not_compared: Option<String>,
-    can_repair: bool,
-    is_repaired: bool,
+    pub not_compared: Option<String>,
+    pub can_repair: bool,
+    pub is_repaired: bool,
 }
 
-#[derive(Clone, Debug, Serialize)]
-struct NodeDifference {
-    node: u32,
-    first_offset: u64,
-    last_offset: u64,
-    records: u64,
+#[derive(Clone, Debug)]
+pub struct NodeDifference {
+    pub node: u32,
+    pub first_offset: u64,
+    pub last_offset: u64,
+    pub records: u64,
 }
 
 impl From<&Difference> for NodeDifference {

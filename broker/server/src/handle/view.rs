@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use ouzel_broker_core::{ListenerProtocol, MetadataImage, Partition};
 use ouzel_protocol::{NodeId, ShardIndex};
-use serde::Serialize;
 
 use crate::shard::leaders::Leaders;
 use crate::shard::state::ShardState;
@@ -25,7 +24,7 @@ pub struct View {
 }
 
 /// A replica set as its leader last reported it, without the nodes that are down.
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 #[expect(missing_docs, reason = "the names of the fields suffice")]
 pub struct SetSummary {
     pub id: u32,

@@ -32,8 +32,8 @@ const EXPIRY_WARNING_S: i64 = 14 * 24 * 3600;
 const UPKEEP_REQUEST_COUNT_MAX: usize = 256;
 
 /// The way in which a node treats clients and peers without TLS, a login or a permission.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum SecurityMode {
     /// The node has no token, so it knows none of these.
     Open,

@@ -7,7 +7,7 @@ pub(crate) mod log_level;
 pub(crate) mod moves;
 pub(crate) mod nodes;
 pub(crate) mod recover;
-pub(crate) mod replication;
+mod replication;
 pub(crate) mod rescue;
 pub(crate) mod settings;
 pub(crate) mod trial;
@@ -16,20 +16,19 @@ pub(crate) mod verify;
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use bytes::Bytes;
-use ouzel_admin_api::client::{CLUSTER_PATH, ClusterStatus, Http, HttpError, NodeStatus, ShardStatus};
+use ouzel_admin_api::client::{CLUSTER_PATH, Http, HttpError};
+use ouzel_admin_api::{ClusterStatus, NodeStatus, ShardStatus};
 use ouzel_protocol::counters;
 use serde_json::Value;
 
 use self::args::StatusArgs;
-use self::replication::Replication;
-use crate::connect::block_on;
+use crate::connect::{block_on, parse};
 use crate::output::{print_json, print_line, table};
 use crate::refusal::Reported;
 use crate::units::human_bytes;
 
-const DIFFERENT: &str = "the broker has a different version";
 /// Pause between two requests of `--wait`.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
@@ -37,7 +36,7 @@ const ASK_EVERY: Duration = Duration::from_millis(200);
 pub(crate) fn status(args: &StatusArgs, json: bool) -> Result<()> {
     let mut port = args.port.http()?;
     let deadline = Instant::now() + Duration::from_secs(args.wait.into());
-    let (body, replication) = block_on(async {
+    let (body, cluster) = block_on(async {
         loop {
             let status = ask(&mut port).await;
             if status.as_ref().is_ok_and(|(_, seen)| seen.health.is_well) || Instant::now() >= deadline {
@@ -49,27 +48,26 @@ pub(crate) fn status(args: &StatusArgs, json: bool) -> Result<()> {
     let printed = if json {
         print_json(&serde_json::from_slice::<Value>(&body)?)
     } else {
-        let own = as_text(&serde_json::from_slice(&body).context(DIFFERENT)?);
-        print_line(&format!("{}\n\n{own}", replication.text()))
+        print_line(&format!("{}\n\n{}", replication::text(&cluster), as_text(&cluster)))
     };
     // The exit code counts even if a reader has taken only the first line.
-    ensure!(replication.health.is_well, Reported);
+    ensure!(cluster.health.is_well, Reported);
     printed
 }
 
-async fn ask(port: &mut Http) -> Result<(Bytes, Replication)> {
+async fn ask(port: &mut Http) -> Result<(Bytes, ClusterStatus)> {
     let body = match port.get(CLUSTER_PATH).await {
         // A node that starts or stops explains itself better there.
         Err(error @ HttpError::Refused { .. }) => Err(port.get("/ready").await.err().unwrap_or(error)),
         response => response,
     }?;
-    let replication = Replication::parse(&body).context(DIFFERENT)?;
-    Ok((body, replication))
+    let cluster = parse(&body)?;
+    Ok((body, cluster))
 }
 
 fn as_text(cluster: &ClusterStatus) -> String {
     let cluster_id = cluster.cluster_id.as_deref().unwrap_or("-");
-    let node = cluster.nodes.first().map(|node| format!("\n{}", node_text(node)));
+    let node = cluster.own().map(|node| format!("\n{}", node_text(node)));
     format!("cluster {cluster_id}{}", node.unwrap_or_default())
 }
 
@@ -130,6 +128,7 @@ fn share(shard: &ShardStatus, part: &str, whole: &str) -> f64 {
 
 #[cfg(test)]
 mod tests {
+    use ouzel_admin_api::Node;
     use serde_json::json;
 
     use super::*;
@@ -149,8 +148,15 @@ mod tests {
                 "requests.fetch": 2,
             },
         });
-        let node = json!({ "node": 7, "uptime_ms": 1500, "counters": { "cpu_user_us": 250_000 }, "shards": [shard] });
-        let cluster = serde_json::from_value(json!({ "cluster_id": "AQ", "nodes": [node] })).expect("a status");
+        let status = NodeStatus {
+            node: 7,
+            uptime_ms: 1500,
+            counters: [("cpu_user_us".to_owned(), 250_000)].into(),
+            shards: vec![serde_json::from_value(shard).expect("a shard")],
+            ..NodeStatus::default()
+        };
+        let nodes = vec![Node { status: Some(status), ..Node::default() }];
+        let cluster = ClusterStatus { cluster_id: Some("AQ".to_owned()), nodes, ..ClusterStatus::default() };
         let text = as_text(&cluster);
         assert!(text.starts_with("cluster AQ\nnode 7, up 1.5 s, 0.25 s of CPU"), "{text}");
         for shown in ["2.5", "25 %", "42", "shard 0 is poisoned: journal write: no"] {

@@ -6,6 +6,7 @@ pub(crate) mod args;
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
+use ouzel_admin_api::GroupMember;
 use ouzel_client::{
     Admin, AssignedTopic, ClientError, ErrorCode, GroupDescription, MemberDescription, Offset, OffsetReset, OffsetSpec,
     PartitionIndex, ResetTo, TopicPartition,
@@ -145,27 +146,7 @@ fn progress(members: &[MemberDescription], committed: &BTreeMap<TopicPartition, 
 }
 
 fn as_json(group: &str, described: &GroupDescription, progress: &[Progress]) -> Value {
-    let assigned = |topics: &[AssignedTopic]| -> Vec<Value> {
-        let numbers = |topic: &AssignedTopic| topic.partitions.iter().map(|partition| partition.0).collect::<Vec<_>>();
-        topics.iter().map(|topic| json!({ "topic": topic.name, "partitions": numbers(topic) })).collect()
-    };
-    let members: Vec<Value> = described
-        .members
-        .iter()
-        .map(|member| {
-            json!({
-                "member": member.member_id,
-                "instance": member.instance_id,
-                "client": member.client_id,
-                "host": member.host,
-                "epoch": member.epoch.map(|epoch| epoch.0),
-                "topics": member.topics,
-                "pattern": member.pattern,
-                "assignment": assigned(&member.assignment),
-                "target": assigned(&member.target),
-            })
-        })
-        .collect();
+    let members: Vec<_> = described.members.iter().map(GroupMember::from).collect();
     let offsets: Vec<Value> = progress
         .iter()
         .map(|row| {

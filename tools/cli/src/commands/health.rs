@@ -3,12 +3,13 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use clap::Args;
 use ouzel_admin_api::client::{CLUSTER_PATH, Http};
-use serde_json::{Value, json};
+use ouzel_admin_api::{ClusterHealth, ClusterStatus};
+use serde_json::json;
 
-use crate::connect::{AdminArgs, block_on};
+use crate::connect::{AdminArgs, block_on, parse};
 use crate::output::{print_json, print_line};
 
 /// Pause between two requests of `--wait`.
@@ -58,13 +59,8 @@ async fn ask(args: &HealthArgs) -> Result<()> {
     Http::new(&args.port.target()?.address).get(if args.local { "/ready?local" } else { "/ready" }).await?;
     if args.cluster {
         let body = args.port.http()?.get(CLUSTER_PATH).await?;
-        let status: Value = serde_json::from_slice(&body).context("the broker has a different version")?;
-        let health = &status["health"];
-        let verdict = health["verdict"].as_str().unwrap_or_default();
-        ensure!(
-            health["is_well"] == true,
-            "the node is ready, but its cluster is {verdict}; see `ouzel cluster status`"
-        );
+        let ClusterHealth { is_well, verdict, .. } = parse::<ClusterStatus>(&body)?.health;
+        ensure!(is_well, "the node is ready, but its cluster is {verdict}; see `ouzel cluster status`");
     }
     Ok(())
 }

@@ -7,13 +7,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use ouzel_admin_api::client::{Http, HttpError};
+use ouzel_admin_api::{CaTest, Enforcement, NodeSecurity, SecurityStatus, UnreadyClient};
 use ouzel_protocol::units::counted;
 use ouzel_security::Keyring;
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::commands::token::{copy_step, print_steps};
-use crate::connect::{AdminArgs, admin_port, block_on};
+use crate::connect::{AdminArgs, admin_port, block_on, parse};
 use crate::output::{print_json, print_line, print_note, table};
 use crate::printable::printable;
 use crate::units::human_age;
@@ -22,7 +22,6 @@ const STATUS_PATH: &str = "/api/v1/security";
 const ENFORCE_PATH: &str = "/api/v1/security/enforce";
 const TEST_CA_PATH: &str = "/api/v1/security/test-ca";
 const ENFORCE: &str = "`ouzel security enforce --token-file FILE`";
-const DIFFERENT: &str = "the broker has a different version";
 
 /// `ouzel security ...`.
 #[derive(Debug, Subcommand)]
@@ -70,54 +69,6 @@ pub(crate) struct ReplaceCaArgs {
     pub(crate) port: AdminArgs,
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Status {
-    /// Whether the metadata requires security for good.
-    is_enforced: bool,
-    has_old_ca: bool,
-    nodes: Vec<Node>,
-    unready_clients: Vec<UnreadyClient>,
-    violations: Vec<Violation>,
-    /// The reasons for which the broker would refuse to enforce.
-    obstacles: Vec<String>,
-    warnings: Vec<String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Node {
-    node: u32,
-    mode: String,
-    tokens: Vec<String>,
-    ca: Option<String>,
-    refuses_plain_links: Option<bool>,
-    certificate_seconds_left: Option<i64>,
-    warnings: Vec<String>,
-}
-
-/// A client that would fail under enforcement.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Violation {
-    node: u32,
-    host: String,
-    client_id: Option<String>,
-    principal: Option<String>,
-    lack: String,
-    seconds_ago: u64,
-}
-
-/// A client that is not known to trust the new CA.
-#[derive(Debug, Default, Deserialize, Serialize)]
-#[serde(default)]
-struct UnreadyClient {
-    host: String,
-    client_id: String,
-    principal: String,
-    has_refused: bool,
-}
-
 pub(crate) fn run(command: &SecurityCommand, json: bool) -> Result<()> {
     block_on(async {
         match command {
@@ -131,18 +82,15 @@ pub(crate) fn run(command: &SecurityCommand, json: bool) -> Result<()> {
 }
 
 async fn status(http: &mut Http, json: bool) -> Result<()> {
-    let mut object: serde_json::Map<String, Value> =
-        serde_json::from_slice(&http.get(STATUS_PATH).await?).context(DIFFERENT)?;
-    let status = Status::deserialize(&object).context(DIFFERENT)?;
-    object.insert("verdict".to_owned(), status.verdict().into());
-    if json { print_json(&object) } else { print_line(&status.text()) }
+    let body = http.get(STATUS_PATH).await?;
+    let status = parse(&body)?;
+    let mut object: serde_json::Map<String, Value> = parse(&body)?;
+    object.insert("verdict".to_owned(), verdict(&status).into());
+    if json { print_json(&object) } else { print_line(&text(&status)) }
 }
 
 async fn enforce(http: &mut Http, force: bool, keep_passwords: bool, json: bool) -> Result<()> {
-    // An older broker refuses an unknown field.
-    let body =
-        if keep_passwords { json!({ "force": force, "keep_passwords": true }) } else { json!({ "force": force }) };
-    match http.post(ENFORCE_PATH, body.to_string()).await {
+    match http.post(ENFORCE_PATH, &Enforcement { force, keep_passwords }).await {
         Err(HttpError::Refused { status, said, .. }) if status.as_u16() == 409 => bail!("{said}"),
         response => response?,
     };
@@ -194,18 +142,19 @@ async fn test_ca(args: &ReplaceCaArgs, keyring: &Keyring) -> Result<Vec<UnreadyC
     let mut target = args.port.target()?;
     target.login.token_file.get_or_insert_with(|| args.file.clone());
     let mut http = admin_port(&target.address, &target.login.security()?);
-    let has_file =
-        |node: &Node| node.tokens == [keyring.newest().fingerprint()] && node.ca == Some(keyring.ca().fingerprint());
+    let has_file = |node: &NodeSecurity| {
+        node.tokens == [keyring.newest().fingerprint()] && node.ca == Some(keyring.ca().fingerprint())
+    };
     let unready_clients = async |http: &mut Http| -> Result<_> {
-        let status: Status = serde_json::from_slice(&http.get(STATUS_PATH).await?).context(DIFFERENT)?;
-        if let Some(Node { node, .. }) = status.nodes.iter().find(|node| !has_file(node)) {
+        let status: SecurityStatus = parse(&http.get(STATUS_PATH).await?)?;
+        if let Some(NodeSecurity { node, .. }) = status.nodes.iter().find(|node| !has_file(node)) {
             bail!("node {node} is down, or has another token file; start it with a copy of {}", args.file.display());
         }
         Ok(status.unready_clients)
     };
 
     unready_clients(&mut http).await?;
-    http.post(TEST_CA_PATH, json!({ "seconds": args.wait }).to_string()).await?;
+    http.post(TEST_CA_PATH, &CaTest { seconds: args.wait }).await?;
     print_note(&format!("testing for {} s; clients of the admin port, such as Prometheus, are not tested", args.wait));
     tokio::time::sleep(Duration::from_secs(args.wait.into())).await;
     unready_clients(&mut http).await
@@ -224,103 +173,103 @@ fn or_dash(text: String) -> String {
     if text.is_empty() { "-".to_owned() } else { text }
 }
 
-impl Status {
-    /// Returns the state and the next step.
-    fn verdict(&self) -> String {
-        let count = |mode: &str| self.nodes.iter().filter(|node| node.mode == mode).count();
-        let (open, unknown) = (count("open"), count("unknown"));
-        if self.is_enforced {
-            let silent = format!("; the mode of {} is unknown, see `ouzel cluster status`", counted(unknown, "node"));
-            let is_rotating = self.has_old_ca || self.nodes.iter().any(|node| node.tokens.len() > 1);
-            let state = if is_rotating { "secure, except against the old token" } else { "secure" };
-            return format!("{state}: every client needs TLS and a login{}", if unknown > 0 { &silent } else { "" });
-        }
-        let state = if count("enforcing") == self.nodes.len() { "secure, but not for good" } else { "not secure" };
-        let next = if open > 0 {
-            format!(
-                "no token on {}. Make one with `ouzel token create` unless another node has one, and restart the nodes \
-                 in turn with `ouzel serve --token-file FILE --set security.mode=permissive`",
-                counted(open, "node")
-            )
-        } else if unknown > 0 {
-            format!("the mode of {} is unknown. See `ouzel cluster status`", counted(unknown, "node"))
-        } else if !self.violations.is_empty() {
-            format!("the clients above would fail. Give them what they lack, then run {ENFORCE}")
-        } else if !self.obstacles.is_empty() {
-            format!("remove the obstacles above, then run {ENFORCE}")
-        } else {
-            format!("no client would fail. Run {ENFORCE}")
-        };
-        format!("{state}: {next}")
+/// Returns the state and the next step.
+fn verdict(status: &SecurityStatus) -> String {
+    let count = |mode: &str| status.nodes.iter().filter(|node| node.mode == mode).count();
+    let (open, unknown) = (count("open"), count("unknown"));
+    if status.is_enforced {
+        let silent = format!("; the mode of {} is unknown, see `ouzel cluster status`", counted(unknown, "node"));
+        let is_rotating = status.has_old_ca || status.nodes.iter().any(|node| node.tokens.len() > 1);
+        let state = if is_rotating { "secure, except against the old token" } else { "secure" };
+        return format!("{state}: every client needs TLS and a login{}", if unknown > 0 { &silent } else { "" });
     }
+    let state = if count("enforcing") == status.nodes.len() { "secure, but not for good" } else { "not secure" };
+    let next = if open > 0 {
+        format!(
+            "no token on {}. Make one with `ouzel token create` unless another node has one, and restart the nodes \
+             in turn with `ouzel serve --token-file FILE --set security.mode=permissive`",
+            counted(open, "node")
+        )
+    } else if unknown > 0 {
+        format!("the mode of {} is unknown. See `ouzel cluster status`", counted(unknown, "node"))
+    } else if !status.violations.is_empty() {
+        format!("the clients above would fail. Give them what they lack, then run {ENFORCE}")
+    } else if !status.obstacles.is_empty() {
+        format!("remove the obstacles above, then run {ENFORCE}")
+    } else {
+        format!("no client would fail. Run {ENFORCE}")
+    };
+    format!("{state}: {next}")
+}
 
-    fn text(&self) -> String {
-        let nodes = self.nodes.iter().map(|node| {
-            let left = node.certificate_seconds_left.map(|seconds| match u64::try_from(seconds) {
-                Ok(seconds @ 1..) => format!("in {}", human_age(seconds.saturating_mul(1_000))),
-                _ => "expired".to_owned(),
-            });
-            let links = node.refuses_plain_links.map_or("", |refuses| if refuses { "refused" } else { "accepted" });
-            let ca = node.ca.clone().unwrap_or_default();
+fn text(status: &SecurityStatus) -> String {
+    let nodes = status.nodes.iter().map(|node| {
+        let left = node.certificate_seconds_left.map(|seconds| match u64::try_from(seconds) {
+            Ok(seconds @ 1..) => format!("in {}", human_age(seconds.saturating_mul(1_000))),
+            _ => "expired".to_owned(),
+        });
+        let links = node.refuses_plain_links.map_or("", |refuses| if refuses { "refused" } else { "accepted" });
+        let ca = node.ca.clone().unwrap_or_default();
+        [
+            node.node.to_string(),
+            node.mode.clone(),
+            links.to_owned(),
+            node.tokens.join(","),
+            ca,
+            left.unwrap_or_default(),
+        ]
+        .map(or_dash)
+        .into()
+    });
+    let mut parts = vec![table(&["node", "mode", "plain links", "tokens", "CA", "certificate expires"], &[0], nodes)];
+    if !status.violations.is_empty() {
+        let rows = status.violations.iter().map(|one| {
+            let seen = format!("{} ago", human_age(one.seconds_ago.saturating_mul(1_000)));
             [
-                node.node.to_string(),
-                node.mode.clone(),
-                links.to_owned(),
-                node.tokens.join(","),
-                ca,
-                left.unwrap_or_default(),
+                one.host.clone(),
+                one.client_id.clone(),
+                one.principal.clone(),
+                one.lack.clone(),
+                one.node.to_string(),
+                seen,
             ]
             .map(or_dash)
             .into()
         });
-        let mut parts =
-            vec![table(&["node", "mode", "plain links", "tokens", "CA", "certificate expires"], &[0], nodes)];
-        if !self.violations.is_empty() {
-            let rows = self.violations.iter().map(|one| {
-                let seen = format!("{} ago", human_age(one.seconds_ago.saturating_mul(1_000)));
-                let [client_id, principal] =
-                    [&one.client_id, &one.principal].map(|name| name.clone().unwrap_or_default());
-                [one.host.clone(), client_id, principal, one.lack.clone(), one.node.to_string(), seen]
-                    .map(or_dash)
-                    .into()
-            });
-            let clients = table(&["host", "client id", "principal", "lacks", "node", "seen"], &[4], rows);
-            parts.push(format!("Clients that would fail under enforcement:\n{clients}"));
-        }
-        parts.extend((!self.unready_clients.is_empty()).then(|| unready_table(&self.unready_clients)));
-        let of_nodes = self
-            .nodes
-            .iter()
-            .flat_map(|node| node.warnings.iter().map(|warning| format!("warning: node {}: {warning}", node.node)));
-        let warnings = self.warnings.iter().map(|warning| format!("warning: {warning}"));
-        let obstacles = self.obstacles.iter().filter(|_| !self.is_enforced).map(|text| format!("obstacle: {text}"));
-        let notes: Vec<String> = warnings.chain(of_nodes).chain(obstacles).map(|note| printable(&note)).collect();
-        parts.extend((!notes.is_empty()).then(|| notes.join("\n")));
-        parts.push(self.verdict());
-        parts.join("\n\n")
+        let clients = table(&["host", "client id", "principal", "lacks", "node", "seen"], &[4], rows);
+        parts.push(format!("Clients that would fail under enforcement:\n{clients}"));
     }
+    parts.extend((!status.unready_clients.is_empty()).then(|| unready_table(&status.unready_clients)));
+    let of_nodes = status
+        .nodes
+        .iter()
+        .flat_map(|node| node.warnings.iter().map(|warning| format!("warning: node {}: {warning}", node.node)));
+    let warnings = status.warnings.iter().map(|warning| format!("warning: {warning}"));
+    let obstacles = status.obstacles.iter().filter(|_| !status.is_enforced).map(|text| format!("obstacle: {text}"));
+    let notes: Vec<String> = warnings.chain(of_nodes).chain(obstacles).map(|note| printable(&note)).collect();
+    parts.extend((!notes.is_empty()).then(|| notes.join("\n")));
+    parts.push(verdict(status));
+    parts.join("\n\n")
 }
 
 #[cfg(test)]
 mod tests {
+    use ouzel_admin_api::Violation;
+
     use super::*;
 
     #[test]
     fn the_verdict_names_the_state_and_the_next_command() {
-        let client = json!([{ "host": "10.0.0.9", "lack": "TLS" }]);
+        let client = vec![Violation { host: "10.0.0.9".to_owned(), lack: "TLS".to_owned(), ..Violation::default() }];
         for (mode, is_enforced, violations, expected) in [
-            ("open", false, json!([]), "not secure: no token on 1 node"),
+            ("open", false, vec![], "not secure: no token on 1 node"),
             ("permissive", false, client, "10.0.0.9"),
-            ("permissive", false, json!([]), "not secure: no client would fail"),
-            ("enforcing", false, json!([]), "secure, but not for good"),
-            ("unknown", true, json!([]), "secure: every client needs TLS and a login; the mode of 1 node"),
+            ("permissive", false, vec![], "not secure: no client would fail"),
+            ("enforcing", false, vec![], "secure, but not for good"),
+            ("unknown", true, vec![], "secure: every client needs TLS and a login; the mode of 1 node"),
         ] {
-            let status = json!({
-                "is_enforced": is_enforced,
-                "nodes": [{ "mode": mode }],
-                "violations": violations,
-            });
-            let text = Status::deserialize(status).expect("a status").text();
+            let nodes = vec![NodeSecurity { mode: mode.to_owned(), ..NodeSecurity::default() }];
+            let text = text(&SecurityStatus { is_enforced, nodes, violations, ..SecurityStatus::default() });
             assert!(text.contains(expected), "{expected} is not in {text}");
         }
     }

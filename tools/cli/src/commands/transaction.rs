@@ -4,7 +4,8 @@
 pub(crate) mod args;
 
 use anyhow::{Result, anyhow, ensure};
-use ouzel_admin::{UNFINISHED_PHASES, is_unfinished, transaction_json};
+use ouzel_admin::{UNFINISHED_PHASES, is_unfinished};
+use ouzel_admin_api::Transaction;
 use ouzel_client::{Admin, ClientError, ErrorCode, TransactionDescription, TransactionListing, TransactionPhase};
 use ouzel_toolkit::host::now_ms;
 use serde_json::{Value, json};
@@ -86,7 +87,7 @@ async fn describe(admin: &Admin, id: &str, json: bool) -> Result<()> {
     let mut described = admin.describe_transaction(id).await?;
     described.partitions.sort();
     if json {
-        return print_json(&transaction_json(&described));
+        return print_json(&json!(Transaction::from(&described)));
     }
     let TransactionDescription { producer_id, epoch, phase, timeout, started_ms, partitions, .. } = described;
     print_line(&format!(

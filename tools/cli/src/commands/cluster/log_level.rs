@@ -1,22 +1,15 @@
 //! `ouzel cluster log-level`: shows or changes the log level of running nodes, at the admin port of each. Runs on the
 //! CLI's main thread.
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use ouzel_admin_api::client::Http;
-use serde::{Deserialize, Serialize};
+use ouzel_admin_api::{LevelChange, NodeLevel};
 use serde_json::json;
 
 use super::args::LogLevelArgs;
 use super::nodes::{LOG_PATH, Node};
-use crate::connect::{admin_port, block_on};
+use crate::connect::{admin_port, block_on, parse};
 use crate::output::{print_json, print_line, table};
-
-#[derive(Debug, Deserialize, Serialize)]
-struct NodeLevel {
-    node: u32,
-    level: String,
-    initial_level: String,
-}
 
 /// Prints the level of each selected node after the change. A node that fails does not keep the others from changing.
 pub(crate) fn run(args: &LogLevelArgs, json: bool) -> Result<()> {
@@ -54,9 +47,9 @@ pub(crate) fn run(args: &LogLevelArgs, json: bool) -> Result<()> {
 async fn ask(node: &Node, like: &Http, args: &LogLevelArgs) -> Result<NodeLevel> {
     let mut port = node.reach(like).await?;
     let body = if args.level.is_some() || args.reset {
-        port.post(LOG_PATH, json!({ "level": args.level }).to_string()).await?
+        port.post(LOG_PATH, &LevelChange { level: args.level.clone() }).await?
     } else {
         port.get(LOG_PATH).await?
     };
-    serde_json::from_slice(&body).context(super::DIFFERENT)
+    parse(&body)
 }

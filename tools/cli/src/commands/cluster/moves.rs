@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use ouzel_admin_api::client::Http;
+use ouzel_admin_api::{
+    Balance, BalancePlan, Departure, Move, Moves, NewDeparture, NodeShare, PlannedMove, Session, Upgrade,
+};
 use ouzel_protocol::units::counted;
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::DIFFERENT;
 use super::args::{BalanceArgs, DepartureArgs, ShrinkArgs};
-use crate::connect::{AdminArgs, block_on};
+use crate::connect::{AdminArgs, block_on, parse};
 use crate::output::{listed, print_json, print_line, print_note, table};
 use crate::printable::printable;
 use crate::units::{human_age, human_bytes};
@@ -31,52 +31,14 @@ pub(super) const ROW_COUNT_MAX: usize = 50;
 /// Plans that one `balance` carries out: for the nodes, for their shards, and for their disks.
 const PLAN_COUNT_MAX: usize = 16;
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Moves {
-    count: usize,
-    moves: Vec<Move>,
-    nodes: Vec<Node>,
-    seconds_left: Option<u64>,
-    obstacle: Option<String>,
-    /// The moves from before a plan, and the partitions that it may not move.
-    under_way: usize,
-    pinned: usize,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Move {
-    topic: String,
-    partition: u32,
-    from: Vec<u32>,
-    to: Vec<u32>,
-    cause: String,
-    phase: Option<String>,
-    copied_bytes: u64,
-    total_bytes: u64,
-    obstacle: Option<String>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Node {
-    id: u32,
-    live: bool,
-    admin: Option<String>,
-    departure: Option<String>,
-    weight: u64,
-    copies: usize,
-    preferred_leaders: usize,
-}
-
 /// Runs `ouzel cluster drain`.
 pub(crate) fn drain(args: &DepartureArgs, json: bool) -> Result<()> {
-    block_on(depart(args, "drain", json))
+    block_on(depart(args, Departure::Drain, json))
 }
 
 /// Runs `ouzel cluster remove`.
 pub(crate) fn remove(args: &DepartureArgs, json: bool) -> Result<()> {
-    block_on(depart(args, "removal", json))
+    block_on(depart(args, Departure::Removal, json))
 }
 
 /// Runs `ouzel cluster shrink`.
@@ -86,7 +48,7 @@ pub(crate) fn shrink(args: &ShrinkArgs, json: bool) -> Result<()> {
         let own = http.node().await?.node;
         ensure!(own < args.from_id, "the asked node {own} would leave too; name a node that stays with --admin");
         let before: Moves = parse(&http.get(MOVES).await?)?;
-        let leaving: Vec<&Node> = before.nodes.iter().filter(|node| node.id >= args.from_id).collect();
+        let leaving: Vec<&NodeShare> = before.nodes.iter().filter(|node| node.id >= args.from_id).collect();
         begin_removals(&mut http, &leaving).await?;
         let ids: Vec<u32> = leaving.iter().map(|node| node.id).collect();
         let left = |now: &Moves| {
@@ -113,14 +75,14 @@ pub(crate) fn shrink(args: &ShrinkArgs, json: bool) -> Result<()> {
 pub(crate) fn balance(args: &BalanceArgs, json: bool) -> Result<()> {
     block_on(async {
         let mut http = args.port.http()?;
-        let request = json!({ "dry_run": args.dry_run }).to_string();
-        let body = http.post(BALANCE, request.clone()).await?;
-        let plan: Moves = parse(&body)?;
+        let request = Balance { dry_run: args.dry_run };
+        let body = http.post(BALANCE, &request).await?;
+        let plan: BalancePlan = parse(&body)?;
         let waits = !args.dry_run && !args.no_wait;
         let mut count = plan.count;
         for _ in (1..PLAN_COUNT_MAX).take_while(|_| waits) {
             follow(&mut http, json, |now| Ok((now.count > 0).then_some(now.count))).await?;
-            let next: Moves = parse(&http.post(BALANCE, request.clone()).await?)?;
+            let next: BalancePlan = parse(&http.post(BALANCE, &request).await?)?;
             if next.count + next.under_way == 0 {
                 break;
             }
@@ -129,9 +91,12 @@ pub(crate) fn balance(args: &BalanceArgs, json: bool) -> Result<()> {
         let moves = counted(count, "move");
         match count {
             _ if json => print_json(&parse::<Value>(&body)?),
-            0 if waits => print_line(&Moves { under_way: 0, ..plan }.nothing_planned()),
-            0 => print_line(&plan.nothing_planned()),
-            _ if args.dry_run => print_line(&format!("{}\n\n{moves}; nothing was changed", plan.table())),
+            0 if waits => print_line(&nothing_planned(&BalancePlan { under_way: 0, ..plan })),
+            0 => print_line(&nothing_planned(&plan)),
+            _ if args.dry_run => {
+                let rows = plan.moves.iter().map(|one| row(one, "-", "planned"));
+                print_line(&format!("{}\n\n{moves}; nothing was changed", moves_table(plan.count, rows)))
+            }
             _ => print_line(&format!("{moves} {}", if waits { "ended" } else { "queued" })),
         }
     })
@@ -144,51 +109,56 @@ pub(crate) fn list(port: &AdminArgs, json: bool) -> Result<()> {
         return print_json(&parse::<Value>(&body)?);
     }
     let now: Moves = parse(&body)?;
-    let row = |node: &Node| {
-        let state = node.departure.as_deref().unwrap_or(if node.live { "up" } else { "down" });
+    let row = |node: &NodeShare| {
+        let state = match node.departure {
+            Some(Departure::Drain) => "drain",
+            Some(Departure::Removal) => "removal",
+            None if node.live => "up",
+            None => "down",
+        };
         let numbers = [node.weight as usize, node.copies, node.preferred_leaders].map(|number| number.to_string());
         [node.id.to_string(), state.to_owned()].into_iter().chain(numbers).collect()
     };
     let nodes =
         table(&["node", "state", "weight", "copies", "preferred leaders"], &[0, 2, 3, 4], now.nodes.iter().map(row));
-    print_line(&format!("{nodes}\n\n{}", if now.count == 0 { "no partition moves".to_owned() } else { now.summary() }))
+    print_line(&format!("{nodes}\n\n{}", if now.count == 0 { "no partition moves".to_owned() } else { summary(&now) }))
 }
 
 /// Runs `ouzel cluster upgrade`.
 pub(crate) fn upgrade(port: &AdminArgs, json: bool) -> Result<()> {
-    let post = async { Ok(port.http()?.post("/api/v1/cluster/upgrade", "{}".to_owned()).await?) };
-    let levels: Value = parse(&block_on(post)?)?;
-    match (&levels["level_before"], &levels["level"]) {
+    let post = async { Ok(port.http()?.post("/api/v1/cluster/upgrade", &json!({})).await?) };
+    let levels: Upgrade = parse(&block_on(post)?)?;
+    match (levels.level_before, levels.level) {
         _ if json => print_json(&levels),
         (before, level) if before == level => print_line(&format!("the cluster has feature level {level} already")),
         (before, level) => print_line(&format!("raised the feature level from {before} to {level}")),
     }
 }
 
-async fn depart(args: &DepartureArgs, way: &str, json: bool) -> Result<()> {
+async fn depart(args: &DepartureArgs, way: Departure, json: bool) -> Result<()> {
     let id = args.node;
     let mut http = args.port.http()?;
     let before: Moves = parse(&http.get(MOVES).await?)?;
-    let advises_rotation = way == "removal" && !args.cancel && has_token(&mut http).await;
+    let advises_rotation = way == Departure::Removal && !args.cancel && has_token(&mut http).await;
     let body = set_departure(&mut http, id, (!args.cancel).then_some(way)).await?;
     if !args.cancel && !args.no_wait {
         // A node that is removed ends, so another one must tell.
-        let own = parse::<Value>(&http.get("/api/v1/cluster").await?)?["nodes"][0]["id"] == id;
+        let own = http.node().await?.node == id;
         let mut others =
             before.nodes.iter().filter(|node| own && node.id != id && node.live && node.departure.is_none());
-        let other = others.find_map(|node| node.admin.as_deref()).filter(|_| way == "removal");
+        let other = others.find_map(|node| node.admin.as_deref()).filter(|_| way == Departure::Removal);
         let mut http = other.map(|other| http.at(other)).unwrap_or(http);
         let left = |now: &Moves| {
             let Some(node) = now.nodes.iter().find(|node| node.id == id) else { return Ok(None) };
             ensure!(node.departure.is_some(), "somebody has cancelled the departure of node {id}");
-            Ok((node.copies > 0 || way == "removal").then_some(node.copies))
+            Ok((node.copies > 0 || way == Departure::Removal).then_some(node.copies))
         };
         follow(&mut http, json, left).await?;
     }
     let outcome = match way {
         _ if args.cancel => "stays, and takes partitions again",
         _ if args.no_wait => "leaves; `ouzel cluster moves` shows the progress",
-        "drain" => "has no partitions any more",
+        Departure::Drain => "has no partitions any more",
         _ => "is removed",
     };
     if json { print_json(&parse::<Value>(&body)?) } else { print_line(&format!("node {id} {outcome}")) }?;
@@ -200,17 +170,17 @@ async fn depart(args: &DepartureArgs, way: &str, json: bool) -> Result<()> {
 
 /// Returns whether the asked node has a token. The result only decides about advice, so a failure counts as none.
 async fn has_token(http: &mut Http) -> bool {
-    let session = http.get("/api/v1/session").await.ok().and_then(|body| parse::<Value>(&body).ok());
-    session.is_some_and(|session| matches!(session["mode"].as_str(), Some("permissive" | "enforcing")))
+    let session = http.get("/api/v1/session").await.ok().and_then(|body| parse::<Session>(&body).ok());
+    session.is_some_and(|session| matches!(session.mode.as_str(), "permissive" | "enforcing"))
 }
 
 /// Begins all removals at once, so that no partition moves to a node that leaves next. If one is refused, the others
 /// are undone.
-async fn begin_removals(http: &mut Http, nodes: &[&Node]) -> Result<()> {
+async fn begin_removals(http: &mut Http, nodes: &[&NodeShare]) -> Result<()> {
     for (begun_count, node) in nodes.iter().enumerate() {
-        let Err(refusal) = set_departure(http, node.id, Some("removal")).await else { continue };
+        let Err(refusal) = set_departure(http, node.id, Some(Departure::Removal)).await else { continue };
         for begun in &nodes[..begun_count] {
-            let undone = set_departure(http, begun.id, begun.departure.as_deref()).await;
+            let undone = set_departure(http, begun.id, begun.departure).await;
             undone.with_context(|| format!("{refusal}; the removal of node {} cannot be undone", begun.id))?;
         }
         return Err(refusal);
@@ -218,9 +188,9 @@ async fn begin_removals(http: &mut Http, nodes: &[&Node]) -> Result<()> {
     Ok(())
 }
 
-async fn set_departure(http: &mut Http, node: u32, way: Option<&str>) -> Result<Bytes> {
+async fn set_departure(http: &mut Http, node: u32, departure: Option<Departure>) -> Result<Bytes> {
     let path = format!("/api/v1/cluster/nodes/{node}/departure");
-    Ok(http.post(&path, json!({ "departure": way }).to_string()).await?)
+    Ok(http.post(&path, &NewDeparture { departure }).await?)
 }
 
 /// Shows the progress until `left` returns no number of partitions any more.
@@ -233,80 +203,71 @@ async fn follow(http: &mut Http, json: bool, left: impl Fn(&Moves) -> Result<Opt
         total = total.max(left);
         if shown.elapsed() >= PROGRESS_EVERY {
             shown = Instant::now();
-            let progress = now.progress(left, total);
+            let progress = progress(&now, left, total);
             print_note(&if json { json!({ "progress": progress }).to_string() } else { progress });
         }
         tokio::time::sleep(POLL).await;
     }
 }
 
-pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
-    serde_json::from_slice(body).context(DIFFERENT)
+/// Returns a bar, the time left and the first obstacle. A partition that is being copied counts by its bytes.
+fn progress(now: &Moves, left: usize, total: usize) -> String {
+    let sized = || now.moves.iter().filter(|one| one.total_bytes > 0);
+    let copied = sized().map(|one| one.copied_bytes).sum::<u64>() as f64;
+    let partly =
+        sized().count().min(left) as f64 * copied / sized().map(|one| one.total_bytes).sum::<u64>().max(1) as f64;
+    let share = if total == 0 { 1.0 } else { ((total - left) as f64 + partly) / total as f64 };
+    let bar = "#".repeat((share * BAR_WIDTH as f64) as usize);
+    let is_idle = left > 0 && now.count == 0;
+    let outlook =
+        if is_idle { "; no move is possible yet: see `ouzel cluster status`".to_owned() } else { outlook(now) };
+    format!("[{bar:<BAR_WIDTH$}] {} of {total} partitions moved{outlook}", total - left)
 }
 
-impl Moves {
-    /// Returns a bar, the time left and the first obstacle. A partition that is being copied counts by its bytes.
-    fn progress(&self, left: usize, total: usize) -> String {
-        let sized = || self.moves.iter().filter(|one| one.total_bytes > 0);
-        let copied = sized().map(|one| one.copied_bytes).sum::<u64>() as f64;
-        let partly =
-            sized().count().min(left) as f64 * copied / sized().map(|one| one.total_bytes).sum::<u64>().max(1) as f64;
-        let share = if total == 0 { 1.0 } else { ((total - left) as f64 + partly) / total as f64 };
-        let bar = "#".repeat((share * BAR_WIDTH as f64) as usize);
-        let is_idle = left > 0 && self.count == 0;
-        let outlook =
-            if is_idle { "; no move is possible yet: see `ouzel cluster status`".to_owned() } else { self.outlook() };
-        format!("[{bar:<BAR_WIDTH$}] {} of {total} partitions moved{outlook}", total - left)
+/// Returns the first obstacle, or else the time left.
+fn outlook(now: &Moves) -> String {
+    let obstacle = now.moves.iter().find_map(|one| one.obstacle.as_deref()).or(now.obstacle.as_deref());
+    match (obstacle, now.seconds_left) {
+        (Some(obstacle), _) => format!("; waiting, because {}", printable(obstacle)),
+        (None, Some(seconds)) => format!(", about {} left", human_age(seconds.saturating_mul(1_000))),
+        (None, None) => String::new(),
     }
+}
 
-    /// Returns the first obstacle, or else the time left.
-    fn outlook(&self) -> String {
-        let obstacle = self.moves.iter().find_map(|one| one.obstacle.as_deref()).or(self.obstacle.as_deref());
-        match (obstacle, self.seconds_left) {
-            (Some(obstacle), _) => format!("; waiting, because {}", printable(obstacle)),
-            (None, Some(seconds)) => format!(", about {} left", human_age(seconds.saturating_mul(1_000))),
-            (None, None) => String::new(),
-        }
+fn summary(now: &Moves) -> String {
+    let rows = now.moves.iter().map(move_row);
+    format!("{}\n\n{}{}", moves_table(now.count, rows), counted(now.count, "move"), outlook(now))
+}
+
+/// Explains a plan without moves.
+fn nothing_planned(plan: &BalancePlan) -> String {
+    let pinned = counted(plan.pinned, "partition");
+    match (plan.under_way, plan.pinned) {
+        (0, 0) => "no move would make the nodes more even".to_owned(),
+        (0, _) => format!(
+            "no move is possible that would make the nodes more even; somebody has chosen the nodes of {pinned}, \
+             and `ouzel topic alter TOPIC --replication-factor 3` releases those of a topic"
+        ),
+        (count, _) => format!("no further move is needed after the {} under way", counted(count, "move")),
     }
+}
 
-    fn summary(&self) -> String {
-        format!("{}\n\n{}{}", self.table(), counted(self.count, "move"), self.outlook())
-    }
+fn move_row(one: &Move) -> Vec<String> {
+    let copied = format!("{} of {}", human_bytes(one.copied_bytes), human_bytes(one.total_bytes));
+    let state = one.obstacle.as_deref().map_or(one.phase.clone(), |obstacle| format!("{}: {obstacle}", one.phase));
+    row(&one.planned, if one.total_bytes > 0 { &copied } else { "-" }, &state)
+}
 
-    /// Explains a plan without moves.
-    fn nothing_planned(&self) -> String {
-        let pinned = counted(self.pinned, "partition");
-        match (self.under_way, self.pinned) {
-            (0, 0) => "no move would make the nodes more even".to_owned(),
-            (0, _) => format!(
-                "no move is possible that would make the nodes more even; somebody has chosen the nodes of {pinned}, \
-                 and `ouzel topic alter TOPIC --replication-factor 3` releases those of a topic"
-            ),
-            (count, _) => format!("no further move is needed after the {} under way", counted(count, "move")),
-        }
-    }
+fn row(one: &PlannedMove, copied: &str, state: &str) -> Vec<String> {
+    let PlannedMove { topic, partition, from, to, cause } = one;
+    vec![topic.clone(), partition.to_string(), listed(from), listed(to), cause.clone(), copied.into(), state.into()]
+}
 
-    fn table(&self) -> String {
-        let row = |one: &Move| {
-            let copied = format!("{} of {}", human_bytes(one.copied_bytes), human_bytes(one.total_bytes));
-            let phase = one.phase.as_deref().unwrap_or("planned");
-            let state = one.obstacle.as_deref().map_or(phase.to_owned(), |obstacle| format!("{phase}: {obstacle}"));
-            let copied = if one.total_bytes > 0 { copied } else { "-".to_owned() };
-            vec![
-                one.topic.clone(),
-                one.partition.to_string(),
-                listed(&one.from),
-                listed(&one.to),
-                one.cause.clone(),
-                copied,
-                state,
-            ]
-        };
-        let rows = self.moves.iter().take(ROW_COUNT_MAX).map(row);
-        let shown = table(&["topic", "partition", "from", "to", "cause", "copied", "state"], &[1, 5], rows);
-        match self.count.saturating_sub(ROW_COUNT_MAX) {
-            0 => shown,
-            more => format!("{shown}\nand {more} more"),
-        }
+fn moves_table(count: usize, rows: impl Iterator<Item = Vec<String>>) -> String {
+    let rows = rows.take(ROW_COUNT_MAX);
+    let shown = table(&["topic", "partition", "from", "to", "cause", "copied", "state"], &[1, 5], rows);
+    match count.saturating_sub(ROW_COUNT_MAX) {
+        0 => shown,
+        more => format!("{shown}\nand {more} more"),
     }
 }

@@ -2,14 +2,15 @@
 
 use anyhow::{Context, Result, ensure};
 use ouzel_admin_api::client::{CLUSTER_PATH, Http, HttpError};
-use serde::Deserialize;
-use serde_json::Value;
+use ouzel_admin_api::{ClusterStatus, NodeLevel};
+
+use crate::connect::parse;
 
 /// The path of a node's log level. The response also has the id of the node.
 pub(crate) const LOG_PATH: &str = "/api/v1/log";
 
 /// A member of a cluster.
-#[derive(Debug, Deserialize)]
+#[derive(Debug)]
 pub(crate) struct Node {
     pub(crate) id: u32,
     admin: Option<String>,
@@ -19,13 +20,9 @@ impl Node {
     /// Returns the members, beginning with the node at `address`. That node keeps this address, because a tunnel may
     /// lead to it.
     pub(crate) async fn all(port: &mut Http, address: &str) -> Result<Vec<Node>> {
-        #[derive(Deserialize)]
-        struct Listed {
-            nodes: Vec<Node>,
-        }
-        let listed = serde_json::from_slice(&port.get(CLUSTER_PATH).await?);
-        let Listed { mut nodes } = listed.context(super::DIFFERENT)?;
-        nodes.first_mut().context(super::DIFFERENT)?.admin = Some(address.to_owned());
+        let cluster: ClusterStatus = parse(&port.get(CLUSTER_PATH).await?)?;
+        let mut nodes: Vec<_> = cluster.nodes.into_iter().map(|node| Node { id: node.id, admin: node.admin }).collect();
+        nodes.first_mut().context("the broker reports no node")?.admin = Some(address.to_owned());
         Ok(nodes)
     }
 
@@ -36,8 +33,8 @@ impl Node {
         match port.get(LOG_PATH).await {
             // Nodes that listen on the loopback interface may all have the same address.
             Ok(body) => {
-                let found = &serde_json::from_slice::<Value>(&body).context(super::DIFFERENT)?["node"];
-                ensure!(*found == self.id, "{address} leads to node {found}; run the command on the host of this node");
+                let found = parse::<NodeLevel>(&body)?.node;
+                ensure!(found == self.id, "{address} leads to node {found}; run the command on the host of this node");
             }
             // The node runs. It may have an older version, or allow other requests.
             Err(HttpError::Refused { .. } | HttpError::Denied { .. }) => {}

@@ -8,21 +8,21 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use ouzel_admin_api::client::{CLUSTER_PATH, Http};
+use ouzel_admin_api::{ClusterStatus, Topic, Topics};
 use ouzel_client::{ErrorCode, NewTopic};
 use ouzel_protocol::units::counted;
 use ouzel_runtime::private;
 use ouzel_security::{Keyring, Token};
 use ouzel_toolkit::host::default_parent;
 use serde::Serialize;
-use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
 use super::args::TryArgs;
 use super::child::{ChildNode, Port};
-use super::replication::Replication;
+use super::replication::{metadata_leader, state_of};
 use crate::commands::profile::export;
-use crate::connect::{admin_port, block_on, connect_to};
+use crate::connect::{admin_port, block_on, connect_to, parse};
 use crate::login::LoginArgs;
 use crate::output::{listed, print_json, print_line, print_note, table};
 use crate::profile::Target;
@@ -282,17 +282,17 @@ Ctrl-C stops the nodes and {data} their data."
 impl Report {
     async fn fill(&mut self, port: &mut Http) -> Option<()> {
         let seen = replication(port).await?;
-        self.metadata_leader = seen.metadata_leader();
-        self.nodes.iter_mut().for_each(|node| seen.state_of(node.id).unwrap_or("down").clone_into(&mut node.state));
+        self.metadata_leader = metadata_leader(&seen);
+        self.nodes.iter_mut().for_each(|node| state_of(&seen, node.id).unwrap_or("down").clone_into(&mut node.state));
         (self.whole, self.summary) = (seen.health.is_well, seen.health.verdict);
-        let mut object = async |path: &str| serde_json::from_slice::<Value>(&get(port, path).await?).ok();
-        let topics = object("/api/v1/topics").await?;
-        let names = topics["topics"].as_array()?.iter().filter_map(|topic| topic["topic"].as_str());
+
+        let topics: Topics = parse(&get(port, "/api/v1/topics").await?).ok()?;
+        let names = topics.topics.iter().map(|topic| topic.topic.as_str());
         for name in names.filter(|name| !name.starts_with("__")).take(TOPIC_COUNT_MAX) {
-            let topic = object(&format!("/api/v1/topics/{name}")).await?;
-            for (index, partition) in (0..).zip(topic["partitions"].as_array()?) {
-                if let Some(node) = self.nodes.iter_mut().find(|node| partition["leader"] == node.id) {
-                    node.leads.entry(name.to_owned()).or_default().push(index);
+            let topic: Topic = parse(&get(port, &format!("/api/v1/topics/{name}")).await?).ok()?;
+            for partition in topic.partitions {
+                if let Some(node) = self.nodes.iter_mut().find(|node| partition.leader == Some(node.id)) {
+                    node.leads.entry(name.to_owned()).or_default().push(partition.partition);
                 }
             }
         }
@@ -320,8 +320,8 @@ fn quoted(path: &Path) -> String {
     if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
-async fn replication(port: &mut Http) -> Option<Replication> {
-    Replication::parse(&get(port, CLUSTER_PATH).await?).ok()
+async fn replication(port: &mut Http) -> Option<ClusterStatus> {
+    parse(&get(port, CLUSTER_PATH).await?).ok()
 }
 
 async fn get(port: &mut Http, path: &str) -> Option<bytes::Bytes> {

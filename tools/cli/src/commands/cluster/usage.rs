@@ -1,51 +1,16 @@
 //! `ouzel cluster usage`: shows the use of each shared table, and its largest holders. Runs on the CLI's main thread.
 
-use anyhow::{Context, Result};
-use serde::Deserialize;
+use anyhow::Result;
+use ouzel_admin_api::{HeldTopics, TableUsage, Usage};
 use serde_json::Value;
 
 use super::args::UsageArgs;
-use crate::connect::block_on;
+use crate::connect::{block_on, parse};
 use crate::output::{print_json, print_line, print_note, table};
 use crate::units::human_bytes;
 
 const USAGE_PATH: &str = "/api/v1/cluster/usage";
 const TOPICS_PATH: &str = "/api/v1/cluster/usage/topics";
-
-#[derive(Deserialize)]
-struct Usage {
-    tables: Vec<TableUsage>,
-    missing_nodes: Vec<u32>,
-}
-
-#[derive(Deserialize)]
-struct TableUsage {
-    table: String,
-    node: Option<u32>,
-    unit: String,
-    used: u64,
-    limit: u64,
-    holders: Vec<Holding>,
-}
-
-#[derive(Deserialize)]
-struct Holding {
-    holder: String,
-    held: u64,
-}
-
-#[derive(Deserialize)]
-struct HeldTopics {
-    topics: Vec<HeldTopic>,
-    left_out: u64,
-}
-
-#[derive(Deserialize)]
-struct HeldTopic {
-    topic: String,
-    holder: String,
-    partitions: u32,
-}
 
 /// Prints the tables of the cluster and of each node that has reported, or the topics.
 pub(crate) fn run(args: &UsageArgs, json: bool) -> Result<()> {
@@ -56,10 +21,10 @@ pub(crate) fn run(args: &UsageArgs, json: bool) -> Result<()> {
         return print_json(&serde_json::from_slice::<Value>(&body)?);
     }
     if args.topics {
-        return print_topics(serde_json::from_slice(&body).context(super::DIFFERENT)?);
+        return print_topics(parse(&body)?);
     }
 
-    let usage: Usage = serde_json::from_slice(&body).context(super::DIFFERENT)?;
+    let usage: Usage = parse(&body)?;
     for node in usage.missing_nodes {
         print_note(&format!("warning: node {node} is down or has an older binary; see `ouzel cluster status`"));
     }

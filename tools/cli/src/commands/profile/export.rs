@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::{Args, ValueEnum};
+use ouzel_admin_api::ClusterStatus;
 use ouzel_admin_api::client::CLUSTER_PATH;
 use ouzel_client::{Address, Client, ClientError, ClientSecurity, Login, Tls};
 use ouzel_protocol::access::ADMIN_USER;
@@ -14,7 +15,7 @@ use ouzel_protocol::native::NodeInfo;
 use ouzel_security::rustls::pki_types::CertificateDer;
 use ouzel_security::server::authority;
 use ouzel_security::{Secret, Token, pem, tls};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::formats::ClientSettings;
 use crate::connect::{BrokerArgs, admin_port, block_on, client_config, connect_to};
@@ -241,8 +242,8 @@ async fn addresses(args: &ExportArgs, target: &Target) -> Result<(Vec<Address>, 
         // The login must not go to a port that may belong to another cluster.
         ensure!(!port.is_default() || target.is_default(), "nothing names the admin port");
         let body = admin_port(&port.address, &target.login.security()?).get(CLUSTER_PATH).await?;
-        let status: Value = serde_json::from_slice(&body)?;
-        ensure!(status["cluster_id"] == admin.cluster_id().await?, "{} belongs to another cluster", port.address);
+        let status: ClusterStatus = serde_json::from_slice(&body)?;
+        ensure!(status.cluster_id == Some(admin.cluster_id().await?), "{} belongs to another cluster", port.address);
         of_status(&status, &nodes).context("a node has no Kafka listener")
     };
     if is_kafka {
@@ -259,15 +260,14 @@ async fn addresses(args: &ExportArgs, target: &Target) -> Result<(Vec<Address>, 
 }
 
 /// Returns the Kafka addresses of all nodes, and the admin address of the responding node if clients can reach it.
-fn of_status(status: &Value, advertised: &[NodeInfo]) -> Option<(Vec<Address>, Option<String>)> {
-    let (own, others) = status["nodes"].as_array()?.split_first()?;
-    let parsed = |address: &Value| Address::parse(address.as_str()?).ok();
-    let host = advertised.iter().find(|node| own["node"] == node.node.0)?.host.as_str();
-    let listener = own["listeners"].as_array()?.iter().find(|listener| listener["protocol"] == "kafka")?;
-    let port = u16::try_from(listener["port"].as_u64()?).ok()?;
-    let mut kafka = vec![Address::new(listener["host"].as_str().unwrap_or(host), port)];
-    kafka.extend(others.iter().filter_map(|node| parsed(&node["kafka"])));
+fn of_status(status: &ClusterStatus, advertised: &[NodeInfo]) -> Option<(Vec<Address>, Option<String>)> {
+    let own = status.own()?;
+    let parsed = |address: &Option<String>| Address::parse(address.as_deref()?).ok();
+    let host = advertised.iter().find(|node| own.node == node.node.0)?.host.as_str();
+    let listener = own.listeners.iter().find(|listener| listener.protocol == "kafka")?;
+    let mut kafka = vec![Address::new(listener.host.as_deref().unwrap_or(host), listener.port)];
+    kafka.extend(status.nodes.iter().skip(1).filter_map(|node| parsed(&node.kafka)));
     let is_loopback = |host: &str| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    let admin = parsed(&own["addresses"]["admin"]).filter(|admin| !is_loopback(&admin.host) || is_loopback(host));
+    let admin = parsed(&own.addresses.admin).filter(|admin| !is_loopback(&admin.host) || is_loopback(host));
     Some((kafka, admin.map(|admin| Address::new(host, admin.port).to_string())))
 }

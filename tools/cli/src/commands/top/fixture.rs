@@ -3,22 +3,30 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use ouzel_admin_api::{Cache, Connection, Journal, Memory, NodeStatus, ShardLoad, ShardStatus};
+
 use super::picture::Picture;
 use super::rates;
-use super::sample::{Cache, Connection, Group, Journal, Memory, Node, Sample, Shard, Topic};
+use super::sample::{Group, Sample, Shard, Topic};
 
 pub(super) fn sample(at: Instant) -> Sample {
     let shard = |shard| Shard {
-        shard,
-        state: "online".to_string(),
-        counters: BTreeMap::from([("payload_bytes".to_string(), 1 << 20), ("journal_commits".to_string(), 10)]),
+        status: ShardStatus {
+            shard,
+            reason: String::new(),
+            state: "online".to_string(),
+            counters: BTreeMap::from([("payload_bytes".to_string(), 1 << 20), ("journal_commits".to_string(), 10)]),
+        },
         queues: BTreeMap::from([("produce".to_string(), 2), ("groups".to_string(), 1)]),
-        partitions: 3,
-        requests_in_flight: 5,
-        journal: Journal { occupancy: 0.25 },
-        memory: Memory { dirty_bytes: 1 << 20, cache_bytes: 1 << 25, connection_bytes: 4096 },
-        cache: Cache { hits: 10, misses: 0 },
-        ..Shard::default()
+        load: ShardLoad {
+            uptime_ms: 0,
+            partitions: 3,
+            requests_in_flight: 5,
+            journal: Journal { occupancy: 0.25, ..Journal::default() },
+            memory: Memory { dirty_bytes: 1 << 20, cache_bytes: 1 << 25, connection_bytes: 4096 },
+            cache: Cache { hits: 10, misses: 0 },
+        },
+        cpu_s: 0.0,
     };
     let topic = |bytes_in, stored_bytes| Topic {
         partitions: 3,
@@ -30,7 +38,13 @@ pub(super) fn sample(at: Instant) -> Sample {
     let group = Group { state: "Stable".to_string(), kind: "consumer".to_string(), members: 2, lag: Some(7.0) };
     Sample {
         at,
-        node: Node { node: 1, version: "0.1.0".to_string(), phase: "serving".to_string(), uptime_ms: 3_723_000 },
+        node: NodeStatus {
+            node: 1,
+            version: "0.1.0".to_string(),
+            phase: "serving".to_string(),
+            uptime_ms: 3_723_000,
+            ..NodeStatus::default()
+        },
         node_count: 1,
         cluster_id: Some("AAAAAAAAAAAAAAAAAAAAAA".to_string()),
         partitions: 6,

@@ -6,13 +6,14 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use ouzel_admin_api::Connections;
 use ratatui::crossterm::event::{self, Event, KeyEventKind};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
 
 use super::keys::{Outcome, press};
-use super::sample::{Connections, Sample};
+use super::sample::Sample;
 use super::sampler::Sampler;
 use super::tables::Tab;
 use super::terminal::Screen;

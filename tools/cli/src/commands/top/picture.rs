@@ -1,9 +1,8 @@
 //! The values to show: numbers of the last sample, and rates since the sample before. `--json` prints the same values.
 //! Knows no screen.
 
+use ouzel_admin_api::Connection;
 use serde::Serialize;
-
-use super::sample::Connection;
 
 /// All values of one moment. A rate is `None` until there are two samples of the same process.
 #[derive(Clone, Debug, Default, Serialize)]

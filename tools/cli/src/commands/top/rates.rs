@@ -13,7 +13,8 @@ pub(super) fn picture(before: Option<&Sample>, now: &Sample) -> Picture {
     let before = before.filter(|before| before.started_s == now.started_s);
     let seconds = before.map_or(0.0, |before| now.at.saturating_duration_since(before.at).as_secs_f64());
     let shards = now.shards.iter().map(|shard| {
-        let known = before.and_then(|before| before.shards.iter().find(|known| known.shard == shard.shard));
+        let known =
+            before.and_then(|before| before.shards.iter().find(|known| known.status.shard == shard.status.shard));
         shard_row(known, shard, seconds)
     });
     let topics = now.topics.iter().map(|(name, topic)| {
@@ -48,7 +49,7 @@ fn overview(before: Option<&Sample>, now: &Sample, seconds: f64) -> Overview {
     });
     Overview {
         cluster_id: now.cluster_id.clone(),
-        node: now.node.node,
+        node: now.node.node.into(),
         node_count: now.node_count,
         version: now.node.version.clone(),
         phase: now.node.phase.clone(),
@@ -65,27 +66,27 @@ fn overview(before: Option<&Sample>, now: &Sample, seconds: f64) -> Overview {
 }
 
 fn shard_row(before: Option<&Shard>, now: &Shard, seconds: f64) -> ShardRow {
-    let counter = |shard: &Shard, name| shard.counters.get(name).map(|value| *value as f64);
+    let counter = |shard: &Shard, name| shard.status.counters.get(name).map(|value| *value as f64);
     let counted = |name| rate(before.and_then(|before| counter(before, name)), counter(now, name), seconds);
     let grown = |of: fn(&Shard) -> u64| before.map(|before| of(now).saturating_sub(of(before)));
-    let hits = grown(|shard| shard.cache.hits).zip(grown(|shard| shard.cache.misses));
+    let hits = grown(|shard| shard.load.cache.hits).zip(grown(|shard| shard.load.cache.misses));
     let hits = hits.filter(|(hits, misses)| hits + misses > 0);
     ShardRow {
-        shard: now.shard,
-        state: now.state.clone(),
-        reason: now.reason.clone(),
+        shard: now.status.shard,
+        state: now.status.state.clone(),
+        reason: now.status.reason.clone(),
         busy_ratio: rate(before.map(|before| before.cpu_s), Some(now.cpu_s), seconds),
         payload_bytes_per_s: counted("payload_bytes"),
         commits_per_s: counted("journal_commits"),
         queued: now.queues.values().sum(),
-        requests_in_flight: now.requests_in_flight,
-        journal_ratio: now.journal.occupancy,
-        dirty_bytes: now.memory.dirty_bytes,
-        cache_bytes: now.memory.cache_bytes,
-        connection_bytes: now.memory.connection_bytes,
+        requests_in_flight: now.load.requests_in_flight,
+        journal_ratio: now.load.journal.occupancy,
+        dirty_bytes: now.load.memory.dirty_bytes,
+        cache_bytes: now.load.memory.cache_bytes,
+        connection_bytes: now.load.memory.connection_bytes,
         cache_hit_ratio: hits.map(|(hits, misses)| hits as f64 / (hits + misses) as f64),
-        partitions: now.partitions,
-        connections: now.counters.get("connections").copied().unwrap_or(0),
+        partitions: now.load.partitions,
+        connections: now.status.counters.get("connections").copied().unwrap_or(0),
     }
 }
 
@@ -153,9 +154,9 @@ mod tests {
         now.bytes_in += 1024.0;
         now.cpu_s += 0.25;
         now.shards[0].cpu_s += 0.4;
-        *now.shards[0].counters.get_mut("payload_bytes").expect("a counter") += 100;
-        now.shards[0].cache.hits += 3;
-        now.shards[0].cache.misses += 1;
+        *now.shards[0].status.counters.get_mut("payload_bytes").expect("a counter") += 100;
+        now.shards[0].load.cache.hits += 3;
+        now.shards[0].load.cache.misses += 1;
         now.topics.get_mut("orders").expect("a topic").records_in = Some(60.0);
         now.groups.get_mut("billing").expect("a group").lag = Some(3.0);
         let shown = picture(Some(&before), &now);

@@ -4,57 +4,17 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use ouzel_admin_api::client::{CLUSTER_PATH, Http, HttpError};
-use serde::Deserialize;
+use ouzel_admin_api::{ClusterStatus, Connections, Groups, ListedGroup, ListedTopic, ShardDetails, Shards, Topics};
 use serde::de::DeserializeOwned;
 
 use super::exposition::Metrics;
-use super::sample::{Connections, Group, Node, Sample, Shard, Topic};
-use crate::commands::cluster::replication::Replication;
+use super::sample::{Group, Sample, Shard, Topic};
 
 /// Names of a produce request in the metrics: lower case in the native protocol, Kafka's own name in Kafka's.
 pub(super) const PRODUCE: &[&str] = &["produce", "Produce"];
-
-#[derive(Deserialize)]
-struct Cluster {
-    cluster_id: Option<String>,
-    partitions: u64,
-    /// The first node is the one that responds. Only that one has the fields of a [`Node`].
-    nodes: Vec<serde_json::Value>,
-}
-
-#[derive(Deserialize)]
-struct Shards {
-    shards: Vec<Shard>,
-}
-
-#[derive(Default, Deserialize)]
-struct Topics {
-    topics: Vec<ListedTopic>,
-    left_out: u64,
-}
-
-#[derive(Deserialize)]
-struct ListedTopic {
-    topic: String,
-    partitions: u64,
-}
-
-#[derive(Default, Deserialize)]
-struct Groups {
-    groups: Vec<ListedGroup>,
-    left_out: u64,
-    coordinators_not_loaded: u64,
-}
-
-#[derive(Deserialize)]
-struct ListedGroup {
-    group: String,
-    kind: String,
-    state: String,
-    members: u64,
-}
+const SHARDS_PATH: &str = "/api/v1/shards";
 
 pub(super) struct Sampler {
     http: Http,
@@ -72,11 +32,10 @@ impl Sampler {
             Ok(body) => body,
             Err(error) => return Err(self.why_not_ready(error.into()).await),
         };
-        let unparsed = || cannot_parse(CLUSTER_PATH);
-        let Cluster { cluster_id, partitions, nodes } = serde_json::from_slice(&body).with_context(unparsed)?;
-        let node = Node::deserialize(nodes.first().context("the broker reports no node")?).with_context(unparsed)?;
-        let mut notes = Vec::from_iter(Replication::parse(&body).with_context(unparsed)?.warning());
-        let Shards { shards } = self.json("/api/v1/shards").await?;
+        let cluster: ClusterStatus = serde_json::from_slice(&body).with_context(|| cannot_parse(CLUSTER_PATH))?;
+        let node = cluster.own().with_context(|| cannot_parse(CLUSTER_PATH))?.clone();
+        let mut notes = Vec::from_iter((!cluster.health.is_well).then_some(cluster.health.verdict));
+        let Shards { shards } = self.json(SHARDS_PATH).await?;
         let topics: Topics = self.json_or_note("/api/v1/topics", "topics", &mut notes).await?;
         let groups: Groups = self.json_or_note("/api/v1/groups", "groups", &mut notes).await?;
         let text = self.http.get("/metrics").await?;
@@ -91,9 +50,9 @@ impl Sampler {
         Ok(Sample {
             at,
             node,
-            node_count: nodes.len(),
-            cluster_id,
-            partitions,
+            node_count: cluster.nodes.len(),
+            cluster_id: cluster.cluster_id,
+            partitions: cluster.partitions as u64,
             started_s: metrics.total("process_start_time_seconds"),
             cpu_s: metrics.total("process_cpu_seconds_total"),
             rss_bytes: metrics.total("process_resident_memory_bytes"),
@@ -102,7 +61,7 @@ impl Sampler {
             requests: metrics.total("ouzel_requests_total"),
             connections: metrics.total("ouzel_connections"),
             produce_buckets: metrics.buckets("ouzel_request_seconds_bucket", "api", PRODUCE),
-            shards: with_cpu(shards, &metrics),
+            shards: with_cpu(shards, &metrics)?,
             topics: with_traffic(topics, &metrics),
             groups: with_lag(groups, &metrics),
             notes,
@@ -155,17 +114,19 @@ fn cannot_parse(path: &str) -> String {
     format!("this version of `ouzel top` cannot parse {path}")
 }
 
-fn left_out(what: &str, count: u64) -> Option<String> {
+fn left_out(what: &str, count: usize) -> Option<String> {
     (count > 0).then(|| format!("{count} more {what} are not shown"))
 }
 
 /// Adds the CPU time of each shard, from the thread that has its name.
-fn with_cpu(mut shards: Vec<Shard>, metrics: &Metrics) -> Vec<Shard> {
+fn with_cpu(shards: Vec<ShardDetails>, metrics: &Metrics) -> Result<Vec<Shard>> {
     let threads = metrics.by("ouzel_thread_cpu_seconds_total", "thread");
-    for shard in &mut shards {
-        shard.cpu_s = threads.get(format!("shard-{}", shard.shard).as_str()).copied().unwrap_or(0.0);
-    }
-    shards
+    let with_cpu = |ShardDetails { status, queues, load }| {
+        ensure!(load.is_some() || status.state == "silent", cannot_parse(SHARDS_PATH));
+        let cpu_s = threads.get(format!("shard-{}", status.shard).as_str()).copied().unwrap_or(0.0);
+        Ok(Shard { status, queues, load: load.unwrap_or_default(), cpu_s })
+    };
+    shards.into_iter().map(with_cpu).collect()
 }
 
 fn with_traffic(listed: Topics, metrics: &Metrics) -> BTreeMap<String, Topic> {
@@ -174,10 +135,10 @@ fn with_traffic(listed: Topics, metrics: &Metrics) -> BTreeMap<String, Topic> {
     let bytes_out = of("ouzel_topic_bytes_out_total");
     let records_in = of("ouzel_topic_records_in_total");
     let stored_bytes = of("ouzel_topic_stored_bytes");
-    let with_traffic = |ListedTopic { topic, partitions }| {
+    let with_traffic = |ListedTopic { topic, partitions, .. }| {
         let at = |values: &BTreeMap<&str, f64>| values.get(topic.as_str()).copied();
         let seen = Topic {
-            partitions,
+            partitions: partitions.into(),
             bytes_in: at(&bytes_in),
             bytes_out: at(&bytes_out),
             records_in: at(&records_in),
@@ -190,9 +151,9 @@ fn with_traffic(listed: Topics, metrics: &Metrics) -> BTreeMap<String, Topic> {
 
 fn with_lag(listed: Groups, metrics: &Metrics) -> BTreeMap<String, Group> {
     let lags = metrics.by("ouzel_consumergroup_lag_sum", "consumergroup");
-    let with_lag = |ListedGroup { group, kind, state, members }| {
+    let with_lag = |ListedGroup { group, kind, state, members, .. }| {
         let lag = lags.get(group.as_str()).copied();
-        (group, Group { state, kind, members, lag })
+        (group, Group { state, kind, members: members as u64, lag })
     };
     listed.groups.into_iter().map(with_lag).collect()
 }

@@ -1,9 +1,10 @@
 //! The four lists: their columns, the order of these, and the format of the numbers. This module owns the column names,
 //! and knows neither the screen nor the source of the numbers. Pure.
 
+use ouzel_admin_api::Connection;
+
 use super::grid::{Cell, Column, ColumnKind, Grid};
 use super::picture::{GroupRow, Picture, ShardRow, TopicRow};
-use super::sample::Connection;
 use crate::units::{human_age, human_bytes, human_rate};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,11 +4,12 @@
 use std::time::Instant;
 
 use anyhow::{Error, Result};
+use ouzel_admin_api::Connections;
 
 use super::grid::Sort;
 use super::picture::Picture;
 use super::rates;
-use super::sample::{Connections, Sample};
+use super::sample::Sample;
 use super::tables::Tab;
 
 /// Current meaning of the keys.

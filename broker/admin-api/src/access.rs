@@ -1,0 +1,138 @@
+//! Users, ACLs and the session of the console.
+
+use ouzel_protocol::access::AclBinding;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The stored users.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct Users {
+    pub users: Vec<User>,
+    pub left_out: usize,
+}
+
+/// A user with its SCRAM mechanisms.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct User {
+    pub user: String,
+    pub mechanisms: Vec<String>,
+}
+
+/// A user to create.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewUser {
+    pub user: String,
+    pub password: String,
+}
+
+/// The new password of a user.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewPassword {
+    pub password: String,
+}
+
+/// The response to the creation of a user.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct UserCreated {
+    pub user: String,
+    pub created: bool,
+}
+
+/// The response to the change of a password.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct UserChanged {
+    pub user: String,
+    pub changed: bool,
+}
+
+/// The response to the deletion of a user.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct UserDeleted {
+    pub user: String,
+    pub deleted: bool,
+}
+
+/// The stored ACLs.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct Acls {
+    pub acls: Vec<AclRow>,
+    pub left_out: usize,
+}
+
+/// An ACL in words.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AclRow {
+    pub principal: String,
+    pub permission: String,
+    pub operation: String,
+    pub resource_type: String,
+    pub pattern_type: String,
+    pub name: String,
+    pub host: String,
+}
+
+impl From<&AclBinding> for AclRow {
+    fn from(acl: &AclBinding) -> Self {
+        Self {
+            principal: acl.principal.clone(),
+            permission: acl.permission.to_string(),
+            operation: acl.operation.to_string(),
+            resource_type: acl.resource_type.to_string(),
+            pattern_type: acl.pattern_type.to_string(),
+            name: acl.name.clone(),
+            host: acl.host.clone(),
+        }
+    }
+}
+
+/// The ACLs of a request: single ones, and those of a preset.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AclSelection {
+    #[serde(default)]
+    pub acls: Vec<AclRow>,
+    pub preset: Option<PresetRow>,
+}
+
+/// The ACLs of a role. Each topic and group is a pattern type and a name.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PresetRow {
+    pub role: String,
+    pub principal: String,
+    #[serde(default)]
+    pub topics: Vec<(String, String)>,
+    #[serde(default)]
+    pub groups: Vec<(String, String)>,
+}
+
+/// The added ACLs.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct AclsCreated {
+    pub acls: Vec<AclRow>,
+    pub created: bool,
+}
+
+/// The deleted ACLs.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct AclsDeleted {
+    pub acls: Vec<AclRow>,
+    pub deleted: bool,
+}
+
+/// The security mode of the node, the user, and the user's operations on the cluster.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct Session {
+    pub mode: String,
+    pub user: Option<String>,
+    pub cluster: Vec<String>,
+}
+
+/// The response to a logout.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct SessionEnded {
+    pub user: (),
+}

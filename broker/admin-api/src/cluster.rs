@@ -1,0 +1,136 @@
+//! The health of the cluster, its nodes and its replica sets.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The cluster as one node sees it. A single node has no replica sets.
+#[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
+pub struct ClusterStatus {
+    pub health: ClusterHealth,
+    pub cluster_id: Option<String>,
+    pub feature_level: u16,
+    pub moves: usize,
+    pub topics: usize,
+    pub partitions: usize,
+    pub under_replicated_partitions: u64,
+    pub leaderless_partitions: u64,
+    /// The first node is the one that responds.
+    pub nodes: Vec<Node>,
+    pub replica_sets: Vec<ReplicaSet>,
+}
+
+impl ClusterStatus {
+    /// Returns the status of the node that has responded.
+    pub fn own(&self) -> Option<&NodeStatus> {
+        self.nodes.first()?.status.as_ref()
+    }
+}
+
+/// The verdict on a cluster, with its reasons.
+#[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
+pub struct ClusterHealth {
+    pub is_well: bool,
+    pub verdict: String,
+    pub problems: Vec<Finding>,
+    pub warnings: Vec<Finding>,
+    pub topics: AffectedTopics,
+}
+
+/// A problem or a warning, with its remedy.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct Finding {
+    pub what: String,
+    pub advice: String,
+}
+
+/// The names of the topics in each state.
+#[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
+pub struct AffectedTopics {
+    pub leaderless: Vec<String>,
+    pub under_replicated: Vec<String>,
+    pub damaged: Vec<String>,
+    pub differing: Vec<String>,
+    pub one_copy: Vec<String>,
+}
+
+/// A member of the cluster. Its state and its disk are null if it has joined after the survey.
+#[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
+pub struct Node {
+    pub id: u32,
+    pub live: bool,
+    pub copies: usize,
+    pub rack: Option<String>,
+    pub kafka: Option<String>,
+    pub native: Option<String>,
+    pub admin: Option<String>,
+    pub peer: Option<String>,
+    pub state: Option<String>,
+    pub disk_free_bytes: Option<u64>,
+    pub disk_total_bytes: Option<u64>,
+    #[serde(flatten)]
+    pub status: Option<NodeStatus>,
+}
+
+/// The details that only the responding node has.
+#[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
+pub struct NodeStatus {
+    pub node: u32,
+    pub version: String,
+    pub phase: String,
+    pub uptime_ms: u64,
+    pub addresses: Addresses,
+    pub listeners: Vec<Listener>,
+    pub counters: BTreeMap<String, u64>,
+    pub shards: Vec<ShardStatus>,
+}
+
+impl NodeStatus {
+    /// Returns the sum of a counter over all shards; 0 if no shard has it.
+    pub fn shard_total(&self, name: &str) -> u64 {
+        self.shards.iter().filter_map(|shard| shard.counters.get(name)).fold(0, |sum, value| sum.saturating_add(*value))
+    }
+}
+
+/// The addresses that a node has bound.
+#[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
+pub struct Addresses {
+    pub kafka: Option<String>,
+    pub native: String,
+    pub admin: Option<String>,
+    pub shards: Vec<String>,
+}
+
+/// A listener with the host and port that the broker gives to its clients.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+pub struct Listener {
+    pub listener: String,
+    pub protocol: String,
+    pub bound: String,
+    /// If null, each client gets the address at which it reaches this machine.
+    pub host: Option<String>,
+    pub port: u16,
+}
+
+/// The state of a shard. A shard that does not respond is `silent`, and has no counters.
+#[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
+pub struct ShardStatus {
+    pub shard: u16,
+    pub state: String,
+    /// The reason why the shard is not online, or empty.
+    pub reason: String,
+    pub counters: BTreeMap<String, u64>,
+}
+
+/// A replica set as its leader last reported it.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct ReplicaSet {
+    pub id: u32,
+    pub leader: Option<u32>,
+    pub term: u64,
+    pub replicas: Vec<u32>,
+    pub in_sync: Vec<u32>,
+    pub lag_entries: u64,
+    pub partitions: usize,
+}

@@ -1,0 +1,159 @@
+//! Consumer groups, their lag, and resets of their offsets.
+
+use ouzel_protocol::{AssignedTopic, MemberDescription};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The groups that one node coordinates.
+#[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
+pub struct Groups {
+    pub groups: Vec<ListedGroup>,
+    pub left_out: usize,
+    pub coordinators_not_loaded: usize,
+}
+
+/// A group in a list.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct ListedGroup {
+    pub group: String,
+    pub kind: String,
+    pub protocol_type: String,
+    pub state: String,
+    pub members: usize,
+}
+
+/// The groups of all nodes.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct GroupSummaries {
+    pub groups: Vec<GroupSummary>,
+    /// The groups whose details were not read in time.
+    pub unexamined: Vec<String>,
+    pub complete: bool,
+}
+
+/// A group with its topics. The lag is null unless all end offsets are known.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct GroupSummary {
+    #[serde(flatten)]
+    pub listed: ListedGroup,
+    pub topics: Vec<String>,
+    pub topics_left_out: usize,
+    pub lag: Option<u64>,
+}
+
+/// A group with its members and offsets.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct Group {
+    pub group: String,
+    pub kind: String,
+    pub state: String,
+    pub protocol_type: String,
+    pub assignor: String,
+    pub epoch: Option<i32>,
+    pub assignment_epoch: Option<i32>,
+    pub members: Vec<GroupMember>,
+    pub members_left_out: usize,
+    pub offsets: Vec<GroupOffset>,
+    pub left_out: usize,
+}
+
+/// A member of a group.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct GroupMember {
+    pub member: String,
+    pub instance: Option<String>,
+    pub client: String,
+    pub host: String,
+    pub epoch: Option<i32>,
+    pub topics: Vec<String>,
+    pub pattern: Option<String>,
+    pub assignment: Vec<Assignment>,
+    pub target: Vec<Assignment>,
+}
+
+impl From<&MemberDescription> for GroupMember {
+    fn from(member: &MemberDescription) -> Self {
+        let assigned = |topic: &AssignedTopic| Assignment {
+            topic: topic.name.clone(),
+            partitions: topic.partitions.iter().map(|partition| partition.0).collect(),
+        };
+        Self {
+            member: member.member_id.clone(),
+            instance: member.instance_id.clone(),
+            client: member.client_id.clone(),
+            host: member.host.clone(),
+            epoch: member.epoch.map(|epoch| epoch.0),
+            topics: member.topics.clone(),
+            pattern: member.pattern.clone(),
+            assignment: member.assignment.iter().map(assigned).collect(),
+            target: member.target.iter().map(assigned).collect(),
+        }
+    }
+}
+
+/// A member's partitions of one topic.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct Assignment {
+    pub topic: String,
+    pub partitions: Vec<u32>,
+}
+
+/// A group's position in one partition.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct GroupOffset {
+    pub topic: String,
+    pub partition: u32,
+    pub committed_offset: Option<u64>,
+    pub end_offset: Option<u64>,
+    pub lag: Option<u64>,
+    pub member: Option<String>,
+}
+
+/// A request to move the offsets of a group.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Reset {
+    /// The topic, or null for all topics in which the group has offsets.
+    pub topic: Option<String>,
+    /// One partition of `topic`, or null for all.
+    pub partition: Option<u32>,
+    /// The target, which is limited to the offsets that each partition has.
+    pub to: ResetTarget,
+    pub dry_run: bool,
+}
+
+/// The target of a reset. A timestamp is in milliseconds since 1970, and a shift counts from the committed offset.
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum ResetTarget {
+    Earliest,
+    Latest,
+    Offset(u64),
+    Timestamp(u64),
+    Shift(i64),
+}
+
+/// The plan or the result of a reset.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct MovedOffsets {
+    pub group: String,
+    pub dry_run: bool,
+    pub offsets: Vec<MovedOffset>,
+    pub left_out: usize,
+}
+
+/// The committed offset of one partition before and after a reset.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct MovedOffset {
+    pub topic: String,
+    pub partition: u32,
+    pub from: Option<u64>,
+    pub to: u64,
+}
+
+/// The response to the deletion of a group.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct GroupDeleted {
+    pub group: String,
+    pub deleted: bool,
+}

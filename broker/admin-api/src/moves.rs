@@ -1,0 +1,136 @@
+//! Reassignments of partitions, and the changes of the cluster that cause them.
+
+use std::collections::BTreeSet;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The reassignments under way, and the shares of the nodes.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct Moves {
+    pub level: u16,
+    pub count: usize,
+    pub seconds_left: Option<u64>,
+    pub obstacle: Option<String>,
+    pub moves: Vec<Move>,
+    pub nodes: Vec<NodeShare>,
+}
+
+/// A reassignment with its progress.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct Move {
+    #[serde(flatten)]
+    pub planned: PlannedMove,
+    pub phase: String,
+    pub copied_bytes: u64,
+    pub total_bytes: u64,
+    pub obstacle: Option<String>,
+}
+
+/// The reassignment of one partition.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct PlannedMove {
+    pub topic: String,
+    pub partition: u32,
+    pub from: Vec<u32>,
+    pub to: Vec<u32>,
+    pub cause: String,
+}
+
+/// A node's share of the replicas and leaders.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct NodeShare {
+    pub id: u32,
+    pub live: bool,
+    pub admin: Option<String>,
+    pub departure: Option<Departure>,
+    pub weight: u64,
+    pub copies: usize,
+    pub preferred_leaders: usize,
+}
+
+/// The way in which a node leaves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Departure {
+    Drain,
+    Removal,
+}
+
+/// A request to drain or decommission a node. Only an explicit null lets the node stay.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(extend("required" = ["departure"]))]
+pub struct NewDeparture {
+    #[serde(deserialize_with = "Option::deserialize")]
+    pub departure: Option<Departure>,
+}
+
+/// The departure of a node after a change.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct NodeDeparture {
+    pub node: u32,
+    pub departure: Option<Departure>,
+}
+
+/// A request to even out the nodes.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Balance {
+    pub dry_run: bool,
+}
+
+/// The reassignments that even out the nodes.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct BalancePlan {
+    pub dry_run: bool,
+    pub count: usize,
+    pub moves: Vec<PlannedMove>,
+    /// The reassignments from before the plan.
+    pub under_way: usize,
+    /// The partitions that the plan may not move.
+    pub pinned: usize,
+}
+
+/// A request for an unclean election in the partitions of lost nodes.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewRescue {
+    #[serde(default)]
+    pub lost_nodes: BTreeSet<u32>,
+    pub accept_loss: bool,
+    /// The id of the plan that an earlier response has shown.
+    pub plan: Option<String>,
+}
+
+/// The plan or the result of an unclean election.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct Rescue {
+    pub rescued: bool,
+    /// Null if there is nothing to rescue.
+    pub plan: Option<String>,
+    pub lost_nodes: BTreeSet<u32>,
+    pub left_alone: usize,
+    pub awaited_nodes: Vec<u32>,
+    pub count: usize,
+    pub without_copy: usize,
+    pub replica_sets: Vec<u32>,
+    pub partitions: Vec<RescuedPartition>,
+}
+
+/// A partition with the node that has its longest replica.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct RescuedPartition {
+    pub topic: String,
+    pub partition: u32,
+    pub from: Vec<u32>,
+    pub node: u32,
+    pub end_offset: Option<u64>,
+}
+
+/// The feature level before and after an upgrade.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct Upgrade {
+    pub level: u16,
+    pub level_before: u16,
+}

@@ -1,0 +1,160 @@
+//! One node: its probes, shards, connections, traffic, settings and log level.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::ShardStatus;
+use crate::error::ErrorBody;
+
+/// The result of a probe of all shards.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct Liveness {
+    pub healthy: bool,
+    pub phase: String,
+    pub shards: Vec<ShardProbe>,
+}
+
+/// The state of a probed shard.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct ShardProbe {
+    pub shard: u16,
+    pub state: String,
+    pub reason: String,
+}
+
+/// The readiness of a node for clients.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct Readiness {
+    pub ready: bool,
+    #[serde(flatten)]
+    pub error: Option<ErrorBody>,
+}
+
+/// The shards of a node.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct Shards {
+    pub shards: Vec<ShardDetails>,
+}
+
+/// A shard with the lengths of its queues. Only a silent shard has no load.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct ShardDetails {
+    #[serde(flatten)]
+    pub status: ShardStatus,
+    pub queues: BTreeMap<String, u64>,
+    #[serde(flatten)]
+    pub load: Option<ShardLoad>,
+}
+
+/// The resources that a shard uses.
+#[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
+pub struct ShardLoad {
+    pub uptime_ms: u64,
+    pub partitions: u64,
+    pub requests_in_flight: u64,
+    pub journal: Journal,
+    pub memory: Memory,
+    pub cache: Cache,
+}
+
+/// The use of a shard's journal.
+#[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
+pub struct Journal {
+    pub occupancy: f64,
+    pub used_bytes: u64,
+    pub bytes_max: u64,
+    pub files: u64,
+}
+
+/// The use of a shard's memory.
+#[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
+pub struct Memory {
+    pub dirty_bytes: u64,
+    pub cache_bytes: u64,
+    pub connection_bytes: u64,
+}
+
+/// Reads that were served from memory, and reads that needed the disk.
+#[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
+pub struct Cache {
+    pub hits: u64,
+    pub misses: u64,
+}
+
+/// The connections of clients to a node.
+#[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
+pub struct Connections {
+    pub connections: Vec<Connection>,
+    pub left_out: usize,
+}
+
+/// The connection of a client.
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
+pub struct Connection {
+    pub peer: String,
+    pub client: Option<String>,
+    pub protocol: String,
+    pub requests_in_flight: u64,
+    pub age_ms: u64,
+    pub shard: u16,
+}
+
+/// The last hour of a node's traffic, the oldest sample first.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct History {
+    pub every_ms: u64,
+    pub samples: Vec<Sample>,
+}
+
+/// The interval that ends at `at_ms`: bytes and requests per second, and the latency of produce requests.
+#[derive(Clone, Debug, Default, Serialize, JsonSchema)]
+pub struct Sample {
+    pub at_ms: u64,
+    pub received: f64,
+    pub sent: f64,
+    pub requests: f64,
+    pub connections: u64,
+    pub p50_us: Option<u64>,
+    pub p99_us: Option<u64>,
+}
+
+/// The settings of a node.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct Configuration {
+    pub settings: Vec<Setting>,
+}
+
+/// A setting of a node.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct Setting {
+    pub key: String,
+    pub value: String,
+    /// The value in use, for example in place of `auto`.
+    pub effective: String,
+    pub source: String,
+    pub default: String,
+    pub range: String,
+    pub explain: String,
+    /// The reason for the default.
+    pub why: String,
+    pub warning: Option<String>,
+}
+
+/// The log level of a node.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct NodeLevel {
+    pub node: u32,
+    pub level: String,
+    pub initial_level: String,
+}
+
+/// A change of the log level. Null restores the initial level.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(extend("required" = ["level"]))]
+pub struct LevelChange {
+    #[serde(deserialize_with = "Option::deserialize")]
+    pub level: Option<String>,
+}

@@ -1,0 +1,82 @@
+//! The security of all nodes, its enforcement, and the test of a new CA.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The security of a cluster. A node of the previous feature level omits the fields that have a default.
+#[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
+pub struct SecurityStatus {
+    pub is_enforced: bool,
+    #[serde(default)]
+    pub is_token_required: bool,
+    #[serde(default)]
+    pub has_old_ca: bool,
+    pub nodes: Vec<NodeSecurity>,
+    pub violations: Vec<Violation>,
+    /// The users whose passwords were set before all nodes had the token.
+    #[serde(default)]
+    pub early_users: Vec<String>,
+    #[serde(default)]
+    pub unready_clients: Vec<UnreadyClient>,
+    /// The reasons for which the broker would refuse to enforce.
+    pub obstacles: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+/// The security of a node. Tokens and the CA are fingerprints.
+#[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
+pub struct NodeSecurity {
+    pub node: u32,
+    /// `open`, `permissive`, `enforcing`, or `unknown` if the node does not report.
+    pub mode: String,
+    pub tokens: Vec<String>,
+    pub ca: Option<String>,
+    pub refuses_plain_links: Option<bool>,
+    pub certificate_seconds_left: Option<i64>,
+    pub warnings: Vec<String>,
+}
+
+/// A client that would fail under enforcement.
+#[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
+pub struct Violation {
+    pub node: u32,
+    pub host: String,
+    pub client_id: String,
+    pub principal: String,
+    pub lack: String,
+    pub seconds_ago: u64,
+}
+
+/// A client that is not known to trust the new CA.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct UnreadyClient {
+    pub host: String,
+    pub client_id: String,
+    pub principal: String,
+    pub has_refused: bool,
+}
+
+/// A request to enforce security.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Enforcement {
+    /// Whether clients that would fail are no obstacle.
+    pub force: bool,
+    /// Whether early users are no obstacle. A node of the previous feature level refuses this field.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keep_passwords: bool,
+}
+
+/// The response to the enforcement of security.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct Enforced {
+    pub is_enforced: bool,
+    pub changed: bool,
+}
+
+/// The duration of a test of the new CA.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CaTest {
+    pub seconds: u32,
+}

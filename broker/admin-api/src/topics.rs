@@ -1,0 +1,123 @@
+//! Topics, their partitions and their settings.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The topics that the user may describe.
+#[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
+pub struct Topics {
+    pub topics: Vec<ListedTopic>,
+    pub left_out: usize,
+}
+
+/// A topic in a list.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct ListedTopic {
+    pub topic: String,
+    pub topic_id: String,
+    pub partitions: u32,
+    pub replicas: u16,
+    pub health: String,
+}
+
+/// A topic with its partitions.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct Topic {
+    pub topic: String,
+    pub topic_id: String,
+    pub configs: BTreeMap<String, String>,
+    /// A sentence for each setting that is not obeyed as written.
+    pub warnings: BTreeMap<String, String>,
+    pub partitions: Vec<Partition>,
+}
+
+/// A partition with its replicas and its log.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct Partition {
+    pub partition: u32,
+    pub shard: u16,
+    pub leader: Option<u32>,
+    pub leader_epoch: u32,
+    pub replicas: Vec<u32>,
+    pub in_sync: Vec<u32>,
+    pub log_start_offset: u64,
+    pub end_offset: u64,
+    pub last_stable_offset: Option<u64>,
+    pub bytes: u64,
+    pub segments: u64,
+    pub oldest_ms: Option<i64>,
+    pub newest_ms: Option<i64>,
+    pub uncompacted_bytes: u64,
+    pub state: String,
+    /// The age of the open transaction in this node's replica.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub open_for_ms: Option<u64>,
+}
+
+/// The settings of a topic.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct TopicSettings {
+    pub topic: String,
+    pub settings: Vec<TopicSetting>,
+}
+
+/// A setting, with the default that holds unless the topic overrides it.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct TopicSetting {
+    pub key: &'static str,
+    pub value: String,
+    pub source: &'static str,
+    pub default: String,
+    pub explain: &'static str,
+    pub range: String,
+    pub warning: Option<String>,
+}
+
+/// A topic to create. Absent fields have their defaults.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewTopic {
+    pub topic: String,
+    #[serde(default)]
+    pub partitions: u32,
+    #[serde(default)]
+    pub configs: BTreeMap<String, String>,
+}
+
+/// A change of a topic: its new number of partitions, and settings. Null returns a setting to its default.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TopicChange {
+    pub partitions: Option<u32>,
+    #[serde(default)]
+    pub configs: BTreeMap<String, Option<String>>,
+}
+
+/// The response to the creation of a topic. `shortfall` names any part that has failed after the commit.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct TopicCreated {
+    pub topic: String,
+    pub topic_id: String,
+    pub created: bool,
+    pub shortfall: String,
+    pub warnings: Option<BTreeMap<String, String>>,
+}
+
+/// The response to the change of a topic.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct TopicChanged {
+    pub topic: String,
+    pub changed: bool,
+    pub shortfall: String,
+    pub warnings: Option<BTreeMap<String, String>>,
+}
+
+/// The response to the deletion of a topic.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct TopicDeleted {
+    pub topic: String,
+    pub deleted: bool,
+    pub shortfall: String,
+}

@@ -1,0 +1,53 @@
+//! Comparisons of replicas.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A verification to begin.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewVerification {
+    /// The topic, or null for all.
+    pub topic: Option<String>,
+    /// Whether replicas that differ are rewritten.
+    #[serde(default)]
+    pub repair: bool,
+}
+
+/// The progress of a verification, and its result.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct Verification {
+    pub id: u64,
+    pub is_done: bool,
+    /// Whether the verification has compared all replicas and found no difference.
+    pub is_agreed: bool,
+    pub partitions: u64,
+    pub agreeing: u64,
+    pub repaired: u64,
+    pub differing: u64,
+    pub not_compared: u64,
+    pub single_copy: u64,
+    pub read_bytes: u64,
+    pub findings: Vec<PartitionFinding>,
+    pub left_out: u64,
+}
+
+/// A partition that differs, has differed, or was not compared.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct PartitionFinding {
+    pub topic: String,
+    pub partition: u32,
+    pub differences: Vec<Difference>,
+    pub not_compared: Option<String>,
+    pub can_repair: bool,
+    pub is_repaired: bool,
+}
+
+/// The records in which one node differs.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct Difference {
+    pub node: u32,
+    pub first_offset: u64,
+    pub last_offset: u64,
+    pub records: u64,
+}
