@@ -1,4 +1,4 @@
-"""The older binary of `ci/elastic --upgrade` and `ci/nemesis --upgrade`."""
+"""The older binary of ci/tests/elastic and `ci/nemesis --upgrade`."""
 import os
 import shutil
 import subprocess

@@ -18,9 +18,9 @@ def pytest_addoption(parser):
     add("--rounds", type=int, help="the number of faults in a test that repeats them")
     add("--secure", action="store_true", help="brokers have a token, and clients use TLS and log in")
     add("--mutations", action="store_true", help="break each rule of durability in turn, and expect a checker to report it")
-    add("--record", action="store_true", help="ci/clients: write the outcomes of the features as the expected ones")
+    add("--record", action="store_true", help="ci/tests/clients: write the outcomes of the features as the expected ones")
     add("--node-faults", type=lambda text: text.split(","), default="kill,stop,term", metavar="LIST",
-        help="the faults of ci/cluster, which take turns: kill, stop, term, power-cut, blackout (default: the first three)")
+        help="the faults of ci/tests/cluster, which take turns: kill, stop, term, power-cut, blackout (default: the first three)")
     add("--older", metavar="BINARY|REVISION", help="the binary before an upgrade (default: the last commit with a lower feature level)")
     add("--bars", action="store_true", help="judge the gaps of a fail-over as well, on a quiet machine")
     add("--data-dir", type=os.path.abspath, help="the place for data and logs (default: the temporary directory)")

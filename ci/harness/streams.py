@@ -1,4 +1,4 @@
-"""The clients of ci/cluster and ci/nemesis. Each runs one stream (stream_ledger.py) through all faults."""
+"""The clients of ci/tests/cluster and ci/nemesis. Each runs one stream (stream_ledger.py) through all faults."""
 import os
 import time
 

@@ -57,9 +57,9 @@ MUTATIONS = [
     simulator("sim-mutations-cluster", 200, "cluster --mutations"),
     # The tests of these state machines plant their own faults.
     nextest("sim-mutations-transactions", 90, "--test transaction_rules --test store transactions:: schedules::"),
-    on_dev("mutations-storage", 150, f"ci/power-cut --mutations -n 2 {UNTIMED}", Load.COMPUTES),
+    on_dev("mutations-storage", 150, f"ci/pytest ci/tests/power_cut --mutations -n 2 {UNTIMED}", Load.COMPUTES),
 ]
-REAL_MUTATIONS = on_dev("mutations-storage-real", 150, "ci/power-cut --mutations -m timed", Load.TIMED)
+REAL_MUTATIONS = on_dev("mutations-storage-real", 150, "ci/pytest ci/tests/power_cut --mutations -m timed", Load.TIMED)
 COMPUTING = [
     # ci/test has the first 500 seeds.
     simulator("sim-cluster", 210, "cluster --first 501 --seeds 500"),
@@ -75,23 +75,23 @@ COMPUTING = [
     cargo_test("without-glommio", 60, "--package ouzel-runtime --lib"),
 ]
 WAITING = [
-    on_release("groups", 400, "ci/groups -k 'not broker_kills'"),
-    on_release("groups-kill", 60, "ci/groups -n 0 -k broker_kills --rounds 3"),
-    on_release("clients", 300, "ci/clients -k 'not shards and not kill'"),
-    on_release("clients-kill", 30, "ci/clients -k kill"),
+    on_release("groups", 400, "ci/pytest ci/tests/groups -n 4 -k 'not broker_kills'"),
+    on_release("groups-kill", 60, "ci/pytest ci/tests/groups -k broker_kills --rounds 3"),
+    on_release("clients", 300, "ci/pytest ci/tests/clients -k 'not shards and not kill'"),
+    on_release("clients-kill", 30, "ci/pytest ci/tests/clients -k kill"),
     # On one node, these tools have nothing to move.
-    on_release("clients-moves", 40, "ci/clients --nodes 3 -k 'kafka-tools and (reassign or leader_election)'"),
-    on_release("clients-transactions", 300, "ci/clients --long --nodes 3 -k transactions"),
-    on_release("transactions-cluster", 300, f"ci/transactions --nodes 3 {UNTIMED}"),
-    on_release("cluster", 150, f"ci/cluster {NODE_FAULTS} {UNTIMED}"),
-    on_release("log-life", 60, f"ci/log-life {UNTIMED}"),
-    on_release("shortage", 250, "ci/shortage"),
-    on_release("crash-secure", 25, "ci/crash --secure --rounds 6"),
+    on_release("clients-moves", 40, "ci/pytest ci/tests/clients --nodes 3 -k 'kafka-tools and (reassign or leader_election)'"),
+    on_release("clients-transactions", 300, "ci/pytest ci/tests/clients --long --nodes 3 -k transactions"),
+    on_release("transactions-cluster", 300, f"ci/pytest ci/tests/transactions --nodes 3 {UNTIMED}"),
+    on_release("cluster", 150, f"ci/pytest ci/tests/cluster {NODE_FAULTS} {UNTIMED}"),
+    on_release("log-life", 60, f"ci/pytest ci/tests/test_log_life.py {UNTIMED}"),
+    on_release("shortage", 250, "ci/pytest ci/tests/shortage"),
+    on_release("crash-secure", 25, "ci/pytest ci/tests/test_crash.py --secure --rounds 6"),
     on_release("compaction", 40, "ci/pytest ci/tests/compaction --rounds 5"),
-    on_glommio("crash", 25, "ci/crash --rounds 6"),
-    on_glommio("cluster", 25, f"ci/cluster --short {UNTIMED}"),
-    on_glommio("clients", 120, "ci/clients -k '(confluent-kafka or kafka-python or native or largest) and not shards'"),
-    on_glommio("groups", 100, "ci/groups --short"),
+    on_glommio("crash", 25, "ci/pytest ci/tests/test_crash.py --rounds 6"),
+    on_glommio("cluster", 25, f"ci/pytest ci/tests/cluster --short {UNTIMED}"),
+    on_glommio("clients", 120, "ci/pytest ci/tests/clients -k '(confluent-kafka or kafka-python or native or largest) and not shards'"),
+    on_glommio("groups", 100, "ci/pytest ci/tests/groups -n 4 --short"),
     on_release("kafka-images", 40, "ci/pytest ci/tests/kafka_images"),
     on_release("console", 250, "ci/pytest ci/tests/console"),
     on_release("runbooks", 190, "ci/pytest ci/tests/runbooks"),
@@ -123,14 +123,14 @@ TIMED = [
     on_release("nemesis-mistakes", 200, "ci/nemesis --seed 3 --minutes 2 --mistakes", Load.TIMED),
     on_release("security-timed", 150, "ci/pytest ci/tests/security -m 'timed and not full'", Load.TIMED),
     on_release("catch-up", 70, "ci/pytest ci/tests/test_catch_up.py", Load.TIMED),
-    on_release("disk-faults", 40, "ci/power-cut --long -m timed -k ext4 --rounds 10", Load.TIMED),
-    on_release("power-cut-xfs", 80, "ci/power-cut --long -m timed -k xfs --rounds 50", Load.TIMED),
-    on_release("cluster-timed", 30, f"ci/cluster {NODE_FAULTS} -m timed", Load.TIMED),
-    on_release("transactions-cluster-timed", 20, "ci/transactions --nodes 3 -m timed", Load.TIMED),
-    on_release("log-life-timed", 20, "ci/log-life -m timed", Load.TIMED),
-    on_glommio("power-cut", 20, "ci/power-cut -m timed -k ext4 --rounds 10", Load.TIMED),
-    on_glommio("cluster-timed", 25, "ci/cluster --short -m timed", Load.TIMED),
-    on_glommio("stall", 10, "ci/stall --short", Load.TIMED),
+    on_release("disk-faults", 40, "ci/pytest ci/tests/power_cut --long -m timed -k ext4 --rounds 10", Load.TIMED),
+    on_release("power-cut-xfs", 80, "ci/pytest ci/tests/power_cut --long -m timed -k xfs --rounds 50", Load.TIMED),
+    on_release("cluster-timed", 30, f"ci/pytest ci/tests/cluster {NODE_FAULTS} -m timed", Load.TIMED),
+    on_release("transactions-cluster-timed", 20, "ci/pytest ci/tests/transactions --nodes 3 -m timed", Load.TIMED),
+    on_release("log-life-timed", 20, "ci/pytest ci/tests/test_log_life.py -m timed", Load.TIMED),
+    on_glommio("power-cut", 20, "ci/pytest ci/tests/power_cut -m timed -k ext4 --rounds 10", Load.TIMED),
+    on_glommio("cluster-timed", 25, "ci/pytest ci/tests/cluster --short -m timed", Load.TIMED),
+    on_glommio("stall", 10, "ci/pytest ci/tests/stall --short", Load.TIMED),
     REAL_MUTATIONS,
 ]
 STEPS = [*BUILDS, *map(with_spare_cpu, COMPUTING), *WAITING, *STALLING, *TIMED]

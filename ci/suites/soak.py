@@ -20,19 +20,19 @@ ONCE = [
     BUILD_DEV,
     BUILD_RELEASE,
     BUILD_CLIENTS,
-    on_release("bit-rot", 120, "ci/bit-rot"),
-    on_release("stall", 300, "ci/stall"),
+    on_release("bit-rot", 120, "ci/pytest ci/tests/bit_rot"),
+    on_release("stall", 300, "ci/pytest ci/tests/stall"),
     on_release("hostile-user", 400, "ci/pytest ci/tests/security/test_hostile_user.py --long -m timed -s", Load.TIMED),
-    on_release("clients-on-cluster", 400, "ci/clients --long --nodes 3"),
-    on_release("groups-all", 800, "ci/groups --long -k 'not broker_kills'"),
-    on_release("groups-on-cluster", 1200, "ci/groups -n 0 --nodes 3 -k 'not broker_kills'"),
-    on_release("groups-kill-on-cluster", 200, "ci/groups -n 0 --nodes 3 -k broker_kills --rounds 10"),
-    on_release("transactions-long", 200, "ci/transactions --long -k 'not growth'"),
-    on_release("transactions-growth", 400, "ci/transactions --long -k growth -s"),
+    on_release("clients-on-cluster", 400, "ci/pytest ci/tests/clients --long --nodes 3"),
+    on_release("groups-all", 800, "ci/pytest ci/tests/groups -n 4 --long -k 'not broker_kills'"),
+    on_release("groups-on-cluster", 1200, "ci/pytest ci/tests/groups --nodes 3 -k 'not broker_kills'"),
+    on_release("groups-kill-on-cluster", 200, "ci/pytest ci/tests/groups --nodes 3 -k broker_kills --rounds 10"),
+    on_release("transactions-long", 200, "ci/pytest ci/tests/transactions --long -k 'not growth'"),
+    on_release("transactions-growth", 400, "ci/pytest ci/tests/transactions --long -k growth -s"),
     on_release("nemesis-transactions", 720, "ci/nemesis --transactions --minutes 10"),
     # These runs check the expectations of the suites.
-    on_dev("kafka-clients", 200, "ci/clients --broker kafka -k 'not kill'"),
-    on_dev("kafka-groups", 1200, "ci/groups -n 0 --broker kafka -k 'not broker_kills'"),
+    on_dev("kafka-clients", 200, "ci/pytest ci/tests/clients --broker kafka -k 'not kill'"),
+    on_dev("kafka-groups", 1200, "ci/pytest ci/tests/groups --broker kafka -k 'not broker_kills'"),
     on_dev("kafka-ecosystem", 600, "ci/pytest ci/tests/ecosystem --broker kafka -k 'not exactly_once'"),
     Step("release-files", 2700, "tools/release --check"),
 ]
@@ -45,10 +45,10 @@ def turn(number, data_dir):
     seed = random.randrange(1 << 30)
     place = f" --data-dir {shlex.quote(data_dir)}" if data_dir else ""
     return [
-        on_release(f"crash-{number}", 200, f"ci/crash --rounds 50 --seed {seed}{place}"),
+        on_release(f"crash-{number}", 200, f"ci/pytest ci/tests/test_crash.py --rounds 50 --seed {seed}{place}"),
         on_release(f"compaction-{number}", 100, f"ci/pytest ci/tests/compaction --rounds 20 --seed {seed}{place}"),
         full.compaction_power_cuts(f"sim-compaction-{number}", 100, 200),
-        on_release(f"power-cut-{number}", 100, f"ci/power-cut --rounds 50 --long --seed {seed}"),
+        on_release(f"power-cut-{number}", 100, f"ci/pytest ci/tests/power_cut --rounds 50 --long --seed {seed}"),
         on_release(f"nemesis-{number}", 330, f"ci/nemesis --seed {seed} --serial --nodes 3 --nodes 5 --jobs 2"),
         on_release(f"nemesis-overlaps-{number}", 390, f"ci/nemesis --seed {seed}{' --aged' * (number % 2)}"),
         on_release(f"nemesis-mistakes-{number}", 390, f"ci/nemesis --seed {seed} --mistakes"),
@@ -69,7 +69,7 @@ def steps(minutes, data_dir=None):
 def main():
     parser = tier.parser("ci/soak", __doc__)
     parser.add_argument("--minutes", type=int, default=75, help=f"usual time of the turns, each of which takes {TURN_MINUTES} (default: 75)")
-    parser.add_argument("--data-dir", type=os.path.abspath, help="as in ci/crash")
+    parser.add_argument("--data-dir", type=os.path.abspath, help="as in ci/pytest")
     parser.add_argument("--mutations", action="store_true", help="only break each rule in turn; passes if the simulators catch every fault")
     asked = parser.parse_args()
     return tier.main(asked, [BUILD_DEV, BUILD_CLIENTS, *full.MUTATIONS, full.REAL_MUTATIONS] if asked.mutations else steps(asked.minutes, asked.data_dir))

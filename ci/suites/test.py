@@ -10,7 +10,7 @@ from suites import tier
 from suites.tier.step import BUILD_CLIENTS, BUILD_DEV, Load, Step, cargo_test, nextest, on_dev, simulator
 
 STEPS = [
-    Step("self-test", 50, "ci/self-test"),
+    Step("self-test", 50, "ci/pytest ci/suites/tier/test_tier.py ci/harness/test_harness.py"),
     Step("deps", 30, "ci/deps", count=Results.add_command),
     BUILD_CLIENTS,
     BUILD_DEV,

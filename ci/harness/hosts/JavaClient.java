@@ -465,7 +465,7 @@ public class JavaClient {
         }
     }
 
-    // The producer and the consumer of ci/cluster. stream_ledger.py describes their ledger.
+    // The producer and the consumer of ci/tests/cluster. stream_ledger.py describes their ledger.
     static class Stream {
         final List<TopicPartition> places = new ArrayList<>();
         final ScheduledExecutorService clock = Executors.newSingleThreadScheduledExecutor();

@@ -17,7 +17,7 @@ class Client(Child):
     """A program of this directory that reads one JSON object per line and prints one response per line."""
 
     stopped_within_s = 10
-    # Nodes of the cluster. The topics of ci/clients have a replica on each.
+    # Nodes of the cluster. The topics of ci/tests/clients have a replica on each.
     nodes = 1
 
     def __init__(self, name, command, logs, bootstrap, environment=None):

@@ -319,7 +319,7 @@ class Verbs(Members):
 
 
 class Stream:
-    """The producer and the consumer of ci/cluster. stream_ledger.py describes their ledger."""
+    """The producer and the consumer of ci/tests/cluster. stream_ledger.py describes their ledger."""
 
     def __init__(self, topic, partitions, turn_ms, ledger, timeout_ms, producer=(), consumer=(), has_defaults=False):
         self.topic, self.partitions, self.turn_s, self.ledger = topic, range(partitions), turn_ms / 1000, open(ledger, "ab", buffering=0)

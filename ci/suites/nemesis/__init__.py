@@ -77,7 +77,7 @@ def arguments():
     parser.add_argument("--aged", action="store_true", help="fill the tables of the nodes before the first fault")
     parser.add_argument("--moves", action="store_true", help="begin a move of partitions before each fault")
     parser.add_argument("--upgrade", action="store_true", help="begin with an older binary, and upgrade between faults")
-    parser.add_argument("--older", metavar="BINARY|REVISION", help="that binary, as for ci/elastic")
+    parser.add_argument("--older", metavar="BINARY|REVISION", help="that binary, as for ci/pytest")
     parser.add_argument("--secure", action="store_true", help="give the nodes a token; clients use TLS and log in")
     parser.add_argument("--transactions", action="store_true", help="add clients with transactions, and their checks; implies --moves")
     parser.add_argument("--scenario", choices=SCENARIOS, help="; ".join(f"{name}: {text}" for name, text in SCENARIOS.items()))

@@ -177,9 +177,15 @@ def test_each_step_has_its_own_name_and_follows_its_builds(name):
         earlier.add(step.name)
 
 
-def test_a_tier_runs_every_suite():
-    # ci/test runs all suites of ci/tests at once, and not by their commands.
+def test_a_tier_runs_every_program():
     scripts = [path for path in Path(command.ROOT, "ci").iterdir() if path.is_file() and os.access(path, os.X_OK)]
-    commands = {f"ci/{path.name}" for path in scripts if "/tests/" not in path.read_text()}
+    commands = {f"ci/{path.name}" for path in scripts}
     used = {word for steps in TIERS.values() for step in steps for word in step.command.split()}
     assert commands - used == {"ci/start", "ci/quick", "ci/test", "ci/full", "ci/soak"}
+
+
+def test_a_step_names_each_module_that_has_the_marker_full():
+    used = {Path(command.ROOT, word) for step in full.STEPS if "not full" not in step.command for word in step.command.split()}
+    for path in Path(command.ROOT, "ci", "tests").rglob("test_*.py"):
+        if "mark.full" in path.read_text():
+            assert used & {path, path.parent}, path

@@ -1,4 +1,4 @@
-"""The faults of ci/cluster. Each is a context: the node is away during the block, and can be started afterwards.
+"""The faults of ci/tests/cluster. Each is a context: the node is away during the block, and can be started afterwards.
 A fault appends the behaviour of the node to `observed`, for the tests to judge.
 """
 import collections
