@@ -9,7 +9,7 @@ import struct
 import time
 
 from harness import schemas, wire
-from harness.security.stage import ADMIN, password_of
+from harness.security.deployment import ADMIN, password_of
 
 WITHIN_S = 30
 HELLO, METADATA, PRODUCE, FETCH, DESCRIBE_TOPIC, CONTROL, HEALTH = 1, 2, 3, 4, 9, 21, 22
@@ -207,14 +207,14 @@ def native_text(text):
 
 def connect(node, kind=Kafka, **rest):
     """Returns a connection with TLS that is ready for a login."""
-    connection = kind(node.native if kind is Native else node.bootstrap, rest.pop("tls", None) or node.stage.tls(), **rest)
+    connection = kind(node.native if kind is Native else node.bootstrap, rest.pop("tls", None) or node.deployment.tls(), **rest)
     if kind is Native and (error := connection.hello()):
         raise Refused(error, "")
     return connection
 
 
 def log_in(node, user=ADMIN, kind=Kafka, **rest):
-    return connect(node, kind, **rest).scram(user, node.stage.admin_password if user == ADMIN else password_of(user))
+    return connect(node, kind, **rest).scram(user, node.deployment.admin_password if user == ADMIN else password_of(user))
 
 
 def refusal(login):

@@ -23,9 +23,9 @@ JAVA_PACKAGE = "org.apache.kafka.common.security"
 
 @dataclasses.dataclass(frozen=True)
 class Login:
-    """A login over TLS. `authority`, `bearer`, `certificate` and `key` are paths. A certificate needs no mechanism."""
+    """A login over TLS. `ca`, `bearer`, `certificate` and `key` are paths. A certificate needs no mechanism."""
 
-    authority: str
+    ca: str
     user: str
     password: str = ""
     mechanism: str = SCRAM_256
@@ -35,14 +35,14 @@ class Login:
 
     def librdkafka(self):
         """Returns the settings of librdkafka, except for the callback that gives a bearer token."""
-        found = {"security.protocol": "SASL_SSL" if self.mechanism else "SSL", "ssl.ca.location": self.authority,
+        found = {"security.protocol": "SASL_SSL" if self.mechanism else "SSL", "ssl.ca.location": self.ca,
                  "ssl.certificate.location": self.certificate, "ssl.key.location": self.key,
                  "sasl.mechanism": self.mechanism, "sasl.username": self.password and self.user, "sasl.password": self.password}
         return {name: value for name, value in found.items() if value}
 
     def java(self):
         found = {"security.protocol": "SASL_SSL" if self.mechanism else "SSL", "ssl.truststore.type": "PEM",
-                 "ssl.truststore.location": self.authority}
+                 "ssl.truststore.location": self.ca}
         if self.certificate:
             return found | {"ssl.keystore.type": "PEM", "ssl.keystore.certificate.chain": text_of(self.certificate),
                             "ssl.keystore.key": text_of(self.key)}
@@ -62,7 +62,7 @@ class Login:
         return {name: value for name, value in found.items() if value}
 
     def tls_context(self):
-        context = ssl.create_default_context(cafile=self.authority)
+        context = ssl.create_default_context(cafile=self.ca)
         if self.certificate:
             context.load_cert_chain(self.certificate, self.key)
         return context
@@ -128,8 +128,8 @@ def create_token(binary, path):
 
 def admin_of(binary, token_file):
     """Returns the login of `admin` before any node runs."""
-    authority = write_secret(f"{token_file}.pem", output_of(binary, "token", "authority", token_file))
-    return Login(authority, ADMIN, derived_password(tokens_of(token_file)[0], ADMIN))
+    ca = write_secret(f"{token_file}.pem", output_of(binary, "token", "authority", token_file))
+    return Login(ca, ADMIN, derived_password(tokens_of(token_file)[0], ADMIN))
 
 
 def tokens_of(token_file):

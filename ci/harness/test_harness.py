@@ -87,8 +87,8 @@ def test_two_pools_never_give_the_same_port():
 def test_a_suite_of_pytest_shares_code_only_through_the_harness():
     for path in CI.rglob("*.py"):
         parts = path.relative_to(CI).parts
-        own = {"harness": "harness", "suites": "suites", "tests": ".".join(parts[:2])}[parts[0]]
+        own = {"harness": "harness", "programs": "programs", "tests": ".".join(parts[:2])}[parts[0]]
         # The tests of a changing cluster use the load and the checks of the nemesis.
-        shared = ["suites.nemesis."] if parts[0] == "tests" else []
-        for module in re.findall(r"^\s*(?:from|import) ((?:suites|tests)\b\S*)", path.read_text(), re.MULTILINE):
+        shared = ["programs.nemesis."] if parts[0] == "tests" else []
+        for module in re.findall(r"^\s*(?:from|import) ((?:programs|tests)\b\S*)", path.read_text(), re.MULTILINE):
             assert f"{module}.".startswith((f"{own}.", *shared)), f"{path} imports {module}"

@@ -1,3 +1,1 @@
-"""The suites behind the commands in ci/. A suite is a module with a function `main`, which returns the exit code.
-The modules beside the suites are shared by them.
-"""
+"""The programs behind the commands in ci/. Each is a module with a function `main`, which returns the exit code."""

@@ -168,7 +168,7 @@ def faults(root, lists):
         if size > most:
             yield f"{name} may have a circle of at most {most} files; `ci/deps --circles` lists them"
         elif size < most:
-            yield f"the largest circle of {name} has shrunk: lower LARGEST in ci/suites/circles.py to {size}"
+            yield f"the largest circle of {name} has shrunk: lower LARGEST in ci/programs/circles.py to {size}"
         for module, target in upward(imports, LAYERS.get(name, [])):
             yield f"{name}: {'/'.join(module)} must not import from {'/'.join(target)}, which is above it"
         if lists:

@@ -1,7 +1,7 @@
 """Checks the structure of the workspace: the dependencies between our crates, the imports between the folders and files
-of a crate (ci/suites/circles.py), that `unsafe` is forbidden in every crate except runtime, the features that the client
+of a crate (ci/programs/circles.py), that `unsafe` is forbidden in every crate except runtime, the features that the client
 turns on in its users' programs, that every path in docs/architecture.md exists, and the documents of guarantees and limits
-(ci/suites/documents.py). Needs cargo.
+(ci/programs/documents.py). Needs cargo.
 """
 import json
 import re
@@ -9,7 +9,7 @@ import subprocess
 from pathlib import Path
 
 from harness import command
-from suites import circles, documents
+from programs import circles, documents
 
 # The allowed dependencies, from docs/architecture.md. A crate that is not in this table is refused, so that a new crate
 # is a decision.

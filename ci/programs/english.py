@@ -10,7 +10,7 @@ import subprocess
 COLUMNS_MAX = 120
 
 # Planted faults and the patterns themselves.
-EXCLUDED = ("ci/suites/english.py",)
+EXCLUDED = ("ci/programs/english.py",)
 
 # Names of tests count as well, so an underscore may stand beside the word.
 WORDS = re.compile(r"(?<![A-Za-z])(whoever|whatever|that which)(?![A-Za-z])", re.IGNORECASE)

@@ -8,8 +8,8 @@ step ran and passed. See docs/internals/testing.md.
 import dataclasses
 
 from harness.results import Results
-from suites import tier
-from suites.tier.step import BUILD_CLIENTS, BUILD_DEV, BUILD_OLDER, BUILD_RELEASE, Load, Step, cargo_test, nextest, on_dev, on_release, simulator
+from programs import tier
+from programs.tier.step import BUILD_CLIENTS, BUILD_DEV, BUILD_OLDER, BUILD_RELEASE, Load, Step, cargo_test, nextest, on_dev, on_release, simulator
 
 UNTIMED = "-m 'not timed'"
 NODE_FAULTS = "--rounds 5 --node-faults kill,stop,term,power-cut,blackout"

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from harness import command
 from harness.results import Results
-from suites.sanitize import succeeds
+from programs.sanitize import succeeds
 
 HOST = "x86_64-unknown-linux-gnu"
 BUILD = os.path.join(command.TARGET, "fuzz")

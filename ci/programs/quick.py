@@ -10,7 +10,7 @@ import tomllib
 
 from harness import command, dependencies, install
 from harness.results import Results, Steps
-from suites import english, lint
+from programs import english, lint
 
 # Slow tests that the short loop leaves out, as `package/test`. Such a test runs anyway when one of its files changed.
 SLOW = {"ouzel-broker/hostile", "ouzel-groups/migration_schedules"}

@@ -10,8 +10,8 @@ import os
 import random
 import shlex
 
-from suites import full, tier
-from suites.tier.step import BUILD_CLIENTS, BUILD_DEV, BUILD_RELEASE, Load, Step, nextest, on_dev, on_release, simulator
+from programs import full, tier
+from programs.tier.step import BUILD_CLIENTS, BUILD_DEV, BUILD_RELEASE, Load, Step, nextest, on_dev, on_release, simulator
 
 TURN_MINUTES = 25
 

@@ -6,11 +6,11 @@ is `N passed, N failed, N skipped`. The exit code is 0 only if every step ran an
 """
 
 from harness.results import Results
-from suites import tier
-from suites.tier.step import BUILD_CLIENTS, BUILD_DEV, Load, Step, cargo_test, nextest, on_dev, simulator
+from programs import tier
+from programs.tier.step import BUILD_CLIENTS, BUILD_DEV, Load, Step, cargo_test, nextest, on_dev, simulator
 
 STEPS = [
-    Step("self-test", 50, "ci/pytest ci/suites/tier/test_tier.py ci/harness/test_harness.py"),
+    Step("self-test", 50, "ci/pytest ci/programs/tier/test_tier.py ci/harness/test_harness.py"),
     Step("deps", 30, "ci/deps", count=Results.add_command),
     BUILD_CLIENTS,
     BUILD_DEV,

@@ -118,11 +118,11 @@ async function fetchFrom(cluster, topic, partition, offset) {
 }
 
 // Returns a client with the fields of a login (logins.py).
-function secured({ authority, user, password, mechanism, bearer, certificate, key }) {
+function secured({ ca, user, password, mechanism, bearer, certificate, key }) {
   const read = path => (path ? fs.readFileSync(path, 'utf8') : undefined)
   const oauthBearerProvider = async () => ({ value: read(bearer).trim() })
   const sasl = mechanism ? { mechanism: mechanism.toLowerCase(), username: user, password, oauthBearerProvider } : undefined
-  return new Kafka({ ...common, ssl: { ca: read(authority), cert: read(certificate), key: read(key) }, sasl })
+  return new Kafka({ ...common, ssl: { ca: read(ca), cert: read(certificate), key: read(key) }, sasl })
 }
 
 const transactional = new Map()

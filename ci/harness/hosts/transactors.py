@@ -30,7 +30,7 @@ def stock(installed):
     """Installs the transactors of the stock clients. Returns name -> command."""
     class_path = installed.compiled("java-transactor", os.path.join(install.HOSTS, "JavaTransactor.java"), "java-transactor-jars", JARS)
     return {JAVA: [*JVM, "-cp", class_path, "JavaTransactor"],
-            LIBRDKAFKA: [installed.python(), "-m", "suites", "harness.hosts.confluent_transactor"],
+            LIBRDKAFKA: [installed.python(), "-m", "programs", "harness.hosts.confluent_transactor"],
             FRANZ: [installed.go("franz_transactor")]}
 
 

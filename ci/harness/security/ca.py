@@ -1,4 +1,4 @@
-"""An operator's certificate authority and an identity provider, both made with `openssl`."""
+"""An operator's CA and an identity provider, both made with `openssl`."""
 import base64
 import http.server
 import json
@@ -20,38 +20,38 @@ def contents(path):
         return file.read()
 
 
-class Authority:
-    """An authority whose certificate is in `file`."""
+class CA:
+    """A CA whose certificate is in `file`."""
 
-    def __init__(self, stage, name):
-        self.stage, self.file, self.key = stage, stage.path(f"{name}.pem"), stage.path(f"{name}.key")
+    def __init__(self, deployment, name):
+        self.deployment, self.file, self.key = deployment, deployment.path(f"{name}.pem"), deployment.path(f"{name}.key")
         openssl("req", "-x509", *NEW_KEY, "-subj", f"/CN={name}", "-addext", "keyUsage=keyCertSign", "-keyout", self.key, "-out", self.file)
 
     def issue(self, name, subject=None, days=30, is_version_1=False):
         """Returns the path of a file with a new certificate for 127.0.0.1, and with its key."""
-        key = self.stage.path(f"{name}.key")
+        key = self.deployment.path(f"{name}.key")
         request = openssl("req", "-new", *NEW_KEY, "-subj", subject or f"/CN={name}", "-keyout", key)
-        extensions = [] if is_version_1 else ["-extfile", self.stage.write("extensions", "subjectAltName=IP:127.0.0.1\n")]
+        extensions = [] if is_version_1 else ["-extfile", self.deployment.write("extensions", "subjectAltName=IP:127.0.0.1\n")]
         certificate = openssl("x509", "-req", "-CA", self.file, "-CAkey", self.key, "-days", days, *extensions, given=request)
-        return self.stage.write(f"{name}.pem", certificate + contents(key))
+        return self.deployment.write(f"{name}.pem", certificate + contents(key))
 
     def issue_for(self, name, seconds):
         """Does the same as `issue`, for a certificate that expires after this many seconds."""
-        key, write = self.stage.path(f"{name}.key"), self.stage.write
+        key, write = self.deployment.path(f"{name}.key"), self.deployment.write
         request = write("request", openssl("req", "-new", *NEW_KEY, "-subj", f"/CN={name}", "-keyout", key))
-        files = f"database={write('issued', '')}\nserial={self.stage.path('serial')}"
+        files = f"database={write('issued', '')}\nserial={self.deployment.path('serial')}"
         config = write("ca.conf", f"[own]\n{files}\npolicy=names\n[names]\nCN=supplied\n")
         certificate = openssl(
             "ca", "-batch", "-notext", "-config", config, "-name", "own", "-cert", self.file, "-keyfile", self.key,
-            "-in", request, "-outdir", self.stage.directory, "-rand_serial", "-md", "sha256",
+            "-in", request, "-outdir", self.deployment.directory, "-rand_serial", "-md", "sha256",
             "-extfile", write("extensions", "subjectAltName=IP:127.0.0.1\n"),
             "-enddate", time.strftime("%Y%m%d%H%M%SZ", time.gmtime(time.time() + seconds)))
         return write(f"{name}.pem", certificate + contents(key))
 
 
-def showing(stage, identity):
+def showing(deployment, identity):
     """Returns the TLS settings of a client that shows a certificate."""
-    tls = stage.tls()
+    tls = deployment.tls()
     tls.load_cert_chain(identity)
     return tls
 
@@ -69,8 +69,8 @@ def encoded(value):
 class SigningKey:
     """A key of the identity provider."""
 
-    def __init__(self, stage, name):
-        self.name, self.file = name, stage.write(f"{name}.key", openssl("genrsa", 2048))
+    def __init__(self, deployment, name):
+        self.name, self.file = name, deployment.write(f"{name}.key", openssl("genrsa", 2048))
 
     def public(self):
         modulus = bytes.fromhex(openssl("rsa", "-in", self.file, "-noout", "-modulus").decode().partition("=")[2])

@@ -1,4 +1,4 @@
-"""The stage of a scenario: a directory with a token and its authority, and the secured nodes that use them."""
+"""A secured deployment: a directory with a token and its CA, and the nodes that use them."""
 import base64
 import functools
 import http.client
@@ -14,7 +14,7 @@ ADMIN, TOKEN_USER = "admin", "ouzel-node"
 
 
 def password_of(user):
-    """Returns the password that `Stage.create_user` gives to a user by default."""
+    """Returns the password that `Deployment.create_user` gives to a user by default."""
     return f"the-password-of-{user}"
 
 
@@ -26,15 +26,15 @@ def basic(user, password):
 class Secured:
     """The methods of a broker with TLS and logins. They log in as `admin`, or with the token."""
 
-    def __init__(self, *words, stage, settings=None, **rest):
-        super().__init__(*words, settings={"token.file": stage.token_file, **(settings or {})}, **rest)
-        self.stage = stage
+    def __init__(self, *words, deployment, settings=None, **rest):
+        super().__init__(*words, settings={"token.file": deployment.token_file, **(settings or {})}, **rest)
+        self.deployment = deployment
 
     def http(self, method, path, headers=None, body=None, within_s=30):
         """Sends a request over TLS, with no other login than that in `headers`. Returns the status, the body and the
         headers of the response.
         """
-        connection = http.client.HTTPSConnection(self.admin, timeout=within_s, context=self.stage.tls())
+        connection = http.client.HTTPSConnection(self.admin, timeout=within_s, context=self.deployment.tls())
         try:
             connection.request(method, path, body, headers or {})
             response = connection.getresponse()
@@ -45,14 +45,14 @@ class Secured:
             connection.close()
 
     def get(self, path, within_s=30):
-        return self.http("GET", path, basic(ADMIN, self.stage.admin_password), within_s=within_s)[:2]
+        return self.http("GET", path, basic(ADMIN, self.deployment.admin_password), within_s=within_s)[:2]
 
     def command_line(self, *words, login=None, **rest):
         """Runs an ouzel command against this broker. `login` has environment variables that replace the token. Returns
         the completed process.
         """
-        login = {"OUZEL_TOKEN_FILE": self.stage.token_file} if login is None else login
-        return self.stage.ouzel(*words, environment={"OUZEL_BOOTSTRAP": self.native, "OUZEL_ADMIN": self.admin, **login}, **rest)
+        login = {"OUZEL_TOKEN_FILE": self.deployment.token_file} if login is None else login
+        return self.deployment.ouzel(*words, environment={"OUZEL_BOOTSTRAP": self.native, "OUZEL_ADMIN": self.admin, **login}, **rest)
 
     def run(self, *words, **rest):
         return output_of(self.command_line(*words, **rest))
@@ -89,7 +89,7 @@ class Cluster(nodes.Cluster):
     node_kind = Node
 
 
-class Stage:
+class Deployment:
     """Files and processes of one scenario. The processes end with it."""
 
     def __init__(self, binary, directory, installed):
@@ -118,8 +118,8 @@ class Stage:
         return self.write("token", output_of(self.ouzel("token", "create")))
 
     @functools.cached_property
-    def authority_file(self):
-        return self.write("authority.pem", output_of(self.ouzel("token", "authority", self.token_file)))
+    def ca_file(self):
+        return self.write("ca.pem", output_of(self.ouzel("token", "authority", self.token_file)))
 
     @property
     def token(self):
@@ -132,8 +132,8 @@ class Stage:
         return derived_password(self.token, ADMIN)
 
     def tls(self):
-        """Returns the TLS settings of a client that trusts the authority of the token."""
-        return ssl.create_default_context(cafile=self.authority_file)
+        """Returns the TLS settings of a client that trusts the CA of the token."""
+        return ssl.create_default_context(cafile=self.ca_file)
 
     def ouzel(self, *words, environment=None, lines="", within_s=brokers.COMMAND_WITHIN_S):
         """Runs an ouzel command that sees no profile and no login of the caller. Returns the completed process."""
@@ -148,11 +148,11 @@ class Stage:
 
     def node(self, name="node", start=True, **rest):
         """Starts a secured broker without peers. `rest` is for `brokers.Ouzel`: shards, settings, extra."""
-        return self.started(Single(self.binary, self.path(name), stage=self, **rest), start)
+        return self.started(Single(self.binary, self.path(name), deployment=self, **rest), start)
 
     def cluster(self, count=3, name="cluster", start=True, **rest):
         """Starts a secured cluster, and waits until it is whole."""
-        return self.started(Cluster(self.binary, self.path(name), count, stage=self, **rest), start)
+        return self.started(Cluster(self.binary, self.path(name), count, deployment=self, **rest), start)
 
     def started(self, one, start):
         self.own(one)
@@ -168,11 +168,11 @@ class Stage:
 
     def login(self, user, password=None):
         """Returns the `login` with which `Secured.run` acts as a user."""
-        return {"OUZEL_USER": user, "OUZEL_PASSWORD": password or password_of(user), "OUZEL_CA_FILE": self.authority_file}
+        return {"OUZEL_USER": user, "OUZEL_PASSWORD": password or password_of(user), "OUZEL_CA_FILE": self.ca_file}
 
     def librdkafka(self, broker, user=ADMIN, password=None, mechanism="SCRAM-SHA-256"):
         """Returns the settings with which librdkafka logs in."""
-        return {"bootstrap.servers": broker.bootstrap, "security.protocol": "SASL_SSL", "ssl.ca.location": self.authority_file,
+        return {"bootstrap.servers": broker.bootstrap, "security.protocol": "SASL_SSL", "ssl.ca.location": self.ca_file,
                 "sasl.mechanism": mechanism, "sasl.username": user,
                 "sasl.password": password or (self.admin_password if user == ADMIN else password_of(user))}
 

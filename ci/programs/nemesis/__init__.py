@@ -49,8 +49,8 @@ from harness import command, install, older, vdisk
 from harness.hosts import transactors
 from harness.network import UNSHARE
 from harness.results import Results, table
-from suites.nemesis import faults, machines, page
-from suites.nemesis.mistakes.kinds import MISTAKES
+from programs.nemesis import faults, machines, page
+from programs.nemesis.mistakes.kinds import MISTAKES
 
 JOB, OUTCOME = "job.pickle", "outcome.pickle"
 SCENARIOS = {"overlaps": "the faults above, several at a time (default)",
@@ -180,7 +180,7 @@ class Runs:
             if self.is_ending:
                 return name, None
             # In a session of its own, a run gets one signal after Ctrl-C, and can end its fault before its nodes.
-            child = subprocess.Popen([*UNSHARE, "setpriv", "--pdeathsig", "TERM", sys.executable, "-m", "suites", "suites.nemesis.inside", directory],
+            child = subprocess.Popen([*UNSHARE, "setpriv", "--pdeathsig", "TERM", sys.executable, "-m", "programs", "programs.nemesis.inside", directory],
                                      stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, start_new_session=True)
             self.children.append(child)
         with child:

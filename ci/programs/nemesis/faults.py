@@ -11,8 +11,8 @@ import time
 
 from harness import network
 from harness.full_disk import fill
-from suites.nemesis import damage, machines
-from suites.nemesis.history import Fault
+from programs.nemesis import damage, machines
+from programs.nemesis.history import Fault
 
 # Sizes of a jump of the clock. Producers expire after a day.
 JUMPS_S = (60, 1800, 6 * 3600)

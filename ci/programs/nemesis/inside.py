@@ -8,11 +8,11 @@ import signal
 import sys
 
 from harness import install, logins
-from suites.nemesis import JOB, OUTCOME, WITH_FAULTS, machines, planted, run, silent_leader, slow_links
-from suites.nemesis.mistakes import kinds
-from suites.nemesis.mistakes import run as mistakes
-from suites.nemesis.overlaps import run as overlaps
-from suites.nemesis.transactions import run as transactions
+from programs.nemesis import JOB, OUTCOME, WITH_FAULTS, machines, planted, run, silent_leader, slow_links
+from programs.nemesis.mistakes import kinds
+from programs.nemesis.mistakes import run as mistakes
+from programs.nemesis.overlaps import run as overlaps
+from programs.nemesis.transactions import run as transactions
 
 # The disks are sparse. They take only the memory of their files.
 DISK_BYTES, DISK_BYTES_PER_MINUTE = 1 << 30, 32 << 20

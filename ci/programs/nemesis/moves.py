@@ -8,7 +8,7 @@ import contextlib
 import functools
 
 from harness import wire
-from suites.nemesis import load, probes
+from programs.nemesis import load, probes
 
 # The topics with three copies that an operator reassigns.
 TOPICS = [probes.TOPIC, probes.OFFSETS_TOPIC, load.BULK, load.KEYS, load.LIBRDKAFKA]

@@ -4,7 +4,7 @@ import statistics
 from dataclasses import dataclass, field, replace
 
 from harness.results import some
-from suites.nemesis.history import PAUSE_S
+from programs.nemesis.history import PAUSE_S
 
 
 @dataclass

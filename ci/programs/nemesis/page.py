@@ -2,7 +2,7 @@
 from html import escape
 
 from harness.results import table
-from suites.nemesis.history import PAUSE_S, STALL_S_MAX, TIMED_CHECKS
+from programs.nemesis.history import PAUSE_S, STALL_S_MAX, TIMED_CHECKS
 
 # The sizes of a timeline, in pixels.
 WIDTH, LABELS, ROW = 1280, 230, 26

@@ -6,11 +6,11 @@ import time
 
 from harness import network, wire
 from harness.results import until
-from suites.nemesis import damage, faults, load, mistakes, probes, records, slow_links
-from suites.nemesis.history import CHECKS, NOTICED_WITHIN_S, STALL_S_MAX, Fault, Violation
-from suites.nemesis.mistakes import planted as planted_mistakes
-from suites.nemesis.overlaps import planted as overlaps
-from suites.nemesis.transactions import planted as transactions
+from programs.nemesis import damage, faults, load, mistakes, probes, records, slow_links
+from programs.nemesis.history import CHECKS, NOTICED_WITHIN_S, STALL_S_MAX, Fault, Violation
+from programs.nemesis.mistakes import planted as planted_mistakes
+from programs.nemesis.overlaps import planted as overlaps
+from programs.nemesis.transactions import planted as transactions
 
 # The check, the planted fault, and words of the violation that it must cause.
 PLANTED = [

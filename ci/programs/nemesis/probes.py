@@ -12,7 +12,7 @@ import threading
 import time
 
 from harness import wire
-from suites.nemesis.history import STALL_S_MAX, Call, Service
+from programs.nemesis.history import STALL_S_MAX, Call, Service
 
 TOPIC = "probe"
 GROUPS = [f"p-{number}" for number in range(4)]

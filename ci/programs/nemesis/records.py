@@ -6,7 +6,7 @@ import confluent_kafka
 
 from harness import ledger
 from harness.results import until
-from suites.nemesis import load, probes
+from programs.nemesis import load, probes
 
 PAGE_RECORDS = 500
 VERIFY_S_MAX = 60

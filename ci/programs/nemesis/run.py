@@ -8,9 +8,9 @@ import traceback
 
 from harness import kafka, wire
 from harness.results import until
-from suites.nemesis import faults, load, moves, probes, records
-from suites.nemesis.history import CHECKS, NOTICED_WITHIN_S, STALL_S_MAX, Call, Fault, History
-from suites.nemesis.outcome import Outcome
+from programs.nemesis import faults, load, moves, probes, records
+from programs.nemesis.history import CHECKS, NOTICED_WITHIN_S, STALL_S_MAX, Call, Fault, History
+from programs.nemesis.outcome import Outcome
 
 # A fault lasts long enough for a stall to exceed its limit, also that of a topic that is created during the fault.
 NEW_TOPIC_AFTER_S = 3

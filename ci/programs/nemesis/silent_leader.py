@@ -11,9 +11,9 @@ import time
 
 from harness import network, wire
 from harness.results import until
-from suites.nemesis import load, machines, probes
-from suites.nemesis.history import Fault, History
-from suites.nemesis.outcome import Outcome
+from programs.nemesis import load, machines, probes
+from programs.nemesis.history import Fault, History
+from programs.nemesis.outcome import Outcome
 
 TURN_MS = 500
 CLOSED_AFTER_S = 2

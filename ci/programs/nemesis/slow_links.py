@@ -7,8 +7,8 @@ import confluent_kafka
 
 from harness import ledger, logins, wire
 from harness.results import until
-from suites.nemesis.history import Fault, History
-from suites.nemesis.outcome import Outcome
+from programs.nemesis.history import Fault, History
+from programs.nemesis.outcome import Outcome
 
 TOPIC, PARTITIONS = "flood", 12
 # The settings of the producer of each leader. One has many batches in flight, and the other one has large batches.

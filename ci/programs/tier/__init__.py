@@ -10,8 +10,8 @@ import time
 
 from harness import command
 from harness.results import Results, table
-from suites.tier.history import History
-from suites.tier.scheduler import Scheduler
+from programs.tier.history import History
+from programs.tier.scheduler import Scheduler
 
 # A tier tests only the programs that it builds, with all of its tests and seeds, and retries none.
 IGNORED_VARIABLES = re.compile(r"(OUZEL|NEXTEST|PROPTEST)_.*|CI_PREBUILT|PYTEST_ADDOPTS")

@@ -7,8 +7,8 @@ import subprocess
 import time
 
 from harness.results import OVERRUN, Results
-from suites.tier.history import Outcome
-from suites.tier.step import Load
+from programs.tier.history import Outcome
+from programs.tier.step import Load
 
 # The loads that share the machine, each with the number of its steps at a time. A phase begins when the last has ended.
 PHASES = ({Load.COMPUTES: 1, Load.WAITS: 3}, {Load.STALLS: 2}, {Load.TIMED: 1})

@@ -12,9 +12,9 @@ import pytest
 
 from harness import command
 from harness.results import ALLOW_SKIPS, LINE, Results
-from suites import full, soak, test, tier
-from suites.tier.history import History
-from suites.tier.step import Load, Step
+from programs import full, soak, test, tier
+from programs.tier.history import History
+from programs.tier.step import Load, Step
 
 PASSES = "echo 1 passed, 0 failed, 0 skipped"
 TIERS = {"test": test.STEPS, "full": full.STEPS, "soak": soak.steps(0)}

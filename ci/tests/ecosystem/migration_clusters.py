@@ -5,8 +5,8 @@ import shlex
 from confluent_kafka import TopicPartition, admin
 
 from harness import brokers, kafka, logins
-from harness.security.authority import Authority
-from harness.security.stage import output_of, password_of
+from harness.security.ca import CA
+from harness.security.deployment import output_of, password_of
 
 # The superuser with which MirrorMaker and the check log in at Kafka.
 MIRROR = "mirror"
@@ -15,23 +15,23 @@ MIRROR = "mirror"
 class Migration:
     """`source` and `target` are clients with all rights. `settings` has those of Kafka and those of ouzel."""
 
-    def __init__(self, stage, settings):
-        self.stage, self.authority = stage, Authority(stage, "kafka-authority")
+    def __init__(self, deployment, settings):
+        self.deployment, self.ca = deployment, CA(deployment, "kafka-authority")
         self.secure_port = f"127.0.0.1:{brokers.free_ports()}"
         self.source = kafka.Client(self.start_kafka(settings[0]).bootstrap)
-        self.cluster = stage.cluster(settings=settings[1])
-        self.target = kafka.Client(self.cluster.bootstrap, 3, stage.librdkafka(self.cluster))
+        self.cluster = deployment.cluster(settings=settings[1])
+        self.target = kafka.Client(self.cluster.bootstrap, 3, deployment.librdkafka(self.cluster))
         self.add_user(MIRROR)
         self.skipped_topics = []
 
     def start_kafka(self, settings):
         """Starts Kafka. Its plain port is for the suite, and its secure port for MirrorMaker and the check."""
-        apache = self.stage.own(brokers.Kafka(self.stage.installed.jars(), self.stage.path("kafka"), heap="512M"))
+        apache = self.deployment.own(brokers.Kafka(self.deployment.installed.jars(), self.deployment.path("kafka"), heap="512M"))
         ports = f"PLAINTEXT://{apache.bootstrap},SASL_SSL://{self.secure_port}"
         secured = {
             "listeners": f"{ports},CONTROLLER://127.0.0.1:{apache.controller}", "advertised.listeners": ports,
             "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SASL_SSL:SASL_SSL",
-            "ssl.keystore.type": "PEM", "ssl.keystore.location": self.authority.issue("kafka"),
+            "ssl.keystore.type": "PEM", "ssl.keystore.location": self.ca.issue("kafka"),
             "sasl.enabled.mechanisms": logins.SCRAM_512,
             "listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config": f"{logins.JAVA_PACKAGE}.scram.ScramLoginModule required;",
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -47,13 +47,13 @@ class Migration:
         """Creates a user at Kafka, and a profile of that name."""
         kind = admin.ScramCredentialInfo(admin.ScramMechanism.SCRAM_SHA_512, 4096)
         kafka.only(self.source.admin.alter_user_scram_credentials([admin.UserScramCredentialUpsertion(user, kind, password_of(user).encode())]))
-        output_of(self.stage.ouzel("profile", "set", user, "-b", self.secure_port, "--user", user, "--mechanism", logins.SCRAM_512,
-                                   "--password-file", self.stage.write(f"{user}.pass", password_of(user)), "--ca-file", self.authority.file))
+        output_of(self.deployment.ouzel("profile", "set", user, "-b", self.secure_port, "--user", user, "--mechanism", logins.SCRAM_512,
+                                   "--password-file", self.deployment.write(f"{user}.pass", password_of(user)), "--ca-file", self.ca.file))
         # Kafka learns of a user a moment later, and its first handshake is slow.
         kafka.Client(self.secure_port, login=self.login(user).librdkafka()).topics()
 
     def login(self, user):
-        return logins.Login(self.authority.file, user, password_of(user), logins.SCRAM_512)
+        return logins.Login(self.ca.file, user, password_of(user), logins.SCRAM_512)
 
     def mirror_login(self):
         """Returns the lines that MirrorMaker needs for Kafka."""
@@ -61,7 +61,7 @@ class Migration:
 
     def ouzel(self, *words):
         """Runs an ouzel command with the token. Returns the completed process."""
-        return self.stage.ouzel(*words, environment={"OUZEL_BOOTSTRAP": self.cluster.bootstrap, "OUZEL_TOKEN_FILE": self.stage.token_file})
+        return self.deployment.ouzel(*words, environment={"OUZEL_BOOTSTRAP": self.cluster.bootstrap, "OUZEL_TOKEN_FILE": self.deployment.token_file})
 
     def run_check(self, *words, user=MIRROR, watch="0s"):
         skips = [word for topic in self.skipped_topics for word in ("--skip-topic", topic)]

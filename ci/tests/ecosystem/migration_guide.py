@@ -30,12 +30,12 @@ def follow(move, plain):
     status, report = move.check()
     missing = [finding["topic"] for finding in report["findings"] if finding["kind"] == "topic"]
     assert (status, missing) == (1, [TOPIC, PAYMENTS, COMPACTED]), "before the copy, the check misses each topic"
-    done = move.stage.ouzel("migration", "check", "--source-profile", "mirror", "--bootstrap", plain.bootstrap, "--watch", "0s")
+    done = move.deployment.ouzel("migration", "check", "--source-profile", "mirror", "--bootstrap", plain.bootstrap, "--watch", "0s")
     assert "ouzel has no token" in done.stdout, "a target without security is a finding"
     plain.create(TOPIC)
 
     copy(move, orders)
-    done = move.stage.ouzel("migration", "check", "--source", plain.bootstrap, "--bootstrap", move.source.bootstrap, "--watch", "0s")
+    done = move.deployment.ouzel("migration", "check", "--source", plain.bootstrap, "--bootstrap", move.source.bootstrap, "--watch", "0s")
     assert done.returncode == 1 and "is not ouzel" in done.stderr, "swapped addresses are refused"
     check_and_mend(move)
 
@@ -63,7 +63,7 @@ def fill(move):
     source.commit(AUDIT, PAYMENTS, 0, 2 * TRANSACTION_RECORDS + 30, "")
     move.add_user(USER)
     add_acl(source, USER, "READ", "TOPIC", TOPIC)
-    subprocess.run(["java", "-Xmx256M", "-XX:TieredStopAtLevel=1", "-cp", os.path.join(move.stage.installed.jars(), "*"),
+    subprocess.run(["java", "-Xmx256M", "-XX:TieredStopAtLevel=1", "-cp", os.path.join(move.deployment.installed.jars(), "*"),
                     "org.apache.kafka.tools.ConfigCommand", "--bootstrap-server", source.bootstrap, "--alter", "--user", USER,
                     "--add-config", "producer_byte_rate=1048576"], capture_output=True, timeout=120, check=True)
     return orders
@@ -75,7 +75,7 @@ def copy(move, orders):
     text = install.contents(os.path.join(SHIPPED, "mirror.properties")).replace("kafka.example:9092", move.secure_port)
     exported = move.cluster.run("profile", "export", "--for", "java")
     text += move.mirror_login() + subprocess.run(PREFIX, input=exported, stdout=subprocess.PIPE, text=True, check=True).stdout
-    maker = mirror.MirrorMaker(text, move.stage.installed.jars(*mirror.JARS), move.stage.directory)
+    maker = mirror.MirrorMaker(text, move.deployment.installed.jars(*mirror.JARS), move.deployment.directory)
 
     def copied():
         return until(True, lambda: TOPIC in target.topics() and target.read_partitions(TOPIC) == orders.records, every_s=1)
@@ -112,7 +112,7 @@ def check_and_mend(move):
     assert until((1, access), lambda: move.verdict(*WITHOUT_AUDIT), 10) == (1, access), "differences in access alone fail the check"
     move.mend()
     assert move.verdict("--accept", "access") == (0, []), "these differences can be accepted"
-    move.stage.create_user(move.cluster, USER)
+    move.deployment.create_user(move.cluster, USER)
     move.cluster.run("acl", "add", "--user", USER, "--operation", "read", "--topic", TOPIC)
     move.cluster.run("quota", "set", "--user", USER, "--produce", "1MiB")
     assert until((0, []), move.verdict, 10) == (0, []), "the check passes when all is mended"

@@ -12,7 +12,7 @@ from harness import kafka
 from harness.mirror import BROKER_SETTINGS, COMPACTED, GROUP, TOPIC
 from harness.options import only_if
 from harness.results import until
-from harness.security.stage import Stage
+from harness.security.deployment import Deployment
 
 from .migration_clusters import Migration, add_acl, delete_acls, delete_records
 from .migration_guide import AUDIT, PAYMENTS, RETENTION_MS, follow
@@ -89,8 +89,8 @@ CASES = [
 def move(module_testbed, binary):
     """Both clusters, after the steps of the guide. Only the last test leaves a difference behind."""
     plain = kafka.Client(module_testbed.ouzel(shards=2, settings=BROKER_SETTINGS).bootstrap)
-    stage = module_testbed.enter_context(Stage(binary, module_testbed.directory, module_testbed.installed))
-    made = Migration(stage, [{"log.retention.ms": RETENTION_MS}, BROKER_SETTINGS])
+    deployment = module_testbed.enter_context(Deployment(binary, module_testbed.directory, module_testbed.installed))
+    made = Migration(deployment, [{"log.retention.ms": RETENTION_MS}, BROKER_SETTINGS])
     follow(made, plain)
     return made
 
@@ -230,7 +230,7 @@ def test_the_check_fails_if_its_login_may_not_see_everything(move):
         allow(*denial)
         expect_of_reader(fact, [f"unchecked: {finding}"])
         delete_acls(move.source, READER)
-    move.stage.create_user(move.cluster, READER)
+    move.deployment.create_user(move.cluster, READER)
 
 
 def test_the_check_passes_while_a_node_is_down(move):

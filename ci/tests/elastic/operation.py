@@ -4,8 +4,8 @@ import time
 
 from harness import nodes
 from harness.results import some, table, until
-from suites.nemesis import load, machines, page, probes, records, run
-from suites.nemesis.history import CHECKS, Fault
+from programs.nemesis import load, machines, page, probes, records, run
+from programs.nemesis.history import CHECKS, Fault
 
 # Time limit for the end of a node that is removed.
 ENDED_WITHIN_S = 30

@@ -4,7 +4,7 @@ import collections
 import pytest
 
 from harness.results import some
-from suites.nemesis import load
+from programs.nemesis import load
 from tests.elastic.operation import Operation
 
 pytestmark = [pytest.mark.full, pytest.mark.timed]

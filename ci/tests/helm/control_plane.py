@@ -46,13 +46,13 @@ class ControlPlane:
     def start(self):
         programs, file = install.Installed().conda(*KUBERNETES), self.testbed.path
         store, peer, port = (free_ports() for _ in range(3))
-        self.url, authority = f"https://127.0.0.1:{port}", file("certificates", "apiserver.crt")
+        self.url, ca = f"https://127.0.0.1:{port}", file("certificates", "apiserver.crt")
         execute("openssl", "genrsa", "-out", file("accounts.key"), 2048)
         Path(file("tokens.csv")).write_text(f"{self.token},admin,admin,system:masters\n")
         Path(file("kubeconfig")).touch(0o600)
         Path(file("kubeconfig")).write_text(json.dumps({
             "apiVersion": "v1", "kind": "Config", "current-context": "ci", "users": [{"name": "ci", "user": {"token": self.token}}],
-            "clusters": [{"name": "ci", "cluster": {"server": self.url, "certificate-authority": authority}}],
+            "clusters": [{"name": "ci", "cluster": {"server": self.url, "certificate-authority": ca}}],
             "contexts": [{"name": "ci", "context": {"cluster": "ci", "user": "ci", "namespace": NAMESPACE}}]}))
 
         def run(name, *flags):
@@ -61,7 +61,7 @@ class ControlPlane:
 
         def is_ready():
             try:
-                self.tls = ssl.create_default_context(cafile=authority)
+                self.tls = ssl.create_default_context(cafile=ca)
                 return self.ask("GET", "/readyz", decode=bytes.decode) == "ok"
             except (OSError, Refused):
                 return False

@@ -62,7 +62,7 @@ class Release:
         self.inside().execute("cluster", "status", "--wait", 60)
         assert sorted(self.nodes()) == list(range(count)), self.nodes()
 
-    def authority(self):
+    def ca(self):
         file = Path(self.testbed.path("ca.pem"))
         file.write_text(self.inside().execute("token", "authority", "/etc/ouzel-token/token"))
         return file
@@ -70,7 +70,7 @@ class Release:
     def read_outside(self, bootstrap):
         """Reads all records with kcat, which cannot resolve the names of the pods. Returns the brokers that it sees."""
         settings = Path(self.testbed.path("kcat.conf"))
-        settings.write_text(f"security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-256\nssl.ca.location={self.authority()}\n"
+        settings.write_text(f"security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-256\nssl.ca.location={self.ca()}\n"
                             f"sasl.username=admin\nsasl.password={self.inside().export('java')['password']}\n")
         kcat = lambda *words: self.podman.execute("kcat", "-F", settings, "-b", bootstrap, "-q", *words)
         self.client.compare(kcat("-C", "-t", "orders", "-e"))
@@ -121,7 +121,7 @@ def test_the_login_and_the_ca_of_the_service_monitor_fit_each_pod(release):
     client, plane = release.inside(), release.plane
     password = json.loads(client.execute("user", "create", "prometheus", "--json"))["password"]
     client.execute("acl", "add", "--user", "prometheus", "--operation", "describe", "--cluster", "--topic", "*", "--group", "*")
-    secret = {"username": "prometheus", "password": password, "ca.pem": release.authority()}
+    secret = {"username": "prometheus", "password": password, "ca.pem": release.ca()}
     monitor = plane.all("servicemonitors", "monitoring.coreos.com/v1")["ouzel"]["spec"]
     [endpoint] = monitor["endpoints"]
     [service] = [one["spec"] for one in plane.all("services").values() if selects(monitor["selector"]["matchLabels"], one["metadata"]["labels"])]

@@ -75,7 +75,7 @@ class Target:
 
     def __init__(self, node, scope, payloads):
         self.node, self.scope, self.payloads = node, scope, payloads
-        self.tls = node.stage.tls()
+        self.tls = node.deployment.tls()
         self.connection = None
         self.numbers = itertools.count(random.randrange(1 << 50))
         # Each node begins with another API, so that a short run has many of them.

@@ -19,12 +19,12 @@ TRANSACTION_TIMEOUT_MS = 600_000
 # The types of resources that have settings.
 OF_TOPIC, OF_BROKER, OF_GROUP = 2, 4, 32
 
-# `needs` is a text such as `Read Group, Read Topic`. `fields(scene)` returns the request. `shown` matches the names of
+# `needs` is a text such as `Read Group, Read Topic`. `fields(resources)` returns the request. `shown` matches the names of
 # the fields of the response that are compared in addition to the errors.
 Case = collections.namedtuple("Case", "api about needs fields shown versions", defaults=["", "0+"])
 
 
-class Scene:
+class Resources:
     """The topics and groups of one broker. `admin` is the connection of a superuser."""
 
     def __init__(self, admin):
@@ -43,7 +43,7 @@ class Scene:
 
     def settle(self, ask):
         if errors := until([], lambda: schemas.errors(ask())):
-            raise RuntimeError(f"the scene cannot be set up: errors {errors}")
+            raise RuntimeError(f"the resources cannot be set up: errors {errors}")
 
     def fresh(self):
         """Returns a name that nothing has yet."""
@@ -97,11 +97,11 @@ class Scene:
         return fields["GroupId"]
 
 
-def transactional_produce(scene):
-    producer = scene.transaction()
+def transactional_produce(resources):
+    producer = resources.transaction()
     stamp = (producer["ProducerId"], producer["ProducerEpoch"], 0)
     batch = wire.batch(RECORD, timestamp=-1, producer=stamp, attributes=wire.TRANSACTIONAL)
-    return {**produce_fields(TOPIC, batch, topic_id=scene.topic_id), **producer}
+    return {**produce_fields(TOPIC, batch, topic_id=resources.topic_id), **producer}
 
 
 def additions(producer, topic):
@@ -109,8 +109,8 @@ def additions(producer, topic):
     return {f"V3AndBelow{name}": value for name, value in fields.items()}
 
 
-def abort_marker(scene):
-    return {"Markers": [{**scene.transaction(), "Topics": [{"Name": TOPIC, "PartitionIndexes": [0]}]}]}
+def abort_marker(resources):
+    return {"Markers": [{**resources.transaction(), "Topics": [{"Name": TOPIC, "PartitionIndexes": [0]}]}]}
 
 
 def offsets(topics):
@@ -134,8 +134,8 @@ def of_group(_):
     return settings(OF_GROUP, GROUP, "consumer.session.timeout.ms", "50000")
 
 
-def new_topic(scene):
-    return {"Topics": [{"Name": scene.fresh(), "NumPartitions": 1, "ReplicationFactor": 1}], "validateOnly": True}
+def new_topic(resources):
+    return {"Topics": [{"Name": resources.fresh(), "NumPartitions": 1, "ReplicationFactor": 1}], "validateOnly": True}
 
 
 def member(_):

@@ -5,7 +5,7 @@ import ssl
 import threading
 
 from harness.connections import Kafka
-from harness.security.authority import trusting_all
+from harness.security.ca import trusting_all
 
 OFFER_BYTES, PROOF_BYTES = 64, 32
 

@@ -6,7 +6,7 @@ import re
 
 from harness import command, install
 from harness.connections import Kafka
-from harness.security.stage import basic, password_of
+from harness.security.deployment import basic, password_of
 from tests.security import users
 from tests.security.cases import GROUP, PUBLIC, TOPIC
 

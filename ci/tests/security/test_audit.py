@@ -12,8 +12,8 @@ import pytest
 from harness import command
 from harness.connections import AUTHENTICATION_FAILED, Native, acl, connect, log_in, refusal
 from harness.security import audit
-from harness.security.authority import Provider, SigningKey
-from harness.security.stage import basic, output_of, password_of
+from harness.security.ca import Provider, SigningKey
+from harness.security.deployment import basic, output_of, password_of
 
 USER, PRINCIPAL, THIEF = "shop", "User:shop", "127.0.0.66"
 PASSWORD = password_of(USER)
@@ -23,7 +23,7 @@ PAUSE_S_MAX = 1
 
 def request(node, source, method, path, headers, body=None):
     """Sends an HTTP request from the address `source`. Returns the response."""
-    connection = http.client.HTTPSConnection(node.admin, context=node.stage.tls(), source_address=(source, 0))
+    connection = http.client.HTTPSConnection(node.admin, context=node.deployment.tls(), source_address=(source, 0))
     headers = {"X-Ouzel-Console": "1", "Content-Type": "application/json", **headers}
     connection.request(method, f"/api/v1/{path}", body and json.dumps(body), headers)
     return connection.getresponse()
@@ -35,9 +35,9 @@ def timed(action):
     return action(), time.monotonic() - started
 
 
-def test_each_way_to_log_in_has_one_line_and_a_noisy_user_hides_nobody(stage):
-    key = SigningKey(stage, "provider")
-    node = stage.node(settings=stage.own(Provider(key)).settings())
+def test_each_way_to_log_in_has_one_line_and_a_noisy_user_hides_nobody(deployment):
+    key = SigningKey(deployment, "provider")
+    node = deployment.node(settings=deployment.own(Provider(key)).settings())
     admin = log_in(node)
     admin.add_users(USER, "prowler")
     admin.create_topic("orders")
@@ -66,26 +66,26 @@ def test_each_way_to_log_in_has_one_line_and_a_noisy_user_hides_nobody(stage):
 
 
 @pytest.mark.slow
-def test_the_commands_of_the_guide_find_a_thief_in_a_cluster(stage):
+def test_the_commands_of_the_guide_find_a_thief_in_a_cluster(deployment):
     command.prepared("install_programs", "jq:jq")
-    cluster = stage.cluster(2)
+    cluster = deployment.cluster(2)
     first, second = cluster.nodes
     log_in(first).add_users(USER)
     log_in(first, USER, source=THIEF).request("Metadata", 9, Topics=[{"Name": f"t{number}"} for number in range(300)])
     log_in(second, source=THIEF).create_topic("loot")
     [old] = [line["credential"] for line in audit.lines(first, event="token", operation="start")]
     for flags, operation in [([], "add"), (["--finish"], "remove")]:
-        output_of(stage.ouzel("token", "rotate", stage.token_file, *flags))
+        output_of(deployment.ouzel("token", "rotate", deployment.token_file, *flags))
         for node in cluster.nodes:
             [line] = audit.awaited(node, event="token", operation=operation)
             assert (line["credential"] == old) == (operation == "remove")
     assert all(audit.lines(node, resource="peer port", credential=old) for node in cluster.nodes)
     assert audit.awaited(first, event="access", result="omitted", principal=PRINCIPAL, address=THIEF)
 
-    stage.write("audit.json", "\n".join(json.dumps(line) for node in cluster.nodes for line in audit.lines(node)))
+    deployment.write("audit.json", "\n".join(json.dumps(line) for node in cluster.nodes for line in audit.lines(node)))
     scripts = re.findall(r"```sh\n(jq .*?)```", GUIDE.read_text().replace("10.0.0.66", THIEF), re.DOTALL)
     of_user, of_token, of_thief = (
-        subprocess.check_output(["bash", "-o", "pipefail", "-c", script], cwd=stage.directory, text=True)
+        subprocess.check_output(["bash", "-o", "pipefail", "-c", script], cwd=deployment.directory, text=True)
         for script in scripts
     )
     assert re.fullmatch(f"{THIEF}\tkafka port\tSCRAM-SHA-256\tpassword .{{8}}\n", of_user)
@@ -96,8 +96,8 @@ def test_the_commands_of_the_guide_find_a_thief_in_a_cluster(stage):
 
 @pytest.mark.slow
 @pytest.mark.timed
-def test_parallel_guesses_get_slower_on_every_port_and_lock_nobody_out(stage):
-    node = stage.node(shards=2)
+def test_parallel_guesses_get_slower_on_every_port_and_lock_nobody_out(deployment):
+    node = deployment.node(shards=2)
     log_in(node).add_users(USER, "other")
     running = log_in(node, USER, source=THIEF)
     ways = [

@@ -5,8 +5,8 @@ import json
 import pytest
 
 from harness import hosts, logins
-from harness.security.authority import AUDIENCE, ISSUER, Authority, SigningKey
-from harness.security.stage import password_of
+from harness.security.ca import AUDIENCE, CA, ISSUER, SigningKey
+from harness.security.deployment import password_of
 from tests.security import log
 
 pytestmark = pytest.mark.full
@@ -21,61 +21,61 @@ WITHIN_S = 60
 
 
 @pytest.fixture(scope="module")
-def stage(module_stage):
-    return module_stage
+def deployment(module_deployment):
+    return module_deployment
 
 
 @pytest.fixture(scope="module")
-def authority(stage):
-    return Authority(stage, "clients")
+def ca(deployment):
+    return CA(deployment, "clients")
 
 
 @pytest.fixture(scope="module")
-def key(stage):
-    return SigningKey(stage, "provider")
+def key(deployment):
+    return SigningKey(deployment, "provider")
 
 
 @pytest.fixture(scope="module")
-def node(stage, authority, key):
-    node = stage.node(settings={
-        "tls.client.ca.file": authority.file, "ssl.principal.mapping.rules": "RULE:^CN=(.*)$/$1/",
-        "sasl.oauthbearer.jwks.endpoint.url": f"file://{stage.write('keys.json', json.dumps({'keys': [key.public()]}))}",
+def node(deployment, ca, key):
+    node = deployment.node(settings={
+        "tls.client.ca.file": ca.file, "ssl.principal.mapping.rules": "RULE:^CN=(.*)$/$1/",
+        "sasl.oauthbearer.jwks.endpoint.url": f"file://{deployment.write('keys.json', json.dumps({'keys': [key.public()]}))}",
         "sasl.oauthbearer.expected.issuer": ISSUER, "sasl.oauthbearer.expected.audience": AUDIENCE,
         "group.initial.rebalance.delay.ms": 0, "auto.create.topics.enable": "false"})
     for user in (WRITER, READER):
-        stage.create_user(node, user)
+        deployment.create_user(node, user)
     node.run("acl", "add", "--user", WRITER, "--preset", "producer", "--topic-prefix", TOPIC_PREFIX)
     node.run("acl", "add", "--user", READER, "--preset", "consumer", "--topic-prefix", TOPIC_PREFIX, "--group-prefix", GROUP_PREFIX)
     return node
 
 
 @pytest.fixture
-def client(stage, node, name):
-    client = CommandLine(stage, node) if name == NATIVE else Library(stage, node, name)
+def client(deployment, node, name):
+    client = CommandLine(deployment, node) if name == NATIVE else Library(deployment, node, name)
     yield client
 
     client.end()
     # The failures of this library must not delay the logins of the next one.
-    node.run("user", "password", WRITER, "--new-password-file", stage.write("password", password_of(WRITER)))
+    node.run("user", "password", WRITER, "--new-password-file", deployment.write("password", password_of(WRITER)))
 
 
 @pytest.mark.parametrize("name", [*LIBRARIES, NATIVE])
-def test_a_client_authenticates_with_each_mechanism_and_reports_a_wrong_password(stage, authority, key, node, client, name):
+def test_a_client_authenticates_with_each_mechanism_and_reports_a_wrong_password(deployment, ca, key, node, client, name):
     for mechanism in MECHANISMS:
         if (name, mechanism) not in LACKING:
-            writer, reader = (login_of(stage, authority, key, user, mechanism) for user in (WRITER, READER))
+            writer, reader = (login_of(deployment, ca, key, user, mechanism) for user in (WRITER, READER))
             check_round_trip(node, name, client, mechanism, writer, reader)
 
-    check_wrong_password(node, name, client, login_of(stage, authority, key, WRITER, logins.SCRAM_256))
+    check_wrong_password(node, name, client, login_of(deployment, ca, key, WRITER, logins.SCRAM_256))
 
 
-def login_of(stage, authority, key, user, mechanism):
+def login_of(deployment, ca, key, user, mechanism):
     if mechanism == CERTIFICATE:
-        both = authority.issue(user)
-        return logins.Login(stage.authority_file, user, mechanism="", certificate=both, key=both)
+        both = ca.issue(user)
+        return logins.Login(deployment.ca_file, user, mechanism="", certificate=both, key=both)
     if mechanism == logins.BEARER:
-        return logins.Login(stage.authority_file, user, mechanism=mechanism, bearer=stage.write(f"{user}.jwt", key.token(user, lifetime_s=3600)))
-    return logins.Login(stage.authority_file, user, password_of(user), mechanism)
+        return logins.Login(deployment.ca_file, user, mechanism=mechanism, bearer=deployment.write(f"{user}.jwt", key.token(user, lifetime_s=3600)))
+    return logins.Login(deployment.ca_file, user, password_of(user), mechanism)
 
 
 def check_round_trip(node, name, client, mechanism, writer, reader):
@@ -97,9 +97,9 @@ def check_wrong_password(node, name, client, login):
 class Library:
     """The host program of a library."""
 
-    def __init__(self, stage, node, name):
-        kind, words, environment = hosts.kinds(stage.installed)[name]()
-        self.host = stage.own(kind(name, words, stage.directory, node.bootstrap, environment))
+    def __init__(self, deployment, node, name):
+        kind, words, environment = hosts.kinds(deployment.installed)[name]()
+        self.host = deployment.own(kind(name, words, deployment.directory, node.bootstrap, environment))
         self.fields = logins.Login.java if name == "kafka-clients" else dataclasses.asdict
         self.host.start()
 
@@ -121,8 +121,8 @@ class Library:
 class CommandLine:
     """`ouzel produce` and `ouzel consume`, which use the Rust client, with the responses of a host program."""
 
-    def __init__(self, stage, node):
-        self.stage, self.node = stage, node
+    def __init__(self, deployment, node):
+        self.deployment, self.node = deployment, node
 
     def send_as(self, login, topic, value):
         return self.call(login, "produce", topic, lines=f"{value}\n")
@@ -136,8 +136,8 @@ class CommandLine:
         elif login.bearer:
             flags = ["--bearer-file", login.bearer]
         else:
-            flags = ["--user", login.user, "--password-file", self.stage.write("password", login.password), "--mechanism", login.mechanism]
-        done = self.node.command_line(*words, "--ca-file", login.authority, *flags, login={}, **rest)
+            flags = ["--user", login.user, "--password-file", self.deployment.write("password", login.password), "--mechanism", login.mechanism]
+        done = self.node.command_line(*words, "--ca-file", login.ca, *flags, login={}, **rest)
         return {"error": {"text": done.stderr.strip()}} if done.returncode else {"ok": done.stdout.strip()}
 
     def explains(self, error):

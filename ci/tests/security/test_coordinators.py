@@ -6,7 +6,7 @@ import pytest
 
 from harness import logins, wire
 from harness.results import until
-from harness.security.stage import basic, password_of
+from harness.security.deployment import basic, password_of
 
 TOPIC, PARTITIONS = "orders", 20
 COORDINATOR_NOT_AVAILABLE, POLICY_VIOLATION = 15, 44
@@ -14,21 +14,21 @@ SETTINGS = {"memory.bytes.max": 32 << 20}
 WITHIN_S = 30
 
 
-def create_users(stage, node, *users):
+def create_users(deployment, node, *users):
     node.run("topic", "create", TOPIC, "--partitions", PARTITIONS)
     for user in users:
-        stage.create_user(node, user)
+        deployment.create_user(node, user)
         node.run("acl", "add", "--user", user, "--preset", "consumer", "--topic", TOPIC, "--group-prefix", user)
         node.run("acl", "add", "--user", user, "--preset", "producer", "--topic", TOPIC, "--transactional-id-prefix", user)
 
 
 @contextlib.contextmanager
-def logged_in(stage, nodes, user):
+def logged_in(deployment, nodes, user):
     """Yields a connection to each node."""
     with contextlib.ExitStack() as stack:
         clients = [stack.enter_context(wire.Client(node.bootstrap)) for node in nodes]
         for client in clients:
-            client.secure("127.0.0.1", logins.Login(stage.authority_file, user, password_of(user)))
+            client.secure("127.0.0.1", logins.Login(deployment.ca_file, user, password_of(user)))
         yield clients
 
 
@@ -53,11 +53,11 @@ def purge(node, user, *flags):
 
 
 @pytest.mark.slow
-def test_new_coordinators_know_the_holders_and_a_purge_lasts(stage):
-    cluster = stage.cluster(shards=1, settings=SETTINGS)
+def test_new_coordinators_know_the_holders_and_a_purge_lasts(deployment):
+    cluster = deployment.cluster(shards=1, settings=SETTINGS)
     first, second, third = cluster.nodes
-    create_users(stage, first, "tenant", "shop")
-    with logged_in(stage, cluster.nodes, "tenant") as clients:
+    create_users(deployment, first, "tenant", "shop")
+    with logged_in(deployment, cluster.nodes, "tenant") as clients:
         for create, refusal in (commit, POLICY_VIOLATION), (init, COORDINATOR_NOT_AVAILABLE):
             assert all(is_admitted(clients, create, f"tenant-first-{number}") for number in range(10))
             for client in clients:
@@ -68,7 +68,7 @@ def test_new_coordinators_know_the_holders_and_a_purge_lasts(stage):
 
     third.end()
     cluster.wait_for_successors(third)
-    with logged_in(stage, [first, second], "shop") as clients:
+    with logged_in(deployment, [first, second], "shop") as clients:
         assert all(is_admitted(clients, create, f"shop-{number}") for create in (commit, init) for number in range(4))
     assert purge(second, "tenant") == held
     purge(second, "tenant", "--execute")
@@ -79,14 +79,14 @@ def test_new_coordinators_know_the_holders_and_a_purge_lasts(stage):
     assert [purge(third, user) for user in ("tenant", "shop")] == [[0, 0], [4, 4]]
 
 
-def test_a_reset_over_http_is_charged_to_its_user_who_may_not_purge(stage):
-    node = stage.node(shards=2)
-    create_users(stage, node, "tenant")
+def test_a_reset_over_http_is_charged_to_its_user_who_may_not_purge(deployment):
+    node = deployment.node(shards=2)
+    create_users(deployment, node, "tenant")
     headers = {**basic("tenant", password_of("tenant")), "X-Ouzel-Console": "1", "Content-Type": "application/json"}
     reset = json.dumps({"topic": TOPIC, "to": "earliest", "dry_run": False})
     assert node.http("POST", "/api/v1/groups/tenant-1/reset", headers, reset)[0] == 200
 
-    assert "lacks" in node.command_line("user", "purge", "tenant", "--execute", login=stage.login("tenant")).stderr
+    assert "lacks" in node.command_line("user", "purge", "tenant", "--execute", login=deployment.login("tenant")).stderr
     assert "tenant-1" in node.run("user", "purge", "tenant", "--execute")
     assert purge(node, "tenant") == [0, 0]
     assert "delete the idle groups and transactional ids of User:tenant" in node.logged()

@@ -17,7 +17,7 @@ import pytest
 from harness import brokers, hosts, kafka, logins, wire
 from harness.options import only_if
 from harness.results import table
-from harness.security.stage import TOKEN_USER
+from harness.security.deployment import TOKEN_USER
 
 pytestmark = [only_if(lambda options: options.long), pytest.mark.timed]
 
@@ -31,11 +31,11 @@ OPEN, PLAIN, SCRAM, TLS = "no token", "token, plain", "ACLs and SCRAM", "ACLs, S
 CALM = "none"
 
 
-def test_the_cpu_time_of_acls_scram_and_tls(stage):
+def test_the_cpu_time_of_acls_scram_and_tls(deployment):
     # Only a permissive node accepts a login without TLS.
-    plain, node = stage.started(brokers.Ouzel(stage.binary, stage.path("open")), True), stage.node("permissive", settings={"security.mode": "permissive"})
-    add_user(stage, node)
-    login = stage.librdkafka(node, USER)
+    plain, node = deployment.started(brokers.Ouzel(deployment.binary, deployment.path("open")), True), deployment.node("permissive", settings={"security.mode": "permissive"})
+    add_user(deployment, node)
+    login = deployment.librdkafka(node, USER)
     modes = {OPEN: (plain, {}), PLAIN: (node, {}), SCRAM: (node, {**login, "security.protocol": "SASL_PLAINTEXT"}), TLS: (node, login)}
     found = collections.defaultdict(list)
     # The first round warms the brokers up. Each round begins with another mode.
@@ -51,8 +51,8 @@ def test_the_cpu_time_of_acls_scram_and_tls(stage):
     assert [len(found[name]) for name in modes] == [CPU_ROUNDS + 1] * len(modes), "each mode has moved all its records"
 
 
-def add_user(stage, node):
-    stage.create_user(node, USER)
+def add_user(deployment, node):
+    deployment.create_user(node, USER)
     node.run("acl", "add", "--user", USER, "--operation", "all", "--topic-prefix", TOPIC_PREFIX, "--group", "suites")
     others = [word for number in range(OTHER_ACLS) for word in ("--topic-prefix", f"other-{number}-")]
     node.run("acl", "add", "--user", "other", "--operation", "read", *others)
@@ -97,24 +97,24 @@ def openssl_s_per_gb():
     return 1e9 / float(re.search(r"^\+F:.*:([\d.]+)$", printed, re.MULTILINE)[1])
 
 
-def test_the_latency_during_failed_logins(stage):
-    node, other, topic = stage.node("enforcing"), stage.node("other"), f"{TOPIC_PREFIX}latency"
+def test_the_latency_during_failed_logins(deployment):
+    node, other, topic = deployment.node("enforcing"), deployment.node("other"), f"{TOPIC_PREFIX}latency"
     for one in (node, other):
-        add_user(stage, one)
+        add_user(deployment, one)
     node.run("topic", "create", topic, "--partitions", 1)
     # The attacker stands for other machines, so it yields the CPU. A flood at another broker shows what it still takes.
-    here, elsewhere = (stage.own(hosts.Client(name, ["nice", "-n", "10", stage.installed.go()], stage.directory, one.bootstrap))
+    here, elsewhere = (deployment.own(hosts.Client(name, ["nice", "-n", "10", deployment.installed.go()], deployment.directory, one.bootstrap))
                        for name, one in (("attacker", node), ("other-attacker", other)))
     floods = {CALM: (here, None), logins.SCRAM_256: (here, logins.SCRAM_256), logins.PLAIN: (here, logins.PLAIN),
               f"{logins.SCRAM_256}, at another broker": (elsewhere, logins.SCRAM_256)}
     p99s, rates = collections.defaultdict(list), collections.defaultdict(list)
     with wire.Client(node.bootstrap) as client:
-        client.secure("127.0.0.1", logins.Login(stage.authority_file, USER, stage.librdkafka(node, USER)["sasl.password"]))
+        client.secure("127.0.0.1", logins.Login(deployment.ca_file, USER, deployment.librdkafka(node, USER)["sasl.password"]))
         for _, (name, (attacker, mechanism)) in itertools.product(range(LATENCY_ROUNDS), floods.items()):
             attacker.start()
             if mechanism:
                 # Only this user's failures are not slowed down.
-                wrong = logins.Login(stage.authority_file, TOKEN_USER, "a-wrong-password", mechanism)
+                wrong = logins.Login(deployment.ca_file, TOKEN_USER, "a-wrong-password", mechanism)
                 attacker.call("fail_logins", login=dataclasses.asdict(wrong), count=LOGINS_PER_S)
             time.sleep(WARM_UP_S)
             attacker.call("failed_logins")

@@ -27,8 +27,8 @@ def holders(node, table):
 
 
 @pytest.mark.parametrize(("setting", "shards"), [("connections.max", 2), ("connections.per.source.max", 1)])
-def test_a_user_with_all_connections_keeps_nobody_out(stage, setting, shards):
-    node = stage.node(shards=shards, settings={setting: 8})
+def test_a_user_with_all_connections_keeps_nobody_out(deployment, setting, shards):
+    node = deployment.node(shards=shards, settings={setting: 8})
     add_users(node)
     assert until({}, lambda: holders(node, "connections")) == {}
     held = [log_in(node, "tenant") for _ in range(8)]
@@ -53,8 +53,8 @@ def test_without_a_token_the_address_with_all_connections_keeps_nobody_out(testb
 
 
 @pytest.mark.slow
-def test_a_user_with_all_producers_and_series_leaves_some_to_others(stage):
-    node = stage.node(shards=1, settings={"memory.bytes.max": "16MiB"})
+def test_a_user_with_all_producers_and_series_leaves_some_to_others(deployment):
+    node = deployment.node(shards=1, settings={"memory.bytes.max": "16MiB"})
     add_users(node)
     tenant, shop = log_in(node, "tenant"), log_in(node, "shop")
     shop.create_topic("orders")
@@ -73,8 +73,8 @@ def test_a_user_with_all_producers_and_series_leaves_some_to_others(stage):
 
 
 @pytest.mark.slow
-def test_a_user_with_all_memory_for_topics_leaves_room_also_after_a_restart(stage):
-    cluster = stage.cluster(shards=1, settings={"memory.bytes.max": "16MiB"})
+def test_a_user_with_all_memory_for_topics_leaves_room_also_after_a_restart(deployment):
+    cluster = deployment.cluster(shards=1, settings={"memory.bytes.max": "16MiB"})
     add_users(cluster.nodes[0])
     names = (f"topic-{number}" for number in itertools.count())
 

@@ -27,14 +27,14 @@ CALM_LOAD = 0.1
 
 
 @pytest.fixture
-def cluster(stage):
-    return start_cluster(stage, "attacked")
+def cluster(deployment):
+    return start_cluster(deployment, "attacked")
 
 
-def start_cluster(stage, name):
-    cluster = stage.cluster(name=name, settings=SETTINGS)
+def start_cluster(deployment, name):
+    cluster = deployment.cluster(name=name, settings=SETTINGS)
     for user, prefix in ((USER, PREFIX), (VICTIM, VICTIM)):
-        stage.create_user(cluster, user)
+        deployment.create_user(cluster, user)
         cluster.run("acl", "add", "--user", user, "--preset", "producer", "--topic-prefix", prefix, "--transactional-id-prefix", prefix)
         cluster.run("acl", "add", "--user", user, "--preset", "consumer", "--topic-prefix", prefix, "--group-prefix", prefix)
     cluster.run("quota", "set", "--user", USER, "--client-id", attacks.THROTTLED, "--produce", "50KiB")
@@ -59,8 +59,8 @@ def scope(cluster):
     return scope
 
 
-def test_a_hostile_user_does_not_hurt_the_pipeline_of_another(testbed, stage, cluster, scope, options):
-    settings = stage.librdkafka(cluster, VICTIM)
+def test_a_hostile_user_does_not_hurt_the_pipeline_of_another(testbed, deployment, cluster, scope, options):
+    settings = deployment.librdkafka(cluster, VICTIM)
     leaders = leaders_and_terms(cluster)
     seconds = LONG_ATTACK_S if options.long else ATTACK_S
 
@@ -90,7 +90,7 @@ def test_a_hostile_user_does_not_hurt_the_pipeline_of_another(testbed, stage, cl
     if options.long:
         bytes_per_s = (received_bytes(cluster) - bytes_before) // seconds
         cluster.stop()
-        report_honest_load(stage, bytes_per_s, attacked)
+        report_honest_load(deployment, bytes_per_s, attacked)
 
 
 def fill_tables(testbed, cluster, scope):
@@ -122,11 +122,11 @@ def start_pipelines(settings, seconds):
             return count
 
 
-def report_honest_load(stage, bytes_per_s, attacked):
+def report_honest_load(deployment, bytes_per_s, attacked):
     """Prints the latency of a pipeline beside a producer that sends as many bytes as the attacker did."""
     # The attacked cluster still has full tables, which slow it down.
-    cluster = start_cluster(stage, "honest")
-    settings = stage.librdkafka(cluster, VICTIM)
+    cluster = start_cluster(deployment, "honest")
+    settings = deployment.librdkafka(cluster, VICTIM)
 
     with concurrent.futures.ThreadPoolExecutor() as pool:
         load = pool.submit(cluster.run, "bench", "produce", "--record-bytes", 1000, "--rate", bytes_per_s // 1000, "--seconds", HONEST_S,

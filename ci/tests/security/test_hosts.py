@@ -14,7 +14,7 @@ from harness import kafka, logins, namespaces, network, wire
 from harness.program import Program
 from harness.results import until
 from harness.security.load import Load
-from suites.nemesis import machines
+from programs.nemesis import machines
 from tests.security.capture import Capture
 
 pytestmark = pytest.mark.full
@@ -165,7 +165,7 @@ def check_quick_start(hosts):
     first.run(f"ouzel acl add --user {USER} --preset producer --topic {TOPIC}")
     admin = logins.admin_of("ouzel", first.path("token"))
     # PLAIN and HTTP send the password itself.
-    settings = logins.Login(admin.authority, admin.user, admin.password, logins.PLAIN).librdkafka()
+    settings = logins.Login(admin.ca, admin.user, admin.password, logins.PLAIN).librdkafka()
     words = [word for name, value in settings.items() for word in ("-X", f"{name}={value}")]
     assert passes_through_kcat(f"{record}-2", "-b", BOOTSTRAP, *words), "kcat does the same with PLAIN"
 
@@ -210,7 +210,7 @@ def check_rotation(hosts):
     both = logins.write_secret(first.path("both.pem"), first.run("ouzel token authority token"))
     user = logins.Login(both, USER, logins.text_of(first.path("password")))
     with Load("rotation", TOPIC, {"bootstrap.servers": ",".join(NAMES[:len(hosts)]), **user.librdkafka()}) as load:
-        assert load.goes_on(), "a client with both authorities produces while one node has two tokens"
+        assert load.goes_on(), "a client with both CAs produces while one node has two tokens"
         spread_token(hosts, 2)
         assert load.goes_on(), "the client goes on"
         first.run("ouzel token rotate token --finish")

@@ -8,7 +8,7 @@ import pytest
 from harness import connections, wire
 from harness.connections import Native, acl, log_in
 from harness.nodes import nodes_of
-from harness.security.stage import ADMIN
+from harness.security.deployment import ADMIN
 from harness.transactions import client, errors, records
 from harness.transactions.producer import PROTOCOLS, Producer
 
@@ -40,8 +40,8 @@ class Client(client.Client):
 
 
 @pytest.fixture(scope="module", params=["node", "cluster"])
-def broker(request, module_stage):
-    broker = module_stage.node(shards=2) if request.param == "node" else module_stage.cluster()
+def broker(request, module_deployment):
+    broker = module_deployment.node(shards=2) if request.param == "node" else module_deployment.cluster()
     yield broker
     broker.kill()
 

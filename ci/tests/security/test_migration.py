@@ -5,8 +5,8 @@ import pytest
 
 from harness import brokers, kafka, logins, nodes, wire
 from harness.results import until
+from harness.security import deployment as stages
 from harness.security import peer_port
-from harness.security import stage as stages
 from harness.security.load import Load
 
 TOPIC, USER, OLD_CLIENT = "orders", "shop", "old-client"
@@ -25,15 +25,15 @@ class Cluster(nodes.Cluster):
 
 
 @pytest.fixture
-def cluster(testbed, stage):
+def cluster(testbed, deployment):
     """Three running nodes without a token."""
-    cluster = Cluster(stage.binary, stage.path("cluster"), 3, stage=stage)
+    cluster = Cluster(deployment.binary, deployment.path("cluster"), 3, deployment=deployment)
     for node in cluster.nodes:
         node.settings = {}
     return testbed.start(cluster)
 
 
-def test_a_cluster_under_load_becomes_secure_and_loses_no_record(cluster, stage):
+def test_a_cluster_under_load_becomes_secure_and_loses_no_record(cluster, deployment):
     first = cluster.nodes[0]
     first.run("topic", "create", TOPIC, "--partitions", 3, login={})
     plant_password(cluster, "intruder")
@@ -42,20 +42,20 @@ def test_a_cluster_under_load_becomes_secure_and_loses_no_record(cluster, stage)
         assert old.goes_on()
         for node in cluster.nodes:
             assert open_peer_ports(cluster) == [1, 2, 3]
-            restart(cluster, node, {"token.file": stage.token_file, "security.mode": "permissive"})
+            restart(cluster, node, {"token.file": deployment.token_file, "security.mode": "permissive"})
             assert old.goes_on(), f"after node {node.id} has got the token"
         assert until([], lambda: open_peer_ports(cluster), WITHIN_S) == []
         check_permissive(first)
         assert old.goes_on()
 
-    stage.create_user(first, USER)
+    deployment.create_user(first, USER)
     first.run("acl", "add", "--user", USER, "--preset", "producer", "--topic", TOPIC)
     cluster.wait_until_whole()
     # A node that lags behind would count the first requests of the user as violations.
     for node in cluster.nodes:
         assert until(True, lambda: USER in node.run("acl", "list"), WITHIN_S)
 
-    with Load("new-client", TOPIC, stage.librdkafka(cluster, USER)) as new:
+    with Load("new-client", TOPIC, deployment.librdkafka(cluster, USER)) as new:
         assert new.goes_on()
         assert new.name not in [one["client_id"] for one in first.security_status()["violations"]]
         assert first.security_status()["early_users"] == ["intruder"]
@@ -65,24 +65,24 @@ def test_a_cluster_under_load_becomes_secure_and_loses_no_record(cluster, stage)
         first.run("security", "enforce", "--force")
         assert until(["enforcing"] * 3, first.security_modes, WITHIN_S) == ["enforcing"] * 3
         assert new.goes_on()
-        check_enforcing(cluster, stage)
+        check_enforcing(cluster, deployment)
         for node in cluster.nodes:
-            restart(cluster, node, {"token.file": stage.token_file})
+            restart(cluster, node, {"token.file": deployment.token_file})
         assert new.goes_on()
 
-    admin = logins.Login(stage.authority_file, logins.ADMIN, stage.admin_password)
+    admin = logins.Login(deployment.ca_file, logins.ADMIN, deployment.admin_password)
     reader = kafka.Client(cluster.bootstrap, login=admin.librdkafka())
     assert old.faults(reader) == []
     assert new.faults(reader) == []
 
 
 @pytest.mark.slow
-def test_the_peer_ports_of_a_permissive_cluster_never_open_again(cluster, stage):
-    permissive = {"token.file": stage.token_file, "security.mode": "permissive"}
+def test_the_peer_ports_of_a_permissive_cluster_never_open_again(cluster, deployment):
+    permissive = {"token.file": deployment.token_file, "security.mode": "permissive"}
     first, second, third = cluster.nodes
     for node in (first, second):
         restart(cluster, node, permissive)
-    stage.create_user(first, USER)
+    deployment.create_user(first, USER)
     while leader_of(cluster) is third:
         restart(cluster, third, {})
     assert b"only over a link with the cluster token" in plant_password(cluster, logins.ADMIN)
@@ -137,13 +137,13 @@ def check_permissive(node):
     assert "--force" in unforced.stdout + unforced.stderr
 
 
-def check_enforcing(cluster, stage):
+def check_enforcing(cluster, deployment):
     assert [node.id for node in cluster.nodes if serves_plain_client(node)] == []
 
     node = cluster.nodes[-1]
     node.end(is_clean=True)
     check_needs_token(node)
-    restart(cluster, node, {"token.file": stage.token_file, "security.mode": "permissive"})
+    restart(cluster, node, {"token.file": deployment.token_file, "security.mode": "permissive"})
     assert not serves_plain_client(node), "the setting `permissive` opens a node again"
 
 

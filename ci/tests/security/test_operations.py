@@ -6,8 +6,8 @@ import pytest
 from harness import kafka
 from harness.connections import log_in, refusal
 from harness.results import until
+from harness.security.deployment import output_of
 from harness.security.load import Load
-from harness.security.stage import output_of
 
 pytestmark = pytest.mark.full
 
@@ -15,26 +15,26 @@ TOPIC, USER, FORMER_USER = "orders", "shop", "former"
 WITHIN_S = 60
 
 
-def test_users_and_acls_outlast_each_change_of_a_cluster(stage):
-    cluster = stage.cluster()
+def test_users_and_acls_outlast_each_change_of_a_cluster(deployment):
+    cluster = deployment.cluster()
     first = cluster.nodes[0]
     first.run("topic", "create", TOPIC, "--partitions", 6)
     for user in (USER, FORMER_USER):
-        stage.create_user(first, user)
+        deployment.create_user(first, user)
     first.run("user", "delete", FORMER_USER)
     first.run("acl", "add", "--user", USER, "--preset", "producer", "--topic", TOPIC)
     acls = first.run("acl", "list")
 
-    with Load("changes", TOPIC, stage.librdkafka(cluster, USER)) as load:
+    with Load("changes", TOPIC, deployment.librdkafka(cluster, USER)) as load:
         for change in (grow, replace_disk, shrink):
             change(cluster)
             assert load.goes_on(), f"{change.__name__}: the client goes on"
             check_access(change.__name__, cluster, acls)
 
     cluster.order("verify")
-    recover(stage, cluster)
+    recover(deployment, cluster)
     check_access("recover", cluster, acls)
-    reader = kafka.Client(cluster.bootstrap, login=stage.librdkafka(cluster))
+    reader = kafka.Client(cluster.bootstrap, login=deployment.librdkafka(cluster))
     assert load.faults(reader) == [], "each record is acknowledged, and stored once"
 
 
@@ -59,10 +59,10 @@ def shrink(cluster):
     cluster.wait_until_whole()
 
 
-def recover(stage, cluster):
+def recover(deployment, cluster):
     survivor, *lost = cluster.nodes
     cluster.stop()
-    output_of(stage.ouzel("cluster", "recover", "--data-dir", survivor.data, "--accept-loss"))
+    output_of(deployment.ouzel("cluster", "recover", "--data-dir", survivor.data, "--accept-loss"))
     for node in lost:
         shutil.rmtree(node.data)
         node.join([survivor])

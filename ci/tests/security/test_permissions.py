@@ -11,11 +11,11 @@ import pytest
 from harness import brokers, connections, schemas, wire
 from harness.connections import Kafka, Native, acl, log_in, native_id, native_text
 from harness.results import until
-from harness.security.stage import ADMIN, basic, password_of
+from harness.security.deployment import ADMIN, basic, password_of
 from tests.security import cases, routes, users
 from tests.security.cases import CASES, GROUP, PREFIX, PRIVATE, PUBLIC, RECORD, TOPIC
 
-pytestmark = [pytest.mark.full, pytest.mark.timed, pytest.mark.usefixtures("scene")]
+pytestmark = [pytest.mark.full, pytest.mark.timed, pytest.mark.usefixtures("resources")]
 
 TOPIC_DENIED, GROUP_DENIED, CLUSTER_DENIED, TRANSACTION_DENIED = DENIALS = 29, 30, 31, 53
 REVOKED_WITHIN_S = 1
@@ -34,8 +34,8 @@ EVERYBODY = sorted({user for needs in NEEDS for user in users.of(needs)})
 
 
 @pytest.fixture(scope="module")
-def node(module_stage):
-    return module_stage.node(shards=2, extra=["--node-id", cases.NODE])
+def node(module_deployment):
+    return module_deployment.node(shards=2, extra=["--node-id", cases.NODE])
 
 
 @pytest.fixture(scope="module")
@@ -44,23 +44,23 @@ def admin(node):
 
 
 @pytest.fixture(scope="module")
-def scene(admin):
+def resources(admin):
     admin.add_users(*(user.name for user in EVERYBODY))
     admin.grant(*users.acls(EVERYBODY))
-    return cases.Scene(admin)
+    return cases.Resources(admin)
 
 
 @pytest.fixture(scope="module")
-def comparison(module_stage, node, admin, scene):
+def comparison(module_deployment, node, admin, resources):
     """The outcomes of Kafka, and those of ouzel by protocol."""
-    broker, their_scene, their_login = kafka(module_stage)
+    broker, their_resources, their_login = kafka(module_deployment)
     offered = admin.versions()
-    common = {api: [version for version in versions if version in offered.get(api, [])] for api, versions in their_scene.admin.versions().items()}
-    expected = outcomes(their_scene, their_login, common)
+    common = {api: [version for version in versions if version in offered.get(api, [])] for api, versions in their_resources.admin.versions().items()}
+    expected = outcomes(their_resources, their_login, common)
     broker.kill()
 
-    return expected, {"Kafka's protocol": outcomes(scene, logins_at(node, Kafka), common),
-                      "Control": outcomes(scene, logins_at(node, Native), {**common, "Produce": [], "Fetch": []})}
+    return expected, {"Kafka's protocol": outcomes(resources, logins_at(node, Kafka), common),
+                      "Control": outcomes(resources, logins_at(node, Native), {**common, "Produce": [], "Fetch": []})}
 
 
 def logins_at(node, kind):
@@ -68,10 +68,10 @@ def logins_at(node, kind):
     return functools.cache(lambda user: log_in(node, user, kind))
 
 
-def kafka(stage):
-    """Starts Apache Kafka with its authorizer. Returns it, its scene, and a function that logs a user in."""
+def kafka(deployment):
+    """Starts Apache Kafka with its authorizer. Returns it, its resources, and a function that logs a user in."""
     port, sasl = brokers.free_ports(), brokers.free_ports()
-    broker = stage.own(brokers.Kafka(stage.installed.jars(), stage.path("kafka"), heap="512M", port=port))
+    broker = deployment.own(brokers.Kafka(deployment.installed.jars(), deployment.path("kafka"), heap="512M", port=port))
     passwords = " ".join(f'user_{user.name}="{password_of(user.name)}"' for user in EVERYBODY)
     listeners = f"PLAINTEXT://127.0.0.1:{port},SASL_PLAINTEXT://127.0.0.1:{sasl}"
     with open(broker.config, "a") as config:
@@ -90,26 +90,26 @@ group.consumer.assignor.offload.enable=false
     broker.start()
     admin = Kafka(broker.bootstrap)
     admin.grant(*users.acls(EVERYBODY))
-    # The topics follow the ACLs in the metadata, so the ACLs are in force when the scene is ready.
-    return broker, cases.Scene(admin), functools.cache(lambda user: Kafka(f"127.0.0.1:{sasl}").plain(user, password_of(user)))
+    # The topics follow the ACLs in the metadata, so the ACLs are in force when the resources are ready.
+    return broker, cases.Resources(admin), functools.cache(lambda user: Kafka(f"127.0.0.1:{sasl}").plain(user, password_of(user)))
 
 
-def outcomes(scene, login, versions):
+def outcomes(resources, login, versions):
     """Returns (API, about) -> (version, user) -> outcome."""
-    return {case[:2]: {(version, user.name): outcome(scene, login(user.name), case, version)
+    return {case[:2]: {(version, user.name): outcome(resources, login(user.name), case, version)
                        for version in versions[case.api] if schemas.has(case.versions, version) for user in users.of(case.needs)} for case in CASES}
 
 
-def outcome(scene, connection, case, version):
+def outcome(resources, connection, case, version):
     """Returns the errors of a response, its `shown` fields, and the secrets that it has and the request has not."""
-    request = schemas.request(case.api, version, case.fields(scene))
+    request = schemas.request(case.api, version, case.fields(resources))
     connection.socket.sendall(connection.frame(request))
     try:
         data = connection.next_message()
     except OSError as error:
         raise RuntimeError(f"{case.api} v{version} {case.about} gets no response: {error}") from error
     response = schemas.response(case.api, version, data)
-    secrets = {"topic": TOPIC.encode(), "topic id": scene.topic_id, "group": GROUP.encode(), "record": RECORD,
+    secrets = {"topic": TOPIC.encode(), "topic id": resources.topic_id, "group": GROUP.encode(), "record": RECORD,
                "a guarded name": PREFIX.encode(), "a private name": PRIVATE.encode()}
     # An error of the whole response makes those of its rows irrelevant.
     errors = [response["ErrorCode"]] if response.get("ErrorCode") else sorted(code for code in schemas.values(response, ".*ErrorCode") if code)
@@ -143,10 +143,10 @@ def with_differences(case, theirs):
     return theirs if denial in theirs["errors"] else {**theirs, **different}
 
 
-def test_a_native_request_needs_its_exact_permission(node, scene):
+def test_a_native_request_needs_its_exact_permission(node, resources):
     login = logins_at(node, Native)
     batch = wire.batch(RECORD, timestamp=-1)
-    place = native_id(scene.topic_id) + bytes(4)
+    place = native_id(resources.topic_id) + bytes(4)
     # The API, its need, its body, the denial, and bytes that only an allowed response has.
     rows = [
         ("Produce", "Write Topic", connections.PRODUCE, struct.pack("<bI?I", -1, 30_000, False, 1) + place + struct.pack("<I", len(batch)) + batch,
@@ -178,7 +178,7 @@ def test_a_route_needs_its_exact_permission(node, route):
 
 def test_only_the_probes_work_without_tls(node):
     assert [routes.status_without_tls(node, path) for path in ("/health", "/ready")] == [200, 200], "/health and /ready need neither TLS nor a login"
-    assert routes.status_without_tls(node, "/api/v1/topics", basic(ADMIN, node.stage.admin_password)) >= 400, "a password without TLS is refused"
+    assert routes.status_without_tls(node, "/api/v1/topics", basic(ADMIN, node.deployment.admin_password)) >= 400, "a password without TLS is refused"
 
 
 def test_http_shows_only_the_permitted_topics_and_groups(node):
@@ -195,12 +195,12 @@ def test_http_shows_only_the_permitted_topics_and_groups(node):
     assert listed == [True] * 3, "HTTP lists the topics, groups and transactions that a user may see"
 
 
-def test_a_subscription_pattern_must_stay_within_the_permitted_prefix(node, scene):
+def test_a_subscription_pattern_must_stay_within_the_permitted_prefix(node, resources):
     """Kafka leaves out the topics that a member may not see. ouzel refuses a pattern that could match one."""
     member = log_in(node, "only-ReadGroup-DescribeTopic")
 
     def errors(pattern):
-        return schemas.errors(member.request("ConsumerGroupHeartbeat", 1, **scene.joining(SubscribedTopicRegex=pattern)))
+        return schemas.errors(member.request("ConsumerGroupHeartbeat", 1, **resources.joining(SubscribedTopicRegex=pattern)))
     assert errors(f"{PREFIX}.*") == [], "a pattern within the permitted prefix is accepted"
 
     wider = [".*", "guarded-?.*", "guarded-.*|nobodys.*", "(?i)guarded-.*", "(guarded-)*.*", "guarded-{0}.*", "(|guarded-).*", "^guarded-.*$|.*"]
@@ -242,8 +242,8 @@ def test_a_revoked_permission_stops_running_fetches(node, admin):
         "a running consumer is denied in its next fetch"
 
 
-def test_users_and_acls_hold_on_all_nodes(stage):
-    cluster = stage.cluster(3, settings={"super.users": "User:boss;User:deputy"})
+def test_users_and_acls_hold_on_all_nodes(deployment):
+    cluster = deployment.cluster(3, settings={"super.users": "User:boss;User:deputy"})
     admin = log_in(cluster.nodes[0])
     admin.add_users("alice", "deputy")
     admin.create_topic(TOPIC)

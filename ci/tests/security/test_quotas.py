@@ -28,8 +28,8 @@ CROWD = 80
 Load = collections.namedtuple("Load", "title user count move kind client_ids", defaults=[connections.Kafka, ["suites"]])
 
 
-def test_each_client_gets_its_quota_until_it_is_removed(stage):
-    node = stage.node(shards=2)
+def test_each_client_gets_its_quota_until_it_is_removed(deployment):
+    node = deployment.node(shards=2)
     admin = log_in(node)
     source, sink = (connections.native_id(admin.create_topic(topic)) + bytes(4) for topic in (SOURCE, SINK))
     for _ in range(3):
@@ -56,12 +56,12 @@ def test_each_client_gets_its_quota_until_it_is_removed(stage):
 
     clients = {load.title: [client(node, load, name) for name in itertools.islice(itertools.cycle(load.client_ids), load.count)] for load in loads}
     assignments = []
-    members = [library_consumer(stage.librdkafka(node, "librdkafka"), group, assignments) for group in "ab"]
+    members = [library_consumer(deployment.librdkafka(node, "librdkafka"), group, assignments) for group in "ab"]
 
     start = time.monotonic() + SKIPPED_S
     with concurrent.futures.ThreadPoolExecutor(sum(load.count for load in loads) + 3) as pool:
         running = {load.title: [pool.submit(measure, start, lambda one=one, load=load: load.move(one)) for one in clients[load.title]] for load in loads}
-        running["a producer of librdkafka"] = [pool.submit(measure, start, library_producer(stage.librdkafka(node, "librdkafka")))]
+        running["a producer of librdkafka"] = [pool.submit(measure, start, library_producer(deployment.librdkafka(node, "librdkafka")))]
         running["a pair of librdkafka's consumers"] = [pool.submit(measure, start, move) for _, move in members]
         time.sleep(SKIPPED_S)
         assert [produce(admin, 20)[1] for _ in range(10)] == [0] * 10, "a user without a quota is not throttled meanwhile"

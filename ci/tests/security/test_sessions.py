@@ -11,8 +11,8 @@ import pytest
 from harness import schemas, wire
 from harness.connections import AUTHENTICATION_FAILED, Kafka, Native, acl, connect, log_in, refusal
 from harness.results import until
-from harness.security.authority import Authority, Provider, SigningKey, contents, encoded, openssl, showing, trusting_all
-from harness.security.stage import ADMIN, TOKEN_USER, basic, output_of, password_of
+from harness.security.ca import CA, Provider, SigningKey, contents, encoded, openssl, showing, trusting_all
+from harness.security.deployment import ADMIN, TOKEN_USER, basic, output_of, password_of
 from tests.security.log import check_explained, lines_with
 
 pytestmark = [pytest.mark.full, pytest.mark.timed]
@@ -24,18 +24,18 @@ RULES = "RULE:^CN=([^,]+),OU=services$/$1/L"
 
 
 @pytest.fixture(scope="module")
-def stage(module_stage):
-    return module_stage
+def deployment(module_deployment):
+    return module_deployment
 
 
 @pytest.fixture(scope="module")
-def authority(stage):
-    return Authority(stage, "clients")
+def ca(deployment):
+    return CA(deployment, "clients")
 
 
 @pytest.fixture(scope="module")
-def provider(stage):
-    return stage.own(Provider(SigningKey(stage, "first")))
+def provider(deployment):
+    return deployment.own(Provider(SigningKey(deployment, "first")))
 
 
 @pytest.fixture
@@ -45,8 +45,8 @@ def key(provider):
 
 
 @pytest.fixture(scope="module")
-def node(stage, authority, provider):
-    node = stage.node(shards=2, settings={**provider.settings(), "tls.client.ca.file": authority.file, "ssl.principal.mapping.rules": RULES})
+def node(deployment, ca, provider):
+    node = deployment.node(shards=2, settings={**provider.settings(), "tls.client.ca.file": ca.file, "ssl.principal.mapping.rules": RULES})
     admin = log_in(node)
     admin.create_topic(TOPIC)
     admin.grant(acl("alice", "All", "Topic", TOPIC))
@@ -58,19 +58,19 @@ def may_read(connection):
     return not schemas.errors(connection.read(TOPIC))
 
 
-def test_bearer_tokens_follow_the_keys_of_the_provider(stage, node, provider, key):
+def test_bearer_tokens_follow_the_keys_of_the_provider(deployment, node, provider, key):
     found = [may_read(connect(node).bearer(key.token(user))) for user in ("alice", "bob")]
     assert found == [True, False], "a bearer token has the permissions of its subject"
     assert connect(node, Native).bearer(key.token("alice")).is_served(), "it logs a native client in too"
 
-    new = SigningKey(stage, "second")
+    new = SigningKey(deployment, "second")
     provider.publish(new)
     assert refusal(lambda: connect(node).bearer(new.token("alice"))) is None, "a token of the provider's new key works at once"
     assert refusal(lambda: connect(node).bearer(key.token("alice"))) == AUTHENTICATION_FAILED, "and one of its withdrawn key fails"
 
 
-def test_a_bad_bearer_token_is_refused_and_explained(stage, node, provider, key):
-    foreign, before = SigningKey(stage, "foreign"), provider.request_count
+def test_a_bad_bearer_token_is_refused_and_explained(deployment, node, provider, key):
+    foreign, before = SigningKey(deployment, "foreign"), provider.request_count
     public = openssl("rsa", "-in", key.file, "-pubout")
     header, _, signature = key.token("bob").split(".")
     rows = [("an unsigned token", key.token("alice", header={"alg": "none"}, sign=lambda _: b""), "no signed JWT"),
@@ -99,7 +99,7 @@ def test_a_bad_bearer_token_is_refused_and_explained(stage, node, provider, key)
         "a session cannot be renewed as another user"
 
 
-def test_a_session_ends_with_its_token_unless_it_is_renewed(stage, node, key):
+def test_a_session_ends_with_its_token_unless_it_is_renewed(deployment, node, key):
     lazy = [connect(node, kind).bearer(key.token("alice", LIFETIME_S)) for kind in (Kafka, Native, Kafka)]
     lazy[-1].is_slow = True
     assert all(0 < one.lifetime_ms <= LIFETIME_S * 1000 for one in lazy), "a session ends with its token"
@@ -115,7 +115,7 @@ def test_a_session_ends_with_its_token_unless_it_is_renewed(stage, node, key):
         return tokens[-1], expiry
     log_in(node).create_topic("renewals")
     log_in(node).grant(acl("alice", "Write", "Topic", "renewals"))
-    producer = Producer("renewals", {"bootstrap.servers": node.bootstrap, "security.protocol": "SASL_SSL", "ssl.ca.location": stage.authority_file,
+    producer = Producer("renewals", {"bootstrap.servers": node.bootstrap, "security.protocol": "SASL_SSL", "ssl.ca.location": deployment.ca_file,
                                      "sasl.mechanism": "OAUTHBEARER", "oauth_cb": next_token})
     producer.produce_for(LIFETIME_S * EXPIRY_COUNT + 1)
     assert (producer.end(), len(tokens) > EXPIRY_COUNT) == ([], True), f"librdkafka produces across {EXPIRY_COUNT} expiries without a failure"
@@ -148,9 +148,9 @@ class Producer:
         return [str(fault) for fault in self.faults[:3]] + [f"{unsent} records are not sent"] * bool(unsent)
 
 
-def test_the_rules_map_a_client_certificate_to_its_user(stage, node, authority):
+def test_the_rules_map_a_client_certificate_to_its_user(deployment, node, ca):
     def holder(subject, kind=Kafka):
-        return connect(node, kind, tls=showing(stage, authority.issue("holder", subject)))
+        return connect(node, kind, tls=showing(deployment, ca.issue("holder", subject)))
     found = [may_read(holder(f"/OU=services/CN={name}")) for name in ("Alice", "bob")]
     assert found == [True, False], "a client certificate has the permissions of the user that the rules name"
     assert holder("/OU=services/CN=alice", Native).is_served(), "it logs a native client in too"
@@ -159,8 +159,8 @@ def test_the_rules_map_a_client_certificate_to_its_user(stage, node, authority):
             ("a name that imitates two parts", "/CN=alice,OU=services", "no rule"), (f"a certificate for {ADMIN}", f"/OU=services/CN={ADMIN}", "reserved")]
     for title, subject, words in rows:
         check_explained(node, title, lambda: not holder(subject).is_served(), words)
-    identity = authority.issue("alice", "/OU=services/CN=alice")
-    producer = Producer(TOPIC, {"bootstrap.servers": node.bootstrap, "security.protocol": "SSL", "ssl.ca.location": stage.authority_file,
+    identity = ca.issue("alice", "/OU=services/CN=alice")
+    producer = Producer(TOPIC, {"bootstrap.servers": node.bootstrap, "security.protocol": "SSL", "ssl.ca.location": deployment.ca_file,
                                 "ssl.certificate.location": identity, "ssl.key.location": identity})
     producer.produce_for(0.1)
     assert producer.end() == [], "librdkafka produces with a certificate and no password"
@@ -196,35 +196,35 @@ def test_a_changed_password_ends_the_sessions_of_its_user(node):
     assert TOPIC in node.run("topic", "list"), "and the token still logs the commands in"
 
 
-def test_a_certificate_is_replaced_without_a_restart(stage):
+def test_a_certificate_is_replaced_without_a_restart(deployment):
     def shown(address):
         with Kafka(address, trusting_all()) as connection:
             return ssl.DER_cert_to_PEM_cert(connection.socket.getpeercert(True)).encode()
 
     def all_show(identity):
         return all(shown(address) in contents(identity) for address in (node.bootstrap, node.native, node.admin))
-    authority = Authority(stage, "operator")
-    first, second = authority.issue("old"), authority.issue("new")
-    current = stage.write("current.pem", contents(first))
-    node = stage.node("own-certificate", settings={"tls.cert.file": current, "tls.key.file": current, "connections.max.reauth.ms": 2000})
+    ca = CA(deployment, "operator")
+    first, second = ca.issue("old"), ca.issue("new")
+    current = deployment.write("current.pem", contents(first))
+    node = deployment.node("own-certificate", settings={"tls.cert.file": current, "tls.key.file": current, "connections.max.reauth.ms": 2000})
     node.run("topic", "create", TOPIC)
-    producer = Producer(TOPIC, {**stage.librdkafka(node), "ssl.ca.location": authority.file})
+    producer = Producer(TOPIC, {**deployment.librdkafka(node), "ssl.ca.location": ca.file})
     producer.produce_for(1)
     assert all_show(first), "all listeners show the operator's certificate"
-    assert connect(node, tls=trusting_all()).plain(ADMIN, stage.admin_password).lifetime_ms == 2000, "connections.max.reauth.ms limits a session"
+    assert connect(node, tls=trusting_all()).plain(ADMIN, deployment.admin_password).lifetime_ms == 2000, "connections.max.reauth.ms limits a session"
 
-    stage.write("current.pem", contents(second)[:200])
+    deployment.write("current.pem", contents(second)[:200])
     producer.produce_for(1.5)
     assert lines_with(node.log, ["stay in use"]) and all_show(first), "a half-written file is reported, and the old certificate stays"
 
-    stage.write("current.pem", contents(second))
+    deployment.write("current.pem", contents(second))
     assert until(True, lambda: producer.produce_for(0.2) or all_show(second), 10, 0), "all listeners show a replaced certificate without a restart"
 
     producer.produce_for(1)
     assert producer.end() == [], "a producer continues meanwhile, and renews its login"
 
-    stage.write("current.pem", "no certificate")
-    old_password = stage.admin_password
-    stage.write("token", output_of(stage.ouzel("token", "create")))
+    deployment.write("current.pem", "no certificate")
+    old_password = deployment.admin_password
+    deployment.write("token", output_of(deployment.ouzel("token", "create")))
     found = until(AUTHENTICATION_FAILED, lambda: refusal(lambda: connect(node, tls=trusting_all()).plain(ADMIN, old_password)), 10)
     assert found == AUTHENTICATION_FAILED, "a broken certificate keeps no replaced token valid"

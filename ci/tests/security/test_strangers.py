@@ -18,8 +18,8 @@ import pytest
 from harness import brokers, connections, nodes, schemas, wire
 from harness.connections import AUTHENTICATION_FAILED, Kafka, Native, Refused, acl, connect, log_in, refusal
 from harness.results import until
-from harness.security.authority import Authority, contents, showing
-from harness.security.stage import ADMIN, TOKEN_PREFIX, TOKEN_USER, Node, basic, derived_password, output_of, password_of
+from harness.security.ca import CA, contents, showing
+from harness.security.deployment import ADMIN, TOKEN_PREFIX, TOKEN_USER, Node, basic, derived_password, output_of, password_of
 from tests.security.links import PROOF_BYTES, Impostor, relayed
 from tests.security.log import check_explained, lines_with
 
@@ -40,30 +40,30 @@ SECURITY_SETTINGS = ["token.file", "security.mode", "super.users", "tls.cert.fil
 
 
 @pytest.fixture(scope="module")
-def stage(module_stage):
-    return module_stage
+def deployment(module_deployment):
+    return module_deployment
 
 
 @pytest.fixture(scope="module")
-def authority(stage):
-    return Authority(stage, "clients")
+def ca(deployment):
+    return CA(deployment, "clients")
 
 
 @pytest.fixture(scope="module", autouse=True)
-def expired(authority):
+def expired(ca):
     """A certificate that expires while the node starts."""
-    return authority.issue("expired", days=0)
+    return ca.issue("expired", days=0)
 
 
 @pytest.fixture(scope="module")
-def node(stage, authority):
-    cluster = stage.cluster(1, start=False, shards=2, settings={"tls.client.ca.file": authority.file})
+def node(deployment, ca):
+    cluster = deployment.cluster(1, start=False, shards=2, settings={"tls.client.ca.file": ca.file})
     [node] = cluster.nodes
     node.extra += ["--log-level", "trace"]
     cluster.start()
 
     admin = log_in(node)
-    stage.create_user(node, "alice")
+    deployment.create_user(node, "alice")
     admin.add_users("mallory")
     admin.create_topic(TOPIC)
     until([], lambda: schemas.errors(admin.append(TOPIC, wire.batch(RECORD, timestamp=-1))))
@@ -160,53 +160,53 @@ def seen_by_a_guesser(node, user):
     return errors, first["s"] == second["s"], len(first["s"]), first["i"]
 
 
-def test_a_bad_certificate_is_refused_and_explained(stage, node, authority, expired):
+def test_a_bad_certificate_is_refused_and_explained(deployment, node, ca, expired):
     def is_refused(tls):
         with contextlib.suppress(OSError):
             return not connect(node, tls=tls).is_served()
         return True
-    assert not is_refused(showing(stage, authority.issue("good"))), "a client certificate of the authority logs in"
+    assert not is_refused(showing(deployment, ca.issue("good"))), "a client certificate of the CA logs in"
 
-    rows = [("a certificate of another authority", Authority(stage, "others").issue("foreign"), "tls.client.ca.file"),
+    rows = [("a certificate of another CA", CA(deployment, "others").issue("foreign"), "tls.client.ca.file"),
             ("an expired certificate", expired, "has expired"),
-            ("a certificate of version 1", authority.issue("ancient", is_version_1=True), "version 1")]
+            ("a certificate of version 1", ca.issue("ancient", is_version_1=True), "version 1")]
     for title, identity, words in rows:
-        check_explained(node, title, lambda: is_refused(showing(stage, identity)), words)
-    check_explained(node, "a client that lacks the authority", lambda: is_refused(ssl.create_default_context()), "profile export")
+        check_explained(node, title, lambda: is_refused(showing(deployment, identity)), words)
+    check_explained(node, "a client that lacks the CA", lambda: is_refused(ssl.create_default_context()), "profile export")
 
 
-def test_a_bad_file_stops_the_start_and_is_explained(stage, authority):
-    store = stage.path("store.jks")
-    subprocess.run(["keytool", "-importcert", "-noprompt", "-storetype", "JKS", "-storepass", "changeit", "-keystore", store, "-file", authority.file],
+def test_a_bad_file_stops_the_start_and_is_explained(deployment, ca):
+    store = deployment.path("store.jks")
+    subprocess.run(["keytool", "-importcert", "-noprompt", "-storetype", "JKS", "-storepass", "changeit", "-keystore", store, "-file", ca.file],
                    check=True, capture_output=True)
-    good, ancient, token = authority.issue("broker"), authority.issue("ancient-broker", is_version_1=True), {"token.file": stage.token_file}
+    good, ancient, token = ca.issue("broker"), ca.issue("ancient-broker", is_version_1=True), {"token.file": deployment.token_file}
     rows = [("a JKS file", {**token, "tls.cert.file": store, "tls.key.file": store}, "keytool -importkeystore"),
-            ("a JKS file of authorities", {**token, "tls.client.ca.file": store}, "keytool -importkeystore"),
+            ("a JKS file of CAs", {**token, "tls.client.ca.file": store}, "keytool -importkeystore"),
             ("a certificate of version 1", {**token, "tls.cert.file": ancient, "tls.key.file": ancient}, "version 1"),
-            ("the key of another certificate", {**token, "tls.cert.file": good, "tls.key.file": authority.key}, "is not the key"),
+            ("the key of another certificate", {**token, "tls.cert.file": good, "tls.key.file": ca.key}, "is not the key"),
             ("a file without a token", {"token.file": good}, "ouzel token create"),
-            ("a token in place of its file", {"token.file": stage.token}, "file")]
+            ("a token in place of its file", {"token.file": deployment.token}, "file")]
     for number, (title, settings, words) in enumerate(rows):
-        done = stage.ouzel(*brokers.Ouzel(stage.binary, stage.path(f"refused-{number}"), settings=settings).command()[1:])
+        done = deployment.ouzel(*brokers.Ouzel(deployment.binary, deployment.path(f"refused-{number}"), settings=settings).command()[1:])
         said = done.stdout + done.stderr
-        assert done.returncode != 0 and words in said and stage.token not in said, f"{title}: {said[-400:]}"
+        assert done.returncode != 0 and words in said and deployment.token not in said, f"{title}: {said[-400:]}"
 
 
-def test_no_node_joins_without_the_token(stage, node):
-    other_token = stage.write("other-token", output_of(stage.ouzel("token", "create")))
+def test_no_node_joins_without_the_token(deployment, node):
+    other_token = deployment.write("other-token", output_of(deployment.ouzel("token", "create")))
     rows = [("no token", {}, "--token-file"), ("another token", {"token.file": other_token}, "same token file")]
     for title, settings, words in rows:
         start = len(node.logged())
-        stranger = stage.own(nodes.Node(stage.binary, stage.path(title.replace(" ", "-")), [node], settings=settings))
+        stranger = deployment.own(nodes.Node(deployment.binary, deployment.path(title.replace(" ", "-")), [node], settings=settings))
         stranger.spawn()
         assert lines_with(node.log, ['"result":"failed"', words], start), f"a node with {title} is refused, with the words `{words}`"
         assert lines_with(stranger.log, ["WARN", "cluster token"]), "and its own log names the token as the cause"
         stranger.kill()
-    identity = Authority(stage, "attacker").issue("middle")
+    identity = CA(deployment, "attacker").issue("middle")
     for title, respond in [("a relay that ends TLS", lambda offer: relayed(node, offer)), ("a mirror", lambda offer: offer[:PROOF_BYTES])]:
         with Impostor(identity, respond) as impostor:
-            dialer = stage.own(Node(stage.binary, stage.path(title.replace(" ", "-")), [types.SimpleNamespace(id=node.id, peer=impostor.address)],
-                                    stage=stage))
+            dialer = deployment.own(Node(deployment.binary, deployment.path(title.replace(" ", "-")), [types.SimpleNamespace(id=node.id, peer=impostor.address)],
+                                    deployment=deployment))
             dialer.spawn()
             until(True, lambda: len(impostor.seen) >= 2, 20, 0.05)
             dialer.kill()
@@ -295,7 +295,7 @@ def test_large_frames_take_no_memory_before_authentication(node):
         rows = [*((api, connect(node), length + schemas.request(api, 1, {})) for api in ("Produce", "ApiVersions", "SaslAuthenticate")),
                 ("without TLS", Kafka(node.bootstrap), length + schemas.request("Produce", 9, {})),
                 ("after handshake v0", after(lambda one: one.handshake("PLAIN", 0)), length + bytes(100)),
-                ("Hello", Native(node.native, node.stage.tls()), connections.native_frame(connections.HELLO, connections.HELLO_BODY, size)),
+                ("Hello", Native(node.native, node.deployment.tls()), connections.native_frame(connections.HELLO, connections.HELLO_BODY, size)),
                 *((f"native {api}", connect(node, Native), connections.native_frame(api, bytes(100), size))
                   for api in (connections.PRODUCE, connections.CONTROL))]
         for name, connection, first in rows:
@@ -342,8 +342,8 @@ def test_damaged_logins_leave_the_node_serving(node, seed):
     dice = random.Random(seed)
     outgoing = ssl.MemoryBIO()
     with contextlib.suppress(ssl.SSLWantReadError):
-        node.stage.tls().wrap_bio(ssl.MemoryBIO(), outgoing, server_hostname="127.0.0.1").do_handshake()
-    client_hello, tls = outgoing.read(), node.stage.tls()
+        node.deployment.tls().wrap_bio(ssl.MemoryBIO(), outgoing, server_hostname="127.0.0.1").do_handshake()
+    client_hello, tls = outgoing.read(), node.deployment.tls()
     messages = [schemas.request("ApiVersions", 3, {"ClientSoftwareName": "a", "ClientSoftwareVersion": "1"}),
                 schemas.request("SaslHandshake", 1, {"Mechanism": "SCRAM-SHA-256"}),
                 *(schemas.request("SaslAuthenticate", 2, {"AuthBytes": text}) for text in ("n,a=alice,n=alice,r=x", "c=biws,r=x,p=AAAA"))]
@@ -370,9 +370,9 @@ def test_damaged_logins_leave_the_node_serving(node, seed):
     assert node.runs() and log_in(node).is_served()
 
 
-def test_no_output_has_a_secret(stage, node):
-    passwords = {ADMIN: stage.admin_password, TOKEN_USER: derived_password(stage.token, TOKEN_USER), "alice": password_of("alice"), "absent": WRONG_PASSWORD}
-    hidden = [stage.token.removeprefix(TOKEN_PREFIX), *passwords.values(), *(base64.b64encode(f"{user}:{password}".encode()).decode()
+def test_no_output_has_a_secret(deployment, node):
+    passwords = {ADMIN: deployment.admin_password, TOKEN_USER: derived_password(deployment.token, TOKEN_USER), "alice": password_of("alice"), "absent": WRONG_PASSWORD}
+    hidden = [deployment.token.removeprefix(TOKEN_PREFIX), *passwords.values(), *(base64.b64encode(f"{user}:{password}".encode()).decode()
                                                                             for user, password in passwords.items())]
     for user, password in passwords.items():
         refusal(lambda: connect(node).plain(user, password))
@@ -385,10 +385,10 @@ def test_no_output_has_a_secret(stage, node):
     assert node.stop(), "the node stops with status 0"
 
     outputs["the trace log"] = node.logged()
-    inspected = stage.ouzel("inspect", "--verify", node.data)
+    inspected = deployment.ouzel("inspect", "--verify", node.data)
     outputs["ouzel inspect"] = inspected.stdout + inspected.stderr
     assert [name for name, output in outputs.items() if not output] == [], "each output has a content"
     assert [name for name, output in outputs.items() if any(secret in output for secret in hidden)] == [], f"no secret is in {', '.join(outputs)}"
 
-    search = subprocess.run(["grep", "-rlF", "-f", stage.write("hidden", "\n".join(hidden)), node.data], capture_output=True, text=True)
+    search = subprocess.run(["grep", "-rlF", "-f", deployment.write("hidden", "\n".join(hidden)), node.data], capture_output=True, text=True)
     assert (search.returncode, search.stdout) == (1, ""), "nor in a file of the data directory"

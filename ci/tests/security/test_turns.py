@@ -10,7 +10,7 @@ import pytest
 from harness import connections, schemas
 from harness.connections import PREFIXED, Kafka, Native, acl
 from harness.results import until
-from harness.security import stage as stages
+from harness.security import deployment as stages
 
 from . import costly, costly_batches
 
@@ -31,9 +31,9 @@ Turn = collections.namedtuple("Turn", "ms task request")
 class MeasuredNode:
     """A secured node that logs every stall, with the memory for the largest requests."""
 
-    def __init__(self, stage, name):
+    def __init__(self, deployment, name):
         settings = {"memory.bytes.max": "1GiB", "group.initial.rebalance.delay.ms": 0}
-        self.node = stage.node(name, shards=2, settings=settings, extra=("--log-level", "info,ouzel_runtime=debug"))
+        self.node = deployment.node(name, shards=2, settings=settings, extra=("--log-level", "info,ouzel_runtime=debug"))
         self.scope = costly.Scope(PREFIX)
         self.results = []
 
@@ -55,8 +55,8 @@ class MeasuredNode:
 @pytest.fixture(scope="module")
 def measured_node(module_testbed):
     """A function that returns the node with a number, and starts it if necessary."""
-    stage = module_testbed.enter_context(stages.Stage(module_testbed.binary, module_testbed.directory, module_testbed.installed))
-    return functools.cache(lambda number: MeasuredNode(stage, f"node-{number}"))
+    deployment = module_testbed.enter_context(stages.Deployment(module_testbed.binary, module_testbed.directory, module_testbed.installed))
+    return functools.cache(lambda number: MeasuredNode(deployment, f"node-{number}"))
 
 
 @pytest.fixture(scope="module")

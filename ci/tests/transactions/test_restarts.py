@@ -21,7 +21,7 @@ PARTITIONS = range(3)
 MOVED_WITHIN_S = 120
 
 
-class Story:
+class Scenario:
     """A transaction with records in several partitions and an offset. It begins before a disruption, and is checked
     after it. Stories of one kind and protocol share a topic and a group, so each checks its predecessors too.
     """
@@ -94,26 +94,26 @@ class Story:
 
 
 def across(client, new_producer, disruptions):
-    """Runs each kind of story across each disruption, and one transaction across all of them."""
+    """Runs each kind of scenario across each disruption, and one transaction across all of them."""
     kinds = ["open, commit", "open, abort", "flink", "fenced", "committed", "aborted", "timeout"]
-    stories = [Story(new_producer(protocol), kind) for kind in kinds for protocol in PROTOCOLS]
-    longest = [Story(new_producer(protocol), "open, commit") for protocol in PROTOCOLS]
+    scenarios = [Scenario(new_producer(protocol), kind) for kind in kinds for protocol in PROTOCOLS]
+    longest = [Scenario(new_producer(protocol), "open, commit") for protocol in PROTOCOLS]
     client.reconnects = True
-    for story in longest:
-        story.begin()
+    for scenario in longest:
+        scenario.begin()
     for title, disrupt in disruptions.items():
         print(f"before {title}")
-        for step in (Story.begin, Story.decide):
-            for story in stories:
-                step(story)
-        disrupt([story.topic for story in stories + longest])
-        for story in stories:
-            print(f"after {title}, protocol {story.producer.protocol}, {story.kind}")
-            story.finish()
+        for step in (Scenario.begin, Scenario.decide):
+            for scenario in scenarios:
+                step(scenario)
+        disrupt([scenario.topic for scenario in scenarios + longest])
+        for scenario in scenarios:
+            print(f"after {title}, protocol {scenario.producer.protocol}, {scenario.kind}")
+            scenario.finish()
     print("after all disruptions")
-    for story in longest:
-        story.finish()
-    ids = [story.producer.id for story in stories]
+    for scenario in longest:
+        scenario.finish()
+    ids = [scenario.producer.id for scenario in scenarios]
     assert new_producer().id not in ids, "a new producer id has been used before"
 
 

@@ -53,12 +53,12 @@ func connect(options ...kgo.Opt) *kgo.Client {
 	logger := kgo.BasicLogger(os.Stderr, kgo.LogLevelInfo, func() string { return time.Now().Format("15:04:05.000 ") })
 	options = append(options, kgo.SeedBrokers(strings.Split(os.Args[1], ",")...), kgo.WithLogger(logger))
 	if text := os.Getenv("CI_LOGIN"); text != "" {
-		var login struct{ Authority, User, Password string }
+		var login struct{ CA, User, Password string }
 		check(json.Unmarshal([]byte(text), &login))
-		authority, err := os.ReadFile(login.Authority)
+		ca, err := os.ReadFile(login.CA)
 		check(err)
 		config := &tls.Config{RootCAs: x509.NewCertPool()}
-		config.RootCAs.AppendCertsFromPEM(authority)
+		config.RootCAs.AppendCertsFromPEM(ca)
 		mechanism := scram.Auth{User: login.User, Pass: login.Password}.AsSha256Mechanism()
 		options = append(options, kgo.DialTLSConfig(config), kgo.SASL(mechanism))
 	}

@@ -20,16 +20,16 @@ import (
 )
 
 type login struct {
-	Authority, User, Password, Mechanism, Certificate, Key string
+	CA, User, Password, Mechanism, Certificate, Key string
 }
 
 func (l login) settings() (*tls.Config, sasl.Mechanism, error) {
-	authority, err := os.ReadFile(l.Authority)
+	ca, err := os.ReadFile(l.CA)
 	if err != nil {
 		return nil, nil, err
 	}
 	config := &tls.Config{RootCAs: x509.NewCertPool()}
-	config.RootCAs.AppendCertsFromPEM(authority)
+	config.RootCAs.AppendCertsFromPEM(ca)
 	switch l.Mechanism {
 	case "":
 		identity, err := tls.LoadX509KeyPair(l.Certificate, l.Key)

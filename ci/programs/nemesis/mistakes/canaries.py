@@ -7,7 +7,7 @@ import subprocess
 
 from harness import wire
 from harness.results import until
-from suites.nemesis import probes
+from programs.nemesis import probes
 
 TOPIC = "canaries"
 MARK, PATTERN = b"<canary %d>", "<canary [0-9]*>"

@@ -10,8 +10,8 @@ import time
 from harness import brokers
 from harness.network import run
 from harness.results import until
-from suites.nemesis.faults import ids
-from suites.nemesis.history import Fault
+from programs.nemesis.faults import ids
+from programs.nemesis.history import Fault
 
 ONLY_COPIES = "only-copies-"
 # Time in which some nodes miss records, and time in which they could then elect a leader without those records.

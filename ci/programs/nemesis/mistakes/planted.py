@@ -3,7 +3,7 @@ import os
 
 from harness import wire
 from harness.results import until
-from suites.nemesis.mistakes import canaries, remedies
+from programs.nemesis.mistakes import canaries, remedies
 
 # The check, the planted fault, and words of the violation that it must cause.
 PLANTED = [

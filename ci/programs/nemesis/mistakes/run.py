@@ -6,10 +6,10 @@ import shutil
 import time
 
 from harness import wire
-from suites.nemesis import load, moves, run
-from suites.nemesis.mistakes import CHECKS, canaries, kinds, remedies
-from suites.nemesis.overlaps import run as overlaps
-from suites.nemesis.overlaps import watchers
+from programs.nemesis import load, moves, run
+from programs.nemesis.mistakes import CHECKS, canaries, kinds, remedies
+from programs.nemesis.overlaps import run as overlaps
+from programs.nemesis.overlaps import watchers
 
 # Peers notice the snapshot of a running node if it is some seconds old (docs/guides/snapshots.md).
 SNAPSHOT_AGE_S = 5

@@ -10,7 +10,7 @@ import time
 
 from harness import schemas, wire
 from harness.results import until
-from suites.nemesis import load, machines, probes
+from programs.nemesis import load, machines, probes
 
 TOPIC, PARTITIONS = "jobs", 48
 # A node remembers one producer of one partition for each 8 KiB of its memory.

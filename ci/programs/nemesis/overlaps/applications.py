@@ -1,8 +1,8 @@
 """Stock clients that behave as applications do: they read slowly, and abort a transaction when they are in trouble."""
 import time
 
-from suites.nemesis import load
-from suites.nemesis.transactions import clients
+from programs.nemesis import load
+from programs.nemesis.transactions import clients
 
 # The topic that refuses each batch.
 REFUSING = "refusing"

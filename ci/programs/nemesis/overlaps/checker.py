@@ -3,8 +3,8 @@ import collections
 import itertools
 from dataclasses import dataclass, field
 
-from suites.nemesis.history import Violation, lists
-from suites.nemesis.transactions.checker import name_of
+from programs.nemesis.history import Violation, lists
+from programs.nemesis.transactions.checker import name_of
 
 CHECKS = {
     "applications": "slow consumers with default settings get each record once and in order",

@@ -1,7 +1,7 @@
 """Histories for the scenario `planted`: a correct one, and changes of it that each break a rule."""
-from suites.nemesis.history import Fault, History, Service
-from suites.nemesis.overlaps.checker import CHECKS, Fetch, Observations, Produced, Refusal
-from suites.nemesis.transactions.checker import Read
+from programs.nemesis.history import Fault, History, Service
+from programs.nemesis.overlaps.checker import CHECKS, Fetch, Observations, Produced, Refusal
+from programs.nemesis.transactions.checker import Read
 
 PLACE = "in", 0
 

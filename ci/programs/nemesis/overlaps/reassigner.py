@@ -4,7 +4,7 @@ import contextlib
 import threading
 
 from harness import wire
-from suites.nemesis import load, probes
+from programs.nemesis import load, probes
 
 TURN_S = 1.5
 # The share of the moves that keep the leader, as most moves of a drain do. A fetch then waits across a new epoch.

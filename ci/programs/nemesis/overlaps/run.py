@@ -8,10 +8,10 @@ from harness import hosts, logins
 from harness.hosts import transactors
 from harness.results import until
 from harness.streams import Stream
-from suites.nemesis import damage, load, probes, run
-from suites.nemesis.overlaps import aging, applications, checker, reassigner, watchers
-from suites.nemesis.transactions import clients
-from suites.nemesis.transactions import run as transactions
+from programs.nemesis import damage, load, probes, run
+from programs.nemesis.overlaps import aging, applications, checker, reassigner, watchers
+from programs.nemesis.transactions import clients
+from programs.nemesis.transactions import run as transactions
 
 NODE_COUNTS = range(3, 6)
 ROUND_FAULTS, FAULTS_AT_A_TIME_MAX = (2, 3), 2

@@ -9,11 +9,11 @@ from dataclasses import dataclass
 from harness import schemas, wire
 from harness.transactions import errors
 from harness.transactions.client import by_topic, error_of
-from suites.nemesis import load, probes
-from suites.nemesis.history import Service
-from suites.nemesis.overlaps.checker import Fetch, Produced, Refusal
-from suites.nemesis.transactions import stable
-from suites.nemesis.transactions.run import STATE_TOPIC
+from programs.nemesis import load, probes
+from programs.nemesis.history import Service
+from programs.nemesis.overlaps.checker import Fetch, Produced, Refusal
+from programs.nemesis.transactions import stable
+from programs.nemesis.transactions.run import STATE_TOPIC
 
 RETRIES, MARKERS = "retries", "markers"
 TOPICS = {RETRIES: load.COMMON, MARKERS: load.COMMON}

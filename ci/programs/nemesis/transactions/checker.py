@@ -10,7 +10,7 @@ import itertools
 import math
 from dataclasses import dataclass, field
 
-from suites.nemesis.history import Violation, highest_before, lists
+from programs.nemesis.history import Violation, highest_before, lists
 
 COMMITTED, ABORTED, UNKNOWN = "committed", "aborted", "unknown"
 # The commits, and the aborts of flushed records, that each client needs for each minute of a run.

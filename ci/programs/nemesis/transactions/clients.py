@@ -7,8 +7,8 @@ import threading
 import time
 
 from harness.hosts.transactors import Transactor
-from suites.nemesis import load
-from suites.nemesis.transactions.checker import COMMITTED, Read, Transaction, Write
+from programs.nemesis import load
+from programs.nemesis.transactions.checker import COMMITTED, Read, Transaction, Write
 
 # Each key is unique, so compaction must keep all committed values.
 PLAIN, COMPACTED = "transactions", "transactions-compacted"

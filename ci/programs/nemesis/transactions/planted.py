@@ -1,8 +1,8 @@
 """Histories of transactions for the scenario `planted`: a correct one, and changes of it that each break a rule."""
 import math
 
-from suites.nemesis.history import Call
-from suites.nemesis.transactions.checker import CHECKS, Checker, Copy, Ledger, Read, Transaction, Write
+from programs.nemesis.history import Call
+from programs.nemesis.transactions.checker import CHECKS, Checker, Copy, Ledger, Read, Transaction, Write
 
 FIRST, SECOND = ("in", 0), ("in", 1)
 

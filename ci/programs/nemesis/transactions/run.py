@@ -7,8 +7,8 @@ import time
 from harness import logins, wire
 from harness.hosts import transactors
 from harness.results import until
-from suites.nemesis import history, load, probes, run
-from suites.nemesis.transactions import checker, clients, stable
+from programs.nemesis import history, load, probes, run
+from programs.nemesis.transactions import checker, clients, stable
 
 STATE_TOPIC = "__transaction_state"
 # Time limit for the last transactions to end.

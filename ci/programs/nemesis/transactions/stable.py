@@ -3,9 +3,9 @@
 import time
 
 from harness import wire
-from suites.nemesis import probes
-from suites.nemesis.history import Call
-from suites.nemesis.transactions import clients
+from programs.nemesis import probes
+from programs.nemesis.history import Call
+from programs.nemesis.transactions import clients
 
 UNSTABLE_OFFSET_COMMIT = 88
 
