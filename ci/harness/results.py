@@ -1,4 +1,4 @@
-"""The results of a suite. Every suite ends with the line `N passed, N failed, N skipped`.
+"""The counts of the programs in ci/. Every program ends with the line `N passed, N failed, N skipped`.
 
 A skipped check fails the suite, unless the machine lacks a privilege for it or the caller passes `--allow-skips`.
 """
@@ -52,10 +52,6 @@ class Results:
         print(f"  {'ok    ' if holds else 'FAILED'} {fact}")
         self.add(bool(holds), not holds)
         return holds
-
-    def equal(self, fact, found, expected):
-        holds = found == expected
-        return self.check(holds, fact if holds else f"{fact}: {found!r}, expected {expected!r}")
 
     def fail(self, why):
         print(f"  FAILED {why}")

@@ -55,9 +55,8 @@ def run(results, binary, directory, asked):
                     side.round()
             report(count, *(side.medians(plan.warm_up) for side in sides))
             for name, side in zip(("ouzel", "Apache Kafka"), sides):
-                results.equal(
-                    f"{name} on {count} node(s) has each record of the Java client", side.stored(), side.committed
-                )
+                stored = side.stored()
+                results.check(stored == side.committed, f"{name} on {count} node(s) has {stored} of the Java client's {side.committed} records")
 
 
 def report(count, ours, theirs):

@@ -290,8 +290,8 @@ const verbs = {
 
 let endStream
 
-// Starts the producers and consumers of ci/tests/cluster. stream_ledger.py describes their ledger. Returns a function that
-// ends the producers.
+// Starts the producers and consumers of ci/tests/cluster. stream_ledger.py describes their ledger. Returns a function
+// that ends the producers.
 async function stream({ topic, partitions, turn_ms, ledger, timeout_ms }) {
   const file = fs.openSync(ledger, 'a')
   const note = (...words) => fs.writeSync(file, `${words.join(' ')} ${process.hrtime.bigint()}\n`)

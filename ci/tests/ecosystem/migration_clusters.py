@@ -16,7 +16,7 @@ class Migration:
     """`source` and `target` are clients with all rights. `settings` has those of Kafka and those of ouzel."""
 
     def __init__(self, deployment, settings):
-        self.deployment, self.ca = deployment, CA(deployment, "kafka-authority")
+        self.deployment, self.ca = deployment, CA(deployment, "kafka-ca")
         self.secure_port = f"127.0.0.1:{brokers.free_ports()}"
         self.source = kafka.Client(self.start_kafka(settings[0]).bootstrap)
         self.cluster = deployment.cluster(settings=settings[1])

@@ -7,5 +7,5 @@ partitions, its processed records and its commits. The ledgers are judged afterw
     -k broker_kills --rounds 10   kills of the broker; with --nodes 3, of a group's coordinator
 
 A client with `+consumer` uses Kafka's new protocol. `native` members are those of ouzel-client. A `mixed` group has
-members of `native` and of `confluent-kafka+consumer`. Each worker has its own broker; `-n 0` starts only one.
+members of `native` and of `confluent-kafka+consumer`. Each worker of `-n` has its own broker.
 """

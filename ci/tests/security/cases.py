@@ -19,8 +19,8 @@ TRANSACTION_TIMEOUT_MS = 600_000
 # The types of resources that have settings.
 OF_TOPIC, OF_BROKER, OF_GROUP = 2, 4, 32
 
-# `needs` is a text such as `Read Group, Read Topic`. `fields(resources)` returns the request. `shown` matches the names of
-# the fields of the response that are compared in addition to the errors.
+# `needs` is a text such as `Read Group, Read Topic`. `fields(resources)` returns the request. `shown` matches the names
+# of the fields of the response that are compared in addition to the errors.
 Case = collections.namedtuple("Case", "api about needs fields shown versions", defaults=["", "0+"])
 
 
