@@ -10,10 +10,10 @@ mod content;
 mod disk;
 mod ending;
 mod faults;
+mod fixture;
 mod layout;
 mod ledger;
 mod load;
-mod stage;
 
 use std::path::PathBuf;
 
@@ -24,9 +24,9 @@ use rand::rngs::SmallRng;
 pub use broker_log::Recoveries;
 pub use disk::CutWrites;
 use disk::Disk;
+use fixture::Fixture;
 pub use ledger::LostRecords;
 use ledger::Totals;
-use stage::Stage;
 
 use crate::args::VerifyArgs;
 
@@ -101,26 +101,26 @@ pub fn run(args: &VerifyArgs, say: &mut dyn FnMut(&str)) -> Result<VerifyReport>
     let mut report = VerifyReport { seed, ..VerifyReport::default() };
     let mut rng = SmallRng::seed_from_u64(seed);
     let mut shards = args.shards.iter().copied().cycle();
-    let mut stage: Option<Stage<'_>> = None;
+    let mut fixture: Option<Fixture<'_>> = None;
     say(&format!("seed {seed}"));
     for round in 1..=args.rounds {
         let result = (|| -> Result<String> {
             if args.faults {
                 // Each scenario needs a new broker, because the last one has met a fault.
-                stage.take().into_iter().for_each(|done| report.add(&done));
+                fixture.take().into_iter().for_each(|done| report.add(&done));
             }
-            if stage.as_ref().is_some_and(|stage| stage.stored_bytes() > args.sizes().stored_max) {
-                stage.take().into_iter().for_each(|done| report.add(&done));
+            if fixture.as_ref().is_some_and(|fixture| fixture.stored_bytes() > args.sizes().stored_max) {
+                fixture.take().into_iter().for_each(|done| report.add(&done));
                 say("enough is stored; continuing in an empty directory");
             }
-            let stage = match &mut stage {
-                Some(stage) => stage,
-                None => stage.insert(Stage::open(args, &runtime, seed, round, shards.next().context("cycle")?)?),
+            let fixture = match &mut fixture {
+                Some(fixture) => fixture,
+                None => fixture.insert(Fixture::open(args, &runtime, seed, round, shards.next().context("cycle")?)?),
             };
             if args.faults {
-                return faults::scenario(stage, round, &mut rng);
+                return faults::scenario(fixture, round, &mut rng);
             }
-            stage.round(&mut rng, round, shards.next().context("cycle")?)
+            fixture.round(&mut rng, round, shards.next().context("cycle")?)
         })();
         match result {
             Ok(line) => {
@@ -135,29 +135,29 @@ pub fn run(args: &VerifyArgs, say: &mut dyn FnMut(&str)) -> Result<VerifyReport>
             }
         }
     }
-    if let Some(mut stage) = stage {
-        report.add(&stage);
+    if let Some(mut fixture) = fixture {
+        report.add(&fixture);
         if args.keep || report.failure.is_some() {
-            stage.embedded.kill();
-            report.kept = Some(stage.embedded.keep());
-            report.kept_image = stage.disk.as_mut().map(Disk::keep);
+            fixture.embedded.kill();
+            report.kept = Some(fixture.embedded.keep());
+            report.kept_image = fixture.disk.as_mut().map(Disk::keep);
         }
     }
     Ok(report)
 }
 
 impl VerifyReport {
-    fn add(&mut self, stage: &Stage<'_>) {
-        let Totals { records_sent, records_acked, records_read, batches_refused, .. } = stage.ledger.lock().totals();
+    fn add(&mut self, fixture: &Fixture<'_>) {
+        let Totals { records_sent, records_acked, records_read, batches_refused, .. } = fixture.ledger.lock().totals();
         self.records_sent += records_sent;
         self.records_acked += records_acked;
         self.records_read += records_read;
         self.batches_refused += batches_refused;
-        self.kills += stage.kills;
-        self.cuts += stage.cuts;
-        self.cut_writes.add(&stage.cut_writes);
-        self.lost.add(&stage.lost);
-        self.recoveries.add(&Recoveries::of_log(&stage.embedded.log()));
+        self.kills += fixture.kills;
+        self.cuts += fixture.cuts;
+        self.cut_writes.add(&fixture.cut_writes);
+        self.lost.add(&fixture.lost);
+        self.recoveries.add(&Recoveries::of_log(&fixture.embedded.log()));
     }
 
     /// Returns the totals as lines of text. The last line is `N passed, N failed, N skipped`, in rounds.

@@ -18,7 +18,7 @@ LAYERS = {
     "protocol": ["codec", "records", "kafka", "native", "peer", "security"],
     "runtime": ["sync", "tail", "ring", "executor", "socket", "host", "sim"],
     "storage": ["format", "*", "metadata_log", "state", "space", "segment", "journal", "core", "read", "write", "cleanup",
-                "recovery", "store", "transactions", "replicated", "repair", "handover", "copy"],
+                "recovery", "store", "transactions", "replicated", "repair", "shard_transfer", "copy"],
     "tools/cli": ["*", "commands", "args", "printed_commands", "main"],
 }
 

@@ -38,7 +38,7 @@ impl Admin {
     }
 
     /// Creates a user or changes its password, for both mechanisms of SCRAM. The broker gets only salted hashes. It
-    /// closes the connections that have logged in with the old password.
+    /// closes the connections that have authenticated with the old password.
     ///
     /// # Errors
     /// As for [`users`](Self::users).

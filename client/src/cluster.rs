@@ -31,7 +31,7 @@ pub(crate) struct Cluster {
     /// Held during a refresh. Has the id of the cluster, once that is known to have several nodes.
     refreshing: tokio::sync::Mutex<Option<String>>,
     /// Signals that a connection has ended. With `acks` 0, that is the only sign of a new leader.
-    doubted: Arc<tokio::sync::Notify>,
+    recovering: Arc<tokio::sync::Notify>,
     /// The coordinators that were looked up, by the type of the key and the group or transactional id.
     pub(crate) coordinators: Mutex<HashMap<(i8, String), Address>>,
 }
@@ -55,14 +55,14 @@ impl Cluster {
             image: watch::Sender::new(Arc::default()),
             topics: Mutex::default(),
             refreshing: tokio::sync::Mutex::default(),
-            doubted: Arc::default(),
+            recovering: Arc::default(),
             coordinators: Mutex::default(),
             config,
         });
         cluster.refresh(0).await?;
         tokio::spawn(keep_young(
             Arc::downgrade(&cluster),
-            Arc::clone(&cluster.doubted),
+            Arc::clone(&cluster.recovering),
             cluster.config.metadata_refresh_interval,
         ));
         Ok(cluster)
@@ -82,7 +82,7 @@ impl Cluster {
             return Ok(connection.clone());
         }
         if slot.connection.take().is_some() && self.image().has_several_nodes() {
-            self.doubted.notify_one();
+            self.recovering.notify_one();
         }
         if let Some((until, error)) = &slot.failed
             && Instant::now() < *until
@@ -339,9 +339,9 @@ pub(crate) fn by_owner<T>(
     Ok(owners)
 }
 
-async fn keep_young(cluster: Weak<Cluster>, doubted: Arc<tokio::sync::Notify>, interval: Duration) {
+async fn keep_young(cluster: Weak<Cluster>, recovering: Arc<tokio::sync::Notify>, interval: Duration) {
     loop {
-        let _ = tokio::time::timeout(interval, doubted.notified()).await;
+        let _ = tokio::time::timeout(interval, recovering.notified()).await;
         let Some(cluster) = cluster.upgrade() else { return };
         let seen = cluster.image().generation;
         if let Err(error) = cluster.refresh(seen).await {

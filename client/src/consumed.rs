@@ -34,24 +34,24 @@ pub struct ConsumedRecord {
     /// Names and values, in order.
     pub headers: Vec<ConsumedHeader>,
     /// The set that contains this record until it is marked as done.
-    pub(crate) unmarked: Aside<Option<Unmarked>>,
+    pub(crate) unmarked: NotCompared<Option<Unmarked>>,
     /// A copy of the value, if an archive cannot be read at its address.
-    pub(crate) aligned: Aside<OnceLock<Box<AlignedVec>>>,
+    pub(crate) aligned: NotCompared<OnceLock<Box<AlignedVec>>>,
 }
 
 /// A field that is no part of a record's content. Comparisons and `Debug` ignore it.
 #[derive(Clone, Default)]
-pub(crate) struct Aside<T>(pub(crate) T);
+pub(crate) struct NotCompared<T>(pub(crate) T);
 
-impl<T> PartialEq for Aside<T> {
+impl<T> PartialEq for NotCompared<T> {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl<T> Eq for Aside<T> {}
+impl<T> Eq for NotCompared<T> {}
 
-impl<T> std::fmt::Debug for Aside<T> {
+impl<T> std::fmt::Debug for NotCompared<T> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("..")
     }
@@ -193,8 +193,8 @@ pub(crate) fn read_batch(
                 .headers
                 .map(|header| ConsumedHeader { key: own(header.key), value: header.value.map(&mut own) })
                 .collect(),
-            unmarked: Aside::default(),
-            aligned: Aside::default(),
+            unmarked: NotCompared::default(),
+            aligned: NotCompared::default(),
         });
     }
     Ok(())

@@ -21,7 +21,7 @@ pub enum ClientError {
     /// One side does not accept the other's certificate, or the peer does not speak TLS.
     #[error("TLS with {address} failed: {reason}")]
     Tls { address: Address, reason: String },
-    /// The broker refused the login, or it requires TLS or a login that the client does not have.
+    /// The broker refused the login, or it requires TLS or authentication that the client does not have.
     #[error("cannot log in at {address}: {reason}")]
     Login { address: Address, reason: String },
     /// A connection ended with requests in flight. The broker may or may not have executed them.

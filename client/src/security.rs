@@ -52,16 +52,16 @@ pub struct Tls {
 }
 
 impl Tls {
-    /// Reads the settings from PEM files. Blocks. Without `authorities`, the client trusts those of its host.
+    /// Reads the settings from PEM files. Blocks. Without `ca_certificates`, the client trusts those of its host.
     /// `identity` is the client's own certificate chain and its key.
     ///
     /// # Errors
     /// If a file cannot be read, or the key does not belong to the certificate.
-    pub fn from_files(authorities: Option<&Path>, identity: Option<(&Path, &Path)>) -> Result<Tls, ClientError> {
+    pub fn from_files(ca_certificates: Option<&Path>, identity: Option<(&Path, &Path)>) -> Result<Tls, ClientError> {
         let unusable = |error: SecurityError| invalid("TLS setting", error.to_string());
-        let authorities = authorities.map_or_else(|| Ok(tls::system_authorities()), pem::read_certificates);
+        let ca_certificates = ca_certificates.map_or_else(|| Ok(tls::system_cas()), pem::read_certificates);
         let identity = identity.map(|(chain, key)| pem::read_identity(chain, key)).transpose();
-        Ok(Tls::new(tls::client_config(authorities.map_err(unusable)?, identity.map_err(unusable)?)))
+        Ok(Tls::new(tls::client_config(ca_certificates.map_err(unusable)?, identity.map_err(unusable)?)))
     }
 
     /// Takes the settings of rustls.

@@ -129,8 +129,8 @@ impl Admin {
             partitions: of_topic.iter().map(|(_, partition)| index_of(*partition)).collect(),
         });
         // Only the rows of partitions carry the outcome, and the caller may see none of them.
-        let stand_in = TransactionTopic { name: "__transaction_state", partitions: [0].into() };
-        let topics = topics.chain(described.partitions.is_empty().then_some(stand_in)).collect();
+        let placeholder = TransactionTopic { name: "__transaction_state", partitions: [0].into() };
+        let topics = topics.chain(described.partitions.is_empty().then_some(placeholder)).collect();
         let producer = ProducerIdentity { id: described.producer_id, epoch: described.epoch };
         let (producer_id, producer_epoch) = producer.to_wire();
         let marker = WritableMarker { producer_id, producer_epoch, topics, ..Default::default() };

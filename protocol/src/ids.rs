@@ -68,7 +68,7 @@ impl FeatureLevel {
     /// The lowest level that this binary supports. The levels below it were never released.
     pub const OLDEST: FeatureLevel = FeatureLevel(5);
     /// Segments have fillers.
-    pub const FILLERS: FeatureLevel = FeatureLevel(6);
+    pub const PADDING: FeatureLevel = FeatureLevel(6);
     /// The stays of partitions and the starts of nodes have names that never return.
     pub const HISTORY: FeatureLevel = FeatureLevel(7);
     /// The highest level that this binary supports.

@@ -97,17 +97,17 @@ pub enum Mutation {
     SecondCluster,
     /// A node takes part although a peer has heard of a later state of its data directory (rule G27).
     HistoryNotChecked,
-    /// A set commits no fence before it names the end of a sealed partition (rule V1).
+    /// A set commits no barrier before it names the end of a frozen partition (rule V1).
     NoFence,
-    /// A replica applies a fence before its metadata has the seal (rule V1).
+    /// A replica applies a barrier before its metadata has the freeze (rule V1).
     FenceDoesNotWait,
-    /// The leader of a sealed partition serves reads (rule V1).
+    /// The leader of a frozen partition serves reads (rule V1).
     ReadsWhileSealed,
-    /// The node of an only copy names the end without a flush (rule V2).
+    /// The node of an only replica names the end without a flush (rule V2).
     DirectEndNotDurable,
-    /// A switch counts under another seal than its own (rule V2).
+    /// A cutover counts under another freeze than its own (rule V2).
     OldAttempt,
-    /// The driver switches when a majority of the target has arrived (rule V3).
+    /// The driver cuts over when a majority of the target has arrived (rule V3).
     MajorityArrives,
     /// A node arrives before its copy is on disk (rule V3).
     ArrivalNotDurable,
@@ -121,9 +121,9 @@ pub enum Mutation {
     OldManifest,
     /// A replica applies the operations of an earlier stay (rule V5).
     LateRowsApplied,
-    /// The first epoch in a new home is the last one of the old home (rule V6).
+    /// The first epoch in a new assignment is the last one of the old assignment (rule V6).
     SwitchKeepsEpoch,
-    /// The epoch of a sealed partition includes the terms of its set (rule V6).
+    /// The epoch of a frozen partition includes the terms of its set (rule V6).
     SealedShowsTerm,
     /// A node uses the status of a set although it lacks the metadata of that status (rule V6).
     StatusTooEarly,
@@ -131,7 +131,7 @@ pub enum Mutation {
     BeginBeforeDrop,
     /// A move goes on although the node of its only copy may have lost records (rule V7).
     LossKeepsMove,
-    /// An append uses capacity that it has reserved in an earlier home (rule V8).
+    /// An append uses capacity that it has reserved in an earlier assignment (rule V8).
     RoomNotChecked,
     /// A leader continues at the offset that it staged in an earlier stay (rule V8).
     StagedIsTrusted,
@@ -139,7 +139,7 @@ pub enum Mutation {
     AppliedBeforeHandover,
     /// Replay applies the entries of a dropped partition to the copy that has returned (rule J6).
     DropIsReplayed,
-    /// A node deletes its copy of a partition that a rescue has taken from it (rule V10).
+    /// A node deletes its copy of a partition that an unclean election has taken from it (rule V10).
     RescueIsProof,
     /// A tombstone is removed while a new copy may have the older value (rule G21).
     TombstoneLeavesDuringMove,
@@ -149,23 +149,23 @@ pub enum Mutation {
     OldGroupSnapshot,
     /// A leader appends a transactional batch without asking its coordinator (rule X1).
     AppendWithoutEnrolment,
-    /// A batch is acknowledged although its enrolment is not durable (rule X2).
+    /// A batch is acknowledged although its verification is not durable (rule X2).
     AckBeforeEnrolment,
-    /// A partition that knows no marker of a producer takes an enrolment from memory (rule X2).
+    /// A partition that knows no marker of a producer takes a verification from memory (rule X2).
     StrangerOnFastPath,
     /// Transactional batches and markers are acknowledged at `written` (rule X2).
     TransactionAtWritten,
     /// Markers are written before the decision is durable (rule X3).
     MarkerBeforeDecision,
-    /// A marker closes any open range of its epoch (rule X4).
+    /// A marker closes any ongoing transaction of its epoch (rule X4).
     MarkerIgnoresNumber,
-    /// Partitions are added and enrolled while the last transaction is ending (rule X5).
+    /// Partitions are added and verified while the last transaction is ending (rule X5).
     AddDoesNotWait,
     /// A decision does not wait for the markers of the last one (rule X5).
     DecisionDoesNotWait,
-    /// A range with an enrolment never asks its coordinator (rule X6).
+    /// An ongoing transaction with a verification never asks its coordinator (rule X6).
     RangeNeverAsks,
-    /// A leader keeps the enrolments of its earlier term (rule X6).
+    /// A leader keeps the verifications of its earlier term (rule X6).
     EnrolmentSurvivesTerm,
     /// A coordinator confirms a repeated request without an append (rule X7).
     SuccessFromMemory,
@@ -175,11 +175,11 @@ pub enum Mutation {
     EndKeepsEpoch,
     /// A marker raises the last stable offset before it is visible.
     StableFromStagedEnd,
-    /// A checkpoint lacks the open ranges.
+    /// A checkpoint lacks the ongoing transactions.
     OpenRangeNotSaved,
-    /// A checkpoint lacks the aborted list.
+    /// A checkpoint lacks the aborted index.
     AbortedListNotSaved,
-    /// A producer with an open range is forgotten for want of memory.
+    /// A producer with an ongoing transaction is forgotten for want of memory.
     OpenRangeEvicted,
     /// A copy lacks a producer's last marker if retention has removed it.
     MarkerStaysBehind,

@@ -22,10 +22,11 @@ pub use message::{
     Payload, RaftKind, RaftMessage, Refusal, Relay, ReplicaState, Request, Response, SetStatus, Sighting, Snapshot,
     Standing, Testimony, Write,
 };
-pub use moves::{ArriveRequest, DiskUse, MoveOutlook, MoveProgress, MoveRequest, SealedEnd, SizedExtent};
-pub use operations::{Operation, operations, write_batch, write_deletion, write_fence, write_log_start};
+pub use moves::{ArriveRequest, DiskUse, FrozenEnd, MoveEstimate, MoveProgress, MoveRequest, SizedExtent};
+pub use operations::{Operation, operations, write_barrier, write_batch, write_deletion, write_log_start};
 pub use owner_calls::{
-    EnrolRequest, Enrolled, Enrolment, MarkersRequest, OwnerCall, OwnerRequest, OwnerResponse, ResolveRequest,
+    MarkersRequest, OwnerCall, OwnerRequest, OwnerResponse, ResolveRequest, TransactionVerification, Verified,
+    VerifyRequest,
 };
 pub use repair::{RepairRequest, RepairResponse};
 pub use report::{Fault, NodeReport, Reason, ReportRequest};

@@ -4,7 +4,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | `token` | Reads and writes cluster tokens, and derives one key for each purpose. |
-//! | `server` | Issues certificates, checks logins, and proves the token on links. Needs the feature `server`. |
+//! | `server` | Issues certificates, checks authentications, and proves the token on links. Needs the feature `server`. |
 
 #![forbid(unsafe_code)]
 

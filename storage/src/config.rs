@@ -64,7 +64,7 @@ pub const PRODUCERS_LIMIT: usize = 1024 * 1024;
 /// Producers that a partition remembers without the pool of its shard. The smallest hash table has room for as many.
 pub(crate) const OWN_PRODUCER_COUNT: usize = 3;
 
-/// Entries that an aborted list keeps even if those of its shard are full. Consumers at the tail need these.
+/// Entries that an aborted index keeps even if those of its shard are full. Consumers at the tail need these.
 pub(crate) const ABORTED_COUNT_MIN: usize = 8;
 
 /// Memory for one remembered producer, rounded up: the producer and its entry in the order by age, in tables that are
@@ -95,10 +95,10 @@ pub struct StoreConfig {
     pub dirty_bytes_max: usize,
     /// Limit of the tail cache, dirty bytes included. Beyond it, clean chunks are evicted.
     pub cache_bytes_max: usize,
-    /// The part of the cache that remainders may take, in percent. Beyond it, fillers complete their blocks.
+    /// The part of the cache that remainders may take, in percent. Beyond it, padding completes their blocks.
     pub remainder_percent_max: usize,
-    /// Whether [fillers](crate::format::filler) may be written without a call of [`crate::Store::allow_fillers`].
-    pub allows_fillers: bool,
+    /// Whether [padding](crate::format::padding) may be written without a call of [`crate::Store::allow_padding`].
+    pub allows_padding: bool,
     /// Memory for the keys of the partition that is being compacted.
     pub compaction_bytes_max: usize,
     /// The memory for unpacking and compressing batches. The shards of a node must have clones of one value.
@@ -115,7 +115,7 @@ pub struct StoreConfig {
     /// witness waits ten times as long.
     pub witness_after_ms: u64,
     /// Size of the pool of idempotent producers that all partitions share (rule J18). While all of its producers may
-    /// retry, it can grow to about twice this size. The aborted lists have as many entries.
+    /// retry, it can grow to about twice this size. The aborted indexes have as many entries.
     pub producers_max: usize,
     /// Limits for the producers that one partition remembers.
     pub producers: ProducerLimits,
@@ -171,7 +171,7 @@ impl StoreConfig {
             dirty_bytes_max: memory_bytes_max / 2,
             cache_bytes_max: memory_bytes_max / 8 * 5,
             remainder_percent_max: 62,
-            allows_fillers: true,
+            allows_padding: true,
             compaction_bytes_max: (memory_bytes_max / 4).min(COMPACTION_BYTES_MAX),
             codec_memory: CodecMemory::new(memory_bytes_max),
             background_bytes_per_second_max: None,

@@ -1,4 +1,4 @@
-//! The directories of whole copies: lists them, and has the only function that deletes one (rule V10).
+//! The directories of whole replicas: lists them, and has the only function that deletes one (rule V10).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,16 +7,16 @@ use ouzel_protocol::PartitionId;
 use ouzel_runtime::Fs;
 
 use crate::error::{IoContext, StorageError, if_there};
-use crate::format::stay::parse_dir_name;
+use crate::format::assignment_epoch::parse_dir_name;
 
-/// The fact that makes a copy needless. A copy without a proof is set aside.
+/// The fact that makes a replica needless. A replica without a proof is set aside.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Proof {
     /// The partition was deleted.
     Deleted,
     /// A move has ended, so other nodes have synced all records.
     Moved,
-    /// The copy is a duplicate, and its original has lost nothing and serves.
+    /// The replica is a duplicate, and its original has lost nothing and serves.
     Duplicate,
 }
 
@@ -24,7 +24,7 @@ pub enum Proof {
 ///
 /// # Errors
 /// The error of the file system.
-pub async fn delete_copy(fs: &Fs, directory: &Path, proof: Proof) -> Result<(), StorageError> {
+pub async fn delete_replica(fs: &Fs, directory: &Path, proof: Proof) -> Result<(), StorageError> {
     tracing::debug!(path = %directory.display(), ?proof, "deleting a copy");
     match (fs.remove_dir_all(directory).await, directory.parent()) {
         // A power cut must not bring the directory back, because a start can prove only a deletion again.
@@ -37,7 +37,7 @@ pub async fn delete_copy(fs: &Fs, directory: &Path, proof: Proof) -> Result<(), 
 ///
 /// # Errors
 /// The error of the file system.
-pub async fn list_copies(fs: &Fs, data_dir: &Path) -> Result<Vec<(PartitionId, PathBuf)>, StorageError> {
+pub async fn list_replicas(fs: &Fs, data_dir: &Path) -> Result<Vec<(PartitionId, PathBuf)>, StorageError> {
     let parent = data_dir.join("partitions");
     let entries = match fs.read_dir(&parent).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),

@@ -25,7 +25,7 @@ pub struct CopiedStates<'a> {
 
 impl Store {
     /// Returns the producers of a partition for another node, as of the high watermark or later. Beyond `count_max`,
-    /// the oldest ones without an open range are left out.
+    /// the oldest ones without an ongoing transaction are left out.
     ///
     /// # Errors
     /// [`StorageError::UnknownPartition`].
@@ -156,7 +156,7 @@ impl CopiedStates<'_> {
     }
 }
 
-/// Keeps all producers with an open range, and the newest others up to `count_max` together.
+/// Keeps all producers with an ongoing transaction, and the newest others up to `count_max` together.
 fn keep_newest(snapshot: &mut ProducerSnapshot, count_max: usize) {
     let producers = &mut snapshot.producers;
     if producers.len() > count_max {

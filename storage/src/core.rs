@@ -57,8 +57,8 @@ pub(crate) struct Core {
     pub(crate) shard_index: u16,
     pub(crate) data_dir: PathBuf,
     pub(crate) config: StoreConfig,
-    /// See [`crate::Store::allow_fillers`].
-    pub(crate) allows_fillers: Cell<bool>,
+    /// See [`crate::Store::allow_padding`].
+    pub(crate) allows_padding: Cell<bool>,
     pub(crate) lifecycle: Lifecycle,
     pub(crate) partitions: Partitions,
     pub(crate) producer_holders: RefCell<ProducerHolders>,
@@ -94,7 +94,7 @@ impl Core {
         Self {
             shard: shard.clone(),
             shard_index,
-            allows_fillers: Cell::new(false),
+            allows_padding: Cell::new(false),
             lifecycle: Lifecycle::default(),
             partitions: Partitions::default(),
             producer_holders: RefCell::default(),
@@ -130,7 +130,7 @@ impl Core {
         changed
     }
 
-    /// Changes the producers of a partition, as [`Self::change`] does. If the aborted lists of the shard have as many
+    /// Changes the producers of a partition, as [`Self::change`] does. If the aborted indexes of the shard have as many
     /// entries as it may remember producers, a list that grows forgets its oldest one.
     pub(crate) fn change_producers<T>(
         &self,
@@ -345,24 +345,24 @@ impl Core {
         self.metrics.count(|stats| stats.segments_ended += 1);
     }
 
-    /// Completes the last block of a partition, so that all of it can be written back: with a filler if that is
+    /// Completes the last block of a partition, so that all of it can be written back: with padding if that is
     /// possible now, or else by the end of its segment.
     pub(crate) fn complete_block(&self, partition: &mut Partition) {
         if partition.appended == align_up(partition.appended) {
             return;
         }
-        if self.allows_fillers.get() && self.change(partition, Partition::fill_block) {
+        if self.allows_padding.get() && self.change(partition, Partition::fill_block) {
             self.partitions.note(Condition::Writable, partition);
-            self.metrics.count(|stats| stats.fillers += 1);
+            self.metrics.count(|stats| stats.padded_blocks += 1);
         } else {
             self.end_segment(partition);
         }
     }
 
-    /// Returns whether remainders take too much memory, and fillers can free it.
+    /// Returns whether remainders take too much memory, and padding can free it.
     pub(crate) fn has_remainder_excess(&self) -> bool {
         self.cache.has_remainder_excess(self.config.remainder_percent_max)
-            && self.allows_fillers.get()
+            && self.allows_padding.get()
             && !self.space.is_full()
     }
 

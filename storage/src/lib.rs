@@ -10,10 +10,10 @@
 //! | Module | Job |
 //! |---|---|
 //! | `copy` | Offers the API that gives a copy of a partition the producers of its source. |
-//! | `handover` | Offers the API that closes a partition and keeps its files, as for another shard. |
+//! | `shard_transfer` | Offers the API that closes a partition and keeps its files, as for another shard. |
 //! | `repair` | Offers the API for damage: list it, and rewrite its segments with the batches of other replicas. |
 //! | `replicated` | Offers the API for replica sets: store their logs, and apply their committed batches. |
-//! | `transactions` | Offers the API for transactions: open ranges and aborted lists. |
+//! | `transactions` | Offers the API for transactions: ongoing transactions and aborted indexes. |
 //! | `store` | Offers the public API: open partitions, append, read, wait for an acknowledgement. |
 //! | `recovery/` | Scans and replays the journals after a start, creates the new store, and keeps the node state. |
 //! | `cleanup/` | Removes records by age, by key or with their partition, erases the journal, finds stray files. |
@@ -43,7 +43,6 @@ mod copy;
 mod core;
 mod error;
 pub mod format;
-mod handover;
 mod journal;
 mod lifecycle;
 mod log_offsets;
@@ -55,6 +54,7 @@ mod recovery;
 mod repair;
 mod replicated;
 mod segment;
+mod shard_transfer;
 mod space;
 mod state;
 mod store;
@@ -69,11 +69,11 @@ pub use codecs::memory::CodecMemory;
 pub use codecs::runner::CodecRunner;
 pub use codecs::workspace::{UnpackedBatch, Workspace};
 pub use config::{PartitionConfig, ProducerLimits, StoreConfig};
-pub use copies::{Proof, delete_copy, list_copies};
+pub use copies::{Proof, delete_replica, list_replicas};
 pub use copy::CopiedStates;
 pub use error::{ProducerError, StorageError};
+pub use format::assignment_epoch::AssignmentEpoch;
 pub use format::sets::{BatchOrigin, StoredSet, StoredSets};
-pub use format::stay::Stay;
 pub use log_offsets::LogOffsets;
 pub use memory_scale::MemoryScale;
 pub use metrics::{PartitionSegments, PartitionTraffic, StoreMeasures, StoreStats};
@@ -96,6 +96,6 @@ pub use state::recovered::{
     RecoveredShard, RecoveryProgress, RecoveryReport, RecoveryResult,
 };
 pub use store::Store;
-pub use transactions::OpenRange;
+pub use transactions::OngoingTransaction;
 pub use write::ack::{Ack, AppendResult};
 pub use write::append::PartitionHandle;

@@ -8,8 +8,8 @@
 //! snapshot is never a torn one, and if the newest generation is damaged while an older one still exists, nothing is
 //! lost.
 //!
-//! After each sync, a seal is written after the last entry, without a sync of its own. The next entry overwrites it.
-//! The seal proves that the last entry was durable, even if that entry is damaged. Every file has a copy,
+//! After each sync, a sync marker is written after the last entry, without a sync of its own. The next entry overwrites
+//! it. The sync marker proves that the last entry was durable, even if that entry is damaged. Every file has a copy,
 //! `<generation:016x>.copy`, that is written and synced in the same append (`copy.rs`), because a node cannot start
 //! without this log. The space after the tail contains zeros. They are written ahead, because overwriting is cheaper to
 //! sync, and again over a torn tail, so that no old entry can ever chain to a new one.
@@ -87,9 +87,9 @@ pub struct MetadataLog {
     last_index: u64,
     /// Checksum of the last entry, which the next entry contains.
     last_checksum: u32,
-    /// Position of the next entry. The seal is there now.
+    /// Position of the next entry. The sync marker is there now.
     tail: u64,
-    /// Size of the file. From `tail` on, it contains zeros except for the seal.
+    /// Size of the file. From `tail` on, it contains zeros except for the sync marker.
     file_bytes: u64,
     snapshot_bytes: u64,
     poison: Option<StorageError>,
@@ -116,7 +116,7 @@ impl MetadataLog {
     /// `DiskFull` if there is less room, and nothing has changed. Otherwise `Poisoned`.
     pub async fn make_room(&mut self, bytes: u64) -> Result<(), StorageError> {
         self.check_usable()?;
-        // The seal needs a block after the last entry.
+        // The sync marker needs a block after the last entry.
         let end = self.tail + bytes + BLOCK as u64;
         if end <= self.file_bytes {
             return Ok(());
@@ -147,7 +147,7 @@ impl MetadataLog {
         if bytes == 0 {
             return Ok(self.last_index);
         }
-        // The seal needs a block after the last entry.
+        // The sync marker needs a block after the last entry.
         let end = self.tail + bytes as u64 + BLOCK as u64;
         if end > METADATA_GENERATION_BYTES_MAX {
             return Err(StorageError::Full { bytes: self.tail, limit: METADATA_GENERATION_BYTES_MAX });
@@ -164,7 +164,7 @@ impl MetadataLog {
         self.tail += bytes as u64;
         self.last_index = index;
         self.last_checksum = checksum;
-        self.write_seal().await?;
+        self.write_sync_marker().await?;
         self.in_flight = false;
         Ok(index)
     }
@@ -248,8 +248,8 @@ impl MetadataLog {
         };
         let mut buf = AlignedBuf::zeroed(snapshot_bytes + BLOCK);
         let last_checksum = encode_metadata_entry(&mut buf, &header, snapshot);
-        // The seal is valid as soon as the file has its final name. Nobody reads the file before.
-        encode_seal(&mut buf[snapshot_bytes..], generation, index, last_checksum);
+        // The sync marker is valid as soon as the file has its final name. Nobody reads the file before.
+        encode_sync_marker(&mut buf[snapshot_bytes..], generation, index, last_checksum);
         file.write_at(buf, 0).await.0.during("write", &unfinished)?;
         let zeros_from = (snapshot_bytes + BLOCK) as u64;
         write_zeros(&file, zeros_from, file_bytes as u64, async || STEP).await.during("write", &unfinished)?;
@@ -282,8 +282,8 @@ impl MetadataLog {
         self.poison.clone().map_or(Ok(()), Err)
     }
 
-    /// Makes the file long enough for an entry and its seal to end at `end`, with half a step to spare. So when the
-    /// disk becomes full, there is still room for many entries.
+    /// Makes the file long enough for an entry and its sync marker to end at `end`, with half a step to spare. So when
+    /// the disk becomes full, there is still room for many entries.
     async fn grow(&mut self, end: u64) -> Result<(), StorageError> {
         let spare = METADATA_STEP_BYTES / 2;
         if end + spare <= self.file_bytes {
@@ -336,10 +336,10 @@ impl MetadataLog {
         (buf, index, checksum)
     }
 
-    /// Writes a seal after the last entry, which must be durable.
-    async fn write_seal(&mut self) -> Result<(), StorageError> {
+    /// Writes a sync marker after the last entry, which must be durable.
+    async fn write_sync_marker(&mut self) -> Result<(), StorageError> {
         let mut buf = AlignedBuf::zeroed(BLOCK);
-        encode_seal(&mut buf, self.generation, self.last_index, self.last_checksum);
+        encode_sync_marker(&mut buf, self.generation, self.last_index, self.last_checksum);
         self.write(buf, self.tail).await
     }
 
@@ -412,8 +412,8 @@ fn batch_bytes(payloads: &[&[u8]]) -> Result<usize, StorageError> {
     Ok(bytes)
 }
 
-fn encode_seal(out: &mut [u8], generation: u64, index: u64, previous_checksum: u32) {
-    let kind = MetadataKind::Seal;
+fn encode_sync_marker(out: &mut [u8], generation: u64, index: u64, previous_checksum: u32) {
+    let kind = MetadataKind::SyncMarker;
     let header = MetadataHeader { kind, generation, index, term: 0, previous_checksum, durable_index: index };
     encode_metadata_entry(out, &header, &[]);
 }

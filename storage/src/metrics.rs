@@ -127,8 +127,8 @@ pub struct StoreStats {
     pub segments_repaired: u64,
     /// Segments that were ended early because the journal had no capacity to carry their remainder.
     pub segments_ended: u64,
-    /// Blocks that were completed with a filler, to free the memory or the journal space of a remainder.
-    pub fillers: u64,
+    /// Blocks that were completed with padding, to free the memory or the journal space of a remainder.
+    pub padded_blocks: u64,
     pub journal_files: u64,
     /// Bytes of the journal that replay may need.
     pub journal_used_bytes: u64,

@@ -28,8 +28,8 @@ use crate::config::INDEX_INTERVAL_BYTES;
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
-use crate::format::filler;
 use crate::format::index::IndexMap;
+use crate::format::padding;
 use crate::read::selection::Selection;
 use crate::segment::{OpenSegment, ReadRequest};
 use crate::state::partition::{Partition, Phase, Slices, align_up};
@@ -249,7 +249,7 @@ async fn read_ranges(core: &Core, open: &OpenSegment, plan: &ReadRequest) -> Res
         while position - start < bytes as u64 {
             let at = (position - start) as usize;
             let rest = &window[at..];
-            if let length @ 1.. = filler::length(rest) {
+            if let length @ 1.. = padding::length(rest) {
                 position += length as u64;
                 continue;
             }

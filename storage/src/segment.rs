@@ -29,10 +29,10 @@ use side::SideFile;
 use crate::both::both;
 use crate::config::{BLOCK, INDEX_INTERVAL_BYTES};
 use crate::error::{IoContext, StorageError, is_lost};
+use crate::format::assignment_epoch::partition_dir;
 use crate::format::check::{CHECK_RANGE_BYTES_MAX, CheckMap, CheckSlot, RangeCrc, SegmentId};
-use crate::format::filler;
 use crate::format::index::{IndexMap, IndexSlot};
-use crate::format::stay::partition_dir;
+use crate::format::padding;
 use crate::state::partition::{BatchRef, Slices};
 
 pub(crate) use damage::ReadRequest;
@@ -399,7 +399,7 @@ impl OpenSegment {
             if stored.failing.is_empty() {
                 // Zeros are the padding of a rolled segment. A header that the window cuts is read again.
                 loop {
-                    position += filler::length(stored.slice(position, window_end)) as u64;
+                    position += padding::length(stored.slice(position, window_end)) as u64;
                     let Ok(header) = parse_header(stored.slice(position, window_end)) else { break };
                     self.note_batch(header.base_offset, position, header.max_timestamp);
                     (position, offset) = (position + header.total_bytes() as u64, header.end_offset());

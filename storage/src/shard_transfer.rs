@@ -4,7 +4,7 @@
 //! | Step | Shard | Afterwards, recovery finds the partition |
 //! |---|---|---|
 //! | [`Store::release`] | old | in the old journal, whose replay writes nothing for it |
-//! | [`Store::adopt`] | new | in both journals, and prefers the higher stay |
+//! | [`Store::adopt`] | new | in both journals, and prefers the higher assignment epoch |
 //! | [`Store::forget`] | old | in the new journal |
 
 use std::path::PathBuf;
@@ -28,7 +28,7 @@ use crate::write::settle::settle;
 use crate::write::sync::sync_where;
 use crate::write::write_back::write_back_partitions;
 
-/// Write-backs in flight. Clients wait for a handover.
+/// Write-backs in flight. Clients wait for a shard transfer.
 const WRITE_BACKS_IN_FLIGHT: usize = 16;
 
 impl Store {
@@ -37,7 +37,7 @@ impl Store {
     ///
     /// # Errors
     /// [`StorageError::UnknownPartition`], or the error of the disk. The partitions stay usable.
-    pub async fn prepare_handover(&self, ids: &[PartitionId]) -> Result<(), StorageError> {
+    pub async fn prepare_shard_transfer(&self, ids: &[PartitionId]) -> Result<(), StorageError> {
         let core = &self.0;
         let handles = find_all(core, ids)?;
         let is_pending = |handle: &&SharedPartition| !is_in_segments(&handle.borrow());
@@ -64,10 +64,10 @@ impl Store {
     /// Takes no more changes of partitions, and returns their states for [`Store::adopt`]. Must not be cancelled.
     ///
     /// # Errors
-    /// The errors of [`Store::prepare_handover`]. Only a restart makes the partitions usable again then.
+    /// The errors of [`Store::prepare_shard_transfer`]. Only a restart makes the partitions usable again then.
     pub async fn release(&self, ids: &[PartitionId]) -> Result<Vec<RecoveredPartition>, StorageError> {
         let core = &self.0;
-        self.prepare_handover(ids).await?;
+        self.prepare_shard_transfer(ids).await?;
         let handles = find_all(core, ids)?;
         for handle in &handles {
             let mut partition = handle.borrow_mut();
@@ -86,7 +86,7 @@ impl Store {
         let state = |handle: &SharedPartition| {
             let checkpoint = partition_checkpoint(core, &handle.borrow());
             let mut state = without_entries(&checkpoint).expect("the checkpoint was made here");
-            state.stay = state.stay.handed_over();
+            state.assignment_epoch = state.assignment_epoch.handed_over();
             for segment in &mut state.segments {
                 let place = (state.id, segment.base);
                 let known = damaged.iter().find(|range| (range.partition, range.segment.base) == place);
@@ -128,7 +128,7 @@ impl Store {
     pub async fn close_whole(&self, ids: &[PartitionId]) -> Result<Vec<PathBuf>, StorageError> {
         let directory = |handle: SharedPartition| handle.borrow().directory(self.data_dir());
         let directories = find_all(&self.0, ids)?.into_iter().map(directory).collect();
-        self.prepare_handover(ids).await?;
+        self.prepare_shard_transfer(ids).await?;
         self.forget(ids).await?;
         Ok(directories)
     }

@@ -26,8 +26,8 @@ use crate::copies::Proof;
 use crate::core::Core;
 use crate::core::full_disk::space_watch;
 use crate::error::StorageError;
+use crate::format::assignment_epoch::AssignmentEpoch;
 use crate::format::producers::Producer;
-use crate::format::stay::Stay;
 use crate::lifecycle::Stage;
 use crate::log_offsets::LogOffsets;
 use crate::memory_scale::MemoryScale;
@@ -90,19 +90,26 @@ impl Store {
         limit_segment_descriptors(&self.0, descriptors);
     }
 
-    /// Opens a partition that has no record yet, for its first stay. Its files are created by its first write-back.
+    /// Opens a partition that has no record yet, for its first assignment epoch. Its files are created by its first
+    /// write-back.
     pub fn open_partition(&self, id: PartitionId, config: PartitionConfig) {
         if !self.has_partition(id) {
             self.0.partitions.add(Partition::new(id, config, self.0.cache.ledger()));
         }
     }
 
-    /// Opens an empty copy of a partition that this node may have had before, and journals the number of its stay.
+    /// Opens an empty copy of a partition that this node may have had before, and journals the number of its assignment
+    /// epoch.
     ///
     /// # Errors
     /// The log is poisoned or closed.
-    pub async fn begin_stay(&self, id: PartitionId, stay: Stay, config: PartitionConfig) -> Result<(), StorageError> {
-        delete::begin_stay(&self.0, id, stay, config).await
+    pub async fn begin_assignment(
+        &self,
+        id: PartitionId,
+        assignment_epoch: AssignmentEpoch,
+        config: PartitionConfig,
+    ) -> Result<(), StorageError> {
+        delete::begin_assignment(&self.0, id, assignment_epoch, config).await
     }
 
     /// Journals the drop, then removes the partition's files. Wakes the tasks that wait for the partition.
@@ -523,10 +530,10 @@ impl Store {
         self.0.cache.scale.set(scale);
     }
 
-    /// Lets the store write [fillers](crate::format::filler) from now on. Older versions cannot read them. Without
-    /// fillers, the remainders of very many partitions exceed the memory budget, or end their segments early.
-    pub fn allow_fillers(&self) {
-        self.0.allows_fillers.set(true);
+    /// Lets the store write [padding](crate::format::padding) from now on. Older versions cannot read them. Without
+    /// padding, the remainders of very many partitions exceed the memory budget, or end their segments early.
+    pub fn allow_padding(&self) {
+        self.0.allows_padding.set(true);
     }
 
     /// Makes this store take turns for large batches with the other stores that have these lines.

@@ -1,5 +1,5 @@
-//! The part of the store that transactions use: the state of one producer, the open ranges, and the aborted list. Lives
-//! on the owner shard. Transactional batches and markers are appended like all others.
+//! The part of the store that transactions use: the state of one producer, the ongoing transactions, and the aborted
+//! index. Lives on the owner shard. Transactional batches and markers are appended like all others.
 
 use std::ops::Range;
 
@@ -16,7 +16,7 @@ use crate::store::Store;
 /// The batches of a producer in one partition that have no marker yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names say it")]
-pub struct OpenRange {
+pub struct OngoingTransaction {
     pub partition: PartitionId,
     pub producer: ProducerId,
     pub first_offset: Offset,
@@ -33,15 +33,16 @@ impl Store {
         Ok(self.0.partitions.find(id)?.borrow().producers.producer(producer).copied())
     }
 
-    /// Returns the open ranges of all partitions, at the ends of their logs. Looks only at partitions that have one.
-    pub fn open_ranges(&self) -> Vec<OpenRange> {
+    /// Returns the ongoing transactions of all partitions, at the ends of their logs. Looks only at partitions that
+    /// have one.
+    pub fn ongoing_transactions(&self) -> Vec<OngoingTransaction> {
         let handles = self.0.partitions.that_are(Condition::Transacting);
-        handles.iter().flat_map(|handle| open_ranges(&handle.borrow()).collect::<Vec<_>>()).collect()
+        handles.iter().flat_map(|handle| ongoing_transactions(&handle.borrow()).collect::<Vec<_>>()).collect()
     }
 
-    /// Returns the open range of a partition that holds its readers back.
-    pub fn oldest_open_range(&self, id: PartitionId) -> Option<OpenRange> {
-        open_ranges(&self.0.partitions.find(id).ok()?.borrow()).next()
+    /// Returns the ongoing transaction of a partition that holds its readers back.
+    pub fn oldest_ongoing_transaction(&self, id: PartitionId) -> Option<OngoingTransaction> {
+        ongoing_transactions(&self.0.partitions.find(id).ok()?.borrow()).next()
     }
 
     /// Returns whether an aborted transaction may have batches from offset `from` on. Does no I/O.
@@ -61,7 +62,7 @@ impl Store {
     }
 
     /// Returns the aborted transactions that may have batches in `offsets`, which must end at the last stable offset or
-    /// before. Reads the log if the aborted list does not reach back that far. Cancel-safe.
+    /// before. Reads the log if the aborted index does not reach back that far. Cancel-safe.
     ///
     /// The result fits batches that were read since the last change of [`Store::rewrite_count`].
     ///
@@ -79,11 +80,11 @@ impl Store {
     }
 }
 
-fn open_ranges(partition: &Partition) -> impl Iterator<Item = OpenRange> {
+fn ongoing_transactions(partition: &Partition) -> impl Iterator<Item = OngoingTransaction> {
     let producers = &partition.producers;
     producers.transactions().into_iter().flat_map(|listed| listed.open()).filter_map(|producer| {
         let open = producers.producer(producer)?.open?;
-        Some(OpenRange {
+        Some(OngoingTransaction {
             partition: partition.id,
             producer,
             first_offset: open.first_offset,

@@ -27,7 +27,7 @@ pub(crate) const TICK: Duration = Duration::from_millis(50);
 
 /// The state that all threads of a turn share.
 #[derive(Debug)]
-pub(crate) struct Stage<'a> {
+pub(crate) struct TurnState<'a> {
     pub(crate) load: &'a Load,
     pub(crate) window: Window,
     pub(crate) topic: &'a str,
@@ -57,7 +57,7 @@ pub(crate) trait Role {
 /// The state that the connections of one thread share.
 #[derive(Debug)]
 pub(crate) struct Client<'a> {
-    pub(crate) stage: &'a Stage<'a>,
+    pub(crate) stage: &'a TurnState<'a>,
     pub(crate) partitions: Vec<PartitionIndex>,
     pub(crate) tally: RefCell<Tally>,
     layout: RefCell<Layout>,
@@ -69,7 +69,7 @@ pub(crate) struct Client<'a> {
 impl<'a> Client<'a> {
     /// Connects to the leaders of these partitions, so that the logins do not count as latency.
     pub(crate) async fn connect(
-        stage: &'a Stage<'a>,
+        stage: &'a TurnState<'a>,
         layout: &Layout,
         partitions: Vec<PartitionIndex>,
     ) -> Result<Client<'a>, RunError> {

@@ -13,7 +13,7 @@ use ouzel_protocol::kafka::{
 };
 use ouzel_protocol::{NodeId, PartitionIndex, ProducerStamp, Sequence};
 use ouzel_toolkit::kafka::{
-    Connection, Layout, PATIENCE, REQUEST_TIMEOUT_MS, Requests, Response, Responses, RunError, Ticket,
+    Connection, Layout, PATIENCE, REQUEST_TIMEOUT_MS, Requests, Response, Responses, RunError, SentRequest,
 };
 use tokio::sync::Notify;
 
@@ -46,7 +46,7 @@ pub(crate) struct Producer {
 /// The requests in flight on one connection, each with the slots of its batches.
 #[derive(Debug, Default)]
 struct InFlight {
-    requests: RefCell<VecDeque<(Ticket, Vec<usize>)>>,
+    requests: RefCell<VecDeque<(SentRequest, Vec<usize>)>>,
     added: Notify,
     removed: Notify,
 }
@@ -234,7 +234,7 @@ fn encode(
     client: &Client<'_>,
     requests: &mut Requests,
     batches: &[(usize, Bytes)],
-) -> Result<(Ticket, Bytes), RunError> {
+) -> Result<(SentRequest, Bytes), RunError> {
     let partition_data = batches.iter().map(|(slot, bytes)| ProducePartition {
         index: client.partitions[*slot].0.cast_signed(),
         records: Records::Here(bytes),

@@ -7,7 +7,7 @@ use super::args::{RunArgs, Workload};
 use super::load::Load;
 use super::results::{Comparison, TargetFacts, WorkloadResult};
 use super::search::Search;
-use super::turn::{self, Contestant, Outcome};
+use super::turn::{self, Outcome, ReadyTarget};
 use super::turn_result::TurnResult;
 use crate::progress::Progress;
 
@@ -23,9 +23,9 @@ pub fn run(
     note: &mut dyn FnMut(&str),
 ) -> Result<Comparison, RunError> {
     let loads = args.workloads.iter().map(|workload| Load::new(*workload, args)).collect::<Result<Vec<_>, _>>()?;
-    let (contestants, facts) = connect(args, targets)?;
+    let (ready_targets, facts) = connect(args, targets)?;
     let mut comparison = Comparison::new(facts);
-    let mut runner = Runner { args, contestants: &contestants, progress, note };
+    let mut runner = Runner { args, ready_targets: &ready_targets, progress, note };
     for (workload, load) in args.workloads.iter().zip(loads) {
         (runner.note)(&format!("{}: {}", workload.name(), load.line(*workload)));
         let mut turns = Vec::new();
@@ -48,9 +48,9 @@ pub fn run(
 }
 
 /// Connects to every target, so that a wrong address or login ends the run before its first turn.
-fn connect<'a>(args: &RunArgs, targets: &'a [Target]) -> Result<(Vec<Contestant<'a>>, Vec<TargetFacts>), RunError> {
+fn connect<'a>(args: &RunArgs, targets: &'a [Target]) -> Result<(Vec<ReadyTarget<'a>>, Vec<TargetFacts>), RunError> {
     let runtime = turn::runtime()?;
-    let (mut contestants, mut facts) = (Vec::new(), Vec::new());
+    let (mut ready_targets, mut facts) = (Vec::new(), Vec::new());
     for target in targets {
         if targets.iter().filter(|other| other.name == target.name).count() > 1 {
             let problem = format!("two targets have the name {}; give each its own, as NAME=HOST:PORT", target.name);
@@ -60,9 +60,9 @@ fn connect<'a>(args: &RunArgs, targets: &'a [Target]) -> Result<(Vec<Contestant<
         let nodes = i16::try_from(layout.nodes.len()).unwrap_or(i16::MAX);
         let replication_factor = args.replication_factor.unwrap_or(nodes.clamp(1, REPLICATION_FACTOR_DEFAULT));
         facts.push(TargetFacts::new(target, &layout, replication_factor));
-        contestants.push(Contestant { target, cluster: cluster.sibling(), replication_factor });
+        ready_targets.push(ReadyTarget { target, cluster: cluster.sibling(), replication_factor });
     }
-    Ok((contestants, facts))
+    Ok((ready_targets, facts))
 }
 
 fn of_target(target: &Target, error: RunError) -> RunError {
@@ -71,7 +71,7 @@ fn of_target(target: &Target, error: RunError) -> RunError {
 
 struct Runner<'a> {
     args: &'a RunArgs,
-    contestants: &'a [Contestant<'a>],
+    ready_targets: &'a [ReadyTarget<'a>],
     progress: &'a Progress,
     note: &'a mut dyn FnMut(&str),
 }
@@ -85,17 +85,17 @@ impl Runner<'_> {
         round: u32,
         turns: &mut Vec<TurnResult>,
     ) -> Result<(), RunError> {
-        let mut order: Vec<&Contestant<'_>> = self.contestants.iter().collect();
-        order.rotate_left(round as usize % self.contestants.len().max(1));
+        let mut order: Vec<&ReadyTarget<'_>> = self.ready_targets.iter().collect();
+        order.rotate_left(round as usize % self.ready_targets.len().max(1));
         let Some(first_rate) = load.rate.filter(|_| workload == Workload::MaxRate) else {
-            return order.iter().try_for_each(|contestant| self.turn(contestant, load, round, turns).map(drop));
+            return order.iter().try_for_each(|ready_target| self.turn(ready_target, load, round, turns).map(drop));
         };
         let mut searches = vec![Search::new(first_rate, self.args.rate_max); order.len()];
         while searches.iter().any(|search| search.next_rate().is_some()) {
-            for (contestant, search) in order.iter().zip(&mut searches) {
+            for (ready_target, search) in order.iter().zip(&mut searches) {
                 let Some(rate) = search.next_rate() else { continue };
                 let step = Load { rate: Some(rate), ..load.clone() };
-                let Some(turn) = self.turn(contestant, &step, round, turns)? else { return Ok(()) };
+                let Some(turn) = self.turn(ready_target, &step, round, turns)? else { return Ok(()) };
                 search.record(turn.passes(self.args.p99_ms_max));
                 turn.is_search_open = search.next_rate().is_some();
             }
@@ -106,7 +106,7 @@ impl Runner<'_> {
     /// Runs one turn, appends it to `turns`, and returns it. Returns `None` after Ctrl-C.
     fn turn<'t>(
         &mut self,
-        contestant: &Contestant<'_>,
+        ready_target: &ReadyTarget<'_>,
         load: &Load,
         round: u32,
         turns: &'t mut Vec<TurnResult>,
@@ -114,8 +114,8 @@ impl Runner<'_> {
         if self.progress.is_cancelled() {
             return Ok(None);
         }
-        let target = contestant.target;
-        let outcome = turn::run(contestant, load, self.progress).map_err(|error| of_target(target, error))?;
+        let target = ready_target.target;
+        let outcome = turn::run(ready_target, load, self.progress).map_err(|error| of_target(target, error))?;
         let Some(Outcome { tally, durability, left }) = outcome else { return Ok(None) };
         let turn = TurnResult::new(&target.name, round + 1, load, tally, durability);
         (self.note)(&format!("  round {} of {}, {}", turn.round, load.rounds, turn.line()));

@@ -12,7 +12,7 @@ use ouzel_protocol::{Offset, PartitionIndex};
 use ouzel_toolkit::kafka::{Cluster, Connection, DURABILITY_KEY, Layout, RunError, Target, retried};
 use tokio::runtime::Runtime;
 
-use super::client::{Client, Stage, TICK};
+use super::client::{Client, TICK, TurnState};
 use super::consumer::{Consumer, fetch_request};
 use super::load::Load;
 use super::producer::Producer;
@@ -27,7 +27,7 @@ const IN_SYNC_KEY: &str = "min.insync.replicas";
 
 /// A target that has responded.
 #[derive(Debug)]
-pub(crate) struct Contestant<'a> {
+pub(crate) struct ReadyTarget<'a> {
     pub(crate) target: &'a Target,
     pub(crate) cluster: Cluster,
     pub(crate) replication_factor: i16,
@@ -49,22 +49,26 @@ pub(crate) fn runtime() -> Result<Runtime, RunError> {
 }
 
 /// Runs one turn. Returns `None` after Ctrl-C.
-pub(crate) fn run(contestant: &Contestant<'_>, load: &Load, progress: &Progress) -> Result<Option<Outcome>, RunError> {
+pub(crate) fn run(
+    ready_target: &ReadyTarget<'_>,
+    load: &Load,
+    progress: &Progress,
+) -> Result<Option<Outcome>, RunError> {
     progress.enter(Phase::Starting);
     let runtime = runtime()?;
     let topic = temporary_name();
-    let mut cluster = contestant.cluster.sibling();
-    let stage = Stage {
+    let mut cluster = ready_target.cluster.sibling();
+    let stage = TurnState {
         load,
         window: Window::new(load),
         topic: &topic,
-        security: &contestant.target.security,
+        security: &ready_target.target.security,
         progress,
         start: OnceLock::new(),
         acknowledged: (0..load.partitions).map(|_| AtomicU64::new(0)).collect(),
         running_producers: AtomicU32::new(load.producers),
     };
-    let outcome = match runtime.block_on(create(&mut cluster, &stage, contestant.replication_factor)) {
+    let outcome = match runtime.block_on(create(&mut cluster, &stage, ready_target.replication_factor)) {
         // The broker has refused the topic, so there is none to delete.
         Err(error @ RunError::Refused { .. }) if !error.is_retriable() => return Err(error),
         created => created.and_then(|durability| {
@@ -88,7 +92,7 @@ pub(crate) fn run(contestant: &Contestant<'_>, load: &Load, progress: &Progress)
 }
 
 /// Creates the topic. Returns the settings that decide the meaning of an acknowledgement.
-async fn create(cluster: &mut Cluster, stage: &Stage<'_>, replication_factor: i16) -> Result<String, RunError> {
+async fn create(cluster: &mut Cluster, stage: &TurnState<'_>, replication_factor: i16) -> Result<String, RunError> {
     let mut configs = stage.load.configs.clone();
     if replication_factor >= 3 {
         configs.entry(IN_SYNC_KEY.to_owned()).or_insert_with(|| (replication_factor / 2 + 1).to_string());
@@ -110,7 +114,7 @@ fn durability(settings: &BTreeMap<String, String>) -> String {
 }
 
 /// Waits until the leader of each partition handles fetches. Returns `None` after Ctrl-C.
-async fn await_leaders(cluster: &mut Cluster, stage: &Stage<'_>) -> Result<Option<Layout>, RunError> {
+async fn await_leaders(cluster: &mut Cluster, stage: &TurnState<'_>) -> Result<Option<Layout>, RunError> {
     retried(async || {
         if stage.progress.is_cancelled() {
             return Ok(None);
@@ -137,14 +141,14 @@ async fn await_leaders(cluster: &mut Cluster, stage: &Stage<'_>) -> Result<Optio
 }
 
 /// The point at which all threads wait until every client is connected.
-struct StartingLine {
+struct ConnectBarrier {
     barrier: Barrier,
     has_failure: AtomicBool,
 }
 
-impl StartingLine {
+impl ConnectBarrier {
     /// Waits for the other threads, and starts the clock. Returns `false` if one of them is not ready.
-    fn wait(&self, stage: &Stage<'_>, is_ready: bool) -> bool {
+    fn wait(&self, stage: &TurnState<'_>, is_ready: bool) -> bool {
         self.has_failure.fetch_or(!is_ready, Ordering::SeqCst);
         self.barrier.wait();
         stage.start.get_or_init(Instant::now);
@@ -153,7 +157,7 @@ impl StartingLine {
 }
 
 /// Runs all clients to their end, and returns the sum of their tallies.
-fn run_clients(stage: &Stage<'_>, cluster: &Cluster, layout: &Layout) -> Result<Tally, RunError> {
+fn run_clients(stage: &TurnState<'_>, cluster: &Cluster, layout: &Layout) -> Result<Tally, RunError> {
     let load = stage.load;
     let shares = |clients: u32| {
         let share = move |first| (first..load.partitions).step_by(clients as usize).map(PartitionIndex).collect();
@@ -162,7 +166,7 @@ fn run_clients(stage: &Stage<'_>, cluster: &Cluster, layout: &Layout) -> Result<
     let producers = shares(load.producers).map(|partitions| (true, partitions));
     let consumers = (0..load.subscriptions).flat_map(|_| shares(load.consumers)).map(|partitions| (false, partitions));
     let clients: Vec<(bool, Vec<PartitionIndex>)> = producers.chain(consumers).collect();
-    let line = &StartingLine { barrier: Barrier::new(clients.len() + 1), has_failure: AtomicBool::new(false) };
+    let line = &ConnectBarrier { barrier: Barrier::new(clients.len() + 1), has_failure: AtomicBool::new(false) };
     std::thread::scope(|scope| {
         let spawn = |(is_producer, partitions)| {
             let cluster = cluster.sibling();
@@ -188,8 +192,8 @@ fn run_clients(stage: &Stage<'_>, cluster: &Cluster, layout: &Layout) -> Result<
 
 /// Runs one client on this thread. Returns `None` if another client could not connect.
 fn run_client(
-    stage: &Stage<'_>,
-    line: &StartingLine,
+    stage: &TurnState<'_>,
+    line: &ConnectBarrier,
     (mut cluster, layout): (Cluster, &Layout),
     is_producer: bool,
     partitions: Vec<PartitionIndex>,

@@ -7,7 +7,7 @@ pub struct Recoveries {
     pub count: u64,
     /// Journals whose last commit was torn and was cut off.
     pub torn_tails: u64,
-    /// Journals that ended without a seal, so that a commit may have been in flight.
+    /// Journals that ended without a sync marker, so that a commit may have been in flight.
     pub unproven: u64,
     /// Number of times that a journal started to reuse its files.
     pub wraps: u64,

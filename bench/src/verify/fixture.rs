@@ -37,7 +37,7 @@ const FLUSH_LATENCY_MS: std::ops::RangeInclusive<u64> = 1..=25;
 
 /// One broker with one data directory, over any number of rounds. The field of the broker is declared before that of
 /// the disk, so that the broker is dropped first.
-pub(super) struct Stage<'a> {
+pub(super) struct Fixture<'a> {
     args: &'a VerifyArgs,
     pub(super) runtime: &'a Runtime,
     pub(super) seed: u64,
@@ -54,14 +54,14 @@ pub(super) struct Stage<'a> {
     pub(super) lost: LostRecords,
 }
 
-impl<'a> Stage<'a> {
+impl<'a> Fixture<'a> {
     pub(super) fn open(
         args: &'a VerifyArgs,
         runtime: &'a Runtime,
         seed: u64,
         round: u32,
         shards: u16,
-    ) -> Result<Stage<'a>> {
+    ) -> Result<Fixture<'a>> {
         let parent = args.data_dir.clone().unwrap_or_else(default_parent);
         std::fs::create_dir_all(&parent).with_context(|| format!("cannot make {}", parent.display()))?;
         let disk_seed = seed.wrapping_add(u64::from(round));
@@ -91,7 +91,7 @@ impl<'a> Stage<'a> {
             layout::create_topics(&bootstrap, &args.security).await?;
             layout::discover(&bootstrap, &args.security).await
         })?;
-        let stage = Stage {
+        let fixture = Fixture {
             args,
             runtime,
             seed,
@@ -106,8 +106,8 @@ impl<'a> Stage<'a> {
             cut_writes: CutWrites::default(),
             lost: LostRecords::default(),
         };
-        stage.note_start()?;
-        Ok(stage)
+        fixture.note_start()?;
+        Ok(fixture)
     }
 
     /// Waits for requests to the broker. Fails after a time limit instead of waiting for ever.

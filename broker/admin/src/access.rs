@@ -18,7 +18,7 @@ use super::Admin;
 use super::changes::propose_about;
 use super::gate::HttpClient;
 use super::presets::{Pattern, preset};
-use super::responses::{Created, HandlerResult, Json, JsonBody, PathParams, Refusal, first_rows};
+use super::responses::{Created, HandlerResult, HttpError, Json, JsonBody, PathParams, first_rows};
 use crate::limits::ACL_CHANGE_COUNT_MAX;
 
 pub(super) async fn users(State(admin): State<Arc<Admin>>) -> HandlerResult<api::Users> {
@@ -34,11 +34,11 @@ pub(super) async fn create_user(
     State(admin): State<Arc<Admin>>,
     client: HttpClient,
     body: JsonBody<api::NewUser>,
-) -> Result<Created<api::UserCreated>, Refusal> {
+) -> Result<Created<api::UserCreated>, HttpError> {
     let api::NewUser { user, password } =
         parse_secret(&body, "create a user", r#"{"user": "...", "password": "..."}"#)?;
     if !access(&admin)?.credentials(&user).is_empty() {
-        return Err(Refusal::of(StatusCode::CONFLICT, format!("user {user} exists"), "change its password instead"));
+        return Err(HttpError::of(StatusCode::CONFLICT, format!("user {user} exists"), "change its password instead"));
     }
     store_password(&admin, &client, &user, password.into(), "created").await?;
     Ok(Created(api::UserCreated { user, created: true }))
@@ -76,7 +76,7 @@ pub(super) async fn create_acls(
     State(admin): State<Arc<Admin>>,
     client: HttpClient,
     body: JsonBody<api::AclSelection>,
-) -> Result<Created<api::AclsCreated>, Refusal> {
+) -> Result<Created<api::AclsCreated>, HttpError> {
     access(&admin)?;
     let acls = bindings(body.parse("add ACLs")?)?;
     let rows = Vec::from_iter(acls.iter().map(AclRow::from));
@@ -100,16 +100,16 @@ pub(super) async fn delete_acls(
 }
 
 /// Returns the newest users and ACLs. A node without a token has none.
-fn access(admin: &Admin) -> Result<Arc<Access>, Refusal> {
+fn access(admin: &Admin) -> Result<Arc<Access>, HttpError> {
     let security = admin.broker.security();
     let code = ErrorCode::SecurityDisabled;
     let access = security.access().filter(|_| security.mode() != SecurityMode::Open);
-    access.ok_or_else(|| Refusal::of_code(code, "security is off", code.sentence()))
+    access.ok_or_else(|| HttpError::of_code(code, "security is off", code.sentence()))
 }
 
-fn mechanisms_of(admin: &Admin, user: &str) -> Result<Vec<ScramMechanism>, Refusal> {
+fn mechanisms_of(admin: &Admin, user: &str) -> Result<Vec<ScramMechanism>, HttpError> {
     match access(admin)?.credentials(user) {
-        [] => Err(Refusal::not_found(format!("there is no user {user}"), "it was deleted, or it never existed")),
+        [] => Err(HttpError::not_found(format!("there is no user {user}"), "it was deleted, or it never existed")),
         credentials => Ok(credentials.iter().map(|credential| credential.mechanism).collect()),
     }
 }
@@ -120,7 +120,7 @@ async fn store_password(
     user: &str,
     password: Secret,
     done: &str,
-) -> Result<(), Refusal> {
+) -> Result<(), HttpError> {
     if password.expose().is_empty() {
         return Err(invalid("the password is empty"));
     }
@@ -137,7 +137,7 @@ async fn propose(
     changes: Vec<AccessChange>,
     subject: &str,
     done: &str,
-) -> Result<(), Refusal> {
+) -> Result<(), HttpError> {
     changes.iter().try_for_each(AccessChange::check_form).map_err(|error| invalid(error.to_string()))?;
     for change in changes {
         propose_about(admin, client, Command::AlterAccess { change }, subject, done).await?;
@@ -146,30 +146,30 @@ async fn propose(
 }
 
 /// Parses a body with a password. The errors of serde would quote it.
-fn parse_secret<T: serde::de::DeserializeOwned>(body: &JsonBody<T>, purpose: &str, form: &str) -> Result<T, Refusal> {
+fn parse_secret<T: serde::de::DeserializeOwned>(body: &JsonBody<T>, purpose: &str, form: &str) -> Result<T, HttpError> {
     body.parse(purpose).map_err(|_| invalid(format!("to {purpose}, send {form}")))
 }
 
-fn invalid(why: impl Into<String>) -> Refusal {
-    Refusal::of(StatusCode::BAD_REQUEST, "the request is invalid", why)
+fn invalid(why: impl Into<String>) -> HttpError {
+    HttpError::of(StatusCode::BAD_REQUEST, "the request is invalid", why)
 }
 
-fn word<T: FromStr>(field: &str, text: &str) -> Result<T, Refusal> {
+fn word<T: FromStr>(field: &str, text: &str) -> Result<T, HttpError> {
     text.parse().map_err(|_| invalid(format!("there is no {field} {text}")))
 }
 
-fn bindings(selection: api::AclSelection) -> Result<Vec<AclBinding>, Refusal> {
+fn bindings(selection: api::AclSelection) -> Result<Vec<AclBinding>, HttpError> {
     let mut acls: Vec<AclBinding> = selection.acls.into_iter().map(binding).collect::<Result<_, _>>()?;
     if let Some(PresetRow { role, principal, topics, groups }) = selection.preset {
         let pattern = |(kind, name): (String, String)| Ok((word::<PatternType>("pattern type", &kind)?, name));
-        let patterns = |rows: Vec<_>| rows.into_iter().map(pattern).collect::<Result<Vec<Pattern>, Refusal>>();
+        let patterns = |rows: Vec<_>| rows.into_iter().map(pattern).collect::<Result<Vec<Pattern>, HttpError>>();
         acls.extend(preset(word("preset", &role)?, &principal, &patterns(topics)?, &patterns(groups)?));
     }
     let is_legal = (1..=ACL_CHANGE_COUNT_MAX).contains(&acls.len());
     is_legal.then_some(acls).ok_or_else(|| invalid(format!("it must name 1 to {ACL_CHANGE_COUNT_MAX} ACLs")))
 }
 
-fn binding(row: AclRow) -> Result<AclBinding, Refusal> {
+fn binding(row: AclRow) -> Result<AclBinding, HttpError> {
     Ok(AclBinding {
         resource_type: word("resource type", &row.resource_type)?,
         pattern_type: word("pattern type", &row.pattern_type)?,

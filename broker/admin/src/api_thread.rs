@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-use super::responses::Refusal;
+use super::responses::HttpError;
 
 /// The running thread. Dropping it ends the thread.
 pub(super) struct ApiThread {
@@ -46,7 +46,7 @@ pub(super) async fn run(State(runtime): State<Handle>, request: Request, next: N
     task.spawn_on(next.run(request), &runtime);
     match task.join_next().await {
         Some(Ok(response)) => response,
-        _ => Refusal::unavailable("the request was not finished", "the broker stops").into_response(),
+        _ => HttpError::unavailable("the request was not finished", "the broker stops").into_response(),
     }
 }
 

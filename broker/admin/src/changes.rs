@@ -16,7 +16,7 @@ use ouzel_protocol::{Offset, PartitionIndex, ShardIndex, TopicId};
 use super::Admin;
 use super::gate::HttpClient;
 use super::remote::{CLIENT_TIMEOUT, Failure, RemoteClient};
-use super::responses::{Created, HandlerResult, Json, JsonBody, PathParams, Refusal};
+use super::responses::{Created, HandlerResult, HttpError, Json, JsonBody, PathParams};
 use super::topics;
 use crate::limits;
 
@@ -24,7 +24,7 @@ pub(super) async fn create(
     State(admin): State<Arc<Admin>>,
     client: HttpClient,
     body: JsonBody<api::NewTopic>,
-) -> Result<Created<api::TopicCreated>, Refusal> {
+) -> Result<Created<api::TopicCreated>, HttpError> {
     let api::NewTopic { topic, partitions, configs } = body.parse("create a topic")?;
     client.authorizer.check_cluster_or_topic(Operation::Create, &topic)?;
     let topic_id = TopicId(rand::random::<u128>().max(1));
@@ -74,7 +74,7 @@ pub(super) async fn produce(
     client: HttpClient,
     PathParams(topic): PathParams<String>,
     body: JsonBody<api::NewRecord>,
-) -> Result<Created<api::RecordProduced>, Refusal> {
+) -> Result<Created<api::RecordProduced>, HttpError> {
     let record = body.parse("produce a record")?;
     let remote = RemoteClient::new(&admin, limits::ADMIN_TASK_MS_MAX);
     let mut write = AuditedWrite { client: &client, topic: &topic, is_done: false };
@@ -93,7 +93,7 @@ pub(super) async fn reset_group(
 ) -> HandlerResult<api::MovedOffsets> {
     let reset = body.parse("reset offsets")?;
     if reset.partition.is_some() && reset.topic.is_none() {
-        return Err(Refusal::of(StatusCode::BAD_REQUEST, "a partition needs its topic", "name a topic too"));
+        return Err(HttpError::of(StatusCode::BAD_REQUEST, "a partition needs its topic", "name a topic too"));
     }
     let may_read = |topic: &str| client.authorizer.check(Operation::Read, Resource::topic(topic));
     reset.topic.as_deref().map_or(Ok(()), may_read)?;
@@ -185,7 +185,7 @@ async fn propose(
     command: Command,
     topic: &str,
     done: &str,
-) -> Result<String, Refusal> {
+) -> Result<String, HttpError> {
     propose_about(admin, client, command, &format!("topic {topic}"), done).await
 }
 
@@ -196,7 +196,7 @@ pub(super) async fn propose_about(
     command: Command,
     subject: &str,
     done: &str,
-) -> Result<String, Refusal> {
+) -> Result<String, HttpError> {
     let requester = client.requester();
     let response = admin.calls().one_slow(ShardIndex(0), |shard| shard.propose(requester, command)).await;
     let refusal = |code, message| failed(subject, done, Failure { code, message });
@@ -216,10 +216,10 @@ pub(super) fn audit(client: &HttpClient, change: std::fmt::Arguments<'_>) {
     }
 }
 
-pub(super) fn failed(subject: &str, done: &str, Failure { code, message }: Failure) -> Refusal {
+pub(super) fn failed(subject: &str, done: &str, Failure { code, message }: Failure) -> HttpError {
     match code {
-        Some(code) => Refusal::of_code(code, format!("{subject} was not {done}"), message),
-        None => Refusal::unavailable(
+        Some(code) => HttpError::of_code(code, format!("{subject} was not {done}"), message),
+        None => HttpError::unavailable(
             format!("it is not known whether {subject} was {done}"),
             format!("{message}; check before you retry"),
         ),

@@ -59,7 +59,7 @@ fn verdict(health: &Health, client: &HttpClient) -> api::ClusterHealth {
         affected.take(ADMIN_ROW_COUNT_MAX).map(|topic| topic.name.clone()).collect()
     };
     api::ClusterHealth {
-        is_well: health.is_well(),
+        is_well: health.is_healthy(),
         verdict: health.verdict.clone(),
         problems: findings(&health.problems),
         warnings: findings(&health.warnings),
@@ -68,7 +68,7 @@ fn verdict(health: &Health, client: &HttpClient) -> api::ClusterHealth {
             under_replicated: topics(|topic| topic.under_replicated),
             damaged: topics(|topic| topic.damaged),
             differing: topics(|topic| topic.differing),
-            one_copy: topics(TopicHealth::with_one_copy),
+            one_replica: topics(TopicHealth::with_one_replica),
         },
     }
 }

@@ -8,7 +8,7 @@ use ouzel_broker::handle::ConnectionsSnapshot;
 use ouzel_protocol::ShardIndex;
 
 use super::Admin;
-use super::responses::{HandlerResult, Json, Refusal};
+use super::responses::{HandlerResult, HttpError, Json};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> HandlerResult<api::Connections> {
@@ -17,7 +17,7 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>) -> HandlerResult<api::
     let mut rows = Vec::new();
     let mut left_out_count = 0;
     for (shard, response) in (0..).map(ShardIndex).zip(responses) {
-        let ConnectionsSnapshot { connections, left_out } = response.map_err(|why| Refusal::by_shard(shard, why))?;
+        let ConnectionsSnapshot { connections, left_out } = response.map_err(|why| HttpError::by_shard(shard, why))?;
         left_out_count += left_out;
         rows.extend(connections.into_iter().map(|open| api::Connection {
             peer: open.peer.to_string(),

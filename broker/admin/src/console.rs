@@ -3,7 +3,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use super::gate::{Need, Routes};
+use super::gate::{RequiredPermission, Routes};
 use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 
@@ -63,12 +63,12 @@ assets! {
     "/console/configuration.js" = "configuration.js" as SCRIPT;
 }
 
-/// Adds each file at its path. The files need no login, because they have its form.
+/// Adds each file at its path. The files need no authentication, because they have its form.
 pub(super) fn pages(routes: Routes) -> Routes {
     ASSETS.iter().fold(routes, |routes, asset| {
         let tag = tag(asset);
         let handler = async move |headers: HeaderMap| serve(asset, &tag, &headers);
-        routes.add(Method::GET, asset.path, Need::Nothing, handler)
+        routes.add(Method::GET, asset.path, RequiredPermission::Nothing, handler)
     })
 }
 

@@ -23,7 +23,7 @@ const BYTES_MAX: usize = 1024 * 1024;
 
 type FetchResult = Result<Bytes, Box<dyn Error + Send + Sync>>;
 
-/// Returns the body at an `http` or `https` URL, up to 1 MiB. Trusts the authorities of this host. Blocks for up to
+/// Returns the body at an `http` or `https` URL, up to 1 MiB. Trusts the CAs of this host. Blocks for up to
 /// five seconds, so call it outside of tokio.
 ///
 /// # Errors
@@ -58,7 +58,7 @@ pub(crate) async fn body(url: &str, bytes_max: usize) -> FetchResult {
     if !has_tls {
         return exchange(stream, request, bytes_max).await;
     }
-    let connector = TlsConnector::from(tls::client_config(tls::system_authorities(), None));
+    let connector = TlsConnector::from(tls::client_config(tls::system_cas(), None));
     let stream = connector.connect(ServerName::try_from(host.to_owned())?, stream).await.map_err(explained)?;
     exchange(stream, request, bytes_max).await
 }

@@ -1,6 +1,6 @@
-//! The one gate of all requests. A route can only be added with its [`Need`], and a handler runs only after the gate
-//! has checked that. The permissions are those of the same requests in Kafka's protocol. They are checked before the
-//! existence of a resource.
+//! The one gate of all requests. A route can only be added with its [`RequiredPermission`], and a handler runs only
+//! after the gate has checked that. The permissions are those of the same requests in Kafka's protocol. They are
+//! checked before the existence of a resource.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -15,7 +15,7 @@ use axum::http::request::Parts;
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, on};
-use ouzel_broker::handle::{Authorizer, Lack, Requester, SecurityMode, ShardHandle};
+use ouzel_broker::handle::{Authorizer, MissingSecurity, Requester, SecurityMode, ShardHandle};
 use ouzel_broker_core::access::Resource;
 use ouzel_protocol::ShardIndex;
 use ouzel_protocol::access::{Operation, ResourceType};
@@ -24,11 +24,11 @@ use ouzel_security::server::login::Identity;
 use super::Admin;
 use super::logins::{Origin, unauthorized, user_agent};
 use super::openapi::{Documented, DocumentedHandler, Endpoint};
-use super::responses::{PathParams, Refusal};
+use super::responses::{HttpError, PathParams};
 
 /// The permission that a route needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Need {
+pub(super) enum RequiredPermission {
     /// None. The handler knows no client.
     Nothing,
     /// A login. A permissive node does not list the client.
@@ -51,10 +51,16 @@ pub(super) enum Need {
 
 /// Routes behind the gate.
 #[derive(Default)]
-pub(super) struct Routes(Vec<(Endpoint, Need, MethodRouter<Arc<Admin>>)>);
+pub(super) struct Routes(Vec<(Endpoint, RequiredPermission, MethodRouter<Arc<Admin>>)>);
 
 impl Routes {
-    pub(super) fn add<T: 'static, A, H>(mut self, method: Method, path: &'static str, need: Need, handler: H) -> Self
+    pub(super) fn add<T: 'static, A, H>(
+        mut self,
+        method: Method,
+        path: &'static str,
+        need: RequiredPermission,
+        handler: H,
+    ) -> Self
     where
         H: Handler<T, Arc<Admin>> + DocumentedHandler<A>,
     {
@@ -112,8 +118,8 @@ impl<S: Sync> FromRequestParts<S> for HttpClient {
     }
 }
 
-async fn pass(State((admin, need)): State<(Arc<Admin>, Need)>, request: Request, next: Next) -> Response {
-    if need == Need::Nothing {
+async fn pass(State((admin, need)): State<(Arc<Admin>, RequiredPermission)>, request: Request, next: Next) -> Response {
+    if need == RequiredPermission::Nothing {
         return next.run(request).await;
     }
     let (mut parts, body) = request.into_parts();
@@ -133,17 +139,17 @@ async fn pass(State((admin, need)): State<(Arc<Admin>, Need)>, request: Request,
     next.run(Request::from_parts(parts, body)).await
 }
 
-/// Returns the client with the ACLs that apply to this request; `None` if it must log in first.
-async fn admit(admin: &Admin, need: Need, parts: &Parts) -> Result<Option<HttpClient>, Refusal> {
+/// Returns the client with the ACLs that apply to this request; `None` if it must authenticate first.
+async fn admit(admin: &Admin, need: RequiredPermission, parts: &Parts) -> Result<Option<HttpClient>, HttpError> {
     let security = admin.broker.security();
     let Origin { address, has_tls } = *parts.extensions.get().expect("the server adds the origin to each request");
     let identity = parts.extensions.get::<Identity>().cloned();
     let is_stranger = || identity.is_none() && security.mode() == SecurityMode::Enforcing;
     if security.mode() != SecurityMode::Open {
         if security.access().is_none() {
-            return Err(Refusal::unavailable("the broker is starting", "it has not read its users and ACLs yet"));
+            return Err(HttpError::unavailable("the broker is starting", "it has not read its users and ACLs yet"));
         }
-        if !parts.method.is_safe() && need != Need::Session && !is_stranger() {
+        if !parts.method.is_safe() && need != RequiredPermission::Session && !is_stranger() {
             catch_up(admin).await?;
         }
     }
@@ -153,32 +159,35 @@ async fn admit(admin: &Admin, need: Need, parts: &Parts) -> Result<Option<HttpCl
     let user_agent = user_agent(&parts.headers).to_owned();
     let access = security.access().unwrap_or_default();
     let authorizer = Authorizer::new(security, access, address, identity, user_agent.clone());
-    let is_listed =
-        security.mode() == SecurityMode::Permissive && !matches!(need, Need::Session | Need::Status | Need::Grant);
+    let is_listed = security.mode() == SecurityMode::Permissive
+        && !matches!(need, RequiredPermission::Session | RequiredPermission::Status | RequiredPermission::Grant);
     if is_listed && authorizer.identity().is_none() {
-        authorizer.note_violation(if has_tls { Lack::Login } else { Lack::Tls });
+        authorizer.note_violation(if has_tls { MissingSecurity::Login } else { MissingSecurity::Tls });
     }
     Ok((!authorizer.is_revoked()).then_some(HttpClient { address, authorizer, user_agent }))
 }
 
 /// Waits for the newest users and ACLs, so that a node which is cut off makes no change for a deleted user.
-async fn catch_up(admin: &Admin) -> Result<(), Refusal> {
+async fn catch_up(admin: &Admin) -> Result<(), HttpError> {
     if admin.calls().one_slow(ShardIndex(0), ShardHandle::catch_up).await == Ok(true) {
         return Ok(());
     }
     let why = "no majority of the nodes confirms this node's users and ACLs; start the nodes that are down";
-    Err(Refusal::unavailable("nothing was changed", why))
+    Err(HttpError::unavailable("nothing was changed", why))
 }
 
-async fn authorize(authorizer: &Authorizer, need: Need, parts: &mut Parts) -> Result<(), Refusal> {
+async fn authorize(authorizer: &Authorizer, need: RequiredPermission, parts: &mut Parts) -> Result<(), HttpError> {
     let (operation, kind) = match need {
-        Need::Nothing | Need::Session | Need::Filtered | Need::InBody => return Ok(()),
-        Need::Status if authorizer.allows(Operation::Describe, Resource::CLUSTER) => return Ok(()),
-        Need::Status => return Ok(authorizer.check(Operation::Describe, Resource::CLUSTER)?),
-        Need::Grant => return Ok(authorizer.check_grant()?),
-        Need::Cluster(operation) => return Ok(authorizer.check(operation, Resource::CLUSTER)?),
-        Need::Topic(operation) => (operation, ResourceType::Topic),
-        Need::Group(operation) => (operation, ResourceType::Group),
+        RequiredPermission::Nothing
+        | RequiredPermission::Session
+        | RequiredPermission::Filtered
+        | RequiredPermission::InBody => return Ok(()),
+        RequiredPermission::Status if authorizer.allows(Operation::Describe, Resource::CLUSTER) => return Ok(()),
+        RequiredPermission::Status => return Ok(authorizer.check(Operation::Describe, Resource::CLUSTER)?),
+        RequiredPermission::Grant => return Ok(authorizer.check_grant()?),
+        RequiredPermission::Cluster(operation) => return Ok(authorizer.check(operation, Resource::CLUSTER)?),
+        RequiredPermission::Topic(operation) => (operation, ResourceType::Topic),
+        RequiredPermission::Group(operation) => (operation, ResourceType::Group),
     };
     let PathParams(names) = PathParams::<HashMap<String, String>>::from_request_parts(parts, &()).await?;
     let name = names.get(&kind.to_string()).expect("the path of the route names its resource");

@@ -13,7 +13,7 @@ use super::Admin;
 use super::gate::HttpClient;
 use super::groups::{Sources, lag, of_node};
 use super::remote::LOOK_MS_MAX;
-use super::responses::{HandlerResult, Json, PathParams, Refusal, json_bytes};
+use super::responses::{HandlerResult, HttpError, Json, PathParams, json_bytes};
 use crate::limits::{ADMIN_LIST_BYTES_MAX, ADMIN_ROW_COUNT_MAX};
 
 /// Topics that the summary of one group names.
@@ -35,7 +35,7 @@ pub(super) async fn of_topic(
 async fn list(admin: &Admin, client: &HttpClient, topic: Option<&str>) -> HandlerResult<api::GroupSummaries> {
     let mut sources = Sources::new(admin, client).await?;
     if let Some(name) = topic {
-        sources.view.image.topic_named(name).ok_or_else(|| Refusal::no_topic(name))?;
+        sources.view.image.topic_named(name).ok_or_else(|| HttpError::no_topic(name))?;
     }
     let own = of_node(admin, client).await?;
     let mut is_complete = own.unread_count == 0 && own.group_count == own.groups.len();

@@ -18,7 +18,7 @@ use ouzel_protocol::{MemberDescription, Offset, PartitionIndex, ShardIndex};
 use super::Admin;
 use super::gate::HttpClient;
 use super::remote::{LOOK_MS_MAX, RemoteClient};
-use super::responses::{HandlerResult, Json, PathParams, Refusal, first_rows};
+use super::responses::{HandlerResult, HttpError, Json, PathParams, first_rows};
 use super::shards::ShardCalls;
 use super::topics::{of_topic, statuses};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
@@ -37,13 +37,13 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>, client: HttpClient) ->
 }
 
 /// Returns the groups that this node coordinates and that the client may describe, sorted by id and without offsets.
-pub(super) async fn of_node(admin: &Admin, client: &HttpClient) -> Result<GroupsSnapshot, Refusal> {
+pub(super) async fn of_node(admin: &Admin, client: &HttpClient) -> Result<GroupsSnapshot, HttpError> {
     let responses = admin.calls().all(|shard| shard.groups(ADMIN_ROW_COUNT_MAX, 0)).await;
     let mut groups = Vec::new();
     let mut group_count = 0;
     let mut unread_count = 0;
     for (shard, response) in (0..).map(ShardIndex).zip(responses) {
-        let of_shard = response.map_err(|why| Refusal::by_shard(shard, why))?;
+        let of_shard = response.map_err(|why| HttpError::by_shard(shard, why))?;
         groups.extend(of_shard.groups);
         group_count += of_shard.group_count;
         unread_count += of_shard.unread_count;
@@ -65,13 +65,13 @@ pub(super) struct Sources<'a> {
 }
 
 impl<'a> Sources<'a> {
-    pub(super) async fn new(admin: &'a Admin, client: &'a HttpClient) -> Result<Self, Refusal> {
+    pub(super) async fn new(admin: &'a Admin, client: &'a HttpClient) -> Result<Self, HttpError> {
         let view = admin.calls().view().await?;
         Ok(Self { admin, client, view, remote: RemoteClient::new(admin, LOOK_MS_MAX), ends: BTreeMap::new() })
     }
 
     /// Asks the coordinator of a group. Leaves out the topics that the client may not describe.
-    pub(super) async fn group(&self, group_id: &str) -> Result<GroupDetail, Refusal> {
+    pub(super) async fn group(&self, group_id: &str) -> Result<GroupDetail, HttpError> {
         let GroupDetail { describe, mut committed, mut committed_count } = self.whole_group(group_id).await?;
         let authorizer = self.client.authorizer.clone();
         committed_count -= committed.extract_if(.., |commit| !authorizer.sees_topic(commit.topic.as_str())).count();
@@ -87,9 +87,9 @@ impl<'a> Sources<'a> {
         Ok(GroupDetail { describe, committed, committed_count })
     }
 
-    async fn whole_group(&self, group_id: &str) -> Result<GroupDetail, Refusal> {
+    async fn whole_group(&self, group_id: &str) -> Result<GroupDetail, HttpError> {
         let unknown =
-            || Refusal::not_found(format!("there is no group {group_id}"), "it was deleted, or it never existed");
+            || HttpError::not_found(format!("there is no group {group_id}"), "it was deleted, or it never existed");
         let topic = self.view.image.topic_named(OFFSETS_TOPIC).ok_or_else(unknown)?;
         let Partition { leader, shard, .. } =
             self.view.resolve(topic.partition(partition_of(topic, group_id).partition).ok_or_else(unknown)?);
@@ -97,14 +97,14 @@ impl<'a> Sources<'a> {
             return self.remote_group(group_id).await;
         }
         let response = self.admin.calls().one(shard, |shard| shard.group(group_id.to_owned())).await;
-        let looked = response.map_err(|why| Refusal::by_shard(shard, why))?;
+        let looked = response.map_err(|why| HttpError::by_shard(shard, why))?;
         let unread = |why: CoordinatorError| {
-            Refusal::unavailable(format!("group {group_id} cannot be shown now"), why.sentence())
+            HttpError::unavailable(format!("group {group_id} cannot be shown now"), why.sentence())
         };
         Ok(*looked.map_err(unread)?.ok_or_else(unknown)?)
     }
 
-    async fn remote_group(&self, group_id: &str) -> Result<GroupDetail, Refusal> {
+    async fn remote_group(&self, group_id: &str) -> Result<GroupDetail, HttpError> {
         let subject = format!("group {group_id}");
         let described =
             self.remote.look(&subject, |client| async { client.admin().describe_group(group_id).await }).await?;
@@ -215,7 +215,7 @@ pub(super) fn lag(committed: Offset, end: Offset) -> u64 {
     end.0.saturating_sub(committed.0)
 }
 
-/// Returns the high watermark of each row's partition, from this node's copy; `None` if it has none.
+/// Returns the high watermark of each row's partition, from this node's replica; `None` if it has none.
 pub(super) async fn ends(
     calls: &mut ShardCalls<'_>,
     view: &View,

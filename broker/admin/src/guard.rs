@@ -20,7 +20,7 @@ use axum::response::Response;
 use ouzel_broker_core::ListenerProtocol;
 
 use super::Admin;
-use super::responses::Refusal;
+use super::responses::HttpError;
 
 /// The header that each change must have, besides its content type.
 const CONSOLE: HeaderName = HeaderName::from_static("x-ouzel-console");
@@ -46,7 +46,7 @@ fn is_reached_by_others(listens: SocketAddr) -> bool {
 }
 
 /// Refuses requests from pages of other sites, as far as the browser's headers show them.
-pub(super) async fn no_other_site(request: Request, next: Next) -> Result<Response, Refusal> {
+pub(super) async fn no_other_site(request: Request, next: Next) -> Result<Response, HttpError> {
     check_site(request.headers())?;
     Ok(next.run(request).await)
 }
@@ -56,7 +56,7 @@ pub(super) async fn own_pages(
     State(admin): State<Arc<Admin>>,
     request: Request,
     next: Next,
-) -> Result<Response, Refusal> {
+) -> Result<Response, HttpError> {
     let configured = admin.settings.iter().find(|setting| setting.key == "admin").map(|setting| name(&setting.value));
     let listeners = admin.broker.addresses().listeners.iter().map(|listener| &listener.endpoint);
     let advertised = listeners.filter(|endpoint| endpoint.protocol == ListenerProtocol::Admin);
@@ -67,7 +67,7 @@ pub(super) async fn own_pages(
     Ok(next.run(request).await)
 }
 
-fn check_site(headers: &HeaderMap) -> Result<(), Refusal> {
+fn check_site(headers: &HeaderMap) -> Result<(), HttpError> {
     let host = text(headers, &header::HOST).unwrap_or_default();
     let origin = headers.get(header::ORIGIN).map(|_| text(headers, &header::ORIGIN).unwrap_or_default());
     let is_own = |origin: &str| origin.split_once("://").is_some_and(|(_, origin)| origin.eq_ignore_ascii_case(host));
@@ -81,7 +81,7 @@ fn check_site(headers: &HeaderMap) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn check(method: &Method, headers: &HeaderMap, names: &[&str]) -> Result<(), Refusal> {
+fn check(method: &Method, headers: &HeaderMap, names: &[&str]) -> Result<(), HttpError> {
     let host = text(headers, &header::HOST).unwrap_or_default();
     let is_host = |known: &&str| known.trim_end_matches('.').eq_ignore_ascii_case(name(host).trim_end_matches('.'));
     if !(is_address(name(host)) || names.iter().chain(&["localhost"]).any(is_host)) {
@@ -102,8 +102,8 @@ fn check(method: &Method, headers: &HeaderMap, names: &[&str]) -> Result<(), Ref
     Ok(())
 }
 
-fn forbidden(what: impl Into<String>, why: impl Into<String>) -> Refusal {
-    Refusal::of(StatusCode::FORBIDDEN, what, why)
+fn forbidden(what: impl Into<String>, why: impl Into<String>) -> HttpError {
+    HttpError::of(StatusCode::FORBIDDEN, what, why)
 }
 
 /// Returns a header as text if it is present exactly once.

@@ -9,7 +9,7 @@ use ouzel_admin_api as api;
 
 use super::Admin;
 use super::gate::HttpClient;
-use super::responses::{HandlerResult, Json, JsonBody, Refusal};
+use super::responses::{HandlerResult, HttpError, Json, JsonBody};
 
 /// A process has one log, however many brokers it runs.
 static LEVEL: OnceLock<Box<dyn LogLevel>> = OnceLock::new();
@@ -47,12 +47,12 @@ pub(super) async fn change(
     let api::LevelChange { level } = body.parse("change the log level")?;
     let log = offered()?;
     let level = level.unwrap_or_else(|| log.initial());
-    log.set(&level).map_err(|why| Refusal::of(StatusCode::BAD_REQUEST, "the log level was not changed", why))?;
+    log.set(&level).map_err(|why| HttpError::of(StatusCode::BAD_REQUEST, "the log level was not changed", why))?;
     client.requester().log(format_args!("set the log level to {level}"));
     describe(admin).await
 }
 
-fn offered() -> Result<&'static dyn LogLevel, Refusal> {
+fn offered() -> Result<&'static dyn LogLevel, HttpError> {
     let why = "the broker is part of another program, which owns the log";
-    LEVEL.get().map(Box::as_ref).ok_or_else(|| Refusal::not_found("this node has no log level", why))
+    LEVEL.get().map(Box::as_ref).ok_or_else(|| HttpError::not_found("this node has no log level", why))
 }

@@ -1,6 +1,6 @@
-//! The logins of the admin server: HTTP Basic for tools, and sessions in a cookie for the console. Owns the proofs that
-//! were accepted, each under a keyed hash, so that neither a password nor a cookie stays in memory. `gate.rs` decides
-//! what a client may do. Runs on the admin thread.
+//! The authentications of the admin server: HTTP Basic for tools, and sessions in a cookie for the console. Owns the
+//! proofs that were accepted, each under a keyed hash, so that neither a password nor a cookie stays in memory.
+//! `gate.rs` decides what a client may do. Runs on the admin thread.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -12,12 +12,12 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use ouzel_broker::handle::{Authorizer, LoginOrigin, Security, SecurityMode, TOO_MANY_FAILURES};
+use ouzel_broker::handle::{AuthenticationOrigin, Authorizer, Security, SecurityMode, TOO_MANY_FAILURES};
 use ouzel_security::server::login::Identity;
 use ouzel_security::{Secret, random_bytes};
 
 use super::guard;
-use super::responses::Refusal;
+use super::responses::HttpError;
 use crate::limits::{LOGIN_COUNT_MAX, LOGIN_FAILURE_PAUSE_MS, SESSION_S_MAX};
 
 /// The beginning of the session's cookie. With this prefix, browsers accept it only from this host and over TLS.
@@ -63,7 +63,8 @@ impl Logins {
             }
         };
         // Each request counts, because a thief may bring the cookie to another address.
-        let login = LoginOrigin { address: origin.address, client_id: user_agent(headers), mechanism, port: "admin" };
+        let login =
+            AuthenticationOrigin { address: origin.address, client_id: user_agent(headers), mechanism, port: "admin" };
         Ok(identity.inspect(|identity| self.security.logged_in(login, identity)))
     }
 
@@ -92,10 +93,10 @@ impl Logins {
         }
 
         match self.security.check_password(client, user.clone(), password).await {
-            None => Err(Refusal::unavailable("too many clients log in", "try again").into_response()),
+            None => Err(HttpError::unavailable("too many clients log in", "try again").into_response()),
             Some((_, None)) => {
                 failed(Some(&user), &TOO_MANY_FAILURES);
-                Err(Refusal::unavailable(TOO_MANY_FAILURES, "try again in some seconds").into_response())
+                Err(HttpError::unavailable(TOO_MANY_FAILURES, "try again in some seconds").into_response())
             }
             Some((Err(reason), Some(pause))) => {
                 failed(Some(&user), &reason);
@@ -109,7 +110,7 @@ impl Logins {
         }
     }
 
-    /// Returns whether the node refuses clients without TLS or a login.
+    /// Returns whether the node refuses clients without TLS or authentication.
     pub(super) fn is_enforcing(&self) -> bool {
         self.security.mode() == SecurityMode::Enforcing
     }
@@ -150,7 +151,7 @@ impl Logins {
 
 /// Returns a 401 response. Browsers get no challenge: they would show a dialog, and keep its password after a logout.
 pub(super) fn unauthorized(headers: &HeaderMap, what: &str, why: &str) -> Response {
-    let mut response = Refusal::of(StatusCode::UNAUTHORIZED, what, why).into_response();
+    let mut response = HttpError::of(StatusCode::UNAUTHORIZED, what, why).into_response();
     if !headers.contains_key(guard::FETCH_SITE) {
         let challenge = HeaderValue::from_static("Basic realm=\"ouzel\", charset=\"UTF-8\"");
         response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
@@ -185,7 +186,7 @@ fn locked(proofs: &Mutex<Proofs>) -> MutexGuard<'_, Proofs> {
     proofs.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The user of each proof and the time of its login, by the hash of the proof.
+/// The user of each proof and the time of its authentication, by the hash of the proof.
 #[derive(Debug, Default)]
 struct Proofs(HashMap<Vec<u8>, (Identity, Instant)>);
 

@@ -1,5 +1,5 @@
-//! Moves of partitions over HTTP, and the changes that cause them: departures of nodes, balancing, rescues and
-//! upgrades. No request waits for a move.
+//! Moves of partitions over HTTP, and the changes that cause them: decommissions of nodes, balancing, unclean elections
+//! and upgrades. No request waits for a move.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,26 +7,26 @@ use std::sync::Arc;
 use axum::extract::State;
 use ouzel_admin_api as api;
 use ouzel_broker::handle::{ShardHandle, View};
-use ouzel_broker_core::driver::Situation;
+use ouzel_broker_core::driver::DriverInput;
 use ouzel_broker_core::planner::{self, DRIFT, EVEN};
-use ouzel_broker_core::rescue::RescuedPartition;
-use ouzel_broker_core::{Cause, Command, Departure, ListenerProtocol, MetadataImage};
+use ouzel_broker_core::unclean_election::ElectedPartition;
+use ouzel_broker_core::{Cause, Command, Decommission, ListenerProtocol, MetadataImage};
 use ouzel_protocol::{ErrorCode, FeatureLevel, NodeId, PartitionId, ShardIndex};
 
 use super::Admin;
 use super::changes::propose_about;
 use super::gate::HttpClient;
-use super::responses::{HandlerResult, Json, JsonBody, PathParams, Refusal};
+use super::responses::{HandlerResult, HttpError, Json, JsonBody, PathParams};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 
 /// Lists the moves with their progress, and the shares of the nodes.
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> HandlerResult<api::Moves> {
-    let (progress, outlook) = admin.calls().one_slow(ShardIndex(0), ShardHandle::move_progress).await?;
+    let (progress, estimate) = admin.calls().one_slow(ShardIndex(0), ShardHandle::move_progress).await?;
     let view = admin.calls().view().await?;
     let image = &view.image;
     let down = nodes_down(&view);
-    // Only the leader of the metadata knows the versions of the nodes. Its outlook names those obstacles.
-    let situation = Situation {
+    // Only the leader of the metadata knows the versions of the nodes. Its estimate names those obstacles.
+    let situation = DriverInput {
         image,
         down: &down,
         published: &BTreeMap::new(),
@@ -46,8 +46,8 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>) -> HandlerResult<api::
     Ok(Json(api::Moves {
         level: image.level().0,
         count: image.move_count(),
-        seconds_left: outlook.as_ref().and_then(|outlook| outlook.seconds_left),
-        obstacle: outlook.filter(|outlook| outlook.blocked_count > 0).map(|outlook| outlook.obstacle),
+        seconds_left: estimate.as_ref().and_then(|estimate| estimate.seconds_left),
+        obstacle: estimate.filter(|estimate| estimate.blocked_count > 0).map(|estimate| estimate.obstacle),
         moves: rows.collect(),
         nodes: nodes(&view),
     }))
@@ -58,16 +58,16 @@ pub(super) async fn depart(
     client: HttpClient,
     PathParams(node): PathParams<u32>,
     body: JsonBody<api::NewDeparture>,
-) -> HandlerResult<api::NodeDeparture> {
+) -> HandlerResult<api::NodeDecommission> {
     let api::NewDeparture { departure } = body.parse("drain or remove a node")?;
     let (departure, done) = match departure {
-        Some(api::Departure::Drain) => (Some(Departure::Drain), "drained"),
-        Some(api::Departure::Removal) => (Some(Departure::Removal), "removed"),
+        Some(api::Decommission::Drain) => (Some(Decommission::Drain), "drained"),
+        Some(api::Decommission::Removal) => (Some(Decommission::Removal), "removed"),
         None => (None, "kept"),
     };
-    let command = Command::SetDeparture { node: NodeId(node), departure };
+    let command = Command::SetDecommission { node: NodeId(node), departure };
     propose_about(&admin, &client, command, &format!("node {node}"), done).await?;
-    Ok(Json(api::NodeDeparture { node, departure: departure.map(shown) }))
+    Ok(Json(api::NodeDecommission { node, departure: departure.map(shown) }))
 }
 
 /// Plans the moves that even the nodes out, and queues them unless the request is a dry run.
@@ -80,7 +80,7 @@ pub(super) async fn balance(
     let view = admin.calls().view().await?;
     let image = &view.image;
     if let Some(node) = image.staying().find(|node| !view.leaders.is_live(*node)) {
-        return Err(Refusal::unavailable(
+        return Err(HttpError::unavailable(
             format!("node {node} is down, so its share is open"),
             "start it, or remove it",
         ));
@@ -106,28 +106,29 @@ pub(super) async fn balance(
     Ok(Json(response))
 }
 
-/// Lists the partitions of lost nodes and their longest copies. Makes these their homes if that plan is accepted.
-pub(super) async fn rescue(
+/// Lists the partitions of lost nodes and their longest replicas. Makes these their assignments if that plan is
+/// accepted.
+pub(super) async fn unclean_election(
     State(admin): State<Arc<Admin>>,
     client: HttpClient,
     body: JsonBody<api::NewRescue>,
-) -> HandlerResult<api::Rescue> {
+) -> HandlerResult<api::UncleanElection> {
     let api::NewRescue { lost_nodes, accept_loss, plan } = body.parse("rescue partitions")?;
     if accept_loss && plan.is_none() {
         let why = "accept_loss needs the field plan, from the response to the same request with accept_loss false";
-        return Err(Refusal::of_code(ErrorCode::InvalidRequest, "nothing was rescued", why));
+        return Err(HttpError::of_code(ErrorCode::InvalidRequest, "nothing was rescued", why));
     }
 
     let accepted = plan.filter(|_| accept_loss).map(|id| (client.requester(), id));
     let lost = lost_nodes.iter().copied().map(NodeId).collect();
     let image = admin.calls().view().await?.image;
-    let planned = admin.calls().one_slow(ShardIndex(0), |shard| shard.rescue(lost, accepted)).await?;
+    let planned = admin.calls().one_slow(ShardIndex(0), |shard| shard.unclean_election(lost, accepted)).await?;
     let failure = if accept_loss { "the rescue is not complete" } else { "no rescue was planned" };
-    let (rescue, scope) = planned.map_err(|(code, why)| Refusal::of_code(code, failure.to_owned(), why))?;
-    let row = |one: &RescuedPartition| {
+    let (unclean_election, scope) = planned.map_err(|(code, why)| HttpError::of_code(code, failure.to_owned(), why))?;
+    let row = |one: &ElectedPartition| {
         let (topic, index, partition) = image.locate(one.partition)?;
         let (from, end) = (ids(image.replicas(partition)), one.end.map(|end| end.0));
-        Some(api::RescuedPartition {
+        Some(api::ElectedPartition {
             topic: topic.name.to_string(),
             partition: index.0,
             from,
@@ -135,16 +136,16 @@ pub(super) async fn rescue(
             end_offset: end,
         })
     };
-    Ok(Json(api::Rescue {
-        rescued: accept_loss && !scope.homes.is_empty(),
-        plan: (!scope.homes.is_empty()).then(|| rescue.id.clone()),
+    Ok(Json(api::UncleanElection {
+        rescued: accept_loss && !scope.assignments.is_empty(),
+        plan: (!scope.assignments.is_empty()).then(|| unclean_election.id.clone()),
         lost_nodes,
         left_alone: scope.left_count,
         awaited_nodes: Vec::from_iter(scope.awaited.iter().map(|node| node.0)),
-        count: rescue.partitions.len(),
-        without_copy: rescue.partitions.iter().filter(|one| one.end.is_none()).count(),
-        replica_sets: Vec::from_iter(rescue.sets.iter().map(|set| set.0)),
-        partitions: Vec::from_iter(rescue.partitions.iter().take(ADMIN_ROW_COUNT_MAX).filter_map(row)),
+        count: unclean_election.partitions.len(),
+        without_copy: unclean_election.partitions.iter().filter(|one| one.end.is_none()).count(),
+        replica_sets: Vec::from_iter(unclean_election.sets.iter().map(|set| set.0)),
+        partitions: Vec::from_iter(unclean_election.partitions.iter().take(ADMIN_ROW_COUNT_MAX).filter_map(row)),
     }))
 }
 
@@ -194,6 +195,6 @@ fn nodes(view: &View) -> Vec<api::NodeShare> {
     image.weights().into_iter().map(of_node).collect()
 }
 
-fn shown(departure: Departure) -> api::Departure {
-    if departure == Departure::Drain { api::Departure::Drain } else { api::Departure::Removal }
+fn shown(departure: Decommission) -> api::Decommission {
+    if departure == Decommission::Drain { api::Decommission::Drain } else { api::Decommission::Removal }
 }

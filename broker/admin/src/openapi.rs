@@ -9,7 +9,7 @@ use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
-use super::responses::{Created, Json, JsonBody, PathParams, Refusal};
+use super::responses::{Created, HttpError, Json, JsonBody, PathParams};
 
 /// A route, with the function that documents its handler.
 pub(super) struct Endpoint {
@@ -138,7 +138,7 @@ impl<V, T: Documented> Documented for ([(HeaderName, V); 1], T) {
     }
 }
 
-impl<T: Documented> Documented for Result<T, Refusal> {
+impl<T: Documented> Documented for Result<T, HttpError> {
     fn document(operation: &mut Operation<'_>) {
         T::document(operation);
     }

@@ -29,7 +29,7 @@ use ouzel_runtime::remote_oneshot;
 use super::Admin;
 use super::gate::HttpClient;
 use super::remote::RemoteClient;
-use super::responses::{HandlerResult, Json, PathParams, Refusal, json_bytes};
+use super::responses::{HandlerResult, HttpError, Json, PathParams, json_bytes};
 use super::schemas::{DecodedPayload, Registry};
 use crate::limits;
 use query::{Filter, Query};
@@ -68,7 +68,7 @@ pub(super) async fn list(
     query: Query,
 ) -> HandlerResult<api::Records> {
     let view = admin.calls().view().await?;
-    let topic = view.image.topic_named(&name).ok_or_else(|| Refusal::no_topic(&name))?;
+    let topic = view.image.topic_named(&name).ok_or_else(|| HttpError::no_topic(&name))?;
     let mut from = query.from;
     let registry = admin.registry.as_ref().filter(|_| query.decodes);
     let mut gathered = RecordPage::new(query, registry);
@@ -110,17 +110,17 @@ async fn read(
     partition: PartitionIndex,
     from: ReadStart,
     gathered: &mut RecordPage<'_>,
-) -> Result<ReadPart, Refusal> {
+) -> Result<ReadPart, HttpError> {
     let location = format!("partition {} of {}", partition.0, topic.name);
     let placed = topic.partition(partition).ok_or_else(|| {
-        Refusal::not_found(format!("there is no {location}"), format!("the topic has {}", topic.partitions.len()))
+        HttpError::not_found(format!("there is no {location}"), format!("the topic has {}", topic.partitions.len()))
     })?;
     let at = PartitionRef { topic_id: topic.topic_id, partition };
     let isolation = gathered.isolation;
     let (letting_go, released) = remote_oneshot::channel();
     let mut part = if let Some(shard) = view.shard_here(placed) {
         let response = admin.calls().one_slow(shard, |shard| shard.read(at, from, isolation, released)).await;
-        response.map_err(|why| Refusal::by_shard(shard, why))?.map_err(|error| refused(&location, error))?
+        response.map_err(|why| HttpError::by_shard(shard, why))?.map_err(|error| refused(&location, error))?
     } else {
         let leader = view.resolve(placed).leader.and_then(|node| view.address(node, ListenerProtocol::Native));
         let leader = leader.ok_or_else(|| refused(&location, ErrorCode::LeaderNotAvailable))?;
@@ -133,17 +133,17 @@ async fn read(
     part.records.clear();
     drop(letting_go);
     let what = format!("{location} cannot be read at offset {}", part.from);
-    opened.map_err(|why| Refusal::unavailable(what, why.to_string())).map(|()| part)
+    opened.map_err(|why| HttpError::unavailable(what, why.to_string())).map(|()| part)
 }
 
-fn refused(location: &str, error: ErrorCode) -> Refusal {
+fn refused(location: &str, error: ErrorCode) -> HttpError {
     let what = format!("{location} was not read");
     let status = match error {
         ErrorCode::OffsetOutOfRange => StatusCode::BAD_REQUEST,
         ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition => StatusCode::NOT_FOUND,
         _ => StatusCode::SERVICE_UNAVAILABLE,
     };
-    Refusal::of(status, what, error.sentence())
+    HttpError::of(status, what, error.sentence())
 }
 
 impl<'a> RecordPage<'a> {

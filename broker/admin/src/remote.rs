@@ -9,14 +9,14 @@ use ouzel_client::{Client, ClientConfig, ClientError, ClientSecurity, Login, Tls
 use ouzel_protocol::ErrorCode;
 use ouzel_protocol::access::TOKEN_USER;
 use ouzel_protocol::holders::ON_BEHALF_MARK;
-use ouzel_security::server::authority::token_client_config;
+use ouzel_security::server::ca::token_client_config;
 use ouzel_security::{Keyring, tls};
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout_at};
 
 use super::Admin;
 use super::gate::HttpClient;
-use super::responses::Refusal;
+use super::responses::HttpError;
 
 /// The beginning of the client's name.
 pub(super) const CLIENT_NAME: &str = "ouzel-console";
@@ -74,9 +74,9 @@ impl<'a> RemoteClient<'a> {
         &'r self,
         subject: &str,
         request: impl FnOnce(&'r Client) -> F,
-    ) -> Result<T, Refusal> {
+    ) -> Result<T, HttpError> {
         self.ask(request).await.map_err(|Failure { code, message }| {
-            Refusal::of_code(code.unwrap_or(ErrorCode::Unknown), format!("{subject} cannot be shown"), message)
+            HttpError::of_code(code.unwrap_or(ErrorCode::Unknown), format!("{subject} cannot be shown"), message)
         })
     }
 
@@ -96,8 +96,8 @@ impl<'a> RemoteClient<'a> {
     }
 }
 
-/// Returns the TLS and the login of a client that has the cluster token. They fit every node at any address, also
-/// during a rotation.
+/// Returns the TLS and the authentication of a client that has the cluster token. They fit every node at any address,
+/// also during a rotation.
 #[must_use]
 pub fn token_security(keyring: &Keyring) -> ClientSecurity {
     let mut login = Login::password(TOKEN_USER, keyring.oldest().node_password());

@@ -19,12 +19,12 @@ use crate::limits::ADMIN_LIST_BYTES_MAX;
 
 /// An error response: its status, `what` failed, and `why`.
 #[derive(Debug)]
-pub(super) struct Refusal {
+pub(super) struct HttpError {
     status: StatusCode,
     body: ErrorBody,
 }
 
-impl Refusal {
+impl HttpError {
     /// Returns a 404 response: the request names something that does not exist.
     pub(super) fn not_found(what: impl Into<String>, why: impl Into<String>) -> Self {
         Self::of(StatusCode::NOT_FOUND, what, why)
@@ -74,35 +74,36 @@ impl Refusal {
     }
 }
 
-impl From<NoResponse> for Refusal {
+impl From<NoResponse> for HttpError {
     fn from(why: NoResponse) -> Self {
         Self::unavailable("no shard responds", why.to_string())
     }
 }
 
-impl From<Denial> for Refusal {
+impl From<Denial> for HttpError {
     fn from(denial: Denial) -> Self {
         Self::of(StatusCode::FORBIDDEN, "no ACL allows this", denial.message)
     }
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for HttpError {
     fn into_response(self) -> Response {
         (self.status, Json(self.body)).into_response()
     }
 }
 
-/// The parameters in a request's path. If they cannot be parsed, the client gets a [`Refusal`], as for any other error.
+/// The parameters in a request's path. If they cannot be parsed, the client gets an [`HttpError`], as for any other
+/// error.
 #[derive(Debug)]
 pub(super) struct PathParams<T>(pub(super) T);
 
 impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for PathParams<T> {
-    type Rejection = Refusal;
+    type Rejection = HttpError;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Refusal> {
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, HttpError> {
         let named = Path::<T>::from_request_parts(parts, state).await;
         named.map(|Path(named)| Self(named)).map_err(|rejection| {
-            Refusal::of(rejection.status(), format!("{} is invalid", parts.uri.path()), rejection.body_text())
+            HttpError::of(rejection.status(), format!("{} is invalid", parts.uri.path()), rejection.body_text())
         })
     }
 }
@@ -111,9 +112,9 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for PathPar
 pub(super) struct JsonBody<T>(Bytes, PhantomData<T>);
 
 impl<T: DeserializeOwned> JsonBody<T> {
-    pub(super) fn parse(&self, purpose: &str) -> Result<T, Refusal> {
+    pub(super) fn parse(&self, purpose: &str) -> Result<T, HttpError> {
         serde_json::from_slice(&self.0).map_err(|error| {
-            Refusal::of(StatusCode::BAD_REQUEST, format!("the request to {purpose} is invalid"), error.to_string())
+            HttpError::of(StatusCode::BAD_REQUEST, format!("the request to {purpose} is invalid"), error.to_string())
         })
     }
 }
@@ -127,7 +128,7 @@ impl<T, S: Send + Sync> FromRequest<S> for JsonBody<T> {
 }
 
 /// The result of a handler of the JSON API.
-pub(super) type HandlerResult<T> = Result<Json<T>, Refusal>;
+pub(super) type HandlerResult<T> = Result<Json<T>, HttpError>;
 
 /// A 200 response. Clients must not cache it.
 pub(super) struct Json<T>(pub(super) T);

@@ -10,9 +10,9 @@ use axum::response::Response;
 use ouzel_protocol::access::Operation::{Alter, Delete, Describe, DescribeConfigs, Read, Write};
 use serde_json::Value;
 
-use super::gate::Need::{Cluster, Filtered, Grant, Group, InBody, Nothing, Session, Status, Topic};
+use super::gate::RequiredPermission::{Cluster, Filtered, Grant, Group, InBody, Nothing, Session, Status, Topic};
 use super::gate::Routes;
-use super::responses::{Json, Refusal};
+use super::responses::{HttpError, Json};
 use super::{
     Admin, access, api_thread, changes, cluster, configuration, connections, console, group_summaries, groups, guard,
     health, history, log_level, metrics, moves, openapi, records, security, session, topics, transactions, usage,
@@ -58,7 +58,7 @@ fn api() -> Routes {
         .add(GET, "/cluster/usage", Cluster(Describe), usage::list)
         .add(GET, "/cluster/usage/topics", Cluster(Describe), usage::topics)
         .add(POST, "/cluster/balance", Cluster(Alter), moves::balance)
-        .add(POST, "/cluster/rescue", Cluster(Alter), moves::rescue)
+        .add(POST, "/cluster/rescue", Cluster(Alter), moves::unclean_election)
         .add(POST, "/cluster/upgrade", Cluster(Alter), moves::upgrade)
         .add(POST, "/cluster/nodes/{node}/departure", Cluster(Alter), moves::depart)
         .add(GET, "/history", Cluster(Describe), history::list)
@@ -110,16 +110,16 @@ async fn as_it_says(mut response: Response) -> Response {
     response
 }
 
-async fn unknown(uri: Uri) -> Refusal {
-    Refusal::not_found(
+async fn unknown(uri: Uri) -> HttpError {
+    HttpError::not_found(
         format!("nothing is served at {}", uri.path()),
         "valid paths are the console at /, /metrics, /health, /ready and, under /api/v1, cluster, shards, topics, \
          groups, transactions, history, connections, configuration, log, security, users and acls",
     )
 }
 
-async fn not_allowed(method: Method, uri: Uri) -> Refusal {
-    Refusal::of(
+async fn not_allowed(method: Method, uri: Uri) -> HttpError {
+    HttpError::of(
         StatusCode::METHOD_NOT_ALLOWED,
         format!("{method} is not allowed at {}", uri.path()),
         "the header `Allow` has the methods of this path",

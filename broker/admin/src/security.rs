@@ -16,9 +16,10 @@ use super::Admin;
 use super::changes::propose_about;
 use super::gate::HttpClient;
 use super::remote::CLIENT_NAME;
-use super::responses::{HandlerResult, Json, JsonBody, Refusal, first_rows};
+use super::responses::{HandlerResult, HttpError, Json, JsonBody, first_rows};
 
-/// The client id with which `ouzel profile export` tries a login. That client never returns, so no new CA waits for it.
+/// The client id with which `ouzel profile export` tries to authenticate. That client never returns, so no new CA waits
+/// for it.
 pub const TRIAL_CLIENT_NAME: &str = "ouzel-profile-export";
 
 /// Longest test of a new CA, in seconds.
@@ -60,7 +61,7 @@ pub(super) async fn enforce(
     let status = Status::gather(&admin, 0).await?;
     let obstacles = status.obstacles(enforcement);
     if !obstacles.is_empty() {
-        return Err(Refusal::conflict("security was not enforced", obstacles));
+        return Err(HttpError::conflict("security was not enforced", obstacles));
     }
     if !status.access.is_enforced() {
         let command = Command::AlterAccess { change: AccessChange::Enforce };
@@ -75,7 +76,7 @@ pub(super) async fn test_ca(
     body: JsonBody<api::CaTest>,
 ) -> HandlerResult<api::CaTest> {
     let api::CaTest { seconds } = body.parse("test the new CA")?;
-    let refused = |why: String| Refusal::of_code(ErrorCode::InvalidRequest, "the new CA is not tested", why);
+    let refused = |why: String| HttpError::of_code(ErrorCode::InvalidRequest, "the new CA is not tested", why);
     if !(1..=CA_TEST_S_MAX).contains(&seconds) {
         return Err(refused(format!("a test takes 1 to {CA_TEST_S_MAX} seconds")));
     }
@@ -111,7 +112,7 @@ fn row(node: NodeId, reported: Option<&(SecurityReport, SecurityDetails)>) -> ap
 }
 
 impl Status {
-    async fn gather(admin: &Admin, ca_test_s: u32) -> Result<Self, Refusal> {
+    async fn gather(admin: &Admin, ca_test_s: u32) -> Result<Self, HttpError> {
         let reports = admin.calls().one_slow(ShardIndex(0), |shard| shard.security_reports(ca_test_s)).await?;
         let image = admin.calls().view().await?.image;
         Ok(Self { access: Arc::clone(image.access()), reports })

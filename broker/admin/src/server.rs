@@ -32,7 +32,7 @@ use tokio::time::{sleep, timeout};
 
 use super::logins::{Logins, Origin};
 use super::open_connections::{ActiveRequests, OpenConnections};
-use super::responses::Refusal;
+use super::responses::HttpError;
 use super::{Admin, guard, routes};
 use crate::limits;
 use delivery::{Parts, ResponseGuards, Socket};
@@ -179,28 +179,28 @@ impl Server {
             Ok(responded) => responded.unwrap_or_else(|refusal| (refusal, None)),
             Err(_) => {
                 let why = format!("there was no response within {} ms", limits::ADMIN_REQUEST_MS_MAX);
-                (Refusal::unavailable(format!("{path} takes too long"), why).into_response(), None)
+                (HttpError::unavailable(format!("{path} takes too long"), why).into_response(), None)
             }
         }
     }
 }
 
-fn tls_required() -> Refusal {
+fn tls_required() -> HttpError {
     let why = "use https:// on the same port, and trust the authority that `ouzel token authority FILE` prints";
-    Refusal::of(StatusCode::UPGRADE_REQUIRED, "this broker needs TLS and a login", why)
+    HttpError::of(StatusCode::UPGRADE_REQUIRED, "this broker needs TLS and a login", why)
 }
 
 /// Reads the whole body of a request, up to [`limits::ADMIN_BODY_BYTES_MAX`].
-async fn taken(mut body: Incoming) -> Result<Bytes, Refusal> {
+async fn taken(mut body: Incoming) -> Result<Bytes, HttpError> {
     let mut whole = BytesMut::new();
     while let Some(frame) = poll_fn(|ctx| Pin::new(&mut body).poll_frame(ctx)).await {
         let frame = frame.map_err(|error| {
-            Refusal::of(StatusCode::BAD_REQUEST, "the request body is incomplete", error.to_string())
+            HttpError::of(StatusCode::BAD_REQUEST, "the request body is incomplete", error.to_string())
         })?;
         let part = frame.into_data().unwrap_or_default();
         if whole.len() + part.len() > limits::ADMIN_BODY_BYTES_MAX {
             let why = format!("a request body may have at most {} bytes", limits::ADMIN_BODY_BYTES_MAX);
-            return Err(Refusal::of(StatusCode::PAYLOAD_TOO_LARGE, "the request body was refused", why));
+            return Err(HttpError::of(StatusCode::PAYLOAD_TOO_LARGE, "the request body was refused", why));
         }
         whole.extend_from_slice(&part);
     }

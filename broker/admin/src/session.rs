@@ -10,7 +10,7 @@ use ouzel_protocol::access::ResourceType;
 
 use super::Admin;
 use super::gate::HttpClient;
-use super::responses::{Json, Refusal};
+use super::responses::{HttpError, Json};
 
 type WithCookie<T> = ([(HeaderName, String); 1], Json<T>);
 
@@ -32,11 +32,11 @@ pub(super) async fn begin(
     State(admin): State<Arc<Admin>>,
     client: HttpClient,
     headers: HeaderMap,
-) -> Result<WithCookie<api::Session>, Refusal> {
+) -> Result<WithCookie<api::Session>, HttpError> {
     // A session that could begin the next one would never end.
     let identity = client.authorizer.identity().filter(|_| headers.contains_key(header::AUTHORIZATION));
     let why = "send a user and its password with HTTP Basic, over TLS, to a node with a cluster token";
-    let identity = identity.ok_or_else(|| Refusal::of(StatusCode::BAD_REQUEST, "no session was begun", why))?;
+    let identity = identity.ok_or_else(|| HttpError::of(StatusCode::BAD_REQUEST, "no session was begun", why))?;
     admin.logins.end_session(&headers);
     let cookie = admin.logins.begin_session(identity.clone());
     Ok(([(header::SET_COOKIE, cookie)], describe(State(admin), client).await))

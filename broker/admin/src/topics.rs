@@ -13,11 +13,11 @@ use ouzel_protocol::{Offset, OffsetSpec, PartitionIndex, ShardIndex};
 use super::Admin;
 use super::gate::HttpClient;
 use super::remote::{LOOK_MS_MAX, RemoteClient};
-use super::responses::{HandlerResult, Json, PathParams, Refusal, age_ms};
+use super::responses::{HandlerResult, HttpError, Json, PathParams, age_ms};
 use super::shards::ShardCalls;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 
-/// The state of a partition without a copy on this node.
+/// The state of a partition without a replica on this node.
 const REMOTE: &str = "remote";
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>, client: HttpClient) -> HandlerResult<api::Topics> {
@@ -44,7 +44,7 @@ pub(super) async fn describe(
 ) -> HandlerResult<api::Topic> {
     let mut calls = admin.calls();
     let view = calls.view().await?;
-    let topic = view.image.topic_named(&name).ok_or_else(|| Refusal::no_topic(&name))?;
+    let topic = view.image.topic_named(&name).ok_or_else(|| HttpError::no_topic(&name))?;
     let remote = RemoteClient::new(&admin, LOOK_MS_MAX);
     let statuses = of_topic(&mut calls, &remote, &view, topic).await;
     let stable = stable_offsets(&remote, topic, &statuses).await;
@@ -83,7 +83,7 @@ pub(super) async fn settings(
     PathParams(name): PathParams<String>,
 ) -> HandlerResult<api::TopicSettings> {
     let image = admin.calls().view().await?.image;
-    let topic = image.topic_named(&name).ok_or_else(|| Refusal::no_topic(&name))?;
+    let topic = image.topic_named(&name).ok_or_else(|| HttpError::no_topic(&name))?;
     let warnings = warnings(topic);
     let rows = topic.config.listed().filter_map(|setting| {
         let values = || topic.config.values(setting, ConfigOrigin::Topic);
@@ -108,8 +108,8 @@ pub(super) async fn settings(
     Ok(Json(api::TopicSettings { topic: name, settings: rows.collect() }))
 }
 
-/// Returns the status of each partition of a topic. A partition without a copy on this node has the state `remote` and
-/// the numbers of its leader, or is offline if the leader does not respond.
+/// Returns the status of each partition of a topic. A partition without a replica on this node has the state `remote`
+/// and the numbers of its leader, or is offline if the leader does not respond.
 pub(super) async fn of_topic(
     calls: &mut ShardCalls<'_>,
     remote: &RemoteClient<'_>,
@@ -141,7 +141,7 @@ pub(super) async fn of_topic(
     statuses
 }
 
-/// Returns the last stable offsets that are known. Asks the leaders of the partitions without a copy on this node.
+/// Returns the last stable offsets that are known. Asks the leaders of the partitions without a replica on this node.
 async fn stable_offsets(
     remote: &RemoteClient<'_>,
     topic: &Topic,

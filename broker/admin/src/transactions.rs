@@ -13,7 +13,7 @@ use super::Admin;
 use super::changes::{audit, failed};
 use super::gate::HttpClient;
 use super::remote::{LOOK_MS_MAX, RemoteClient};
-use super::responses::{HandlerResult, Json, PathParams, Refusal, age_ms, first_rows};
+use super::responses::{HandlerResult, HttpError, Json, PathParams, age_ms, first_rows};
 use crate::limits::{ADMIN_TASK_MS_MAX, TRANSACTION_COUNT_MAX, TRANSACTION_REQUEST_COUNT_MAX};
 
 /// The phases in which a transaction may hold back consumers.
@@ -47,7 +47,7 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>, client: HttpClient) ->
             Err(failure) if failure.code == Some(ErrorCode::TransactionalIdNotFound) => {}
             Err(failure) => {
                 let why = format!("{}; `ouzel cluster status` shows the nodes that are down", failure.message);
-                return Err(Refusal::unavailable("the transactions cannot be shown", why));
+                return Err(HttpError::unavailable("the transactions cannot be shown", why));
             }
         }
     }

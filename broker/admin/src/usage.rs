@@ -10,13 +10,13 @@ use ouzel_protocol::NodeId;
 
 use super::Admin;
 use super::gate::HttpClient;
-use super::responses::{HandlerResult, Json, Refusal};
+use super::responses::{HandlerResult, HttpError, Json};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> HandlerResult<api::Usage> {
     let view = admin.calls().view().await?;
     let reports = admin.calls().one_slow(view.shard, |shard| shard.survey(false)).await;
-    let of_nodes = reports.map_err(|why| Refusal::by_shard(view.shard, why))?.tables;
+    let of_nodes = reports.map_err(|why| HttpError::by_shard(view.shard, why))?.tables;
 
     let mut rows = Vec::from(TableUsage::of_metadata(&view.image).map(|usage| row(None, &usage.into())));
     for (node, tables) in &of_nodes {

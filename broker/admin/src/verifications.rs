@@ -10,7 +10,7 @@ use ouzel_protocol::{ErrorCode, ShardIndex};
 
 use super::Admin;
 use super::gate::HttpClient;
-use super::responses::{HandlerResult, Json, JsonBody, PathParams, Refusal};
+use super::responses::{HandlerResult, HttpError, Json, JsonBody, PathParams};
 
 pub(super) async fn begin(
     State(admin): State<Arc<Admin>>,
@@ -26,8 +26,10 @@ pub(super) async fn begin(
             }
             Ok(Json(response(report)))
         }
-        Err(ErrorCode::UnknownTopicOrPartition) => Err(Refusal::no_topic(&topic.unwrap_or_default())),
-        Err(_) => Err(Refusal::unavailable("too many verifications run on this node", "try again when one has ended")),
+        Err(ErrorCode::UnknownTopicOrPartition) => Err(HttpError::no_topic(&topic.unwrap_or_default())),
+        Err(_) => {
+            Err(HttpError::unavailable("too many verifications run on this node", "try again when one has ended"))
+        }
     }
 }
 
@@ -37,7 +39,7 @@ pub(super) async fn report(
 ) -> HandlerResult<api::Verification> {
     let report = admin.calls().one_slow(ShardIndex(0), |shard| shard.verification(id)).await?;
     let why = "the node has restarted, or nobody has asked for its progress for ten seconds; begin another one";
-    Ok(Json(response(report.ok_or_else(|| Refusal::not_found(format!("there is no verification {id}"), why))?)))
+    Ok(Json(response(report.ok_or_else(|| HttpError::not_found(format!("there is no verification {id}"), why))?)))
 }
 
 fn response(report: VerificationReport) -> api::Verification {

@@ -20,7 +20,7 @@ pub type NodeHoldings = Arc<Mutex<Holdings>>;
 
 /// The entry that asks for room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Claimant {
+pub enum MemoryRequester {
     /// A new entry. It may fill [`NEWCOMER_QUARTERS`] of a limit.
     Newcomer,
     /// An entry that exists. It may fill all of a limit.
@@ -55,7 +55,7 @@ pub struct Ledger {
     changed: BTreeSet<Holder>,
 }
 
-impl Claimant {
+impl MemoryRequester {
     fn part_of(self, limit: usize) -> usize {
         match self {
             Self::Newcomer => limit / 4 * NEWCOMER_QUARTERS,
@@ -80,7 +80,7 @@ impl Allowance {
     }
 
     /// Returns whether the event may add this much more.
-    pub fn admits(&self, claimant: Claimant, bytes: usize) -> bool {
+    pub fn admits(&self, claimant: MemoryRequester, bytes: usize) -> bool {
         let wanted = self.granted_bytes.get().saturating_add(bytes);
         bytes == 0
             || self.used_bytes.saturating_add(wanted) <= claimant.part_of(self.bytes_max)
@@ -90,7 +90,7 @@ impl Allowance {
     /// Returns whether an entry may pass to the payer. Beyond the limit that counts as growth. Otherwise a small holder
     /// could pass entries to the largest one without end.
     pub fn admits_transfer(&self, bytes: usize) -> bool {
-        self.used_bytes <= self.bytes_max || self.admits(Claimant::Resident, bytes)
+        self.used_bytes <= self.bytes_max || self.admits(MemoryRequester::Resident, bytes)
     }
 
     /// Notes memory that the event has added.
@@ -124,7 +124,7 @@ impl Share {
     }
 
     /// Returns the amount that the holder may add to a table of which all have `used`.
-    pub fn room(self, claimant: Claimant, used: usize, limit: usize) -> usize {
+    pub fn room(self, claimant: MemoryRequester, used: usize, limit: usize) -> usize {
         let common_limit = claimant.part_of(limit);
         let common_room = common_limit.saturating_sub(used);
         if self.held >= self.largest {
@@ -176,7 +176,7 @@ mod tests {
     const LIMIT: usize = 1_000_000;
 
     /// Returns the room of the last holder.
-    fn room(parts: &[usize], claimant: Claimant) -> usize {
+    fn room(parts: &[usize], claimant: MemoryRequester) -> usize {
         let holders: Vec<_> = (0..parts.len()).map(|number| Holder::user(&number.to_string())).collect();
         let holdings = holders.iter().zip(parts).map(|(holder, part)| (holder, *part as u64)).collect();
         Share::of(&holdings, &holders[parts.len() - 1]).room(claimant, parts.iter().sum(), LIMIT)
@@ -185,14 +185,17 @@ mod tests {
     #[test]
     fn the_largest_holder_gets_the_limit_and_no_more() {
         for parts in [&[700_000][..], &[100_000, 600_000]] {
-            assert_eq!([Claimant::Newcomer, Claimant::Resident].map(|who| room(parts, who)), [50_000, 300_000]);
+            assert_eq!(
+                [MemoryRequester::Newcomer, MemoryRequester::Resident].map(|who| room(parts, who)),
+                [50_000, 300_000]
+            );
         }
     }
 
     #[test]
     fn a_smaller_holder_has_room_however_far_others_exceed_theirs() {
         for parts in [&[LIMIT, 0][..], &[600_000, 400_000], &[3 * LIMIT, 50_000], &[2 * LIMIT, LIMIT, 0]] {
-            assert!(room(parts, Claimant::Newcomer) >= LIMIT / 50, "{parts:?}");
+            assert!(room(parts, MemoryRequester::Newcomer) >= LIMIT / 50, "{parts:?}");
         }
     }
 
@@ -201,7 +204,7 @@ mod tests {
         let mut parts = Vec::new();
         for at in 0..100 {
             parts.push(0);
-            parts[at] = room(&parts, Claimant::Resident);
+            parts[at] = room(&parts, MemoryRequester::Resident);
             assert!(parts[at] > 0);
         }
         assert!(parts.iter().sum::<usize>() < LIMIT / 2 * 3, "{parts:?}");

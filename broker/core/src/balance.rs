@@ -1,7 +1,7 @@
 //! The one measure of balance. The placement of new partitions and the planner of moves both use it, so the planner has
 //! nothing to correct in a new topic. Knows only numbers for nodes and shards, and never the metadata.
 //!
-//! The measure is the sum of the squared loads: first of the copies, then of the leaders, then of the shards. Each
+//! The measure is the sum of the squared loads: first of the replicas, then of the leaders, then of the shards. Each
 //! counts first within a topic, because its partitions are alike in size and traffic, and then over all topics.
 
 mod load;

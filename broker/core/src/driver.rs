@@ -7,35 +7,36 @@ use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::SetStatus;
 use ouzel_protocol::{MetadataVersion, NodeId, PartitionId, SetId};
 
+use crate::estimate::CopyProgress;
 use crate::limits::MOVE_COUNT_MAX;
 use crate::metadata::Groups;
-use crate::outlook::Copies;
-use crate::{Cause, Command, Departure, Home, MetadataImage, Move, Partition, Phase};
+use crate::{Cause, Command, Decommission, MetadataImage, Move, Partition, Phase, ReplicaAssignment};
 
 /// Moves that have begun and name one node.
 const NODE_MOVE_COUNT_MAX: usize = 1_024;
-/// Partitions of one home in a seal, and homes in a seal. They all wait if the metadata loses its majority.
-const SEALED_COUNT_MAX: usize = 256;
-const SEALED_HOME_COUNT_MAX: usize = 8;
+/// Partitions of one assignment in a freeze, and assignments in a freeze. They all wait if the metadata loses its
+/// majority.
+const FROZEN_COUNT_MAX: usize = 256;
+const FROZEN_ASSIGNMENT_COUNT_MAX: usize = 8;
 
-const _: () = assert!(SEALED_COUNT_MAX * SEALED_HOME_COUNT_MAX <= MOVE_COUNT_MAX);
+const _: () = assert!(FROZEN_COUNT_MAX * FROZEN_ASSIGNMENT_COUNT_MAX <= MOVE_COUNT_MAX);
 
 /// The knowledge of the leader of the metadata.
-pub struct Situation<'a> {
+pub struct DriverInput<'a> {
     /// The metadata.
     pub image: &'a MetadataImage,
     /// The members that it does not reach.
     pub down: &'a BTreeSet<NodeId>,
     /// The version of the metadata on which all shards of each node have acted.
     pub published: &'a BTreeMap<NodeId, MetadataVersion>,
-    /// The version after the last lifted seal. A node that has not acted on it would hold up the next seal too.
+    /// The version after the last lifted freeze. A node that has not acted on it would hold up the next freeze too.
     pub lifted: MetadataVersion,
     /// The last news of each replica set.
     pub statuses: &'a BTreeMap<SetId, SetStatus>,
 }
 
-impl Situation<'_> {
-    /// Returns the command that begins the next moves. Their nodes must have dropped any earlier copy (rule V7).
+impl DriverInput<'_> {
+    /// Returns the command that begins the next moves. Their nodes must have dropped any earlier replica (rule V7).
     pub fn begin(&self) -> Option<Command> {
         let mut counts = BTreeMap::<NodeId, usize>::new();
         for node in self.image.begun_moves().flat_map(|(_, moving)| &moving.nodes) {
@@ -54,16 +55,17 @@ impl Situation<'_> {
         (!partitions.is_empty()).then(|| Command::BeginMoves { seen: self.image.version(), partitions })
     }
 
-    /// Returns the command that seals the moves that can end at once. `is_ready` says that of a new copy on a node.
+    /// Returns the command that freezes the moves that can end at once. `is_ready` says that of a new replica on a
+    /// node.
     ///
-    /// `failures` returns how often the seal of a partition was lifted, or `None` if the partition must rest. Such
-    /// partitions are sealed in ever smaller groups, so that one of them cannot hold up the others.
-    pub fn seal(
+    /// `failures` returns how often the freeze of a partition was lifted, or `None` if the partition must rest. Such
+    /// partitions are frozen in ever smaller groups, so that one of them cannot hold up the others.
+    pub fn freeze(
         &self,
         failures: impl Fn(PartitionId) -> Option<u32>,
         is_ready: impl Fn(PartitionId, NodeId) -> bool,
     ) -> Option<Command> {
-        let mut homes = BTreeMap::<_, Vec<_>>::new();
+        let mut assignments = BTreeMap::<_, Vec<_>>::new();
         for (id, moving) in self.image.begun_moves().filter(|(_, moving)| moving.phase == Phase::Copying) {
             let Some(failure_count) = failures(id) else { continue };
             let partition = self.partition(id);
@@ -79,29 +81,30 @@ impl Situation<'_> {
                 && self.laggards(partition, moving).next().is_none()
                 && moving.nodes.iter().all(keeps_up)
             {
-                homes.entry(self.image.home(partition)).or_default().push((failure_count, id));
+                assignments.entry(self.image.assignment(partition)).or_default().push((failure_count, id));
             }
         }
-        let partitions: Vec<_> = homes.into_values().take(SEALED_HOME_COUNT_MAX).flat_map(first_group).collect();
-        (!partitions.is_empty()).then(|| Command::SealMoves { seen: self.image.version(), partitions })
+        let partitions: Vec<_> =
+            assignments.into_values().take(FROZEN_ASSIGNMENT_COUNT_MAX).flat_map(first_group).collect();
+        (!partitions.is_empty()).then(|| Command::FreezeMoves { seen: self.image.version(), partitions })
     }
 
-    /// Returns the sealed partitions, by their seal and their home.
-    pub fn sealed(&self) -> BTreeMap<(MetadataVersion, Option<Home>), Vec<PartitionId>> {
-        let mut sealed = BTreeMap::<_, Vec<_>>::new();
-        for (id, moving) in self.image.begun_moves().filter(|(_, moving)| moving.phase == Phase::Sealed) {
-            sealed.entry((moving.since, self.image.home(self.partition(id)))).or_default().push(id);
+    /// Returns the frozen partitions, by their freeze and their assignment.
+    pub fn frozen(&self) -> BTreeMap<(MetadataVersion, Option<ReplicaAssignment>), Vec<PartitionId>> {
+        let mut frozen = BTreeMap::<_, Vec<_>>::new();
+        for (id, moving) in self.image.begun_moves().filter(|(_, moving)| moving.phase == Phase::Frozen) {
+            frozen.entry((moving.since, self.image.assignment(self.partition(id)))).or_default().push(id);
         }
-        sealed
+        frozen
     }
 
-    /// Returns the node that leads the home of a partition, if it runs.
+    /// Returns the node that leads the assignment of a partition, if it runs.
     pub fn leader(&self, partition: &Partition) -> Option<NodeId> {
         partition.set.map_or(partition.leader.filter(|node| !self.down.contains(node)), |set| self.leader_of(set))
     }
 
     /// Returns the reason why a move cannot go on, as far as the cluster or one of its new `copies` shows one.
-    pub fn obstacle(&self, id: PartitionId, moving: &Move, copies: &Copies) -> Option<String> {
+    pub fn obstacle(&self, id: PartitionId, moving: &Move, copies: &CopyProgress) -> Option<String> {
         let partition = self.partition(id);
         if let Some(node) = moving.nodes.iter().find(|node| self.down.contains(node)) {
             return Some(format!("node {node} is down"));
@@ -157,7 +160,7 @@ impl Situation<'_> {
     /// Returns the command that removes a node which has nothing left. `voters` are those of the metadata.
     pub fn remove(&self, voters: &[NodeId]) -> Option<Command> {
         let is_due = |node: &NodeId| {
-            self.image.traits(*node).departure == Some(Departure::Removal)
+            self.image.traits(*node).departure == Some(Decommission::Removal)
                 && !voters.contains(node)
                 && self.image.is_vacated(*node)
         };
@@ -186,11 +189,11 @@ impl Situation<'_> {
     }
 }
 
-/// Returns the partitions of one home for the next seal: some of those with the fewest failures.
+/// Returns the partitions of one assignment for the next freeze: some of those with the fewest failures.
 fn first_group(mut ready: Vec<(u32, PartitionId)>) -> impl Iterator<Item = PartitionId> {
     ready.sort_unstable();
     let fewest = ready[0].0;
-    let count = (SEALED_COUNT_MAX >> (4 * fewest.min(2))).max(1);
+    let count = (FROZEN_COUNT_MAX >> (4 * fewest.min(2))).max(1);
     ready.into_iter().take(count).filter(move |(failures, _)| *failures == fewest).map(|(_, id)| id)
 }
 
@@ -199,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_partition_that_cannot_switch_is_soon_sealed_alone() {
+    fn a_partition_that_cannot_cut_over_is_soon_frozen_alone() {
         let mut failures: BTreeMap<_, _> = (0..300).map(|id| (PartitionId(id), 0)).collect();
         let mut sizes = Vec::new();
         while failures.len() > 1 {

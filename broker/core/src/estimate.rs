@@ -2,20 +2,20 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ouzel_protocol::peer::{MoveOutlook, MoveProgress};
+use ouzel_protocol::peer::{MoveEstimate, MoveProgress};
 use ouzel_protocol::{NodeId, PartitionId};
 
 /// The time over which the pace is measured, and the time between two of its samples.
 const WINDOW_MS: u64 = 30_000;
 const SAMPLE_MS: u64 = 500;
 
-/// The progress of each new copy, by partition and node.
-pub type Copies = BTreeMap<(PartitionId, NodeId), MoveProgress>;
+/// The progress of each new replica, by partition and node.
+pub type CopyProgress = BTreeMap<(PartitionId, NodeId), MoveProgress>;
 
 /// The recent progress of the moves.
 #[derive(Debug, Default)]
 pub struct Pace {
-    /// The copied bytes of each copy, and the number of moves, at the last sample.
+    /// The copied bytes of each replica, and the number of moves, at the last sample.
     copied: BTreeMap<(PartitionId, NodeId), u64>,
     move_count: usize,
     /// Oldest first.
@@ -31,8 +31,8 @@ struct Sample {
 }
 
 impl Pace {
-    /// Notes the present state, and returns the outlook without its obstacles.
-    pub fn note(&mut self, now_ms: u64, copies: &Copies, begun_count: usize, move_count: usize) -> MoveOutlook {
+    /// Notes the present state, and returns the estimate without its obstacles.
+    pub fn note(&mut self, now_ms: u64, copies: &CopyProgress, begun_count: usize, move_count: usize) -> MoveEstimate {
         let last = self.samples.back().copied();
         if last.is_none_or(|last| now_ms >= last.at_ms + SAMPLE_MS) {
             let last = last.unwrap_or_default();
@@ -50,7 +50,7 @@ impl Pace {
         let (copied_bytes, total_bytes) =
             (sum(|copy| copy.copied_bytes.min(copy.total_bytes)), sum(|copy| copy.total_bytes));
         let seconds_left = self.seconds_left((total_bytes - copied_bytes, total_bytes), begun_count, move_count);
-        MoveOutlook { copied_bytes, total_bytes, seconds_left, ..MoveOutlook::default() }
+        MoveEstimate { copied_bytes, total_bytes, seconds_left, ..MoveEstimate::default() }
     }
 
     fn seconds_left(&self, (lacking, total): (u64, u64), begun_count: usize, move_count: usize) -> Option<u64> {
@@ -72,7 +72,7 @@ impl Pace {
 mod tests {
     use super::*;
 
-    fn one_copy(copied_bytes: u64) -> Copies {
+    fn one_replica(copied_bytes: u64) -> CopyProgress {
         let copy = MoveProgress { copied_bytes, total_bytes: 1_000, ..MoveProgress::default() };
         [((PartitionId(0), NodeId(0)), copy)].into()
     }
@@ -80,16 +80,20 @@ mod tests {
     #[test]
     fn the_time_left_follows_the_bytes_and_is_unknown_without_progress() {
         let mut pace = Pace::default();
-        assert_eq!(pace.note(0, &one_copy(500), 1, 1).seconds_left, None, "earlier bytes say nothing about the pace");
-        assert_eq!(pace.note(10_000, &one_copy(600), 1, 1).seconds_left, Some(40));
-        assert_eq!(pace.note(20_000, &one_copy(700), 1, 3).seconds_left, Some(230));
-        assert_eq!(pace.note(45_000, &one_copy(700), 1, 3).seconds_left, None);
+        assert_eq!(
+            pace.note(0, &one_replica(500), 1, 1).seconds_left,
+            None,
+            "earlier bytes say nothing about the pace"
+        );
+        assert_eq!(pace.note(10_000, &one_replica(600), 1, 1).seconds_left, Some(40));
+        assert_eq!(pace.note(20_000, &one_replica(700), 1, 3).seconds_left, Some(230));
+        assert_eq!(pace.note(45_000, &one_replica(700), 1, 3).seconds_left, None);
     }
 
     #[test]
     fn moves_without_bytes_count_by_their_number() {
         let mut pace = Pace::default();
-        pace.note(0, &Copies::new(), 100, 1_000);
-        assert_eq!(pace.note(2_000, &Copies::new(), 100, 800).seconds_left, Some(8));
+        pace.note(0, &CopyProgress::new(), 100, 1_000);
+        assert_eq!(pace.note(2_000, &CopyProgress::new(), 100, 800).seconds_left, Some(8));
     }
 }

@@ -1,8 +1,8 @@
 //! The verdict on a cluster, as a pure function of the metadata and of the reports of its nodes. The command line, the
 //! console and the metrics all show its result.
 //!
-//! All is well only on evidence: every node has responded to this survey without a fault, and every replica set has a
-//! leader that reports all replicas as in sync. Earlier news can describe a problem, but never remove one.
+//! The cluster is healthy only on evidence: every node has responded to this survey without a fault, and every replica
+//! set has a leader that reports all replicas as in sync. Earlier news can describe a problem, but never remove one.
 
 mod moves;
 mod nodes;
@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use ouzel_protocol::native::{Finding, Health};
-use ouzel_protocol::peer::{Fault, MoveOutlook, NodeReport, SetStatus};
+use ouzel_protocol::peer::{Fault, MoveEstimate, NodeReport, SetStatus};
 use ouzel_protocol::{NodeId, SetId};
 
 use crate::MetadataImage;
@@ -41,7 +41,7 @@ pub struct Survey<'a> {
     /// The warnings of those nodes about their tables, their waits and their files.
     pub node_warnings: &'a [Finding],
     /// The progress of the moves, if the leader of the metadata has reported it.
-    pub outlook: Option<&'a MoveOutlook>,
+    pub estimate: Option<&'a MoveEstimate>,
 }
 
 /// The findings so far, the most important first.

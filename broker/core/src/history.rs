@@ -29,7 +29,7 @@ pub struct History {
 
 /// The result of a comparison with the testimony of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Judgement {
+pub enum HistoryComparison {
     /// Each side has all that the other one has heard of it.
     Agreed,
     /// The peer has heard of this mark, which the own history lacks.
@@ -108,15 +108,15 @@ impl History {
     }
 
     /// Compares the histories of both sides.
-    pub fn judge(&self, theirs: &Testimony) -> Judgement {
+    pub fn judge(&self, theirs: &Testimony) -> HistoryComparison {
         if theirs.standing != Standing::Member {
-            return Judgement::PeerIsOld;
+            return HistoryComparison::PeerIsOld;
         }
         match (missing(&self.starts, theirs.of_receiver), missing(&theirs.starts, self.sighting(theirs.replica))) {
-            (None, None) => Judgement::Agreed,
-            (Some(mark), None) => Judgement::OwnIsOld(mark),
-            (None, Some(_)) => Judgement::PeerIsOld,
-            (Some(_), Some(_)) => Judgement::Parted,
+            (None, None) => HistoryComparison::Agreed,
+            (Some(mark), None) => HistoryComparison::OwnIsOld(mark),
+            (None, Some(_)) => HistoryComparison::PeerIsOld,
+            (Some(_), Some(_)) => HistoryComparison::Parted,
         }
     }
 
@@ -248,8 +248,11 @@ mod tests {
             ("a snapshot of the running node", after(&running, [3]), false),
         ];
         for (name, history, passes) in cases {
-            let expected =
-                if passes { [Judgement::Agreed; 2] } else { [Judgement::OwnIsOld(heard), Judgement::PeerIsOld] };
+            let expected = if passes {
+                [HistoryComparison::Agreed; 2]
+            } else {
+                [HistoryComparison::OwnIsOld(heard), HistoryComparison::PeerIsOld]
+            };
             assert_eq!([history.judge(&said(&peer, 1, 0)), peer.judge(&said(&history, 0, 1))], expected, "{name}");
         }
     }
@@ -261,7 +264,7 @@ mod tests {
         let mut restored = after(&backup, [3]);
         original.hear(&said(&after(&backup, [4]), 1, 0));
         restored.hear(&said(&after(&backup, [5]), 0, 1));
-        assert_eq!(restored.judge(&said(&original, 0, 1)), Judgement::Parted);
+        assert_eq!(restored.judge(&said(&original, 0, 1)), HistoryComparison::Parted);
     }
 
     #[test]

@@ -13,8 +13,8 @@
 //! | `balance` | Measures the loads of nodes and shards, and places new partitions by that measure. |
 //! | `planner` | Chooses the partitions that move, and their targets. |
 //! | `driver` | Chooses the next step of each move. |
-//! | `outlook` | Estimates the time that the moves still take. |
-//! | `rescue` | Chooses the copies that replace homes which cannot serve any more. |
+//! | `estimate` | Estimates the time that the moves still take. |
+//! | `unclean_election` | Chooses the replicas that replace assignments which cannot serve any more. |
 //! | `recovery` | Plans a new cluster from the data directories that have survived an old one. |
 //! | `coordination` | Defines the times and the effects that all coordinators share. |
 //! | `allowance` | Decides how much each holder may add to the state of coordinators. |
@@ -37,25 +37,25 @@ pub mod coordination;
 pub mod driver;
 mod endpoint;
 mod error;
+pub mod estimate;
 pub mod health;
 pub mod history;
 pub mod limits;
 pub mod metadata;
-pub mod outlook;
 pub mod planner;
 pub mod recovery;
 pub mod replica;
-pub mod rescue;
 mod state_kind;
 pub mod tables;
 mod tagged;
 mod topic_config;
+pub mod unclean_election;
 
 pub use cluster_settings::{ClusterKey, ClusterSettings};
 pub use endpoint::{Endpoint, ListenerProtocol};
 pub use error::MetadataError;
 pub use metadata::{BatchLimits, LargestBatch};
-pub use metadata::{Cause, Departure, Fate, Home, Move, MoveRecord, NodeTraits, Phase};
+pub use metadata::{Cause, Decommission, Move, MoveRecord, NodeTraits, Phase, ReplicaAssignment, ReplicaDisposition};
 pub use metadata::{Command, MetadataImage, NodeState, Partition, Placement, Record, ShardMove, Topic};
 pub use metadata::{
     DifferingSetting, LogEnd, Member, NodesDue, Registration, ReplicaSet, decode_entry, encode_entry, follows_loss,

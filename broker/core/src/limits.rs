@@ -18,7 +18,7 @@ pub const TOPIC_RESERVE_RATIO: usize = 16;
 pub const TOPIC_PARTITION_COUNT_DEFAULT: u32 = 1;
 /// Replication factor of a new topic if the request does not say one. A smaller cluster uses 1.
 pub const REPLICATION_FACTOR_DEFAULT: u16 = 3;
-/// Largest number of copies of a partition.
+/// Largest number of replicas of a partition.
 pub const REPLICATION_FACTOR_MAX: u16 = 5;
 /// Largest number of nodes in a cluster.
 pub const NODE_COUNT_MAX: usize = 1_024;

@@ -14,19 +14,19 @@ mod cluster;
 mod cluster_tests;
 mod command;
 mod counts;
+mod disposition;
 mod entry;
 mod factor;
-mod fate;
 mod footprint;
 mod index;
 pub mod internal;
 pub mod level;
 mod moves;
+mod node_registry;
 mod node_traits;
 mod placement;
 mod propose;
 mod record;
-mod roster;
 mod sets;
 mod settings;
 mod shares;
@@ -47,7 +47,7 @@ use self::batch_limits::MemberLimits;
 use self::counts::Counts;
 use self::index::Index;
 use self::moves::Moves;
-use self::node_traits::Roster;
+use self::node_traits::NodeRegistry;
 use self::settings::Sources;
 use self::shares::Shares;
 use crate::access::Access;
@@ -57,11 +57,11 @@ use crate::topic_config::{ConfigWarning, TopicConfig};
 pub use batch_limits::{BatchLimits, LargestBatch};
 pub use cluster::{Member, Registration, ReplicaSet};
 pub use command::Command;
+pub use disposition::ReplicaDisposition;
 pub use entry::{decode_entry, encode_entry};
 pub use factor::NodesDue;
-pub use fate::Fate;
-pub use moves::{Cause, Home, Move, MoveRecord, Phase};
-pub use node_traits::{Departure, NodeTraits};
+pub use moves::{Cause, Move, MoveRecord, Phase, ReplicaAssignment};
+pub use node_traits::{Decommission, NodeTraits};
 pub use record::{Placement, Record, ShardMove};
 pub(crate) use sets::{Groups, rotation};
 pub use settings::DifferingSetting;
@@ -92,7 +92,7 @@ pub struct MetadataImage {
     shard_sizes: Counts<(NodeId, ShardIndex)>,
     pub(crate) shares: Shares,
     members: Arc<BTreeMap<NodeId, Member>>,
-    roster: Arc<Roster>,
+    node_registry: Arc<NodeRegistry>,
     batch_limits: Arc<MemberLimits>,
     /// The replica sets by their ids. A retired one has no nodes.
     sets: Arc<Vec<ReplicaSet>>,
@@ -142,7 +142,7 @@ pub struct Partition {
     pub leader_epoch: LeaderEpoch,
     /// Number that rises whenever another shard takes over (rule J7).
     pub ownership_epoch: u32,
-    /// The replica set; `None` if the leader has the only copy.
+    /// The replica set; `None` if the leader has the only replica.
     pub set: Option<SetId>,
     /// Set if somebody has chosen its nodes. Only a drain moves it then.
     pub is_pinned: bool,

@@ -1,6 +1,6 @@
 //! Chooses the partitions that move, and their targets, as a pure function of the metadata.
 //!
-//! Missing copies, drains and racks come first. Then the copies are spread, and then the leaders. Each step of that
+//! Missing replicas, drains and racks come first. Then the replicas are spread, and then the leaders. Each step of that
 //! lowers the measure of `balance.rs`, so no plan undoes an earlier one. Once the nodes are even, `slots.rs` spreads
 //! the partitions over their shards, and `disks.rs` evens out their bytes. Neither changes a count of the steps before.
 //! `space.rs` changes the target of a move that does not fit on a disk.
@@ -112,7 +112,7 @@ struct Entry<'a> {
     /// Its nodes without this plan.
     present: &'a [NodeId],
     nodes: Vec<NodeId>,
-    copies_wanted: usize,
+    replicas_wanted: usize,
     is_moving: bool,
     is_pinned: bool,
     cause: Cause,
@@ -160,7 +160,7 @@ impl<'a> Planner<'a> {
                 id: partition.partition_id,
                 present,
                 nodes: Vec::new(),
-                copies_wanted: self.image.copies_wanted(topic, partition),
+                replicas_wanted: self.image.replicas_wanted(topic, partition),
                 is_moving: target.is_some(),
                 is_pinned: partition.is_pinned,
                 cause: Cause::Balance,
@@ -184,10 +184,10 @@ impl<'a> Planner<'a> {
     fn mend(&mut self, topic: &mut TopicPlan<'_>) {
         for entry in topic.entries.iter_mut().filter(|entry| !entry.is_moving) {
             let Some(cause) = self.flaw(entry) else { continue };
-            let ring = self.groups.get(&entry.copies_wanted).filter(|_| !entry.is_pinned).into_iter().flatten();
+            let ring = self.groups.get(&entry.replicas_wanted).filter(|_| !entry.is_pinned).into_iter().flatten();
             let candidates = ring.map(|group| (group.clone(), false)).chain(self.replacements(entry));
             let rank = |(group, is_off_ring): &(Vec<NodeId>, bool)| {
-                let at = Aspect::Copies as usize;
+                let at = Aspect::CopyProgress as usize;
                 let gains = self.weights.gains(&topic.loads[at], &self.loads[at], &entry.nodes, group);
                 (self.rack_repeats(group), new_count(entry, group), *is_off_ring, Reverse(gains))
             };
@@ -204,7 +204,7 @@ impl<'a> Planner<'a> {
         let repeats = self.rack_repeats(&entry.nodes);
         if entry.nodes.iter().any(|node| self.image.traits(*node).departure.is_some()) {
             Some(Cause::Drain)
-        } else if entry.nodes.len() != entry.copies_wanted {
+        } else if entry.nodes.len() != entry.replicas_wanted {
             Some(Cause::Factor)
         } else {
             let is_crowded = repeats > 0 && fewest_repeats().is_some_and(|fewest| fewest < repeats);
@@ -212,7 +212,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Returns the homes in which other nodes take the places of those that leave or are down.
+    /// Returns the assignments in which other nodes take the places of those that leave or are down.
     fn replacements(&self, entry: &Entry<'_>) -> Vec<(Vec<NodeId>, bool)> {
         let usable: Vec<_> = self.image.staying().filter(|node| !self.down.contains(node)).collect();
         let spare: Vec<_> = usable.iter().copied().filter(|node| !entry.nodes.contains(node)).collect();
@@ -220,7 +220,7 @@ impl<'a> Planner<'a> {
             let mut next = spare[first..].iter().chain(&spare[..first]);
             let replaced =
                 entry.nodes.iter().map(|node| if usable.contains(node) { Some(*node) } else { next.next().copied() });
-            Some((replaced.collect::<Option<Vec<_>>>().filter(|nodes| nodes.len() == entry.copies_wanted)?, true))
+            Some((replaced.collect::<Option<Vec<_>>>().filter(|nodes| nodes.len() == entry.replicas_wanted)?, true))
         };
         (0..spare.len()).filter_map(beginning_at).collect()
     }
@@ -244,7 +244,7 @@ impl<'a> Planner<'a> {
         rotation(group, leader.or_else(best).expect("a group has nodes"), is_only_group && entry.id.0 % 2 == 1)
     }
 
-    /// Spreads one load. Tries the cheap moves first: those with few new copies, straight to nodes below their share.
+    /// Spreads one load. Tries the cheap moves first: those with few new replicas, straight to nodes below their share.
     fn spread(&mut self, topics: &mut [TopicPlan<'_>], aspect: Aspect, scope: Scope, drift: f64) {
         let is_within = |planner: &Self, topics: &[TopicPlan<'_>], deviation| {
             let loads = if scope == Scope::Topic { &topics[0].loads } else { &planner.loads };
@@ -253,7 +253,7 @@ impl<'a> Planner<'a> {
         if is_within(self, topics, drift) {
             return;
         }
-        let counts = if aspect == Aspect::Copies { 1..=5 } else { 0..=0 };
+        let counts = if aspect == Aspect::CopyProgress { 1..=5 } else { 0..=0 };
         for step in [true, false]
             .into_iter()
             .flat_map(|is_straight| counts.clone().map(move |new_max| Step { aspect, scope, is_straight, new_max }))
@@ -272,7 +272,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Gives a partition the best home that a step allows. Returns whether there is a better one.
+    /// Gives a partition the best assignment that a step allows. Returns whether there is a better one.
     fn improve(&mut self, topic: &mut TopicPlan<'_>, at: usize, step: Step) -> bool {
         let TopicPlan { entries, loads } = topic;
         let entry = &mut entries[at];
@@ -287,7 +287,7 @@ impl<'a> Planner<'a> {
         };
         let candidates: Vec<&[NodeId]> = match step.aspect {
             Aspect::Leaders => entry.nodes.chunks(1).collect(),
-            Aspect::Copies => {
+            Aspect::CopyProgress => {
                 let groups = self.groups.get(&entry.nodes.len()).into_iter().flatten().map(Vec::as_slice);
                 groups.filter(|group| new_count(entry, group) <= step.new_max).collect()
             }
@@ -297,7 +297,9 @@ impl<'a> Planner<'a> {
         };
         let nodes = match step.aspect {
             Aspect::Leaders => self.ordered(loads, entry, &entry.nodes, Some(best[0])),
-            Aspect::Copies => self.ordered(loads, entry, best, Some(entry.nodes[0]).filter(|node| best.contains(node))),
+            Aspect::CopyProgress => {
+                self.ordered(loads, entry, best, Some(entry.nodes[0]).filter(|node| best.contains(node)))
+            }
         };
         self.assign(loads, entry, nodes);
         true
@@ -311,7 +313,7 @@ struct Step {
     scope: Scope,
     /// Set if load may go only from nodes above their share to nodes below it.
     is_straight: bool,
-    /// Most new copies of one partition.
+    /// Most new replicas of one partition.
     new_max: usize,
 }
 

@@ -17,7 +17,7 @@ pub use inventory::Inventory;
 pub struct Recovery {
     /// The metadata that every survivor installs.
     pub image: MetadataImage,
-    /// The end of each chosen copy. A partition without one begins again, empty.
+    /// The end of each chosen replica. A partition without one begins again, empty.
     pub ends: BTreeMap<PartitionId, Offset>,
     /// The other members of the old cluster.
     pub locked_out: Vec<NodeId>,
@@ -37,8 +37,8 @@ pub enum SurvivorMismatch {
 }
 
 impl Recovery {
-    /// Takes the newest metadata, and makes the best copy of each partition its home. If a recovery of the same
-    /// survivors has ended for one of them, returns that plan. `inventories` must not be empty.
+    /// Takes the newest metadata, and makes the best replica of each partition its assignment. If a recovery of the
+    /// same survivors has ended for one of them, returns that plan. `inventories` must not be empty.
     ///
     /// # Errors
     /// The directories are not those of different nodes of one cluster.

@@ -19,13 +19,13 @@ mod advance;
 mod catch_up;
 mod convert;
 mod differing;
-mod doubt;
 mod elections;
 mod full_disks;
 mod leadership;
 mod links;
 mod log;
 mod membership;
+mod recovery;
 mod screening;
 mod writes;
 
@@ -35,14 +35,14 @@ use ouzel_protocol::{NodeId, ReplicaId, SetId};
 use raft::eraftpb::{self, MessageType};
 use raft::{RawNode, StateRole};
 
-use doubt::Inquiries;
 use elections::{ELECTION_TICKS, Elections};
 use full_disks::FullDisks;
 use leadership::Leadership;
 use log::Log;
+use recovery::RecoveryQueries;
 use writes::Writes;
 
-pub use doubt::{Loss, state_after_loss, state_of_sole_voter_after_loss};
+pub use recovery::{Loss, state_after_loss, state_of_sole_voter_after_loss};
 pub use writes::Mark;
 
 /// Time between two calls of [`Replica::tick`] in milliseconds. Ticks may come late, but never early.
@@ -94,7 +94,7 @@ pub struct Replica {
     writes: Writes,
     elections: Elections,
     full_disks: FullDisks,
-    inquiries: Inquiries,
+    inquiries: RecoveryQueries,
     leadership: Option<Leadership>,
     /// The members that the metadata wants. The first voter is the preferred leader.
     plan: Members,
@@ -104,8 +104,8 @@ pub struct Replica {
     everywhere: u64,
     /// The term of the last leader that was heard, and its clock.
     stamp: (u64, u64),
-    /// The end of the last handover to this replica, by the clock of its leader.
-    handover_until_ms: u64,
+    /// The end of the last leadership transfer to this replica, by the clock of its leader.
+    transfer_until_ms: u64,
     /// The snapshot whose content is being copied.
     offer: Option<RaftMessage>,
     /// Ticks in which a committed entry has waited to be applied.
@@ -114,10 +114,10 @@ pub struct Replica {
     has_diverged: bool,
 }
 
-/// Returns the state of a replica that has never stored anything. A founder starts behind an imaginary first entry.
-/// Any other replica lacks that entry, so it gets the members from a snapshot.
-pub fn first_state(id: ReplicaId, founders: &[ReplicaId]) -> ReplicaState {
-    let voters = if founders.contains(&id) { founders.to_vec() } else { Vec::new() };
+/// Returns the state of a replica that has never stored anything. A bootstrap node starts behind an imaginary first
+/// entry. Any other replica lacks that entry, so it gets the members from a snapshot.
+pub fn first_state(id: ReplicaId, bootstrap_nodes: &[ReplicaId]) -> ReplicaState {
+    let voters = if bootstrap_nodes.contains(&id) { bootstrap_nodes.to_vec() } else { Vec::new() };
     let applied = u64::from(!voters.is_empty());
     let members = Members { voters, learners: Vec::new() };
     let term = FIRST_TERM - 1;
@@ -148,7 +148,7 @@ impl Replica {
             ..raft::Config::default()
         };
         let is_vacant = state.term < FIRST_TERM || state.members.voters == [config.id];
-        let elections = Elections::new(is_vacant && state.doubt.is_none());
+        let elections = Elections::new(is_vacant && state.recovery.is_none());
         let mut log = Log::new(state);
         entries.into_iter().zip(applied + 1..).for_each(|(entry, index)| log.append(convert::to_entry(index, &entry)));
         Some(Self {
@@ -158,13 +158,13 @@ impl Replica {
             writes: Writes::new(last),
             elections,
             full_disks: FullDisks::default(),
-            inquiries: Inquiries::default(),
+            inquiries: RecoveryQueries::default(),
             leadership: None,
             plan,
             settled: applied,
             everywhere: 0,
             stamp: (0, 0),
-            handover_until_ms: 0,
+            transfer_until_ms: 0,
             offer: None,
             stalled_ticks: 0,
             is_damaged: false,
@@ -216,8 +216,8 @@ impl Replica {
     }
 
     /// Returns whether this leader may make producers wait for a follower that catches up (rule G24).
-    pub fn is_braking(&self) -> bool {
-        self.leadership.as_ref().is_some_and(Leadership::is_braking)
+    pub fn is_throttling(&self) -> bool {
+        self.leadership.as_ref().is_some_and(Leadership::is_throttling)
     }
 
     /// Notes that a node which catches up has got `bytes` of records. Only a leader uses that (rule G24).
@@ -313,11 +313,11 @@ impl Replica {
         if self.is_damaged {
             return;
         }
-        if self.is_in_doubt() {
+        if self.is_recovering() {
             self.inquire();
         }
         if let Some(leadership) = &mut self.leadership {
-            leadership.tick_brakes(self.node.store(), self.config.window_bytes_max, now_ms);
+            leadership.tick_throttles(self.node.store(), self.config.window_bytes_max, now_ms);
             leadership.tick(&mut self.node);
             self.lead();
             self.node.tick();
@@ -338,17 +338,17 @@ impl Replica {
         let message = match message.kind {
             RaftKind::Inquiry => return self.handle_inquiry(&message),
             RaftKind::InquiryResponse => return self.handle_inquiry_response(&message),
-            _ => self.allowed_by_doubt(message),
+            _ => self.allowed_by_recovery(message),
         };
         let Some(message) = message else { return };
-        let RaftMessage { kind, term, from, stamp_ms, is_copying, is_handover, .. } = message;
+        let RaftMessage { kind, term, from, stamp_ms, is_copying, is_leadership_transfer, .. } = message;
         let may_campaign = self.may_campaign();
         self.full_disks.hear(&message);
         match kind {
             RaftKind::Heartbeat
                 if term >= self.term() && message.commit > self.last() && !Mutation::LostWritesIgnored.is_active() =>
             {
-                return self.begin_doubt();
+                return self.begin_recovery();
             }
             RaftKind::Append if term >= self.term() && self.is_contradicted_by(&message) => {
                 self.has_diverged = true;
@@ -363,7 +363,7 @@ impl Replica {
                 self.everywhere = message.everywhere;
                 self.elections.heard_leader(from, ELECTION_TICKS);
             }
-            RaftKind::TimeoutNow => self.handover_until_ms = stamp_ms,
+            RaftKind::TimeoutNow => self.transfer_until_ms = stamp_ms,
             RaftKind::PreVote => {
                 return self.elections.pre_vote(&mut self.node, convert::to_raft(message), may_campaign);
             }
@@ -377,7 +377,7 @@ impl Replica {
             && matches!(kind, RaftKind::AppendResponse | RaftKind::HeartbeatResponse)
         {
             leadership.heard(&mut self.node, from, (stamp_ms, now_ms), is_copying);
-            leadership.note_differs(from, is_handover);
+            leadership.note_differs(from, is_leadership_transfer);
         }
     }
 
@@ -386,14 +386,16 @@ impl Replica {
         let is_busy = self.applied() < self.committed() || !self.writes.is_flushed();
         let bytes_max = self.config.window_bytes_max + self.config.pending_bytes_max;
         let is_full = is_busy && self.node.store().pending_bytes + self.window_unflushed() > bytes_max;
-        // A leader that has given a handover up relies on its lease again. A restarted replica cannot tell.
+        // A leader that has given a leadership transfer up relies on its lease again. A restarted replica cannot tell.
         let is_in_time = |term| self.stamp.0 > 0 && self.stamp <= (term, message.stamp_ms);
         match message.kind {
             RaftKind::Append => !is_full,
             RaftKind::AppendResponse => message.index <= self.last() || message.term != self.term(),
             RaftKind::Snapshot => message.term >= self.term(),
             RaftKind::TimeoutNow => self.may_campaign() && self.elections.wants_to_lead() && is_in_time(message.term),
-            RaftKind::Vote => self.elections.may_vote() || (message.is_handover && is_in_time(message.term - 1)),
+            RaftKind::Vote => {
+                self.elections.may_vote() || (message.is_leadership_transfer && is_in_time(message.term - 1))
+            }
             _ => true,
         }
     }
@@ -410,7 +412,7 @@ impl Replica {
         self.node.raft.promotable()
             && (!is_flushing || Mutation::CampaignDuringFlush.is_active())
             && !self.elections.is_retired
-            && !self.is_in_doubt()
+            && !self.is_recovering()
     }
 
     /// Notes that messages to a node were lost.
@@ -460,7 +462,7 @@ impl Replica {
         let is_metadata = self.config.set == SetId::METADATA;
         let is_dismissed = is_metadata && self.plan.learners.contains(&self.config.id);
         let must_leave = self.elections.is_retired || !self.elections.wants_to_lead() || is_dismissed;
-        leadership.consider_handover(&mut self.node, &self.plan, must_leave, self.now_ms);
+        leadership.consider_leadership_transfer(&mut self.node, &self.plan, must_leave, self.now_ms);
         let is_in_sync = |id| leadership.is_in_sync(id, self.now_ms);
         if !self.node.raft.has_pending_conf()
             && let Some(change) = membership::next(

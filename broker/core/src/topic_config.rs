@@ -22,7 +22,7 @@ pub(crate) use value::Domain;
 pub use warnings::ConfigWarning;
 
 use settings::SETTINGS;
-use warnings::Circumstances;
+use warnings::WarningContext;
 
 /// Longest part of an illegal value that an error repeats, in characters.
 pub(crate) const QUOTED_CHARS_MAX: usize = 100;
@@ -64,7 +64,7 @@ pub struct TopicRules {
     pub retention_bytes: Option<u64>,
     /// Age of records above which their segment is deleted, in ms (`retention.ms`); `None` for no bound.
     pub retention_ms: Option<u64>,
-    /// Whether a repair gives up records of which no replica has a sound copy (`ouzel.accept.loss`).
+    /// Whether a repair gives up records of which no replica has sound bytes (`ouzel.accept.loss`).
     pub accepts_loss: bool,
     /// Whether old records are deleted (`cleanup.policy` has `delete`).
     pub is_deleting: bool,
@@ -174,7 +174,7 @@ impl Default for TopicConfig {
 pub enum ConfigOrigin {
     /// The built-in default.
     BuiltIn,
-    /// The configuration of the node; in a cluster, that of the founder.
+    /// The configuration of the node; in a cluster, that of the bootstrap node.
     Node,
     /// The cluster-wide default.
     Cluster,
@@ -302,7 +302,7 @@ impl TopicConfig {
         let (text, _) = self.values(setting, ConfigOrigin::Topic).next()?;
         let durability = self.rules.durability;
         let lag_ms_min = self.rules.compaction_rules.lag_ms_min;
-        let predicate = setting.warning(text, Circumstances { durability, lag_ms_min, replication_factor })?;
+        let predicate = setting.warning(text, WarningContext { durability, lag_ms_min, replication_factor })?;
         Some(ConfigWarning { key, message: format!("{key} {predicate}") })
     }
 

@@ -52,7 +52,7 @@ use super::offsets::RetentionStart;
 use super::partition_set::{PartitionSet, TopicPartition};
 use super::record::GroupRecord;
 use super::request::CommitTopic;
-use super::room::Room;
+use super::room::MemoryHeadroom;
 use super::topics::Topics;
 
 /// The time, settings, topics and room, which every event needs.
@@ -61,7 +61,7 @@ pub(crate) struct ConsumerContext<'a> {
     pub(crate) now: Now,
     pub(crate) config: &'a ConsumerGroupConfig,
     pub(crate) topics: &'a dyn Topics,
-    pub(crate) room: &'a Room,
+    pub(crate) room: &'a MemoryHeadroom,
 }
 
 /// One group whose broker assigns, without its offsets.

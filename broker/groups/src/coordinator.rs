@@ -35,7 +35,7 @@ use super::limits::{GROUP_COUNT_MAX, GROUP_ID_BYTES_MAX};
 use super::offsets::{GroupOffsets, RetentionStart};
 use super::record::GroupRecord;
 use super::request::{Caller, JoinRequest, LeavingMember, SyncRequest};
-use super::room::{Claimant, Room};
+use super::room::{MemoryHeadroom, MemoryRequester};
 use super::topics::Topics;
 use ledgers::{GroupSize, Ledgers};
 pub use listing::{GroupDescription, GroupListing};
@@ -165,7 +165,7 @@ pub struct GroupCoordinator {
     pending: PendingOffsets,
     /// Sizes of all groups, without `names` and `pending`.
     ledgers: Ledgers,
-    room: Room,
+    room: MemoryHeadroom,
     sweeps: VecDeque<Sweep>,
     /// Time of the next search for expired offsets.
     expiry_at: MonotonicMs,
@@ -187,7 +187,7 @@ impl GroupCoordinator {
             offset_count: 0,
             pending: PendingOffsets::default(),
             ledgers: Ledgers::default(),
-            room: Room::default(),
+            room: MemoryHeadroom::default(),
             sweeps: VecDeque::new(),
             expiry_at: MonotonicMs::NEVER,
             has_turned_away: false,
@@ -448,18 +448,20 @@ fn nobody_left(group_id: &str, leaving: &[LeavingMember<'_>]) -> Result<Vec<Left
 fn find_or_create<'a>(
     groups: &'a mut BTreeMap<GroupId, Group>,
     ledgers: &Ledgers,
-    room: &Room,
+    room: &MemoryHeadroom,
     group_id: &str,
     now: Now,
 ) -> Result<&'a mut Group, GroupError> {
     if !groups.contains_key(group_id) {
         let share = || Share::of(&ledgers.group_counts, &room.caller);
-        if groups.len() >= GROUP_COUNT_MAX && share().room(Claimant::Resident, groups.len(), GROUP_COUNT_MAX) == 0 {
+        if groups.len() >= GROUP_COUNT_MAX
+            && share().room(MemoryRequester::Resident, groups.len(), GROUP_COUNT_MAX) == 0
+        {
             return Err(GroupError::LimitReached { what: "groups", limit: GROUP_COUNT_MAX });
         }
         let group_id = GroupId::from(group_id);
         let group = Group { holder: ledgers.group_counts.shared(&room.caller), ..Group::new(&group_id, now) };
-        room.grow_group(Claimant::Newcomer, group.group_bytes(group_id.as_str()))?;
+        room.grow_group(MemoryRequester::Newcomer, group.group_bytes(group_id.as_str()))?;
         groups.insert(group_id, group);
     }
     Ok(groups.get_mut(group_id).expect("it is there or was added"))

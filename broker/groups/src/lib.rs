@@ -51,6 +51,6 @@ pub use request::{
     Caller, ClassicProtocol, CommitPartition, CommitTopic, DeleteTopicOffsets, JoinRequest, LeavingMember,
     OffsetCommitRequest, SyncRequest,
 };
-pub use room::{Footprint, Room};
+pub use room::{Footprint, MemoryHeadroom};
 pub use subscription_pattern::{PatternMatcher, PatternMatches, SubscriptionPattern};
 pub use topics::{TopicView, Topics};

@@ -12,7 +12,7 @@ use ouzel_protocol::holders::Holder;
 
 use crate::error::GroupError;
 
-pub(crate) use ouzel_broker_core::allowance::Claimant;
+pub(crate) use ouzel_broker_core::allowance::MemoryRequester;
 
 /// An amount of memory for each kind of state that groups have, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,7 +33,7 @@ impl Add for Footprint {
 
 /// The memory that one event may add to the groups of a node. The default has no limit.
 #[derive(Clone, Debug, Default)]
-pub struct Room {
+pub struct MemoryHeadroom {
     groups: Allowance,
     members: Allowance,
     pending: Allowance,
@@ -42,7 +42,7 @@ pub struct Room {
     refused: Cell<Option<StateKind>>,
 }
 
-impl Room {
+impl MemoryHeadroom {
     /// Creates the room. Transactions may replace offsets within `pending`, however much the groups take (rule X12).
     pub fn new(groups: Allowance, members: Allowance, pending: Allowance) -> Self {
         Self { groups, members, pending, ..Self::default() }
@@ -67,14 +67,14 @@ impl Room {
     }
 
     /// Grants more memory for a group or its offsets.
-    pub(crate) fn grow_group(&self, claimant: Claimant, bytes: usize) -> Result<(), GroupError> {
+    pub(crate) fn grow_group(&self, claimant: MemoryRequester, bytes: usize) -> Result<(), GroupError> {
         self.grant(&self.groups, StateKind::Groups, claimant, bytes)
     }
 
     /// Grants memory for a pending offset that leaves nothing more behind when its transaction ends.
     pub(crate) fn grow_pending(&self, bytes: usize) -> Result<(), GroupError> {
-        if !self.pending.admits(Claimant::Resident, bytes) {
-            return self.grow_group(Claimant::Resident, bytes);
+        if !self.pending.admits(MemoryRequester::Resident, bytes) {
+            return self.grow_group(MemoryRequester::Resident, bytes);
         }
         self.pending.grant(bytes);
         self.groups.grant(bytes);
@@ -82,17 +82,23 @@ impl Room {
     }
 
     /// Grants more memory for members.
-    pub(crate) fn grow_members(&self, claimant: Claimant, bytes: usize) -> Result<(), GroupError> {
+    pub(crate) fn grow_members(&self, claimant: MemoryRequester, bytes: usize) -> Result<(), GroupError> {
         self.grant(&self.members, StateKind::Members, claimant, bytes)
     }
 
     /// Checks that members have any memory left, for growth whose size is known only afterwards. Such growth exceeds
     /// the limit at most once.
     pub(crate) fn check_members(&self) -> Result<(), GroupError> {
-        self.grow_members(Claimant::Resident, 1)
+        self.grow_members(MemoryRequester::Resident, 1)
     }
 
-    fn grant(&self, from: &Allowance, kind: StateKind, claimant: Claimant, bytes: usize) -> Result<(), GroupError> {
+    fn grant(
+        &self,
+        from: &Allowance,
+        kind: StateKind,
+        claimant: MemoryRequester,
+        bytes: usize,
+    ) -> Result<(), GroupError> {
         if !from.admits(claimant, bytes) {
             self.refused.set(Some(kind));
             return Err(GroupError::MemoryFull { kind });

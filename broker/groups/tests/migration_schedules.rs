@@ -20,7 +20,7 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use support::orders::{ORDERS, Orders};
 use support::snapshot::Snapshots;
-use support::{GROUP, JoinFields, Scene, caller, hasty, subscription};
+use support::{Fixture, GROUP, JoinFields, caller, hasty, subscription};
 
 const PARTITIONS: i32 = 7;
 
@@ -76,7 +76,7 @@ impl Client {
 
 struct World {
     rng: SmallRng,
-    scene: Scene,
+    fixture: Fixture,
     clients: Vec<Client>,
     /// Whether classic members keep their partitions while they rejoin (KIP-429).
     is_cooperative: bool,
@@ -95,8 +95,8 @@ struct World {
 impl World {
     fn new(seed: u64) -> World {
         let mut rng = SmallRng::seed_from_u64(seed);
-        let mut scene = Scene::new(hasty());
-        scene.coordinator.set_topics(Arc::new(Orders(PARTITIONS as u32)));
+        let mut fixture = Fixture::new(hasty());
+        fixture.coordinator.set_topics(Arc::new(Orders(PARTITIONS as u32)));
         let is_cooperative = rng.random_bool(0.5);
         let snapshots = Snapshots::new(hasty(), Arc::new(Orders(PARTITIONS as u32)));
         let snapshot_rng = SmallRng::seed_from_u64(!seed);
@@ -105,7 +105,7 @@ impl World {
         let last_seen = None;
         World {
             rng,
-            scene,
+            fixture,
             clients,
             is_cooperative,
             lost: true,
@@ -147,7 +147,7 @@ impl World {
 
     /// Lets a second pass, in which every client acts once.
     fn step(&mut self) {
-        self.scene.pass(1_000);
+        self.fixture.pass(1_000);
         let mut order: Vec<usize> = (0..self.clients.len()).filter(|at| self.clients[*at].is_alive).collect();
         order.shuffle(&mut self.rng);
         for at in order {
@@ -159,14 +159,14 @@ impl World {
             }
             self.clients[at] = client;
             self.check();
-            let coordinator = &self.scene.coordinator;
-            let log = &self.scene.log;
-            self.snapshots.step(&mut self.snapshot_rng, coordinator, log, self.scene.now);
+            let coordinator = &self.fixture.coordinator;
+            let log = &self.fixture.log;
+            self.snapshots.step(&mut self.snapshot_rng, coordinator, log, self.fixture.now);
         }
     }
 
     fn act(&mut self, client: &mut Client) {
-        let waiter = self.scene.waiter();
+        let waiter = self.fixture.waiter();
         let topic = MemberTopic { topic_id: ORDERS, partitions: client.owned.iter().copied().collect() };
         let owned = if client.owned.is_empty() { Array::EMPTY } else { [topic].into() };
         let request = ConsumerGroupHeartbeatRequest {
@@ -210,9 +210,9 @@ impl World {
         let caller =
             HeartbeatCaller { client_id: "new", client_host: "/host", drawn: 0, makes_its_id: true, matches: None };
         let mut effects = Effects::new();
-        self.scene.coordinator.consumer_heartbeat(self.scene.now, waiter, request, caller, &mut effects);
-        self.scene.take(effects);
-        match self.scene.responses.remove(&waiter) {
+        self.fixture.coordinator.consumer_heartbeat(self.fixture.now, waiter, request, caller, &mut effects);
+        self.fixture.take(effects);
+        match self.fixture.responses.remove(&waiter) {
             Some(Response::ConsumerHeartbeat(outcome)) => outcome,
             other => panic!("{other:?}"),
         }
@@ -221,7 +221,7 @@ impl World {
     fn act_classic(&mut self, client: &mut Client) {
         match client.next.clone() {
             NextRequest::Heartbeat => {
-                let outcome = self.scene.heartbeat(client.caller());
+                let outcome = self.fixture.heartbeat(client.caller());
                 if let Err(error) = outcome
                     && !self.is_lost()
                 {
@@ -241,14 +241,14 @@ impl World {
                 let instance_id = client.instance.as_deref().filter(|_| is_named);
                 let joining =
                     JoinFields { member_id: &client.member_id, instance_id, protocols, ..JoinFields::default() };
-                let waiter = self.scene.ask_join(&joining);
+                let waiter = self.fixture.ask_join(&joining);
                 client.next = NextRequest::Join(Some(waiter));
                 self.hear_join(client, waiter);
             }
             NextRequest::Join(Some(waiter)) => self.hear_join(client, waiter),
             NextRequest::Sync(None, parts) => {
                 let parts: Vec<(&str, &[u8])> = parts.iter().map(|(id, part)| (id.as_str(), part.as_slice())).collect();
-                let waiter = self.scene.ask_sync(client.caller(), &parts);
+                let waiter = self.fixture.ask_sync(client.caller(), &parts);
                 if let NextRequest::Sync(pending, _) = &mut client.next {
                     *pending = Some(waiter);
                 }
@@ -259,8 +259,8 @@ impl World {
     }
 
     fn hear_join(&mut self, client: &mut Client, waiter: Waiter) {
-        match self.scene.responses.remove(&waiter) {
-            None => assert!(self.scene.is_parked(waiter)),
+        match self.fixture.responses.remove(&waiter) {
+            None => assert!(self.fixture.is_parked(waiter)),
             Some(_) if self.is_lost() => client.next = NextRequest::Join(None),
             Some(Response::Join(Ok(outcome))) => {
                 client.member_id = outcome.member_id.to_string();
@@ -277,8 +277,8 @@ impl World {
     }
 
     fn hear_sync(&mut self, client: &mut Client, waiter: Waiter) {
-        match self.scene.responses.remove(&waiter) {
-            None => assert!(self.scene.is_parked(waiter)),
+        match self.fixture.responses.remove(&waiter) {
+            None => assert!(self.fixture.is_parked(waiter)),
             Some(_) if self.is_lost() => {
                 if let NextRequest::Sync(pending, _) = &mut client.next {
                     *pending = None;
@@ -344,9 +344,9 @@ impl World {
     fn leave(&mut self, at: usize) {
         let client = self.clients[at].clone();
         if client.is_classic {
-            self.scene.leave(&[(&client.member_id, client.instance.as_deref())]);
+            self.fixture.leave(&[(&client.member_id, client.instance.as_deref())]);
         } else if client.epoch > 0 {
-            let waiter = self.scene.waiter();
+            let waiter = self.fixture.waiter();
             let request = ConsumerGroupHeartbeatRequest {
                 group_id: GROUP,
                 member_id: &client.member_id,
@@ -360,9 +360,9 @@ impl World {
 
     /// Restarts the coordinator from its log. Clients that wait for a response send their requests again.
     fn restart(&mut self) {
-        self.scene.restart();
+        self.fixture.restart();
         self.has_restarted = true;
-        self.scene.coordinator.set_topics(Arc::new(Orders(PARTITIONS as u32)));
+        self.fixture.coordinator.set_topics(Arc::new(Orders(PARTITIONS as u32)));
         self.snapshots.restarted();
         for client in &mut self.clients {
             match &mut client.next {
@@ -386,7 +386,7 @@ impl World {
 
     /// Checks that no member has lost a partition that it had and that is still part of its target.
     fn check_untouched(&mut self) {
-        let group = self.scene.coordinator.describe_consumer(GROUP);
+        let group = self.fixture.coordinator.describe_consumer(GROUP);
         if let (Some(before), Some(after)) = (&self.seen, &group) {
             for member in &after.members {
                 let instance = |member: &ConsumerMemberDescription| member.subscription.instance_id.clone();
@@ -408,12 +408,12 @@ impl World {
         let alive: Vec<_> = self.clients.iter().filter(|client| client.is_alive).collect();
         let all: usize = alive.iter().map(|client| client.owned.len()).sum();
         let expected = if alive.is_empty() { 0 } else { PARTITIONS as usize };
-        assert_eq!(all, expected, "{:#?} {:#?}", self.clients, self.scene.coordinator.describe_consumer(GROUP));
+        assert_eq!(all, expected, "{:#?} {:#?}", self.clients, self.fixture.coordinator.describe_consumer(GROUP));
         if alive.is_empty() {
             return;
         }
         let kind = if alive.iter().all(|client| client.is_classic) { "Classic" } else { "Consumer" };
-        assert_eq!(self.scene.coordinator.list(&["Stable"], &[kind]).len(), 1);
+        assert_eq!(self.fixture.coordinator.list(&["Stable"], &[kind]).len(), 1);
         let most = alive.iter().map(|client| client.owned.len()).max().unwrap_or(0);
         let fewest = alive.iter().map(|client| client.owned.len()).min().unwrap_or(0);
         assert!(most <= fewest + 1, "{:#?}", self.clients);
@@ -450,7 +450,7 @@ fn run(seed: u64) {
         }
         world.step();
     }
-    world.snapshots.check(&world.scene.log, world.scene.now);
+    world.snapshots.check(&world.fixture.log, world.fixture.now);
     world.lost = false;
     (0..200).for_each(|_| world.step());
     world.check_settled();

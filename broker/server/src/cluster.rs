@@ -2,10 +2,10 @@
 //! them their ticks, and hands their leaderships over at a stop.
 
 mod batch_limits;
+pub(crate) mod bootstrap;
 pub(crate) mod comparing;
 mod connect;
 mod copy;
-pub(crate) mod founding;
 mod gossip;
 pub(crate) mod history;
 pub(crate) mod join;
@@ -19,7 +19,7 @@ mod proposing;
 mod records;
 mod relay;
 pub(crate) mod repair;
-pub(crate) mod roll_call;
+pub(crate) mod startup_check;
 mod strangers;
 pub(crate) mod tombstones;
 
@@ -40,16 +40,16 @@ use crate::shard::controller::Controller;
 use crate::shard::controller_messages::ControllerMessage;
 
 use copy::pull::Puller;
-use member::Member;
+use member::ShardPeers;
 
 /// Longest wait for successors at a stop.
-const HANDOVER_WAIT: Duration = Duration::from_secs(1);
+const LEADERSHIP_TRANSFER_WAIT: Duration = Duration::from_secs(1);
 /// Sets of a shard whose uncommitted entries the reserve for the full disk covers.
 const DRAINING_SETS: u64 = 3;
 
 /// Starts the tasks of a shard. Only shard 0 has the controller and the file of the history.
 pub(crate) fn start(
-    member: &Rc<Member>,
+    member: &Rc<ShardPeers>,
     listener: Listener,
     controller: Option<(Controller, Inbox<ControllerMessage>)>,
     history_file: Option<HistoryFile>,
@@ -57,15 +57,16 @@ pub(crate) fn start(
     member.state.store.reserve_for_drains(member.state.replica_pools.pending_bytes_max() as u64 * DRAINING_SETS);
     let metadata = controller.map(|(controller, inbox)| {
         member.spawn(proposing::serve(Rc::clone(member), inbox));
-        member.spawn(founding::offer_settings(Rc::clone(member)));
+        member.spawn(bootstrap::offer_settings(Rc::clone(member)));
         member.spawn(join::announce_start(Rc::clone(member)));
-        member.spawn(roll_call::search(Rc::clone(member)));
+        member.spawn(startup_check::search(Rc::clone(member)));
         member.spawn(gossip::watch_metadata(Rc::clone(member)));
         member.spawn(batch_limits::report(Rc::clone(member)));
         member.spawn_in_background(plain_links::close(Rc::clone(member)));
         member.spawn(moves::report_disk(Rc::clone(member)));
         member.spawn(moves::driver::drive(Rc::clone(member)));
-        member.spawn(relay::keep_detours(Rc::clone(member), |member| Message::Gossip(gossip::news(&member.state))));
+        member
+            .spawn(relay::keep_relay_routes(Rc::clone(member), |member| Message::Gossip(gossip::news(&member.state))));
         metadata_set::machine(&member.state, controller)
     });
     if let Some(file) = history_file {
@@ -80,7 +81,7 @@ pub(crate) fn start(
 }
 
 /// Gives the replicas their ticks. Stops the node if it gets no more metadata: it would lead topics that it never sees.
-async fn tick(member: Rc<Member>) {
+async fn tick(member: Rc<ShardPeers>) {
     /// Time between two ticks that is logged. Followers campaign after 11 ticks without a heartbeat.
     const LATE_TICK_MS: u64 = 8 * TICK_MS;
 
@@ -106,11 +107,11 @@ async fn tick(member: Rc<Member>) {
 }
 
 /// Hands all leaderships of this shard over, as far as there are successors.
-pub(crate) async fn hand_over(member: &Member) {
+pub(crate) async fn hand_over(member: &ShardPeers) {
     let state = &member.state;
     let replicas: Vec<_> = state.replicas.borrow().values().cloned().collect();
     replicas.iter().for_each(|replica| replica.event(Replica::retire));
-    let deadline = state.shard.now() + HANDOVER_WAIT;
+    let deadline = state.shard.now() + LEADERSHIP_TRANSFER_WAIT;
     let leads = |replica: &&Rc<LocalReplica>| matches!(replica.role(), Role::Elected | Role::Leading);
     while let Some(replica) = replicas.iter().find(|replica| replica.role() == Role::Elected)
         && timeout_at(&state.shard, deadline, replica.moved.notified()).await.is_ok()
@@ -122,7 +123,7 @@ pub(crate) async fn hand_over(member: &Member) {
     tracing::info!(kept, shard = state.index.0, "the handover of leaderships has ended");
 }
 
-async fn follow_metadata(member: Rc<Member>, mut metadata: Option<Rc<dyn Machine>>) {
+async fn follow_metadata(member: Rc<ShardPeers>, mut metadata: Option<Rc<dyn Machine>>) {
     let state = &member.state;
     let mut stored = state.store.stored_sets();
     let puller = Puller::new(state);
@@ -165,7 +166,7 @@ async fn follow_metadata(member: Rc<Member>, mut metadata: Option<Rc<dyn Machine
 }
 
 fn start_replica(
-    member: &Member,
+    member: &ShardPeers,
     image: &MetadataImage,
     (id, set): (SetId, &ReplicaSet),
     stored: Option<StoredSet>,
@@ -176,7 +177,8 @@ fn start_replica(
     let pending_bytes_max = pools.pending_bytes_max();
     let config =
         ReplicaConfig { set: id, id: member.id, pending_bytes_max, window_bytes_max: pools.window_bytes_max() };
-    let log = stored.map_or_else(|| Some((first_state(member.id, &set.founders), Vec::new())), StoredSet::into_log);
+    let log =
+        stored.map_or_else(|| Some((first_state(member.id, &set.bootstrap_nodes), Vec::new())), StoredSet::into_log);
     let replica = log.and_then(|(stored, entries)| Replica::new(config, stored, entries, image.plan(id)));
     let replica = replica.expect("recovery leaves only sound logs");
     let (local, tasks) = tasks::start(&state.shard, &state.store, config, pools.share(), replica, machine);

@@ -79,7 +79,7 @@ pub(crate) struct Connection {
     pub(crate) is_handling: Cell<bool>,
     /// Whether the last fetch read from disk.
     pub(crate) reads_disk: Cell<bool>,
-    /// The client's login, permissions and quotas.
+    /// The client's authentication, permissions and quotas.
     pub(crate) gate: Rc<Gate>,
     pub(crate) transactional_ids: TransactionalIds,
     transport: Transport,
@@ -272,8 +272,9 @@ impl Connection {
         }
     }
 
-    /// Runs the work of a request, and interrupts its computations once the connection is closed, its login is revoked
-    /// or its client has left (rule T6). The work must be cancel-safe where it paces or offloads, and nowhere else.
+    /// Runs the work of a request, and interrupts its computations once the connection is closed, its authentication is
+    /// revoked or its client has left (rule T6). The work must be cancel-safe where it paces or offloads, and nowhere
+    /// else.
     pub(crate) async fn while_open<F: Future>(&self, work: Pin<&mut F>) -> Result<F::Output, ConnectionError> {
         interruptible(work, pin!(self.abandoned(true))).await
     }

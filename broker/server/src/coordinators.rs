@@ -31,7 +31,7 @@ use ouzel_runtime::{Mailbox, Shard};
 use crate::limits;
 use crate::requests::partition_requests::PartitionRef;
 use crate::shard::calls::{Call, CallLink, Callee};
-use crate::shard::hold::Hold;
+use crate::shard::leader_wait::LeaderWait;
 use crate::shard::state::ShardState;
 use coordinator::Coordinator;
 
@@ -49,13 +49,13 @@ pub fn partition_of(topic: &Topic, key: &str) -> PartitionRef {
 }
 
 /// Begins the work that a coordinator asks of its shard, with a response to `Waiter::SHARD`.
-type Act<M> = fn(&CoordinatorRef<M>, <M as StateMachine>::Response);
+type StartWork<M> = fn(&CoordinatorRef<M>, <M as StateMachine>::Response);
 
 /// The coordinators of one kind on one shard.
 pub(crate) struct Coordinators<M: StateMachine> {
     pub(crate) state: Rc<ShardState>,
     pub(crate) shared: M::Shared,
-    act: Act<M>,
+    act: StartWork<M>,
     /// Size at which a batch of records accepts no further one.
     batch_bytes_max: usize,
     /// Links to the coordinators of each shard, by index.
@@ -76,7 +76,7 @@ impl<M: StateMachine> Coordinators<M> {
     pub(crate) fn new(
         state: &Rc<ShardState>,
         shared: M::Shared,
-        act: Act<M>,
+        act: StartWork<M>,
         log_batch_bytes_max: usize,
         links: Vec<Mailbox<Call<Self>>>,
     ) -> Rc<Self> {
@@ -98,7 +98,7 @@ impl<M: StateMachine> Coordinators<M> {
     /// Runs `work` with the coordinator of a key, on the shard that has it.
     pub(crate) async fn at_coordinator<R, W, F>(
         self: &Rc<Self>,
-        hold: Hold,
+        leader_wait: LeaderWait,
         key: &str,
         work: W,
     ) -> Result<R, CoordinatorError>
@@ -110,20 +110,20 @@ impl<M: StateMachine> Coordinators<M> {
         let topic = self.topic().ok_or(CoordinatorError::NotHere)?;
         let at = partition_of(&topic, key);
         // librdkafka does not recover if it is sent away, and then finds the same coordinator again.
-        hold.until_elected(&self.state, at).await;
+        leader_wait.until_elected(&self.state, at).await;
         let shard = self.state.topics.route(at).map_err(|_| CoordinatorError::NotHere)?.shard;
-        let call = async move |host: Rc<Self>| Ok(work(CoordinatorRef::open(&host, hold, at).await?).await);
+        let call = async move |host: Rc<Self>| Ok(work(CoordinatorRef::open(&host, leader_wait, at).await?).await);
         self.at_shard(shard, call).await?
     }
 
     /// Returns the coordinator of a partition that this shard owns, once it has read its log.
     pub(crate) async fn open(
         self: &Rc<Self>,
-        hold: Hold,
+        leader_wait: LeaderWait,
         at: PartitionRef,
     ) -> Result<CoordinatorRef<M>, CoordinatorError> {
         self.topic().filter(|topic| topic.topic_id == at.topic_id).ok_or(CoordinatorError::NotHere)?;
-        CoordinatorRef::open(self, hold, at).await
+        CoordinatorRef::open(self, leader_wait, at).await
     }
 
     /// Runs `work` on a shard.

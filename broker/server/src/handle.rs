@@ -32,9 +32,9 @@ pub use crate::requests::partition_requests::{PartitionRef, PartitionStatus};
 pub use crate::requests::wire_protocol::{RequestKind, WireProtocol};
 pub use crate::security::authorizer::{Authorizer, Denial};
 pub use crate::security::keys::Keys;
-pub use crate::security::logins::{LoginOrigin, TOO_MANY_FAILURES};
+pub use crate::security::logins::{AuthenticationOrigin, TOO_MANY_FAILURES};
 pub use crate::security::node_security::{Security, SecurityMetrics, SecurityMode};
-pub use crate::security::violations::Lack;
+pub use crate::security::violations::MissingSecurity;
 pub use crate::shard::leaders::Leaders;
 pub use crate::shard::metrics::{MetricsSnapshot, ProtocolMetrics, Stage};
 pub use crate::shard::status::ShardStatus;
@@ -72,7 +72,7 @@ impl BrokerHandle {
         &self.0.addresses
     }
 
-    /// Returns the keys of the node, and its checks of logins and permissions.
+    /// Returns the keys of the node, and its checks of authentications and permissions.
     pub fn security(&self) -> &Arc<Security> {
         &self.0.security
     }

@@ -7,6 +7,7 @@
 mod acls;
 mod alter_configs;
 mod api_versions;
+mod authentication_state;
 mod cluster;
 mod config_keys;
 mod config_resources;
@@ -30,7 +31,6 @@ mod leader_epoch;
 mod leader_hint;
 mod list_offsets;
 mod log_dirs;
-mod login_state;
 mod metadata;
 pub(crate) mod names;
 mod oversized;
@@ -61,7 +61,7 @@ use crate::connection::read_request;
 use crate::connection::request::{ReceivedRequest, RequestResources};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::fetch::PendingFetch;
-use crate::kafka::request::{Header, KafkaRequest, Ticket};
+use crate::kafka::request::{Header, KafkaRequest, ResponsePermit};
 use crate::limits::LOGIN_FRAME_BYTES_MAX;
 use crate::net::connection_error::ConnectionError;
 use crate::requests::api_table;
@@ -79,7 +79,7 @@ pub(crate) async fn read_requests(
         let Some(bytes) = frames.kafka_frame(&state.shard, connection.watch()).await? else { return Ok(()) };
         connection.gate.count_request()?;
         // Kafka closes the connection too. Such a length is usually the beginning of another protocol.
-        let max = if connection.gate.awaits_login() { LOGIN_FRAME_BYTES_MAX } else { FRAME_BYTES_MAX };
+        let max = if connection.gate.awaits_authentication() { LOGIN_FRAME_BYTES_MAX } else { FRAME_BYTES_MAX };
         if bytes > max {
             return Err(if connection.gate.lacks_tls() {
                 ConnectionError::NoTls
@@ -120,14 +120,14 @@ pub(crate) async fn read_requests(
             produce::dispatch(connection, request, resources, None).await?;
             continue;
         }
-        let ticket = Ticket::new(header, resources);
+        let permit = ResponsePermit::new(header, resources);
         if header.api == ApiKey::Fetch {
-            fetch::queue(connection, PendingFetch::Request(request, ticket));
+            fetch::queue(connection, PendingFetch::Request(request, permit));
             continue;
         }
         connection.response_order.turn_of(request.slot).await;
         connection.is_handling.set(true);
-        handlers::handle(connection, &request, ticket).await?;
+        handlers::handle(connection, &request, permit).await?;
         connection.is_handling.set(false);
         if connection.login.is_bare() {
             Box::pin(sasl::exchange_bare(connection, frames)).await?;

@@ -12,7 +12,7 @@
 //! | `handle` | Gives the admin server copies of each shard's state. |
 //! | `native` | Handles the requests of the native protocol. Passes those that it shares with Kafka to `kafka`. |
 //! | `kafka` | Handles the requests of Kafka's protocol. |
-//! | `transactions` | Makes transactions a kind of coordinator; sends their markers, and watches open ranges. |
+//! | `transactions` | Makes transactions a kind of coordinator; sends their markers, and watches ongoing transactions. |
 //! | `groups` | Makes consumer groups a kind of coordinator; lists and describes them. |
 //! | `coordinators` | Runs state machines whose records are a partition: loads them, appends, takes snapshots. |
 //! | `partitions` | Appends and reads, here or at the owner of a partition. Runs storage's background work. |
@@ -27,7 +27,7 @@
 //! | `net` | Holds addresses, the transport with TLS, and the tables of open connections. |
 //! | `memory` | Divides memory among shards, connections, requests and principals. |
 //! | `requests` | Lists the APIs, maps errors to their codes, and defines the data that shards exchange. |
-//! | `security` | Holds keys and quotas, checks logins and permissions, and writes the audit log. |
+//! | `security` | Holds keys and quotas, checks authentications and permissions, and writes the audit log. |
 //!
 //! `limits.rs` and `log_limit.rs` are below all folders but `security`.
 #![forbid(unsafe_code)]
@@ -66,8 +66,8 @@ pub use log_limit::LogLimit;
 pub use memory::size_limits::SizeLimits;
 pub use net::addresses::{Addresses, BoundListener};
 pub use net::loopback::is_loopback;
+pub use node::liveness::{LivenessError, LivenessProbe};
 pub use node::older_data::refuse_older_data;
-pub use node::pulse::{NoPulse, Pulse};
 pub use node::recovery::{PreviousShutdown, RecoverySummary};
 #[cfg(feature = "sim")]
 #[doc(hidden)]

@@ -99,21 +99,21 @@ pub(crate) const SPARE_BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// Default for the time until a native client's Hello must have arrived.
 pub(crate) const HELLO_WAIT_MS_MAX: u64 = 10_000;
-/// Largest frame of a client that has not logged in, in bytes.
+/// Largest frame of a client that has not authenticated, in bytes.
 pub(crate) const LOGIN_FRAME_BYTES_MAX: usize = 64 * 1024;
-/// Requests of a connection without a valid login. Stock clients need up to five.
+/// Requests of a connection without a valid authentication. Stock clients need up to five.
 pub(crate) const LOGIN_REQUEST_COUNT_MAX: u32 = 10;
 /// Time between two checks whether the client of a long computation is still there.
 pub(crate) const ABANDONED_CHECK_PAUSE: Duration = Duration::from_millis(250);
 /// Time for which a computation continues for a client that has closed its side. That client may still read.
 pub(crate) const HALF_CLOSED_WORK_MAX: Duration = Duration::from_secs(1);
-/// Connections of a shard that have not logged in, at most.
-pub(crate) const LOBBY_COUNT_MAX: usize = 512;
-/// Descriptors for each shard's lobby that authenticated connections cannot take.
-pub(crate) const LOBBY_DESCRIPTOR_COUNT: usize = 64;
+/// Connections of a shard that have not authenticated, at most.
+pub(crate) const UNAUTHENTICATED_COUNT_MAX: usize = 512;
+/// Descriptors for each shard's unauthenticated connections, which the others cannot take.
+pub(crate) const UNAUTHENTICATED_DESCRIPTOR_COUNT: usize = 64;
 /// Evicted connections that may exceed the descriptors for clients until they are closed. The process has spare ones.
 pub(crate) const EVICTED_CONNECTION_COUNT_MAX: usize = 4;
-/// Least time before the response to a failed login. `security/login_throttle.rs` lengthens it.
+/// Least time before the response to a failed authentication. `security/authentication_throttle.rs` lengthens it.
 pub(crate) const FAILED_LOGIN_PAUSE: Duration = Duration::from_millis(100);
 /// Longest time between that response and the end of the connection.
 pub(crate) const FAILED_LOGIN_LINGER: Duration = Duration::from_millis(500);
@@ -121,7 +121,7 @@ pub(crate) const FAILED_LOGIN_LINGER: Duration = Duration::from_millis(500);
 /// quota only afterwards. A produce request that comes too early may time out, and a fetch cannot.
 pub(crate) const PRODUCE_THROTTLE_TIME_MAX: Duration = Duration::from_secs(60);
 pub(crate) const FETCH_THROTTLE_TIME_MAX: Duration = Duration::from_secs(10);
-/// Pause after which a request that waits for a quota checks the quota and the login again.
+/// Pause after which a request that waits for a quota checks the quota and the authentication again.
 pub(crate) const QUOTA_CHECK_PAUSE: Duration = Duration::from_millis(250);
 /// Longest wait for earlier responses before a connection closes whose request has timed out in the queue of a quota.
 pub(crate) const QUOTA_CLOSE_WAIT_MAX: Duration = Duration::from_secs(5);

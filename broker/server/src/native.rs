@@ -33,7 +33,7 @@ use crate::connection::watch::ReceiveState;
 use crate::limits;
 use crate::native::connection::NativeConnection;
 use crate::net::connection_error::ConnectionError;
-use crate::requests::api_table::{self, Need};
+use crate::requests::api_table::{self, RequiredPermission};
 use crate::requests::wire_protocol::{RequestKind, WireProtocol};
 
 /// Handles or dispatches a request if that takes no waiting. Its body is read in the receive buffer. Otherwise returns
@@ -54,7 +54,7 @@ pub(crate) fn try_handle(
 /// Handles every request except Hello and Produce. The responses of one connection leave in the order in which they
 /// become ready.
 pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), ConnectionError> {
-    if let Need::Cluster(operation) = api_table::of_native(request.header.api) {
+    if let RequiredPermission::Cluster(operation) = api_table::of_native(request.header.api) {
         let checked = connection.gate.authorizer().check(operation, Resource::CLUSTER);
         if let Err(denial) = checked {
             connection.refuse(&request.header, denial.code, &denial.message, request.resources);
@@ -108,8 +108,8 @@ pub(crate) async fn read_requests(
             Api::Hello => return Err(ConnectionError::Protocol("a second hello")),
             // Awaited, so that the order of produce requests is fixed before the next frame is read.
             Api::Produce => produce::dispatch(connection, request).await?,
-            // The steps of a login follow each other, and a stranger gets no task.
-            Api::Control if connection.gate.awaits_login() || control::is_of_login(&request) => {
+            // The steps of an authentication follow each other, and a stranger gets no task.
+            Api::Control if connection.gate.awaits_authentication() || control::is_of_login(&request) => {
                 control::handle(connection, request).await?;
                 if connection.kafka().login.has_failed() {
                     return Ok(());
@@ -212,7 +212,7 @@ async fn read_header(
     if header.api != Api::Hello {
         connection.gate.admit(api_table::of_native(header.api))?;
     }
-    let frame_bytes_max = if connection.gate.awaits_login() {
+    let frame_bytes_max = if connection.gate.awaits_authentication() {
         frame_bytes_max.min(limits::HELLO_FRAME_BYTES_MAX)
     } else {
         frame_bytes_max

@@ -10,12 +10,11 @@ mod accept;
 mod damage;
 mod declared;
 mod identity;
-mod leftovers;
 pub(crate) mod lifecycle;
+pub(crate) mod liveness;
 mod metadata_repair;
 pub(crate) mod older_data;
 mod open_files;
-pub(crate) mod pulse;
 pub(crate) mod recovery;
 mod secure;
 mod set_aside;
@@ -25,6 +24,7 @@ mod spare_inodes;
 mod steps;
 pub(crate) mod supervise;
 pub(crate) mod survivor;
+mod unused_replicas;
 
 use std::any::Any;
 use std::io;
@@ -41,7 +41,7 @@ use crate::config::setup::Exit;
 use crate::handle::BrokerHandle;
 use crate::net::addresses::Addresses;
 use crate::node::lifecycle::{Control, ShardSenders};
-use crate::node::pulse::Pulse;
+use crate::node::liveness::LivenessProbe;
 use crate::node::recovery::RecoverySummary;
 use crate::node::spare_inodes::ReleasedInodes;
 use crate::node::supervise::StartOutcome;
@@ -258,8 +258,8 @@ impl RunningBroker {
 
     /// Returns a check whether every shard still responds. It is meant for a watchdog on a thread of its own, and also
     /// works while the broker stops.
-    pub fn pulse(&self) -> Pulse {
-        Pulse::new(self.shards.iter().map(|shard| (shard.index, shard.pulse.clone())))
+    pub fn liveness(&self) -> LivenessProbe {
+        LivenessProbe::new(self.shards.iter().map(|shard| (shard.index, shard.liveness.clone())))
     }
 
     /// Stops the broker: accepts no new requests, finishes those in flight, closes the logs. Blocks until all threads

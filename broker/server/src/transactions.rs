@@ -14,12 +14,12 @@ use ouzel_runtime::Instant;
 use ouzel_transactions::{Action, ConnectionTime, Request, Response, TransactionCoordinator};
 
 use crate::coordinators::{CoordinatorRef, Coordinators};
-use crate::shard::hold::Hold;
+use crate::shard::leader_wait::LeaderWait;
 use crate::shard::metadata_changes::{create_with_defaults, new_producer_id, refresh};
 use crate::shard::state::ShardState;
 
 pub(crate) use machine::SharedByTransactions;
-pub(crate) use service::{ShardCoordinators, watch_open_ranges};
+pub(crate) use service::{ShardCoordinators, watch_ongoing_transactions};
 
 /// The coordinators of transactions on one shard.
 pub(crate) type Transactions = Coordinators<TransactionCoordinator>;
@@ -39,7 +39,7 @@ pub struct TransactionStats {
     pub aborted: u64,
     /// Transactions that were aborted because their timeout had passed.
     pub timed_out: u64,
-    /// Open ranges that the shard's partitions have aborted, because no transaction claimed them.
+    /// Ongoing transactions that the shard's partitions have aborted, because no transaction claimed them.
     pub orphans: u64,
 }
 
@@ -56,15 +56,15 @@ impl Transactions {
     /// the id and epoch with which the producer continues.
     pub(crate) async fn request(
         self: &std::rc::Rc<Self>,
-        hold: Hold,
+        leader_wait: LeaderWait,
         id: &str,
         action: Action,
         opened: Instant,
         holder: Holder,
     ) -> Result<ProducerIdentity, TransactionError> {
         let owned_id = id.to_owned();
-        let work = async move |coordinator| handle(&coordinator, hold, &owned_id, action, opened, holder).await;
-        match self.at_coordinator(hold, id, work).await.map_err(ErrorCode::from).flatten() {
+        let work = async move |coordinator| handle(&coordinator, leader_wait, &owned_id, action, opened, holder).await;
+        match self.at_coordinator(leader_wait, id, work).await.map_err(ErrorCode::from).flatten() {
             Ok(Response::Done(producer)) => Ok(producer),
             Ok(Response::OldConnection) => Err(TransactionError::OldConnection),
             Ok(Response::Refused(error)) | Err(error) => Err(TransactionError::Refused(error)),
@@ -103,7 +103,7 @@ pub(crate) fn act(coordinator: &CoordinatorRef<TransactionCoordinator>, response
 
 async fn handle(
     coordinator: &CoordinatorRef<TransactionCoordinator>,
-    hold: Hold,
+    leader_wait: LeaderWait,
     id: &str,
     action: Action,
     opened: Instant,
@@ -120,7 +120,7 @@ async fn handle(
             }
             // A producer gives up at such a refusal, and a successor may know better (rule G22).
             Response::Refused(error) if !error.is_retriable() => {
-                coordinator.confirm(hold).await?;
+                coordinator.confirm(leader_wait).await?;
                 return Ok(Response::Refused(error));
             }
             response => return Ok(response),

@@ -124,7 +124,7 @@ fn passed_over() -> usize {
 }
 
 /// Computes the checksum of a changed header.
-fn seal(snapshot: &mut [u8]) {
+fn finish(snapshot: &mut [u8]) {
     let header = crc::crc32c(&snapshot[..4092]).to_le_bytes();
     snapshot[4092..4096].copy_from_slice(&header);
 }
@@ -132,7 +132,7 @@ fn seal(snapshot: &mut [u8]) {
 fn with_offset(snapshot: &[u8], offset: u64) -> Vec<u8> {
     let mut changed = snapshot.to_vec();
     changed[24..32].copy_from_slice(&offset.to_le_bytes());
-    seal(&mut changed);
+    finish(&mut changed);
     changed
 }
 
@@ -142,7 +142,7 @@ fn empty_snapshot(partition_id: u64) -> Vec<u8> {
     snapshot[..8].copy_from_slice(b"OUZGROUP");
     snapshot[8] = 1;
     snapshot[16..24].copy_from_slice(&partition_id.to_le_bytes());
-    seal(&mut snapshot);
+    finish(&mut snapshot);
     snapshot
 }
 
@@ -201,7 +201,7 @@ fn a_start_reads_the_snapshot_and_the_log_after_it() {
     damaged[4096 + 5_000] ^= 1;
     let mut foreign = snapshot.clone();
     foreign[16] ^= 1;
-    seal(&mut foreign);
+    finish(&mut foreign);
     let cut = snapshot[..snapshot.len() - 4096].to_vec();
     let unusable = [damaged, foreign, cut, Vec::new(), with_offset(&snapshot, end + 1)];
     for (number, bytes) in unusable.into_iter().enumerate() {

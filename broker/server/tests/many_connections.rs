@@ -6,7 +6,7 @@ mod support;
 use std::io::Write;
 use std::net::TcpStream;
 
-use support::scene::{Scene, patient};
+use support::fixture::{Fixture, patient};
 
 const CONNECTIONS: usize = 10_000;
 /// Open files that are reserved for the broker, the test and the test harness.
@@ -24,23 +24,23 @@ fn connections_at_once() -> usize {
 #[test]
 fn ten_thousand_connections_that_stop_within_a_frame_delay_no_other_client() {
     // The broker raises the limit of open files as far as possible, so it starts first.
-    let mut scene = Scene::start(patient());
+    let mut fixture = Fixture::start(patient());
     let count = connections_at_once();
     assert!(count > 0, "the limit of open files leaves room for no connection");
     let mut left = CONNECTIONS;
     while left > 0 {
         let half: Vec<TcpStream> = (0..count.min(left))
             .map(|number| {
-                let mut stream = scene.stranger();
+                let mut stream = fixture.stranger();
                 // Some clients send nothing. The others stop within the length, after it, or within the header.
                 stream.write_all(&[0, 0, 1, 0, 0, 3, 0, 9][..number % 9]).expect("the broker reads");
                 stream
             })
             .collect();
-        scene.serves();
+        fixture.serves();
         left -= half.len();
         drop(half);
-        scene.recovers();
+        fixture.recovers();
     }
-    scene.ends();
+    fixture.ends();
 }

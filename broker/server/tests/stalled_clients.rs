@@ -12,10 +12,10 @@ use ouzel_protocol::kafka::{ApiVersionsRequest, ApiVersionsResponse, KafkaError}
 use ouzel_protocol::native::{Api, request_frame};
 use ouzel_protocol::{Codec, CorrelationId, counters};
 use support::Client;
+use support::fixture::{Fixture, OWN_COUNT, TOPIC, patient};
 use support::http::Node;
 use support::kafka::batch;
 use support::log;
-use support::scene::{OWN_COUNT, Scene, TOPIC, patient};
 
 const STALLED_COUNT: usize = 300;
 /// Size of the request that each client announces. Two of them fit the memory of the broker.
@@ -32,19 +32,19 @@ enum Port {
 }
 
 /// Opens connections that have announced a large request and sent `body_bytes` of it.
-fn stalled(scene: &Scene, port: Port, body_bytes: usize) -> Vec<TcpStream> {
+fn stalled(fixture: &Fixture, port: Port, body_bytes: usize) -> Vec<TcpStream> {
     let announced = u32::try_from(FRAME_BYTES).expect("8 MiB").to_be_bytes();
     let of_kafka = [&announced[..], &vec![0; body_bytes]].concat();
     let mut of_native = request_frame(Api::Produce, CorrelationId(9), |out| out.resize(out.len() + FRAME_BYTES, 0));
     of_native.truncate(of_native.len() - FRAME_BYTES + body_bytes);
     let connect = |_| match port {
         Port::Kafka => {
-            let mut stream = scene.stranger();
+            let mut stream = fixture.stranger();
             stream.write_all(&of_kafka).expect("the kernel takes this much");
             stream
         }
         Port::Native => {
-            let mut client = Client::connect(scene.broker.addresses().native);
+            let mut client = Client::connect(fixture.broker.addresses().native);
             client.stream().write_all(&of_native).expect("the kernel takes this much");
             client.stream().try_clone().expect("a second handle")
         }
@@ -56,25 +56,25 @@ fn stalled(scene: &Scene, port: Port, body_bytes: usize) -> Vec<TcpStream> {
 fn other_clients_are_served_beside_stalled_requests_although_none_of_those_is_closed() {
     for port in [Port::Kafka, Port::Native] {
         for body_bytes in [1, 3_000, 100 * 1024] {
-            let mut scene = Scene::start(ClientLimits { shortage_ms: NEVER_MS, hello_ms: NEVER_MS, ..patient() });
-            let stalled = stalled(&scene, port, body_bytes);
-            let open = |scene: &Scene| Node::of(&scene.broker).shard_total(counters::CONNECTIONS);
+            let mut fixture = Fixture::start(ClientLimits { shortage_ms: NEVER_MS, hello_ms: NEVER_MS, ..patient() });
+            let stalled = stalled(&fixture, port, body_bytes);
+            let open = |fixture: &Fixture| Node::of(&fixture.broker).shard_total(counters::CONNECTIONS);
             let began = Instant::now();
-            while open(&scene) < STALLED_COUNT as u64 + OWN_COUNT {
+            while open(&fixture) < STALLED_COUNT as u64 + OWN_COUNT {
                 assert!(began.elapsed() < Duration::from_secs(60), "the broker accepts all of them");
             }
             for _ in 0..3 {
-                scene.serves();
+                fixture.serves();
             }
             let large = "x".repeat(900_000);
-            let result = scene.honest.produce(TOPIC, 0, &batch(Codec::None, &[&large]));
+            let result = fixture.honest.produce(TOPIC, 0, &batch(Codec::None, &[&large]));
             assert_eq!(result.error_code, KafkaError::NONE, "a record of 900 kB beside {body_bytes} bytes on {port:?}");
-            scene.records += 1;
-            let response = scene.honest.ask(0, &ApiVersionsRequest::default());
+            fixture.records += 1;
+            let response = fixture.honest.ask(0, &ApiVersionsRequest::default());
             assert_eq!(response.decode::<ApiVersionsResponse<'_>>().error_code, KafkaError::NONE);
-            assert_eq!(open(&scene), STALLED_COUNT as u64 + OWN_COUNT, "all of them are still there");
+            assert_eq!(open(&fixture), STALLED_COUNT as u64 + OWN_COUNT, "all of them are still there");
             drop(stalled);
-            scene.ends();
+            fixture.ends();
         }
     }
 }
@@ -85,18 +85,18 @@ mod timed {
 
     #[test]
     fn when_memory_is_short_stalled_requests_are_closed_together_and_the_log_says_so_in_a_few_lines() {
-        let mut scene = Scene::start(ClientLimits { shortage_ms: SOON_MS, ..patient() });
+        let mut fixture = Fixture::start(ClientLimits { shortage_ms: SOON_MS, ..patient() });
         let began = Instant::now();
-        let stalled = stalled(&scene, Port::Kafka, 40 * 1024);
+        let stalled = stalled(&fixture, Port::Kafka, 40 * 1024);
         // Some connections may stay open: once no other client waits for memory, the broker closes no more.
-        while Node::of(&scene.broker).shard_total(counters::CONNECTIONS) > OWN_COUNT + 20 {}
+        while Node::of(&fixture.broker).shard_total(counters::CONNECTIONS) > OWN_COUNT + 20 {}
         // The time that the broker would need if it closed the clients in pairs, one pair after the other.
         let in_turn = Duration::from_millis(SOON_MS) * u32::try_from(STALLED_COUNT / 2).expect("a few");
         assert!(began.elapsed() < in_turn, "{:?}", began.elapsed());
         let warned = log::lines_with("a frame arrives too slowly").iter().filter(|line| line.contains("WARN")).count();
         assert!((1..=20).contains(&warned), "{warned} warnings about {STALLED_COUNT} connections");
         drop(stalled);
-        scene.serves();
-        scene.ends();
+        fixture.serves();
+        fixture.ends();
     }
 }

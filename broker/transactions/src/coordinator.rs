@@ -17,11 +17,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::rc::Rc;
 
-use ouzel_broker_core::allowance::{Claimant, Ledger};
+use ouzel_broker_core::allowance::{Ledger, MemoryRequester};
 use ouzel_broker_core::coordination::{MonotonicMs, Now, Waiter};
 use ouzel_broker_core::heap_bytes;
 use ouzel_protocol::holders::Holder;
-use ouzel_protocol::peer::{EnrolRequest, Enrolment, ResolveRequest};
+use ouzel_protocol::peer::{ResolveRequest, TransactionVerification, VerifyRequest};
 use ouzel_protocol::{ErrorCode, Marker, ProducerId, ProducerIdentity};
 
 use crate::limits::{self, TransactionConfig};
@@ -31,7 +31,7 @@ use id_table::{IdTable, PACKED_BYTES};
 use producer::{Context, PARTICIPANT_BYTES, Producer};
 
 pub use producer::TransactionCounts;
-pub use room::Room;
+pub use room::MemoryHeadroom;
 
 /// Memory of a busy id without its name and its participants. It is in three trees, whose nodes may be half empty.
 const BUSY_BYTES: usize = 2 * (size_of::<Producer>() + 4 * size_of::<(TransactionalId, u64)>());
@@ -75,7 +75,7 @@ pub struct TransactionCoordinator {
     open_count: usize,
     ending_count: usize,
     busy_bytes: Ledger,
-    room: Room,
+    room: MemoryHeadroom,
     /// The client of the present request, or the holder of the present record; otherwise unknown.
     caller: Holder,
     /// Set if the last event was refused for want of memory.
@@ -102,7 +102,7 @@ impl TransactionCoordinator {
             open_count: 0,
             ending_count: 0,
             busy_bytes: Ledger::default(),
-            room: Room::default(),
+            room: MemoryHeadroom::default(),
             caller: Holder::UNKNOWN,
             is_short: Cell::new(false),
             expiry_at: MonotonicMs::NEVER,
@@ -145,7 +145,7 @@ impl TransactionCoordinator {
     }
 
     /// Sets the memory that the next event may add, and forgets the caller. Without a call, there is no limit.
-    pub fn set_room(&mut self, room: Room) {
+    pub fn set_room(&mut self, room: MemoryHeadroom) {
         self.room = room;
         self.caller = Holder::UNKNOWN;
         self.is_short.set(false);
@@ -171,7 +171,7 @@ impl TransactionCoordinator {
                 return effects;
             }
             (_, Action::Init { timeout_ms, known }) => match request.fresh_id {
-                _ if !self.room.ids.admits(Claimant::Newcomer, PACKED_BYTES + id.len()) => {
+                _ if !self.room.ids.admits(MemoryRequester::Newcomer, PACKED_BYTES + id.len()) => {
                     self.is_short.set(true);
                     Response::Refused(ErrorCode::CoordinatorNotAvailable)
                 }
@@ -190,15 +190,19 @@ impl TransactionCoordinator {
         effects
     }
 
-    /// Enrols a partition (rule X1). The enrolment is durable when the effects so far are.
-    pub fn enrol(&mut self, now: Now, request: EnrolRequest) -> (Result<Enrolment, ErrorCode>, Effects) {
-        let (enrolled, effects) = self.change_of(now, request.producer.id, |one, ctx| one.enrol(ctx, request));
-        (enrolled.unwrap_or(Err(ErrorCode::InvalidProducerIdMapping)), effects)
+    /// Verifies a partition (rule X1). The verification is durable when the effects so far are.
+    pub fn verify(
+        &mut self,
+        now: Now,
+        request: VerifyRequest,
+    ) -> (Result<TransactionVerification, ErrorCode>, Effects) {
+        let (verified, effects) = self.change_of(now, request.producer.id, |one, ctx| one.verify(ctx, request));
+        (verified.unwrap_or(Err(ErrorCode::InvalidProducerIdMapping)), effects)
     }
 
-    /// Returns the transaction of an open range, if one claims it (rule X6). The result counts when the effects are
+    /// Returns an ongoing transaction, if one claims it (rule X6). The result counts when the effects are
     /// durable. If there are none, a majority must confirm the coordinator.
-    pub fn resolve(&mut self, now: Now, request: ResolveRequest) -> (Option<Enrolment>, Effects) {
+    pub fn resolve(&mut self, now: Now, request: ResolveRequest) -> (Option<TransactionVerification>, Effects) {
         let (resolved, effects) = self.change_of(now, request.producer.id, |one, ctx| one.resolve(ctx, request));
         (resolved.flatten(), effects)
     }

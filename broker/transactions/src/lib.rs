@@ -18,7 +18,7 @@ mod participation;
 mod request;
 mod state;
 
-pub use coordinator::{IdCursor, Room, TransactionCoordinator, TransactionCounts};
+pub use coordinator::{IdCursor, MemoryHeadroom, TransactionCoordinator, TransactionCounts};
 pub use limits::TransactionConfig;
 pub use participation::{BatchStep, MarkerStep, Participation, ProducerView};
 pub use request::{Action, ConnectionTime, Effects, Request, Response};

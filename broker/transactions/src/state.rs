@@ -120,7 +120,7 @@ impl TransactionState {
         self.timeout_ms == 0
     }
 
-    /// Returns the producer ids that may have open ranges.
+    /// Returns the producer ids that may have ongoing transactions.
     pub(crate) fn producer_ids(&self) -> impl Iterator<Item = ProducerId> {
         std::iter::once(self.producer.id).chain(self.ending.as_ref().map(|ending| ending.marker.producer.id))
     }

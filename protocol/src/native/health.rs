@@ -13,9 +13,9 @@ structures! {
 
     /// The health of a cluster, from the reports of all its nodes.
     Health = "health response" {
-        /// One line for people. It has the words "all replicas are in sync" exactly if all is well.
+        /// One line for people. It has the words "all replicas are in sync" exactly if the cluster is healthy.
         verdict: String, cut TEXT_BYTES_MAX;
-        /// The reasons why not all is well.
+        /// The reasons why the cluster is not healthy.
         problems: Vec<Finding>;
         /// Risks that leave the verdict as it is.
         warnings: Vec<Finding>;
@@ -67,7 +67,7 @@ structures! {
 
 impl Health {
     /// Returns whether the cluster has no problem.
-    pub fn is_well(&self) -> bool {
+    pub fn is_healthy(&self) -> bool {
         self.problems.is_empty()
     }
 
@@ -79,19 +79,19 @@ impl Health {
 
 impl TopicHealth {
     /// Returns the number of partitions that have no second copy.
-    pub fn with_one_copy(&self) -> u32 {
+    pub fn with_one_replica(&self) -> u32 {
         if self.replicas == 1 { self.partitions } else { 0 }
     }
 
-    /// Returns the worst state of a partition: `leaderless`, `damaged`, `differing`, `under-replicated`, `one copy` or
-    /// `in sync`.
+    /// Returns the worst state of a partition: `leaderless`, `damaged`, `differing`, `under-replicated`, `one replica`
+    /// or `in sync`.
     pub fn state(&self) -> &'static str {
         let states = [
             (self.leaderless, "leaderless"),
             (self.damaged, "damaged"),
             (self.differing, "differing"),
             (self.under_replicated, "under-replicated"),
-            (self.with_one_copy(), "one copy"),
+            (self.with_one_replica(), "one copy"),
         ];
         states.into_iter().find(|(count, _)| *count > 0).map_or("in sync", |(_, state)| state)
     }

@@ -192,14 +192,14 @@ structures! {
         reject: bool;
         reject_hint: u64;
         /// Set in a vote request that the leader has asked for. In the response to an append or to a heartbeat, it says
-        /// that the sender's records differ, so that it takes no handover (rule G32).
-        is_handover: bool;
+        /// that the sender's records differ, so that it takes no leadership transfer (rule G32).
+        is_leadership_transfer: bool;
         /// Set while the sender wants neither a snapshot nor the leadership: it has a snapshot, is not fit, or stops.
         is_copying: bool;
         /// Set by a follower whose disk is full, and by a leader that takes no records because disks are full.
         is_full: bool;
         /// The leader's clock in milliseconds. A follower sends the last value back, which extends the leader's lease.
-        /// The messages of a handover have the time of its end.
+        /// The messages of a leadership transfer have the time of its end.
         stamp_ms: u64;
         /// Every replica has the entries up to this index.
         everywhere: u64;
@@ -245,7 +245,7 @@ structures! {
         /// The metadata log has at least this version (rule G18). Only the set of the metadata stores one.
         metadata_version: MetadataVersion;
         /// Set while the replica may have lost writes: the highest entry that it knows it had (rule G17).
-        doubt: Option<LogPosition>;
+        recovery: Option<LogPosition>;
     }
 
     /// The end of a log. Of two logs, the one with the higher position is more up to date.
@@ -307,7 +307,8 @@ structures! {
         in_sync: Vec<NodeId>;
         /// Committed entries that the slowest replica lacks.
         lag_entries: u64;
-        /// The version of the set's last seal or switch that the leader knows. Older metadata cannot use this status.
+        /// The version of the set's last freeze or cutover that the leader knows. Older metadata cannot use this
+        /// status.
         changed: MetadataVersion;
     }
 

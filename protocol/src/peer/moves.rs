@@ -7,7 +7,7 @@ use crate::native::table::structures;
 structures! {
     /// A question about partitions that move.
     MoveRequest = "move request" {
-        /// The receiver must have this version of the metadata. For an end, it is the version of the seal.
+        /// The receiver must have this version of the metadata. For an end, it is the version of the freeze.
         version: MetadataVersion;
         partitions: Vec<PartitionId>;
     }
@@ -34,7 +34,7 @@ structures! {
 
     /// The progress of all moves together.
     #[derive(Default)]
-    MoveOutlook {
+    MoveEstimate {
         /// The bytes of the moves that have begun.
         copied_bytes: u64;
         total_bytes: u64;
@@ -55,9 +55,9 @@ structures! {
         largest: Vec<(PartitionId, u64)>;
     }
 
-    /// The final records of a sealed partition.
+    /// The final records of a frozen partition.
     #[derive(Copy)]
-    SealedEnd {
+    FrozenEnd {
         extent: Extent;
         /// The highest leader epoch that a client may have seen.
         epoch: LeaderEpoch;
@@ -65,8 +65,8 @@ structures! {
 
     /// A request to respond once these records are on the receiver's disk.
     ArriveRequest = "arrive request" {
-        /// The version of the seal.
-        seal: MetadataVersion;
+        /// The version of the freeze.
+        freeze: MetadataVersion;
         partitions: Vec<Extent>;
     }
 }

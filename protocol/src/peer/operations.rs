@@ -2,12 +2,12 @@
 //!
 //! | Field | Type |
 //! |---|---|
-//! | kind | u8: 1 batch, 2 log start, 3 deletion, 4 fence |
+//! | kind | u8: 1 batch, 2 log start, 3 deletion, 4 barrier |
 //! | partition | u64 |
 //! | kind 1: length, and the batch as it is stored | u32, bytes |
 //! | kind 2: the new log start | u64 |
 //! | kind 3: the new log start, and the leader epoch | u64, u32 |
-//! | kind 4: the version of the seal | u64 |
+//! | kind 4: the version of the freeze | u64 |
 
 use crate::batch::{BATCH_HEADER_BYTES, BatchHeader, parse_header};
 use crate::ids::{LeaderEpoch, MetadataVersion, Offset, PartitionId};
@@ -16,7 +16,7 @@ use crate::native::{DecodeError, Field, Reader};
 const BATCH: u8 = 1;
 const LOG_START: u8 = 2;
 const DELETION: u8 = 3;
-const FENCE: u8 = 4;
+const BARRIER: u8 = 4;
 
 /// One change of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,8 +28,8 @@ pub enum Operation<'a> {
     LogStart(Offset),
     /// A log start that the leader of this epoch has decided.
     Deletion(Offset, LeaderEpoch),
-    /// The partition, and perhaps others, was sealed at this version of the metadata (rule V1).
-    Fence(MetadataVersion),
+    /// The partition, and perhaps others, was frozen at this version of the metadata (rule V1).
+    Barrier(MetadataVersion),
 }
 
 /// Appends a batch, with `header` in place of its own.
@@ -55,10 +55,10 @@ pub fn write_deletion(partition: PartitionId, offset: Offset, epoch: LeaderEpoch
     (offset, epoch).write(out);
 }
 
-/// Appends a fence.
-pub fn write_fence(partition: PartitionId, seal: MetadataVersion, out: &mut Vec<u8>) {
-    (FENCE, partition).write(out);
-    seal.write(out);
+/// Appends a barrier.
+pub fn write_barrier(partition: PartitionId, freeze: MetadataVersion, out: &mut Vec<u8>) {
+    (BARRIER, partition).write(out);
+    freeze.write(out);
 }
 
 /// Returns the operations of a body. The caller must stop at the first error.
@@ -81,7 +81,7 @@ fn read_operation<'a>(reader: &mut Reader<'a>) -> Result<(PartitionId, Operation
         }
         LOG_START => Ok((partition, Operation::LogStart(reader.read("log start")?))),
         DELETION => Ok((partition, Operation::Deletion(reader.read("log start")?, reader.read("epoch")?))),
-        FENCE => Ok((partition, Operation::Fence(reader.read("seal")?))),
+        BARRIER => Ok((partition, Operation::Barrier(reader.read("seal")?))),
         _ => Err(reader.unknown("kind", "1 to 4", kind)),
     }
 }
@@ -92,7 +92,7 @@ impl Operation<'_> {
         match self {
             Self::Batch { header, .. } => Some(header.leader_epoch),
             Self::Deletion(_, epoch) => Some(*epoch),
-            Self::LogStart(_) | Self::Fence(_) => None,
+            Self::LogStart(_) | Self::Barrier(_) => None,
         }
     }
 }

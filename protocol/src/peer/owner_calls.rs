@@ -10,8 +10,8 @@ use crate::{LeaderEpoch, ProducerEpoch};
 choices! {
     /// The request of an [`OwnerCall`].
     OwnerRequest {
-        /// Goes to a coordinator. The response is [`OwnerResponse::Enrolled`].
-        1: Enrol(enrol: EnrolRequest);
+        /// Goes to a coordinator. The response is [`OwnerResponse::Verified`].
+        1: Verify(verify: VerifyRequest);
         /// Goes to a coordinator. The response is [`OwnerResponse::Resolved`].
         2: Resolve(resolve: ResolveRequest);
         /// Goes to the owner of participants. The response is [`OwnerResponse::Unmarked`].
@@ -24,9 +24,9 @@ choices! {
 
     /// The response to an [`OwnerCall`].
     OwnerResponse {
-        1: Enrolled(enrolled: Enrolled);
-        /// Has the transaction of an open range; `None` if no transaction claims the range.
-        2: Resolved(enrolment: Option<Enrolment>);
+        1: Verified(verified: Verified);
+        /// Has an ongoing transaction; `None` if no transaction claims the range.
+        2: Resolved(verification: Option<TransactionVerification>);
         /// Has the participants that have no durable marker yet.
         3: Unmarked(partitions: Vec<PartitionId>);
         4: Named(transactional_id: String);
@@ -43,32 +43,32 @@ structures! {
 
     /// The transaction under which the leader of a partition accepts a producer's batches (rule X1).
     #[derive(Copy)]
-    Enrolment {
+    TransactionVerification {
         epoch: ProducerEpoch;
         number: TransactionNumber;
     }
 
-    /// A request for an [`Enrolment`].
+    /// A request for a [`TransactionVerification`].
     #[derive(Copy)]
-    EnrolRequest {
+    VerifyRequest {
         producer: ProducerIdentity;
         partition: PartitionId;
         /// Set if the partition joins the transaction. Otherwise the producer must have added it.
         joins: bool;
-        /// Set if the response must wait until the enrolment is durable.
+        /// Set if the response must wait until the verification is durable.
         waits: bool;
         /// Set if the partition knows no marker of the producer. The response then follows a record (rule X2).
         is_stranger: bool;
     }
 
-    /// The response to an [`EnrolRequest`].
+    /// The response to a [`VerifyRequest`].
     #[derive(Copy)]
-    Enrolled {
-        enrolment: Enrolment;
+    Verified {
+        verification: TransactionVerification;
         is_durable: bool;
     }
 
-    /// A question for the transaction of an open range (rule X6).
+    /// A question for an ongoing transaction (rule X6).
     #[derive(Copy)]
     ResolveRequest {
         /// The producer, with the epoch of the range.
@@ -128,8 +128,9 @@ mod tests {
         let call = OwnerCall { to: PartitionId(1), request: OwnerRequest::WriteMarkers(markers) };
         let golden = "0100000000000000 03 0200000000000000 0400 01 01 05000000 0300 06000000 01000000 0100000000000000";
         check_golden(&call, golden, OwnerCall::encode, OwnerCall::decode);
-        let enrolled = Enrolled { enrolment: Enrolment { epoch: ProducerEpoch(3), number }, is_durable: true };
+        let verified =
+            Verified { verification: TransactionVerification { epoch: ProducerEpoch(3), number }, is_durable: true };
         let encode = |response: &OwnerResponse, out: &mut Vec<u8>| out.extend(response.encode());
-        check_golden(&OwnerResponse::Enrolled(enrolled), "01 0300 05000000 01", encode, OwnerResponse::decode);
+        check_golden(&OwnerResponse::Verified(verified), "01 0300 05000000 01", encode, OwnerResponse::decode);
     }
 }

@@ -30,7 +30,7 @@ structures! {
 pub enum RepairResponse {
     /// All `batches` from the first offset up to `end`. Compaction has removed the offsets between them.
     Proven { batches: Bytes, end: Offset },
-    /// The sender has no sound copy of the offsets up to `end`.
+    /// The sender has no sound bytes of the offsets up to `end`.
     Lacking { end: Offset },
 }
 

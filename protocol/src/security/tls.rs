@@ -8,7 +8,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{AlertDescription, CertificateError, ClientConfig, Error, RootCertStore};
 
 /// A name that is in every certificate that a node issues for itself. A client that has the cluster token asks for it,
-/// so it can reach a node at any address, also if that node has a certificate of another authority for all others.
+/// so it can reach a node at any address, also if that node has a certificate of another CA for all others.
 pub const NODE_NAME: &str = "node.ouzel.invalid";
 
 /// The flaw of a certificate without extensions, with its remedy.
@@ -34,11 +34,11 @@ pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(provider)
 }
 
-/// Returns the settings of a client that trusts these authorities, and shows `identity` if a broker asks for one.
+/// Returns the settings of a client that trusts these CAs, and shows `identity` if a broker asks for one.
 #[must_use]
-pub fn client_config(authorities: Vec<CertificateDer<'_>>, identity: Option<CertifiedKey>) -> Arc<ClientConfig> {
+pub fn client_config(ca_certificates: Vec<CertificateDer<'_>>, identity: Option<CertifiedKey>) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(authorities);
+    roots.add_parsable_certificates(ca_certificates);
     let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let builder = builder.expect("the provider has these versions").with_root_certificates(roots);
     Arc::new(match identity {
@@ -47,9 +47,9 @@ pub fn client_config(authorities: Vec<CertificateDer<'_>>, identity: Option<Cert
     })
 }
 
-/// Returns the authorities that this host trusts. `SSL_CERT_FILE` and `SSL_CERT_DIR` name others. Blocks.
+/// Returns the CAs that this host trusts. `SSL_CERT_FILE` and `SSL_CERT_DIR` name others. Blocks.
 #[must_use]
-pub fn system_authorities() -> Vec<CertificateDer<'static>> {
+pub fn system_cas() -> Vec<CertificateDer<'static>> {
     rustls_native_certs::load_native_certs().certs
 }
 

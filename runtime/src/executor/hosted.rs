@@ -20,7 +20,7 @@ use glommio::io::PollableFd;
 use glommio::{LocalExecutorBuilder, Placement, TaskQueueHandle};
 
 use super::{Core, POLLS_PER_ROUND, ROUND};
-use crate::ring::hosted::{Bell, BellEvent};
+use crate::ring::hosted::{NotifierEvent, RingNotifier};
 use crate::ring::{RingDriver, fatal};
 use crate::wake::{TaskKey, TaskWaker};
 
@@ -50,7 +50,7 @@ pub(super) struct Host {
 
 /// Runs `main` and the core's tasks on a glommio executor until `main` is ready, then ends every task.
 pub(crate) fn block_on<F: Future>(core: &Rc<Core>, ring: &Rc<RingDriver>, main: F) -> io::Result<F::Output> {
-    let (bell, event) = Bell::new(ring)?;
+    let (notifier, event) = RingNotifier::new(ring)?;
     let executor = LocalExecutorBuilder::new(Placement::Unbound)
         .name("ouzel")
         .io_memory(IO_MEMORY_BYTES)
@@ -62,7 +62,7 @@ pub(crate) fn block_on<F: Future>(core: &Rc<Core>, ring: &Rc<RingDriver>, main: 
         let queue = glommio::executor().current_task_queue();
         let host = core.host.get_or_init(|| Host::new(queue));
         let event = PollableFd::new(event).map_err(io::Error::from)?;
-        let pump = glommio::spawn_local_into(pump(Rc::clone(core), Rc::clone(ring), bell, event), queue)
+        let pump = glommio::spawn_local_into(pump(Rc::clone(core), Rc::clone(ring), notifier, event), queue)
             .map_err(io::Error::from)?;
         // Tasks that were spawned before the run began are in the core's own queue.
         let mut early = std::mem::take(&mut *core.ready.borrow_mut());
@@ -107,18 +107,18 @@ async fn run_main<F: Future>(core: &Rc<Core>, host: &Host, mut main: Pin<&mut F>
 
 /// Fires timers, takes wake-ups from other threads and completes operations. Lets glommio sleep when nothing is left to
 /// do.
-async fn pump(core: Rc<Core>, ring: Rc<RingDriver>, bell: Bell, event: PollableFd<BellEvent>) {
+async fn pump(core: Rc<Core>, ring: Rc<RingDriver>, notifier: RingNotifier, event: PollableFd<NotifierEvent>) {
     let Some(host) = core.host.get() else { unreachable!("the host is set before its pump starts") };
     loop {
         core.look_around();
         host.polls.set(0);
         host.spent.take();
         let idle = host.woken.get() == 0;
-        if ring.look(idle) && bell.begin_sleep(core.next_deadline()) {
+        if ring.look(idle) && notifier.begin_sleep(core.next_deadline()) {
             if let Err(error) = event.readable().await {
                 fatal(&format!("glommio cannot wait for the ring: {error}"));
             }
-            bell.end_sleep();
+            notifier.end_sleep();
         } else {
             glommio::executor().yield_now().await;
         }

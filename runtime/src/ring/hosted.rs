@@ -1,11 +1,11 @@
 //! The way in which a core sleeps in another executor's reactor instead of in its own ring. The kernel signals an
-//! eventfd, the bell, when the ring has completions, and a timeout in the ring ends the sleep at the next deadline.
+//! eventfd, the notifier, when the ring has completions, and a timeout in the ring ends the sleep at the next deadline.
 //! This module knows no task and no reactor. It stays on the ring's core.
 //!
-//! The bell is the eventfd that threads without a ring also signal. A second eventfd, read through the ring as on our
-//! own executor, would not work: the kernel does not signal an eventfd from within the signal of another. It defers the
-//! signal, and (6.18, io_uring/eventfd.c) only once: IO_EVENTFD_OP_SIGNAL_BIT is set and never cleared, so every later
-//! signal is lost. For the same reason, this ring must not wait for any other eventfd.
+//! The notifier is the eventfd that threads without a ring also signal. A second eventfd, read through the ring as on
+//! our own executor, would not work: the kernel does not signal an eventfd from within the signal of another. It defers
+//! the signal, and (6.18, io_uring/eventfd.c) only once: IO_EVENTFD_OP_SIGNAL_BIT is set and never cleared, so every
+//! later signal is lost. For the same reason, this ring must not wait for any other eventfd.
 
 use std::cell::Cell;
 use std::io;
@@ -21,27 +21,27 @@ use crate::sys;
 use crate::time::Instant;
 use crate::wake::ShardShared;
 
-/// The bell of one ring. The ring signals it only between [`begin_sleep`](Self::begin_sleep) and
+/// The notifier of one ring. The ring signals it only between [`begin_sleep`](Self::begin_sleep) and
 /// [`end_sleep`](Self::end_sleep), because a core that is awake looks at the ring by itself.
-pub(crate) struct Bell {
+pub(crate) struct RingNotifier {
     driver: Rc<RingDriver>,
     /// The latest timeout and its time. A timeout that has completed is no longer in the ring.
     alarm: Cell<Option<(Instant, OpKey)>>,
 }
 
-/// The eventfd of a bell. Keeps it open.
-pub(crate) struct BellEvent(Arc<ShardShared>);
+/// The eventfd of a notifier. Keeps it open.
+pub(crate) struct NotifierEvent(Arc<ShardShared>);
 
-impl AsRawFd for BellEvent {
+impl AsRawFd for NotifierEvent {
     fn as_raw_fd(&self) -> RawFd {
         self.0.event.as_raw_fd()
     }
 }
 
-impl Bell {
-    /// Creates the bell of `driver`'s ring, and the eventfd that is readable after the bell has rung.
-    pub(crate) fn new(driver: &Rc<RingDriver>) -> io::Result<(Self, BellEvent)> {
-        let event = BellEvent(Arc::clone(&driver.shared));
+impl RingNotifier {
+    /// Creates the notifier of `driver`'s ring, and the eventfd that is readable after the notifier has fired.
+    pub(crate) fn new(driver: &Rc<RingDriver>) -> io::Result<(Self, NotifierEvent)> {
+        let event = NotifierEvent(Arc::clone(&driver.shared));
         if let Some(ring) = driver.inner.borrow_mut().ring.as_mut() {
             ring.submitter().register_eventfd(event.as_raw_fd())?;
             ring.completion().disable_eventfd();
@@ -49,8 +49,9 @@ impl Bell {
         Ok((Self { driver: Rc::clone(driver), alarm: Cell::default() }, event))
     }
 
-    /// Prepares a sleep that ends when the bell rings: for a completion, a wake-up from another thread, or `deadline`.
-    /// Returns `false` if there is work to do first. The caller must then look at the ring again instead of sleeping.
+    /// Prepares a sleep that ends when the notifier fires: for a completion, a wake-up from another thread, or
+    /// `deadline`. Returns `false` if there is work to do first. The caller must then look at the ring again instead of
+    /// sleeping.
     pub(crate) fn begin_sleep(&self, deadline: Option<Instant>) -> bool {
         let driver = &self.driver;
         let wake_at = driver.wake_at(deadline);
@@ -62,9 +63,9 @@ impl Bell {
         if let Some(ring) = driver.inner.borrow_mut().ring.as_mut() {
             ring.completion().enable_eventfd();
         }
-        // The kernel first posts a completion, then checks whether the bell is on. This code does both in the reverse
-        // order, so either the bell rings or this thread sees the completion. Work that the kernel queues for this
-        // thread later interrupts the sleep and posts its completion then: this ring has no DEFER_TASKRUN.
+        // The kernel first posts a completion, then checks whether the notifier is on. This code does both in the
+        // reverse order, so either the notifier fires or this thread sees the completion. Work that the kernel queues
+        // for this thread later interrupts the sleep and posts its completion then: this ring has no DEFER_TASKRUN.
         fence(Ordering::SeqCst);
         if driver.wants_enter() {
             driver.enter(None);
@@ -81,7 +82,7 @@ impl Bell {
         true
     }
 
-    /// Switches the bell off. The caller finds the reason for the wake-up when it looks at the ring.
+    /// Switches the notifier off. The caller finds the reason for the wake-up when it looks at the ring.
     pub(crate) fn end_sleep(&self) {
         self.driver.shared.parked.store(false, Ordering::SeqCst);
         if let Some(ring) = self.driver.inner.borrow_mut().ring.as_mut() {

@@ -20,7 +20,7 @@ use std::rc::Rc;
 
 use super::contents::Contents;
 use super::names::ListingEntry;
-use super::state::{Request, Response, State, Ticket, size};
+use super::state::{OperationId, Request, Response, State, size};
 
 /// The way in which an operation fails after [`SimDisk::fail_op`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -280,13 +280,13 @@ impl SimDisk {
 
     /// Issues an operation. It takes effect in [`SimDisk::finish`]. Only the set of changes that a sync covers is fixed
     /// now. After a power cut, operations have no effect.
-    pub(super) fn start(&self, request: Request) -> Ticket {
+    pub(super) fn start(&self, request: Request) -> OperationId {
         self.state.borrow_mut().start(request)
     }
 
     /// Completes an operation, with the errors of a real disk.
-    pub(super) fn finish(&self, ticket: Ticket) -> io::Result<Response> {
-        self.state.borrow_mut().finish(ticket)
+    pub(super) fn finish(&self, op_id: OperationId) -> io::Result<Response> {
+        self.state.borrow_mut().finish(op_id)
     }
 
     /// Adds a value of the driver, its clock, to the trace.
@@ -304,8 +304,8 @@ mod tests {
     const FILE: &str = "/d/file";
 
     fn done(disk: &SimDisk, request: Request) -> Response {
-        let ticket = disk.start(request);
-        disk.finish(ticket).unwrap()
+        let op_id = disk.start(request);
+        disk.finish(op_id).unwrap()
     }
 
     fn disk_with_file(seed: u64) -> (SimDisk, FileId) {
@@ -437,8 +437,8 @@ mod tests {
         let (disk, file) = disk_with_file(9);
         disk.fill_at_nth(2);
         done(&disk, write(file, 0, 1));
-        let ticket = disk.start(write(file, 4096, 1));
-        assert_eq!(disk.finish(ticket).unwrap_err().kind(), io::ErrorKind::StorageFull);
+        let op_id = disk.start(write(file, 4096, 1));
+        assert_eq!(disk.finish(op_id).unwrap_err().kind(), io::ErrorKind::StorageFull);
         done(&disk, write(file, 0, 2));
         done(&disk, Request::Truncate { file, bytes: 0 });
         done(&disk, write(file, 0, 3));
@@ -451,8 +451,8 @@ mod tests {
         disk.set_capacity(8192);
         done(&disk, write(file, 0, 1));
         done(&disk, write(file, 4096, 1));
-        let ticket = disk.start(write(file, 8192, 1));
-        assert_eq!(disk.finish(ticket).unwrap_err().kind(), io::ErrorKind::StorageFull);
+        let op_id = disk.start(write(file, 8192, 1));
+        assert_eq!(disk.finish(op_id).unwrap_err().kind(), io::ErrorKind::StorageFull);
         done(&disk, write(file, 0, 2));
         assert!(matches!(done(&disk, Request::Path(FsOp::FreeBytes("/d".into()))), Response::Number(0)));
         assert!(matches!(done(&disk, Request::Path(FsOp::TotalBytes("/d".into()))), Response::Number(8192)));

@@ -13,7 +13,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::disk::{SimDisk, Stop};
 use super::names::FileId;
-use super::state::{Request, Response, Ticket};
+use super::state::{OperationId, Request, Response};
 use crate::driver::{
     AdvanceResult, Driver, FileBuf, FileCompletion, FileOp, FsOp, FsResponse, Halt, OpenMode, SimDriver, SimFile,
 };
@@ -91,7 +91,7 @@ enum Waiter {
 }
 
 struct PendingOp {
-    ticket: Ticket,
+    op_id: OperationId,
     waiter: Waiter,
 }
 
@@ -106,7 +106,7 @@ struct Machine {
     program_rng: SmallRng,
     pace: Pace,
     /// Ordered by time, then by a random number.
-    pending: BTreeMap<(Instant, u32, Ticket), PendingOp>,
+    pending: BTreeMap<(Instant, u32, OperationId), PendingOp>,
     file_ops: usize,
     handles: BTreeMap<SimFile, Handle>,
     next_handle: u64,
@@ -167,7 +167,7 @@ impl SimMachine {
     }
 
     fn complete(&self, pending: PendingOp) {
-        let result = self.disk.finish(pending.ticket);
+        let result = self.disk.finish(pending.op_id);
         if self.disk.stopped().is_some() {
             return;
         }
@@ -212,7 +212,7 @@ impl Machine {
 
     fn schedule(&mut self, at: Instant, pending: PendingOp) {
         let lot = self.rng.random();
-        self.pending.insert((at, lot, pending.ticket), pending);
+        self.pending.insert((at, lot, pending.op_id), pending);
     }
 }
 
@@ -252,8 +252,8 @@ impl SimDriver for SimMachine {
         let (request, buf, us) = file_request(handle.file, op, machine.pace);
         let at = self.now() + machine.delay(us);
         machine.file_ops += 1;
-        let ticket = self.disk.start(request);
-        machine.schedule(at, PendingOp { ticket, waiter: Waiter::File { buf, done } });
+        let op_id = self.disk.start(request);
+        machine.schedule(at, PendingOp { op_id, waiter: Waiter::File { buf, done } });
     }
 
     fn fs(&self, op: FsOp, done: oneshot::Sender<io::Result<FsResponse>>) {
@@ -262,8 +262,8 @@ impl SimDriver for SimMachine {
         let us = machine.pace.path_us;
         let at = self.surroundings.path_free_at.get().max(self.now()) + machine.delay(us);
         self.surroundings.path_free_at.set(at);
-        let ticket = self.disk.start(Request::Path(op));
-        machine.schedule(at, PendingOp { ticket, waiter: Waiter::Path { is_writable, done } });
+        let op_id = self.disk.start(Request::Path(op));
+        machine.schedule(at, PendingOp { op_id, waiter: Waiter::Path { is_writable, done } });
     }
 
     fn close(&self, file: SimFile) {

@@ -55,7 +55,7 @@ pub(super) enum Response {
 
 /// The id of an operation in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Ticket(u64);
+pub(super) struct OperationId(u64);
 
 #[derive(Debug)]
 struct InFlight {
@@ -81,7 +81,7 @@ pub(super) struct State {
     pub(super) files: BTreeMap<FileId, Contents>,
     /// The birth time of all files.
     pub(super) birth_ns: u64,
-    in_flight: BTreeMap<Ticket, InFlight>,
+    in_flight: BTreeMap<OperationId, InFlight>,
     pub(super) faults: BTreeMap<u64, Fault>,
     /// A planned fault: the class, how many operations of that class to count, and the fault of the last of them.
     pub(super) class_fault: Option<(OpClass, u64, Fault)>,
@@ -143,18 +143,18 @@ impl State {
         self.in_flight.is_empty()
     }
 
-    pub(super) fn start(&mut self, request: Request) -> Ticket {
+    pub(super) fn start(&mut self, request: Request) -> OperationId {
         self.stats.ops += 1;
-        let ticket = Ticket(self.stats.ops);
+        let op_id = OperationId(self.stats.ops);
         if self.stopped.is_some() {
-            return ticket;
+            return op_id;
         }
         match &request {
             Request::Write { .. } => self.stats.writes += 1,
             Request::Sync { .. } => self.stats.syncs += 1,
             _ => {}
         }
-        self.trace_request(ticket, &request);
+        self.trace_request(op_id, &request);
         let file_mark = match &request {
             Request::Sync { file } => self.files.get(file).map_or(0, Contents::sync_mark),
             _ => 0,
@@ -170,9 +170,9 @@ impl State {
         let fault = self.faults.remove(&self.stats.ops).or_else(|| self.take_class_fault(&request));
         self.stats.faults += u64::from(fault.is_some());
         self.fill(&request);
-        self.in_flight.insert(ticket, InFlight { request, fault, file_mark, dir_mark, all });
+        self.in_flight.insert(op_id, InFlight { request, fault, file_mark, dir_mark, all });
         self.event();
-        ticket
+        op_id
     }
 
     /// Uses up all free space when the chosen operation is issued.
@@ -194,12 +194,12 @@ impl State {
         (left == 1).then_some(fault)
     }
 
-    pub(super) fn finish(&mut self, ticket: Ticket) -> io::Result<Response> {
-        let Some(op) = self.in_flight.remove(&ticket) else {
+    pub(super) fn finish(&mut self, op_id: OperationId) -> io::Result<Response> {
+        let Some(op) = self.in_flight.remove(&op_id) else {
             return Err(io::Error::other("the power is off"));
         };
         let result = self.perform(op);
-        self.trace.add(ticket.0);
+        self.trace.add(op_id.0);
         match &result {
             Ok(Response::Bytes(bytes)) => self.trace.add_sparse(bytes, self.trace_skips_holes),
             Ok(response) => self.trace.add(match response {
@@ -451,8 +451,8 @@ impl State {
         self.capacity_bytes = self.capacity_bytes.max(self.used_bytes());
     }
 
-    fn trace_request(&mut self, ticket: Ticket, request: &Request) {
-        self.trace.add(ticket.0);
+    fn trace_request(&mut self, op_id: OperationId, request: &Request) {
+        self.trace.add(op_id.0);
         match request {
             Request::Write { file, offset, bytes } => {
                 self.trace.add(file.0);

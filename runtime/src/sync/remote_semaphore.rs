@@ -21,13 +21,13 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Line {
-    next_ticket: u64,
+    next_op_id: u64,
     waiters: VecDeque<Waiter>,
 }
 
 #[derive(Debug)]
 struct Waiter {
-    ticket: u64,
+    op_id: u64,
     count: usize,
     granted: Sender<()>,
 }
@@ -38,7 +38,7 @@ pub struct RemotePermit {
     semaphore: RemoteSemaphore,
     count: usize,
     /// `None` if the permit was never in the line.
-    ticket: Option<u64>,
+    op_id: Option<u64>,
 }
 
 impl RemoteSemaphore {
@@ -56,7 +56,7 @@ impl RemoteSemaphore {
             return None;
         }
         self.0.used.fetch_add(count, Ordering::Relaxed);
-        Some(RemotePermit { semaphore: self.clone(), count, ticket: None })
+        Some(RemotePermit { semaphore: self.clone(), count, op_id: None })
     }
 
     /// Waits in line for `count` units. Cancel-safe.
@@ -94,11 +94,11 @@ impl RemoteSemaphore {
         assert!(count <= self.0.total, "a wait for {count} of {} units would never end", self.0.total);
         let (granted, grant) = remote_oneshot::channel();
         let mut line = self.line();
-        let ticket = line.next_ticket;
-        line.next_ticket += 1;
-        line.waiters.push_back(Waiter { ticket, count, granted });
+        let op_id = line.next_op_id;
+        line.next_op_id += 1;
+        line.waiters.push_back(Waiter { op_id, count, granted });
         self.serve(&mut line);
-        (RemotePermit { semaphore: self.clone(), count, ticket: Some(ticket) }, grant)
+        (RemotePermit { semaphore: self.clone(), count, op_id: Some(op_id) }, grant)
     }
 
     fn has_free(&self, count: usize) -> bool {
@@ -134,7 +134,7 @@ impl RemotePermit {
     }
 
     fn place(&self, line: &Line) -> Option<usize> {
-        line.waiters.iter().position(|waiter| Some(waiter.ticket) == self.ticket)
+        line.waiters.iter().position(|waiter| Some(waiter.op_id) == self.op_id)
     }
 }
 

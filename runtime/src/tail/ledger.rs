@@ -80,7 +80,7 @@ impl ChunkLedger {
     }
 
     /// Returns whether the calling thread is the one that makes the chunks.
-    pub(super) fn is_at_home(&self) -> bool {
+    pub(super) fn is_assigned_here(&self) -> bool {
         self.home == thread::current().id()
     }
 

@@ -97,7 +97,7 @@ impl BlockCache {
 
     fn keep(&mut self, block: Block, home: &Arc<ChunkLedger>) {
         let bytes = block.len();
-        let Some(class) = class_of(bytes).filter(|_| home.is_at_home()) else { return };
+        let Some(class) = class_of(bytes).filter(|_| home.is_assigned_here()) else { return };
         if home.excess(bytes) == 0 {
             home.kept(bytes);
             self.classes[class].push((block, Arc::clone(home)));

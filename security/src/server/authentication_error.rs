@@ -1,9 +1,9 @@
-//! The error type of a login at a broker. No message has a secret in it.
+//! The error type of an authentication at a broker. No message has a secret in it.
 
-/// The reason why a login has failed. It is for the broker's log, and not for the client.
+/// The reason why an authentication has failed. It is for the broker's log, and not for the client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
-pub enum LoginError {
+pub enum AuthenticationError {
     #[error("the message does not follow the mechanism")]
     Malformed,
     #[error("the client wants to act as another user")]

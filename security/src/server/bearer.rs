@@ -6,7 +6,7 @@ use jsonwebtoken::{AlgorithmFamily, DecodingKey, Validation, decode, decode_head
 use ouzel_protocol::security::error::SecurityError;
 use serde_json::Value;
 
-use super::login_error::LoginError;
+use super::authentication_error::AuthenticationError;
 
 /// Time by which the provider's clock may be ahead, in seconds.
 const CLOCK_SKEW_S: u64 = 30;
@@ -41,12 +41,12 @@ impl KeySet {
     }
 
     /// Checks a token. Returns its subject, and its expiry in seconds since 1970.
-    pub(crate) fn verify(&self, token: &str, expected: &ExpectedClaims) -> Result<(String, u64), LoginError> {
-        let invalid = LoginError::InvalidBearer;
+    pub(crate) fn verify(&self, token: &str, expected: &ExpectedClaims) -> Result<(String, u64), AuthenticationError> {
+        let invalid = AuthenticationError::InvalidBearer;
         let header = decode_header(token).map_err(|_| invalid("is no signed JWT"))?;
         let is_named =
             |jwk: &Jwk| if header.kid.is_some() { jwk.common.key_id == header.kid } else { self.0.len() == 1 };
-        let (jwk, key) = self.0.iter().find(|(jwk, _)| is_named(jwk)).ok_or(LoginError::UnknownKey)?;
+        let (jwk, key) = self.0.iter().find(|(jwk, _)| is_named(jwk)).ok_or(AuthenticationError::UnknownKey)?;
         // The key decides the algorithm, and never the token.
         let mut validation = Validation::new_for_family(key.family());
         if let Some(algorithm) = jwk.common.key_algorithm {

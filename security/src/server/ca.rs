@@ -1,7 +1,7 @@
-//! The certificate authority of a cluster. Its key follows from the cluster token, so every node can issue its own
+//! The CA of a cluster. Its key follows from the cluster token, so every node can issue its own
 //! certificate before it knows the metadata, and nothing has to be stored.
 //!
-//! Each call signs the authority's certificate anew. All of these have one name and one key, which is all that a client
+//! Each call signs the CA's certificate anew. All of these have one name and one key, which is all that a client
 //! compares.
 
 use std::sync::Arc;
@@ -63,7 +63,7 @@ pub fn issue(ca: &CaKey, names: &[String], now: SystemTime) -> Result<CertifiedK
     node.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     node.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     node.use_authority_key_identifier_extension = true;
-    // A larger curve than that of the authority would only make each handshake slower.
+    // A larger curve than that of the CA would only make each handshake slower.
     let node_key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?;
     let certificate = node.signed_by(&node_key, &Issuer::new(params(ca), key(ca))).map_err(failed)?;
     let private = PrivatePkcs8KeyDer::from(node_key.serialize_der()).into();

@@ -45,7 +45,7 @@ pub fn serial(certificate: &[u8]) -> Option<String> {
 }
 
 /// Returns whether a trusted certificate may sign others. As in Java, one of version 1 may: it cannot say so.
-pub(super) fn is_authority(certificate: &[u8]) -> bool {
+pub(super) fn is_ca(certificate: &[u8]) -> bool {
     parse_x509_certificate(certificate).is_ok_and(|(_, parsed)| parsed.is_ca() || parsed.version() == X509Version::V1)
 }
 

@@ -20,14 +20,14 @@ struct ClientVerifier {
     trusted: Vec<CertificateDer<'static>>,
     of_all: Arc<dyn ClientCertVerifier>,
     /// `None` if no trusted certificate is a CA.
-    of_authorities: Option<Arc<dyn ClientCertVerifier>>,
+    of_cas: Option<Arc<dyn ClientCertVerifier>>,
 }
 
 /// Returns a verifier that also admits clients without a certificate. It asks for none if nothing is `trusted`.
 pub(super) fn verifier(trusted: Vec<CertificateDer<'static>>) -> Arc<dyn ClientCertVerifier> {
     let Some(of_all) = with_anchors(trusted.iter()) else { return WebPkiClientVerifier::no_client_auth() };
-    let of_authorities = with_anchors(trusted.iter().filter(|one| certificate::is_authority(one)));
-    Arc::new(ClientVerifier { trusted, of_all, of_authorities })
+    let of_cas = with_anchors(trusted.iter().filter(|one| certificate::is_ca(one)));
+    Arc::new(ClientVerifier { trusted, of_all, of_cas })
 }
 
 fn with_anchors<'a>(anchors: impl Iterator<Item = &'a CertificateDer<'static>>) -> Option<Arc<dyn ClientCertVerifier>> {
@@ -44,7 +44,7 @@ impl ClientCertVerifier for ClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let is_listed = self.trusted.iter().any(|trusted| trusted[..] == own[..]);
-        let verifier = if is_listed { Some(&self.of_all) } else { self.of_authorities.as_ref() };
+        let verifier = if is_listed { Some(&self.of_all) } else { self.of_cas.as_ref() };
         verifier.ok_or(CertificateError::UnknownIssuer)?.verify_client_cert(own, intermediates, now)
     }
 

@@ -26,13 +26,13 @@ impl ResolvesServerCert for Certificates {
     }
 }
 
-/// Returns the settings of a listener. If there are `client_authorities`, a client may show a certificate of these.
+/// Returns the settings of a listener. If there are `client_cas`, a client may show a certificate of these.
 #[must_use]
-pub fn config(certificates: Certificates, client_authorities: Vec<CertificateDer<'static>>) -> Arc<ServerConfig> {
+pub fn config(certificates: Certificates, client_cas: Vec<CertificateDer<'static>>) -> Arc<ServerConfig> {
     let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let mut config = builder
         .expect("the provider has these versions")
-        .with_client_cert_verifier(verifier(client_authorities))
+        .with_client_cert_verifier(verifier(client_cas))
         .with_cert_resolver(Arc::new(certificates));
     config.ignore_client_order = true;
     // Connections live long, and a resumed session would skip the check of the client's certificate.

@@ -10,7 +10,7 @@ use ouzel_protocol::security::sasl::Mechanism;
 use ouzel_protocol::security::scram::{ITERATIONS, SaltedPassword, hash, is_password_of, server_final, sign, xor};
 use ouzel_protocol::security::secret::{Secret, hex, is_equal, random_bytes};
 
-pub use super::login_error::LoginError;
+pub use super::authentication_error::AuthenticationError;
 use crate::server::bearer::{ExpectedClaims, KeySet};
 use crate::token::Keyring;
 
@@ -21,7 +21,7 @@ const FIRST_BYTES_MAX: usize = 4096;
 /// The challenge that refuses a bearer token (RFC 7628, 3.2.2).
 const INVALID_TOKEN: &[u8] = br#"{"status":"invalid_token"}"#;
 
-/// A client that has logged in.
+/// A client that has authenticated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The name of the user.
@@ -36,11 +36,11 @@ impl Identity {
     /// Returns the identity that a certificate or a bearer token proves. Its issuer cannot name a built-in user.
     ///
     /// # Errors
-    /// [`LoginError::IllegalName`].
-    pub fn external(user: String, expiry: Option<u64>) -> Result<Self, LoginError> {
+    /// [`AuthenticationError::IllegalName`].
+    pub fn external(user: String, expiry: Option<u64>) -> Result<Self, AuthenticationError> {
         let is_reserved = [ADMIN_USER, TOKEN_USER, ANONYMOUS_USER, WILDCARD].contains(&user.as_str());
         if is_reserved || !is_legal(&user) {
-            Err(LoginError::IllegalName)
+            Err(AuthenticationError::IllegalName)
         } else {
             Ok(Self { user, credential: None, expiry })
         }
@@ -104,7 +104,7 @@ impl BuiltInUsers {
     }
 }
 
-/// The facts that a login is checked against.
+/// The facts that an authentication is checked against.
 pub struct Directory<'a> {
     /// The users of the tokens.
     pub built_in: &'a BuiltInUsers,
@@ -119,7 +119,7 @@ impl Directory<'_> {
     ///
     /// # Errors
     /// The user is unknown, or the password is wrong.
-    pub fn check_password(&self, user: &str, password: &Secret) -> Result<Identity, LoginError> {
+    pub fn check_password(&self, user: &str, password: &Secret) -> Result<Identity, AuthenticationError> {
         let known = MECHANISMS.into_iter().find(|mechanism| !self.valid(user, *mechanism).is_empty());
         self.prove(user, known.unwrap_or(MECHANISMS[0]), |credential| is_password_of(credential, password))
     }
@@ -129,13 +129,13 @@ impl Directory<'_> {
         user: &str,
         mechanism: ScramMechanism,
         fits: impl Fn(&ScramCredential) -> bool,
-    ) -> Result<Identity, LoginError> {
+    ) -> Result<Identity, AuthenticationError> {
         let valid = self.valid(user, mechanism);
         if valid.is_empty() {
             std::hint::black_box(fits(&self.built_in.decoy(user, mechanism)));
-            return Err(LoginError::UnknownUser);
+            return Err(AuthenticationError::UnknownUser);
         }
-        let credential = valid.into_iter().find(fits).ok_or(LoginError::WrongPassword)?;
+        let credential = valid.into_iter().find(fits).ok_or(AuthenticationError::WrongPassword)?;
         Ok(Identity { user: user.to_owned(), credential: Some(credential), expiry: None })
     }
 
@@ -146,7 +146,7 @@ impl Directory<'_> {
     }
 }
 
-/// One login between two messages of its client.
+/// One authentication between two messages of its client.
 #[derive(Clone, Debug)]
 pub struct Exchange {
     /// The mechanism that the client has chosen.
@@ -165,8 +165,8 @@ enum Stage {
         nonce: String,
         transcript: String,
     },
-    /// The login has failed, and waits for the client to acknowledge that.
-    Refused(LoginError),
+    /// The authentication has failed, and waits for the client to acknowledge that.
+    Refused(AuthenticationError),
 }
 
 /// The result of a step that has not failed.
@@ -174,12 +174,12 @@ enum Stage {
 pub enum Progress {
     /// The client must respond to this message.
     Challenge(Vec<u8>),
-    /// The client has logged in, and gets this last message.
+    /// The client has authenticated, and gets this last message.
     Success(Identity, Vec<u8>),
 }
 
 impl Exchange {
-    /// Begins a login.
+    /// Begins an authentication.
     #[must_use]
     pub fn new(mechanism: Mechanism) -> Self {
         Self { mechanism, user: None, stage: Stage::First }
@@ -191,24 +191,25 @@ impl Exchange {
         !matches!(self.mechanism, Mechanism::Scram(_))
     }
 
-    /// Returns the reason why the login will fail at its next step, if that is decided.
+    /// Returns the reason why the authentication will fail at its next step, if that is decided.
     #[must_use]
-    pub fn refusal(&self) -> Option<&LoginError> {
+    pub fn refusal(&self) -> Option<&AuthenticationError> {
         if let Stage::Refused(error) = &self.stage { Some(error) } else { None }
     }
 
     /// Takes the next message of the client. After an error or a success, every further step fails.
     ///
     /// # Errors
-    /// The login has failed.
-    pub fn step(&mut self, message: &[u8], directory: &Directory<'_>) -> Result<Progress, LoginError> {
-        let stage = std::mem::replace(&mut self.stage, Stage::Refused(LoginError::Malformed));
-        let message = str::from_utf8(message).map_err(|_| LoginError::Malformed)?;
+    /// The authentication has failed.
+    pub fn step(&mut self, message: &[u8], directory: &Directory<'_>) -> Result<Progress, AuthenticationError> {
+        let stage = std::mem::replace(&mut self.stage, Stage::Refused(AuthenticationError::Malformed));
+        let message = str::from_utf8(message).map_err(|_| AuthenticationError::Malformed)?;
         match (stage, self.mechanism) {
             (Stage::Refused(error), _) => Err(error),
             (Stage::First, Mechanism::Scram(mechanism)) => self.challenge(mechanism, message, directory),
             (Stage::Proof { header, nonce, transcript }, Mechanism::Scram(mechanism)) => {
-                let (without_proof, proof) = parse_final(message, &header, &nonce).ok_or(LoginError::Malformed)?;
+                let (without_proof, proof) =
+                    parse_final(message, &header, &nonce).ok_or(AuthenticationError::Malformed)?;
                 let transcript = format!("{transcript},{without_proof}");
                 let identity = directory.prove(self.user.as_deref().unwrap_or_default(), mechanism, |credential| {
                     let client_key = xor(&proof, &sign(mechanism, &credential.stored_key, &transcript));
@@ -221,7 +222,7 @@ impl Exchange {
             }
             (_, Mechanism::Plain) => {
                 let [acts_as, user, password] = *message.split('\0').take(4).collect::<Vec<_>>() else {
-                    return Err(LoginError::Malformed);
+                    return Err(AuthenticationError::Malformed);
                 };
                 self.claim(user.to_owned(), acts_as)?;
                 Ok(Progress::Success(directory.check_password(user, &password.into())?, Vec::new()))
@@ -241,11 +242,12 @@ impl Exchange {
         mechanism: ScramMechanism,
         message: &str,
         directory: &Directory<'_>,
-    ) -> Result<Progress, LoginError> {
+    ) -> Result<Progress, AuthenticationError> {
         let (acts_as, bare) =
-            split_header(message).filter(|_| message.len() <= FIRST_BYTES_MAX).ok_or(LoginError::Malformed)?;
+            split_header(message).filter(|_| message.len() <= FIRST_BYTES_MAX).ok_or(AuthenticationError::Malformed)?;
         let mut fields = bare.split(',');
-        let mut field = |name| fields.next().and_then(|field| field.strip_prefix(name)).ok_or(LoginError::Malformed);
+        let mut field =
+            |name| fields.next().and_then(|field| field.strip_prefix(name)).ok_or(AuthenticationError::Malformed);
         let user = unescaped(field("n=")?);
         let client_nonce = field("r=")?;
         self.claim(user.clone(), &acts_as)?;
@@ -259,24 +261,24 @@ impl Exchange {
         Ok(Progress::Challenge(challenge.into_bytes()))
     }
 
-    fn bearer(&mut self, message: &str, directory: &Directory<'_>) -> Result<Identity, LoginError> {
-        let (acts_as, pairs) = split_header(message).ok_or(LoginError::Malformed)?;
+    fn bearer(&mut self, message: &str, directory: &Directory<'_>) -> Result<Identity, AuthenticationError> {
+        let (acts_as, pairs) = split_header(message).ok_or(AuthenticationError::Malformed)?;
         let value = pairs.split('\x01').find_map(|pair| pair.strip_prefix("auth=")?.split_once(' '));
         let (_, token) =
-            value.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).ok_or(LoginError::Malformed)?;
-        let (keys, expected) = directory.bearer.ok_or(LoginError::UnknownKey)?;
+            value.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).ok_or(AuthenticationError::Malformed)?;
+        let (keys, expected) = directory.bearer.ok_or(AuthenticationError::UnknownKey)?;
         let (user, expiry) = keys.verify(token.trim(), expected)?;
         self.claim(user.clone(), &acts_as)?;
         Identity::external(user, Some(expiry))
     }
 
     /// Notes the user. Refuses a client that wants the rights of another one.
-    fn claim(&mut self, user: String, acts_as: &str) -> Result<(), LoginError> {
+    fn claim(&mut self, user: String, acts_as: &str) -> Result<(), AuthenticationError> {
         if !is_legal(&user) {
-            return Err(LoginError::IllegalName);
+            return Err(AuthenticationError::IllegalName);
         }
         let user = self.user.insert(user);
-        if acts_as.is_empty() || acts_as == user { Ok(()) } else { Err(LoginError::OtherUser) }
+        if acts_as.is_empty() || acts_as == user { Ok(()) } else { Err(AuthenticationError::OtherUser) }
     }
 }
 

@@ -14,9 +14,9 @@ use serde_json::{Value, json};
 use super::bearer::{ExpectedClaims, KeySet};
 use super::link::{ChannelBinding, LinkTls};
 use super::listener::{self, Certificates};
-use super::login::{BuiltInUsers, Directory, Exchange, Identity, LoginError, Progress};
+use super::login::{AuthenticationError, BuiltInUsers, Directory, Exchange, Identity, Progress};
 use super::mapping::MappingRules;
-use super::{authority, certificate};
+use super::{ca, certificate};
 use crate::{Keyring, Token, pem, tls};
 
 const SCRAM: Mechanism = Mechanism::Scram(ScramMechanism::Sha256);
@@ -48,7 +48,7 @@ impl Broker {
         Self { built_in: BuiltInUsers::new(&keyring), keyring, stored: stored.into(), signer, keys, expected }
     }
 
-    fn step(&self, exchange: &mut Exchange, message: &[u8]) -> Result<Progress, LoginError> {
+    fn step(&self, exchange: &mut Exchange, message: &[u8]) -> Result<Progress, AuthenticationError> {
         let stored = |user: &str| if user == USER { self.stored.clone() } else { Vec::new() };
         exchange.step(
             message,
@@ -57,7 +57,12 @@ impl Broker {
     }
 
     /// Returns the user, and all messages of the client.
-    fn login(&self, mechanism: Mechanism, user: &str, secret: &str) -> Result<(String, Vec<Vec<u8>>), LoginError> {
+    fn login(
+        &self,
+        mechanism: Mechanism,
+        user: &str,
+        secret: &str,
+    ) -> Result<(String, Vec<Vec<u8>>), AuthenticationError> {
         let mut exchange = Exchange::new(mechanism);
         let (mut client, first) = ClientExchange::begin(mechanism, user, &secret.into());
         let mut sent = vec![first];
@@ -84,8 +89,8 @@ fn only_the_right_password_logs_in() {
     for mechanism in &Mechanism::ALL[..3] {
         let login = |user, password| broker.login(*mechanism, user, password).map(|(user, _)| user);
         assert_eq!(login(USER, "right").as_deref(), Ok(USER));
-        assert_eq!(login(USER, "wrong"), Err(LoginError::WrongPassword));
-        assert_eq!(login("nobody", ""), Err(LoginError::UnknownUser));
+        assert_eq!(login(USER, "wrong"), Err(AuthenticationError::WrongPassword));
+        assert_eq!(login("nobody", ""), Err(AuthenticationError::UnknownUser));
         for token in broker.keyring.tokens() {
             assert!(broker.login(*mechanism, "admin", token.admin_password().expose()).is_ok());
             assert!(broker.login(*mechanism, "ouzel-node", token.node_password().expose()).is_ok());
@@ -99,10 +104,10 @@ fn only_the_right_password_logs_in() {
 fn nobody_acts_as_another_user() {
     let broker = Broker::new();
     let first = |mechanism, message: &str| broker.step(&mut Exchange::new(mechanism), message.as_bytes());
-    assert_eq!(first(Mechanism::Plain, "admin\0a,=2C\0right"), Err(LoginError::OtherUser));
-    assert_eq!(first(SCRAM, "n,a=admin,n=a=2C=3D2C,r=x"), Err(LoginError::OtherUser));
+    assert_eq!(first(Mechanism::Plain, "admin\0a,=2C\0right"), Err(AuthenticationError::OtherUser));
+    assert_eq!(first(SCRAM, "n,a=admin,n=a=2C=3D2C,r=x"), Err(AuthenticationError::OtherUser));
     assert!(matches!(first(Mechanism::Plain, "a,=2C\0a,=2C\0right"), Ok(Progress::Success(..))));
-    assert_eq!(Identity::external("admin".to_owned(), None), Err(LoginError::IllegalName));
+    assert_eq!(Identity::external("admin".to_owned(), None), Err(AuthenticationError::IllegalName));
 }
 
 /// Kafka's CVE-2024-56128.
@@ -112,7 +117,7 @@ fn a_recorded_login_cannot_be_replayed() {
     let (_, sent) = broker.login(SCRAM, USER, "right").unwrap();
     let mut exchange = Exchange::new(SCRAM);
     assert!(broker.step(&mut exchange, &sent[0]).is_ok());
-    assert_eq!(broker.step(&mut exchange, &sent[1]), Err(LoginError::Malformed));
+    assert_eq!(broker.step(&mut exchange, &sent[1]), Err(AuthenticationError::Malformed));
     assert!(broker.step(&mut exchange, &sent[0]).is_err());
 }
 
@@ -200,18 +205,17 @@ fn clients_trust_only_fresh_certificates_of_their_cluster() {
     let keyring = Keyring::from(old.clone()).rotating().rotated();
     let connect = |token: &Token, name: &'static str, age: Duration| {
         let issued = Arc::new(
-            authority::issue(&token.ca(), &["a.lan", "c.lan.", "::1"].map(str::to_owned), SystemTime::now() - age)
-                .unwrap(),
+            ca::issue(&token.ca(), &["a.lan", "c.lan.", "::1"].map(str::to_owned), SystemTime::now() - age).unwrap(),
         );
         let server = ServerConnection::new(listener::config(Certificates { issued, own: None }, Vec::new())).unwrap();
-        let client = ClientConnection::new(authority::token_client_config(&keyring), name.try_into().unwrap()).unwrap();
+        let client = ClientConnection::new(ca::token_client_config(&keyring), name.try_into().unwrap()).unwrap();
         shake_hands(&mut [client.into(), server.into()]).map_err(|error| tls::explain_at_client(&error))
     };
     for name in ["a.lan", "a.lan.", "c.lan", "c.lan.", "::1", tls::NODE_NAME] {
-        assert_eq!(connect(keyring.oldest(), name, authority::RENEWAL_AGE), Ok(()));
+        assert_eq!(connect(keyring.oldest(), name, ca::RENEWAL_AGE), Ok(()));
     }
     assert!(connect(keyring.oldest(), "b.lan", Duration::ZERO).unwrap_err().contains("tls.names"));
-    assert!(connect(keyring.oldest(), "a.lan", 2 * authority::LIFETIME).unwrap_err().contains("expired"));
+    assert!(connect(keyring.oldest(), "a.lan", 2 * ca::LIFETIME).unwrap_err().contains("expired"));
     assert!(connect(&old, tls::NODE_NAME, Duration::ZERO).unwrap_err().contains("does not trust"));
     assert!(connect(&Token::generate(), "a.lan", Duration::ZERO).unwrap_err().contains("does not trust"));
 }
@@ -221,7 +225,7 @@ fn a_proof_holds_only_for_its_token_its_role_and_its_connection() {
     let old = Keyring::from(Token::generate());
     let both = old.rotating();
     let new = Keyring::from(both.newest().clone());
-    let link = LinkTls::new(Arc::new(authority::issue(&old.ca(), &[], SystemTime::now()).unwrap()));
+    let link = LinkTls::new(Arc::new(ca::issue(&old.ca(), &[], SystemTime::now()).unwrap()));
     let connect = || {
         let mut ends = [link.dial(), ServerConnection::new(Arc::clone(&link.listener)).unwrap().into()];
         shake_hands(&mut ends).unwrap();
@@ -244,7 +248,7 @@ fn a_proof_holds_only_for_its_token_its_role_and_its_connection() {
 #[test]
 fn a_file_that_is_no_pem_gets_the_command_that_converts_it() {
     let file = tempfile::NamedTempFile::new().unwrap();
-    let certificate = pem::encode(&authority::certificates(&Token::generate().into()));
+    let certificate = pem::encode(&ca::certificates(&Token::generate().into()));
     let encrypted =
         format!("{certificate}-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n");
     for (content, expected) in [

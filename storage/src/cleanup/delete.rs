@@ -1,5 +1,5 @@
-//! Moves the bounds of a log: its log start, and the beginning and end of its stay. Each is a journal entry, durable
-//! before the partition takes a later append (rule J6). Owner shard.
+//! Moves the bounds of a log: its log start, and the beginning and end of its assignment epoch. Each is a journal
+//! entry, durable before the partition takes a later append (rule J6). Owner shard.
 //!
 //! Each operation takes the permit for its entry before it holds anything that recycling waits for (rule J8).
 
@@ -12,9 +12,9 @@ use crate::config::PartitionConfig;
 use crate::copies::Proof;
 use crate::core::Core;
 use crate::error::StorageError;
+use crate::format::assignment_epoch::AssignmentEpoch;
 use crate::format::check::SegmentId;
 use crate::format::commit::EntryKind;
-use crate::format::stay::Stay;
 use crate::space::admission::Reservation;
 use crate::state::entry::QueuedEntry;
 use crate::state::partition::{Partition, Phase, SharedPartition, Slices};
@@ -100,15 +100,15 @@ pub(crate) async fn remove_below_log_start(core: &Rc<Core>, handle: &SharedParti
     remove_leaving(core, handle, &removed).await
 }
 
-/// See [`crate::Store::begin_stay`].
-pub(crate) async fn begin_stay(
+/// See [`crate::Store::begin_assignment`].
+pub(crate) async fn begin_assignment(
     core: &Rc<Core>,
     id: PartitionId,
-    stay: Stay,
+    assignment_epoch: AssignmentEpoch,
     config: PartitionConfig,
 ) -> Result<(), StorageError> {
     let mut partition = Partition::new(id, config, core.cache.ledger());
-    partition.stay = stay;
+    partition.assignment_epoch = assignment_epoch;
     // No direct write may reach the directory before recovery can know its name.
     partition.phase = Phase::Closed;
     core.partitions.add(partition);
@@ -126,7 +126,7 @@ pub(crate) async fn drop_partition(core: &Rc<Core>, id: PartitionId, proof: Proo
     remove_partition_files(core, &close_partition(core, id).await?, proof).await
 }
 
-/// Ends the stay of a partition with a drop in the journal. Leaves its files as they are.
+/// Ends the assignment epoch of a partition with a drop in the journal. Leaves its files as they are.
 pub(crate) async fn close_partition(core: &Rc<Core>, id: PartitionId) -> Result<SharedPartition, StorageError> {
     let permit = core.permit(0).await?;
     let handle = core.partitions.find(id)?;

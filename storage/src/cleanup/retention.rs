@@ -184,7 +184,7 @@ pub(crate) mod tests {
             max_timestamp: *newest,
             times: SegmentTimes::of_batch(*newest, *newest),
             generation: 0,
-            arrival: crate::format::stay::Arrival::FIRST,
+            arrival: crate::format::assignment_epoch::Arrival::FIRST,
         });
         partition.restore_segments(segments.collect(), count * MIB, Offset(10 * count));
         partition

@@ -8,8 +8,8 @@ use ouzel_protocol::PartitionId;
 
 use crate::core::Core;
 use crate::error::StorageError;
+use crate::format::assignment_epoch::{Arrival, partition_dir};
 use crate::format::check::SegmentId;
-use crate::format::stay::{Arrival, partition_dir};
 use crate::read::scrub::check_files;
 use crate::segment::{SEGMENT_FILE_KINDS, SPARE_KIND};
 
@@ -42,7 +42,9 @@ pub(crate) async fn remove_strays(core: Rc<Core>) {
 
 /// Returns how many segments were removed, and the bytes of their files.
 async fn remove_strays_of(core: &Rc<Core>, id: PartitionId) -> Result<(u64, u64), StorageError> {
-    let Ok(arrival) = core.partitions.find(id).map(|handle| handle.borrow().stay.arrival()) else { return Ok((0, 0)) };
+    let Ok(arrival) = core.partitions.find(id).map(|handle| handle.borrow().assignment_epoch.arrival()) else {
+        return Ok((0, 0));
+    };
     let directory = partition_dir(&core.data_dir, id, arrival);
     let entries = match core.shard.fs().read_dir(&directory).await {
         Ok(entries) => entries,

@@ -35,7 +35,7 @@ const MAPPED_BYTES: usize = 17 * MIB;
 /// The memory and the limits of one job. The job may hold its unpacked batch twice.
 pub struct Workspace {
     /// `None` only during the drop.
-    tools: Option<Box<Tools>>,
+    tools: Option<Box<ReusedCodecs>>,
     /// The largest unpacked batch, in bytes.
     bytes_max: usize,
     item_count: usize,
@@ -48,14 +48,14 @@ enum Place {
 }
 
 /// The part of a workspace that a shard keeps for its next job.
-struct Tools {
+struct ReusedCodecs {
     inspector: Inspector,
     charge: Charge,
 }
 
 /// The tools that no job of a shard uses now.
 #[derive(Default)]
-pub(super) struct Spares(Mutex<[Option<Box<Tools>>; SHARD_JOB_COUNT_MAX]>);
+pub(super) struct Spares(Mutex<[Option<Box<ReusedCodecs>>; SHARD_JOB_COUNT_MAX]>);
 
 /// A batch without compression. It may exceed [`BATCH_BYTES_MAX`].
 pub struct UnpackedBatch {
@@ -66,12 +66,12 @@ pub struct UnpackedBatch {
 impl Workspace {
     pub(super) fn on_shard(memory: &Arc<CodecMemory>, spares: &Arc<Spares>) -> Self {
         let spare = spares.lock().iter_mut().find_map(Option::take);
-        let tools = spare.or_else(|| Some(Tools::new(memory, SHARD_BYTES_MAX)));
+        let tools = spare.or_else(|| Some(ReusedCodecs::new(memory, SHARD_BYTES_MAX)));
         Self { tools, bytes_max: SHARD_BYTES_MAX, item_count: 0, place: Place::Shard(Arc::clone(spares)) }
     }
 
     pub(super) fn on_worker(memory: &Arc<CodecMemory>, slot: Slot, bytes_max: usize) -> Self {
-        let tools = Some(Tools::new(memory, bytes_max));
+        let tools = Some(ReusedCodecs::new(memory, bytes_max));
         Self { tools, bytes_max, item_count: 0, place: Place::Worker { _slot: slot } }
     }
 
@@ -257,11 +257,11 @@ impl Workspace {
 
     /// Counts that the job holds `bytes` beside the memory of its decompressor.
     fn hold(&mut self, bytes: usize) {
-        let Tools { inspector, charge } = self.tools();
+        let ReusedCodecs { inspector, charge } = self.tools();
         charge.raise(bytes + inspector.held_bytes());
     }
 
-    fn tools(&mut self) -> &mut Tools {
+    fn tools(&mut self) -> &mut ReusedCodecs {
         self.tools.as_mut().expect("only the drop takes the tools")
     }
 }
@@ -284,7 +284,7 @@ impl UnpackedBatch {
     }
 }
 
-impl Tools {
+impl ReusedCodecs {
     fn new(memory: &Arc<CodecMemory>, block_bytes_max: usize) -> Box<Self> {
         let mut inspector = Inspector::default();
         inspector.decompressor().limit_blocks(block_bytes_max);
@@ -297,7 +297,7 @@ impl Spares {
         self.lock().iter_mut().for_each(|spare| drop(spare.take_if(|tools| tools.charge.bytes > 0)));
     }
 
-    fn lock(&self) -> MutexGuard<'_, [Option<Box<Tools>>; SHARD_JOB_COUNT_MAX]> {
+    fn lock(&self) -> MutexGuard<'_, [Option<Box<ReusedCodecs>>; SHARD_JOB_COUNT_MAX]> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

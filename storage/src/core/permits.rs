@@ -151,7 +151,7 @@ impl Core {
             && (bytes <= self.config.cache_bytes_max || self.try_exceed())
     }
 
-    /// Returns whether the cache has room for `bytes` more. Remainders that fillers are about to free are no reason to
+    /// Returns whether the cache has room for `bytes` more. Remainders that padding is about to free are no reason to
     /// exceed its budget.
     fn has_memory(&self, reserved: usize, bytes: usize) -> bool {
         let is_within = self.cache.live_bytes() + reserved + bytes <= self.cache.budget();

@@ -4,47 +4,48 @@
 //! | Bits | Field |
 //! |---|---|
 //! | 8..32 | the [`Arrival`] of the copy on this node |
-//! | 0..8 | the handovers since that arrival, up to 255. A handover keeps the files, and so their names |
+//! | 0..8 | the shard transfers since that arrival, up to 255. A shard transfer keeps the files, and so their names |
 
 use std::path::{Path, PathBuf};
 
 use ouzel_protocol::{MetadataVersion, PartitionId};
 
-const HANDOVER_BITS: u32 = 8;
-const HANDOVER_COUNT_MAX: u32 = (1 << HANDOVER_BITS) - 1;
-const ARRIVAL_MAX: u32 = u32::MAX >> HANDOVER_BITS;
+const SHARD_TRANSFER_BITS: u32 = 8;
+const SHARD_TRANSFER_COUNT_MAX: u32 = (1 << SHARD_TRANSFER_BITS) - 1;
+const ARRIVAL_MAX: u32 = u32::MAX >> SHARD_TRANSFER_BITS;
 
-/// The number of a stay. A later stay of a partition on a node has a higher one.
+/// The number of one assignment of a partition to a shard. A later assignment of a partition on a node has a higher
+/// one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Stay(pub u32);
+pub struct AssignmentEpoch(pub u32);
 
 /// The number that tells a copy of a partition from the other copies that its node has had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Arrival(u32);
 
-impl Stay {
-    /// The stay that begins with the creation of a partition.
+impl AssignmentEpoch {
+    /// The assignment epoch that begins with the creation of a partition.
     pub const FIRST: Self = Self(0);
 
-    /// Returns the stay of a copy that comes to a node at this version of the metadata.
+    /// Returns the assignment epoch of a copy that comes to a node at this version of the metadata.
     pub fn arriving_at(version: MetadataVersion) -> Self {
         let arrival = version.0.saturating_sub(1) % u64::from(ARRIVAL_MAX) + 1;
-        Self((arrival as u32) << HANDOVER_BITS)
+        Self((arrival as u32) << SHARD_TRANSFER_BITS)
     }
 
     /// Returns the part that names the files.
     pub fn arrival(self) -> Arrival {
-        Arrival(self.0 >> HANDOVER_BITS)
+        Arrival(self.0 >> SHARD_TRANSFER_BITS)
     }
 
-    /// Returns the stay on the next shard.
+    /// Returns the assignment epoch on the next shard.
     pub(crate) fn handed_over(self) -> Self {
-        Self(self.0 + u32::from(self.0 & HANDOVER_COUNT_MAX < HANDOVER_COUNT_MAX))
+        Self(self.0 + u32::from(self.0 & SHARD_TRANSFER_COUNT_MAX < SHARD_TRANSFER_COUNT_MAX))
     }
 }
 
 impl Arrival {
-    /// The arrival of [`Stay::FIRST`].
+    /// The arrival of [`AssignmentEpoch::FIRST`].
     pub const FIRST: Self = Self(0);
 }
 
@@ -78,15 +79,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_arrival_has_its_own_name_and_handovers_keep_it() {
+    fn each_arrival_has_its_own_name_and_shard_transfers_keep_it() {
         let id = PartitionId(0x1f);
-        let returned = Stay::arriving_at(MetadataVersion(0x2a));
-        for (stay, name) in [(Stay::FIRST, "000000000000001f"), (returned, "000000000000001f.00002a")] {
-            let later = (0..300).fold(stay, |stay, _| stay.handed_over());
-            assert!(stay < later && later < Stay::arriving_at(MetadataVersion(0x2b)));
+        let returned = AssignmentEpoch::arriving_at(MetadataVersion(0x2a));
+        for (assignment_epoch, name) in
+            [(AssignmentEpoch::FIRST, "000000000000001f"), (returned, "000000000000001f.00002a")]
+        {
+            let later = (0..300).fold(assignment_epoch, |assignment_epoch, _| assignment_epoch.handed_over());
+            assert!(assignment_epoch < later && later < AssignmentEpoch::arriving_at(MetadataVersion(0x2b)));
             assert_eq!(dir_name(id, later.arrival()), name);
             assert_eq!(parse_dir_name(&format!("kept-3-{name}")), None);
-            assert_eq!(parse_prefixed_dir_name(&format!("kept-3-{name}")), Some((id, stay.arrival())));
+            assert_eq!(parse_prefixed_dir_name(&format!("kept-3-{name}")), Some((id, assignment_epoch.arrival())));
         }
         assert_eq!(parse_prefixed_dir_name("kept-3-0000000000000002-0001"), None, "that is a journal");
     }

@@ -36,7 +36,7 @@ use ouzel_protocol::{Offset, PartitionId};
 use zerocopy::byteorder::little_endian::{U16, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::stay::Arrival;
+use super::assignment_epoch::Arrival;
 use super::{BLOCK, FormatError};
 
 /// First bytes of every side file.

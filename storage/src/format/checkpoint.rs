@@ -26,7 +26,7 @@
 //! | Bytes | Field |
 //! |---|---|
 //! | 0..8 | partition |
-//! | 8..12, 12..16 | stay, leader epoch |
+//! | 8..12, 12..16 | assignment epoch, leader epoch |
 //! | 16..24 | log start |
 //! | 24..32 | end offset |
 //! | 32..40 | replay from: entries of this partition in commits below this sequence are obsolete |
@@ -46,7 +46,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::segment_times::SegmentTimes;
 use super::sets::{self, StoredSets};
 use super::{BLOCK, FormatError, checksum_with_hole, is_blank, padded_to_block};
-use crate::format::stay::Stay;
+use crate::format::assignment_epoch::AssignmentEpoch;
 
 /// First bytes of every checkpoint slot.
 pub const CHECKPOINT_MAGIC: [u8; 4] = *b"OZCK";
@@ -100,7 +100,7 @@ pub struct Checkpoint {
 #[expect(missing_docs, reason = "the top of this file describes the fields")]
 pub struct PartitionCheckpoint {
     pub partition: PartitionId,
-    pub stay: Stay,
+    pub assignment_epoch: AssignmentEpoch,
     pub leader_epoch: LeaderEpoch,
     pub log_start: Offset,
     /// Offset after the last batch whose bytes are all synced.
@@ -280,7 +280,7 @@ impl PartitionCheckpoint {
         assert!(self.segments.is_sorted_by(|a, b| a.base_offset < b.base_offset), "{:?}", self.segments);
         let header = PartitionBytes {
             partition: U64::new(self.partition.0),
-            stay: U32::new(self.stay.0),
+            assignment_epoch: U32::new(self.assignment_epoch.0),
             leader_epoch: U32::new(self.leader_epoch.0),
             log_start: U64::new(self.log_start.0),
             end_offset: U64::new(self.end_offset.0),
@@ -335,7 +335,7 @@ impl PartitionCheckpoint {
         check_padding(reader.take_bytes("padding", producer_bytes.next_multiple_of(ALIGN) - producer_bytes)?)?;
         Ok(Self {
             partition: PartitionId(header.partition.get()),
-            stay: Stay(header.stay.get()),
+            assignment_epoch: AssignmentEpoch(header.assignment_epoch.get()),
             leader_epoch: LeaderEpoch(header.leader_epoch.get()),
             log_start: Offset(header.log_start.get()),
             end_offset: Offset(header.end_offset.get()),
@@ -412,7 +412,7 @@ struct HeaderBytes {
 #[repr(C)]
 struct PartitionBytes {
     partition: U64,
-    stay: U32,
+    assignment_epoch: U32,
     leader_epoch: U32,
     log_start: U64,
     end_offset: U64,

@@ -9,7 +9,7 @@
 //! |---|---|---|
 //! | 0..4 | magic `OZJC` | tells a commit from blank or foreign bytes before any other field is read |
 //! | 4..6 | version = 1, 2 with a direct write, 3 with a replicated direct write | |
-//! | 6..8 | flags: bit 0 seal | set in a commit without entries, which only older versions wrote |
+//! | 6..8 | flags: bit 0 sync marker | set in a commit without entries, which only older versions wrote |
 //! | 8..16 | journal id | random per journal directory: old bytes of another journal never chain |
 //! | 16..24 | incarnation | raised at every start before the first write (J1) |
 //! | 24..32 | sequence, from 1 | position in the chain |
@@ -36,7 +36,7 @@ pub(crate) use entry::carried_prefix;
 use entry::{ENTRY_ALIGN, EntryBytes};
 pub use entry::{ENTRY_HEADER_BYTES, Entries, EntryHeader, EntryKind, split_carried};
 pub use mend::{RepairedCommit, mend};
-pub use salvage::{Salvage, salvage};
+pub use salvage::{ReadableParts, salvage};
 
 use super::{BLOCK, FormatError, checksum_with_hole, is_blank, padded_to_block};
 
@@ -53,7 +53,7 @@ pub const COMMIT_HEADER_BYTES: usize = 64;
 /// Largest padded commit that a reader accepts. This limits the bytes that are read because of a damaged length.
 pub const COMMIT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-const FLAG_SEAL: u16 = 1;
+const FLAG_SYNC_MARKER: u16 = 1;
 const CHECKSUM_AT: usize = 44;
 
 const _: () = assert!(size_of::<HeaderBytes>() == COMMIT_HEADER_BYTES);
@@ -81,7 +81,7 @@ pub struct CommitHeaderFields {
 pub struct CommitHeader {
     pub fields: CommitHeaderFields,
     /// Set in a commit without entries, which is written when the journal is idle.
-    pub seal: bool,
+    pub sync_marker: bool,
     pub checksum: u32,
     pub length: u32,
     pub entry_count: u32,
@@ -196,7 +196,7 @@ impl<'a> CommitWriter<'a> {
     }
 
     /// Completes the commit with zeros and its checksum. Returns the number of bytes to write, and the checksum for the
-    /// next commit. A commit without entries is a seal.
+    /// next commit. A commit without entries is a sync marker.
     pub fn finish(self) -> (usize, u32) {
         let padded_bytes = padded_to_block(self.at);
         let commit = &mut self.buf[..padded_bytes];
@@ -205,7 +205,7 @@ impl<'a> CommitWriter<'a> {
         let mut header = HeaderBytes {
             magic: COMMIT_MAGIC,
             version: U16::new(self.version),
-            flags: U16::new(if self.entry_count == 0 { FLAG_SEAL } else { 0 }),
+            flags: U16::new(if self.entry_count == 0 { FLAG_SYNC_MARKER } else { 0 }),
             journal_id: U64::new(self.fields.journal_id),
             incarnation: U64::new(self.fields.incarnation.0),
             sequence: U64::new(self.fields.sequence),
@@ -262,7 +262,7 @@ impl<'a> Commit<'a> {
 }
 
 /// Reads the header of a commit without its checksum. Checks only the magic and the limits of the length, so that the
-/// caller learns how many bytes [`parse_commit`] needs. The commit may be a seal or an old one.
+/// caller learns how many bytes [`parse_commit`] needs. The commit may be a sync marker or an old one.
 ///
 /// # Errors
 /// The errors of [`parse_commit`], but never `NeedMore` or `UnknownVersion`.
@@ -298,7 +298,7 @@ pub fn parse_commit(bytes: &[u8]) -> Result<Commit<'_>, CommitError> {
         return Err(CommitError::UnknownVersion { got: raw.version.get() });
     }
     let fields = &header.fields;
-    FormatError::equal("flags of commit", if header.entry_count == 0 { FLAG_SEAL } else { 0 }, raw.flags.get())?;
+    FormatError::equal("flags of commit", if header.entry_count == 0 { FLAG_SYNC_MARKER } else { 0 }, raw.flags.get())?;
     FormatError::at_least("sequence of commit (at least)", 1u8, fields.sequence)?;
     FormatError::at_most("durable sequence of commit (at most)", fields.sequence - 1, fields.durable_sequence)?;
     if fields.sequence == 1 {
@@ -348,7 +348,7 @@ impl HeaderBytes {
                 previous_checksum: self.previous_checksum.get(),
                 written_at_ms: self.written_at_ms.get(),
             },
-            seal: self.flags.get() & FLAG_SEAL != 0,
+            sync_marker: self.flags.get() & FLAG_SYNC_MARKER != 0,
             checksum: self.checksum.get(),
             length: self.length.get(),
             entry_count: self.entry_count.get(),

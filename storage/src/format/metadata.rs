@@ -1,4 +1,4 @@
-//! The entry of the metadata log: a snapshot, a change, or a seal.
+//! The entry of the metadata log: a snapshot, a change, or a sync marker.
 //!
 //! Owns the bytes of an entry. Never reads a file, and never decides about damage: `metadata_log` does. Any thread may
 //! call these functions. A log file consists of entries at multiples of 4 KiB from byte 0, followed by zeros.
@@ -7,10 +7,10 @@
 //! |---|---|---|
 //! | 0..4 | magic `OZML` | |
 //! | 4..6 | version = 1 | |
-//! | 6 | kind: 1 snapshot, 2 entry, 3 seal | |
+//! | 6 | kind: 1 snapshot, 2 entry, 3 sync marker | |
 //! | 7 | zero | |
 //! | 8..16 | generation | of the file: entries of another file never chain |
-//! | 16..24 | index | of the change; of the last change covered (snapshot) or sealed (seal) |
+//! | 16..24 | index | of the change; of the last change covered (snapshot) or synced (sync marker) |
 //! | 24..32 | term | 0 with a quorum of one; reserved for a replicated log |
 //! | 32..36 | previous checksum | of the entry before it in this file; 0 in the snapshot that starts the file |
 //! | 36..40 | checksum | CRC-32C over the whole padded entry with this field as zero |
@@ -19,8 +19,8 @@
 //! | 48..56 | durable index | highest index known to be durable at the time of the write: tells torn from corrupt (J4) |
 //! | 56..64 | zero | |
 //!
-//! A seal has no payload and no successor: the next entry overwrites it, and contains the checksum of the entry before
-//! the seal.
+//! A sync marker has no payload and no successor: the next entry overwrites it, and contains the checksum of the entry
+//! before the sync marker.
 
 use ouzel_protocol::crc;
 use zerocopy::byteorder::little_endian::{U16, U32, U64};
@@ -53,7 +53,7 @@ pub enum MetadataKind {
     /// The change number `index`.
     Entry = 2,
     /// Written after a sync: everything up to `index` is durable.
-    Seal = 3,
+    SyncMarker = 3,
 }
 
 /// The header of an entry, without the length and the checksum of its payload.
@@ -113,7 +113,7 @@ pub const fn metadata_padded_bytes(payload_bytes: usize) -> usize {
 pub fn encode_metadata_entry(out: &mut [u8], header: &MetadataHeader, payload: &[u8]) -> u32 {
     assert!(payload.len() <= METADATA_PAYLOAD_BYTES_MAX);
     assert!(header.durable_index <= header.index, "{header:?}");
-    assert!(header.kind != MetadataKind::Seal || payload.is_empty(), "a seal has no payload");
+    assert!(header.kind != MetadataKind::SyncMarker || payload.is_empty(), "a seal has no payload");
     let entry = &mut out[..metadata_padded_bytes(payload.len())];
     let mut raw = HeaderBytes {
         magic: METADATA_MAGIC,
@@ -173,10 +173,10 @@ pub fn parse_metadata_entry(bytes: &[u8]) -> Result<MetadataEntry<'_>, MetadataE
     let kind = match raw.kind {
         1 => MetadataKind::Snapshot,
         2 => MetadataKind::Entry,
-        3 => MetadataKind::Seal,
+        3 => MetadataKind::SyncMarker,
         other => return Err(FormatError::new("kind of metadata entry (at most)", 3u8, other).into()),
     };
-    if kind == MetadataKind::Seal {
+    if kind == MetadataKind::SyncMarker {
         FormatError::equal("payload of a seal", 0u8, raw.length.get())?;
     }
     let header = MetadataHeader {
@@ -245,7 +245,7 @@ mod tests {
             assert_eq!((entry.header, entry.payload), (HEADER, payload.as_slice()));
             assert_eq!(entry.padded_bytes(), bytes.len() - 1);
         }
-        for kind in [MetadataKind::Snapshot, MetadataKind::Seal] {
+        for kind in [MetadataKind::Snapshot, MetadataKind::SyncMarker] {
             let header = MetadataHeader { kind, durable_index: 17, ..HEADER };
             assert_eq!(parse_metadata_entry(&encode(&header, b"")).unwrap().header, header);
         }
@@ -262,7 +262,7 @@ mod tests {
         for bytes in [
             encode(&HEADER, b"hello, ouzel!"),
             encode(&of_kind(MetadataKind::Snapshot), b"a whole image"),
-            encode(&of_kind(MetadataKind::Seal), b""),
+            encode(&of_kind(MetadataKind::SyncMarker), b""),
         ] {
             for_every_flipped_bit(&bytes, |position, copy| {
                 assert!(parse_metadata_entry(copy).is_err(), "flipped bit at byte {position} was not detected");

@@ -6,21 +6,21 @@
 
 use ouzel_protocol::crc;
 
+pub mod assignment_epoch;
 pub mod check;
 pub mod checkpoint;
 pub mod commit;
 pub mod direct_write;
-pub mod filler;
 pub mod history;
 pub mod index;
 pub mod metadata;
 pub mod node_state;
+pub mod padding;
 pub mod producers;
 pub mod replicated_direct_write;
 pub mod segment_times;
 pub mod sets;
 pub mod size_mark;
-pub mod stay;
 pub mod witness;
 
 /// Every structure that must be atomic or addressable on disk starts at a multiple of this many bytes.

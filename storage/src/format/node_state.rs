@@ -109,7 +109,7 @@ impl NodeState {
         };
         let mut block = [0; BLOCK];
         block[..size_of::<Layout>()].copy_from_slice(layout.as_bytes());
-        seal(&mut block);
+        finish(&mut block);
         block
     }
 
@@ -155,7 +155,7 @@ fn decode_slot(block: &[u8]) -> Result<Slot, FormatError> {
     }))
 }
 
-fn seal(block: &mut [u8; BLOCK]) {
+fn finish(block: &mut [u8; BLOCK]) {
     let crc = checksum_with_hole(block, CRC_AT).expect("the checksum is inside the block");
     block[CRC_AT..][..4].copy_from_slice(&crc.to_le_bytes());
 }
@@ -202,7 +202,7 @@ pub(crate) mod tests {
     fn a_newer_version_is_not_taken_for_damage() {
         let mut block = STATE.encode();
         block[8] = 2;
-        seal(&mut block);
+        finish(&mut block);
         assert_eq!(decode(&block)[0], Slot::Newer(2));
     }
 }

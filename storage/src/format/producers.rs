@@ -15,19 +15,19 @@
 //! aborted transactions (u64). Each of these takes 32 bytes, in the order of the markers: producer id, first offset,
 //! offset of the marker, last stable offset after the marker.
 //!
-//! Per producer, by ascending id, 24 bytes, then its open range, its last marker and its batches:
+//! Per producer, by ascending id, 24 bytes, then its ongoing transaction, its last marker and its batches:
 //!
 //! | Bytes | Field |
 //! |---|---|
 //! | 0..8 | producer id |
 //! | 8..10 | epoch |
-//! | 10 | flags: bit 0, every sequence of the epoch from 0 on is in the log; bit 1, open range; bit 2, last marker |
-//! | 11 | batch count, up to 5; 0 only with an open range or a marker |
+//! | 10 | flags: bit 0, every sequence of the epoch from 0 on is in the log; bit 1, ongoing transaction; bit 2, last marker |
+//! | 11 | batch count, up to 5; 0 only with an ongoing transaction or a marker |
 //! | 12..16 | zero |
 //! | 16..24 | last used, milliseconds since 1970 |
 //!
-//! An open range takes 16 bytes: first offset (u64), time of its first append (i64, ms). A marker takes 16 bytes:
-//! offset (u64), number (i32, -1 for none), and 1 for a commit or 0 for an abort (u32).
+//! An ongoing transaction takes 16 bytes: first offset (u64), time of its first append (i64, ms). A marker takes 16
+//! bytes: offset (u64), number (i32, -1 for none), and 1 for a commit or 0 for an abort (u32).
 //!
 //! Per batch, oldest first, 24 bytes: base offset (u64), max timestamp (i64, ms), base sequence (u32), last offset
 //! delta (u32). Offsets rise, and each base sequence follows the last sequence of the batch before.
@@ -48,7 +48,7 @@ pub const PRODUCERS_VERSION: u16 = 1;
 const VERSION_WITH_TRANSACTIONS: u16 = 2;
 /// Batches remembered for each producer: as many as Kafka's clients have in flight.
 pub const REMEMBERED_BATCHES: usize = 5;
-/// Size of one producer with an open range, a marker and all its batches.
+/// Size of one producer with an ongoing transaction, a marker and all its batches.
 pub const PRODUCER_BYTES_MAX: usize = size_of::<ProducerBytes>() + 32 + REMEMBERED_BATCHES * size_of::<BatchBytes>();
 
 const FLAG_COMPLETE: u8 = 1;
@@ -136,7 +136,7 @@ impl Producer {
         self.last().map(|last| last.last_sequence().after(1)).or(self.complete.then_some(Sequence::ZERO))
     }
 
-    /// Returns whether there is a batch, an open range or a marker to remember.
+    /// Returns whether there is a batch, an ongoing transaction or a marker to remember.
     pub(crate) fn has_state(&self) -> bool {
         self.count > 0 || self.open.is_some() || self.marker.is_some()
     }

@@ -17,9 +17,9 @@ use ouzel_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, parse_header};
 use ouzel_protocol::peer::write_batch;
 use ouzel_protocol::{Offset, PartitionId, crc};
 
+use super::assignment_epoch::Arrival;
 use super::check::SegmentId;
 use super::direct_write::DirectWriteRef;
-use super::stay::Arrival;
 use super::{BLOCK, FormatError, SEGMENT_BYTES_LIMIT};
 
 const FIXED_BYTES: usize = 20 + BATCH_HEADER_BYTES;

@@ -10,8 +10,8 @@
 //! In a checkpoint: u32 x (set u32, form of the state u8, `ReplicaState`, u32 x (index u64, term u64, change of members
 //! u8, length u32, body)).
 //!
-//! A state has its short form (1) unless it has a metadata version or a doubt (2). The short form ends before these two
-//! fields. Form 0 says that a set has no state.
+//! A state has its short form (1) unless it has a metadata version or is recovering (2). The short form ends before
+//! these two fields. Form 0 says that a set has no state.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use ouzel_protocol::peer::{LogEntry, LogPosition, Payload, ReplicaState, Write};
 use ouzel_protocol::{LeaderEpoch, MetadataVersion, Offset, PartitionId, SetId};
 
 use super::commit::{EntryHeader, EntryKind};
-use crate::format::stay::Stay;
+use crate::format::assignment_epoch::AssignmentEpoch;
 
 const NO_STATE: u8 = 0;
 const SHORT_FORM: u8 = 1;
@@ -139,7 +139,7 @@ pub(crate) fn encode_write(set: SetId, write: &Write) -> (EntryHeader, Payload) 
         end_offset: Offset(index),
         segment_base: Offset(term),
         position: flag.into(),
-        stay: Stay::FIRST,
+        assignment_epoch: AssignmentEpoch::FIRST,
         leader_epoch: LeaderEpoch(0),
     };
     (header, payload)
@@ -168,7 +168,7 @@ pub(crate) fn decode_write(header: &EntryHeader, payload: Vec<u8>) -> Result<(Se
 fn encode_state(state: &ReplicaState) -> (u8, Vec<u8>) {
     let mut bytes = Vec::new();
     state.encode(&mut bytes);
-    if state.metadata_version > MetadataVersion(0) || state.doubt.is_some() {
+    if state.metadata_version > MetadataVersion(0) || state.recovery.is_some() {
         return (LONG_FORM, bytes);
     }
     bytes.truncate(bytes.len() - <(MetadataVersion, Option<LogPosition>)>::BYTES_MIN);

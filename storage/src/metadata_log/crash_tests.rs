@@ -218,8 +218,8 @@ fn bit_rot_in_one_copy_is_repaired_and_in_both_copies_it_is_refused() {
         Ok::<_, StorageError>(())
     });
     assert!(matches!(outcome, SimOutcome::Done(Ok(()))), "{outcome:?}");
-    // Snapshot, two entries, the seal and a blank block: one bit in every byte that is not padding, and in some bytes
-    // of the padding.
+    // Snapshot, two entries, the sync marker and a blank block: one bit in every byte that is not padding, and in some
+    // bytes of the padding.
     for at in (0..5 * BLOCK).filter(|at| at % BLOCK < 68 || at % 997 == 0) {
         let mask = 1 << (at % 8);
         let disk = disk.snapshot();

@@ -5,11 +5,11 @@
 //!
 //! Never appends. Lives on the shard that opens the log, before anything is served.
 //!
-//! | Found at the position of entry N | Later valid entry or seal with durable index >= N | Decision |
+//! | Found at the position of entry N | Later valid entry or sync marker with durable index >= N | Decision |
 //! |---|---|---|
 //! | entry N, right generation and previous checksum | any | accept |
-//! | seal of N-1, followed by zeros | none | end |
-//! | only zeros | none | end (the seal is not synced and may be lost) |
+//! | sync marker of N-1, followed by zeros | none | end |
+//! | only zeros | none | end (the sync marker is not synced and may be lost) |
 //! | anything else, or anything after the end | none | torn tail: overwritten with zeros, synced, reported |
 //! | anything else | one | corrupt: N was durable. Refuse |
 //! | damaged snapshot, an older generation exists, no entry in the damaged file | | nothing was appended yet: use the older one |
@@ -133,7 +133,7 @@ impl BadSnapshot {
     }
 }
 
-/// Reads one generation, cuts its torn tail, syncs the accepted bytes and seals them.
+/// Reads one generation, cuts its torn tail, syncs the accepted bytes and writes a sync marker.
 async fn load(
     fs: &Fs,
     dir: &Path,
@@ -158,7 +158,7 @@ async fn load(
         contents.cut = Some((file_bytes, detail));
     }
     if contents.cut.is_some() {
-        let from = if contents.sealed { tail_end } else { tail };
+        let from = if contents.has_sync_marker { tail_end } else { tail };
         write_zeros(&file, from, whole_bytes, async || STEP).await.during("write", &path)?;
     }
     // Accepted bytes may be only in the drive's cache, and the cut must be durable before anything is appended (J1,
@@ -179,8 +179,8 @@ async fn load(
         poison: None,
         in_flight: false,
     };
-    if !contents.sealed {
-        log.write_seal().await?;
+    if !contents.has_sync_marker {
+        log.write_sync_marker().await?;
     }
     let index = index.saturating_add(1);
     let cut = contents.cut.map(|(position, detail)| CutTail { path, position, index, detail });
@@ -192,8 +192,8 @@ struct Contents {
     loaded: LoadedLog,
     snapshot_bytes: u64,
     chain: Chain,
-    /// Set if the seal of the last entry is at the tail.
-    sealed: bool,
+    /// Set if the sync marker of the last entry is at the tail.
+    has_sync_marker: bool,
     /// First byte of a torn tail, and a description of the bytes at the end of the chain.
     cut: Option<(u64, String)>,
 }
@@ -225,8 +225,8 @@ async fn read(reader: &mut Reader<'_>, generation: u64) -> Result<Result<Content
             other => break other,
         }
     };
-    let sealed = matches!(&end, FileContent::Entry(entry) if entry.seals(generation, &chain));
-    let behind = if sealed { chain.tail + BLOCK as u64 } else { chain.tail };
+    let has_sync_marker = matches!(&end, FileContent::Entry(entry) if entry.marks_synced(generation, &chain));
+    let behind = if has_sync_marker { chain.tail + BLOCK as u64 } else { chain.tail };
     let next = chain.index.saturating_add(1);
     let evidence = reader.evidence(behind, generation, next).await?;
     if let Some((position, proof)) = evidence.durable {
@@ -234,7 +234,7 @@ async fn read(reader: &mut Reader<'_>, generation: u64) -> Result<Result<Content
         return Err(StorageError::corrupt(WHAT, reader.path(), chain.tail, detail));
     }
     let cut = evidence.first_dirty.map(|position| (position, end.describe()));
-    Ok(Ok(Contents { loaded, snapshot_bytes, chain, sealed, cut }))
+    Ok(Ok(Contents { loaded, snapshot_bytes, chain, has_sync_marker, cut }))
 }
 
 async fn remove(fs: &Fs, path: &Path) -> Result<(), StorageError> {

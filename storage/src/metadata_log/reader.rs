@@ -41,9 +41,9 @@ impl OwnedEntry {
             && header.durable_index <= chain.index
     }
 
-    pub(super) fn seals(&self, generation: u64, chain: &Chain) -> bool {
+    pub(super) fn marks_synced(&self, generation: u64, chain: &Chain) -> bool {
         let header = &self.header;
-        header.kind == MetadataKind::Seal
+        header.kind == MetadataKind::SyncMarker
             && header.generation == generation
             && header.previous_checksum == chain.checksum
             && header.index == chain.index
@@ -77,7 +77,7 @@ impl FileContent {
 
 /// The evidence behind the end of the chain.
 #[derive(Default)]
-pub(super) struct Evidence {
+pub(super) struct TrailingData {
     /// First block that is not zeros.
     pub(super) first_dirty: Option<u64>,
     /// First undamaged entry of this generation.
@@ -154,8 +154,13 @@ impl<'a> Reader<'a> {
 
     /// Examines every block from `from` to the end of the file. Finds the first block that is not blank, the first
     /// entry of this generation, and proof that entry `index` was durable.
-    pub(super) async fn evidence(&mut self, from: u64, generation: u64, index: u64) -> Result<Evidence, StorageError> {
-        let mut evidence = Evidence::default();
+    pub(super) async fn evidence(
+        &mut self,
+        from: u64,
+        generation: u64,
+        index: u64,
+    ) -> Result<TrailingData, StorageError> {
+        let mut evidence = TrailingData::default();
         let mut at = from;
         while at < self.file_bytes {
             let found = self.entry_at(at).await?;

@@ -143,7 +143,7 @@ fn a_torn_entry_is_cut_and_the_whole_one_behind_it_never_comes_back() {
         log.append_batch(&[b"two", b"three"]).await.unwrap();
     });
     batch.unwrap();
-    // As a power cut before the sync would leave it: no seal, "two" torn, "three" whole.
+    // As a power cut before the sync would leave it: no sync marker, "two" torn, "three" whole.
     overwrite(&path, 4 * BLOCK, &[0; BLOCK]);
     overwrite(&path, 2 * BLOCK + 8, &[0xff; 512]);
     let loaded = load(dir).unwrap();
@@ -159,14 +159,14 @@ fn a_torn_entry_is_cut_and_the_whole_one_behind_it_never_comes_back() {
 }
 
 #[test]
-fn a_torn_write_over_the_seal_is_cut() {
+fn a_torn_write_over_the_sync_marker_is_cut() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     append_all(dir, &[b"one"]);
-    let seal = block(&dir.join(FIRST), 2);
+    let sync_marker = block(&dir.join(FIRST), 2);
     append_all(dir, &[&[7; 3 * BLOCK]]);
     // The first block was not written, the others were.
-    overwrite(&dir.join(FIRST), 2 * BLOCK, &seal);
+    overwrite(&dir.join(FIRST), 2 * BLOCK, &sync_marker);
     overwrite(&dir.join(FIRST), 6 * BLOCK, &[0; BLOCK]);
     let loaded = load(dir).unwrap();
     assert_eq!(loaded.entries, [b"one"]);
@@ -183,14 +183,14 @@ fn every_flipped_bit_is_refused_or_reported_and_never_read_as_something_else() {
     append_all(dir, &[b"one", b"two"]);
     let expected = load(dir).unwrap().entries;
     let sound = std::fs::read(&path).unwrap();
-    let seal_at = 3 * BLOCK;
-    // One bit in every byte of headers and payloads, and one in every 499 bytes of padding, of snapshot, entries, seal
-    // and one blank block. `crash_tests` flips the others.
+    let sync_marker_at = 3 * BLOCK;
+    // One bit in every byte of headers and payloads, and one in every 499 bytes of padding, of snapshot, entries, sync
+    // marker and one blank block. `crash_tests` flips the others.
     let bytes_and_bits = (0..5 * BLOCK).filter(|at| at % BLOCK < 72 || at % 499 == 0).map(|at| (at, (at / 3) % 8));
     for (at, bit) in bytes_and_bits {
         overwrite(&path, at, &[sound[at] ^ (1 << bit)]);
         let loaded = load(dir);
-        if at < seal_at {
+        if at < sync_marker_at {
             assert!(is_corrupt_at(&loaded, at / BLOCK * BLOCK), "bit {bit} of byte {at}: {loaded:?}");
             overwrite(&path, at, &[sound[at]]);
         } else {
@@ -251,7 +251,7 @@ fn a_durable_entry_that_vanished_is_refused() {
 }
 
 #[test]
-fn a_lost_seal_is_written_again_and_nothing_is_reported() {
+fn a_lost_sync_marker_is_written_again_and_nothing_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let path = dir.join(FIRST);
@@ -339,7 +339,7 @@ fn appends_overwrite_zeros_that_were_written_before() {
     append_all(dir, &[b"one"]);
     let bytes = std::fs::read(dir.join(FIRST)).unwrap();
     assert_eq!(bytes.len(), STEP);
-    assert_eq!(parse_metadata_entry(&bytes[2 * BLOCK..]).unwrap().header.kind, MetadataKind::Seal);
+    assert_eq!(parse_metadata_entry(&bytes[2 * BLOCK..]).unwrap().header.kind, MetadataKind::SyncMarker);
     assert!(bytes[3 * BLOCK..].iter().all(|byte| *byte == 0));
     // Half a step of zeros is always ready after the tail.
     append_all(dir, &[&vec![1; STEP / 2]]);
@@ -408,7 +408,7 @@ fn damage_to_either_copy_costs_nothing_and_both_are_equal_afterwards() {
                 overwrite(path, at, &[sound[at] ^ 4]);
                 let loaded = load_with_copy(dir);
                 assert_eq!((&loaded.entries, &loaded.snapshot), (&expected.entries, &expected.snapshot), "byte {at}");
-                // Block 3 is the seal.
+                // Block 3 is the sync marker.
                 let place = loaded.repaired.map(|place| place.position);
                 assert_eq!(place, (path == &log && block < 3).then_some((block * BLOCK) as u64), "byte {at}");
             }

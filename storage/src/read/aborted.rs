@@ -1,6 +1,6 @@
 //! Finds the aborted transactions in a range of offsets. Lives on the owner shard.
 //!
-//! The aborted list in memory usually has them. Behind that list, the headers in the log tell: each transactional
+//! The aborted index in memory usually has them. Behind that list, the headers in the log tell: each transactional
 //! batch shares the outcome of its producer's next marker. So the list needs no file, and the log stays the only truth.
 //! A scan looks further than it must, and the shard keeps its result for the next fetches.
 
@@ -19,7 +19,7 @@ use crate::state::scans::AbortScan;
 
 /// Bytes of one read.
 const READ_BYTES: usize = 1024 * 1024;
-/// Bytes that a scan reads at least, unless it reaches the aborted list.
+/// Bytes that a scan reads at least, unless it reaches the aborted index.
 const SCAN_BYTES_MIN: usize = 4 * READ_BYTES;
 /// Entries after which a scan looks no further than it must.
 const SCAN_ENTRY_COUNT_MAX: usize = 16 * 1024;

@@ -13,7 +13,7 @@ use ouzel_protocol::{Offset, PartitionId};
 use crate::config::INDEX_INTERVAL_BYTES;
 use crate::core::Core;
 use crate::error::StorageError;
-use crate::format::filler;
+use crate::format::padding;
 use crate::read::selection::Selection;
 use crate::read::{self, DiskPlan};
 use crate::segment::OpenSegment;
@@ -157,7 +157,7 @@ impl<'a> Reader<'a> {
     fn select(&self, bytes: &[u8], taken: usize) -> Option<(Selection, usize)> {
         let request = &self.plan.request;
         let mut selection = Selection::default();
-        for found in filler::batches(bytes) {
+        for found in padding::batches(bytes) {
             let (at, header) = found.ok()?;
             if header.end_offset() <= request.from {
                 continue;

@@ -1,4 +1,4 @@
-//! The batches that a read has chosen from the bytes of a segment. Fillers may lie between them. Plain values.
+//! The batches that a read has chosen from the bytes of a segment. Padding may lie between them. Plain values.
 
 use std::ops::Range;
 

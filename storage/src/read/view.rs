@@ -9,7 +9,7 @@ use ouzel_runtime::pace;
 
 use crate::core::Core;
 use crate::error::StorageError;
-use crate::format::filler;
+use crate::format::padding;
 use crate::segment::OpenSegment;
 use crate::state::partition::{Segment, SharedPartition, Slices, align_up};
 
@@ -109,7 +109,7 @@ impl SegmentView {
                 {
                     break;
                 }
-                if let length @ 1.. = filler::length(rest) {
+                if let length @ 1.. = padding::length(rest) {
                     position += length as u64;
                     continue;
                 }

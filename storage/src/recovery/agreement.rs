@@ -5,7 +5,7 @@
 
 use ouzel_protocol::{LeaderEpoch, Offset};
 
-use crate::format::filler;
+use crate::format::padding;
 use crate::state::recovered::RecoveredPartition;
 
 /// The first fact of a recovered partition that contradicts another one.
@@ -46,7 +46,7 @@ fn check_tail(partition: &RecoveredPartition) -> Result<(), Disagreement> {
     // The first bytes of a tail may complete a batch that begins in the segment's file.
     let segment = partition.segments.last().filter(|segment| segment.bytes > 0 || partition.tail_first_batch == 0);
     let (segment, bytes) = segment.zip(partition.tail.get(partition.tail_first_batch..)).ok_or(Disagreement::Tail)?;
-    let headers: Result<Vec<_>, _> = filler::batches(bytes).map(|batch| batch.map(|(_, header)| header)).collect();
+    let headers: Result<Vec<_>, _> = padding::batches(bytes).map(|batch| batch.map(|(_, header)| header)).collect();
     let headers = headers.map_err(|_| Disagreement::Tail)?;
     let ranges = headers.iter().map(|header| (header.base_offset, header.end_offset()));
     check_order("the last batch", ranges, segment.base, partition.end_offset)?;

@@ -11,7 +11,7 @@ use crate::config::{PartitionConfig, StoreConfig};
 use crate::core::Core;
 use crate::core::journal_files::create_file;
 use crate::error::{IoContext, StorageError, if_there};
-use crate::format::filler;
+use crate::format::padding;
 use crate::format::segment_times::SegmentTimes;
 use crate::journal::overlap;
 use crate::journal::{Journal, JournalFile};
@@ -67,7 +67,7 @@ pub(crate) async fn create(
     with_all_reserves(&core, async || write_checkpoint(&core, core.journal.before_oldest()).await).await?;
     sync_dir(shard, &data_dir.join("journals")).await?;
     // Not earlier: a tail whose segment has ended would get no carry.
-    core.allows_fillers.set(core.config.allows_fillers);
+    core.allows_padding.set(core.config.allows_padding);
     match core.fill_reserve().await {
         // The disk counts as full: reads and deletes continue, appends are refused.
         Err(error) if error.is_disk_full() => {}
@@ -153,7 +153,7 @@ fn restore(core: &Core, recovered: RecoveredPartition, config: PartitionConfig) 
     let now_ms = core.shard.wall_ms();
     let mut partition = Partition::new(recovered.id, config, core.cache.ledger());
     partition.tail.chunk_bytes_max = core.cache.chunk_bytes_max(core.partitions.sizes().cached);
-    partition.stay = recovered.stay;
+    partition.assignment_epoch = recovered.assignment_epoch;
     partition.leader_epoch = recovered.leader_epoch;
     partition.compacted_to = recovered.compacted_to;
     partition.compacted_to_durable = recovered.compacted_to;
@@ -173,7 +173,7 @@ fn restore(core: &Core, recovered: RecoveredPartition, config: PartitionConfig) 
             max_timestamp: segment.max_timestamp,
             times: if lacks_times { SegmentTimes::of_batch(segment.max_timestamp, now_ms) } else { segment.times },
             generation: segment.generation,
-            arrival: recovered.stay.arrival(),
+            arrival: recovered.assignment_epoch.arrival(),
         });
     }
     if let Some(last) = segments.back_mut() {
@@ -189,6 +189,6 @@ fn restore(core: &Core, recovered: RecoveredPartition, config: PartitionConfig) 
 
 /// Returns the batches that start in `bytes`, whose first byte has log position `at`.
 fn batch_refs(bytes: &[u8], first_batch: usize, at: u64) -> Vec<BatchRef> {
-    let found = filler::batches(bytes.get(first_batch..).unwrap_or(&[])).flatten();
+    let found = padding::batches(bytes.get(first_batch..).unwrap_or(&[])).flatten();
     found.map(|(position, header)| BatchRef::of(&header, at + (first_batch + position) as u64)).collect()
 }

@@ -40,7 +40,7 @@
 //! | # | Entry | Decision |
 //! |---|---|---|
 //! | a | partition that the metadata does not know yet | as for a live one: old metadata must not destroy records |
-//! | b | of a stay that has ended: by the metadata, a drop in this journal, or a higher stay | skip |
+//! | b | of an assignment epoch that has ended: by the metadata, a drop in this journal, or a higher assignment epoch | skip |
 //! | c | commit below the partition's `replay_from` | skip: carried since |
 //! | d | fragment without its first | skip if its bytes are in synced segments, else refuse |
 //! | e | data wholly below the segment's valid bytes | skip: already in the segment |
@@ -50,13 +50,13 @@
 //! | i | data anywhere else | refuse: a gap |
 //! | j | carry | replace the tail from the carry's position on |
 //! | k | log start | raise it, never lower it; forget segments wholly below it |
-//! | l | of a higher stay than the partition's state | forget that state first |
+//! | l | of a higher assignment epoch than the partition's state | forget that state first |
 //! | m | entry or state of a replica set | as when it became durable (`format/sets.rs`) |
 //! | n | applied batch | as data, with the bytes of its set's entry; as row d if that entry is gone |
 //! | o | direct write | as data, but note the checksums of its blocks, which the segment has already; refuse if its file is too short, unless a repair can restore it |
 //! | p | applied batch of a replicated direct write | as a direct write, behind the bytes of its first block |
 //! | q | after a gap, an entry of rows d or i | skip; its offsets count as lost unless a later carry has them |
-//! | r | data or a direct write at the next block boundary, with the next offset | complete the block with a filler first |
+//! | r | data or a direct write at the next block boundary, with the next offset | complete the block with padding first |
 //!
 //! At the end, the parts of every partition must agree (`agreement.rs`), or the start is refused.
 //! Everything accepted is synced before recovery returns (J3): journals before they are read, segments at the end.
@@ -69,7 +69,7 @@ use ouzel_protocol::{Incarnation, Offset, PartitionId};
 use ouzel_runtime::Shard;
 
 use crate::config::{PartitionConfig, StoreConfig};
-use crate::copies::list_copies;
+use crate::copies::list_replicas;
 use crate::error::{IoContext, NEWER_FORMAT, StorageError};
 use crate::format::witness::SegmentDamage;
 use crate::recovery::agreement;
@@ -150,7 +150,10 @@ pub async fn recover_watched(
                 report.lost.append(&mut replayed.lost);
                 sets.append(&mut replayed.sets);
                 for recovered in replayed.partitions {
-                    if partitions.get(&recovered.id).is_none_or(|other| other.stay < recovered.stay) {
+                    if partitions
+                        .get(&recovered.id)
+                        .is_none_or(|other| other.assignment_epoch < recovered.assignment_epoch)
+                    {
                         partitions.insert(recovered.id, recovered);
                     }
                 }
@@ -165,7 +168,7 @@ pub async fn recover_watched(
         progress.finish_journal();
     }
     if !report.damaged.is_empty() {
-        let copies = list_copies(&shard.fs(), data_dir).await?.into_iter();
+        let copies = list_replicas(&shard.fs(), data_dir).await?.into_iter();
         let orphans = copies.filter(|(id, _)| live.contains_key(id) && !partitions.contains_key(id));
         report.orphans = orphans.map(|(_, path)| path).collect();
     }
@@ -193,11 +196,10 @@ fn check_partitions(
         let id = recovered.id;
         agreement::check(recovered)
             .map_err(|error| StorageError::corrupt("partition", directory, 0, format!("partition {id}: {error}")))?;
-        // In a handover, two journals have the same records (rule J16).
-        if earlier
-            .get(&id)
-            .is_some_and(|other| other.stay == recovered.stay && other.end_offset != recovered.end_offset)
-        {
+        // In a shard transfer, two journals have the same records (rule J16).
+        if earlier.get(&id).is_some_and(|other| {
+            other.assignment_epoch == recovered.assignment_epoch && other.end_offset != recovered.end_offset
+        }) {
             let detail = format!("partition {id} appears in two journals of one start");
             return Err(StorageError::corrupt("journal", directory, 0, detail));
         }

@@ -2,11 +2,11 @@
 //! and comments here name its rows. Runs only during recovery, on one shard. Memory stays within the dirty budget,
 //! because replay writes the full blocks of large tails into their segments.
 
+mod assignment_epochs;
 mod blocks;
 mod gaps;
 mod partition;
 mod sets;
-mod stays;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ use crate::format::FormatError;
 use crate::format::checkpoint::{Checkpoint, PartitionCheckpoint};
 use crate::format::commit::{EntryHeader, EntryKind, parse_commit, split_carried};
 use crate::format::direct_write::DirectWriteRef;
-use crate::format::filler;
+use crate::format::padding;
 use crate::format::replicated_direct_write::ReplicatedDirectWriteRef;
 use crate::format::sets::StoredSets;
 use crate::recovery::agreement;
@@ -30,10 +30,10 @@ use crate::segment::SegmentFiles;
 use crate::state::partition::{BatchRef, align_down, align_up};
 use crate::state::recovered::{AssignedIds, LostRecords, RecoveredPartition};
 
+use assignment_epochs::AssignmentEpochs;
 use blocks::{note_blocks, open_last, write_back_all, write_back_blocks};
 use partition::{FragmentOutcome, ReplayedPartition, assemble, orphan, restore};
 use sets::ReplayedSets;
-use stays::Stays;
 
 /// The result of replaying one journal.
 pub(crate) struct ReplayedJournal {
@@ -55,7 +55,7 @@ pub(crate) struct Replay<'a> {
     remainder_bytes: usize,
     live: &'a BTreeMap<PartitionId, PartitionConfig>,
     assigned: AssignedIds,
-    stays: Stays,
+    assignment_epochs: AssignmentEpochs,
     /// The first commit of the last gap so far. After a gap, entries may miss earlier records.
     last_gap: Option<u64>,
     partitions: BTreeMap<PartitionId, ReplayedPartition>,
@@ -73,7 +73,7 @@ impl<'a> Replay<'a> {
         assigned: AssignedIds,
         drops: &[(u64, PartitionId)],
     ) -> Result<Self, FormatError> {
-        let (stays, lasting) = Stays::new(checkpoint, drops);
+        let (assignment_epochs, lasting) = AssignmentEpochs::new(checkpoint, drops);
         let partitions: Result<_, FormatError> = lasting
             .into_iter()
             .filter(|partition| !is_dropped(partition.partition, live, assigned))
@@ -89,7 +89,7 @@ impl<'a> Replay<'a> {
             remainder_bytes: 0,
             live,
             assigned,
-            stays,
+            assignment_epochs,
             last_gap: None,
             partitions: partitions?,
             sets: ReplayedSets::new(&checkpoint.sets),
@@ -124,13 +124,13 @@ impl<'a> Replay<'a> {
             let id = header.partition;
             let payload = self.sets.resolve(&mut header, payload);
             let bytes = payload.map_or_else(|bytes| bytes, <[u8]>::len);
-            if self.stays.has_ended(&header) || is_dropped(id, self.live, self.assigned) {
-                continue; // row b: ended stay
+            if self.assignment_epochs.has_ended(&header) || is_dropped(id, self.live, self.assigned) {
+                continue; // row b: ended assignment epoch
             }
-            let stay = self.stays.of(id);
-            let partition = self.partitions.entry(id).or_insert_with(|| ReplayedPartition::empty(id, stay));
-            if partition.state.stay < stay {
-                *partition = ReplayedPartition::empty(id, stay); // row l: later stay
+            let assignment_epoch = self.assignment_epochs.of(id);
+            let partition = self.partitions.entry(id).or_insert_with(|| ReplayedPartition::empty(id, assignment_epoch));
+            if partition.state.assignment_epoch < assignment_epoch {
+                *partition = ReplayedPartition::empty(id, assignment_epoch); // row l: later assignment epoch
             }
             partition.is_repairable = self.live.get(&id).is_some_and(|config| config.is_repairable);
             partition.note_end(&header, commit.sequence);
@@ -208,7 +208,7 @@ impl<'a> Replay<'a> {
         self.files.with_reserves_of_before(async || self.files.sync_directories().await).await?;
         let partitions = self.partitions.into_values().map(|partition| partition.state).collect();
         let continued_sets = self.sets.continued.take().unwrap_or_default();
-        let sets = self.sets.finish(&self.fs, &self.data_dir, &self.stays, losses).await?;
+        let sets = self.sets.finish(&self.fs, &self.data_dir, &self.assignment_epochs, losses).await?;
         Ok(ReplayedJournal { partitions, sets, continued_sets, lost })
     }
 }
@@ -288,10 +288,10 @@ async fn enter_segment(
     Ok(Some(()))
 }
 
-/// Applies row r: batches behind a filler.
-fn restore_filler(partition: &mut ReplayedPartition, header: &EntryHeader) {
-    let filler = partition.filler_before(header);
-    partition.state.tail.extend(filler.into_iter().flatten());
+/// Applies row r: batches behind padding.
+fn restore_padding(partition: &mut ReplayedPartition, header: &EntryHeader) {
+    let padding = partition.padding_before(header);
+    partition.state.tail.extend(padding.into_iter().flatten());
 }
 
 async fn apply_data(
@@ -310,7 +310,7 @@ async fn apply_data(
     if enter_segment(files, partition, header.segment_base).await?.is_none() {
         return Ok(None); // row e: already in an older segment
     }
-    restore_filler(partition, header);
+    restore_padding(partition, header);
     let valid = partition.valid_bytes();
     let tail_end = partition.tail_end();
     let end = header.position + payload.len() as u64;
@@ -348,7 +348,7 @@ async fn apply_direct_write(
     if enter_segment(files, partition, header.segment_base).await?.is_none() {
         return Ok(None);
     }
-    restore_filler(partition, header);
+    restore_padding(partition, header);
     let from = align_down(header.position + head.len() as u64);
     let to = from + (direct.checksums.len() * BLOCK) as u64;
     if partition.valid_bytes() < to + direct.remainder.len() as u64 {
@@ -398,7 +398,7 @@ fn replace_tail(
     let new = bytes.get(skip as usize..).unwrap_or_default();
     partition.state.tail.extend_from_slice(new);
     let Some(whole) = bytes.get(first_batch..) else { return Some("the first carried batch is beyond the bytes") };
-    for batch in filler::batches(whole) {
+    for batch in padding::batches(whole) {
         let Ok((at, batch)) = batch else { return Some("carried bytes are not whole batches") };
         let at = position + (first_batch + at) as u64;
         if at >= valid && partition.batches.back().is_none_or(|last| last.position < at) {

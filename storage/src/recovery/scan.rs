@@ -16,8 +16,8 @@ use crate::config::BLOCK;
 use crate::error::{IoContext, NEWER_FORMAT, StorageError};
 use crate::format::checkpoint::{Checkpoint, VERSION_RULE};
 use crate::format::commit::{
-    COMMIT_BYTES_MAX, COMMIT_HEADER_BYTES, Commit, CommitError, CommitHeader, EntryKind, Salvage, mend, parse_commit,
-    peek_header, salvage,
+    COMMIT_BYTES_MAX, COMMIT_HEADER_BYTES, Commit, CommitError, CommitHeader, EntryKind, ReadableParts, mend,
+    parse_commit, peek_header, salvage,
 };
 use crate::format::is_blank;
 use crate::format::witness::Witness;
@@ -70,9 +70,9 @@ impl CommitRef {
 
 /// The parts of journal files that are not whole commits.
 #[derive(Default)]
-struct CommitRemains {
+struct PartialCommits {
     /// Damaged commits of this journal: file, position, and their readable parts.
-    damaged: Vec<(usize, u64, Salvage)>,
+    damaged: Vec<(usize, u64, ReadableParts)>,
     /// The first block that is neither blank nor part of any commit of this journal.
     foreign: Option<(usize, u64)>,
 }
@@ -155,7 +155,7 @@ pub(crate) async fn scan_journal(
     let witness = read_witness(shard, directory, checkpoint.journal_id).await?;
     let (files, short_files) = open_files(shard, directory).await?;
     let mut found = BTreeMap::new();
-    let mut remains = CommitRemains::default();
+    let mut remains = PartialCommits::default();
     let scans = files.iter().enumerate().map(|(index, file)| scan_file(index, file, &checkpoint, progress));
     let mut scans = stream::iter(scans).buffered(READS_IN_FLIGHT);
     while let Some(scanned) = scans.next().await {
@@ -230,7 +230,7 @@ impl Chain {
     }
 
     /// Reports the position of the next commit, and its readable parts.
-    fn report(&self, files: &[ScanFile], found: &BTreeMap<u64, CommitRef>, remains: &CommitRemains) -> CutReport {
+    fn report(&self, files: &[ScanFile], found: &BTreeMap<u64, CommitRef>, remains: &PartialCommits) -> CutReport {
         let suspect = remains.of(self);
         let (file, position) = match (suspect, found.get(&self.next), self.accepted.last()) {
             (Some((file, position, _)), ..) => (*file, *position),
@@ -249,7 +249,7 @@ impl Chain {
         &self,
         short_files: &'a [ShortFile],
         files: &[ScanFile],
-        remains: &CommitRemains,
+        remains: &PartialCommits,
     ) -> Option<&'a ShortFile> {
         short_files.iter().find(|short| {
             let is_in_file = |index: usize| files[index].path == short.path;
@@ -289,7 +289,7 @@ async fn mend_next(
     chain: &Chain,
     files: &[ScanFile],
     found: &BTreeMap<u64, CommitRef>,
-    remains: &CommitRemains,
+    remains: &PartialCommits,
 ) -> Result<Option<(CommitRef, CutReport)>, StorageError> {
     let Some((index, position, _)) = remains.of(chain) else { return Ok(None) };
     let Some(file) = files.get(*index) else { return Ok(None) };
@@ -361,9 +361,9 @@ async fn scan_file(
     file: &ScanFile,
     checkpoint: &Checkpoint,
     progress: &RecoveryProgress,
-) -> Result<(Vec<CommitRef>, CommitRemains), StorageError> {
+) -> Result<(Vec<CommitRef>, PartialCommits), StorageError> {
     let mut found = Vec::new();
-    let mut remains = CommitRemains::default();
+    let mut remains = PartialCommits::default();
     let mut position = 0;
     let mut wanted = BLOCK;
     let mut window = AlignedBuf::zeroed((file.bytes as usize).clamp(BLOCK, SCAN_BYTES));
@@ -412,9 +412,9 @@ async fn scan_file(
     Ok((found, remains))
 }
 
-impl CommitRemains {
+impl PartialCommits {
     /// Returns the remains of the next commit of a chain: file, position, and its readable parts.
-    fn of(&self, chain: &Chain) -> Option<&(usize, u64, Salvage)> {
+    fn of(&self, chain: &Chain) -> Option<&(usize, u64, ReadableParts)> {
         self.damaged.iter().find(|(_, _, salvage)| salvage.continues(chain.next, chain.previous_checksum))
     }
 
@@ -471,7 +471,7 @@ fn decide(
     witness: Option<Witness>,
     files: Vec<ScanFile>,
     found: &BTreeMap<u64, CommitRef>,
-    remains: &CommitRemains,
+    remains: &PartialCommits,
     chain: Chain,
 ) -> JournalScan {
     let next = chain.next;

@@ -21,7 +21,7 @@ use super::OpenSegment;
 use super::survey::{Piece, settle_offsets, survey, survey_compacted, survey_to_end};
 use crate::error::StorageError;
 use crate::format::check::CheckSlot;
-use crate::format::{filler, is_blank};
+use crate::format::{is_blank, padding};
 use crate::state::partition::Slices;
 
 /// Size of damaged ranges in a row that are checked together.
@@ -58,7 +58,7 @@ struct BatchRange {
 
 impl BatchRange {
     /// Takes the batches as damaged whose base offset or epoch is in these bytes. No batch checksum covers them.
-    fn doubt(&mut self, bytes: Range<usize>) {
+    fn recovery(&mut self, bytes: Range<usize>) {
         for piece in self.pieces.iter_mut().filter(|piece| piece.at < bytes.end && piece.at + 16 > bytes.start) {
             piece.header = None;
         }
@@ -99,7 +99,8 @@ impl OpenSegment {
         for slot in &stored.failing {
             if u64::from(slot.position) < start || slot.end() > end {
                 // The other part of the range is not in the stretch, so it cannot be checked.
-                stretch.doubt(u64::from(slot.position).saturating_sub(start) as usize..(slot.end() - start) as usize);
+                stretch
+                    .recovery(u64::from(slot.position).saturating_sub(start) as usize..(slot.end() - start) as usize);
             } else {
                 self.judge(&mut stretch, slot, request.leader_epoch);
             }
@@ -151,7 +152,7 @@ impl OpenSegment {
     fn judge(&self, stretch: &mut BatchRange, slot: &CheckSlot, leader_epoch: LeaderEpoch) {
         let from = (u64::from(slot.position) - stretch.start) as usize;
         let to = from + slot.length as usize;
-        stretch.pieces.iter().for_each(|piece| filler::mend(&mut stretch.bytes[piece.end_at..]));
+        stretch.pieces.iter().for_each(|piece| padding::mend(&mut stretch.bytes[piece.end_at..]));
         let Some(range) = stretch.bytes.get(from..to) else { return };
         if stretch.pieces.iter().any(|piece| piece.header.is_none() && piece.at < to && piece.end_at > from) {
             return;
@@ -163,7 +164,7 @@ impl OpenSegment {
             let difference = self.check.borrow().checksum(slot, range) ^ slot.crc;
             let flipped = flipped_bit(range.len(), difference).map(|(at, _)| from + at);
             let records_end = stretch.pieces.last().map_or(0, |piece| piece.end_at);
-            // Without a difference, only fillers were damaged.
+            // Without a difference, only padding was damaged.
             if difference == 0 || flipped.is_some_and(|at| at >= records_end) {
                 return;
             }
@@ -180,11 +181,11 @@ impl OpenSegment {
         let epochs = || stretch.pieces.iter().filter_map(Piece::leader_epoch);
         let is_in_order = stretch.pieces.is_sorted_by(|one, next| one.end <= next.from);
         if !is_in_order || !epochs().is_sorted() || epochs().any(|epoch| epoch > leader_epoch) {
-            return stretch.doubt(from..to);
+            return stretch.recovery(from..to);
         }
         let records_end = stretch.pieces.last().map_or(0, |piece| piece.end_at);
         let unused = stretch.bytes.get(records_end.max(from)..to).unwrap_or_default();
-        if is_blank(unused) || filler::length(unused) == unused.len() {
+        if is_blank(unused) || padding::length(unused) == unused.len() {
             self.check.borrow_mut().prove(slot, range);
             self.rewrite_check();
             let partition = self.id.partition.0;

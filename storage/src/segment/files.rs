@@ -21,9 +21,9 @@ use super::side::{SideFile, create_file};
 use super::spares::{SPARE_KIND, Spares};
 use super::{OpenSegment, SEGMENT_FILE_KINDS, segment_dir, segment_path};
 use crate::error::{IoContext, StorageError, if_there};
+use crate::format::assignment_epoch::Arrival;
 use crate::format::check::{CheckMap, SegmentId};
 use crate::format::index::IndexMap;
-use crate::format::stay::Arrival;
 use crate::space::reserve::with_reserves_of_before;
 
 /// Segments that may be opened at once, however few may stay open.

@@ -17,7 +17,7 @@ use ouzel_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, batch_crc, parse_he
 use ouzel_protocol::{LeaderEpoch, Offset};
 
 use crate::config::BLOCK;
-use crate::format::{filler, is_blank};
+use crate::format::{is_blank, padding};
 
 /// Position of the length field in a batch, and the first byte that it counts.
 const LENGTH_AT: usize = 8;
@@ -52,8 +52,8 @@ pub(super) fn survey(bytes: &[u8], from: Offset, end: Option<Offset>) -> Vec<Pie
     let mut at = 0;
     let mut from = from;
     while at < bytes.len() && end.is_none_or(|end| from < end) {
-        if past_filler(bytes, at) > at {
-            at = past_filler(bytes, at);
+        if past_padding(bytes, at) > at {
+            at = past_padding(bytes, at);
             continue;
         }
         if let Some(header) = whole_batch(bytes, at).filter(|header| header.base_offset == from) {
@@ -109,7 +109,7 @@ pub(super) fn survey_to_end(bytes: &[u8], offsets: Range<Offset>, is_compacted: 
         pieces.extend(behind.map(|piece| Piece { at: at + piece.at, end_at: at + piece.end_at, ..piece }));
     }
     if is_compacted {
-        doubt_beside_damage(&mut pieces, bytes.len(), offsets.clone());
+        recovery_beside_damage(&mut pieces, bytes.len(), offsets.clone());
         settle_offsets(&mut pieces, offsets.start, Some(offsets.end));
     }
     pieces
@@ -139,7 +139,7 @@ fn search(bytes: &[u8], damaged: &Piece, end: Offset) -> Option<(usize, Offset)>
 
 /// Finds the damage in a compacted segment that looks like a gap: a lowered base offset behind a damaged batch, and
 /// zeros in place of the last batches.
-fn doubt_beside_damage(pieces: &mut Vec<Piece>, bytes: usize, offsets: Range<Offset>) {
+fn recovery_beside_damage(pieces: &mut Vec<Piece>, bytes: usize, offsets: Range<Offset>) {
     for index in 1..pieces.len() {
         if pieces[index - 1].header.is_none() && pieces[index].from <= pieces[index - 1].from {
             pieces[index].header = None;
@@ -173,9 +173,9 @@ fn starts_batch(bytes: &[u8], at: usize) -> bool {
     bytes.get(at..).is_some_and(is_blank) || whole_batch(bytes, at).is_some()
 }
 
-/// Returns the position behind the filler at `at`, or `at` if there is none. Compacted segments have no fillers.
-fn past_filler(bytes: &[u8], at: usize) -> usize {
-    (at + bytes.get(at..).map_or(0, filler::length)).min(bytes.len().max(at))
+/// Returns the position behind the padding at `at`, or `at` if there is none. Compacted segments have no padding.
+fn past_padding(bytes: &[u8], at: usize) -> usize {
+    (at + bytes.get(at..).map_or(0, padding::length)).min(bytes.len().max(at))
 }
 
 /// Returns the header of the batch at a position, if the batch is complete and matches its checksum.
@@ -187,11 +187,11 @@ fn whole_batch(bytes: &[u8], at: usize) -> Option<BatchHeader> {
 }
 
 /// Finds the next sound batch after a damaged one, by the length of the damaged one: as stored, and with each of its
-/// bits flipped. A damaged filler costs no offset.
+/// bits flipped. Damaged padding costs no offset.
 fn resume(bytes: &[u8], at: usize, from: Offset, end: Option<Offset>) -> Option<(usize, Offset)> {
-    let lowest = if bytes.get(at..).is_some_and(filler::resembles) { from } else { from.next() };
+    let lowest = if bytes.get(at..).is_some_and(padding::resembles) { from } else { from.next() };
     let positions = positions_behind(bytes, at).filter_map(|next| {
-        let next = past_filler(bytes, next);
+        let next = past_padding(bytes, next);
         let rest = bytes.get(next..)?;
         if let Some(end) = end
             && is_blank(rest)

@@ -32,7 +32,7 @@ impl OpenSegment {
             let (start, from) = self.mark_at_or_below(boundary.saturating_sub(1));
             let stored = self.read_as_is(start, end).await?;
             let mut pieces = self.survey(stored.slice(start, end), from, None);
-            // A damaged filler has no offset.
+            // Damaged padding has no offset.
             pieces.retain(|piece| piece.from < piece.end);
             let sound = || pieces.iter().map_while(|piece| Some((piece.header?, start + piece.at as u64)));
             match sound().last() {

@@ -13,7 +13,7 @@
 //! - `promised`: the most that entries can take that have a permit and are not queued yet.
 //!
 //! So the commit loop always finds a file, and never waits for recycling. Recycling never waits for the journal either:
-//! it carries a remainder only if it gets the permit at once. Otherwise a filler or the end of the partition's
+//! it carries a remainder only if it gets the permit at once. Otherwise padding or the end of the partition's
 //! segment completes the block, which moves the remainder into the segment without any entry.
 //!
 //! One recycling carries, over all of its passes, at most three quarters of the bytes that it releases, and at most

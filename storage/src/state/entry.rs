@@ -47,7 +47,7 @@ impl QueuedEntry {
                 end_offset: partition.end_offset,
                 segment_base: partition.segments.back().map_or(partition.end_offset, |segment| segment.base),
                 position: 0,
-                stay: partition.stay,
+                assignment_epoch: partition.assignment_epoch,
                 leader_epoch: partition.leader_epoch,
             },
             partition: Some(handle.clone()),

@@ -37,10 +37,10 @@ use ouzel_runtime::{ChunkLedger, Instant, prefetch};
 
 use crate::config::{BLOCK, PartitionConfig, StoreConfig};
 use crate::error::StorageError;
+use crate::format::assignment_epoch::{Arrival, AssignmentEpoch, partition_dir};
 use crate::format::check::SegmentId;
-use crate::format::filler;
+use crate::format::padding;
 use crate::format::segment_times::SegmentTimes;
-use crate::format::stay::{Arrival, Stay, partition_dir};
 use crate::log_offsets::LogOffsets;
 use crate::metrics::{PartitionSegments, PartitionTraffic};
 use crate::state::block_checksums::BlockChecksums;
@@ -71,7 +71,7 @@ pub(crate) struct Segment {
     pub(crate) base: Offset,
     /// Log position of the segment's first byte; a block boundary.
     pub(crate) start: u64,
-    /// Log position after the segment's last batch, or after the filler behind it.
+    /// Log position after the segment's last batch, or after the padding behind it.
     pub(crate) end: u64,
     /// Offset after the segment's last batch.
     pub(crate) end_offset: Offset,
@@ -106,7 +106,7 @@ pub(crate) struct BatchPlacement {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     Open,
-    /// The stay is not durable yet, or it ends. The partition accepts nothing.
+    /// The assignment epoch is not durable yet, or it ends. The partition accepts nothing.
     Closed,
 }
 
@@ -117,7 +117,7 @@ pub(crate) struct Partition {
     pub(crate) id: PartitionId,
     pub(crate) config: PartitionConfig,
     pub(crate) phase: Phase,
-    pub(crate) stay: Stay,
+    pub(crate) assignment_epoch: AssignmentEpoch,
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) log_start: Offset,
     /// A log start, and the leader epoch of its batch once that was read.
@@ -193,7 +193,7 @@ impl Partition {
             id,
             config,
             phase: Phase::Open,
-            stay: Stay::FIRST,
+            assignment_epoch: AssignmentEpoch::FIRST,
             leader_epoch: LeaderEpoch(0),
             start_epoch: None,
             log_start: Offset::ZERO,
@@ -233,7 +233,7 @@ impl Partition {
     }
 
     pub(crate) fn directory(&self, data_dir: &Path) -> PathBuf {
-        partition_dir(data_dir, self.id, self.stay.arrival())
+        partition_dir(data_dir, self.id, self.assignment_epoch.arrival())
     }
 
     /// Returns whether the log has this segment, had it when the last checkpoint was written, or is getting it from
@@ -402,15 +402,15 @@ impl Partition {
         self.phase == Phase::Open && self.durable == self.appended
     }
 
-    /// Completes the last block with a filler, so that all of the log can be written back. Returns false, and changes
+    /// Completes the last block with padding, so that all of the log can be written back. Returns false, and changes
     /// nothing, if there is no room for one, or if a batch is not durable yet.
     pub(crate) fn fill_block(&mut self) -> bool {
         let is_appendable = self.segments.back().is_some_and(|active| active.generation == 0);
-        let Some(filler) = filler::after(self.appended).filter(|_| is_appendable && self.is_quiet()) else {
+        let Some(padding) = padding::after(self.appended).filter(|_| is_appendable && self.is_quiet()) else {
             return false;
         };
-        self.push_bytes(&filler);
-        // Replay makes the same filler, so the journal does not need it.
+        self.push_bytes(&padding);
+        // Replay makes the same padding, so the journal does not need it.
         self.durable = self.appended;
         self.segments.back_mut().expect("there is an active segment").end = self.appended;
         true
@@ -429,7 +429,7 @@ impl Partition {
             max_timestamp: i64::MIN,
             times: SegmentTimes::NONE,
             generation: 0,
-            arrival: self.stay.arrival(),
+            arrival: self.assignment_epoch.arrival(),
         });
     }
 

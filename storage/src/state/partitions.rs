@@ -37,7 +37,7 @@ pub(crate) struct Sizes {
     pub(crate) producers: usize,
     /// The part of them in the pool of the shard.
     pub(crate) pooled_producers: usize,
-    /// Number of entries in aborted lists.
+    /// Number of entries in aborted indexes.
     pub(crate) aborted: usize,
 }
 
@@ -66,7 +66,7 @@ pub(crate) enum Condition {
     Unsynced,
     /// The tail holds a remainder, and nothing else.
     OnlyRemainder,
-    /// A transaction has an open range.
+    /// A transaction is ongoing.
     Transacting,
 }
 

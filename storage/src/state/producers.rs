@@ -7,7 +7,8 @@
 //! `core/producer_pool.rs` has that of the shard. At either limit, the oldest producer is forgotten if it cannot retry
 //! any more. Otherwise the new one is refused (rule J18).
 //!
-//! A producer with an open range is never forgotten. `producers/transactions.rs` orders the ranges by their offsets.
+//! A producer with an ongoing transaction is never forgotten. `producers/transactions.rs` orders the ranges by their
+//! offsets.
 //!
 //! The state describes the end of the log, where appends are judged. A checkpoint needs the state at the durable end,
 //! because a batch that a power cut may remove must not be remembered. So for each batch that is not durable yet, the
@@ -106,7 +107,8 @@ impl ProducerState {
         state
     }
 
-    /// Orders the producers by age and the open ranges by offset anew. Ends the charges of producers that are gone.
+    /// Orders the producers by age and the ongoing transactions by offset anew. Ends the charges of producers that are
+    /// gone.
     fn reorder(&mut self) {
         if let Some(charges) = &mut self.charges {
             charges.0.retain(|id, _| self.producers.contains_key(id));
@@ -118,12 +120,12 @@ impl ProducerState {
         }
     }
 
-    /// Returns the open ranges and the aborted list; `None` if the partition has never had a transaction.
+    /// Returns the ongoing transactions and the aborted index; `None` if the partition has never had a transaction.
     pub fn transactions(&self) -> Option<&Transactions> {
         self.transactions.as_deref()
     }
 
-    /// Returns the same as [`Self::transactions`], for changes of the aborted list.
+    /// Returns the same as [`Self::transactions`], for changes of the aborted index.
     pub fn transactions_mut(&mut self) -> Option<&mut Transactions> {
         self.transactions.as_deref_mut()
     }
@@ -138,7 +140,7 @@ impl ProducerState {
         self.producers.len().saturating_sub(OWN_PRODUCER_COUNT)
     }
 
-    /// Estimates the number of producers that may retry or have an open range, from every `step`th one.
+    /// Estimates the number of producers that may retry or have an ongoing transaction, from every `step`th one.
     pub(crate) fn live_count(&self, step: usize, now_ms: i64, limits: ProducerLimits) -> usize {
         let sample = self.producers.values().step_by(step);
         let sample_count = sample.len().max(1);
@@ -169,7 +171,7 @@ impl ProducerState {
     }
 
     /// Returns the time from which the oldest producer cannot retry, in milliseconds since 1970. Returns `None` if all
-    /// producers have open ranges, or if the last batch of the oldest one is not durable yet.
+    /// producers have ongoing transactions, or if the last batch of the oldest one is not durable yet.
     pub(crate) fn evictable_from_ms(&mut self, limits: ProducerLimits) -> Option<i64> {
         let oldest = self.oldest()?;
         let is_durable = self.undo.front().is_none_or(|undo| oldest.last_offset().next() < undo.end_offset);
@@ -336,8 +338,8 @@ impl ProducerState {
         oldest
     }
 
-    /// Finds the producer without an open range whose last batch is the oldest, and removes it if it `is_due`. Replay
-    /// finds the same order.
+    /// Finds the producer without an ongoing transaction whose last batch is the oldest, and removes it if it `is_due`.
+    /// Replay finds the same order.
     fn remove_oldest_if(&mut self, is_due: impl FnOnce(&Producer) -> bool) -> Option<(ProducerId, Producer)> {
         let mut pinned = Vec::new();
         let oldest = loop {
@@ -467,7 +469,7 @@ fn remember(
     PreviousState::Was(was)
 }
 
-/// Closes the open range of a producer, if it has one.
+/// Closes the ongoing transaction of a producer, if it has one.
 fn mark(producer: &mut Producer, transactions: &mut Transactions, marker: Marker, offset: Offset) {
     if let Some(open) = producer.open.take() {
         transactions.close(open.first_offset, offset, marker.outcome);

@@ -9,9 +9,9 @@ use std::time::Duration;
 use ouzel_protocol::{BatchHeader, Incarnation, LeaderEpoch, MetadataVersion, Offset, PartitionId, SetId};
 
 use crate::config::PartitionConfig;
+use crate::format::assignment_epoch::{AssignmentEpoch, partition_dir};
 use crate::format::segment_times::SegmentTimes;
 use crate::format::sets::StoredSets;
-use crate::format::stay::{Stay, partition_dir};
 use crate::state::producers::ProducerState;
 
 /// The start whose journals contain the log: the last one that wrote the node state.
@@ -217,7 +217,7 @@ impl RecoveredSegment {
 #[expect(missing_docs, reason = "the names say it")]
 pub struct RecoveredPartition {
     pub id: PartitionId,
-    pub stay: Stay,
+    pub assignment_epoch: AssignmentEpoch,
     /// Epoch of the partition's last batch.
     pub leader_epoch: LeaderEpoch,
     pub log_start: Offset,
@@ -239,7 +239,7 @@ impl RecoveredPartition {
     pub fn empty(id: PartitionId) -> Self {
         Self {
             id,
-            stay: Stay::FIRST,
+            assignment_epoch: AssignmentEpoch::FIRST,
             leader_epoch: LeaderEpoch(0),
             log_start: Offset::ZERO,
             end_offset: Offset::ZERO,
@@ -254,7 +254,7 @@ impl RecoveredPartition {
 
     /// Returns the directory of the partition's files.
     pub fn directory(&self, data_dir: &Path) -> PathBuf {
-        partition_dir(data_dir, self.id, self.stay.arrival())
+        partition_dir(data_dir, self.id, self.assignment_epoch.arrival())
     }
 
     /// Moves the end offset up to `end` with a placeholder batch, so that no new record gets an offset below `end`.

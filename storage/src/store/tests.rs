@@ -14,7 +14,7 @@ use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
 
 use super::*;
 use crate::both::both;
-use crate::format::stay::{Arrival, partition_dir};
+use crate::format::assignment_epoch::{Arrival, partition_dir};
 use crate::{Ack, AssignedIds, CommittedStart, LossPolicy, RecoveryProgress, recover_watched};
 
 const MIB: usize = 1024 * 1024;

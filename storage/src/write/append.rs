@@ -51,7 +51,7 @@ pub(crate) fn append(
     assert!(reservation.bytes() >= batch.len());
     let mut partition = handle.borrow_mut();
     check_batch(core, &partition, header)?;
-    // The partition may have moved here. Its copy was durable at the switch (rule V3).
+    // The partition may have moved here. Its replica was durable at the cutover (rule V3).
     partition.is_replica = false;
     // A power cut must not take one part of a transaction back (rule X2).
     let is_bound = header.is_transactional() && !Mutation::TransactionAtWritten.is_active();

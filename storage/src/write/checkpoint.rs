@@ -134,7 +134,7 @@ fn assert_unpinned(partition: &Partition, number: u64) {
 pub(crate) fn partition_checkpoint(core: &Core, partition: &Partition) -> PartitionCheckpoint {
     PartitionCheckpoint {
         partition: partition.id,
-        stay: partition.stay,
+        assignment_epoch: partition.assignment_epoch,
         leader_epoch: partition.leader_epoch,
         log_start: partition.log_start,
         end_offset: synced_end_offset(partition),

@@ -373,7 +373,7 @@ fn apply(core: &Rc<Core>, effect: Effect) {
             EntryKind::LogStart => {
                 core.change(&mut partition, |partition| partition.raise_log_start(effect.end_offset))
             }
-            // No checkpoint that covers this commit has the stay (rule J6).
+            // No checkpoint that covers this commit has the assignment epoch (rule J6).
             EntryKind::Drop => core.partitions.remove(partition.id),
             EntryKind::SetEntry | EntryKind::SetState | EntryKind::ReplicatedDirectWrite => {}
         }

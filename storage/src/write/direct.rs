@@ -190,7 +190,7 @@ async fn write_for_set(
         parts.push(chunk.slice(0..piece.len()));
         checksums.extend(block_checksums::of_bytes(piece));
     }
-    let segment = location.segment(core.partitions.find(location.partition)?.borrow().stay.arrival());
+    let segment = location.segment(core.partitions.find(location.partition)?.borrow().assignment_epoch.arrival());
     core.settled(write_synced(core, segment, location.inner().start, parts).await)?;
     tracing::debug!(set = direct.set.0, index = direct.index, "wrote a batch of a replica set directly");
     core.metrics.count(|stats| stats.direct_write_bytes += batch.len() as u64);

@@ -1,6 +1,6 @@
 //! Keeps the memory of chunks within its budget. If the cache holds nothing clean any more, segments are written and
 //! synced early. Otherwise only full journal files cause a sync, and memory would grow with the size of the journal.
-//! If the remainders of very many partitions take too much, fillers complete their blocks.
+//! If the remainders of very many partitions take too much, padding completes their blocks.
 //! Owns the task; the limits are in `state/cache.rs`. Lives on the owner shard.
 
 use std::cmp::Reverse;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ouzel_protocol::PartitionId;
 use ouzel_runtime::OpenMode;
 
-use crate::copies::{Proof, delete_copy};
+use crate::copies::{Proof, delete_replica};
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
@@ -45,7 +45,7 @@ pub(crate) async fn remove_replaced(core: &Rc<Core>) -> Result<(), StorageError>
         return Err(error);
     }
     for id in replaced {
-        // The stay may have ended.
+        // The assignment epoch may have ended.
         let handle = core.partitions.find(id.partition).ok();
         if let Some(handle) = handle.filter(|handle| handle.borrow().leaving.contains(&id)) {
             remove_leaving(core, &handle, &[id]).await?;
@@ -140,7 +140,7 @@ pub(crate) async fn remove_partition_files(
     core.segments.forget_directory(id);
     core.write_back.ended.notify_all();
     let directory = handle.borrow().directory(&core.data_dir);
-    delete_copy(&core.shard.fs(), &directory, proof).await?;
+    delete_replica(&core.shard.fs(), &directory, proof).await?;
     deleted.into_iter().for_each(|segment| core.freeing.add(segment));
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Tests a store whose partitions have more remainders than fit into its memory, and the fillers that this takes.
+//! Tests a store whose partitions have more remainders than fit into its memory, and the padding that this takes.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -99,7 +99,7 @@ fn very_many_partitions_stay_within_the_memory_and_keep_one_segment_each() {
                     assert!(store.stats().cache_bytes <= config.cache_bytes_max as u64, "{:?}", store.stats());
                 }
                 let stats = store.stats();
-                assert!(stats.fillers > 0 && stats.segments_ended < stats.fillers / 10, "{stats:?}");
+                assert!(stats.padded_blocks > 0 && stats.segments_ended < stats.padded_blocks / 10, "{stats:?}");
                 for id in (0..COUNT).map(PartitionId) {
                     assert_eq!(store.end_offset(id).expect("open").0, number * ROUND_COUNT);
                     assert_eq!(read_all(store, id, 1 << (id.0 % 16)).await, [0; 0]);
@@ -163,35 +163,35 @@ fn a_start_with_little_memory_and_few_open_files_writes_back_very_many_tails() {
     }
 }
 
-/// Returns a disk whose first partition has a filler behind each batch.
+/// Returns a disk whose first partition has padding behind each batch.
 fn filled_disk(config: &StoreConfig, batch_count: u64) -> SimDisk {
     let disk = SimDisk::new(1);
     live(&disk, 1, config, 2, async |shard, store| {
         for _ in 0..batch_count {
             append(store, PartitionId(0)).await;
-            // Only a durable remainder gets a filler, and only an append makes the store look for one.
+            // Only a durable remainder gets padding, and only an append makes the store look for one.
             append(store, PartitionId(1)).await;
             shard.sleep(Duration::from_millis(50)).await;
         }
-        assert!(store.stats().fillers >= batch_count);
+        assert!(store.stats().padded_blocks >= batch_count);
         store.close().await.expect("closed");
     });
     disk
 }
 
 #[test]
-fn a_flipped_bit_costs_no_record_in_a_filler_and_one_in_a_batch() {
+fn a_flipped_bit_costs_no_record_in_padding_and_one_in_a_batch() {
     // The segment is long enough for an index, and for the cache of consumers that are behind.
     let config = StoreConfig { remainder_percent_max: 0, ..StoreConfig::for_shard(8 << 20, 32 << 20) };
     let sound = filled_disk(&config, 30);
     let bytes = sound.read_file(Path::new(FIRST_SEGMENT)).expect("the segment exists");
     for offset in [0, 13, 29] {
         let batch_at = offset * BLOCK;
-        let filler_at = batch_at + parse_header(&bytes[batch_at..]).expect("a batch").total_bytes();
+        let padding_at = batch_at + parse_header(&bytes[batch_at..]).expect("a batch").total_bytes();
         let in_batch = [0, 9, 16, 70].map(|at| (batch_at + at, vec![offset as u64]));
-        let in_filler = (0..18).chain([500]).map(|at| (filler_at + at, Vec::new()));
-        let garbled = (filler_at + 600, 0x5b, Vec::new());
-        let flips = in_filler.chain(in_batch).map(|(at, expected)| (at, 1 << (at % 7), expected));
+        let in_padding = (0..18).chain([500]).map(|at| (padding_at + at, Vec::new()));
+        let garbled = (padding_at + 600, 0x5b, Vec::new());
+        let flips = in_padding.chain(in_batch).map(|(at, expected)| (at, 1 << (at % 7), expected));
         for (at, mask, expected) in flips.chain([garbled]) {
             let disk = sound.snapshot();
             disk.corrupt(Path::new(FIRST_SEGMENT), at as u64, mask).expect("flipped");

@@ -15,8 +15,8 @@
 //! `losses.rs` destroys whole commits, `short_files.rs` the ends of files, and `witness.rs` the end of a journal. The
 //! metadata log and the bits of the witness have tests of their own beside their code.
 
+mod fixture;
 mod losses;
-mod scene;
 mod short_files;
 mod witness;
 
@@ -33,8 +33,8 @@ use ouzel_storage::{
     Store, recover_watched,
 };
 
-use scene::{
-    History, Outcome, Scene, config, files, live, open, partition_config, read_all, recovered, run, scene, start,
+use fixture::{
+    Fixture, History, Outcome, config, files, fixture, live, open, partition_config, read_all, recovered, run, start,
 };
 
 const BLOCK: usize = 4096;
@@ -46,22 +46,23 @@ const LIVE: u64 = 4;
 /// Number of random subsets for a commit with more than ten sectors.
 const SUBSETS_DRAWN: u64 = 500;
 
-/// The expected results of a start on the disks of a scene, with and without the last commit.
+/// The expected results of a start on the disks of a fixture, with and without the last commit.
 struct ExpectedOutcomes {
     with_last: (RecoveryResult, Outcome),
     without_last: (RecoveryResult, Outcome),
 }
 
 impl ExpectedOutcomes {
-    fn of(scene: &Scene) -> ExpectedOutcomes {
+    fn of(fixture: &Fixture) -> ExpectedOutcomes {
         let undamaged = |disk: &SimDisk| {
             let found = run(&disk.snapshot(), async |shard| recovered(shard).await).expect("sound");
             let outcome = run(&disk.snapshot(), async |shard| start(shard).await).expect("sound");
             assert!(outcome.cut.is_empty() && outcome.refused.is_empty());
             (found, outcome)
         };
-        let expected = ExpectedOutcomes { with_last: undamaged(&scene.disk), without_last: undamaged(&scene.before) };
-        for (id, base, end) in &scene.last_offsets {
+        let expected =
+            ExpectedOutcomes { with_last: undamaged(&fixture.disk), without_last: undamaged(&fixture.before) };
+        for (id, base, end) in &fixture.last_offsets {
             assert_eq!(expected.with_last.1.partitions[id].end, *end);
             assert!(expected.without_last.1.partitions[id].end <= *base);
         }
@@ -78,7 +79,7 @@ fn is_part_of(part: &[u8], whole: &[u8]) -> bool {
 /// Checks the result of a start on a disk with damage at `at` in `path` against the table above. Returns the kind of
 /// the result.
 fn judge(
-    scene: &Scene,
+    fixture: &Fixture,
     expected: &ExpectedOutcomes,
     path: &Path,
     at: usize,
@@ -86,7 +87,7 @@ fn judge(
 ) -> Kind {
     let what = || format!("byte {at} of {}", path.display());
     let kind = path.extension().unwrap_or_default().to_string_lossy().into_owned();
-    let is_last = scene.last.0 == path && scene.last.1.contains(&at);
+    let is_last = fixture.last.0 == path && fixture.last.1.contains(&at);
     match found {
         Err(StorageError::Corrupt { path: named, detail, .. }) => {
             let names_it = named == path || path.starts_with(&named) || detail.contains(&*path.to_string_lossy());
@@ -185,37 +186,37 @@ fn on_every_core(work: impl Fn(usize, usize) -> Tally + Sync) -> Tally {
 
 /// Flips this core's share of the bits, every `stride`th of them, in the files below `under`.
 fn flip_bits(history: History, under: &str, core: usize, cores: usize, stride: usize) -> Tally {
-    let scene = scene(history, &[(0, 1_000), (1, 700)]);
-    let expected = ExpectedOutcomes::of(&scene);
+    let fixture = fixture(history, &[(0, 1_000), (1, 700)]);
+    let expected = ExpectedOutcomes::of(&fixture);
     let mut tally = Tally::new();
-    for path in files(&scene.disk).into_iter().filter(|path| path.starts_with(under) && !path.ends_with("witness")) {
-        let bytes = scene.disk.read_file(&path).expect("a file");
+    for path in files(&fixture.disk).into_iter().filter(|path| path.starts_with(under) && !path.ends_with("witness")) {
+        let bytes = fixture.disk.read_file(&path).expect("a file");
         let name = path.extension().unwrap_or(path.file_name().unwrap_or_default()).to_string_lossy().into_owned();
         let in_journal = path.starts_with(JOURNAL);
         let flips: Vec<_> = flips(&path, &bytes).into_iter().step_by(stride).skip(core).step_by(cores).collect();
         if name == "segment" {
-            flip_under_a_reader(&scene, &expected, &path, &flips, &mut tally);
+            flip_under_a_reader(&fixture, &expected, &path, &flips, &mut tally);
             continue;
         }
         for (at, mask) in flips {
-            let disk = scene.disk.snapshot();
+            let disk = fixture.disk.snapshot();
             disk.corrupt(&path, at as u64, mask).expect("inside the file");
             // A start serves the partitions that recovery finds. If recovery finds the expected ones, the start need
             // not be tried.
             let kind = match in_journal.then(|| run(&disk, async |shard| recovered(shard).await)) {
                 Some(Ok(found)) if found.partitions == expected.with_last.0.partitions => {
-                    let is_last = scene.last.0 == path && scene.last.1.contains(&at);
+                    let is_last = fixture.last.0 == path && fixture.last.1.contains(&at);
                     assert!(!is_last, "byte {at} of {}: damage that nobody noticed", path.display());
                     let RecoveryReport { cut, mended, .. } = &found.report;
                     assert!(cut.len() + mended.len() <= 1, "byte {at} of {}: {cut:?} {mended:?}", path.display());
                     if cut.is_empty() && mended.is_empty() { Kind::Nothing } else { Kind::Reported }
                 }
                 Some(Ok(found)) if found.partitions == expected.without_last.0.partitions => {
-                    check_report(&scene, &path, at, &found.report.cut);
+                    check_report(&fixture, &path, at, &found.report.cut);
                     Kind::Cut
                 }
-                Some(Err(error)) => judge(&scene, &expected, &path, at, Err(error)),
-                _ => judge(&scene, &expected, &path, at, run(&disk, async |shard| start(shard).await)),
+                Some(Err(error)) => judge(&fixture, &expected, &path, at, Err(error)),
+                _ => judge(&fixture, &expected, &path, at, run(&disk, async |shard| start(shard).await)),
             };
             *tally.entry((name.clone(), kind)).or_default() += 1;
         }
@@ -225,18 +226,18 @@ fn flip_bits(history: History, under: &str, core: usize, cores: usize, stride: u
 
 /// Flips bits of a segment. Only reads look at these bytes, so one start is enough for all of them.
 fn flip_under_a_reader(
-    scene: &Scene,
+    fixture: &Fixture,
     expected: &ExpectedOutcomes,
     path: &Path,
     flips: &[(usize, u8)],
     tally: &mut Tally,
 ) {
-    let disk = scene.disk.snapshot();
+    let disk = fixture.disk.snapshot();
     run(&disk, async |shard| {
         let (store, _) = open(shard).await.expect("sound");
         for (at, mask) in flips {
             disk.corrupt(path, *at as u64, *mask).expect("inside the file");
-            let kind = judge(scene, expected, path, *at, read_all(&store).await);
+            let kind = judge(fixture, expected, path, *at, read_all(&store).await);
             disk.corrupt(path, *at as u64, *mask).expect("inside the file");
             *tally.entry(("segment".to_owned(), kind)).or_default() += 1;
         }
@@ -245,17 +246,17 @@ fn flip_under_a_reader(
 
 /// Checks the report about a cut of the last commit: its position and, if the flipped bit is in the payload, its
 /// partitions and offsets.
-fn check_report(scene: &Scene, path: &Path, at: usize, cut: &[CutReport]) {
+fn check_report(fixture: &Fixture, path: &Path, at: usize, cut: &[CutReport]) {
     let [report] = cut else { panic!("byte {at} of {}: cut without a report", path.display()) };
-    assert!(scene.last.0 == path && scene.last.1.contains(&at), "byte {at} of {}: {report:?}", path.display());
-    assert_eq!((&*report.path, report.position), (path, scene.last.1.start as u64));
-    let bytes = scene.disk.read_file(path).expect("a file");
-    let commit = parse_commit(&bytes[scene.last.1.clone()]).expect("whole");
+    assert!(fixture.last.0 == path && fixture.last.1.contains(&at), "byte {at} of {}: {report:?}", path.display());
+    assert_eq!((&*report.path, report.position), (path, fixture.last.1.start as u64));
+    let bytes = fixture.disk.read_file(path).expect("a file");
+    let commit = parse_commit(&bytes[fixture.last.1.clone()]).expect("whole");
     let in_payload = commit.entries().flatten().any(|(_, payload)| {
         let start = payload.as_ptr().addr() - bytes.as_ptr().addr();
         (start..start + payload.len()).contains(&at)
     });
-    for (id, base, end) in scene.last_offsets.iter().filter(|_| in_payload) {
+    for (id, base, end) in fixture.last_offsets.iter().filter(|_| in_payload) {
         let named = format!("partition {id} offsets {base}..{end}");
         assert!(report.detail.contains(&named), "byte {at}: {}", report.detail);
     }
@@ -310,18 +311,18 @@ fn subsets(count: usize) -> Vec<Vec<bool>> {
 
 /// Tears the last commit in every way. Sectors that did not reach the disk have their old content, or zeros.
 fn tear(history: History, last_batches: &[(u64, usize)], blocks: usize) -> (u64, u64) {
-    let scene = scene(history, last_batches);
-    let expected = ExpectedOutcomes::of(&scene);
-    let (path, range) = &scene.last;
+    let fixture = fixture(history, last_batches);
+    let expected = ExpectedOutcomes::of(&fixture);
+    let (path, range) = &fixture.last;
     assert_eq!(range.len(), blocks * BLOCK);
-    let new = &scene.disk.read_file(path).expect("there")[range.clone()];
-    let old = &scene.before.read_file(path).expect("there")[range.clone()];
+    let new = &fixture.disk.read_file(path).expect("there")[range.clone()];
+    let old = &fixture.before.read_file(path).expect("there")[range.clone()];
     assert_eq!(old.iter().any(|byte| *byte != 0), history == History::Wrapped, "what the commit overwrote");
     let mut cut = 0;
     let mut whole = 0;
     for arrived in subsets(range.len() / SECTOR) {
         for zeros in [false, true] {
-            let disk = scene.disk.snapshot();
+            let disk = fixture.disk.snapshot();
             let mut torn = new.to_vec();
             for (at, byte) in torn.iter_mut().enumerate().filter(|(at, _)| !arrived[at / SECTOR]) {
                 *byte = if zeros { 0 } else { old[at] };
@@ -362,14 +363,14 @@ fn every_sector_wise_torn_tail_is_cut_and_reported() {
 
 #[test]
 fn a_commit_of_another_version_is_refused_and_never_cut() {
-    let scene = scene(History::Short, &[(0, 1_000)]);
-    let (path, range) = &scene.last;
-    let mut commit = scene.disk.read_file(path).expect("there")[range.clone()].to_vec();
+    let fixture = fixture(History::Short, &[(0, 1_000)]);
+    let (path, range) = &fixture.last;
+    let mut commit = fixture.disk.read_file(path).expect("there")[range.clone()].to_vec();
     commit[4] = 4;
     commit[44..48].fill(0);
     let checksum = ouzel_protocol::crc::crc32c(&commit).to_le_bytes();
     commit[44..48].copy_from_slice(&checksum);
-    let disk = scene.disk.snapshot();
+    let disk = fixture.disk.snapshot();
     let old = disk.read_file(path).expect("there");
     for (at, byte) in commit.iter().enumerate() {
         disk.corrupt(path, (range.start + at) as u64, old[range.start + at] ^ byte).expect("inside the file");
@@ -402,21 +403,22 @@ async fn start_with_losses(shard: &Shard) -> Result<(Outcome, RecoveryReport), S
 
 #[test]
 fn a_destroyed_commit_is_refused_until_its_loss_is_accepted_and_then_every_lost_record_is_named() {
-    let scene = scene(History::Short, &[(0, 1_000), (1, 700)]);
-    let expected = ExpectedOutcomes::of(&scene).with_last.1;
+    let fixture = fixture(History::Short, &[(0, 1_000), (1, 700)]);
+    let expected = ExpectedOutcomes::of(&fixture).with_last.1;
     let mut refused = 0;
     let mut lost_records = 0;
-    let journals = files(&scene.disk).into_iter().filter(|path| path.extension().is_some_and(|kind| kind == "journal"));
-    let journals: Vec<_> = journals.map(|path| (scene.disk.read_file(&path).expect("there"), path)).collect();
+    let journals =
+        files(&fixture.disk).into_iter().filter(|path| path.extension().is_some_and(|kind| kind == "journal"));
+    let journals: Vec<_> = journals.map(|path| (fixture.disk.read_file(&path).expect("there"), path)).collect();
     let blocks =
         journals.iter().flat_map(|(bytes, path)| (0..bytes.len()).step_by(BLOCK).map(move |at| (bytes, path, at)));
     for (bytes, path, at) in blocks {
         let Ok(commit) = parse_commit(&bytes[at..]) else { continue };
         let range = at..at + commit.padded_bytes();
-        if (path, &range) == (&scene.last.0, &scene.last.1) {
+        if (path, &range) == (&fixture.last.0, &fixture.last.1) {
             continue;
         }
-        let disk = scene.disk.snapshot();
+        let disk = fixture.disk.snapshot();
         for byte in range.clone().filter(|byte| (200..400).contains(&(byte - range.start))) {
             disk.corrupt(path, byte as u64, 0x5a).expect("inside the file");
         }
@@ -426,7 +428,10 @@ fn a_destroyed_commit_is_refused_until_its_loss_is_accepted_and_then_every_lost_
                 refused += 1;
             }
             Ok(found) => {
-                assert!(found.partitions == expected_partitions(&scene), "nothing needs commits before the checkpoint");
+                assert!(
+                    found.partitions == expected_partitions(&fixture),
+                    "nothing needs commits before the checkpoint"
+                );
                 continue;
             }
             Err(error) => panic!("{error}"),
@@ -449,6 +454,6 @@ fn a_destroyed_commit_is_refused_until_its_loss_is_accepted_and_then_every_lost_
     assert!(refused > 0 && lost_records > 0, "{refused} refused, {lost_records} records lost");
 }
 
-fn expected_partitions(scene: &Scene) -> BTreeMap<PartitionId, ouzel_storage::RecoveredPartition> {
-    run(&scene.disk.snapshot(), async |shard| recovered(shard).await).expect("sound").partitions
+fn expected_partitions(fixture: &Fixture) -> BTreeMap<PartitionId, ouzel_storage::RecoveredPartition> {
+    run(&fixture.disk.snapshot(), async |shard| recovered(shard).await).expect("sound").partitions
 }

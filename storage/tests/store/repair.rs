@@ -164,7 +164,7 @@ async fn offsets(store: &Store) -> Vec<u64> {
 }
 
 #[test]
-fn the_missing_file_of_an_only_copy_is_listed_as_damage() {
+fn the_missing_file_of_an_only_replica_is_listed_as_damage() {
     let disk = sound_disk();
     run(&disk, async |shard| {
         let store = start(shard, 3).await;

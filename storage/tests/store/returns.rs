@@ -1,5 +1,5 @@
 //! Rule J6: a partition that was dropped can return under its id, as it does after two moves. Power cuts and kills
-//! strike at any moment. Each stay has other records, so a record of an earlier stay shows.
+//! strike at any moment. Each assignment epoch has other records, so a record of an earlier assignment epoch shows.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -13,8 +13,8 @@ use ouzel_protocol::{
 use ouzel_runtime::Shard;
 use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
 use ouzel_storage::{
-    AssignedIds, CommittedStart, PartitionConfig, Proof, Stay, Store, StoreConfig, delete_copy, list_copies, recover,
-    retire_old,
+    AssignedIds, AssignmentEpoch, CommittedStart, PartitionConfig, Proof, Store, StoreConfig, delete_replica,
+    list_replicas, recover, retire_old,
 };
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -23,16 +23,16 @@ const KIB: usize = 1024;
 const DATA: &str = "/data";
 const ID: PartitionId = PartitionId(0);
 /// The stays before this one share their number, as they do below feature level 7.
-const FIRST_NUMBERED_STAY: u8 = 8;
+const FIRST_NUMBERED_EPOCH: u8 = 8;
 
 /// The facts that outlive a crash.
 #[derive(Default)]
 struct Metadata {
     incarnation: u64,
     committed: Option<CommittedStart>,
-    /// The number of the last stay.
-    stay: u8,
-    /// The batches of this stay that are known to be durable; `None` between two stays.
+    /// The number of the last assignment epoch.
+    assignment_epoch: u8,
+    /// The batches of this assignment epoch that are known to be durable; `None` between two stays.
     durable_count: Option<u64>,
 }
 
@@ -53,9 +53,9 @@ pub(super) fn partition_config() -> PartitionConfig {
     PartitionConfig { segment_bytes: 32 * KIB as u64, is_repairable: true, ..PartitionConfig::default() }
 }
 
-pub(super) fn batch(stay: u8, offset: u64) -> Vec<u8> {
+pub(super) fn batch(assignment_epoch: u8, offset: u64) -> Vec<u8> {
     let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
-    builder.push(1_000, None, Some(&vec![stay; KIB + 100 * usize::from(stay % 7)]), &[]);
+    builder.push(1_000, None, Some(&vec![assignment_epoch; KIB + 100 * usize::from(assignment_epoch % 7)]), &[]);
     let mut batch = builder.build().expect("a small batch");
     let header = parse_header(&batch).expect("own batch");
     let header = BatchHeader { base_offset: Offset(offset), leader_epoch: LeaderEpoch(1), ..header }.to_bytes();
@@ -77,20 +77,23 @@ async fn start(shard: &Shard, metadata: &RefCell<Metadata>) -> Store {
     metadata.borrow_mut().committed = Some(CommittedStart { incarnation, shards: 1 });
     store.begin();
     retire_old(shard, data, incarnation).await.expect("retired");
-    for (_, path) in list_copies(&shard.fs(), data).await.expect("listed").iter().filter(|_| live.is_empty()) {
-        delete_copy(&shard.fs(), path, Proof::Moved).await.expect("deleted");
+    for (_, path) in list_replicas(&shard.fs(), data).await.expect("listed").iter().filter(|_| live.is_empty()) {
+        delete_replica(&shard.fs(), path, Proof::Moved).await.expect("deleted");
     }
     store
 }
 
-/// Checks that the partition has all durable batches of its present stay, and no others.
+/// Checks that the partition has all durable batches of its present assignment epoch, and no others.
 async fn check(store: &Store, metadata: &RefCell<Metadata>) {
-    let Metadata { stay, durable_count: Some(durable_count), .. } = *metadata.borrow() else { return };
+    let Metadata { assignment_epoch, durable_count: Some(durable_count), .. } = *metadata.borrow() else { return };
     let end = store.end_offset(ID).expect("open").0;
-    assert!(end >= durable_count, "stay {stay} has {end} of {durable_count} batches");
+    assert!(end >= durable_count, "stay {assignment_epoch} has {end} of {durable_count} batches");
     for offset in 0..end {
         let read = store.fetch(ID, Offset(offset), 1, true).await.expect("readable").concat();
-        assert!(read == batch(stay, offset), "stay {stay} has a foreign batch at offset {offset}");
+        assert!(
+            read == batch(assignment_epoch, offset),
+            "stay {assignment_epoch} has a foreign batch at offset {offset}"
+        );
     }
 }
 
@@ -100,19 +103,19 @@ async fn live(shard: Shard, metadata: Rc<RefCell<Metadata>>, mut rng: SmallRng) 
     check(&store, &metadata).await;
     loop {
         if metadata.borrow().durable_count.is_none() {
-            let stay = metadata.borrow().stay + 1;
-            metadata.borrow_mut().stay = stay;
+            let assignment_epoch = metadata.borrow().assignment_epoch + 1;
+            metadata.borrow_mut().assignment_epoch = assignment_epoch;
             metadata.borrow_mut().durable_count = Some(0);
-            if stay < FIRST_NUMBERED_STAY {
+            if assignment_epoch < FIRST_NUMBERED_EPOCH {
                 store.open_partition(ID, partition_config());
             } else {
-                let stay = Stay::arriving_at(MetadataVersion(stay.into()));
-                store.begin_stay(ID, stay, partition_config()).await.expect("begun");
+                let assignment_epoch = AssignmentEpoch::arriving_at(MetadataVersion(assignment_epoch.into()));
+                store.begin_assignment(ID, assignment_epoch, partition_config()).await.expect("begun");
             }
         }
-        let (stay, from) = (metadata.borrow().stay, store.end_offset(ID).expect("open").0);
+        let (assignment_epoch, from) = (metadata.borrow().assignment_epoch, store.end_offset(ID).expect("open").0);
         let end = from + rng.random_range(0..80);
-        for batch in (from..end).map(|offset| batch(stay, offset)) {
+        for batch in (from..end).map(|offset| batch(assignment_epoch, offset)) {
             store.apply(ID, &parse_header(&batch).expect("own batch"), &batch, None).await.expect("applied");
         }
         if rng.random() {
@@ -127,7 +130,7 @@ async fn live(shard: Shard, metadata: Rc<RefCell<Metadata>>, mut rng: SmallRng) 
 }
 
 #[test]
-fn a_partition_that_returns_has_the_records_of_its_last_stay_after_any_crash() {
+fn a_partition_that_returns_has_the_records_of_its_last_assignment_after_any_crash() {
     for seed in 1..=40 {
         let rng = &mut SmallRng::seed_from_u64(seed);
         let (disk, metadata) = (SimDisk::new(seed), Rc::default());

@@ -1,5 +1,5 @@
 //! Tests transactions in the store against the whole history of a log. Random transactional batches and markers are
-//! staged, taken back and applied. Power cuts, kills, deletions, compactions and handovers come in between.
+//! staged, taken back and applied. Power cuts, kills, deletions, compactions and shard transfers come in between.
 //!
 //! Three partitions are replicas of that log: the leader, one that is never compacted, and one that copies from the
 //! leader. From every offset, a `read_committed` reader must get the committed records and no others.
@@ -22,7 +22,7 @@ use replicas::{LEADER, Replicas, World};
 const SEED_COUNT: u64 = 12;
 const LIFE_COUNT: usize = 5;
 const STEP_COUNT: usize = 100;
-/// A limit at which the partitions forget producers and the entries of their aborted lists.
+/// A limit at which the partitions forget producers and the entries of their aborted indexes.
 const FEW_PRODUCERS: usize = 1;
 const MANY_PRODUCERS: usize = 10_000;
 
@@ -91,7 +91,7 @@ fn a_reader_gets_the_committed_records_from_every_offset() {
 }
 
 #[test]
-fn a_reader_gets_the_committed_records_although_the_aborted_list_is_forgotten() {
+fn a_reader_gets_the_committed_records_although_the_aborted_index_is_forgotten() {
     assert!(play(FEW_PRODUCERS) > 0, "no reader has needed a scan");
 }
 
@@ -178,7 +178,7 @@ fn markers_stay_as_long_as_tombstones() {
 }
 
 #[test]
-fn a_copy_with_little_room_gets_the_open_ranges_and_the_newest_producers() {
+fn a_copy_with_little_room_gets_the_ongoing_transactions_and_the_newest_producers() {
     let outcome = run_sim(1, SimDisk::new(1), async |shard| {
         let mut replicas = Replicas::start(&shard, World::new(1, MANY_PRODUCERS)).await;
         (0..6).for_each(|id| replicas.stage_batch(ProducerId(id), id < 2));

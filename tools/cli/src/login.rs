@@ -11,7 +11,7 @@ use ouzel_protocol::access::USER_PREFIX;
 use ouzel_security::rustls::pki_types::CertificateDer;
 use ouzel_security::rustls::pki_types::pem::PemObject;
 use ouzel_security::sasl::Mechanism;
-use ouzel_security::server::authority;
+use ouzel_security::server::ca;
 use ouzel_security::{Keyring, Secret, pem, tls};
 use serde::{Deserialize, Serialize};
 
@@ -125,8 +125,8 @@ impl LoginArgs {
         merged
     }
 
-    /// Adds the [`local_token`], unless an authority is named. If a client is named, the token only supplies the
-    /// authority.
+    /// Adds the [`local_token`], unless a CA is named. If a client is named, the token only supplies the
+    /// CA.
     pub(crate) fn or_local_token(self) -> Self {
         let names_trust = self.tls || self.ca_file.is_some() || self.authority.is_some();
         if self.token_file.is_some() || names_trust {
@@ -168,8 +168,8 @@ impl LoginArgs {
         Ok(self.token_file.as_deref().map(Keyring::read).transpose()?)
     }
 
-    /// Returns the authorities that are named; `None` if none are.
-    pub(crate) fn authorities(&self) -> Result<Option<Vec<CertificateDer<'static>>>> {
+    /// Returns the CAs that are named; `None` if none are.
+    pub(crate) fn ca_certificates(&self) -> Result<Option<Vec<CertificateDer<'static>>>> {
         if let Some(path) = &self.ca_file {
             return Ok(Some(pem::read_certificates(path)?));
         }
@@ -196,15 +196,15 @@ impl LoginArgs {
     fn tls(&self) -> Result<Option<Tls>> {
         let read_identity = |chain: &PathBuf| pem::read_identity(chain, self.key_file.as_ref().unwrap_or(chain));
         let identity = self.cert_file.as_ref().map(read_identity).transpose()?;
-        if let Some(authorities) = self.authorities()? {
-            return Ok(Some(Tls::new(tls::client_config(authorities, identity))));
+        if let Some(ca_certificates) = self.ca_certificates()? {
+            return Ok(Some(Tls::new(tls::client_config(ca_certificates, identity))));
         }
         if let Some(keyring) = self.keyring()? {
-            let config = tls::client_config(authority::token_certificates(&keyring), identity);
+            let config = tls::client_config(ca::token_certificates(&keyring), identity);
             return Ok(Some(Tls::new(config).with_server_name(tls::NODE_NAME)));
         }
         let is_wanted = self.tls || identity.is_some() || self.bearer_file.is_some() || self.mechanism()?.needs_tls();
-        Ok(is_wanted.then(|| Tls::new(tls::client_config(tls::system_authorities(), identity))))
+        Ok(is_wanted.then(|| Tls::new(tls::client_config(tls::system_cas(), identity))))
     }
 
     fn login(&self) -> Result<Option<Login>> {

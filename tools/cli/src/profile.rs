@@ -87,7 +87,7 @@ impl Port {
         let login = match profile {
             None => flags.clone().or(environment).or(stored.login.clone()),
             Some(_) if stored.login.is_empty() => flags.clone().or(environment),
-            // The token and the authority in the environment may be those of another cluster.
+            // The token and the CA in the environment may be those of another cluster.
             Some(_) => {
                 let LoginArgs { user, password_file, password, .. } = environment;
                 let only_password = LoginArgs { user, password_file, password, ..LoginArgs::default() };

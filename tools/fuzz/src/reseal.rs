@@ -71,14 +71,14 @@ pub(crate) const METADATA: Block =
 impl Block {
     /// Corrects the block that starts with these bytes, and pads it with zeros to its claimed length. If the length is
     /// absurd, only the magic is corrected.
-    pub(crate) fn seal(&self, bytes: &[u8]) -> Vec<u8> {
+    pub(crate) fn finish(&self, bytes: &[u8]) -> Vec<u8> {
         let mut sealed = bytes.to_vec();
-        self.seal_at(&mut sealed, 0);
+        self.finish_at(&mut sealed, 0);
         sealed
     }
 
     /// Corrects consecutive blocks. Each block starts at the end of the one before it, and contains its checksum.
-    pub(crate) fn seal_chain(&self, bytes: &[u8]) -> Vec<u8> {
+    pub(crate) fn finish_chain(&self, bytes: &[u8]) -> Vec<u8> {
         let mut sealed = bytes.to_vec();
         let mut before = None;
         let mut at = 0;
@@ -86,7 +86,7 @@ impl Block {
             if let (Some(field), Some(checksum)) = (self.previous_at, before) {
                 put(&mut sealed, at + field, &u32::to_le_bytes(checksum));
             }
-            let (padded, checksum) = self.seal_at(&mut sealed, at).unwrap_or((BLOCK, 0));
+            let (padded, checksum) = self.finish_at(&mut sealed, at).unwrap_or((BLOCK, 0));
             before = Some(checksum);
             at += padded;
         }
@@ -95,7 +95,7 @@ impl Block {
 
     /// Corrects the block at `at`. Returns its padded size and its checksum, or `None` if its length is missing or
     /// absurd.
-    fn seal_at(&self, bytes: &mut Vec<u8>, at: usize) -> Option<(usize, u32)> {
+    fn finish_at(&self, bytes: &mut Vec<u8>, at: usize) -> Option<(usize, u32)> {
         put(bytes, at, &self.magic);
         let length = bytes.get(at + self.length_at..)?.first_chunk::<4>()?;
         let length = u32::from_le_bytes(*length) as usize;

@@ -1,7 +1,7 @@
 //! Sends requests of every API in the table of versions that have many rows, or that name a large group many times.
 //! None may take more memory than the broker has granted it.
 
-use ouzel_fuzz::targets::request_memory::{Names, Plan, Scene};
+use ouzel_fuzz::targets::request_memory::{Fixture, Names, Plan};
 use ouzel_protocol::kafka::ApiKey;
 
 /// The work memory of the simulated broker, and a little for its connections.
@@ -9,7 +9,7 @@ const MEMORY_BYTES_MAX: usize = 10 << 20;
 
 /// Checks every API in its newest version that names topics by name.
 fn check_every_api(is_assigned_by_broker: bool, plans: &[([u16; 3], Names, i8)]) {
-    let mut scene = Scene::start(is_assigned_by_broker);
+    let mut fixture = Fixture::start(is_assigned_by_broker);
     // The topic and the group are needed up to the end.
     let deletes = |api: &ApiKey| matches!(api, ApiKey::DeleteTopics | ApiKey::DeleteGroups | ApiKey::OffsetDelete);
     let mut apis: Vec<_> = ApiKey::offered().collect();
@@ -17,7 +17,7 @@ fn check_every_api(is_assigned_by_broker: bool, plans: &[([u16; 3], Names, i8)])
     for (api, versions) in apis {
         for &(counts, names, integer) in plans {
             let plan = Plan { integer, ..Plan::new(api, (*versions.end()).min(9), counts, names) };
-            let taken = scene.check(&plan);
+            let taken = fixture.check(&plan);
             assert!(taken < MEMORY_BYTES_MAX, "{taken} bytes: {plan:?}");
         }
     }
@@ -40,14 +40,14 @@ fn no_request_with_many_names_exceeds_its_grant() {
 
 #[test]
 fn many_connections_share_the_work_memory() {
-    let mut scene = Scene::start(false);
+    let mut fixture = Fixture::start(false);
     for (api, version, counts) in [
         (ApiKey::DescribeGroups, 4, [12, 0, 0]),
         (ApiKey::OffsetFetch, 5, [1, 300, 0]),
         (ApiKey::Produce, 9, [1, 4000, 0]),
         (ApiKey::Fetch, 4, [1, 4000, 0]),
     ] {
-        let taken = scene.check(&Plan { connection_count: 16, ..Plan::new(api, version, counts, Names::Known) });
+        let taken = fixture.check(&Plan { connection_count: 16, ..Plan::new(api, version, counts, Names::Known) });
         assert!(taken < 16 << 20, "{api:?}: {taken} bytes");
     }
 }

@@ -1,7 +1,7 @@
 //! `ouzel-sim cluster`: one to six real nodes and their clients in a simulated world, from a seed. This file owns
 //! the command line and the output. A broken promise is a panic, so each seed has a thread of its own.
 //!
-//! A seed loses its schedule when the code changes. So a bug that a seed has found gets a test in `scripts.rs`.
+//! A seed loses its schedule when the code changes. So a bug that a seed has found gets a test in `scenarios.rs`.
 
 mod admin;
 mod busy;
@@ -14,9 +14,10 @@ mod deadlines;
 mod events;
 mod files;
 #[cfg(test)]
-mod health_scripts;
+mod health_scenarios;
 mod ledger;
 mod mistakes;
+mod move_scenarios;
 mod mover;
 mod moves;
 mod nemesis;
@@ -25,8 +26,7 @@ mod progress;
 mod rot;
 mod round;
 #[cfg(test)]
-mod scripts;
-mod stories;
+mod scenarios;
 mod transactions;
 
 use std::sync::Mutex;
@@ -148,13 +148,13 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<bool> {
 
 fn is_caught(fault: Mutation, options: &Options) -> bool {
     let wants_seeds = (options.transactions || options.mistakes) && !options.only.is_empty();
-    if let Some(story) = stories::of(fault).filter(|_| !wants_seeds) {
-        let is_caught = on_thread("its story".to_owned(), Some(fault), story).is_none()
-            && on_thread(format!("the story of {fault}"), None, story).is_some();
+    if let Some(scenario) = move_scenarios::of(fault).filter(|_| !wants_seeds) {
+        let is_caught = on_thread("its story".to_owned(), Some(fault), scenario).is_none()
+            && on_thread(format!("the story of {fault}"), None, scenario).is_some();
         println!("{fault}: {}", if is_caught { "caught by its story" } else { "NOT CAUGHT" });
         return is_caught;
     }
-    // Random seeds have too little load for a brake.
+    // Random seeds have too little load for a throttle.
     let needs_load = matches!(fault, Mutation::CatchUpWithoutBrake | Mutation::BrakeWithoutLimit);
     let transactions = options.transactions && !options.only.is_empty();
     let options = &Options { busy: needs_load.then_some(BUSY_PARTITIONS), transactions, ..options.clone() };

@@ -195,9 +195,9 @@ impl Node {
         let retired = ouzel_storage::retire_old(&self.shard, &data_dir(), incarnation).await;
         retired.map_err(|error| format!("retire old starts: {error}"))?;
         let fs = self.shard.fs();
-        let copies = ouzel_storage::list_copies(&fs, &data_dir()).await.map_err(|error| error.to_string())?;
+        let copies = ouzel_storage::list_replicas(&fs, &data_dir()).await.map_err(|error| error.to_string())?;
         for (_, path) in copies.iter().filter(|(id, _)| !known.contains_key(id)) {
-            ouzel_storage::delete_copy(&fs, path, Proof::Deleted).await.map_err(|error| error.to_string())?;
+            ouzel_storage::delete_replica(&fs, path, Proof::Deleted).await.map_err(|error| error.to_string())?;
         }
         for store in &self.stores {
             store.begin();

@@ -37,7 +37,7 @@ pub(crate) struct Steps {
 
 impl Steps {
     /// Plays a copy of the recorded run for each step, until `play` returns false because the run has no such step.
-    /// Returns the number of copies before that. `fault` begins the message about a broken promise.
+    /// Returns the number of replicas before that. `fault` begins the message about a broken promise.
     pub(crate) fn play(
         self,
         fault: &str,
@@ -183,7 +183,7 @@ fn plan() -> RoundPlan {
         commits_in_flight: Some(2),
         direct_write_bytes_min: 0,
         remainder_percent_max: 0,
-        allows_fillers: true,
+        allows_padding: true,
         compaction_bytes_max: 0,
         codec_memory: StoreConfig::default().codec_memory,
         background_bytes_per_second_max: None,

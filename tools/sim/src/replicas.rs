@@ -2,11 +2,11 @@
 //! schedule takes milliseconds, because it has no shards, files or sockets. This file owns the command line and the
 //! output. The course of a schedule is in `schedule.rs`, and the promises are in `history.rs`. Uses one thread.
 
-mod dice;
 mod faults;
 mod history;
 mod membership;
 mod node;
+mod rng;
 mod schedule;
 mod world;
 

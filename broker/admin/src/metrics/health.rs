@@ -10,16 +10,16 @@ use super::text::Text;
 /// Writes the metrics of `node`. Without a verdict, the cluster does not count as well.
 pub(super) fn write(text: &mut Text, node: NodeId, reports: Option<&Reports>) {
     let health = reports.map(Reports::judge);
-    text.family(&table::WELL).sample(&[], u8::from(health.as_ref().is_some_and(Health::is_well)));
+    text.family(&table::HEALTHY).sample(&[], u8::from(health.as_ref().is_some_and(Health::is_healthy)));
     let Some(health) = health else { return };
     text.family(&table::UNDER_REPLICATED).sample(&[], health.total(|topic| topic.under_replicated));
     text.family(&table::LEADERLESS).sample(&[], health.total(|topic| topic.leaderless));
     text.family(&table::CLUSTER_DAMAGED).sample(&[], health.total(|topic| topic.damaged));
-    text.family(&table::ONE_COPY).sample(&[], health.total(TopicHealth::with_one_copy));
-    if let Some(outlook) = reports.and_then(|reports| reports.outlook.as_ref()) {
-        text.family(&table::MOVES_BLOCKED).sample(&[], u64::from(outlook.blocked_count));
-        text.family(&table::MOVES_LACKING).sample(&[], outlook.total_bytes.saturating_sub(outlook.copied_bytes));
-        outlook.seconds_left.into_iter().for_each(|seconds| text.family(&table::MOVES_LEFT).sample(&[], seconds));
+    text.family(&table::ONE_REPLICA).sample(&[], health.total(TopicHealth::with_one_replica));
+    if let Some(estimate) = reports.and_then(|reports| reports.estimate.as_ref()) {
+        text.family(&table::MOVES_BLOCKED).sample(&[], u64::from(estimate.blocked_count));
+        text.family(&table::MOVES_LACKING).sample(&[], estimate.total_bytes.saturating_sub(estimate.copied_bytes));
+        estimate.seconds_left.into_iter().for_each(|seconds| text.family(&table::MOVES_LEFT).sample(&[], seconds));
     }
     if let Some(disk) = health.nodes.iter().find(|own| own.node == node).and_then(|own| own.disk) {
         text.family(&table::DISK_FREE).sample(&[], disk.free_bytes);

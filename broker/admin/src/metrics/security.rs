@@ -1,4 +1,4 @@
-//! Metrics of logins, ACLs, quotas and certificates.
+//! Metrics of authentications, ACLs, quotas and certificates.
 
 use ouzel_broker::handle::SecurityMetrics;
 

@@ -35,7 +35,7 @@ static VALUES: &[(&Metric, Value)] = &[
     (&table::JOURNAL_WRAPS, |shard| shard.stats.wraps.to_string()),
     (&table::CARRIES, |shard| shard.stats.carries.to_string()),
     (&table::CARRY_BYTES, |shard| shard.stats.carry_bytes.to_string()),
-    (&table::FILLERS, |shard| shard.stats.fillers.to_string()),
+    (&table::PADDING, |shard| shard.stats.padded_blocks.to_string()),
     (&table::CHECKPOINTS, |shard| shard.stats.checkpoints.to_string()),
     (&table::SEGMENT_BYTES, |shard| shard.stats.segment_bytes.to_string()),
     (&table::SEGMENT_SYNCS, |shard| shard.stats.segment_fdatasyncs.to_string()),

@@ -54,7 +54,7 @@ metrics! {
     TOPICS = Gauge "ouzel_cluster_topics" [] "Topics of the cluster.";
     CLUSTER_PARTITIONS = Gauge "ouzel_cluster_partitions" [] "Partitions of all topics of the cluster.";
 
-    WELL = Gauge "ouzel_cluster_well" [] "The verdict of `ouzel cluster status`: 1 if all is well, else 0.";
+    HEALTHY = Gauge "ouzel_cluster_well" [] "The verdict of `ouzel cluster status`: 1 if all is well, else 0.";
     NODES = Gauge "ouzel_cluster_nodes" [] "Nodes of the cluster, running or not.";
     NODES_DOWN = Gauge "ouzel_cluster_nodes_down" [] "Nodes that this node does not reach, not even through a third one.";
     UNDER_REPLICATED = Gauge "ouzel_cluster_under_replicated_partitions" []
@@ -63,7 +63,7 @@ metrics! {
         "Partitions that can be neither written nor read, as this node sees the cluster.";
     CLUSTER_DAMAGED = Gauge "ouzel_cluster_damaged_partitions" []
         "Partitions with a copy on any node whose damage is not repaired yet.";
-    ONE_COPY = Gauge "ouzel_cluster_single_copy_partitions" [] "Partitions of topics with replication factor 1.";
+    ONE_REPLICA = Gauge "ouzel_cluster_single_copy_partitions" [] "Partitions of topics with replication factor 1.";
     SETS_LEADERLESS = Gauge "ouzel_cluster_leaderless_replica_sets" []
         "Replica sets without a leader, including that of the metadata, as this node sees the cluster.";
     MOVES = Gauge "ouzel_cluster_moves" [] "Partitions that move, or wait for that.";
@@ -149,7 +149,7 @@ metrics! {
     JOURNAL_WRAPS = Counter "ouzel_journal_wraps_total" ["shard"] "Times the journal wrapped around.";
     CARRIES = Counter "ouzel_journal_carries_total" ["shard"] "Small remainders that were carried forward in the journal.";
     CARRY_BYTES = Counter "ouzel_journal_carried_bytes_total" ["shard"] "Bytes that were carried forward in the journal.";
-    FILLERS = Counter "ouzel_segment_fillers_total" ["shard"] "Blocks of segments that were written before they were full, because very many partitions have records.";
+    PADDING = Counter "ouzel_segment_fillers_total" ["shard"] "Blocks of segments that were written before they were full, because very many partitions have records.";
     CHECKPOINTS = Counter "ouzel_checkpoints_total" ["shard"] "Checkpoints written.";
     SEGMENT_BYTES = Counter "ouzel_segment_written_bytes_total" ["shard"] "Bytes written into segment files.";
     SEGMENT_SYNCS = Counter "ouzel_segment_syncs_total" ["shard"] "fdatasyncs of segments and their side files.";

@@ -1,4 +1,4 @@
-//! Reads a partition of which this node has no copy, with a fetch to its leader.
+//! Reads a partition of which this node has no replica, with a fetch to its leader.
 
 use ouzel_broker::handle::{PartitionRef, ReadPart, ReadStart};
 use ouzel_client::wire::Connection;

@@ -10,7 +10,7 @@ use percent_encoding::percent_decode_str;
 use serde_json::json;
 
 use super::super::openapi::{Documented, Operation};
-use super::super::responses::Refusal;
+use super::super::responses::HttpError;
 use crate::limits::{
     ADMIN_RECORD_BYTES_DEFAULT, ADMIN_RECORD_BYTES_MAX, ADMIN_RECORD_COUNT_DEFAULT, ADMIN_RECORD_COUNT_MAX,
 };
@@ -57,7 +57,7 @@ impl Filter {
     }
 
     /// Sets a condition. Returns false if `key` names none.
-    fn set(&mut self, key: &str, value: &str) -> Result<bool, Refusal> {
+    fn set(&mut self, key: &str, value: &str) -> Result<bool, HttpError> {
         let number = || number(key, value, 0, i64::MAX as u64);
         match key {
             "end" => self.end = Some(Offset(number()?)),
@@ -71,9 +71,9 @@ impl Filter {
 }
 
 impl<S: Sync> FromRequestParts<S> for Query {
-    type Rejection = Refusal;
+    type Rejection = HttpError;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Refusal> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, HttpError> {
         Self::parse(parts.uri.query().unwrap_or_default())
     }
 }
@@ -93,7 +93,7 @@ impl Documented for Query {
 impl Query {
     /// Parses `from=earliest`, `from=latest`, `offset=N` or `timestamp=MS`, `limit=N`, `record_bytes=N`,
     /// `isolation=LEVEL`, `decode=false` and a filter.
-    pub(super) fn parse(text: &str) -> Result<Self, Refusal> {
+    pub(super) fn parse(text: &str) -> Result<Self, HttpError> {
         let mut from = None;
         let mut limit = ADMIN_RECORD_COUNT_DEFAULT;
         let mut record_bytes = ADMIN_RECORD_BYTES_DEFAULT;
@@ -153,16 +153,16 @@ impl Query {
     }
 }
 
-fn illegal(what: impl Into<String>, why: impl Into<String>) -> Refusal {
-    Refusal::of(StatusCode::BAD_REQUEST, what, why)
+fn illegal(what: impl Into<String>, why: impl Into<String>) -> HttpError {
+    HttpError::of(StatusCode::BAD_REQUEST, what, why)
 }
 
-fn number(key: &str, text: &str, min: u64, max: u64) -> Result<u64, Refusal> {
+fn number(key: &str, text: &str, min: u64, max: u64) -> Result<u64, HttpError> {
     let number = text.parse().ok().filter(|number| (min..=max).contains(number));
     number.ok_or_else(|| illegal(format!("{key}={text} is invalid"), format!("expected a number from {min} to {max}")))
 }
 
-fn size(key: &str, text: &str, max: usize) -> Result<usize, Refusal> {
+fn size(key: &str, text: &str, max: usize) -> Result<usize, HttpError> {
     Ok(usize::try_from(number(key, text, 1, max as u64)?).unwrap_or(max))
 }
 

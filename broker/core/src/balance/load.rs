@@ -18,7 +18,7 @@ pub(crate) type Gains = (i64, i64);
 /// The kinds of load.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Aspect {
-    Copies,
+    CopyProgress,
     Leaders,
 }
 
@@ -35,7 +35,7 @@ pub(crate) struct Weights {
     sum: u64,
 }
 
-/// A number of copies or of leaderships for each node.
+/// A number of replicas or of leaderships for each node.
 #[derive(Default)]
 pub(crate) struct Load {
     of_nodes: BTreeMap<NodeId, i64>,
@@ -43,9 +43,9 @@ pub(crate) struct Load {
 }
 
 impl Aspect {
-    pub(crate) const ALL: [Self; 2] = [Self::Copies, Self::Leaders];
+    pub(crate) const ALL: [Self; 2] = [Self::CopyProgress, Self::Leaders];
 
-    /// Returns the nodes of a home that have this load.
+    /// Returns the nodes of an assignment that have this load.
     pub(crate) fn of(self, nodes: &[NodeId]) -> &[NodeId] {
         if self == Self::Leaders { &nodes[..nodes.len().min(1)] } else { nodes }
     }

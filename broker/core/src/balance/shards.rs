@@ -9,9 +9,9 @@ use super::load::{Aspect, Scope};
 
 /// The deviation from a node's mean at which spreading begins.
 const DRIFT: f64 = 0.25;
-/// The load of a preferred leader: a copy and a leadership.
+/// The load of a preferred leader: a replica and a leadership.
 const LEADER_LOAD: i64 = 2;
-/// The cost of uneven leaders on one node. It outweighs uneven copies on all five nodes of a partition.
+/// The cost of uneven leaders on one node. It outweighs uneven replicas on all five nodes of a partition.
 const LEADERS_COST: i64 = 6;
 
 /// The number of shards of each node.

@@ -1,11 +1,12 @@
-//! The findings about moves, departures and the feature level. None is a problem: every partition keeps its copies.
+//! The findings about moves, decommissions and the feature level. None is a problem: every partition keeps its
+//! replicas.
 
 use ouzel_protocol::FeatureLevel;
-use ouzel_protocol::peer::MoveOutlook;
+use ouzel_protocol::peer::MoveEstimate;
 use ouzel_protocol::units::{counted, human_age, human_bytes};
 
 use super::{Findings, Survey, named};
-use crate::metadata::Departure;
+use crate::metadata::Decommission;
 
 pub(super) fn judge(survey: Survey<'_>, findings: &mut Findings) {
     let image = survey.image;
@@ -15,7 +16,7 @@ pub(super) fn judge(survey: Survey<'_>, findings: &mut Findings) {
         findings.warning(what, "once all nodes have this version, run `ouzel cluster upgrade`");
     }
     if image.move_count() > 0 {
-        let progress = survey.outlook.map(in_words).unwrap_or_default();
+        let progress = survey.estimate.map(in_words).unwrap_or_default();
         let throttled = image.members().keys().filter(|node| {
             let traits = image.traits(**node);
             traits.sending_rate.or(traits.receiving_rate).is_some()
@@ -29,19 +30,19 @@ pub(super) fn judge(survey: Survey<'_>, findings: &mut Findings) {
         let copies = counted(copy_count, "partition");
         let what = match image.traits(*node).departure {
             None => continue,
-            Some(Departure::Drain) if copy_count == 0 => format!("node {node} is drained, and takes no partitions"),
-            Some(Departure::Drain) => format!("node {node} is being drained, and has copies of {copies}"),
-            Some(Departure::Removal) if image.is_vacated(*node) => format!(
+            Some(Decommission::Drain) if copy_count == 0 => format!("node {node} is drained, and takes no partitions"),
+            Some(Decommission::Drain) => format!("node {node} is being drained, and has copies of {copies}"),
+            Some(Decommission::Removal) if image.is_vacated(*node) => format!(
                 "node {node} is being removed, and keeps its vote on the metadata until the voters that stay are in sync"
             ),
-            Some(Departure::Removal) => format!("node {node} is being removed, and has copies of {copies}"),
+            Some(Decommission::Removal) => format!("node {node} is being removed, and has copies of {copies}"),
         };
         findings.warning(what, "to keep the node, run `ouzel cluster drain --cancel` with its id");
     }
 }
 
-fn in_words(outlook: &MoveOutlook) -> String {
-    let MoveOutlook { copied_bytes, total_bytes, seconds_left, blocked_count, obstacle } = outlook;
+fn in_words(estimate: &MoveEstimate) -> String {
+    let MoveEstimate { copied_bytes, total_bytes, seconds_left, blocked_count, obstacle } = estimate;
     let bytes =
         (*total_bytes > 0).then(|| format!(", {} of {} copied", human_bytes(*copied_bytes), human_bytes(*total_bytes)));
     let time = seconds_left.map(|seconds| format!(", about {} left", human_age(seconds.saturating_mul(1_000))));

@@ -9,9 +9,9 @@ use super::*;
 use crate::access::AccessChange;
 use crate::{Command, Endpoint, ListenerProtocol, Registration};
 
-const WELL: &str = "all replicas are in sync";
+const HEALTHY: &str = "all replicas are in sync";
 
-/// The facts of a survey. Nodes have two shards. The topic `three` has three copies, and `one` has one.
+/// The facts of a survey. Nodes have two shards. The topic `three` has three replicas, and `one` has one.
 #[derive(Clone)]
 struct Cluster {
     image: MetadataImage,
@@ -67,9 +67,9 @@ impl Cluster {
 
     fn asked_at(&self, node: NodeId) -> Health {
         let Self { image, linked, heard, reports } = self;
-        let health = judge(Survey { node, image, linked, heard, reports, node_warnings: &[], outlook: None });
-        assert_eq!(format!("{health:?}").contains(WELL), health.is_well(), "{health:?}");
-        assert_eq!(health.verdict.ends_with(WELL), health.is_well(), "{health:?}");
+        let health = judge(Survey { node, image, linked, heard, reports, node_warnings: &[], estimate: None });
+        assert_eq!(format!("{health:?}").contains(HEALTHY), health.is_healthy(), "{health:?}");
+        assert_eq!(health.verdict.ends_with(HEALTHY), health.is_healthy(), "{health:?}");
         health
     }
 
@@ -105,13 +105,13 @@ fn for_all_pairs(check: impl Fn(&Cluster, NodeId, NodeId)) {
 }
 
 #[test]
-fn one_copy_little_space_and_a_differing_setting_are_named_but_leave_all_well() {
+fn one_replica_little_space_and_a_differing_setting_are_named_but_leave_the_cluster_healthy() {
     for_all_pairs(|cluster, asked, node| {
         let mut cluster = cluster.with(node, Fault::SettingDiffers(Reason::from(&"num.partitions")));
         cluster.report(node).disk = Some(DiskSpace { free_bytes: 9, total_bytes: 100 });
         let health = cluster.asked_at(asked);
         let count = health.nodes.len();
-        assert_eq!(health.verdict, format!("{count} of {count} nodes are up, and {WELL}"));
+        assert_eq!(health.verdict, format!("{count} of {count} nodes are up, and {HEALTHY}"));
         assert_eq!(health.warnings.len(), 3);
         assert_eq!(health.warnings[2].what, "topics with one copy: one");
         assert_eq!(health.topics.iter().map(|topic| topic.state()).collect::<Vec<_>>(), ["one copy", "in sync"]);
@@ -119,7 +119,7 @@ fn one_copy_little_space_and_a_differing_setting_are_named_but_leave_all_well() 
 }
 
 #[test]
-fn a_nearly_full_table_of_the_metadata_is_named_once_and_leaves_all_well() {
+fn a_nearly_full_table_of_the_metadata_is_named_once_and_leaves_the_cluster_healthy() {
     let mut cluster = Cluster::whole(3);
     for number in 0..7_000 {
         let entity = QuotaEntity { user: Some(QuotaName::Named(number.to_string())), client_id: None };
@@ -129,7 +129,7 @@ fn a_nearly_full_table_of_the_metadata_is_named_once_and_leaves_all_well() {
     let health = cluster.asked_at(NodeId(1));
     let warnings: Vec<_> = health.warnings.iter().map(|warning| &warning.what).collect();
     assert_eq!(warnings, ["topics with one copy: one", "the cluster uses 70 % of its limit for quotas"]);
-    assert!(health.is_well());
+    assert!(health.is_healthy());
 }
 
 #[test]

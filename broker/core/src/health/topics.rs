@@ -49,8 +49,8 @@ pub(super) fn judge(survey: Survey<'_>, sets: &Sets, findings: &mut Findings) ->
             findings.problem(format!("{word} partitions: {names}"), advice);
         }
     }
-    // One copy may be a choice, and a single node has no other.
-    let single = topics.iter().filter(|topic| topic.with_one_copy() > 0 && survey.image.members().len() > 1);
+    // One replica may be a choice, and a single node has no other.
+    let single = topics.iter().filter(|topic| topic.with_one_replica() > 0 && survey.image.members().len() > 1);
     if let Some(names) = named(single.map(|topic| &topic.name)) {
         let advice = "their partitions stop with their node, and are lost with its disk";
         findings.warning(format!("topics with one copy: {names}"), advice);
@@ -97,14 +97,14 @@ impl<'a> Facts<'a> {
             leaderless: count(&|partition| !self.has_leader(partition)),
             damaged: count(&|partition| self.damaged.contains(&partition.partition_id)),
             differing: count(&|partition| self.differing.contains(&partition.partition_id)),
-            under_replicated: count(&|partition| self.lacks_copies(topic, partition)),
+            under_replicated: count(&|partition| self.lacks_replicas(topic, partition)),
         }
     }
 
-    fn lacks_copies(&self, topic: &Topic, partition: &Partition) -> bool {
-        // A single node cannot have more copies.
+    fn lacks_replicas(&self, topic: &Topic, partition: &Partition) -> bool {
+        // A single node cannot have more replicas.
         let can_grow = !self.image.members().is_empty();
-        let has_too_few = self.image.replicas(partition).len() < self.image.copies_wanted(topic, partition);
+        let has_too_few = self.image.replicas(partition).len() < self.image.replicas_wanted(topic, partition);
         (can_grow && has_too_few) || partition.set.is_some_and(|set| !self.sets.get(set).is_replicated)
     }
 

@@ -27,7 +27,7 @@ impl MetadataImage {
                 !added.is_empty() || topic.is_none_or(|topic| !topic.config.overrides().eq(config.overrides()))
             }
             Record::ClusterConfigured { settings } => *settings != self.settings.changed,
-            Record::SettingsFounded { settings } => self.settings.founded.as_ref() != Some(settings),
+            Record::SettingsBootstrapped { settings } => self.settings.bootstrapped.as_ref() != Some(settings),
             Record::BatchLimitsSet { node, limits } => self.batch_limits(*node) != Some(*limits),
             Record::NodeRegistered { member } => self.members.get(&member.id.node()) != Some(member),
             Record::LevelRaised { level } => *level > self.level(),
@@ -78,14 +78,14 @@ impl MetadataImage {
                 return Err(self.does_not_fit("a setting of the cluster changes before its founder's".to_owned()));
             }
             Record::ClusterConfigured { settings } => self.change_settings(|known| known.changed = settings.clone()),
-            Record::SettingsFounded { .. } if self.members.is_empty() => {
+            Record::SettingsBootstrapped { .. } if self.members.is_empty() => {
                 return Err(self.does_not_fit("a single node has no founder".to_owned()));
             }
-            Record::SettingsFounded { settings } => {
-                self.change_settings(|known| known.founded = Some(settings.clone()));
+            Record::SettingsBootstrapped { settings } => {
+                self.change_settings(|known| known.bootstrapped = Some(settings.clone()));
             }
             Record::NodeRegistered { member } => self.apply_register(member, next_version)?,
-            // A founder of the oldest level begins its log with this record.
+            // A bootstrap node of the oldest level begins its log with this record.
             Record::LevelRaised { level: FeatureLevel::OLDEST } if self.version.0 == 0 => {}
             Record::LevelRaised { level } if *level <= self.level() => {
                 return Err(self.does_not_fit(format!("the level cannot become {level}")));
@@ -103,7 +103,7 @@ impl MetadataImage {
                 return Err(self.does_not_fit(format!("node {node} is no member")));
             }
             Record::BatchLimitsSet { node, limits } => Arc::make_mut(&mut self.batch_limits).set(*node, *limits),
-            Record::SetsFounded { sets } => {
+            Record::SetsCreated { sets } => {
                 if !sets.iter().all(|set| self.is_sound(set)) {
                     return Err(self.does_not_fit("a replica set has nodes that are no members".to_owned()));
                 }
@@ -130,7 +130,7 @@ impl MetadataImage {
         self.does_not_fit(format!("topic {topic_id} does not exist"))
     }
 
-    /// Adds or replaces a member. Every node has a replica of the metadata, and the first one founds that set.
+    /// Adds or replaces a member. Every node has a replica of the metadata, and the first one creates that set.
     fn apply_register(&mut self, member: &Member, version: MetadataVersion) -> Result<(), MetadataError> {
         let node = member.id.node();
         let known = self.members.get(&node).map(|known| known.id);
@@ -144,7 +144,7 @@ impl MetadataImage {
             let sets = Arc::make_mut(&mut self.sets);
             match sets.first_mut() {
                 Some(metadata) => metadata.nodes.push(node),
-                None => sets.push(ReplicaSet { nodes: vec![node], slot: 0, founders: vec![member.id] }),
+                None => sets.push(ReplicaSet { nodes: vec![node], slot: 0, bootstrap_nodes: vec![member.id] }),
             }
         }
         Ok(())

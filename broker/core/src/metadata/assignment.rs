@@ -9,14 +9,14 @@ use super::{MetadataImage, Placement, Record, ReplicaSet, Topic, placement};
 use crate::error::MetadataError;
 use crate::limits;
 
-/// The nodes of a home in their order, and its slot.
+/// The nodes of an assignment in their order, and its slot.
 pub(super) type Place<'a> = (&'a [NodeId], u16);
 
 impl MetadataImage {
     /// Appends a node to a list of two or four, as an even factor is rounded up. Leaves an invalid list to the checks.
     ///
     /// Prefers a node that is up, then one in another rack, then the last of the partition's `present` nodes, which
-    /// needs no copy. Otherwise takes the next node by id, so that even lists stay even.
+    /// needs no copying. Otherwise takes the next node by id, so that even lists stay even.
     pub fn round_up_assignment(&self, nodes: &mut Vec<NodeId>, present: &[NodeId], down: &BTreeSet<NodeId>) {
         if !matches!(nodes.len(), 2 | 4) || !nodes.iter().all(|node| self.members.contains_key(node)) {
             return;
@@ -55,7 +55,7 @@ impl MetadataImage {
         Err(refusal(nodes, detail))
     }
 
-    /// Places the next partitions on these nodes. The caller has founded the sets of [`Self::sets_of_assigned`].
+    /// Places the next partitions on these nodes. The caller has created the sets of [`Self::sets_of_assigned`].
     pub(super) fn place_assigned(
         &self,
         topic: Option<&Topic>,
@@ -93,15 +93,15 @@ impl MetadataImage {
         nodes.iter().map(|node| self.members[node].registration.shards()).max().unwrap_or(1)
     }
 
-    /// Returns the record that founds a set for each place that lacks one, in their order.
+    /// Returns the record that creates a set for each place that lacks one, in their order.
     pub(super) fn found<'a>(&'a self, places: impl Iterator<Item = Place<'a>>) -> Option<Record> {
         let mut known: BTreeSet<_> = self.sets_by_place().into_keys().collect();
         let set = |(nodes, slot): Place<'_>| {
-            let founders = nodes.iter().map(|node| self.members[node].id).collect();
-            ReplicaSet { nodes: nodes.to_vec(), slot, founders }
+            let bootstrap_nodes = nodes.iter().map(|node| self.members[node].id).collect();
+            ReplicaSet { nodes: nodes.to_vec(), slot, bootstrap_nodes }
         };
         let sets: Vec<_> = places.filter(|place| place.0.len() > 1 && known.insert(*place)).map(set).collect();
-        (!sets.is_empty()).then_some(Record::SetsFounded { sets })
+        (!sets.is_empty()).then_some(Record::SetsCreated { sets })
     }
 
     pub(super) fn sets_by_place(&self) -> BTreeMap<Place<'_>, SetId> {

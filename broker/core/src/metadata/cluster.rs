@@ -36,7 +36,7 @@ pub struct ReplicaSet {
     /// Selects the shard on each node.
     pub slot: u16,
     /// The first voters.
-    pub founders: Vec<ReplicaId>,
+    pub bootstrap_nodes: Vec<ReplicaId>,
 }
 
 impl Registration {
@@ -73,7 +73,7 @@ fields! {
     Endpoint: listener, protocol, host, port, shard_ports;
     Registration: directory_id, rack, endpoints;
     Member: id, registration;
-    ReplicaSet: nodes, slot, founders;
+    ReplicaSet: nodes, slot, bootstrap_nodes;
 }
 
 impl Field for ListenerProtocol {

@@ -88,7 +88,7 @@ fn the_bytes_of_members_and_sets_are_the_golden_ones() {
     assert_golden(&encode(&command), &format!("0a 03000000 {REGISTRATION} 00 00"));
     assert_golden(&image.propose(command.clone()).unwrap().encode(), &format!("0200 09 {member}"));
     run(&mut image, command);
-    assert_golden(&Record::SetsFounded { sets: image.sets.to_vec() }.encode(), &format!("0200 0a {sets}"));
+    assert_golden(&Record::SetsCreated { sets: image.sets.to_vec() }.encode(), &format!("0200 0a {sets}"));
     let unset = "00".repeat(48);
     assert_golden(
         &image.encode_snapshot(),
@@ -186,11 +186,11 @@ fn the_replicas_of_a_set_are_in_different_racks() {
 #[test]
 fn new_partitions_give_a_node_at_most_four_partners_also_if_nodes_join_one_by_one() {
     // The second stride gives the ids in no order.
-    for (founders, stride) in (3..=12).flat_map(|founders| [(founders, 1), (founders, 7)]) {
+    for (bootstrap_nodes, stride) in (3..=12).flat_map(|bootstrap_nodes| [(bootstrap_nodes, 1), (bootstrap_nodes, 7)]) {
         let mut image = MetadataImage::new();
         for count in 1..=16 {
             join(&mut image, count * stride % 17, None);
-            if count >= founders {
+            if count >= bootstrap_nodes {
                 run(&mut image, create(count, 1, 3));
                 assert_few_partners(&image);
             }

@@ -10,7 +10,7 @@ use ouzel_protocol::{
 use super::batch_limits::BatchLimits;
 use super::cluster::Registration;
 use super::settings::level_of_setting;
-use super::{Cause, Departure, Home, MetadataImage, internal};
+use super::{Cause, Decommission, MetadataImage, ReplicaAssignment, internal};
 use crate::ClusterKey;
 use crate::access::AccessChange;
 use crate::limits::{MOVE_COUNT_MAX, NODE_COUNT_MAX, TOPIC_PARTITION_COUNT_MAX};
@@ -62,8 +62,8 @@ pub enum Command {
     AddAssigned { name: String, partitions: u32, replicas: Vec<Vec<NodeId>> },
     /// Names the replication factor of a topic. Its partitions then move to as many nodes.
     SetFactor { name: String, factor: u16 },
-    /// Begins the departure of a node, or ends it with `None`.
-    SetDeparture { node: NodeId, departure: Option<Departure> },
+    /// Begins the decommission of a node, or ends it with `None`.
+    SetDecommission { node: NodeId, departure: Option<Decommission> },
     /// Reports the size of a member's disk.
     SetDiskSize { node: NodeId, bytes: u64 },
     /// Limits the moves from a node and to it, in bytes per second.
@@ -76,17 +76,17 @@ pub enum Command {
     CancelMoves { seen: MetadataVersion, partitions: Vec<PartitionId> },
     /// Begins such moves. The caller has checked rule V7.
     BeginMoves { seen: MetadataVersion, partitions: Vec<PartitionId> },
-    /// Seals such moves.
-    SealMoves { seen: MetadataVersion, partitions: Vec<PartitionId> },
-    /// Lifts a seal.
-    ReopenMoves { seal: MetadataVersion, partitions: Vec<PartitionId> },
-    /// Switches the partitions of a seal, each with its last epoch. The caller has checked rule V3.
-    EndMoves { seal: MetadataVersion, epochs: Vec<(PartitionId, LeaderEpoch)> },
+    /// Freezes such moves.
+    FreezeMoves { seen: MetadataVersion, partitions: Vec<PartitionId> },
+    /// Lifts a freeze.
+    ReopenMoves { freeze: MetadataVersion, partitions: Vec<PartitionId> },
+    /// Switches the partitions of a freeze, each with its last epoch. The caller has checked rule V3.
+    EndMoves { freeze: MetadataVersion, epochs: Vec<(PartitionId, LeaderEpoch)> },
     /// Ends those of the sets that are empty. None has a term above `term_max`.
     RetireSets { sets: Vec<SetId>, term_max: u64 },
-    /// Makes one node the home of each partition that still has the home `from`. The caller has checked that this home
-    /// has no leader. No set has a term above `term_max`.
-    Rescue { from: Home, homes: Vec<(PartitionId, NodeId)>, term_max: u64 },
+    /// Makes one node the assignment of each partition that still has the assignment `from`. The caller has checked
+    /// that this assignment has no leader. No set has a term above `term_max`.
+    UncleanElection { from: ReplicaAssignment, assignments: Vec<(PartitionId, NodeId)>, term_max: u64 },
     /// Changes users, ACLs or quotas.
     AlterAccess { change: AccessChange },
     /// Creates a topic, and charges it to a holder. See [`Command::charged_to`].
@@ -156,11 +156,11 @@ impl Command {
             Self::QueueMoves { targets, .. } => targets.len(),
             Self::CancelMoves { partitions, .. }
             | Self::BeginMoves { partitions, .. }
-            | Self::SealMoves { partitions, .. }
+            | Self::FreezeMoves { partitions, .. }
             | Self::ReopenMoves { partitions, .. } => partitions.len(),
             Self::EndMoves { epochs, .. } => epochs.len(),
             Self::RetireSets { sets, .. } => sets.len(),
-            Self::Rescue { homes, .. } => homes.len(),
+            Self::UncleanElection { assignments, .. } => assignments.len(),
             _ => 0,
         }
     }
@@ -258,18 +258,18 @@ encodings! {
     14 CreateAssigned: name, topic_id, replicas, configs;
     15 AddAssigned: name, partitions, replicas;
     16 SetFactor: name, factor;
-    17 SetDeparture: node, departure;
+    17 SetDecommission: node, departure;
     18 SetDiskSize: node, bytes;
     19 SetThrottle: node, sending, receiving;
     20 RemoveNode: node;
     21 QueueMoves: cause, targets;
     22 CancelMoves: seen, partitions;
     23 BeginMoves: seen, partitions;
-    24 SealMoves: seen, partitions;
-    25 ReopenMoves: seal, partitions;
-    26 EndMoves: seal, epochs;
+    24 FreezeMoves: seen, partitions;
+    25 ReopenMoves: freeze, partitions;
+    26 EndMoves: freeze, epochs;
     27 RetireSets: sets, term_max;
-    28 Rescue: from, homes, term_max;
+    28 UncleanElection: from, assignments, term_max;
     29 AlterAccess: change;
 }
 

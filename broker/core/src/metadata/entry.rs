@@ -112,7 +112,7 @@ mod tests {
             Record::ProducerIdBlock { first: ProducerId(0), count: 1 },
             Record::ClusterNamed { cluster_id: ClusterId(1) },
             Record::ClusterConfigured { settings: Default::default() },
-            Record::SettingsFounded { settings: Default::default() },
+            Record::SettingsBootstrapped { settings: Default::default() },
         ];
         for record in smallest {
             let records = vec![record; 2];

@@ -1,5 +1,5 @@
 //! The replication factor of a new topic, and the nodes for which the topic must wait. A cluster that still forms must
-//! not choose a low factor, because the first records would have one copy.
+//! not choose a low factor, because the first records would have one replica.
 
 use std::sync::Arc;
 
@@ -45,14 +45,14 @@ impl MetadataImage {
         }
     }
 
-    /// Returns whether a new topic with this requested factor gains copies when the cluster grows.
+    /// Returns whether a new topic with this requested factor gains replicas when the cluster grows.
     pub(super) fn is_default_factor(&self, topic: &str, requested: u16) -> bool {
         let is_automatic = internal::is_internal(topic) || self.setting(ClusterKey::ReplicationFactor) == 0;
         requested == 0 && is_automatic
     }
 
-    /// Returns the number of copies that a partition should have.
-    pub fn copies_wanted(&self, topic: &Topic, partition: &Partition) -> usize {
+    /// Returns the number of replicas that a partition should have.
+    pub fn replicas_wanted(&self, topic: &Topic, partition: &Partition) -> usize {
         if partition.is_pinned {
             let target = self.move_of(partition.partition_id).map(|moving| &moving.nodes[..]);
             return target.unwrap_or_else(|| self.replicas(partition)).len();

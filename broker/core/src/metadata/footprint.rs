@@ -16,7 +16,7 @@ const TOPIC_BYTES: usize = 512;
 const SETTINGS_BYTES_MIN: usize = 512;
 /// Memory of a partition in the metadata, which every node has.
 const PARTITION_BYTES: usize = size_of::<Partition>();
-/// Memory of a partition in the storage of a node that has a copy of it, without records.
+/// Memory of a partition in the storage of a node that has a replica of it, without records.
 const COPY_BYTES: usize = 1024 - PARTITION_BYTES;
 
 impl MetadataImage {
@@ -31,7 +31,7 @@ impl MetadataImage {
     }
 
     /// Checks that a proposed record leaves [`memory_bytes`](Self::memory_bytes) within `bytes_max` on every node, or
-    /// within the reserve for smaller holders. Assumes that the fullest node gets a copy of each new partition. A
+    /// within the reserve for smaller holders. Assumes that the fullest node gets a replica of each new partition. A
     /// record that adds nothing always passes.
     pub fn check_memory(&self, record: &Record, bytes_max: usize) -> Result<(), MetadataError> {
         let partition_bytes = |count: usize| count * (PARTITION_BYTES + COPY_BYTES);
@@ -57,7 +57,7 @@ impl MetadataImage {
         if needed <= left { Ok(()) } else { Err(MetadataError::MemoryFull { needed, left }) }
     }
 
-    /// Returns the measure for the memory of a share on a node. Assumes that each holder's copies are spread alike.
+    /// Returns the measure for the memory of a share on a node. Assumes that each holder's replicas are spread alike.
     fn memory_on(&self, node: NodeId) -> impl Fn(&Share) -> usize {
         let copy_bytes = self.copy_count(node) * COPY_BYTES;
         let count = self.partition_count().max(1);

@@ -12,7 +12,7 @@ pub(super) const SNAPSHOT_VERSION: u16 = 9;
 /// The level of metadata that names none.
 const UNNAMED: FeatureLevel = FeatureLevel(1);
 
-// A founder writes its level only because that changes an empty image.
+// A bootstrap node writes its level only because that changes an empty image.
 const _: () = assert!(FeatureLevel::OLDEST.0 < FeatureLevel::NEWEST.0);
 
 /// Returns the level of a snapshot.

@@ -1,14 +1,14 @@
-//! The moves of partitions between homes (rules V in `docs/rules.md`). Owns their state and their records.
+//! The moves of partitions between assignments (rules V in `docs/rules.md`). Owns their state and their records.
 //! The metadata has all state of a move, so any leader of the metadata can continue it.
 //!
 //! ```text
-//! queued -> copying <-> sealed -> ended
+//! queued -> copying <-> frozen -> ended
 //! ```
 
 mod apply;
 mod propose;
 mod queries;
-mod rescue;
+mod unclean_election;
 
 use std::fmt;
 
@@ -19,12 +19,12 @@ use rpds::RedBlackTreeMapSync;
 
 use crate::tagged::{fields, variants};
 
-/// The place of a partition's copies.
+/// The place of a partition's replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Home {
-    /// This node has the only copy, in this slot.
+pub enum ReplicaAssignment {
+    /// This node has the only replica, in this slot.
     Node(NodeId, u16),
-    /// The nodes of this set have the copies.
+    /// The nodes of this set have the replicas.
     Set(SetId),
 }
 
@@ -47,12 +47,13 @@ pub struct Move {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
 #[strum(serialize_all = "lowercase")]
 pub enum Phase {
-    /// The move waits for its turn. The new nodes have no copy, or drop an old one.
+    /// The move waits for its turn. The new nodes have no replica, or drop an old one.
     Queued,
     /// The new nodes copy the records.
     Copying,
     /// Nobody serves the partition, so that its end is final.
-    Sealed,
+    #[strum(serialize = "sealed")]
+    Frozen,
 }
 
 /// The reason for a move.
@@ -61,13 +62,13 @@ pub enum Phase {
 pub enum Cause {
     /// Somebody has named the nodes.
     Reassignment,
-    /// The partition has another number of copies than its topic.
+    /// The partition has another number of replicas than its topic.
     Factor,
     /// A node of the partition leaves.
     Drain,
-    /// Its copies could be in more racks.
+    /// Its replicas could be in more racks.
     Racks,
-    /// The nodes have unequal shares of copies or leaders.
+    /// The nodes have unequal shares of replicas or leaders.
     Balance,
     /// The disks of the nodes are unequally full.
     Disks,
@@ -82,23 +83,23 @@ pub enum Cause {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names of the fields suffice")]
 pub enum MoveRecord {
-    /// Partitions have new targets. A target that is the home already only ends the earlier move.
+    /// Partitions have new targets. A target that is the assignment already only ends the earlier move.
     Queued { cause: Cause, targets: Vec<(PartitionId, Vec<NodeId>)> },
-    /// The partitions stay in their homes.
+    /// The partitions stay in their assignments.
     Cancelled { partitions: Vec<PartitionId> },
     /// The new nodes begin to copy.
     Begun { sets: Vec<(PartitionId, Option<SetId>)> },
     /// Nobody serves the partitions from this version on.
-    Sealed { partitions: Vec<PartitionId> },
-    /// The seals are lifted.
+    Frozen { partitions: Vec<PartitionId> },
+    /// The freezes are lifted.
     Reopened { partitions: Vec<PartitionId> },
-    /// The targets are the homes now, with these first epochs.
+    /// The targets are the assignments now, with these first epochs.
     Ended { epochs: Vec<(PartitionId, LeaderEpoch)> },
     /// Empty sets have ended. None had a term above `term_max`.
     SetsRetired { sets: Vec<SetId>, term_max: u64 },
-    /// Partitions have left homes that cannot serve any more. Each has its only copy on one node now. No home had a
-    /// term above `term_max`.
-    Rescued { homes: Vec<(PartitionId, NodeId)>, term_max: u64 },
+    /// Partitions have left assignments that cannot serve any more. Each has its only replica on one node now. No
+    /// assignment had a term above `term_max`.
+    UncleanlyElected { assignments: Vec<(PartitionId, NodeId)>, term_max: u64 },
 }
 
 /// All moves. Shards look only at those that have begun, which are few.
@@ -106,7 +107,7 @@ pub enum MoveRecord {
 pub(super) struct Moves {
     queued: RedBlackTreeMapSync<PartitionId, Move>,
     begun: RedBlackTreeMapSync<PartitionId, Move>,
-    /// The version of the last seal in each set, or of the last switch from or to it.
+    /// The version of the last freeze in each set, or of the last cutover from or to it.
     pub(super) set_changes: RedBlackTreeMapSync<SetId, MetadataVersion>,
 }
 
@@ -134,13 +135,13 @@ impl MoveRecord {
     pub fn count(&self) -> usize {
         match self {
             Self::Queued { targets, .. } => targets.len(),
-            Self::Cancelled { partitions } | Self::Sealed { partitions } | Self::Reopened { partitions } => {
+            Self::Cancelled { partitions } | Self::Frozen { partitions } | Self::Reopened { partitions } => {
                 partitions.len()
             }
             Self::Begun { sets } => sets.len(),
             Self::Ended { epochs } => epochs.len(),
             Self::SetsRetired { sets, .. } => sets.len(),
-            Self::Rescued { homes, .. } => homes.len(),
+            Self::UncleanlyElected { assignments, .. } => assignments.len(),
         }
     }
 }
@@ -152,11 +153,13 @@ impl fmt::Display for MoveRecord {
             Self::Queued { cause, .. } => write!(f, "{moves} queued; cause: {cause}"),
             Self::Cancelled { .. } => write!(f, "{moves} cancelled"),
             Self::Begun { .. } => write!(f, "{moves} begun"),
-            Self::Sealed { .. } => write!(f, "{moves} sealed"),
+            Self::Frozen { .. } => write!(f, "{moves} sealed"),
             Self::Reopened { .. } => write!(f, "{moves} reopened"),
             Self::Ended { .. } => write!(f, "{moves} ended"),
             Self::SetsRetired { sets, .. } => write!(f, "{} retired", counted(sets.len(), "replica set")),
-            Self::Rescued { homes, .. } => write!(f, "{} rescued", counted(homes.len(), "partition")),
+            Self::UncleanlyElected { assignments, .. } => {
+                write!(f, "{} rescued", counted(assignments.len(), "partition"))
+            }
         }
     }
 }
@@ -165,7 +168,7 @@ variants! {
     Phase {
         1 Queued;
         2 Copying;
-        3 Sealed;
+        3 Frozen;
     }
     Cause {
         1 Reassignment;
@@ -180,15 +183,15 @@ variants! {
         1 Queued: cause, targets;
         2 Cancelled: partitions;
         3 Begun: sets;
-        4 Sealed: partitions;
+        4 Frozen: partitions;
         5 Reopened: partitions;
         6 Ended: epochs;
         7 SetsRetired: sets, term_max;
-        8 Rescued: homes, term_max;
+        8 UncleanlyElected: assignments, term_max;
     }
 }
 
-impl Field for Home {
+impl Field for ReplicaAssignment {
     const BYTES_MIN: usize = 5;
 
     fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {

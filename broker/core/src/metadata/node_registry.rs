@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ouzel_protocol::peer::Members;
 use ouzel_protocol::{NodeId, ReplicaId, SetId};
 
-use super::{Departure, MetadataImage, NodeTraits, Record};
+use super::{Decommission, MetadataImage, NodeTraits, Record};
 use crate::balance::{ShardCounts, Weights};
 use crate::error::MetadataError;
 
@@ -18,17 +18,17 @@ const WEIGHT_MAX: u64 = 100;
 impl MetadataImage {
     /// Returns the traits of a member.
     pub fn traits(&self, node: NodeId) -> NodeTraits {
-        self.roster.traits.get(&node).copied().unwrap_or_default()
+        self.node_registry.traits.get(&node).copied().unwrap_or_default()
     }
 
     /// Returns the id that a node had when it was last removed.
     pub fn removed(&self, node: NodeId) -> Option<ReplicaId> {
-        self.roster.removed.get(&node).copied()
+        self.node_registry.removed.get(&node).copied()
     }
 
     /// Returns the number of nodes that were removed, and have not joined again.
     pub fn removed_count(&self) -> usize {
-        self.roster.removed.keys().filter(|node| !self.members.contains_key(node)).count()
+        self.node_registry.removed.keys().filter(|node| !self.members.contains_key(node)).count()
     }
 
     /// Returns the members that take partitions, ordered by id.
@@ -75,7 +75,7 @@ impl MetadataImage {
             return Members { voters: ids(&others), learners: Vec::new() };
         }
         let departure = |node: NodeId| self.traits(node).departure;
-        let remaining = others.iter().filter(|node| departure(**node) != Some(Departure::Removal)).count();
+        let remaining = others.iter().filter(|node| departure(**node) != Some(Decommission::Removal)).count();
         let mut voters = Vec::new();
         while voters.len() < (remaining.saturating_sub(1) | 1).min(VOTER_COUNT_MAX) {
             let rank = |node: NodeId| (departure(node).map(|way| way as u8), self.rack_mates(node, &voters));
@@ -91,7 +91,7 @@ impl MetadataImage {
         others.iter().filter(|other| rack(node).is_some() && rack(**other) == rack(node)).count()
     }
 
-    /// Returns the number of partitions with a copy on a node, without those that move there.
+    /// Returns the number of partitions with a replica on a node, without those that move there.
     pub fn copy_count(&self, node: NodeId) -> usize {
         let shards = (0..self.node(node).map_or(0, |state| state.shards)).map(Into::into);
         let alone: usize = shards.map(|shard| self.partition_count_on(node, shard)).sum();
@@ -121,10 +121,10 @@ impl MetadataImage {
         Ok(Record::NodeAltered { node, traits })
     }
 
-    /// Fails if the other nodes are too few for the copies of a topic.
+    /// Fails if the other nodes are too few for the replicas of a topic.
     fn check_spare(&self, node: NodeId) -> Result<(), MetadataError> {
         let others = self.staying().count() - 1;
-        let wanted = self.partitions().map(|(topic, _, partition)| (self.copies_wanted(topic, partition), topic));
+        let wanted = self.partitions().map(|(topic, _, partition)| (self.replicas_wanted(topic, partition), topic));
         let detail = match wanted.max_by_key(|(copies, _)| *copies) {
             _ if others == 0 => "no other node would stay".to_owned(),
             Some((copies, topic)) if copies > others => format!(
@@ -145,14 +145,14 @@ impl MetadataImage {
     }
 
     fn is_removable(&self, node: NodeId) -> bool {
-        self.traits(node).departure == Some(Departure::Removal) && self.members.len() > 1 && self.is_vacated(node)
+        self.traits(node).departure == Some(Decommission::Removal) && self.members.len() > 1 && self.is_vacated(node)
     }
 
     pub(super) fn apply_traits(&mut self, node: NodeId, traits: NodeTraits) -> Result<(), MetadataError> {
         if !self.members.contains_key(&node) {
             return Err(self.does_not_fit(format!("node {node} is no member")));
         }
-        Arc::make_mut(&mut self.roster).traits.insert(node, traits);
+        Arc::make_mut(&mut self.node_registry).traits.insert(node, traits);
         Ok(())
     }
 
@@ -161,9 +161,9 @@ impl MetadataImage {
             return Err(self.does_not_fit(format!("node {node} cannot be removed")));
         }
         let member = Arc::make_mut(&mut self.members).remove(&node).expect("only members have traits");
-        let roster = Arc::make_mut(&mut self.roster);
-        roster.traits.remove(&node);
-        roster.removed.insert(node, member.id);
+        let node_registry = Arc::make_mut(&mut self.node_registry);
+        node_registry.traits.remove(&node);
+        node_registry.removed.insert(node, member.id);
         self.nodes.remove(&node);
         Arc::make_mut(&mut self.batch_limits).remove(node);
         Arc::make_mut(&mut self.sets)[0].nodes.retain(|other| *other != node);

@@ -1,4 +1,5 @@
-//! The facts about nodes that can change while they run, and the nodes that have left. `roster.rs` has the rules.
+//! The facts about nodes that can change while they run, and the nodes that have left. `node_registry.rs` has the
+//! rules.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use crate::tagged::{fields, variants};
 
 /// The way in which a node leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Departure {
+pub enum Decommission {
     /// Its partitions move to other nodes, and it gets no new ones. It stays a member.
     Drain,
     /// It is drained, and then removed.
@@ -20,7 +21,7 @@ pub enum Departure {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeTraits {
     /// Set if the node leaves.
-    pub departure: Option<Departure>,
+    pub departure: Option<Decommission>,
     /// The size of its disk, once it has reported that.
     pub disk_bytes: Option<u64>,
     /// The limit for a move from this node, in bytes per second.
@@ -30,14 +31,14 @@ pub struct NodeTraits {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Roster {
+pub(super) struct NodeRegistry {
     pub(super) traits: BTreeMap<NodeId, NodeTraits>,
     /// The last member of each node that was removed. No id is used twice (rule G2).
     pub(super) removed: BTreeMap<NodeId, ReplicaId>,
 }
 
 variants! {
-    Departure {
+    Decommission {
         1 Drain;
         2 Removal;
     }

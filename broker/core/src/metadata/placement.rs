@@ -11,7 +11,7 @@ use super::sets::Groups;
 use super::{MetadataImage, Topic};
 use crate::balance::{Loads, Placer, ShardCounts};
 
-/// Places `count` new partitions of a topic, with one copy each.
+/// Places `count` new partitions of a topic, with one replica each.
 ///
 /// The nodes in `down` get none, nor do those that leave. The caller has checked that another node has started.
 pub(super) fn place(
@@ -32,7 +32,7 @@ pub(super) fn place(
     (image.next_partition_id().0..).map(PartitionId).zip(choose(image, topic, count, &groups)).map(place).collect()
 }
 
-/// Places new partitions in the usable sets of `groups`. The caller has founded them.
+/// Places new partitions in the usable sets of `groups`. The caller has created them.
 pub(super) fn place_in_sets(
     image: &MetadataImage,
     topic: Option<&Topic>,
@@ -47,8 +47,8 @@ pub(super) fn place_in_sets(
         nodes[1..].sort_unstable();
         alike.entry((nodes, set.slot)).or_default().push((image.set_size(id), id));
     }
-    let place = |(partition_id, home): (_, (Vec<NodeId>, u16))| {
-        let (size, id) = alike.get_mut(&home).into_iter().flatten().min().expect("each node leads in each slot");
+    let place = |(partition_id, assignment): (_, (Vec<NodeId>, u16))| {
+        let (size, id) = alike.get_mut(&assignment).into_iter().flatten().min().expect("each node leads in each slot");
         *size += 1;
         Placement { partition_id, shard: ShardIndex(0), leader: None, set: Some(*id), is_pinned: false }
     };
@@ -65,9 +65,9 @@ pub(super) fn slots(image: &MetadataImage, topic: Option<&Topic>, replicas: &[Ve
 fn choose(image: &MetadataImage, topic: Option<&Topic>, count: u32, groups: &[Vec<NodeId>]) -> Vec<(Vec<NodeId>, u16)> {
     let counts = image.shard_counts();
     let mut placer = placer(image, topic, &counts);
-    let homes = placer.choose_nodes(groups, count as usize);
-    let slots = placer.choose_slots(&homes);
-    homes.into_iter().zip(slots).collect()
+    let assignments = placer.choose_nodes(groups, count as usize);
+    let slots = placer.choose_slots(&assignments);
+    assignments.into_iter().zip(slots).collect()
 }
 
 /// Gathers the present loads. Reads only counters for the other topics, so their number costs nothing.

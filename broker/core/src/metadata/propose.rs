@@ -99,7 +99,7 @@ impl MetadataImage {
             }
             Command::SetBatchLimits { node, .. } if !self.members.contains_key(&node) => Err(MetadataError::NoNode),
             Command::SetBatchLimits { node, limits } => Ok(Record::BatchLimitsSet { node, limits }),
-            Command::FoundSettings { node, configs } => self.propose_founded(node, &configs),
+            Command::FoundSettings { node, configs } => self.propose_bootstrapped(node, &configs),
             Command::NodeStarted { node, incarnation, shards } => self.propose_start(node, incarnation, shards),
             Command::NameCluster { cluster_id } => match self.cluster_id {
                 None => Ok(Record::ClusterNamed { cluster_id }),
@@ -112,7 +112,7 @@ impl MetadataImage {
                 let topic_id = self.existing(&name)?.topic_id;
                 Ok(Record::FactorSet { topic_id, factor: self.replication_factor(&name, factor)? })
             }
-            Command::SetDeparture { node, departure } => self.propose_traits(node, |to| to.departure = departure),
+            Command::SetDecommission { node, departure } => self.propose_traits(node, |to| to.departure = departure),
             Command::SetDiskSize { node, bytes } => self.propose_traits(node, |to| to.disk_bytes = Some(bytes)),
             Command::SetThrottle { node, sending, receiving } => {
                 self.propose_traits(node, |to| (to.sending_rate, to.receiving_rate) = (sending, receiving))
@@ -123,11 +123,15 @@ impl MetadataImage {
                 Ok(Record::Moved(self.propose_cancellation(seen, &partitions)))
             }
             Command::BeginMoves { seen, partitions } => Ok(Record::Moved(self.propose_begin(seen, &partitions))),
-            Command::SealMoves { seen, partitions } => Ok(Record::Moved(self.propose_seal(seen, &partitions))),
-            Command::ReopenMoves { seal, partitions } => Ok(Record::Moved(self.propose_reopening(seal, &partitions))),
-            Command::EndMoves { seal, epochs } => Ok(Record::Moved(self.propose_switch(seal, &epochs))),
+            Command::FreezeMoves { seen, partitions } => Ok(Record::Moved(self.propose_freeze(seen, &partitions))),
+            Command::ReopenMoves { freeze, partitions } => {
+                Ok(Record::Moved(self.propose_reopening(freeze, &partitions)))
+            }
+            Command::EndMoves { freeze, epochs } => Ok(Record::Moved(self.propose_cutover(freeze, &epochs))),
             Command::RetireSets { sets, term_max } => Ok(Record::Moved(self.propose_retirement(&sets, term_max))),
-            Command::Rescue { from, homes, term_max } => Ok(Record::Moved(self.propose_rescue(from, homes, term_max))),
+            Command::UncleanElection { from, assignments, term_max } => {
+                Ok(Record::Moved(self.propose_unclean_election(from, assignments, term_max)))
+            }
             Command::AlterAccess { change } => self.access.check(&change).map(|()| Record::AccessAltered { change }),
         }
     }

@@ -5,7 +5,7 @@
 //! | Field | Type | Meaning |
 //! |---|---|---|
 //! | version | u16 | 2 |
-//! | kind | u8 | 1 node started, 2 topic created, 3 topic deleted, 4 topic altered, 5 producer ids taken, 6 cluster named, 9 node registered, 10 replica sets founded, 11 batch limits set, 12 settings founded, 13 cluster configured, 14 level raised, 15 factor set, 16 node altered, 17 node removed, 18 moves, 19 access altered, 20 topic created by a holder; 7 is an entry of several records, and 8 is unused |
+//! | kind | u8 | 1 node started, 2 topic created, 3 topic deleted, 4 topic altered, 5 producer ids taken, 6 cluster named, 9 node registered, 10 replica sets created, 11 batch limits set, 12 settings bootstrapped, 13 cluster configured, 14 level raised, 15 factor set, 16 node altered, 17 node removed, 18 moves, 19 access altered, 20 topic created by a holder; 7 is an entry of several records, and 8 is unused |
 //! | node, incarnation, shards, moves | u32, u64, u16, u32 x (partition id u64, shard u16) | kind 1 |
 //! | topic id, name, replication factor, configs, leader epoch, partitions | u128, text, u16, configs, u32, placements | kind 2 |
 //! | topic id | u128 | kind 3 |
@@ -55,9 +55,9 @@ const CLUSTER_NAMED: u8 = 6;
 /// The kind of an entry of several records (`entry.rs`). No record has it.
 pub(super) const SEVERAL: u8 = 7;
 const NODE_REGISTERED: u8 = 9;
-const SETS_FOUNDED: u8 = 10;
+const SETS_CREATED: u8 = 10;
 const BATCH_LIMITS_SET: u8 = 11;
-const SETTINGS_FOUNDED: u8 = 12;
+const SETTINGS_BOOTSTRAPPED: u8 = 12;
 const CLUSTER_CONFIGURED: u8 = 13;
 pub(super) const LEVEL_RAISED: u8 = 14;
 const FACTOR_SET: u8 = 15;
@@ -110,12 +110,12 @@ pub enum Record {
     ClusterNamed { cluster_id: ClusterId },
     /// Settings of the cluster were changed. `settings` has all changes so far.
     ClusterConfigured { settings: ClusterSettings },
-    /// The configuration of the founder became that of all nodes.
-    SettingsFounded { settings: ClusterSettings },
+    /// The configuration of the bootstrap node became that of all nodes.
+    SettingsBootstrapped { settings: ClusterSettings },
     /// A node has joined the cluster, or has other addresses or another data directory.
     NodeRegistered { member: Member },
     /// Replica sets were added. They get the next ids.
-    SetsFounded { sets: Vec<ReplicaSet> },
+    SetsCreated { sets: Vec<ReplicaSet> },
     /// The settings of a member allow other batches than before.
     BatchLimitsSet { node: NodeId, limits: BatchLimits },
     /// The cluster uses the formats and messages of this level from now on.
@@ -164,9 +164,9 @@ impl Record {
             | Self::ProducerIdBlock { .. }
             | Self::ClusterNamed { .. }
             | Self::NodeRegistered { .. }
-            | Self::SetsFounded { .. }
+            | Self::SetsCreated { .. }
             | Self::BatchLimitsSet { .. }
-            | Self::SettingsFounded { .. }
+            | Self::SettingsBootstrapped { .. }
             | Self::LevelRaised { .. }
             | Self::NodeAltered { .. }
             | Self::NodeRemoved { .. }
@@ -178,7 +178,7 @@ impl Record {
 
     /// Returns whether the record changes settings of the cluster, which concern every topic.
     pub fn changes_settings(&self) -> bool {
-        matches!(self, Self::ClusterConfigured { .. } | Self::SettingsFounded { .. })
+        matches!(self, Self::ClusterConfigured { .. } | Self::SettingsBootstrapped { .. })
     }
 
     /// Encodes the record for the metadata log.
@@ -235,8 +235,8 @@ impl Record {
                 BATCH_LIMITS_SET.write(out);
                 (*node, *limits).write(out);
             }
-            Self::SetsFounded { sets } => {
-                SETS_FOUNDED.write(out);
+            Self::SetsCreated { sets } => {
+                SETS_CREATED.write(out);
                 sets.write(out);
             }
             Self::ClusterNamed { cluster_id } => {
@@ -247,8 +247,8 @@ impl Record {
                 CLUSTER_CONFIGURED.write(out);
                 write_settings(settings, out);
             }
-            Self::SettingsFounded { settings } => {
-                SETTINGS_FOUNDED.write(out);
+            Self::SettingsBootstrapped { settings } => {
+                SETTINGS_BOOTSTRAPPED.write(out);
                 write_settings(settings, out);
             }
             Self::LevelRaised { level } => (LEVEL_RAISED, *level).write(out),
@@ -316,10 +316,10 @@ impl Record {
                 None => return Err(malformed(&reader, "the cluster id is empty")),
             },
             CLUSTER_CONFIGURED => Self::ClusterConfigured { settings: read_settings(&mut reader)? },
-            SETTINGS_FOUNDED => Self::SettingsFounded { settings: read_settings(&mut reader)? },
+            SETTINGS_BOOTSTRAPPED => Self::SettingsBootstrapped { settings: read_settings(&mut reader)? },
             NODE_REGISTERED => Self::NodeRegistered { member: reader.read("member")? },
             BATCH_LIMITS_SET => Self::BatchLimitsSet { node: reader.read("node")?, limits: reader.read("limits")? },
-            SETS_FOUNDED => Self::SetsFounded { sets: reader.read("replica sets")? },
+            SETS_CREATED => Self::SetsCreated { sets: reader.read("replica sets")? },
             LEVEL_RAISED => Self::LevelRaised { level: level::read(&mut reader)? },
             FACTOR_SET => Self::FactorSet { topic_id: reader.read("topic id")?, factor: reader.read("factor")? },
             NODE_ALTERED => Self::NodeAltered { node: reader.read("node")?, traits: reader.read("traits")? },

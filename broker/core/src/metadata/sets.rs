@@ -29,10 +29,10 @@ impl<'a> Groups<'a> {
         let none = BTreeSet::new();
         let mut groups = walks(&none);
         if !down.is_empty() {
-            let detours = walks(down);
-            let fewest = detours.iter().map(|group| down_in(group, down)).min();
+            let relay_routes = walks(down);
+            let fewest = relay_routes.iter().map(|group| down_in(group, down)).min();
             let is_best = |group: &Group| Some(down_in(group, down)) <= fewest;
-            groups = if groups.iter().any(is_best) { groups } else { detours };
+            groups = if groups.iter().any(is_best) { groups } else { relay_routes };
             groups.retain(is_best);
         }
         Self { image, groups }
@@ -44,7 +44,7 @@ impl<'a> Groups<'a> {
         self.places().iter().filter_map(|(nodes, slot)| known.get(&(&nodes[..], *slot)).copied()).collect()
     }
 
-    /// Returns the record that founds the sets that are missing for new partitions.
+    /// Returns the record that creates the sets that are missing for new partitions.
     pub(super) fn missing(&self) -> Option<Record> {
         self.image.found(self.places().iter().map(|(nodes, slot)| (&nodes[..], *slot)))
     }

@@ -1,7 +1,8 @@
 //! The settings of the cluster in the image: which source of a value counts, and the checks of a change.
 //!
-//! A change while the cluster runs comes first. The founder's configuration follows, and then the built-in value. A
-//! node whose metadata has no founder's configuration uses its own instead. A single node never has one.
+//! A change while the cluster runs comes first. The bootstrap node's configuration follows, and then the built-in
+//! value. A node whose metadata has no bootstrap node's configuration uses its own instead. A single node never has
+//! one.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,15 +20,15 @@ use crate::topic_config::TopicConfig;
 pub(super) struct Sources {
     /// The changes while the cluster ran.
     pub(super) changed: ClusterSettings,
-    /// The configuration of the founder.
-    pub(super) founded: Option<ClusterSettings>,
+    /// The configuration of the bootstrap node.
+    pub(super) bootstrapped: Option<ClusterSettings>,
     /// The configuration of this node. No record contains it.
     node: ClusterSettings,
 }
 
 impl Sources {
     fn configured(&self) -> &ClusterSettings {
-        self.founded.as_ref().unwrap_or(&self.node)
+        self.bootstrapped.as_ref().unwrap_or(&self.node)
     }
 
     fn value(&self, key: ClusterKey) -> u64 {
@@ -71,14 +72,14 @@ impl MetadataImage {
         &self.settings.changed
     }
 
-    /// Returns the configuration that those changes hide: the founder's, or else this node's.
+    /// Returns the configuration that those changes hide: the bootstrap node's, or else this node's.
     pub fn configured_settings(&self) -> &ClusterSettings {
         self.settings.configured()
     }
 
-    /// Returns whether the metadata has the founder's configuration, so that no node obeys its own.
+    /// Returns whether the metadata has the bootstrap node's configuration, so that no node obeys its own.
     pub fn shares_settings(&self) -> bool {
-        self.settings.founded.is_some()
+        self.settings.bootstrapped.is_some()
     }
 
     /// Returns whether a setting can be changed at run time. A single node reads most of them from its configuration.
@@ -163,15 +164,19 @@ impl MetadataImage {
     }
 
     /// Proposes the configuration of `node` as that of the cluster. If that is settled, the record changes nothing.
-    pub(super) fn propose_founded(&self, node: NodeId, configs: &[(String, String)]) -> Result<Record, MetadataError> {
+    pub(super) fn propose_bootstrapped(
+        &self,
+        node: NodeId,
+        configs: &[(String, String)],
+    ) -> Result<Record, MetadataError> {
         if !self.takes_settings_of(node) {
-            let settings = self.settings.founded.clone().ok_or(MetadataError::NoNode)?;
-            return Ok(Record::SettingsFounded { settings });
+            let settings = self.settings.bootstrapped.clone().ok_or(MetadataError::NoNode)?;
+            return Ok(Record::SettingsBootstrapped { settings });
         }
         let mut settings = ClusterSettings::default();
         let mut readable = configs.iter().filter(|(name, _)| level_of_setting(name) <= self.level());
         readable.try_for_each(|(name, text)| settings.set(name, Some(text)))?;
-        Ok(Record::SettingsFounded { settings })
+        Ok(Record::SettingsBootstrapped { settings })
     }
 }
 

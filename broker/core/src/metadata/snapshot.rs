@@ -6,12 +6,12 @@
 //! |---|---|
 //! | 9, feature level | u16, u16 |
 //! | 8, batch limits | u16, u32 x (node u32, two limits as in a record); only if a member has reported them |
-//! | version | u16: 7 with the settings of a founder, 6 with members only, otherwise 5 |
+//! | version | u16: 7 with the settings of a bootstrap node, 6 with members only, otherwise 5 |
 //! | metadata version, next partition id, next producer id | u64, u64, u64 |
 //! | cluster id | u128, 0 while there is none |
 //! | first leader epoch | u32 |
 //! | topic defaults, partitions of a new topic | configs, u32 with 0 for not set; only in versions 5 and 6 |
-//! | changed settings, settings of the founder | each as in a record; only in version 7 |
+//! | changed settings, settings of the bootstrap node | each as in a record; only in version 7 |
 //! | nodes | u32 x (node u32, incarnation u64, shards u16) |
 //! | members, replica sets | u32 x member, u32 x set (`cluster.rs`); from version 6 on |
 //! | topics | u32 x topic, in the order of their ids |
@@ -46,7 +46,7 @@ use crate::limits;
 /// The version of the limits of batches. A snapshot of another version follows them.
 const VERSION_OF_LIMITS: u16 = 8;
 const VERSION: u16 = 7;
-const VERSION_WITHOUT_FOUNDER: u16 = 6;
+const VERSION_WITHOUT_BOOTSTRAP_NODE: u16 = 6;
 const VERSION_WITHOUT_MEMBERS: u16 = 5;
 const NODE_BYTES: usize = 14;
 const TOPIC_BYTES_MIN: usize = 28;
@@ -62,10 +62,10 @@ impl MetadataImage {
             VERSION_OF_LIMITS.write(out);
             Vec::from_iter(self.batch_limits.of_nodes.clone()).write(out);
         }
-        let version = match self.settings.founded {
+        let version = match self.settings.bootstrapped {
             Some(_) => VERSION,
             None if self.members.is_empty() => VERSION_WITHOUT_MEMBERS,
-            None => VERSION_WITHOUT_FOUNDER,
+            None => VERSION_WITHOUT_BOOTSTRAP_NODE,
         };
         version.write(out);
         self.version().write(out);
@@ -73,8 +73,10 @@ impl MetadataImage {
         self.next_producer_id.write(out);
         self.cluster_id.map_or(0, |cluster_id| cluster_id.0).write(out);
         self.first_leader_epoch.write(out);
-        match &self.settings.founded {
-            Some(founded) => [&self.settings.changed, founded].into_iter().for_each(|one| write_settings(one, out)),
+        match &self.settings.bootstrapped {
+            Some(bootstrapped) => {
+                [&self.settings.changed, bootstrapped].into_iter().for_each(|one| write_settings(one, out))
+            }
             None => write_topic_defaults(&self.settings.changed, out),
         }
         self.nodes.len().write(out);
@@ -137,10 +139,10 @@ impl MetadataImage {
         if image.first_leader_epoch > limits::FIRST_LEADER_EPOCH_MAX {
             return Err(malformed(&reader, format!("first leader epoch {}", image.first_leader_epoch)));
         }
-        if version > VERSION_WITHOUT_FOUNDER {
+        if version > VERSION_WITHOUT_BOOTSTRAP_NODE {
             let changed = read_settings(&mut reader)?;
-            let founded = read_settings(&mut reader)?;
-            image.change_settings(|sources| (sources.changed, sources.founded) = (changed, Some(founded)));
+            let bootstrapped = read_settings(&mut reader)?;
+            image.change_settings(|sources| (sources.changed, sources.bootstrapped) = (changed, Some(bootstrapped)));
         } else {
             let changed = read_topic_defaults(&mut reader)?;
             image.change_settings(|sources| sources.changed = changed);
@@ -180,8 +182,8 @@ impl MetadataImage {
 fn write_moves(image: &MetadataImage, out: &mut Vec<u8>) {
     let with_default = image.topics.values().filter(|topic| topic.has_default_factor);
     Vec::from_iter(with_default.map(|topic| topic.topic_id)).write(out);
-    Vec::from_iter(image.roster.removed.values().copied()).write(out);
-    Vec::from_iter(image.roster.traits.clone()).write(out);
+    Vec::from_iter(image.node_registry.removed.values().copied()).write(out);
+    Vec::from_iter(image.node_registry.traits.clone()).write(out);
     Vec::from_iter(image.moves.set_changes.iter().map(|(set, version)| (*set, *version))).write(out);
     Vec::from_iter(image.moves().map(|(id, moving)| (id, moving.clone()))).write(out);
 }
@@ -192,10 +194,10 @@ fn read_moves(reader: &mut Reader<'_>, image: &mut MetadataImage) -> Result<(), 
         Arc::make_mut(topic).has_default_factor = true;
     }
     let removed: Vec<ReplicaId> = reader.read("removed members")?;
-    let roster = Arc::make_mut(&mut image.roster);
-    roster.removed.extend(removed.into_iter().map(|id| (id.node(), id)));
-    roster.traits.extend(reader.read::<Vec<(NodeId, NodeTraits)>>("traits")?);
-    if !roster.traits.keys().all(|node| image.members.contains_key(node)) {
+    let node_registry = Arc::make_mut(&mut image.node_registry);
+    node_registry.removed.extend(removed.into_iter().map(|id| (id.node(), id)));
+    node_registry.traits.extend(reader.read::<Vec<(NodeId, NodeTraits)>>("traits")?);
+    if !node_registry.traits.keys().all(|node| image.members.contains_key(node)) {
         return Err(malformed(reader, "a node with traits is no member"));
     }
     for (set, version) in reader.read::<Vec<_>>("changes of sets")? {

@@ -18,8 +18,8 @@ use crate::topic_config::TopicConfig;
 
 /// Epochs that lost nodes may have used without the knowledge of the others.
 const SKIPPED_EPOCH_COUNT: u64 = 100_000;
-/// Rescues, and ids of each kind, that the old cluster may have had without the knowledge of the survivors.
-const SKIPPED_RESCUE_COUNT: u64 = 9;
+/// Unclean elections, and ids of each kind, that the old cluster may have had without the knowledge of the survivors.
+const SKIPPED_UNCLEAN_ELECTION_COUNT: u64 = 9;
 const SKIPPED_ID_COUNT: u64 = 1_000_000_000;
 
 /// The state of the end of a log, as its leader epochs show it (rule X13).
@@ -29,14 +29,14 @@ pub enum LogEnd {
     Recent,
     /// The log needs a new batch. Otherwise its epochs could hide a restore, or feign one.
     Stale,
-    /// A rescue, a recovery or a restore may have taken records behind the last batch.
+    /// An unclean election, a recovery or a restore may have taken records behind the last batch.
     Lost,
 }
 
 impl LogEnd {
     /// Judges the epoch of a log's last batch. `partition` is that of the metadata, with its first epoch.
     pub fn of(partition: &Partition, present: LeaderEpoch, of_last_batch: LeaderEpoch) -> Self {
-        // A rescue and a restore may not know all terms that the batches have, so half of their jumps count.
+        // An unclean election and a restore may not know all terms that the batches have, so half of their jumps count.
         let since_batch = |epoch: LeaderEpoch| u64::from(epoch.0.saturating_sub(of_last_batch.0));
         match (since_batch(partition.leader_epoch), since_batch(present)) {
             (to_first, _) if to_first >= SKIPPED_EPOCH_COUNT / 2 => Self::Lost,
@@ -49,17 +49,17 @@ impl LogEnd {
 }
 
 impl MetadataImage {
-    /// Returns the metadata of a cluster of the `survivors`, in which each partition has one copy, on its `home`. One
-    /// survivor becomes a single node. Clients must not take its epochs for old ones, and the old members must not take
-    /// it for their cluster, so it has higher epochs and the id `cluster_id`.
+    /// Returns the metadata of a cluster of the `survivors`, in which each partition has one replica, on its
+    /// `assignment`. One survivor becomes a single node. Clients must not take its epochs for old ones, and the old
+    /// members must not take it for their cluster, so it has higher epochs and the id `cluster_id`.
     pub(crate) fn successor(
         &self,
         cluster_id: ClusterId,
         (version, term_max): (MetadataVersion, u64),
         survivors: &BTreeMap<NodeId, Registration>,
-        mut home: impl FnMut(PartitionId) -> NodeId,
+        mut assignment: impl FnMut(PartitionId) -> NodeId,
     ) -> Self {
-        let skipped = term_max.saturating_add(SKIPPED_RESCUE_COUNT * SKIPPED_EPOCH_COUNT);
+        let skipped = term_max.saturating_add(SKIPPED_UNCLEAN_ELECTION_COUNT * SKIPPED_EPOCH_COUNT);
         let raised = |epoch, max| far_above(epoch, skipped, max);
         let unstarted = NodeState { incarnation: Incarnation(0), shards: 1 };
         let mut next = Self {
@@ -85,7 +85,7 @@ impl MetadataImage {
             for partition in &mut changed.partitions {
                 let leader_epoch = raised(partition.leader_epoch, LEADER_EPOCH_MAX);
                 let shard = ShardIndex(if survivors.len() > 1 { self.slot(partition) } else { 0 });
-                let leader = Some(home(partition.partition_id));
+                let leader = Some(assignment(partition.partition_id));
                 *partition = Partition { shard, leader, leader_epoch, set: None, is_pinned: false, ..*partition };
             }
             if changed.has_default_factor {
@@ -103,7 +103,7 @@ impl MetadataImage {
         self.nodes.values().map(|state| state.incarnation).max() == Some(Incarnation(0))
     }
 
-    /// Skips the ids, and the epochs of the node's only copies, that the cluster may have used after its backup.
+    /// Skips the ids, and the epochs of the node's only replicas, that the cluster may have used after its backup.
     /// Does nothing unless the start of `node` has skipped incarnations since its state `before`, as a restore does.
     pub(super) fn skip_after_restore(&mut self, node: NodeId, before: NodeState) {
         let skipped = self.nodes[&node].incarnation.0 - before.incarnation.0;
@@ -127,27 +127,27 @@ impl MetadataImage {
         };
         self.members = Arc::new(survivors.iter().map(member).collect());
         let nodes = survivors.keys().copied().collect();
-        self.sets = Arc::new(vec![ReplicaSet { nodes, slot: 0, founders: Vec::new() }]);
+        self.sets = Arc::new(vec![ReplicaSet { nodes, slot: 0, bootstrap_nodes: Vec::new() }]);
         let voters = self.plan(SetId::METADATA).voters;
-        Arc::make_mut(&mut self.sets)[0].founders = voters;
+        Arc::make_mut(&mut self.sets)[0].bootstrap_nodes = voters;
     }
 
     /// Returns the defaults of topic settings that no node's configuration has to repeat. Without them, a survivor with
     /// another configuration could delete records.
     fn shared_topic_defaults(&self) -> TopicConfig {
-        let sources = self.settings.founded.iter().chain([&self.settings.changed]);
+        let sources = self.settings.bootstrapped.iter().chain([&self.settings.changed]);
         let entries: BTreeMap<_, _> = sources.flat_map(|settings| settings.topics.overrides()).collect();
         TopicConfig::from_entries(entries).expect("each value was accepted before")
     }
 }
 
-/// Returns whether a rescue or a recovery lies between two first epochs of a partition. As many elections look the
-/// same.
+/// Returns whether an unclean election or a recovery lies between two first epochs of a partition. As many elections
+/// look the same.
 pub fn follows_loss(epoch: LeaderEpoch, earlier: LeaderEpoch) -> bool {
     u64::from(epoch.0.saturating_sub(earlier.0)) >= SKIPPED_EPOCH_COUNT
 }
 
-/// Returns an epoch above any that a lost home may have shown, but at most `max`.
+/// Returns an epoch above any that a lost assignment may have shown, but at most `max`.
 pub(super) fn far_above(first_epoch: LeaderEpoch, term_max: u64, max: u32) -> LeaderEpoch {
     let skipped = term_max.saturating_add(SKIPPED_EPOCH_COUNT);
     LeaderEpoch(skipped.saturating_add(first_epoch.0.into()).min(max.into()) as u32)

@@ -1,5 +1,5 @@
 //! Evens out the disks of nodes whose partitions differ in size. A large and a small partition *swap* their nodes, so
-//! every node keeps its numbers of copies and leaders, and the planner has nothing to undo.
+//! every node keeps its numbers of replicas and leaders, and the planner has nothing to undo.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +27,7 @@ pub fn plan(image: &MetadataImage, uses: &BTreeMap<NodeId, DiskUse>, drift: f64)
     let mut classes = classes(image, &sizes);
     let mut moves = Vec::new();
     while moves.len() < 2 * SWAP_COUNT_MAX && disks.spread() > EVEN {
-        let swaps = classes.values().flat_map(|homes| swaps(homes)).map(|swap| (disks.gain(&swap), swap));
+        let swaps = classes.values().flat_map(|assignments| swaps(assignments)).map(|swap| (disks.gain(&swap), swap));
         let Some((_, swap)) = swaps.filter(|(gain, _)| *gain > 0.0).max_by(|a, b| a.0.total_cmp(&b.0)) else { break };
         disks.shift(&swap);
         for (partition, nodes) in [(swap.large, swap.to), (swap.small, swap.from)] {
@@ -54,10 +54,13 @@ fn classes<'a>(image: &'a MetadataImage, sizes: &BTreeMap<PartitionId, u64>) -> 
     classes
 }
 
-/// Returns for each two homes the swaps of a few large partitions of the first with the smallest one of the second.
-fn swaps<'a>(homes: &Class<'a>) -> Vec<Swap<'a>> {
+/// Returns for each two assignments the swaps of a few large partitions of the first with the smallest one of the
+/// second.
+fn swaps<'a>(assignments: &Class<'a>) -> Vec<Swap<'a>> {
     let mut swaps = Vec::new();
-    for ((&from, large), (&to, small)) in homes.iter().flat_map(|one| homes.iter().map(move |other| (one, other))) {
+    for ((&from, large), (&to, small)) in
+        assignments.iter().flat_map(|one| assignments.iter().map(move |other| (one, other)))
+    {
         let Some(&(small_bytes, small)) = small.first().filter(|_| from.len() == to.len()) else { continue };
         let larger = large.iter().rev().take(SWAP_COUNT_MAX).filter(|(bytes, _)| *bytes > 2 * small_bytes);
         swaps.extend(larger.map(|&(bytes, large)| Swap {
@@ -71,7 +74,7 @@ fn swaps<'a>(homes: &Class<'a>) -> Vec<Swap<'a>> {
     swaps
 }
 
-/// The partition `large` goes from one home to another, and `small` the other way.
+/// The partition `large` goes from one assignment to another, and `small` the other way.
 #[derive(Clone, Copy)]
 struct Swap<'a> {
     large: PartitionId,

@@ -1,4 +1,4 @@
-//! Gives the moves that a drain or a factor needs other nodes, if their copies do not fit on the planned ones. The
+//! Gives the moves that a drain or a factor needs other nodes, if their replicas do not fit on the planned ones. The
 //! planner itself knows neither sizes nor free space.
 
 use std::cmp::Reverse;
@@ -9,29 +9,29 @@ use ouzel_protocol::peer::{Fault, NodeReport};
 use ouzel_protocol::{NodeId, PartitionId};
 
 use super::PlannedMove;
+use crate::estimate::CopyProgress;
 use crate::limits::MOVE_COUNT_MAX;
-use crate::outlook::Copies;
 use crate::{Cause, Command, MetadataImage, Move, Phase};
 
 /// Share of the disk that a move leaves free.
 const FREE_SHARE_MIN: u64 = 20;
 
 /// The bytes that moves may still add to each node.
-type Rooms = BTreeMap<NodeId, u64>;
+type FreeSpace = BTreeMap<NodeId, u64>;
 
-/// Returns the bytes that a disk lacks for a copy of `bytes` bytes.
+/// Returns the bytes that a disk lacks for a replica of `bytes` bytes.
 pub fn missing_bytes(disk: DiskSpace, bytes: u64) -> u64 {
     bytes.saturating_add(disk.total_bytes / FREE_SHARE_MIN).saturating_sub(disk.free_bytes)
 }
 
 /// Returns whether any other node serves the purpose of a move too.
 pub fn may_redirect(moving: &Move) -> bool {
-    matches!(moving.cause, Cause::Drain | Cause::Factor) && moving.phase != Phase::Sealed
+    matches!(moving.cause, Cause::Drain | Cause::Factor) && moving.phase != Phase::Frozen
 }
 
 /// Returns the commands that replace the new nodes without room. A move stays as it is unless another node has room.
-pub fn redirect(image: &MetadataImage, copies: &Copies, reports: &BTreeMap<NodeId, NodeReport>) -> Vec<Command> {
-    let mut rooms: Rooms = image.staying().filter_map(|node| Some((node, room(reports.get(&node)?)?))).collect();
+pub fn redirect(image: &MetadataImage, copies: &CopyProgress, reports: &BTreeMap<NodeId, NodeReport>) -> Vec<Command> {
+    let mut rooms: FreeSpace = image.staying().filter_map(|node| Some((node, room(reports.get(&node)?)?))).collect();
     let mut targets = BTreeMap::<PartitionId, PlannedMove>::new();
     for (partition, full) in take_room(image, copies, &mut rooms) {
         let moving = image.move_of(partition).expect("only moves take room");
@@ -59,13 +59,13 @@ fn room(report: &NodeReport) -> Option<u64> {
     report.disk.map(|disk| disk.free_bytes.saturating_sub(disk.total_bytes / FREE_SHARE_MIN))
 }
 
-/// Takes the rest of each new copy from the room of its node. Returns the copies that do not fit, and may go elsewhere.
-/// A copy that has not begun counts as empty.
-fn take_room(image: &MetadataImage, copies: &Copies, rooms: &mut Rooms) -> Vec<(PartitionId, NodeId)> {
+/// Takes the rest of each new replica from the room of its node. Returns the replicas that do not fit, and may go
+/// elsewhere. A replica that has not begun counts as empty.
+fn take_room(image: &MetadataImage, copies: &CopyProgress, rooms: &mut FreeSpace) -> Vec<(PartitionId, NodeId)> {
     let mut unfitting = Vec::new();
     for (id, moving) in image.moves() {
-        let home = image.replicas(image.locate(id).expect("a move has a partition").2);
-        for node in moving.nodes.iter().filter(|node| !home.contains(node)) {
+        let assignment = image.replicas(image.locate(id).expect("a move has a partition").2);
+        for node in moving.nodes.iter().filter(|node| !assignment.contains(node)) {
             let rest = copies.get(&(id, *node)).map_or(0, |copy| copy.total_bytes.saturating_sub(copy.copied_bytes));
             match rooms.get_mut(node) {
                 Some(room) if *room > rest => *room -= rest,

@@ -7,8 +7,8 @@ use ouzel_protocol::peer::{DiskUse, MoveProgress, NodeReport};
 use ouzel_protocol::{DirectoryId, FeatureLevel, LeaderEpoch, Offset, TopicId};
 
 use super::*;
-use crate::rescue::{Rescue, SurvivingCopy};
-use crate::{Departure, Endpoint, ListenerProtocol, Record, Registration};
+use crate::unclean_election::{SurvivingReplica, UncleanElection};
+use crate::{Decommission, Endpoint, ListenerProtocol, Record, Registration};
 
 fn run(image: &mut MetadataImage, command: Command) {
     let down = BTreeSet::new();
@@ -41,7 +41,7 @@ fn cluster(nodes: u32, topics: &[u32]) -> MetadataImage {
 }
 
 /// Carries out the plan for the nodes and that for their slots, and checks that no other follows. Returns the number of
-/// new copies.
+/// new replicas.
 fn settle(image: &mut MetadataImage) -> usize {
     let next = |image: &MetadataImage| plan(image, &BTreeSet::new(), Some(DRIFT));
     let copied = carry_out(image, next(image));
@@ -50,7 +50,7 @@ fn settle(image: &mut MetadataImage) -> usize {
     copied
 }
 
-/// Returns the number of new copies.
+/// Returns the number of new replicas.
 fn carry_out(image: &mut MetadataImage, moves: Vec<PlannedMove>) -> usize {
     let is_new = |one: &PlannedMove, node| !image.replicas(image.locate(one.partition).unwrap().2).contains(node);
     let copied = moves.iter().map(|one| one.nodes.iter().filter(|node| is_new(one, node)).count()).sum();
@@ -58,19 +58,19 @@ fn carry_out(image: &mut MetadataImage, moves: Vec<PlannedMove>) -> usize {
     commands(moves).into_iter().for_each(|command| run(image, command));
     assert_eq!(image.move_count(), partitions.len());
     run(image, Command::BeginMoves { seen: image.version(), partitions: partitions.clone() });
-    run(image, Command::SealMoves { seen: image.version(), partitions: partitions.clone() });
+    run(image, Command::FreezeMoves { seen: image.version(), partitions: partitions.clone() });
     let epochs = partitions.into_iter().map(|id| (id, LeaderEpoch(0))).collect();
-    run(image, Command::EndMoves { seal: image.version(), epochs });
+    run(image, Command::EndMoves { freeze: image.version(), epochs });
     assert_eq!(image.move_count(), 0);
     copied
 }
 
-/// Returns copies and leaderships of each node that stays, in one topic or in all.
+/// Returns replicas and leaderships of each node that stays, in one topic or in all.
 fn loads(image: &MetadataImage, name: Option<&str>) -> [Vec<usize>; 2] {
-    let homes = || image.partitions().filter(|(topic, ..)| name.is_none_or(|name| topic.name == name));
-    [Aspect::Copies, Aspect::Leaders].map(|aspect| {
+    let assignments = || image.partitions().filter(|(topic, ..)| name.is_none_or(|name| topic.name == name));
+    [Aspect::CopyProgress, Aspect::Leaders].map(|aspect| {
         let count =
-            |node| homes().filter(|(.., partition)| aspect.of(image.replicas(partition)).contains(&node)).count();
+            |node| assignments().filter(|(.., partition)| aspect.of(image.replicas(partition)).contains(&node)).count();
         image.staying().map(count).collect()
     })
 }
@@ -93,7 +93,7 @@ fn new_topics_are_even_on_any_number_of_nodes() {
 }
 
 #[test]
-fn nodes_that_join_get_their_share_with_few_needless_copies() {
+fn nodes_that_join_get_their_share_with_few_needless_replicas() {
     for topics in [&[120, 50][..], &[1; 150]] {
         for step in [1, 2, 4] {
             let mut image = cluster(3, topics);
@@ -110,7 +110,7 @@ fn nodes_that_join_get_their_share_with_few_needless_copies() {
 }
 
 #[test]
-fn one_node_grows_to_three_copies_unless_the_factor_was_named() {
+fn one_node_grows_to_three_replicas_unless_the_factor_was_named() {
     let mut image = cluster(1, &[30, 30]);
     run(&mut image, Command::SetFactor { name: "t2".to_owned(), factor: 1 });
     (1..3).for_each(|node| join(&mut image, node, 2, None));
@@ -129,7 +129,7 @@ fn a_drain_copies_each_partition_once_also_a_pinned_one_and_from_a_dead_node() {
         run(&mut image, Command::CreateAssigned { name, topic_id: TopicId(9), replicas, configs: Vec::new() });
         let node = NodeId(2);
         let copies = image.copy_count(node);
-        run(&mut image, Command::SetDeparture { node, departure: Some(Departure::Removal) });
+        run(&mut image, Command::SetDecommission { node, departure: Some(Decommission::Removal) });
         assert_eq!(plan(&image, &[node].into(), None).len(), copies);
         assert!(settle(&mut image) <= copies * 5 / 4);
         assert_even(&image, Some("t1"));
@@ -144,7 +144,7 @@ fn a_drain_copies_each_partition_once_also_a_pinned_one_and_from_a_dead_node() {
 
 #[test]
 fn copies_that_do_not_fit_go_to_a_node_with_room_unless_a_client_has_named_their_nodes() {
-    // Three copies of 100 bytes go to node 3. Moves leave 50 bytes of each disk free.
+    // Three replicas of 100 bytes go to node 3. Moves leave 50 bytes of each disk free.
     for (cause, free_bytes, expected) in [
         (Cause::Drain, [400, 400], [3, 3, 3]),
         (Cause::Drain, [200, 400], [3, 4, 4]),
@@ -233,25 +233,25 @@ fn large_partitions_swap_with_small_ones_until_the_disks_are_even() {
 }
 
 #[test]
-fn a_rescue_takes_the_longest_copy_and_the_planner_restores_the_others() {
+fn an_unclean_election_takes_the_longest_replica_and_the_planner_restores_the_others() {
     let mut image = cluster(5, &[30]);
     let down = BTreeSet::from([3, 4].map(NodeId));
     let is_lost = |nodes: &[NodeId]| down.iter().all(|node| nodes.contains(node));
     let lost = image.sets().skip(1).filter(|(_, set)| is_lost(&set.nodes));
-    let homes: BTreeSet<_> = lost.map(|(id, _)| crate::Home::Set(id)).collect();
+    let assignments: BTreeSet<_> = lost.map(|(id, _)| crate::ReplicaAssignment::Set(id)).collect();
     let (.., first) = image.partitions().find(|(.., partition)| is_lost(image.replicas(partition))).unwrap();
     let id = first.partition_id;
-    let copy = |end| SurvivingCopy { end: Offset(end), ..SurvivingCopy::default() };
+    let copy = |end| SurvivingReplica { end: Offset(end), ..SurvivingReplica::default() };
     let ends = [(0, 5), (1, 9), (2, 7)].map(|(node, end)| ((id, NodeId(node)), copy(end))).into();
-    let rescue = Rescue::plan(&image, &homes, &ends, &[NodeId(0)]);
-    assert_eq!((rescue.partitions[0].node, rescue.partitions[0].end), (NodeId(1), Some(Offset(9))));
-    assert_eq!((rescue.partitions[1].node, rescue.partitions[1].end), (NodeId(0), None));
+    let unclean_election = UncleanElection::plan(&image, &assignments, &ends, &[NodeId(0)]);
+    assert_eq!((unclean_election.partitions[0].node, unclean_election.partitions[0].end), (NodeId(1), Some(Offset(9))));
+    assert_eq!((unclean_election.partitions[1].node, unclean_election.partitions[1].end), (NodeId(0), None));
 
-    let commands = rescue.commands(&image, 7);
+    let commands = unclean_election.commands(&image, 7);
     commands.iter().for_each(|command| run(&mut image, command.clone()));
-    assert!(rescue.sets.iter().all(|set| image.is_retired(*set)));
+    assert!(unclean_election.sets.iter().all(|set| image.is_retired(*set)));
     let moves = plan(&image, &down, None);
-    assert_eq!(moves.len(), rescue.partitions.len());
+    assert_eq!(moves.len(), unclean_election.partitions.len());
     carry_out(&mut image, moves);
     assert!(!image.is_changed_by(&image.propose(commands[0].clone()).unwrap()), "a late command has no effect");
 }

@@ -17,8 +17,8 @@ use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::{MetadataVersion, NodeId, PartitionId};
 
 use crate::error::malformed;
-use crate::rescue::SurvivingCopy;
 use crate::tagged::fields;
+use crate::unclean_election::SurvivingReplica;
 use crate::{MetadataError, MetadataImage, Registration};
 
 const MAGIC: u64 = u64::from_le_bytes(*b"OUZINV01");
@@ -36,8 +36,8 @@ pub struct Inventory {
     pub term_max: u64,
     /// The last version of the metadata that the node knew to be committed.
     pub committed: MetadataVersion,
-    /// The partitions of which the directory has a copy.
-    pub copies: BTreeMap<PartitionId, SurvivingCopy>,
+    /// The partitions of which the directory has a replica.
+    pub copies: BTreeMap<PartitionId, SurvivingReplica>,
     /// The metadata, with the changes that the node has only stored.
     pub image: MetadataImage,
 }
@@ -79,7 +79,7 @@ impl Inventory {
 
         let (node, registration) = reader.read("node")?;
         let (drawn, (term_max, committed)) = reader.read("numbers")?;
-        let copies = reader.read::<Vec<(PartitionId, SurvivingCopy)>>("copies")?.into_iter().collect();
+        let copies = reader.read::<Vec<(PartitionId, SurvivingReplica)>>("copies")?.into_iter().collect();
         let length = reader.read("length of the metadata")?;
         let image = MetadataImage::decode_snapshot(reader.take("metadata", length)?)?;
         Ok(Self { node, registration, drawn, term_max, committed, copies, image })
@@ -87,5 +87,5 @@ impl Inventory {
 }
 
 fields! {
-    SurvivingCopy: epoch, end, is_sound, log_start;
+    SurvivingReplica: epoch, end, is_sound, log_start;
 }

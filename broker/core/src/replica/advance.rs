@@ -36,7 +36,7 @@ impl Replica {
             }
         }
         if !self.writes.is_installing() && !self.is_damaged {
-            self.end_doubt_if_caught_up();
+            self.end_recovery_if_caught_up();
             let settled = self.applied().min(self.settled);
             self.node.advance_apply_to(settled);
             let settled = if Mutation::TrimBeforeFlush.is_active() { self.applied() } else { settled };
@@ -93,7 +93,8 @@ impl Replica {
                 self.everywhere = 0;
             }
             // Followers store the commit with an empty entry. Until then, a restart brings the old members back, who
-            // may have no majority. If a handover refuses the entry, the successor's first entry does the same.
+            // may have no majority. If a leadership transfer refuses the entry, the successor's first entry does the
+            // same.
             if self.node.raft.state == StateRole::Leader {
                 let _ = self.append_unchecked(&LogEntry { term: 0, is_membership: false, body: Payload::default() });
             }
@@ -150,18 +151,18 @@ impl Replica {
         message.is_copying =
             self.offer.is_some() || self.writes.is_installing() || !self.elections.is_fit || self.elections.is_retired;
         if let Some(leadership) = &mut self.leadership {
-            let until_ms = leadership.handover_until_ms().filter(|_| message.kind == RaftKind::TimeoutNow);
+            let until_ms = leadership.transfer_until_ms().filter(|_| message.kind == RaftKind::TimeoutNow);
             message.stamp_ms = until_ms.unwrap_or(self.now_ms);
             if let Some(snapshot) = &message.snapshot {
                 leadership.offered(message.to, snapshot.index, self.node.store(), self.now_ms);
             }
-        } else if message.is_handover {
-            message.stamp_ms = self.handover_until_ms;
+        } else if message.is_leadership_transfer {
+            message.stamp_ms = self.transfer_until_ms;
         } else if self.stamp.0 == message.term {
             message.stamp_ms = self.stamp.1;
         }
         if matches!(message.kind, RaftKind::AppendResponse | RaftKind::HeartbeatResponse) {
-            message.is_handover = self.elections.differs;
+            message.is_leadership_transfer = self.elections.differs;
         }
         message
     }

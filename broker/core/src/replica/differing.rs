@@ -1,6 +1,6 @@
 //! The part of a replica whose records differ from those of the others (rule G32). It hands the leadership over, takes
-//! no handover, and campaigns last. It still votes, because it may be needed for a majority. If it wins an election, it
-//! serves only after it has found no successor for a while. So no verdict leaves a set without a leader.
+//! no leadership transfer, and campaigns last. It still votes, because it may be needed for a majority. If it wins an
+//! election, it serves only after it has found no successor for a while. So no verdict leaves a set without a leader.
 
 use ouzel_protocol::NodeId;
 use ouzel_protocol::mutation::Mutation;

@@ -1,4 +1,4 @@
-//! The knowledge of a leader in one term: its lease, the followers that keep up, and its handover.
+//! The knowledge of a leader in one term: its lease, the followers that keep up, and its leadership transfer.
 
 use std::collections::BTreeMap;
 
@@ -28,8 +28,8 @@ const ARRIVAL_MS: u64 = 400;
 const ACTIVE_TICKS: usize = 2 * ELECTION_TICKS;
 /// Time that the preferred leader must be in sync before it gets the leadership back.
 const RETURN_MS: u64 = 5_000;
-/// Time after which a handover is given up.
-const HANDOVER_MS: u64 = 500;
+/// Time after which a leadership transfer is given up.
+const LEADERSHIP_TRANSFER_MS: u64 = 500;
 /// Ticks in which a new leader whose records differ only looks for a successor (rule G32).
 const SEARCH_TICKS: usize = 4 * ELECTION_TICKS;
 
@@ -40,9 +40,10 @@ pub(super) struct Leadership {
     /// The rest of [`SEARCH_TICKS`].
     search_ticks: usize,
     followers: BTreeMap<ReplicaId, Follower>,
-    /// The successor, and the time at which the handover is given up.
-    handover: Option<(ReplicaId, u64)>,
-    /// The time at which the last handover failed, and the pause before the next one to the preferred leader.
+    /// The successor, and the time at which the leadership transfer is given up.
+    leadership_transfer: Option<(ReplicaId, u64)>,
+    /// The time at which the last leadership transfer failed, and the pause before the next one to the preferred
+    /// leader.
     retry: (u64, u64),
     /// Only messages that were sent after this time extend the lease.
     lease_from_ms: u64,
@@ -143,7 +144,7 @@ impl Leadership {
             serves_from: first_index,
             search_ticks,
             followers,
-            handover: None,
+            leadership_transfer: None,
             retry: (0, 0),
             lease_from_ms: 0,
             asked_ms: 0,
@@ -163,17 +164,17 @@ impl Leadership {
 
     pub(super) fn is_serving(&self, applied: u64) -> bool {
         (applied >= self.serves_from || Mutation::ServeBeforeFirstEntry.is_active())
-            && self.handover.is_none()
+            && self.leadership_transfer.is_none()
             && self.search_ticks == 0
     }
 
-    pub(super) fn handover_until_ms(&self) -> Option<u64> {
-        self.handover.map(|(_, until_ms)| until_ms)
+    pub(super) fn transfer_until_ms(&self) -> Option<u64> {
+        self.leadership_transfer.map(|(_, until_ms)| until_ms)
     }
 
     pub(super) fn has_lease(&self, node: &RawNode<Log>, now_ms: u64) -> bool {
         let is_bound = |follower: &Follower| follower.stamp_ms > self.lease_from_ms && follower.is_heard(now_ms);
-        self.handover.is_none() && self.has_majority(node, is_bound)
+        self.leadership_transfer.is_none() && self.has_majority(node, is_bound)
     }
 
     pub(super) fn is_confirmed(&self, node: &RawNode<Log>, since_ms: u64) -> bool {
@@ -249,8 +250,8 @@ impl Leadership {
         followers.for_each(|(_, follower)| follower.catch_up.sent(bytes, now));
     }
 
-    pub(super) fn is_braking(&self) -> bool {
-        self.followers.values().any(|follower| follower.catch_up.is_braking())
+    pub(super) fn is_throttling(&self) -> bool {
+        self.followers.values().any(|follower| follower.catch_up.is_throttling())
     }
 
     /// Returns the index behind which the window must keep all entries. Ignores a pin that the window has passed.
@@ -267,7 +268,7 @@ impl Leadership {
         })
     }
 
-    pub(super) fn tick_brakes(&mut self, log: &Log, window_bytes_max: usize, now_ms: u64) {
+    pub(super) fn tick_throttles(&mut self, log: &Log, window_bytes_max: usize, now_ms: u64) {
         let now = Moment { ms: now_ms, appended_bytes: log.appended_bytes };
         for follower in self.followers.values_mut() {
             follower.catch_up.tick(now, follower.is_heard(now_ms), follower.fills_window(log, window_bytes_max));
@@ -309,15 +310,22 @@ impl Leadership {
         }
     }
 
-    /// Begins a handover to the preferred leader, or to any follower if this one `must_leave`. Gives up a late one.
-    pub(super) fn consider_handover(&mut self, node: &mut RawNode<Log>, plan: &Members, must_leave: bool, now_ms: u64) {
-        if self.handover.take_if(|(_, until_ms)| now_ms >= *until_ms).is_some() {
+    /// Begins a leadership transfer to the preferred leader, or to any follower if this one `must_leave`. Gives up a
+    /// late one.
+    pub(super) fn consider_leadership_transfer(
+        &mut self,
+        node: &mut RawNode<Log>,
+        plan: &Members,
+        must_leave: bool,
+        now_ms: u64,
+    ) {
+        if self.leadership_transfer.take_if(|(_, until_ms)| now_ms >= *until_ms).is_some() {
             node.raft.abort_leader_transfer();
             (self.serves_from, self.lease_from_ms) = (node.raft.raft_log.last_index(), now_ms);
             self.retry = (now_ms, (2 * self.retry.1).clamp(RETURN_MS, 64 * RETURN_MS));
         }
-        let pause_ms = if must_leave { self.retry.1.min(HANDOVER_MS) } else { self.retry.1 };
-        if self.handover.is_some() || now_ms < self.retry.0 + pause_ms {
+        let pause_ms = if must_leave { self.retry.1.min(LEADERSHIP_TRANSFER_MS) } else { self.retry.1 };
+        if self.leadership_transfer.is_some() || now_ms < self.retry.0 + pause_ms {
             return;
         }
         let (count, steady_ms) = if must_leave { (usize::MAX, 0) } else { (1, RETURN_MS) };
@@ -330,13 +338,13 @@ impl Leadership {
         };
         let mut candidates = plan.voters.iter().take(count).filter(|id| node.store().state.members.voters.contains(id));
         let successor = candidates.find(|id| self.followers.get(id).is_some_and(is_ready));
-        self.handover = successor.map(|id| (*id, now_ms + HANDOVER_MS));
+        self.leadership_transfer = successor.map(|id| (*id, now_ms + LEADERSHIP_TRANSFER_MS));
     }
 
     /// Tells the successor to take over, once all entries are applied here and their producers have responses. A
     /// leader that is not fit may never apply them.
     pub(super) fn hand_over(&self, node: &mut RawNode<Log>, is_fit: bool) {
-        if let Some((successor, _)) = self.handover
+        if let Some((successor, _)) = self.leadership_transfer
             && node.raft.lead_transferee.is_none()
             && (!is_fit || node.store().state.applied == node.raft.raft_log.last_index())
         {

@@ -1,12 +1,13 @@
-//! A replica that may have lost writes is *in doubt* (rule G17). It may have forgotten a vote, a term, and entries that
-//! it had acknowledged. The other voters together know an upper bound for all of these:
+//! A replica that may have lost writes is *recovering* (rule G17). It may have forgotten a vote, a term, and entries
+//! that it had acknowledged. The other voters together know an upper bound for all of these:
 //!
 //! 1. The replica asks every other voter for its term and its last entry, and is silent until all have responded. A
 //!    majority is not enough, because the missing voter may be a candidate that counts on the forgotten vote. The
 //!    silence also ends when a leader has committed a new entry without the replica: such a candidate cannot win then.
 //! 2. It takes the highest term, as if it had voted in it. It then follows a leader, and votes as if its log ended with
 //!    the highest of the entries. It does not campaign.
-//! 3. The doubt ends when its own log reaches that entry. Until then the doubt is stored, so a restart repeats step 1.
+//! 3. The recovery ends when its own log reaches that entry. Until then that state is stored, so a restart repeats step
+//!    1.
 //!
 //! A leader that is asked forgets the entries that the replica has acknowledged. `docs/decisions/0031` has the reasons.
 
@@ -36,9 +37,9 @@ pub enum Loss {
     Effects,
 }
 
-/// The progress of the inquiries of a replica in doubt.
+/// The progress of the queries of a recovering replica.
 #[derive(Default)]
-pub(super) struct Inquiries {
+pub(super) struct RecoveryQueries {
     /// The last response of each node.
     responses: BTreeMap<NodeId, Response>,
     /// The sender of the last heartbeat. Old metadata may not have it as a voter.
@@ -56,10 +57,10 @@ pub(super) struct Inquiries {
 struct Response {
     term: u64,
     last: LogPosition,
-    is_in_doubt: bool,
+    is_recovering: bool,
 }
 
-impl Inquiries {
+impl RecoveryQueries {
     /// Notes the commit in a response, which only a leader sets. Returns whether the new entry is committed.
     fn note_commit(&mut self, response: &RaftMessage) -> bool {
         if response.commit > 0 && self.new_entry.is_none_or(|entry| entry.term < response.term) {
@@ -72,8 +73,8 @@ impl Inquiries {
 /// Returns the state with which a replica starts after a loss. `state` and `last_entry` are the remains of its log.
 pub fn state_after_loss(loss: Loss, state: ReplicaState, last_entry: LogPosition) -> ReplicaState {
     let applied = LogPosition { term: state.applied_term, index: state.applied };
-    let known = last_entry.max(applied).max(state.doubt.unwrap_or_default());
-    let state = ReplicaState { doubt: Some(known), ..state };
+    let known = last_entry.max(applied).max(state.recovery.unwrap_or_default());
+    let state = ReplicaState { recovery: Some(known), ..state };
     match loss {
         Loss::LastWrites => state,
         Loss::Entries => ReplicaState { commit: state.applied, ..state },
@@ -87,17 +88,17 @@ pub fn state_of_sole_voter_after_loss(id: ReplicaId, state: ReplicaState) -> Rep
     let term = state.term + SKIPPED.term;
     let applied = state.applied + SKIPPED.index;
     let members = Members { voters: vec![id], learners: Vec::new() };
-    ReplicaState { term, vote: None, commit: applied, applied, applied_term: term, members, doubt: None, ..state }
+    ReplicaState { term, vote: None, commit: applied, applied, applied_term: term, members, recovery: None, ..state }
 }
 
 impl Replica {
     /// Returns whether this replica may have lost writes, and has not caught up since.
-    pub fn is_in_doubt(&self) -> bool {
-        self.node.store().state.doubt.is_some()
+    pub fn is_recovering(&self) -> bool {
+        self.node.store().state.recovery.is_some()
     }
 
-    /// Returns whether this replica has found a majority of the voters in doubt. Entries that only they had are lost.
-    pub fn has_found_majority_in_doubt(&self) -> bool {
+    /// Returns whether this replica has found a majority of the voters recovering. Entries that only they had are lost.
+    pub fn has_found_recovering_majority(&self) -> bool {
         self.inquiries.has_found_majority
     }
 
@@ -114,18 +115,18 @@ impl Replica {
         *self = blank;
     }
 
-    /// Begins a doubt, because a leader counts on entries that this replica lacks (rule G7).
-    pub(super) fn begin_doubt(&mut self) {
+    /// Begins a recovery, because a leader counts on entries that this replica lacks (rule G7).
+    pub(super) fn begin_recovery(&mut self) {
         self.node.raft.become_follower(self.term(), raft::INVALID_ID);
-        self.inquiries = Inquiries::default();
-        self.node.mut_store().state.doubt = Some(self.last_position());
+        self.inquiries = RecoveryQueries::default();
+        self.node.mut_store().state.recovery = Some(self.last_position());
         self.writes.push_vote(&self.node.store().state);
     }
 
-    /// Ends the doubt if the log has caught up. Every entry must have its write.
-    pub(super) fn end_doubt_if_caught_up(&mut self) {
-        if self.inquiries.is_complete && self.is_in_doubt() && self.last_position() >= self.promised() {
-            self.node.mut_store().state.doubt = None;
+    /// Ends the recovery if the log has caught up. Every entry must have its write.
+    pub(super) fn end_recovery_if_caught_up(&mut self) {
+        if self.inquiries.is_complete && self.is_recovering() && self.last_position() >= self.promised() {
+            self.node.mut_store().state.recovery = None;
             self.writes.push_progress(&self.node.store().state);
         }
     }
@@ -133,7 +134,7 @@ impl Replica {
     /// Asks the other voters from time to time. Without a leader, it goes on after they have responded, because a
     /// crash may have taken the highest of their entries.
     pub(super) fn inquire(&mut self) {
-        let Inquiries { is_complete, is_overrated, wait_ticks, .. } = &mut self.inquiries;
+        let RecoveryQueries { is_complete, is_overrated, wait_ticks, .. } = &mut self.inquiries;
         *wait_ticks = wait_ticks.saturating_sub(1);
         if *wait_ticks > 0 || (*is_complete && !*is_overrated && !self.elections.may_vote()) {
             return;
@@ -166,11 +167,11 @@ impl Replica {
 
     pub(super) fn handle_inquiry_response(&mut self, message: &RaftMessage) {
         let node = message.from.node();
-        if !self.is_in_doubt() || self.asked().all(|asked| asked.node() != node) {
+        if !self.is_recovering() || self.asked().all(|asked| asked.node() != node) {
             return;
         }
         let last = LogPosition { term: message.log_term, index: message.index };
-        self.inquiries.responses.insert(node, Response { term: message.term, last, is_in_doubt: message.reject });
+        self.inquiries.responses.insert(node, Response { term: message.term, last, is_recovering: message.reject });
         let has_new_entry = self.inquiries.note_commit(message);
         let responses = &self.inquiries.responses;
         let have_all_responded = self.other_voters().all(|voter| responses.contains_key(&voter.node()));
@@ -179,7 +180,7 @@ impl Replica {
         }
 
         let term = responses.values().map(|response| response.term).fold(self.term(), u64::max);
-        let sound = responses.values().filter(|response| !response.is_in_doubt).count();
+        let sound = responses.values().filter(|response| !response.is_recovering).count();
         self.inquiries.has_found_majority = !has_new_entry && sound <= self.plan.voters.len() / 2;
         self.inquiries.is_complete = true;
         let raft = &mut self.node.raft;
@@ -189,9 +190,9 @@ impl Replica {
         }
     }
 
-    /// Returns the message as far as a doubt allows this replica to handle it.
-    pub(super) fn allowed_by_doubt(&mut self, message: RaftMessage) -> Option<RaftMessage> {
-        if !self.is_in_doubt() {
+    /// Returns the message as far as a recovery allows this replica to handle it.
+    pub(super) fn allowed_by_recovery(&mut self, message: RaftMessage) -> Option<RaftMessage> {
+        if !self.is_recovering() {
             return Some(message);
         }
         if message.kind == RaftKind::Heartbeat {
@@ -221,7 +222,7 @@ impl Replica {
 
     /// Returns the highest entry that this replica has, or knows that it had.
     fn known(&self) -> LogPosition {
-        self.last_position().max(self.node.store().state.doubt.unwrap_or_default())
+        self.last_position().max(self.node.store().state.recovery.unwrap_or_default())
     }
 
     fn last_position(&self) -> LogPosition {
@@ -249,7 +250,7 @@ impl Replica {
             log_term,
             index,
             commit,
-            reject: self.is_in_doubt(),
+            reject: self.is_recovering(),
             ..Message::default()
         };
         self.node.raft.msgs.push(message);

@@ -6,7 +6,7 @@
 use ouzel_protocol::{Codec, Durability};
 
 use super::value::{ConfigKind, Domain, Value};
-use super::warnings::{self, Circumstances, Obeyed};
+use super::warnings::{self, Obeyed, WarningContext};
 use super::{ACCEPT_LOSS, TopicRules};
 use crate::limits;
 
@@ -51,7 +51,7 @@ impl TopicSetting {
     }
 
     /// Returns the predicate of a warning if ouzel does not obey a stored value. The default never gets a warning.
-    pub(super) fn warning(&self, text: &str, circumstances: Circumstances) -> Option<String> {
+    pub(super) fn warning(&self, text: &str, circumstances: WarningContext) -> Option<String> {
         match self.obeyed {
             _ if text == self.default => None,
             Obeyed::Always => None,
@@ -77,7 +77,7 @@ impl TopicSetting {
         Self { obeyed: Obeyed::Never(why), ..self }
     }
 
-    const fn warns(self, warning: fn(&Value, Circumstances) -> Option<String>) -> Self {
+    const fn warns(self, warning: fn(&Value, WarningContext) -> Option<String>) -> Self {
         Self { obeyed: Obeyed::Unless(warning), ..self }
     }
 

@@ -22,12 +22,12 @@ pub(super) enum Obeyed {
     /// ouzel behaves the same for every value, for this reason.
     Never(&'static str),
     /// The function returns the predicate of a warning for a value that ouzel does not obey.
-    Unless(fn(&Value, Circumstances) -> Option<String>),
+    Unless(fn(&Value, WarningContext) -> Option<String>),
 }
 
 /// The facts on which a warning may depend, beside the value.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Circumstances {
+pub(super) struct WarningContext {
     pub(super) durability: Durability,
     /// Value of `min.compaction.lag.ms`.
     pub(super) lag_ms_min: u64,
@@ -35,23 +35,23 @@ pub(super) struct Circumstances {
     pub(super) replication_factor: Option<u16>,
 }
 
-pub(super) fn above_largest_batch(value: &Value, _: Circumstances) -> Option<String> {
+pub(super) fn above_largest_batch(value: &Value, _: WarningContext) -> Option<String> {
     (value.number > MESSAGE_BYTES_MAX_MAX.into())
         .then(|| format!("is above ouzel's own limit: a batch of more than {MESSAGE_BYTES_MAX_MAX} bytes is refused"))
 }
 
-pub(super) fn below_shortest_lag(value: &Value, topic: Circumstances) -> Option<String> {
+pub(super) fn below_shortest_lag(value: &Value, topic: WarningContext) -> Option<String> {
     let lag_ms_min = topic.lag_ms_min;
     (value.count() < lag_ms_min)
         .then(|| format!("is below min.compaction.lag.ms: no record is compacted in its first {lag_ms_min} ms"))
 }
 
-pub(super) fn above_replication_factor(value: &Value, topic: Circumstances) -> Option<String> {
+pub(super) fn above_replication_factor(value: &Value, topic: WarningContext) -> Option<String> {
     let factor = topic.replication_factor.filter(|factor| value.number > i64::from(*factor))?;
     Some(format!("is above the replication factor, and counts as {factor}"))
 }
 
-pub(super) fn written_with_replicas(_: &Value, topic: Circumstances) -> Option<String> {
+pub(super) fn written_with_replicas(_: &Value, topic: WarningContext) -> Option<String> {
     let is_replicated = topic.replication_factor.is_some_and(|factor| factor > 1);
     (is_replicated && topic.durability == Durability::Written)
         .then(|| "has no effect: a replicated topic always waits for the fsync".to_owned())

@@ -18,7 +18,7 @@ struct Speed {
     latency_ticks: u64,
 }
 
-struct Scene {
+struct Fixture {
     set: Set,
     speed: Speed,
     /// Entries that the producers offer in each tick now.
@@ -31,15 +31,16 @@ struct Scene {
     taken: Vec<u64>,
 }
 
-impl Scene {
+impl Fixture {
     /// Lets `C` miss some ticks of the load.
     fn new(outage_ticks: u64, speed: Speed) -> Self {
-        let mut scene = Self { set: Set::of_three(), speed, load: LOAD, round_ticks: 0, rounds: 0, taken: Vec::new() };
-        scene.set.slow_copies(C);
-        scene.set.isolate(C);
-        (0..outage_ticks).for_each(|_| scene.tick());
-        scene.set.heal();
-        scene
+        let mut fixture =
+            Self { set: Set::of_three(), speed, load: LOAD, round_ticks: 0, rounds: 0, taken: Vec::new() };
+        fixture.set.slow_copies(C);
+        fixture.set.isolate(C);
+        (0..outage_ticks).for_each(|_| fixture.tick());
+        fixture.set.heal();
+        fixture
     }
 
     fn tick(&mut self) {
@@ -92,77 +93,79 @@ fn a_follower_catches_up_although_its_rounds_do_not_shrink_by_themselves() {
         [(10, LOAD, 0), (20, LOAD, 2), (10, LOAD / 2, 0), (10, 100 * LOAD, 10), (10, 100 * LOAD, 20)]
     {
         Mutation::CatchUpWithoutBrake.assert_caught_by(|| {
-            let mut scene = Scene::new(outage_ticks, Speed { entries_per_tick, latency_ticks });
-            scene.run_until("the rounds do not end", |set| set[C].last() == set[A].last());
-            assert!(scene.longest_wait() < SECOND && scene.share(scene.taken.len() as u64) > 0.25);
-            scene.run_until("the brake stays", |set| !set[A].is_braking());
-            assert_eq!(scene.share(SECOND), 1.0);
+            let mut fixture = Fixture::new(outage_ticks, Speed { entries_per_tick, latency_ticks });
+            fixture.run_until("the rounds do not end", |set| set[C].last() == set[A].last());
+            assert!(fixture.longest_wait() < SECOND && fixture.share(fixture.taken.len() as u64) > 0.25);
+            fixture.run_until("the brake stays", |set| !set[A].is_throttling());
+            assert_eq!(fixture.share(SECOND), 1.0);
         });
     }
 }
 
 #[test]
-fn a_long_first_round_that_has_not_gained_is_not_repeated_without_a_brake() {
-    let mut scene = Scene::new(2 * SECOND, Speed { entries_per_tick: LOAD, latency_ticks: 0 });
-    scene.run_until("there is no brake", |set| set[A].is_braking());
-    assert_eq!(scene.rounds, 1);
+fn a_long_first_round_that_has_not_gained_is_not_repeated_without_a_throttle() {
+    let mut fixture = Fixture::new(2 * SECOND, Speed { entries_per_tick: LOAD, latency_ticks: 0 });
+    fixture.run_until("there is no brake", |set| set[A].is_throttling());
+    assert_eq!(fixture.rounds, 1);
 }
 
 #[test]
 fn a_follower_that_loses_ground_in_its_first_round_slows_the_producers_before_its_end() {
-    for (entries_per_tick, is_braked) in [(LOAD / 2, true), (2 * LOAD, false), (LOAD / 4, false)] {
-        let mut scene = Scene::new(SECOND, Speed { entries_per_tick, latency_ticks: u64::MAX });
-        scene.run_until("there is no round", |set| set[C].offer().is_some());
+    for (entries_per_tick, is_throttled) in [(LOAD / 2, true), (2 * LOAD, false), (LOAD / 4, false)] {
+        let mut fixture = Fixture::new(SECOND, Speed { entries_per_tick, latency_ticks: u64::MAX });
+        fixture.run_until("there is no round", |set| set[C].offer().is_some());
         for _ in 0..3 * SECOND {
-            scene.tick();
-            scene.set.send_copy(A, C, entries_per_tick * BODY.len() as u64);
+            fixture.tick();
+            fixture.set.send_copy(A, C, entries_per_tick * BODY.len() as u64);
         }
-        assert_eq!(scene.set[A].is_braking(), is_braked, "{entries_per_tick} entries in a tick");
+        assert_eq!(fixture.set[A].is_throttling(), is_throttled, "{entries_per_tick} entries in a tick");
     }
 }
 
 #[test]
 fn the_idle_time_after_a_round_does_not_count_as_a_slow_copy() {
-    let mut scene = Scene::new(2 * SECOND, Speed { entries_per_tick: 100 * LOAD, latency_ticks: 0 });
-    scene.load = 0;
-    (0..60 * SECOND).for_each(|_| scene.tick());
-    scene.load = LOAD;
-    scene.set.isolate(C);
-    (0..3 * SECOND).for_each(|_| scene.tick());
-    scene.set.heal();
-    scene.speed.latency_ticks = SECOND;
-    scene.run_until("there is no second round", |set| set[C].offer().is_some());
-    assert!(scene.rounds == 1 && !scene.set[A].is_braking());
+    let mut fixture = Fixture::new(2 * SECOND, Speed { entries_per_tick: 100 * LOAD, latency_ticks: 0 });
+    fixture.load = 0;
+    (0..60 * SECOND).for_each(|_| fixture.tick());
+    fixture.load = LOAD;
+    fixture.set.isolate(C);
+    (0..3 * SECOND).for_each(|_| fixture.tick());
+    fixture.set.heal();
+    fixture.speed.latency_ticks = SECOND;
+    fixture.run_until("there is no second round", |set| set[C].offer().is_some());
+    assert!(fixture.rounds == 1 && !fixture.set[A].is_throttling());
 }
 
 #[test]
 fn rounds_that_shrink_cost_the_producers_nothing() {
-    let mut scene = Scene::new(100, Speed { entries_per_tick: 2 * LOAD, latency_ticks: 1 });
-    scene.run_until("the rounds do not end", |set| set[C].last() == set[A].last());
-    assert!(scene.taken.iter().all(|taken| *taken == LOAD));
+    let mut fixture = Fixture::new(100, Speed { entries_per_tick: 2 * LOAD, latency_ticks: 1 });
+    fixture.run_until("the rounds do not end", |set| set[C].last() == set[A].last());
+    assert!(fixture.taken.iter().all(|taken| *taken == LOAD));
 }
 
 #[test]
 fn a_hopeless_follower_does_not_slow_the_producers() {
     Mutation::BrakeWithoutLimit.assert_caught_by(|| {
-        let mut scene = Scene::new(10, Speed { entries_per_tick: LOAD / 4, latency_ticks: 0 });
-        (0..15 * SECOND).for_each(|_| scene.tick());
-        assert!(scene.taken.iter().all(|taken| *taken == LOAD));
+        let mut fixture = Fixture::new(10, Speed { entries_per_tick: LOAD / 4, latency_ticks: 0 });
+        (0..15 * SECOND).for_each(|_| fixture.tick());
+        assert!(fixture.taken.iter().all(|taken| *taken == LOAD));
     });
 }
 
 #[test]
-fn a_follower_that_dies_or_hangs_under_a_brake_lets_the_producers_go_on() {
-    type Fault = fn(&mut Scene);
-    let faults: [(Fault, u64); 2] =
-        [(|scene| scene.set.isolate(C), SECOND / 2), (|scene| scene.speed.latency_ticks = u64::MAX, 2 * SECOND)];
+fn a_follower_that_dies_or_hangs_under_a_throttle_lets_the_producers_go_on() {
+    type Fault = fn(&mut Fixture);
+    let faults: [(Fault, u64); 2] = [
+        (|fixture| fixture.set.isolate(C), SECOND / 2),
+        (|fixture| fixture.speed.latency_ticks = u64::MAX, 2 * SECOND),
+    ];
     // The short outage leads to a pin, and the long one to a pace.
     for (outage_ticks, (fault, wait_max)) in [10, 20].into_iter().flat_map(|ticks| faults.map(|fault| (ticks, fault))) {
-        let mut scene = Scene::new(outage_ticks, Speed { entries_per_tick: LOAD, latency_ticks: 0 });
-        scene.run_until("there is no brake", |set| set[A].is_braking());
-        fault(&mut scene);
-        (0..6 * SECOND).for_each(|_| scene.tick());
-        assert!(scene.longest_wait() <= wait_max, "{:?}", scene.taken);
-        assert_eq!(scene.share(SECOND), 1.0);
+        let mut fixture = Fixture::new(outage_ticks, Speed { entries_per_tick: LOAD, latency_ticks: 0 });
+        fixture.run_until("there is no brake", |set| set[A].is_throttling());
+        fault(&mut fixture);
+        (0..6 * SECOND).for_each(|_| fixture.tick());
+        assert!(fixture.longest_wait() <= wait_max, "{:?}", fixture.taken);
+        assert_eq!(fixture.share(SECOND), 1.0);
     }
 }

@@ -32,24 +32,24 @@ fn a_follower_that_restarts_elects_nobody_while_its_leader_has_the_lease() {
 }
 
 #[test]
-fn a_late_handover_elects_nobody_once_the_leader_has_its_lease_again() {
+fn a_late_leadership_transfer_elects_nobody_once_the_leader_has_its_lease_again() {
     let mut set = Set::of_three();
     set.lose(|message| message.kind == RaftKind::TimeoutNow);
     set.retire(A);
-    let handover = set.last_sent(RaftKind::TimeoutNow, A, B).expect("the leader hands over");
+    let leadership_transfer = set.last_sent(RaftKind::TimeoutNow, A, B).expect("the leader hands over");
     assert!(!set.has_lease(A));
     set.tick(14);
     assert!(set.has_lease(A), "the leader has given the handover up");
 
     set.isolate(A);
-    set.deliver(handover);
+    set.deliver(leadership_transfer);
     assert_eq!(set[B].role(), Role::Following);
     assert_eq!(set[B].term(), set[A].term());
 }
 
 #[test]
 fn five_voters_do_not_split_their_votes_if_the_first_successor_lacks_an_entry() {
-    let mut set = Set::founded_by(5, 5);
+    let mut set = Set::bootstrapped_by(5, 5);
     set.isolate(B);
     set.propose(A).unwrap();
     let term = set[A].term();
@@ -63,7 +63,7 @@ fn five_voters_do_not_split_their_votes_if_the_first_successor_lacks_an_entry() 
 
 #[test]
 fn followers_that_restart_remember_their_promotion_and_elect_a_leader() {
-    let mut set = Set::founded_by(1, 3);
+    let mut set = Set::bootstrapped_by(1, 3);
     set.tick(20);
     assert_eq!(set[A].members().voters.len(), 3);
 

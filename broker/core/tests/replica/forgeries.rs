@@ -40,11 +40,11 @@ fn no_message_of_a_stranger_changes_a_replica() {
 }
 
 #[test]
-fn a_heartbeat_of_an_old_term_causes_no_doubt() {
+fn a_heartbeat_of_an_old_term_causes_no_recovery() {
     let mut set = Set::of_three();
     let heartbeat = heartbeat_to_c(&mut set);
     set.deliver(RaftMessage { term: 1, commit: 1 << 40, ..heartbeat });
-    assert!(set[C].role() == Role::Following && !set[C].is_in_doubt());
+    assert!(set[C].role() == Role::Following && !set[C].is_recovering());
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn forge(set: &Set, rng: &mut SmallRng) -> RaftMessage {
         commit_term: near(term, rng),
         reject: rng.random(),
         reject_hint: near(last, rng),
-        is_handover: rng.random(),
+        is_leadership_transfer: rng.random(),
         stamp_ms: near(1_000, rng),
         everywhere: near(last, rng),
         entries: (0..entry_count).map(|_| any_entry(term, rng)).collect(),

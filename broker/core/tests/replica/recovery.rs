@@ -13,7 +13,7 @@ const LOSSES: [Loss; 3] = [Loss::LastWrites, Loss::Entries, Loss::Effects];
 
 /// Rule G17. Only `A` and `C` have the entry, and `B` campaigns before `A` does.
 #[test]
-fn a_replica_in_doubt_elects_no_leader_that_lacks_an_entry_that_it_had_acknowledged() {
+fn a_recovering_replica_elects_no_leader_that_lacks_an_entry_that_it_had_acknowledged() {
     for loss in LOSSES {
         Mutation::VoteInDoubt.assert_caught_by(|| {
             let mut set = Set::of_three();
@@ -35,14 +35,14 @@ fn a_replica_in_doubt_elects_no_leader_that_lacks_an_entry_that_it_had_acknowled
             set.heal();
             set.tick(60);
             assert_eq!(set.leader(), Some(A));
-            assert!(!set[C].is_in_doubt() && set[C].applied() > index);
+            assert!(!set[C].is_recovering() && set[C].applied() > index);
         });
     }
 }
 
 /// `A` still believes that it leads, and `C` has forgotten its vote for `B`.
 #[test]
-fn a_replica_in_doubt_does_not_follow_a_leader_that_it_had_deposed() {
+fn a_recovering_replica_does_not_follow_a_leader_that_it_had_deposed() {
     let mut set = Set::of_three();
     let old_disk = set.disk(C);
     set.isolate(A);
@@ -55,11 +55,11 @@ fn a_replica_in_doubt_does_not_follow_a_leader_that_it_had_deposed() {
     assert!(set[A].committed() < index);
     set.heal();
     set.tick(40);
-    assert!(set.leader().is_some() && !set[C].is_in_doubt());
+    assert!(set.leader().is_some() && !set[C].is_recovering());
 }
 
 #[test]
-fn a_replica_in_doubt_catches_up_without_an_election_and_is_not_in_sync_before() {
+fn a_recovering_replica_catches_up_without_an_election_and_is_not_in_sync_before() {
     for loss in LOSSES {
         let mut set = Set::of_three();
         let old_disk = set.disk(C);
@@ -73,33 +73,33 @@ fn a_replica_in_doubt_catches_up_without_an_election_and_is_not_in_sync_before()
         set.heal();
         set.tick(10);
         assert_eq!((set[A].in_sync().count(), set[A].term()), (3, term));
-        assert!(!set[C].is_in_doubt() && !set[C].has_found_majority_in_doubt());
+        assert!(!set[C].is_recovering() && !set[C].has_found_recovering_majority());
     }
 }
 
 /// `E` is silent, and may hold a forgotten vote of `C`. It could still win with `D`, until `D` has a new entry.
 #[test]
-fn a_replica_in_doubt_waits_for_a_silent_voter_until_a_new_entry_is_committed_without_both() {
+fn a_recovering_replica_waits_for_a_silent_voter_until_a_new_entry_is_committed_without_both() {
     for loss in LOSSES {
-        let mut set = Set::founded_by(5, 5);
+        let mut set = Set::bootstrapped_by(5, 5);
         let old_disk = set.disk(C);
         let index = set.propose(A).unwrap();
         set.kill(E);
         set.lose(|message| message.to.node() == D && message.kind == RaftKind::Append);
         set.start(ReplicaId::first(C), old_disk.after(loss));
         set.tick(30);
-        assert!(set[C].is_in_doubt());
+        assert!(set[C].is_recovering());
         assert_eq!((set[A].committed(), set[A].last()), (index, index + 1));
 
         set.heal();
         set.tick(40);
-        assert!(!set[C].is_in_doubt() && !set[C].has_found_majority_in_doubt());
+        assert!(!set[C].is_recovering() && !set[C].has_found_recovering_majority());
         assert_eq!(set[A].in_sync().count(), 4);
     }
 }
 
 #[test]
-fn two_replicas_in_doubt_elect_the_third_only_if_it_has_every_entry_that_they_know_of() {
+fn two_recovering_replicas_elect_the_third_only_if_it_has_every_entry_that_they_know_of() {
     for is_behind in [false, true] {
         let mut set = Set::of_three();
         set.lose(move |message| is_behind && message.to.node() == C);
@@ -111,8 +111,8 @@ fn two_replicas_in_doubt_elect_the_third_only_if_it_has_every_entry_that_they_kn
         set.heal();
         set.tick(60);
         assert_eq!(set.leader(), (!is_behind).then_some(C));
-        assert!(set[A].has_found_majority_in_doubt());
-        assert_eq!((set[A].is_in_doubt(), set[B].is_in_doubt()), (is_behind, is_behind));
+        assert!(set[A].has_found_recovering_majority());
+        assert_eq!((set[A].is_recovering(), set[B].is_recovering()), (is_behind, is_behind));
     }
 }
 
@@ -123,7 +123,7 @@ fn a_leader_that_starts_over_resigns_and_gets_a_snapshot() {
     set.start_over(A);
     assert_eq!((set[A].role(), set[A].applied()), (Role::Following, 0));
     set.tick(40);
-    assert!(set.leader().is_some() && !set[A].is_in_doubt() && set[A].applied() > index);
+    assert!(set.leader().is_some() && !set[A].is_recovering() && set[A].applied() > index);
 }
 
 /// The voters of the new leader have lost the entry without a trace.

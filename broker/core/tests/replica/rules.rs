@@ -114,7 +114,7 @@ fn a_replica_that_has_lost_acknowledged_entries_neither_responds_nor_votes() {
         set.sent.clear();
         set.lose(|message| message.kind == RaftKind::Inquiry);
         set.tick(2);
-        assert!(set[C].is_in_doubt());
+        assert!(set[C].is_recovering());
 
         set.kill(A);
         set.tick(40);
@@ -124,7 +124,7 @@ fn a_replica_that_has_lost_acknowledged_entries_neither_responds_nor_votes() {
         set.heal();
         set.restart(A);
         set.tick(40);
-        assert!(set.leader().is_some() && !set[C].is_in_doubt());
+        assert!(set.leader().is_some() && !set[C].is_recovering());
     });
 }
 

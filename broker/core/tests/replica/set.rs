@@ -46,7 +46,7 @@ struct Node {
 
 pub(crate) struct Set {
     nodes: BTreeMap<NodeId, Node>,
-    founders: Vec<ReplicaId>,
+    bootstrap_nodes: Vec<ReplicaId>,
     plan: Members,
     window_bytes_max: usize,
     now_ms: u64,
@@ -69,16 +69,16 @@ impl Set {
         Self::new(3, 3, 0)
     }
 
-    /// Returns a set that `A` leads. It wants `voters` voters, and begins with the first `founders` of them.
-    pub(crate) fn founded_by(founders: usize, voters: u32) -> Self {
-        Self::new(founders, voters, WINDOW_BYTES_MAX)
+    /// Returns a set that `A` leads. It wants `voters` voters, and begins with the first `bootstrap_nodes` of them.
+    pub(crate) fn bootstrapped_by(bootstrap_nodes: usize, voters: u32) -> Self {
+        Self::new(bootstrap_nodes, voters, WINDOW_BYTES_MAX)
     }
 
-    fn new(founders: usize, voters: u32, window_bytes_max: usize) -> Self {
+    fn new(bootstrap_nodes: usize, voters: u32, window_bytes_max: usize) -> Self {
         let voters: Vec<_> = (0..voters).map(NodeId).map(ReplicaId::first).collect();
         let mut set = Self {
             nodes: BTreeMap::new(),
-            founders: voters[..founders].to_vec(),
+            bootstrap_nodes: voters[..bootstrap_nodes].to_vec(),
             plan: Members { voters: voters.clone(), learners: Vec::new() },
             window_bytes_max,
             now_ms: 0,
@@ -103,7 +103,7 @@ impl Set {
             pending_bytes_max: PENDING_BYTES_MAX,
             window_bytes_max: self.window_bytes_max,
         };
-        let state = disk.state.clone().unwrap_or_else(|| first_state(id, &self.founders));
+        let state = disk.state.clone().unwrap_or_else(|| first_state(id, &self.bootstrap_nodes));
         let entries = disk.entries.range(state.applied + 1..).map(|(_, entry)| entry.clone()).collect();
         let replica = Replica::new(config, state, entries, self.plan.clone()).expect("the disk is sound");
         let node = Node {

@@ -15,7 +15,7 @@ use crate::ids::{InstanceId, MemberId};
 use crate::limits::{MEMBER_BYTES, MEMBER_MAPS_BYTES};
 use crate::record::{ClassicGroupState, ClassicMemberState};
 use crate::request::{ClassicProtocol, JoinRequest};
-use crate::room::{Claimant, Room};
+use crate::room::{MemoryHeadroom, MemoryRequester};
 
 /// Memory of a member id that has not joined yet, without its text.
 const PENDING_BYTES: usize = 64;
@@ -56,9 +56,9 @@ impl ClassicGroup {
 
     /// Takes the memory that a join adds from `room`. A join that only asks for a member id must fit as well, so that
     /// the group does not wait for a member that cannot join.
-    pub(super) fn admit_join(&self, room: &Room, request: &JoinRequest<'_>) -> Result<(), GroupError> {
+    pub(super) fn admit_join(&self, room: &MemoryHeadroom, request: &JoinRequest<'_>) -> Result<(), GroupError> {
         let known_type = self.protocol_type.as_ref().map_or(0, |name| name.len()).max(PROTOCOL_TYPE_BYTES_MIN);
-        room.grow_group(Claimant::Resident, request.protocol_type.len().saturating_sub(known_type))?;
+        room.grow_group(MemoryRequester::Resident, request.protocol_type.len().saturating_sub(known_type))?;
         let id_length = match request.member_id {
             "" => request.instance_id.unwrap_or(request.client_id).len() + DRAWN_ID_BYTES,
             member_id => member_id.len(),
@@ -66,16 +66,22 @@ impl ClassicGroup {
         let texts = [request.instance_id.unwrap_or_default(), request.client_id, request.client_host];
         let bytes = join_bytes(id_length, texts, &request.protocols);
         match self.replaced(request) {
-            Some((id, member)) => room.grow_members(Claimant::Resident, bytes.saturating_sub(member.join_bytes(id))),
-            None => room.grow_members(Claimant::Newcomer, bytes),
+            Some((id, member)) => {
+                room.grow_members(MemoryRequester::Resident, bytes.saturating_sub(member.join_bytes(id)))
+            }
+            None => room.grow_members(MemoryRequester::Newcomer, bytes),
         }
     }
 
     /// Takes the memory that the leader's assignments add from `room`. They replace the last generation.
-    pub(super) fn admit_assignments(&self, room: &Room, assignments: &[(&str, Arc<[u8]>)]) -> Result<(), GroupError> {
+    pub(super) fn admit_assignments(
+        &self,
+        room: &MemoryHeadroom,
+        assignments: &[(&str, Arc<[u8]>)],
+    ) -> Result<(), GroupError> {
         let bytes: usize = assignments.iter().map(|(_, part)| heap_bytes(part.len())).sum();
         let replaced = self.assignment_bytes() + self.last_generation_bytes();
-        room.grow_members(Claimant::Resident, bytes.saturating_sub(replaced))
+        room.grow_members(MemoryRequester::Resident, bytes.saturating_sub(replaced))
     }
 
     fn assignment_bytes(&self) -> usize {

@@ -13,7 +13,7 @@ use crate::limits::{
     PROTOCOL_COUNT_MAX,
 };
 use crate::request::{ClassicProtocol, JoinRequest};
-use crate::room::Room;
+use crate::room::MemoryHeadroom;
 
 /// Returns the response that refuses a join.
 pub(crate) fn refusal(member_id: Option<MemberId>, error: GroupError) -> Response {
@@ -77,7 +77,7 @@ impl ClassicGroup {
     pub(crate) fn join(
         &mut self,
         ctx: Context<'_>,
-        room: &Room,
+        room: &MemoryHeadroom,
         waiter: Waiter,
         mut request: JoinRequest<'_>,
         effects: &mut Effects,

@@ -10,7 +10,7 @@ use crate::effects::{Effects, Response, SyncOutcome};
 use crate::error::GroupError;
 use crate::limits::GROUP_ASSIGNMENT_BYTES_MAX;
 use crate::request::{Caller, SyncRequest};
-use crate::room::Room;
+use crate::room::MemoryHeadroom;
 
 impl ClassicGroup {
     /// Handles a sync: responds at once, or when the leader has assigned. All waiting members get their responses when
@@ -18,7 +18,7 @@ impl ClassicGroup {
     pub(crate) fn sync(
         &mut self,
         ctx: Context<'_>,
-        room: &Room,
+        room: &MemoryHeadroom,
         waiter: Waiter,
         request: SyncRequest<'_>,
         effects: &mut Effects,
@@ -49,7 +49,7 @@ impl ClassicGroup {
         }
     }
 
-    fn check_sync(&self, room: &Room, request: &SyncRequest<'_>) -> Result<(), GroupError> {
+    fn check_sync(&self, room: &MemoryHeadroom, request: &SyncRequest<'_>) -> Result<(), GroupError> {
         self.check_member(request.caller.member_id, request.caller.instance_id)?;
         self.check_generation(request.caller.generation)?;
         let differs = |theirs: Option<&str>, ours: &Option<Arc<str>>| {

@@ -21,7 +21,7 @@ use crate::error::GroupError;
 use crate::ids::{InstanceId, MemberId};
 use crate::partition_set::{PartitionSet, TopicPartition};
 use crate::request::{Caller, JoinRequest, LeavingMember, SyncRequest};
-use crate::room::Claimant;
+use crate::room::MemoryRequester;
 use crate::topics::Topics;
 
 impl ConsumerGroup {
@@ -38,7 +38,7 @@ impl ConsumerGroup {
         let refusal = |error| JoinRefusal { member_id: own_id(), error };
         let response = match self.classic_speaker(&request) {
             Err(refusal) => Err(refusal),
-            Ok(sender) => self.seat_classic(ctx, sender, &request, effects).map_err(refusal),
+            Ok(sender) => self.insert_classic(ctx, sender, &request, effects).map_err(refusal),
         };
         effects.respond(waiter, Response::Join(response));
     }
@@ -71,7 +71,7 @@ impl ConsumerGroup {
         }
     }
 
-    fn seat_classic(
+    fn insert_classic(
         &mut self,
         ctx: ConsumerContext<'_>,
         sender: HeartbeatSender,
@@ -98,7 +98,10 @@ impl ConsumerGroup {
         let before = before_id.map(|member_id| Arc::clone(&self.members[member_id.as_str()].subscription));
         // Short names take many times their length once they are decoded, so they must fit before that.
         let known_bytes = before.as_ref().map_or(0, |before| topic_bytes(&before.topics));
-        ctx.room.grow_members(Claimant::Resident, decoded_topic_bytes(&first.metadata).saturating_sub(known_bytes))?;
+        ctx.room.grow_members(
+            MemoryRequester::Resident,
+            decoded_topic_bytes(&first.metadata).saturating_sub(known_bytes),
+        )?;
         let after = Arc::new(classic_subscription(before.as_deref(), request, &subscription));
         self.admit(ctx.room, &sender, &after)?;
         let is_changed = reads_other(before.as_deref(), &after);

@@ -14,7 +14,7 @@ use crate::error::GroupError;
 use crate::ids::{InstanceId, MemberId, TopicName};
 use crate::limits::{MEMBER_BYTES, MEMBER_MAPS_BYTES};
 use crate::partition_set::PartitionSet;
-use crate::room::{Claimant, Room};
+use crate::room::{MemoryHeadroom, MemoryRequester};
 
 /// Memory of an assigned partition: in a target, in a current assignment with its epoch, and in the map of holders.
 const PARTITION_BYTES: usize = 224;
@@ -52,14 +52,19 @@ impl ConsumerGroup {
     }
 
     /// Takes the memory that a new subscription of `sender` adds from `room`.
-    pub(super) fn admit(&self, room: &Room, sender: &HeartbeatSender, after: &Subscription) -> Result<(), GroupError> {
+    pub(super) fn admit(
+        &self,
+        room: &MemoryHeadroom,
+        sender: &HeartbeatSender,
+        after: &Subscription,
+    ) -> Result<(), GroupError> {
         let (member_id, before) = match sender {
-            HeartbeatSender::New(id) => return room.grow_members(Claimant::Newcomer, member_bytes(id, after)),
+            HeartbeatSender::New(id) => return room.grow_members(MemoryRequester::Newcomer, member_bytes(id, after)),
             HeartbeatSender::Known(member_id) => (member_id, member_id),
             HeartbeatSender::Returned { member_id, before } => (member_id, before),
         };
         let replaced = member_bytes(before, &self.members[before.as_str()].subscription);
-        room.grow_members(Claimant::Resident, member_bytes(member_id, after).saturating_sub(replaced))
+        room.grow_members(MemoryRequester::Resident, member_bytes(member_id, after).saturating_sub(replaced))
     }
 }
 

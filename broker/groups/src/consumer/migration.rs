@@ -21,7 +21,7 @@ use crate::limits::UPGRADE_BYTES_MAX;
 use crate::partition_set::PartitionSet;
 use crate::record::{ClassicGroupState, ClassicMemberState};
 use crate::request::{ClassicProtocol, JoinRequest};
-use crate::room::Claimant;
+use crate::room::MemoryRequester;
 use crate::topics::Topics;
 
 impl ConsumerGroup {
@@ -52,7 +52,7 @@ impl ConsumerGroup {
                 let what = "for a change of its protocol while it has members, a classic group";
                 return Err(GroupError::TooLarge { what, got, max: UPGRADE_BYTES_MAX });
             }
-            ctx.room.grow_members(Claimant::Resident, decoded_bytes)?;
+            ctx.room.grow_members(MemoryRequester::Resident, decoded_bytes)?;
             let (member, owned) = upgraded(&state, protocols, classic.generation(), ctx.topics)?;
             for partition in member.current.owned() {
                 if group.holders.insert(partition, state.member_id.clone()).is_some() {

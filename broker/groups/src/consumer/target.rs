@@ -11,7 +11,7 @@ use crate::assignor::Assignor;
 use crate::effects::Effects;
 use crate::ids::Generation;
 use crate::limits::{INLINE_PARTITION_COUNT_MAX, INLINE_SEARCH_STEP_COUNT_MAX, INLINE_SUBSCRIBED_COUNT_MAX};
-use crate::room::Room;
+use crate::room::MemoryHeadroom;
 use crate::topics::Topics;
 
 impl ConsumerGroup {
@@ -69,7 +69,7 @@ impl ConsumerGroup {
     }
 
     /// Takes over the result of that job. The job may have been that of an earlier group with the same id.
-    pub(crate) fn finish_assignment(&mut self, room: &Room, assignment: Assignment, effects: &mut Effects) {
+    pub(crate) fn finish_assignment(&mut self, room: &MemoryHeadroom, assignment: Assignment, effects: &mut Effects) {
         if self.job.ptr_eq(&Arc::downgrade(&assignment.token)) && !self.is_job_outdated {
             self.job = Weak::new();
             self.adopt(room, assignment, effects);
@@ -116,7 +116,7 @@ impl ConsumerGroup {
 
     /// Sets the targets, also those of an earlier epoch, so that a group whose members keep changing makes progress.
     /// An assignment with more partitions waits while the memory for members is used up.
-    fn adopt(&mut self, room: &Room, assignment: Assignment, effects: &mut Effects) {
+    fn adopt(&mut self, room: &MemoryHeadroom, assignment: Assignment, effects: &mut Effects) {
         let Assignment { mut epoch, version, hash, targets, .. } = assignment;
         if epoch == self.epoch {
             self.hashed = Some(version);

@@ -15,35 +15,35 @@ fn epoch(outcome: Result<HeartbeatOutcome, GroupError>) -> i32 {
 }
 
 /// Creates a group with two members, each with half of a topic of six partitions.
-fn pair() -> Scene {
-    let mut scene = Scene::new(&[("orders", 6)]);
-    let first = scene.hear(&join("one", &["orders"])).unwrap();
-    assert_eq!(first.assignment, Some(scene.topics.partitions("orders", 0..6)));
-    let second = scene.hear(&join("two", &["orders"])).unwrap();
+fn pair() -> Fixture {
+    let mut fixture = Fixture::new(&[("orders", 6)]);
+    let first = fixture.hear(&join("one", &["orders"])).unwrap();
+    assert_eq!(first.assignment, Some(fixture.topics.partitions("orders", 0..6)));
+    let second = fixture.hear(&join("two", &["orders"])).unwrap();
     assert_eq!((second.epoch.0, second.assignment), (2, Some(PartitionSet::default())), "the other still has them");
-    let outcome = scene.hear(&beat("one", 1)).unwrap();
+    let outcome = fixture.hear(&beat("one", 1)).unwrap();
     let kept = outcome.assignment.expect("it is to give some back");
     assert_eq!((outcome.epoch.0, kept.len()), (1, 3), "it stays in its epoch until it has");
-    assert_eq!(scene.group.phase(), ConsumerGroupPhase::Reconciling);
-    assert_eq!(scene.hear(&beat("two", 2)).unwrap().assignment, None);
-    assert_eq!(epoch(scene.hear(&owning("one", 1, &kept))), 2);
-    let given = scene.hear(&beat("two", 2)).unwrap().assignment.expect("they are free");
-    assert_eq!(given.or(&kept), scene.topics.partitions("orders", 0..6));
-    assert_eq!(scene.group.phase(), ConsumerGroupPhase::Stable);
-    scene
+    assert_eq!(fixture.group.phase(), ConsumerGroupPhase::Reconciling);
+    assert_eq!(fixture.hear(&beat("two", 2)).unwrap().assignment, None);
+    assert_eq!(epoch(fixture.hear(&owning("one", 1, &kept))), 2);
+    let given = fixture.hear(&beat("two", 2)).unwrap().assignment.expect("they are free");
+    assert_eq!(given.or(&kept), fixture.topics.partitions("orders", 0..6));
+    assert_eq!(fixture.group.phase(), ConsumerGroupPhase::Stable);
+    fixture
 }
 
 #[test]
 fn a_member_gets_its_assignment_again_until_it_has_revoked() {
-    let mut scene = Scene::new(&[("orders", 6)]);
-    scene.hear(&join("one", &["orders"])).unwrap();
-    scene.hear(&join("two", &["orders"])).unwrap();
+    let mut fixture = Fixture::new(&[("orders", 6)]);
+    fixture.hear(&join("one", &["orders"])).unwrap();
+    fixture.hear(&join("two", &["orders"])).unwrap();
 
-    let lost = scene.hear(&beat("one", 1)).unwrap();
-    assert_eq!(scene.hear(&beat("one", 1)).unwrap(), lost);
+    let lost = fixture.hear(&beat("one", 1)).unwrap();
+    assert_eq!(fixture.hear(&beat("one", 1)).unwrap(), lost);
 
-    scene.hear(&owning("one", 1, &lost.assignment.unwrap())).unwrap();
-    assert_eq!(scene.hear(&beat("one", 2)).unwrap().assignment, None);
+    fixture.hear(&owning("one", 1, &lost.assignment.unwrap())).unwrap();
+    assert_eq!(fixture.hear(&beat("one", 2)).unwrap().assignment, None);
 }
 
 #[test]
@@ -53,10 +53,10 @@ fn partitions_change_their_owner_only_after_they_were_revoked() {
 
 #[test]
 fn a_heartbeat_without_changes_writes_nothing_and_returns_no_assignment() {
-    let mut scene = pair();
-    let written = scene.records.len();
+    let mut fixture = pair();
+    let written = fixture.records.len();
     for member in ["one", "two"] {
-        let outcome = scene.hear(&beat(member, 2)).unwrap();
+        let outcome = fixture.hear(&beat(member, 2)).unwrap();
         let expected = HeartbeatOutcome {
             member_id: member.into(),
             epoch: Generation(2),
@@ -71,142 +71,142 @@ fn a_heartbeat_without_changes_writes_nothing_and_returns_no_assignment() {
             topic_partitions: None,
             ..join(member, &["orders"])
         };
-        assert_eq!(scene.hear(&again).unwrap().assignment, None);
+        assert_eq!(fixture.hear(&again).unwrap().assignment, None);
     }
-    assert_eq!(scene.records.len(), written);
+    assert_eq!(fixture.records.len(), written);
 }
 
 #[test]
 fn a_member_that_lost_a_response_may_send_the_epoch_before() {
-    let mut scene = Scene::new(&[("orders", 2)]);
-    scene.hear(&join("one", &["orders"])).unwrap();
-    scene.topics.set("orders", 4);
-    let all = scene.topics.partitions("orders", 0..4);
-    let outcome = scene.hear(&beat("one", 1)).unwrap();
+    let mut fixture = Fixture::new(&[("orders", 2)]);
+    fixture.hear(&join("one", &["orders"])).unwrap();
+    fixture.topics.set("orders", 4);
+    let all = fixture.topics.partitions("orders", 0..4);
+    let outcome = fixture.hear(&beat("one", 1)).unwrap();
     assert_eq!((outcome.epoch.0, outcome.assignment.as_ref()), (2, Some(&all)));
-    let mine = scene.topics.partitions("orders", 0..2);
-    let again = scene.hear(&owning("one", 1, &mine)).unwrap();
+    let mine = fixture.topics.partitions("orders", 0..2);
+    let again = fixture.hear(&owning("one", 1, &mine)).unwrap();
     assert_eq!((again.epoch.0, again.assignment), (2, Some(all)));
     // With the epoch before, a member must report its partitions, and they must be its own.
     let fenced = GroupError::FencedMemberEpoch { expected: Generation(2), got: Generation(1) };
-    assert_eq!(scene.hear(&beat("one", 1)), Err(fenced.clone()));
-    let foreign = scene.topics.partitions("orders", 3..5);
-    assert_eq!(scene.hear(&owning("one", 1, &foreign)), Err(fenced));
+    assert_eq!(fixture.hear(&beat("one", 1)), Err(fenced.clone()));
+    let foreign = fixture.topics.partitions("orders", 3..5);
+    assert_eq!(fixture.hear(&owning("one", 1, &foreign)), Err(fenced));
     let ahead = GroupError::FencedMemberEpoch { expected: Generation(2), got: Generation(3) };
-    assert_eq!(scene.hear(&beat("one", 3)), Err(ahead));
+    assert_eq!(fixture.hear(&beat("one", 3)), Err(ahead));
 }
 
 #[test]
 fn a_fenced_member_joins_again_and_keeps_its_partitions() {
-    let mut scene = pair();
-    let had = scene.assigned("one");
-    let outcome = scene.hear(&join("one", &["orders"])).unwrap();
+    let mut fixture = pair();
+    let had = fixture.assigned("one");
+    let outcome = fixture.hear(&join("one", &["orders"])).unwrap();
     assert_eq!((outcome.epoch.0, outcome.assignment), (2, Some(had)));
 }
 
 #[test]
 fn heartbeats_of_unknown_members_are_refused() {
-    let mut scene = pair();
-    assert_eq!(scene.hear(&beat("three", 2)), Err(GroupError::UnknownMember));
-    assert_eq!(scene.hear(&beat("three", -1)), Err(GroupError::UnknownMember));
+    let mut fixture = pair();
+    assert_eq!(fixture.hear(&beat("three", 2)), Err(GroupError::UnknownMember));
+    assert_eq!(fixture.hear(&beat("three", -1)), Err(GroupError::UnknownMember));
 }
 
 #[test]
 fn a_member_that_leaves_or_expires_frees_its_partitions() {
     for leaves in [true, false] {
-        let mut scene = pair();
+        let mut fixture = pair();
         if leaves {
-            let outcome = scene.hear(&beat("two", -1)).unwrap();
+            let outcome = fixture.hear(&beat("two", -1)).unwrap();
             assert_eq!((outcome.epoch.0, outcome.assignment), (-1, None));
         } else {
-            scene.now += 44_999;
-            assert_eq!(epoch(scene.hear(&beat("one", 2))), 2);
-            scene.tick();
-            assert_eq!(scene.group.member_count(), 2);
-            scene.now += 1;
-            scene.tick();
+            fixture.now += 44_999;
+            assert_eq!(epoch(fixture.hear(&beat("one", 2))), 2);
+            fixture.tick();
+            assert_eq!(fixture.group.member_count(), 2);
+            fixture.now += 1;
+            fixture.tick();
         }
-        assert_eq!((scene.group.member_count(), scene.group.phase()), (1, ConsumerGroupPhase::Assigning));
-        let outcome = scene.hear(&beat("one", 2)).unwrap();
-        assert_eq!(outcome.assignment, Some(scene.topics.partitions("orders", 0..6)));
+        assert_eq!((fixture.group.member_count(), fixture.group.phase()), (1, ConsumerGroupPhase::Assigning));
+        let outcome = fixture.hear(&beat("one", 2)).unwrap();
+        assert_eq!(outcome.assignment, Some(fixture.topics.partitions("orders", 0..6)));
         assert_eq!(outcome.epoch.0, 3);
     }
 }
 
 #[test]
 fn a_group_whose_last_member_leaves_is_empty_and_continues_its_epochs() {
-    let mut scene = pair();
-    scene.hear(&beat("one", -1)).unwrap();
-    scene.hear(&beat("two", -1)).unwrap();
-    assert_eq!((scene.group.phase(), scene.group.epoch().0), (ConsumerGroupPhase::Empty, 4));
-    assert_eq!(epoch(scene.hear(&join("three", &["orders"]))), 5);
+    let mut fixture = pair();
+    fixture.hear(&beat("one", -1)).unwrap();
+    fixture.hear(&beat("two", -1)).unwrap();
+    assert_eq!((fixture.group.phase(), fixture.group.epoch().0), (ConsumerGroupPhase::Empty, 4));
+    assert_eq!(epoch(fixture.hear(&join("three", &["orders"]))), 5);
 }
 
 #[test]
 fn a_member_that_does_not_revoke_in_time_is_removed() {
-    let mut scene = Scene::new(&[("orders", 2)]);
-    scene.hear(&join("one", &["orders"])).unwrap();
-    scene.hear(&join("two", &["orders"])).unwrap();
-    scene.hear(&beat("one", 1)).unwrap();
+    let mut fixture = Fixture::new(&[("orders", 2)]);
+    fixture.hear(&join("one", &["orders"])).unwrap();
+    fixture.hear(&join("two", &["orders"])).unwrap();
+    fixture.hear(&beat("one", 1)).unwrap();
     for _ in 0..6 {
-        scene.now += 10_000;
-        scene.tick();
-        scene.hear(&beat("two", 2)).unwrap();
-        if scene.now < 60_000 {
-            let all = scene.topics.partitions("orders", 0..2);
-            assert_eq!(epoch(scene.hear(&owning("one", 1, &all))), 1);
+        fixture.now += 10_000;
+        fixture.tick();
+        fixture.hear(&beat("two", 2)).unwrap();
+        if fixture.now < 60_000 {
+            let all = fixture.topics.partitions("orders", 0..2);
+            assert_eq!(epoch(fixture.hear(&owning("one", 1, &all))), 1);
         }
     }
-    assert_eq!(scene.hear(&beat("one", 1)), Err(GroupError::UnknownMember));
-    assert_eq!(scene.assigned("two"), scene.topics.partitions("orders", 0..2));
+    assert_eq!(fixture.hear(&beat("one", 1)), Err(GroupError::UnknownMember));
+    assert_eq!(fixture.assigned("two"), fixture.topics.partitions("orders", 0..2));
 }
 
 #[test]
 fn a_static_member_that_comes_back_keeps_its_partitions_without_a_new_epoch() {
-    let mut scene = Scene::new(&[("orders", 4)]);
+    let mut fixture = Fixture::new(&[("orders", 4)]);
     let fixed = |member_id, member_epoch| ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest {
         instance_id: Some("instance"),
         member_epoch,
         ..join(member_id, &["orders"])
     };
-    scene.hear(&fixed("one", 0)).unwrap();
-    scene.hear(&join("two", &["orders"])).unwrap();
-    let kept = scene.hear(&beat("one", 1)).unwrap().assignment.unwrap();
-    assert_eq!(epoch(scene.hear(&owning("one", 1, &kept))), 2);
-    scene.hear(&beat("two", 2)).unwrap();
+    fixture.hear(&fixed("one", 0)).unwrap();
+    fixture.hear(&join("two", &["orders"])).unwrap();
+    let kept = fixture.hear(&beat("one", 1)).unwrap().assignment.unwrap();
+    assert_eq!(epoch(fixture.hear(&owning("one", 1, &kept))), 2);
+    fixture.hear(&beat("two", 2)).unwrap();
 
     let in_use = GroupError::UnreleasedInstance { member_id: "one".into() };
-    assert_eq!(scene.hear(&fixed("other", 0)), Err(in_use));
-    assert_eq!(epoch(scene.hear(&fixed("one", -2))), -2);
-    assert_eq!(scene.hear(&beat("two", 2)).unwrap().assignment, None, "what is away is not given away");
-    scene.restart();
-    let back = scene.hear(&fixed("again", 0)).unwrap();
+    assert_eq!(fixture.hear(&fixed("other", 0)), Err(in_use));
+    assert_eq!(epoch(fixture.hear(&fixed("one", -2))), -2);
+    assert_eq!(fixture.hear(&beat("two", 2)).unwrap().assignment, None, "what is away is not given away");
+    fixture.restart();
+    let back = fixture.hear(&fixed("again", 0)).unwrap();
     assert_eq!((back.epoch.0, back.assignment), (2, Some(kept)));
-    assert_eq!(scene.hear(&fixed("one", 2)), Err(GroupError::FencedInstance));
-    assert_eq!(scene.hear(&beat("two", 2)).unwrap().assignment, None);
-    assert_eq!(scene.group.epoch().0, 2);
+    assert_eq!(fixture.hear(&fixed("one", 2)), Err(GroupError::FencedInstance));
+    assert_eq!(fixture.hear(&beat("two", 2)).unwrap().assignment, None);
+    assert_eq!(fixture.group.epoch().0, 2);
 }
 
 #[test]
 fn a_static_member_that_does_not_come_back_expires_with_its_session() {
-    let mut scene = Scene::new(&[("orders", 4)]);
+    let mut fixture = Fixture::new(&[("orders", 4)]);
     let fixed = |member_epoch| ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest {
         instance_id: Some("instance"),
         member_epoch,
         ..join("one", &["orders"])
     };
-    scene.hear(&fixed(0)).unwrap();
-    scene.hear(&fixed(-2)).unwrap();
-    scene.now += 45_000;
-    scene.tick();
-    assert_eq!(scene.group.phase(), ConsumerGroupPhase::Empty);
+    fixture.hear(&fixed(0)).unwrap();
+    fixture.hear(&fixed(-2)).unwrap();
+    fixture.now += 45_000;
+    fixture.tick();
+    assert_eq!(fixture.group.phase(), ConsumerGroupPhase::Empty);
 }
 
 #[test]
 fn impossible_requests_are_refused() {
     use ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest as Request;
-    let mut scene = pair();
-    let owned = member_topics(&scene.topics.partitions("orders", 0..1));
+    let mut fixture = pair();
+    let owned = member_topics(&fixture.topics.partitions("orders", 0..1));
     let first = || join("three", &["orders"]);
     let invalid = [
         Request { rebalance_timeout_ms: -1, ..first() },
@@ -222,76 +222,76 @@ fn impossible_requests_are_refused() {
         Request { instance_id: Some("new"), ..first() },
     ];
     for (number, request) in invalid.iter().enumerate().take(10) {
-        let outcome = scene.hear(request);
+        let outcome = fixture.hear(request);
         assert!(matches!(outcome, Err(GroupError::InvalidRequest { .. })), "{number}: {outcome:?}");
     }
     let assignor = Request { server_assignor: Some("sticky"), ..first() };
-    assert_eq!(scene.hear(&assignor), Err(GroupError::UnsupportedAssignor));
+    assert_eq!(fixture.hear(&assignor), Err(GroupError::UnsupportedAssignor));
     let pattern = Request { subscribed_topic_regex: Some("(a"), ..first() };
-    assert!(matches!(scene.hear(&pattern), Err(GroupError::InvalidPattern { .. })));
+    assert!(matches!(fixture.hear(&pattern), Err(GroupError::InvalidPattern { .. })));
     let long = Request { rack_id: Some(&"x".repeat(5_000)), ..first() }.member_id.len();
     assert_eq!(long, 5);
-    scene.config.member_count_max = 2;
-    assert_eq!(scene.hear(&first()), Err(GroupError::GroupFull { max: 2 }));
+    fixture.config.member_count_max = 2;
+    assert_eq!(fixture.hear(&first()), Err(GroupError::GroupFull { max: 2 }));
 }
 
 #[test]
 fn a_member_may_join_without_topics() {
     use ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest as Request;
-    let mut scene = pair();
+    let mut fixture = pair();
     let nothing = || Request { subscribed_topic_names: Some(Array::EMPTY), ..join("three", &[]) };
-    let outcome = scene.hear(&nothing()).unwrap();
+    let outcome = fixture.hear(&nothing()).unwrap();
     assert_eq!((outcome.epoch.0, outcome.assignment), (3, Some(PartitionSet::default())));
     let pattern = Request { subscribed_topic_names: None, subscribed_topic_regex: Some(""), ..join("four", &[]) };
-    assert_eq!(scene.hear(&pattern).unwrap().assignment, Some(PartitionSet::default()));
+    assert_eq!(fixture.hear(&pattern).unwrap().assignment, Some(PartitionSet::default()));
     for member in ["one", "two"] {
-        let had = scene.assigned(member);
-        assert_eq!(scene.hear(&beat(member, 2)).unwrap().assignment, Some(had), "they keep what they have");
+        let had = fixture.assigned(member);
+        assert_eq!(fixture.hear(&beat(member, 2)).unwrap().assignment, Some(had), "they keep what they have");
     }
     let reads = Request { member_epoch: 3, ..join("three", &["orders"]) };
-    assert!(epoch(scene.hear(&reads)) > 3);
-    assert_eq!(scene.group.targets["three"].len(), 2);
+    assert!(epoch(fixture.hear(&reads)) > 3);
+    assert_eq!(fixture.group.targets["three"].len(), 2);
 }
 
 #[test]
 fn new_grown_and_deleted_topics_change_the_assignment() {
-    let mut scene = Scene::new(&[("orders", 1)]);
-    let outcome = scene.hear(&join("one", &["orders", "later"])).unwrap();
+    let mut fixture = Fixture::new(&[("orders", 1)]);
+    let outcome = fixture.hear(&join("one", &["orders", "later"])).unwrap();
     assert_eq!(outcome.assignment.unwrap().len(), 1);
-    scene.topics.set("elsewhere", 3);
-    assert_eq!(epoch(scene.hear(&beat("one", 1))), 1, "what nobody reads is no news");
-    scene.topics.set("later", 2);
-    let outcome = scene.hear(&beat("one", 1)).unwrap();
+    fixture.topics.set("elsewhere", 3);
+    assert_eq!(epoch(fixture.hear(&beat("one", 1))), 1, "what nobody reads is no news");
+    fixture.topics.set("later", 2);
+    let outcome = fixture.hear(&beat("one", 1)).unwrap();
     assert_eq!((outcome.epoch.0, outcome.assignment.unwrap().len()), (2, 3));
-    scene.topics.set("orders", 3);
-    assert_eq!(scene.hear(&beat("one", 2)).unwrap().assignment.unwrap().len(), 5);
-    scene.topics.delete("orders");
-    let left = scene.hear(&beat("one", 3)).unwrap().assignment.unwrap();
-    assert_eq!(left, scene.topics.partitions("later", 0..2));
-    assert_eq!(epoch(scene.hear(&owning("one", 3, &left))), 4);
+    fixture.topics.set("orders", 3);
+    assert_eq!(fixture.hear(&beat("one", 2)).unwrap().assignment.unwrap().len(), 5);
+    fixture.topics.delete("orders");
+    let left = fixture.hear(&beat("one", 3)).unwrap().assignment.unwrap();
+    assert_eq!(left, fixture.topics.partitions("later", 0..2));
+    assert_eq!(epoch(fixture.hear(&owning("one", 3, &left))), 4);
     // The next coordinator knows the topics that the last one knew.
-    scene.restart();
-    assert_eq!(epoch(scene.hear(&beat("one", 4))), 4);
-    scene.topics.set("later", 5);
-    scene.restart();
-    assert_eq!(epoch(scene.hear(&beat("one", 4))), 5);
+    fixture.restart();
+    assert_eq!(epoch(fixture.hear(&beat("one", 4))), 4);
+    fixture.topics.set("later", 5);
+    fixture.restart();
+    assert_eq!(epoch(fixture.hear(&beat("one", 4))), 5);
 }
 
 #[test]
 fn a_pattern_matches_all_topics_except_internal_ones() {
     use ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest as Request;
-    let mut scene = Scene::new(&[("metrics.a", 1), ("other", 1), ("__consumer_offsets", 4)]);
+    let mut fixture = Fixture::new(&[("metrics.a", 1), ("other", 1), ("__consumer_offsets", 4)]);
     let request =
         Request { subscribed_topic_regex: Some("metrics.*|__.*"), subscribed_topic_names: None, ..join("one", &[]) };
-    let outcome = scene.hear(&request).unwrap();
-    assert_eq!(outcome.assignment, Some(scene.topics.partitions("metrics.a", 0..1)));
-    assert!(scene.group.is_subscribed_to("metrics.a") && !scene.group.is_subscribed_to("other"));
-    scene.topics.set("metrics.b", 2);
-    assert_eq!(scene.hear(&beat("one", 1)).unwrap().assignment, None, "not looked at again so soon");
-    scene.now += u64::from(PATTERN_REFRESH_INTERVAL_MS);
-    assert_eq!(scene.hear(&beat("one", 1)).unwrap().assignment.unwrap().len(), 3);
-    scene.restart();
-    assert_eq!(epoch(scene.hear(&beat("one", 2))), 2);
+    let outcome = fixture.hear(&request).unwrap();
+    assert_eq!(outcome.assignment, Some(fixture.topics.partitions("metrics.a", 0..1)));
+    assert!(fixture.group.is_subscribed_to("metrics.a") && !fixture.group.is_subscribed_to("other"));
+    fixture.topics.set("metrics.b", 2);
+    assert_eq!(fixture.hear(&beat("one", 1)).unwrap().assignment, None, "not looked at again so soon");
+    fixture.now += u64::from(PATTERN_REFRESH_INTERVAL_MS);
+    assert_eq!(fixture.hear(&beat("one", 1)).unwrap().assignment.unwrap().len(), 3);
+    fixture.restart();
+    assert_eq!(epoch(fixture.hear(&beat("one", 2))), 2);
     // The member subscribes to names instead.
     let named = Request {
         subscribed_topic_regex: Some(""),
@@ -299,9 +299,9 @@ fn a_pattern_matches_all_topics_except_internal_ones() {
         member_epoch: 2,
         ..join("one", &["other"])
     };
-    scene.hear(&named).unwrap();
-    assert_eq!(scene.records.iter().filter(|r| matches!(r, ConsumerRecord::Pattern(_, None))).count(), 1);
-    assert!(!scene.group.is_subscribed_to("metrics.a"));
+    fixture.hear(&named).unwrap();
+    assert_eq!(fixture.records.iter().filter(|r| matches!(r, ConsumerRecord::Pattern(_, None))).count(), 1);
+    assert!(!fixture.group.is_subscribed_to("metrics.a"));
 }
 
 /// Returns a heartbeat in which the member has this pattern.
@@ -318,124 +318,125 @@ fn wanting<'a>(epoch: i32, pattern: &'a str) -> ouzel_protocol::kafka::ConsumerG
 #[test]
 fn a_pattern_is_due_only_if_it_is_new_or_its_matches_are_old() {
     use ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest as Request;
-    let due = |scene: &Scene, request: Request<'_>| scene.group.due_pattern(at(scene.now), &scene.topics, &request);
-    let mut scene = Scene::new(&[("metrics.a", 1)]);
-    scene.hear(&Request { topic_partitions: Some(Array::EMPTY), ..wanting(0, "metrics.*") }).unwrap();
-    scene.hear(&join("two", &["metrics.a"])).unwrap();
-    scene.now += u64::from(PATTERN_REFRESH_INTERVAL_MS);
-    assert_eq!(due(&scene, wanting(1, "metrics.*")), None);
-    assert_eq!(due(&scene, wanting(1, "m.*")).as_deref(), Some("m.*"));
+    let due =
+        |fixture: &Fixture, request: Request<'_>| fixture.group.due_pattern(at(fixture.now), &fixture.topics, &request);
+    let mut fixture = Fixture::new(&[("metrics.a", 1)]);
+    fixture.hear(&Request { topic_partitions: Some(Array::EMPTY), ..wanting(0, "metrics.*") }).unwrap();
+    fixture.hear(&join("two", &["metrics.a"])).unwrap();
+    fixture.now += u64::from(PATTERN_REFRESH_INTERVAL_MS);
+    assert_eq!(due(&fixture, wanting(1, "metrics.*")), None);
+    assert_eq!(due(&fixture, wanting(1, "m.*")).as_deref(), Some("m.*"));
 
-    scene.topics.set("metrics.b", 1);
-    assert_eq!(due(&scene, beat("one", 1)).as_deref(), Some("metrics.*"));
-    assert_eq!(due(&scene, beat("one", -1)), None);
-    assert_eq!(due(&scene, beat("two", 2)), None, "a member does not pay for the patterns of others");
+    fixture.topics.set("metrics.b", 1);
+    assert_eq!(due(&fixture, beat("one", 1)).as_deref(), Some("metrics.*"));
+    assert_eq!(due(&fixture, beat("one", -1)), None);
+    assert_eq!(due(&fixture, beat("two", 2)), None, "a member does not pay for the patterns of others");
 }
 
 #[test]
 fn the_group_uses_the_assignor_that_most_members_prefer() {
     use ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest as Request;
-    let mut scene = Scene::new(&[("orders", 4)]);
-    scene.hear(&join("one", &["orders"])).unwrap();
-    assert_eq!(scene.group.describe().assignor.name(), "uniform");
-    scene.hear(&Request { server_assignor: Some("range"), ..join("two", &["orders"]) }).unwrap();
-    assert_eq!(scene.group.describe().assignor.name(), "range");
-    scene.hear(&Request { server_assignor: Some("uniform"), ..join("three", &["orders"]) }).unwrap();
-    assert_eq!(scene.group.describe().assignor.name(), "uniform", "the default of two with as many votes");
+    let mut fixture = Fixture::new(&[("orders", 4)]);
+    fixture.hear(&join("one", &["orders"])).unwrap();
+    assert_eq!(fixture.group.describe().assignor.name(), "uniform");
+    fixture.hear(&Request { server_assignor: Some("range"), ..join("two", &["orders"]) }).unwrap();
+    assert_eq!(fixture.group.describe().assignor.name(), "range");
+    fixture.hear(&Request { server_assignor: Some("uniform"), ..join("three", &["orders"]) }).unwrap();
+    assert_eq!(fixture.group.describe().assignor.name(), "uniform", "the default of two with as many votes");
 }
 
 #[test]
 fn a_member_commits_a_partition_with_any_epoch_since_it_got_the_partition() {
-    let mut scene = pair();
-    let old = scene.assigned("one");
-    scene.hear(&beat("two", -1)).unwrap();
-    assert_eq!(epoch(scene.hear(&beat("one", 2))), 3);
-    let all = scene.assigned("one");
+    let mut fixture = pair();
+    let old = fixture.assigned("one");
+    fixture.hear(&beat("two", -1)).unwrap();
+    assert_eq!(epoch(fixture.hear(&beat("one", 2))), 3);
+    let all = fixture.assigned("one");
     let new = all.minus(&old);
-    scene.hear(&join("two", &["other"])).unwrap();
-    assert_eq!(epoch(scene.hear(&beat("one", 3))), 4);
+    fixture.hear(&join("two", &["other"])).unwrap();
+    assert_eq!(epoch(fixture.hear(&beat("one", 3))), 4);
     // The member must revoke some partitions now, and may still commit them.
-    scene.hear(&join("three", &["orders"])).unwrap();
-    assert_eq!(scene.hear(&beat("one", 4)).unwrap().assignment.map(|kept| kept.len()), Some(3));
+    fixture.hear(&join("three", &["orders"])).unwrap();
+    assert_eq!(fixture.hear(&beat("one", 4)).unwrap().assignment.map(|kept| kept.len()), Some(3));
     for _ in 0..2 {
         for (partitions, since) in [(&old, 1), (&new, 3), (&all, 3)] {
             for got in -1..=5 {
                 let stale = GroupError::StaleMemberEpoch { expected: Generation(4), got: Generation(got) };
                 let expected = if (since..=4).contains(&got) { Ok(()) } else { Err(stale) };
-                assert_eq!(commit(&scene, "one", got, partitions), expected, "{partitions:?} in epoch {got}");
+                assert_eq!(commit(&fixture, "one", got, partitions), expected, "{partitions:?} in epoch {got}");
             }
         }
-        scene.restart();
+        fixture.restart();
     }
-    let kept = scene.assigned("one");
-    assert_eq!(epoch(scene.hear(&owning("one", 4, &kept))), 5);
-    assert_eq!(commit(&scene, "one", 4, &kept), Ok(()));
-    assert!(commit(&scene, "one", 4, &all.minus(&kept)).is_err(), "another member may have them");
+    let kept = fixture.assigned("one");
+    assert_eq!(epoch(fixture.hear(&owning("one", 4, &kept))), 5);
+    assert_eq!(commit(&fixture, "one", 4, &kept), Ok(()));
+    assert!(commit(&fixture, "one", 4, &all.minus(&kept)).is_err(), "another member may have them");
 }
 
-fn commit(scene: &Scene, member_id: &str, epoch: i32, partitions: &PartitionSet) -> Result<(), GroupError> {
+fn commit(fixture: &Fixture, member_id: &str, epoch: i32, partitions: &PartitionSet) -> Result<(), GroupError> {
     let of_partition = |at: TopicPartition| CommitTopic {
         topic: "orders",
         topic_id: Some(at.topic_id),
         partitions: vec![CommitPartition { partition: at.partition, offset: 0, leader_epoch: None, metadata: "" }],
     };
-    scene.group.check_commit(member_id, Generation(epoch), &partitions.iter().map(of_partition).collect::<Vec<_>>())
+    fixture.group.check_commit(member_id, Generation(epoch), &partitions.iter().map(of_partition).collect::<Vec<_>>())
 }
 
 #[test]
 fn only_members_commit_and_fetch_offsets_with_an_epoch() {
-    let scene = pair();
+    let fixture = pair();
     let stale = |got| GroupError::StaleMemberEpoch { expected: Generation(2), got: Generation(got) };
-    assert_eq!(commit(&scene, "two", 2, &scene.assigned("one")), Ok(()));
-    assert_eq!(commit(&scene, "two", 1, &scene.assigned("one")), Err(stale(1)));
-    assert_eq!(scene.group.check_commit("", Generation(-1), &[]), Err(GroupError::UnknownMember));
-    assert_eq!(scene.group.check_fetch(None, Generation(-1)), Ok(()));
-    assert_eq!(scene.group.check_fetch(Some("one"), Generation(3)), Err(stale(3)));
-    assert_eq!(scene.group.check_fetch(Some("three"), Generation(2)), Err(GroupError::UnknownMember));
-    let empty = Scene::new(&[]);
+    assert_eq!(commit(&fixture, "two", 2, &fixture.assigned("one")), Ok(()));
+    assert_eq!(commit(&fixture, "two", 1, &fixture.assigned("one")), Err(stale(1)));
+    assert_eq!(fixture.group.check_commit("", Generation(-1), &[]), Err(GroupError::UnknownMember));
+    assert_eq!(fixture.group.check_fetch(None, Generation(-1)), Ok(()));
+    assert_eq!(fixture.group.check_fetch(Some("one"), Generation(3)), Err(stale(3)));
+    assert_eq!(fixture.group.check_fetch(Some("three"), Generation(2)), Err(GroupError::UnknownMember));
+    let empty = Fixture::new(&[]);
     assert_eq!(empty.group.check_commit("", Generation(-1), &[]), Ok(()));
 }
 
 #[test]
 fn a_member_that_joins_moves_only_its_share_of_partitions() {
-    let mut scene = pair();
-    let before = [scene.assigned("one"), scene.assigned("two")];
-    scene.hear(&join("three", &["orders"])).unwrap();
-    let one = scene.group.targets["one"].clone();
-    let two = scene.group.targets["two"].clone();
+    let mut fixture = pair();
+    let before = [fixture.assigned("one"), fixture.assigned("two")];
+    fixture.hear(&join("three", &["orders"])).unwrap();
+    let one = fixture.group.targets["one"].clone();
+    let two = fixture.group.targets["two"].clone();
     assert_eq!((one.and(&before[0]).len(), two.and(&before[1]).len()), (2, 2));
-    assert_eq!(scene.group.targets["three"].len(), 2);
+    assert_eq!(fixture.group.targets["three"].len(), 2);
 }
 
 #[test]
 fn a_group_is_loaded_as_it_was() {
-    let mut scene = pair();
-    scene.hear(&join("three", &["orders"])).unwrap();
-    scene.hear(&beat("one", 2)).unwrap();
-    let before = scene.group.describe();
-    scene.restart();
-    assert_eq!(scene.group.describe(), before);
+    let mut fixture = pair();
+    fixture.hear(&join("three", &["orders"])).unwrap();
+    fixture.hear(&beat("one", 2)).unwrap();
+    let before = fixture.group.describe();
+    fixture.restart();
+    assert_eq!(fixture.group.describe(), before);
     // All deadlines begin again, also those for revoking partitions.
-    scene.now += 44_999;
-    scene.tick();
-    assert_eq!(scene.group.member_count(), 3);
-    scene.now += 1;
-    scene.tick();
-    assert_eq!(scene.group.member_count(), 0);
+    fixture.now += 44_999;
+    fixture.tick();
+    assert_eq!(fixture.group.member_count(), 3);
+    fixture.now += 1;
+    fixture.tick();
+    assert_eq!(fixture.group.member_count(), 0);
 }
 
 #[test]
 fn tombstones_remove_all_state_of_a_deleted_group() {
-    let mut scene = pair();
-    scene.hear(&beat("one", -1)).unwrap();
-    scene.hear(&beat("two", -1)).unwrap();
+    let mut fixture = pair();
+    fixture.hear(&beat("one", -1)).unwrap();
+    fixture.hear(&beat("two", -1)).unwrap();
     let mut effects = Effects::new();
-    scene.group.write_tombstones(&mut effects);
+    fixture.group.write_tombstones(&mut effects);
     let last = effects.records.into_iter().map(|record| match record {
         GroupRecord::Consumer { record, .. } => record,
         record => panic!("{record:?}"),
     });
-    scene.records.extend(last);
-    let group = loaded(&scene.records);
+    fixture.records.extend(last);
+    let group = loaded(&fixture.records);
     assert!(group.is_vacant() && !group.is_stored());
 }

@@ -14,7 +14,7 @@ use crate::ids::{GroupId, TopicName};
 use crate::limits::{OFFSET_COUNT_MAX, OFFSET_METADATA_BYTES_MAX};
 use crate::record::{CommittedOffset, GroupRecord};
 use crate::request::{DeleteTopicOffsets, OffsetCommitRequest};
-use crate::room::Claimant;
+use crate::room::MemoryRequester;
 
 impl GroupCoordinator {
     /// Commits offsets. In a group with members, only members may commit, in their generation. In a group without
@@ -41,7 +41,8 @@ impl GroupCoordinator {
     ) -> Effects {
         let mut effects = Effects::new();
         let may_pass = self.charge_group(group_id, true);
-        let claimant = if self.groups.contains_key(group_id) { Claimant::Resident } else { Claimant::Newcomer };
+        let claimant =
+            if self.groups.contains_key(group_id) { MemoryRequester::Resident } else { MemoryRequester::Newcomer };
         if let Err(error) = self.check_commit(now, group_id, &request, producer.is_some()) {
             effects.respond(waiter, Response::OffsetCommit(Err(error)));
             self.settle(group_id);
@@ -126,7 +127,7 @@ impl GroupCoordinator {
             return OFFSET_COUNT_MAX;
         }
         let share = Share::of(&self.ledgers.offset_counts, holder);
-        self.offset_count + share.room(Claimant::Resident, self.offset_count, OFFSET_COUNT_MAX)
+        self.offset_count + share.room(MemoryRequester::Resident, self.offset_count, OFFSET_COUNT_MAX)
     }
 
     fn check_count(
@@ -146,7 +147,7 @@ impl GroupCoordinator {
     fn commit_one(
         &mut self,
         group_id: &GroupId,
-        claimant: Claimant,
+        claimant: MemoryRequester,
         topic: &TopicName,
         partition: PartitionIndex,
         commit: CommittedOffset,

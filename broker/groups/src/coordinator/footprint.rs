@@ -8,7 +8,7 @@ use super::ledgers::{GroupSize, Ledgers};
 use super::{Group, GroupCoordinator, GroupKind};
 use crate::consumer::ConsumerGroup;
 use crate::ids::{GroupId, TopicName};
-use crate::room::{Footprint, Room};
+use crate::room::{Footprint, MemoryHeadroom};
 
 impl GroupCoordinator {
     /// Returns the memory that the groups take. Loaded groups count from [`GroupCoordinator::start`] on.
@@ -24,12 +24,12 @@ impl GroupCoordinator {
     }
 
     /// Sets the memory that the next events may add, and forgets the caller. Without a call, there is no limit.
-    pub fn set_room(&mut self, room: Room) {
+    pub fn set_room(&mut self, room: MemoryHeadroom) {
         self.room = room;
     }
 
     /// Returns the room that the events have left.
-    pub fn room(&self) -> &Room {
+    pub fn room(&self) -> &MemoryHeadroom {
         &self.room
     }
 

@@ -3,7 +3,7 @@
 
 use ouzel_groups::{Caller, ClassicGroupState, Generation, GroupConfig, GroupError, GroupRecord, partition_for};
 
-use crate::support::{GROUP, JoinFields, Scene, again, caller, fixed, hasty};
+use crate::support::{Fixture, GROUP, JoinFields, again, caller, fixed, hasty};
 
 #[test]
 fn an_illegal_join_is_refused_and_creates_no_group() {
@@ -24,12 +24,12 @@ fn an_illegal_join_is_refused_and_creates_no_group() {
         (JoinFields { protocols: many, ..JoinFields::default() }, "are incompatible with"),
         (JoinFields { member_id: "a", ..JoinFields::default() }, "no such member"),
     ];
-    let mut scene = Scene::new(hasty());
+    let mut fixture = Fixture::new(hasty());
     for (joining, expected) in cases {
-        let waiter = scene.ask_join(&joining);
-        let refusal = scene.refused(waiter).to_string();
+        let waiter = fixture.ask_join(&joining);
+        let refusal = fixture.refused(waiter).to_string();
         assert!(refusal.contains(expected), "{refusal:?} does not say {expected:?}");
-        assert_eq!(scene.coordinator.group_count(), 0);
+        assert_eq!(fixture.coordinator.group_count(), 0);
     }
 }
 
@@ -37,105 +37,106 @@ fn an_illegal_join_is_refused_and_creates_no_group() {
 fn the_stored_metadata_of_a_group_has_a_limit() {
     let joining =
         JoinFields { protocols: vec![("range", vec![0; 3 * 1024 * 1024])], version: 3, ..JoinFields::default() };
-    let mut scene = Scene::new(GroupConfig::default());
-    let mut waiters: Vec<_> = (0..6).map(|_| scene.ask_join(&joining)).collect();
+    let mut fixture = Fixture::new(GroupConfig::default());
+    let mut waiters: Vec<_> = (0..6).map(|_| fixture.ask_join(&joining)).collect();
     let last = waiters.pop().expect("there are six");
-    assert!(matches!(scene.refused(last), GroupError::TooLarge { what: "the group's metadata", .. }));
-    scene.pass(6_000);
+    assert!(matches!(fixture.refused(last), GroupError::TooLarge { what: "the group's metadata", .. }));
+    fixture.pass(6_000);
     let ids: Vec<_> =
-        waiters.into_iter().map(|waiter| scene.joined(waiter).expect("it joins").member_id.to_string()).collect();
+        waiters.into_iter().map(|waiter| fixture.joined(waiter).expect("it joins").member_id.to_string()).collect();
     let part = vec![0; 16 * 1024 * 1024 + 1];
-    let waiter = scene.ask_sync(caller(&ids[0], 1), &[(&ids[0], &part)]);
-    assert!(matches!(scene.synced(waiter), Err(GroupError::TooLarge { what: "the group's assignment", .. })));
+    let waiter = fixture.ask_sync(caller(&ids[0], 1), &[(&ids[0], &part)]);
+    assert!(matches!(fixture.synced(waiter), Err(GroupError::TooLarge { what: "the group's assignment", .. })));
     let changed = JoinFields { protocols: vec![("range", vec![1; 3 * 1024 * 1024])], ..joining };
-    let waiter = scene.ask_join(&again(&ids[0], &changed));
-    assert!(scene.is_parked(waiter), "what it said before counts no more");
+    let waiter = fixture.ask_join(&again(&ids[0], &changed));
+    assert!(fixture.is_parked(waiter), "what it said before counts no more");
 }
 
 #[test]
 fn a_restarted_coordinator_continues_from_its_log() {
-    let mut scene = Scene::new(hasty());
-    let ids = scene.stable(&[JoinFields::default(), fixed("b")]);
-    scene.commit(caller(&ids[0], 2), "orders", 3, 77).expect("a member commits");
-    let before = scene.coordinator.describe_classic(GROUP);
-    scene.pass(8_000);
-    scene.restart();
-    assert_eq!(scene.coordinator.describe_classic(GROUP), before);
-    assert_eq!(scene.offset("orders", 3), Some(77));
-    scene.pass(9_999);
+    let mut fixture = Fixture::new(hasty());
+    let ids = fixture.stable(&[JoinFields::default(), fixed("b")]);
+    fixture.commit(caller(&ids[0], 2), "orders", 3, 77).expect("a member commits");
+    let before = fixture.coordinator.describe_classic(GROUP);
+    fixture.pass(8_000);
+    fixture.restart();
+    assert_eq!(fixture.coordinator.describe_classic(GROUP), before);
+    assert_eq!(fixture.offset("orders", 3), Some(77));
+    fixture.pass(9_999);
     for (at, id) in ids.iter().enumerate() {
         let who = Caller { instance_id: [None, Some("b")][at], ..caller(id, 2) };
-        assert_eq!(scene.heartbeat(who), Ok(()), "a session begins anew");
-        let waiter = scene.ask_sync(who, &[]);
-        assert_eq!(scene.synced(waiter).expect("its part").assignment[..], [at as u8]);
+        assert_eq!(fixture.heartbeat(who), Ok(()), "a session begins anew");
+        let waiter = fixture.ask_sync(who, &[]);
+        assert_eq!(fixture.synced(waiter).expect("its part").assignment[..], [at as u8]);
     }
-    let waiter = scene.ask_join(&again(&ids[1], &fixed("b")));
-    assert_eq!(scene.joined(waiter).expect("nothing changed").generation, Generation(2));
-    scene.pass(10_000);
-    assert_eq!(scene.state(), "Empty");
-    scene.restart();
-    assert_eq!(scene.state(), "Empty");
-    let waiter = scene.join_twice(&JoinFields::default());
-    assert_eq!(scene.joined(waiter).expect("it begins anew").generation, Generation(4), "generations go on");
+    let waiter = fixture.ask_join(&again(&ids[1], &fixed("b")));
+    assert_eq!(fixture.joined(waiter).expect("nothing changed").generation, Generation(2));
+    fixture.pass(10_000);
+    assert_eq!(fixture.state(), "Empty");
+    fixture.restart();
+    assert_eq!(fixture.state(), "Empty");
+    let waiter = fixture.join_twice(&JoinFields::default());
+    assert_eq!(fixture.joined(waiter).expect("it begins anew").generation, Generation(4), "generations go on");
 }
 
 #[test]
 fn a_record_that_contradicts_itself_is_refused() {
-    let mut scene = Scene::new(hasty());
-    scene.stable(&[fixed("a"), fixed("b")]);
-    let Some(GroupRecord::ClassicGroup { group_id, state }) = scene.log.last().cloned() else { panic!("a record") };
+    let mut fixture = Fixture::new(hasty());
+    fixture.stable(&[fixed("a"), fixed("b")]);
+    let Some(GroupRecord::ClassicGroup { group_id, state }) = fixture.log.last().cloned() else { panic!("a record") };
     let mut broken = vec![ClassicGroupState::clone(&state); 5];
     broken[0].members[1].member_id = broken[0].members[0].member_id.clone();
     broken[1].members[1].instance_id = broken[1].members[0].instance_id.clone();
     broken[2].protocol = None;
     broken[3].leader = Some("nobody".into());
     broken[4].protocol_type = "".into();
-    let before = scene.coordinator.describe_classic(GROUP);
+    let before = fixture.coordinator.describe_classic(GROUP);
     for state in broken {
         let record = GroupRecord::ClassicGroup { group_id: group_id.clone(), state: state.into() };
-        assert!(scene.coordinator.apply(record.clone()).is_err(), "{record:?}");
-        assert_eq!(scene.coordinator.describe_classic(GROUP), before);
+        assert!(fixture.coordinator.apply(record.clone()).is_err(), "{record:?}");
+        assert_eq!(fixture.coordinator.describe_classic(GROUP), before);
     }
 }
 
 #[test]
 fn a_group_that_was_stored_with_too_many_members_rebalances() {
-    let mut scene = Scene::new(hasty());
-    let ids = scene.stable(&[JoinFields::default(), JoinFields::default()]);
-    let mut scene = Scene::restarted(GroupConfig { member_count_max: 1, ..hasty() }, scene.log, 0, 100);
-    assert_eq!(scene.heartbeat(caller(&ids[0], 2)), Err(GroupError::RebalanceInProgress));
+    let mut fixture = Fixture::new(hasty());
+    let ids = fixture.stable(&[JoinFields::default(), JoinFields::default()]);
+    let mut fixture = Fixture::restarted(GroupConfig { member_count_max: 1, ..hasty() }, fixture.log, 0, 100);
+    assert_eq!(fixture.heartbeat(caller(&ids[0], 2)), Err(GroupError::RebalanceInProgress));
 }
 
 #[test]
 fn groups_are_listed_described_and_deleted() {
-    let mut scene = Scene::new(hasty());
-    scene.commit(caller("", -1), "orders", 0, 1).expect("anybody may");
-    assert_eq!(scene.delete_group(), Ok(()));
-    assert_eq!(scene.delete_group(), Err(GroupError::UnknownGroup));
-    let ids = scene.stable(&[JoinFields::default()]);
-    scene.join_twice(&JoinFields { group: "a", protocol_type: "connect", ..JoinFields::default() });
-    let list = |scene: &Scene, states: &[&str], kinds: &[&str]| {
-        let listed = scene.coordinator.list(states, kinds);
+    let mut fixture = Fixture::new(hasty());
+    fixture.commit(caller("", -1), "orders", 0, 1).expect("anybody may");
+    assert_eq!(fixture.delete_group(), Ok(()));
+    assert_eq!(fixture.delete_group(), Err(GroupError::UnknownGroup));
+    let ids = fixture.stable(&[JoinFields::default()]);
+    fixture.join_twice(&JoinFields { group: "a", protocol_type: "connect", ..JoinFields::default() });
+    let list = |fixture: &Fixture, states: &[&str], kinds: &[&str]| {
+        let listed = fixture.coordinator.list(states, kinds);
         listed.iter().map(|group| format!("{}:{}", group.group_id, group.state)).collect::<Vec<_>>().join(" ")
     };
-    assert_eq!(list(&scene, &[], &[]), "a:CompletingRebalance readers:Stable");
-    assert_eq!(list(&scene, &["stable", "Empty"], &["classic"]), "readers:Stable");
-    assert_eq!(list(&scene, &[], &["consumer"]), "");
-    assert_eq!(&*scene.coordinator.list(&[], &[])[0].protocol_type, "connect");
-    let described = scene.coordinator.describe_classic("a").expect("it is there");
+    assert_eq!(list(&fixture, &[], &[]), "a:CompletingRebalance readers:Stable");
+    assert_eq!(list(&fixture, &["stable", "Empty"], &["classic"]), "readers:Stable");
+    assert_eq!(list(&fixture, &[], &["consumer"]), "");
+    assert_eq!(&*fixture.coordinator.list(&[], &[])[0].protocol_type, "connect");
+    let described = fixture.coordinator.describe_classic("a").expect("it is there");
     assert_eq!((&*described.protocol, described.members[0].subscription.len()), ("", 0), "it is not stable");
-    assert_eq!(scene.coordinator.describe_classic("nobody"), None);
+    assert_eq!(fixture.coordinator.describe_classic("nobody"), None);
 
-    assert_eq!(scene.delete_group(), Err(GroupError::NonEmptyGroup));
-    scene.commit(caller(&ids[0], 1), "orders", 0, 5).expect("a member commits");
-    scene.leave(&[(&ids[0], None)]);
-    let written = scene.log.len();
-    assert_eq!(scene.delete_group(), Ok(()));
-    let [GroupRecord::OffsetTombstone { .. }, GroupRecord::ClassicGroupTombstone { .. }] = &scene.log[written..] else {
-        panic!("both are written: {:?}", &scene.log[written..])
+    assert_eq!(fixture.delete_group(), Err(GroupError::NonEmptyGroup));
+    fixture.commit(caller(&ids[0], 1), "orders", 0, 5).expect("a member commits");
+    fixture.leave(&[(&ids[0], None)]);
+    let written = fixture.log.len();
+    assert_eq!(fixture.delete_group(), Ok(()));
+    let [GroupRecord::OffsetTombstone { .. }, GroupRecord::ClassicGroupTombstone { .. }] = &fixture.log[written..]
+    else {
+        panic!("both are written: {:?}", &fixture.log[written..])
     };
-    scene.restart();
-    assert_eq!(scene.coordinator.group_count(), 0, "the other group was never written");
+    fixture.restart();
+    assert_eq!(fixture.coordinator.group_count(), 0, "the other group was never written");
 }
 
 #[test]

@@ -9,8 +9,8 @@ use ouzel_broker_core::StateKind;
 use ouzel_broker_core::allowance::{Allowance, Ledger};
 use ouzel_groups::{
     ClassicProtocol, CommitPartition, CommitTopic, Effects, Footprint, GroupConfig, GroupCoordinator, GroupError,
-    HeartbeatCaller, JoinOutcome, JoinRefusal, JoinRequest, LeavingMember, Now, OffsetCommitRequest, PatternMatches,
-    Response, Room, SyncRequest, TopicView, Topics, Waiter,
+    HeartbeatCaller, JoinOutcome, JoinRefusal, JoinRequest, LeavingMember, MemoryHeadroom, Now, OffsetCommitRequest,
+    PatternMatches, Response, SyncRequest, TopicView, Topics, Waiter,
 };
 use ouzel_protocol::holders::{Holder, Holdings};
 use ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest;
@@ -98,14 +98,14 @@ impl Node {
         effects.responses.into_iter().find(|(to, _)| *to == waiter).map(|(_, response)| response)
     }
 
-    fn room(&mut self) -> Room {
+    fn room(&mut self) -> MemoryHeadroom {
         let used = self.groups.footprint();
         let [groups, pending, members] = self.groups.ledgers().map(|ledger| &*ledger);
         let shared = |ledgers: &[&Ledger]| {
             let holdings: Holdings = ledgers.iter().flat_map(|ledger| ledger.holdings().iter()).collect();
             (self.caller != Holder::UNKNOWN).then(|| Arc::new(holdings.into()))
         };
-        Room::new(
+        MemoryHeadroom::new(
             Allowance::new(used.group_bytes, self.limit.group_bytes, shared(&[groups, pending])),
             Allowance::new(used.member_bytes, self.limit.member_bytes, shared(&[members])),
             Allowance::new(pending.total(), self.limit.group_bytes / 4, shared(&[pending])),

@@ -15,7 +15,7 @@ use rand::{RngExt, SeedableRng};
 
 use crate::support::seeds::{SeedOnPanic, seeds};
 use crate::support::snapshot::{Snapshots, all};
-use crate::support::{JoinFields, Scene, hasty, subscription};
+use crate::support::{Fixture, JoinFields, hasty, subscription};
 
 const SCHEDULES: u64 = 400;
 const EVENTS: usize = 300;
@@ -57,7 +57,7 @@ struct Member {
 
 struct Schedule {
     rng: SmallRng,
-    scene: Scene,
+    fixture: Fixture,
     members: Vec<Member>,
     snapshots: Snapshots,
     names: u32,
@@ -67,10 +67,10 @@ impl Schedule {
     fn new(seed: u64) -> Self {
         let config =
             GroupConfig { offsets_retention_ms: 60_000, offsets_retention_check_interval_ms: 5_000, ..hasty() };
-        let mut scene = Scene::new(config);
-        scene.coordinator.set_topics(Arc::new(World));
+        let mut fixture = Fixture::new(config);
+        fixture.coordinator.set_topics(Arc::new(World));
         let snapshots = Snapshots::new(config, Arc::new(World));
-        Self { rng: SmallRng::seed_from_u64(seed), scene, members: Vec::new(), snapshots, names: 0 }
+        Self { rng: SmallRng::seed_from_u64(seed), fixture, members: Vec::new(), snapshots, names: 0 }
     }
 
     fn pick<T: Copy>(&mut self, of: &[T]) -> T {
@@ -91,14 +91,14 @@ impl Schedule {
             90..91 => self.restart(),
             _ => {
                 let ms = self.pick(&[100, 1_000, 5_000, 20_000]);
-                self.scene.pass(ms);
+                self.fixture.pass(ms);
             }
         }
-        self.snapshots.step(&mut self.rng, &self.scene.coordinator, &self.scene.log, self.scene.now);
+        self.snapshots.step(&mut self.rng, &self.fixture.coordinator, &self.fixture.log, self.fixture.now);
     }
 
     fn commit(&mut self, group: &'static str) {
-        let waiter = self.scene.waiter();
+        let waiter = self.fixture.waiter();
         let members: Vec<_> = self.members.iter().filter(|member| member.group == group).cloned().collect();
         let member =
             if members.is_empty() { None } else { Some(members[self.rng.random_range(0..members.len())].clone()) };
@@ -117,8 +117,8 @@ impl Schedule {
         let topics = vec![CommitTopic { topic: self.pick(&TOPICS), topic_id, partitions: vec![partition] }];
         let retention_ms = self.rng.random_ratio(1, 10).then_some(30_000);
         let request = OffsetCommitRequest { caller, retention_ms, topics };
-        let effects = self.scene.coordinator.commit_offsets(self.scene.now, waiter, group, request);
-        self.scene.take(effects);
+        let effects = self.fixture.coordinator.commit_offsets(self.fixture.now, waiter, group, request);
+        self.fixture.take(effects);
     }
 
     /// Sends the join of a classic member: a new one, or a known one that rejoins.
@@ -128,7 +128,7 @@ impl Schedule {
         let member_id = known.map(|at| self.members[at].member_id.clone()).unwrap_or_default();
         let protocols = vec![("range", subscription(&[self.pick(&TOPICS)]))];
         let joining = JoinFields { group, member_id: &member_id, protocols, ..JoinFields::default() };
-        self.scene.join_twice(&joining);
+        self.fixture.join_twice(&joining);
     }
 
     /// Lets a random member take its next step. A classic member syncs and assigns itself a part, and a KIP-848 member
@@ -140,11 +140,11 @@ impl Schedule {
             return self.heartbeat(member.group, &member.member_id, member.epoch, Some(at));
         }
         let caller = Caller { member_id: &member.member_id, instance_id: None, generation: Generation(member.epoch) };
-        let waiter = self.scene.waiter();
+        let waiter = self.fixture.waiter();
         let assignments = vec![(member.member_id.as_str(), Arc::from(&b"its part"[..]))];
         let request = SyncRequest { caller, protocol_type: None, protocol: None, assignments };
-        let effects = self.scene.coordinator.sync(self.scene.now, waiter, member.group, request);
-        self.scene.take(effects);
+        let effects = self.fixture.coordinator.sync(self.fixture.now, waiter, member.group, request);
+        self.fixture.take(effects);
     }
 
     fn heartbeat_of_new(&mut self, group: &'static str) {
@@ -154,7 +154,7 @@ impl Schedule {
     }
 
     fn heartbeat(&mut self, group: &'static str, member_id: &str, epoch: i32, known: Option<usize>) {
-        let waiter = self.scene.waiter();
+        let waiter = self.fixture.waiter();
         let owned = known.map(|at| self.members[at].owned.clone()).unwrap_or_default();
         let names = [self.pick(&TOPICS)];
         let is_first = epoch == 0;
@@ -172,14 +172,14 @@ impl Schedule {
             topic_partitions: Some(owned.iter().cloned().collect()),
             ..Default::default()
         };
-        let due = self.scene.coordinator.due_pattern(self.scene.now, &request);
+        let due = self.fixture.coordinator.due_pattern(self.fixture.now, &request);
         let matches = due.map(|pattern| PatternMatches::find(pattern, &World));
         let matches = matches.as_ref();
         let caller = HeartbeatCaller { client_id: "new", client_host: "/host", drawn: 0, makes_its_id: true, matches };
         let mut effects = Effects::new();
-        self.scene.coordinator.consumer_heartbeat(self.scene.now, waiter, &request, caller, &mut effects);
-        self.scene.take(effects);
-        match self.scene.responses.remove(&waiter) {
+        self.fixture.coordinator.consumer_heartbeat(self.fixture.now, waiter, &request, caller, &mut effects);
+        self.fixture.take(effects);
+        match self.fixture.responses.remove(&waiter) {
             Some(Response::ConsumerHeartbeat(Ok(outcome))) => {
                 let topics: Option<Vec<MemberTopic<'static>>> = outcome.assignment.map(|set| {
                     let to_topic = |of: TopicId| MemberTopic {
@@ -217,44 +217,44 @@ impl Schedule {
             self.members.pop();
             return;
         }
-        let waiter = self.scene.waiter();
+        let waiter = self.fixture.waiter();
         let leaving = [LeavingMember { member_id: &member.member_id, instance_id: None }];
-        let effects = self.scene.coordinator.leave(self.scene.now, waiter, member.group, &leaving);
-        self.scene.take(effects);
+        let effects = self.fixture.coordinator.leave(self.fixture.now, waiter, member.group, &leaving);
+        self.fixture.take(effects);
     }
 
     fn delete_offsets(&mut self, group: &str) {
-        let waiter = self.scene.waiter();
+        let waiter = self.fixture.waiter();
         let topic = self.pick(&TOPICS);
         let topics = [DeleteTopicOffsets { topic, partitions: (0..4).map(PartitionIndex).collect() }];
-        let effects = self.scene.coordinator.delete_offsets(waiter, group, &topics);
-        self.scene.take(effects);
+        let effects = self.fixture.coordinator.delete_offsets(waiter, group, &topics);
+        self.fixture.take(effects);
     }
 
     fn delete_group(&mut self, group: &str) {
-        let waiter = self.scene.waiter();
-        let effects = self.scene.coordinator.delete_group(waiter, group);
-        self.scene.take(effects);
+        let waiter = self.fixture.waiter();
+        let effects = self.fixture.coordinator.delete_group(waiter, group);
+        self.fixture.take(effects);
     }
 
     fn drop_topic(&mut self) {
         let topic = self.pick(&TOPICS);
         let id = self.pick(&[None, Some(TopicId(1)), Some(TopicId(2))]);
-        self.scene.coordinator.drop_topic(topic, id);
+        self.fixture.coordinator.drop_topic(topic, id);
     }
 
     fn restart(&mut self) {
-        self.scene.restart();
-        self.scene.coordinator.set_topics(Arc::new(World));
+        self.fixture.restart();
+        self.fixture.coordinator.set_topics(Arc::new(World));
         self.snapshots.restarted();
     }
 
     /// Updates the members with the responses to their joins.
     fn learn(&mut self) {
-        for (_, response) in std::mem::take(&mut self.scene.responses) {
+        for (_, response) in std::mem::take(&mut self.fixture.responses) {
             let Response::Join(Ok(outcome)) = response else { continue };
             let group = GROUPS.into_iter().find(|group| {
-                let described = self.scene.coordinator.describe_classic(group);
+                let described = self.fixture.coordinator.describe_classic(group);
                 described.is_some_and(|group| group.members.iter().any(|one| one.member_id == outcome.member_id))
             });
             let Some(group) = group else { continue };
@@ -279,9 +279,9 @@ fn a_snapshot_with_the_records_since_its_start_equals_the_whole_log() {
             schedule.event();
             schedule.learn();
         }
-        schedule.snapshots.check(&schedule.scene.log, schedule.scene.now);
+        schedule.snapshots.check(&schedule.fixture.log, schedule.fixture.now);
         compared += schedule.snapshots.compared;
-        for record in &schedule.scene.log {
+        for record in &schedule.fixture.log {
             kinds[match record {
                 GroupRecord::OffsetCommit { .. } => 0,
                 GroupRecord::OffsetTombstone { .. } => 1,
@@ -302,14 +302,14 @@ fn a_snapshot_has_the_same_records_for_every_size_of_its_slices() {
             schedule.event();
             schedule.learn();
         }
-        let whole = all(&schedule.scene.coordinator);
-        let restarted = Scene::restarted(hasty(), schedule.scene.log.clone(), 0, 0);
+        let whole = all(&schedule.fixture.coordinator);
+        let restarted = Fixture::restarted(hasty(), schedule.fixture.log.clone(), 0, 0);
         assert_eq!(all(&restarted.coordinator), whole, "seed {seed}: what is told is what is written");
         for count_max in [0, 1, 2, 7, 100] {
             let mut cursor = SnapshotCursor::new();
             let mut records = Vec::new();
             while !cursor.is_done() {
-                records.extend(schedule.scene.coordinator.snapshot_slice(&mut cursor, count_max));
+                records.extend(schedule.fixture.coordinator.snapshot_slice(&mut cursor, count_max));
             }
             assert_eq!(records, whole, "seed {seed}, {count_max} at a time");
         }

@@ -9,7 +9,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
 use crate::support::consumer::{beat, first, hear};
-use crate::support::{GROUP, Scene};
+use crate::support::{Fixture, GROUP};
 
 const WIDE: Wide = Wide(12_000);
 
@@ -36,73 +36,73 @@ impl Topics for Wide {
 }
 
 /// Returns a large group whose first member has joined.
-fn joined(request: &Request<'_>) -> Scene {
-    let mut scene = Scene::new(GroupConfig::default());
-    scene.coordinator.set_topics(Arc::new(WIDE));
-    let outcome = hear(&mut scene, request).expect("a join");
+fn joined(request: &Request<'_>) -> Fixture {
+    let mut fixture = Fixture::new(GroupConfig::default());
+    fixture.coordinator.set_topics(Arc::new(WIDE));
+    let outcome = hear(&mut fixture, request).expect("a join");
     assert!(outcome.is_waiting && outcome.epoch.0 == 1 && outcome.assignment.is_some_and(|set| set.is_empty()));
-    scene
+    fixture
 }
 
-fn run(scene: &mut Scene, topics: &Wide) -> Assignment {
-    scene.coordinator.begin_assignment(GROUP).expect("a job is due").run(topics)
+fn run(fixture: &mut Fixture, topics: &Wide) -> Assignment {
+    fixture.coordinator.begin_assignment(GROUP).expect("a job is due").run(topics)
 }
 
 /// Hands a result to the group. Returns the size of each member's target.
-fn finish(scene: &mut Scene, assignment: Assignment) -> Vec<usize> {
-    let effects = scene.coordinator.finish_assignment(GROUP, assignment);
-    scene.take(effects);
-    scene.coordinator.assert_invariants();
-    let group = scene.coordinator.describe_consumer(GROUP).expect("a group");
+fn finish(fixture: &mut Fixture, assignment: Assignment) -> Vec<usize> {
+    let effects = fixture.coordinator.finish_assignment(GROUP, assignment);
+    fixture.take(effects);
+    fixture.coordinator.assert_invariants();
+    let group = fixture.coordinator.describe_consumer(GROUP).expect("a group");
     group.members.iter().map(|member| member.target.len()).collect()
 }
 
 #[test]
 fn a_large_group_has_one_job_at_a_time_and_follows_its_topics() {
-    let mut scene = joined(&first("a"));
-    drop(run(&mut scene, &WIDE));
-    let result = run(&mut scene, &WIDE);
-    assert!(scene.coordinator.begin_assignment(GROUP).is_none());
-    assert_eq!(finish(&mut scene, result), [12_000]);
-    assert!(scene.coordinator.begin_assignment(GROUP).is_none());
-    assert_eq!(hear(&mut scene, &beat("a", 1)).unwrap().assignment.unwrap().len(), 12_000);
+    let mut fixture = joined(&first("a"));
+    drop(run(&mut fixture, &WIDE));
+    let result = run(&mut fixture, &WIDE);
+    assert!(fixture.coordinator.begin_assignment(GROUP).is_none());
+    assert_eq!(finish(&mut fixture, result), [12_000]);
+    assert!(fixture.coordinator.begin_assignment(GROUP).is_none());
+    assert_eq!(hear(&mut fixture, &beat("a", 1)).unwrap().assignment.unwrap().len(), 12_000);
 
-    scene.coordinator.set_topics(Arc::new(Wide(13_000)));
-    let result = run(&mut scene, &Wide(13_000));
-    assert_eq!(finish(&mut scene, result), [13_000]);
-    assert_eq!(hear(&mut scene, &beat("a", 2)).unwrap().epoch.0, 3);
+    fixture.coordinator.set_topics(Arc::new(Wide(13_000)));
+    let result = run(&mut fixture, &Wide(13_000));
+    assert_eq!(finish(&mut fixture, result), [13_000]);
+    assert_eq!(hear(&mut fixture, &beat("a", 2)).unwrap().epoch.0, 3);
 }
 
 #[test]
 fn members_that_join_or_leave_during_a_job_are_served_by_the_next_one() {
-    let mut scene = joined(&first("a"));
-    hear(&mut scene, &first("b")).unwrap();
-    let result = run(&mut scene, &WIDE);
-    hear(&mut scene, &beat("b", -1)).unwrap();
-    hear(&mut scene, &first("c")).unwrap();
-    assert_eq!(finish(&mut scene, result), [6_000, 0]);
-    let result = run(&mut scene, &WIDE);
-    assert_eq!(finish(&mut scene, result), [6_000, 6_000]);
+    let mut fixture = joined(&first("a"));
+    hear(&mut fixture, &first("b")).unwrap();
+    let result = run(&mut fixture, &WIDE);
+    hear(&mut fixture, &beat("b", -1)).unwrap();
+    hear(&mut fixture, &first("c")).unwrap();
+    assert_eq!(finish(&mut fixture, result), [6_000, 0]);
+    let result = run(&mut fixture, &WIDE);
+    assert_eq!(finish(&mut fixture, result), [6_000, 6_000]);
 }
 
 #[test]
 fn a_job_is_repeated_if_a_static_member_has_restarted_meanwhile() {
     let instance_id = Some("i");
-    let mut scene = joined(&Request { instance_id, ..first("a") });
-    let result = run(&mut scene, &WIDE);
-    hear(&mut scene, &Request { instance_id, ..beat("a", -2) }).unwrap();
-    hear(&mut scene, &Request { instance_id, ..first("b") }).unwrap();
-    assert_eq!(finish(&mut scene, result), [0]);
-    let result = run(&mut scene, &WIDE);
-    assert_eq!(finish(&mut scene, result), [12_000]);
+    let mut fixture = joined(&Request { instance_id, ..first("a") });
+    let result = run(&mut fixture, &WIDE);
+    hear(&mut fixture, &Request { instance_id, ..beat("a", -2) }).unwrap();
+    hear(&mut fixture, &Request { instance_id, ..first("b") }).unwrap();
+    assert_eq!(finish(&mut fixture, result), [0]);
+    let result = run(&mut fixture, &WIDE);
+    assert_eq!(finish(&mut fixture, result), [12_000]);
 }
 
 #[test]
 fn a_job_does_not_replace_a_newer_assignment() {
-    let mut scene = joined(&first("a"));
-    let result = run(&mut scene, &WIDE);
-    hear(&mut scene, &Request { subscribed_topic_names: Some(Array::EMPTY), ..beat("a", 1) }).unwrap();
-    assert_eq!(finish(&mut scene, result), [0]);
+    let mut fixture = joined(&first("a"));
+    let result = run(&mut fixture, &WIDE);
+    hear(&mut fixture, &Request { subscribed_topic_names: Some(Array::EMPTY), ..beat("a", 1) }).unwrap();
+    assert_eq!(finish(&mut fixture, result), [0]);
 }
 
 #[test]

@@ -6,20 +6,20 @@ use ouzel_protocol::kafka::{Array, ConsumerGroupHeartbeatRequest, MemberTopic};
 
 use crate::support::consumer::{beat, first, hear};
 use crate::support::orders::{ORDERS, Orders};
-use crate::support::{Scene, hasty};
+use crate::support::{Fixture, hasty};
 
 /// Returns a group in which `one` was told to take both partitions, and `two` waits for one of them.
-fn scene() -> Scene {
-    let mut scene = Scene::new(hasty());
-    scene.coordinator.set_topics(Arc::new(Orders(2)));
-    assert_eq!(told(&mut scene, &first("one")), [0, 1]);
-    assert!(told(&mut scene, &first("two")).is_empty());
-    scene
+fn fixture() -> Fixture {
+    let mut fixture = Fixture::new(hasty());
+    fixture.coordinator.set_topics(Arc::new(Orders(2)));
+    assert_eq!(told(&mut fixture, &first("one")), [0, 1]);
+    assert!(told(&mut fixture, &first("two")).is_empty());
+    fixture
 }
 
 /// Returns the partitions that the response to a heartbeat names.
-fn told(scene: &mut Scene, request: &ConsumerGroupHeartbeatRequest<'_>) -> Vec<i32> {
-    let assignment = hear(scene, request).unwrap().assignment.unwrap_or_default();
+fn told(fixture: &mut Fixture, request: &ConsumerGroupHeartbeatRequest<'_>) -> Vec<i32> {
+    let assignment = hear(fixture, request).unwrap().assignment.unwrap_or_default();
     assignment.iter().map(|at| at.partition.0.cast_signed()).collect()
 }
 
@@ -30,27 +30,27 @@ fn full() -> ConsumerGroupHeartbeatRequest<'static> {
 
 #[test]
 fn a_partition_that_a_member_is_still_taking_goes_to_no_other_member() {
-    let mut scene = scene();
-    let repeated = told(&mut scene, &full());
-    assert!(told(&mut scene, &beat("two", 2)).is_empty(), "both members own a partition");
+    let mut fixture = fixture();
+    let repeated = told(&mut fixture, &full());
+    assert!(told(&mut fixture, &beat("two", 2)).is_empty(), "both members own a partition");
     assert_eq!(repeated, [0, 1]);
 
-    let kept = told(&mut scene, &beat("one", 1));
-    assert!(told(&mut scene, &beat("two", 2)).is_empty());
+    let kept = told(&mut fixture, &beat("one", 1));
+    assert!(told(&mut fixture, &beat("two", 2)).is_empty());
 
     let owned = [MemberTopic { topic_id: ORDERS, partitions: kept.iter().copied().collect() }].into();
-    told(&mut scene, &ConsumerGroupHeartbeatRequest { topic_partitions: Some(owned), ..beat("one", 1) });
-    assert_eq!(told(&mut scene, &beat("two", 2)), [1 - kept[0]]);
+    told(&mut fixture, &ConsumerGroupHeartbeatRequest { topic_partitions: Some(owned), ..beat("one", 1) });
+    assert_eq!(told(&mut fixture, &beat("two", 2)), [1 - kept[0]]);
 }
 
 #[test]
 fn a_member_that_never_takes_a_partition_holds_up_no_other_member() {
     let acknowledgement = ConsumerGroupHeartbeatRequest { topic_partitions: Some(Array::EMPTY), ..beat("one", 1) };
     for heartbeats in [vec![full(), full()], vec![acknowledgement], vec![first("one")]] {
-        let mut scene = scene();
+        let mut fixture = fixture();
         for heartbeat in &heartbeats {
-            told(&mut scene, heartbeat);
+            told(&mut fixture, heartbeat);
         }
-        assert_eq!(told(&mut scene, &beat("two", 2)).len(), 1, "{heartbeats:?}");
+        assert_eq!(told(&mut fixture, &beat("two", 2)).len(), 1, "{heartbeats:?}");
     }
 }

@@ -11,7 +11,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::support::seeds::{SeedOnPanic, seeds};
-use crate::support::{GROUP, JoinFields, Scene, again, at, caller, hasty, snapshot};
+use crate::support::{Fixture, GROUP, JoinFields, again, at, caller, hasty, snapshot};
 
 const TOPIC: &str = "bills";
 const PARTITION_COUNT: u32 = 3;
@@ -24,7 +24,7 @@ enum Entry {
 }
 
 fn commit_as(
-    scene: &mut Scene,
+    fixture: &mut Fixture,
     producer: ProducerId,
     caller: Caller<'_>,
     partition: u32,
@@ -33,10 +33,10 @@ fn commit_as(
     let partition = PartitionIndex(partition);
     let partitions = vec![CommitPartition { partition, offset, leader_epoch: None, metadata: "" }];
     let topics = vec![CommitTopic { topic: TOPIC, topic_id: None, partitions }];
-    let (waiter, request) = (scene.waiter(), OffsetCommitRequest { caller, retention_ms: None, topics });
-    let effects = scene.coordinator.commit_as(Some(producer), scene.now, waiter, GROUP, request);
-    scene.take(effects);
-    scene.committed(waiter).and_then(|results| results[0].partitions[0].outcome.clone())
+    let (waiter, request) = (fixture.waiter(), OffsetCommitRequest { caller, retention_ms: None, topics });
+    let effects = fixture.coordinator.commit_as(Some(producer), fixture.now, waiter, GROUP, request);
+    fixture.take(effects);
+    fixture.committed(waiter).and_then(|results| results[0].partitions[0].outcome.clone())
 }
 
 /// Returns the committed offset of each partition, and whether an offset is pending.
@@ -95,7 +95,7 @@ fn load(snapshot: &[GroupRecord], log: &[Entry]) -> GroupCoordinator {
 fn the_offset_that_was_written_last_wins_in_any_schedule() {
     for seed in seeds(200) {
         let (_guard, mut rng) = (SeedOnPanic(seed), SmallRng::seed_from_u64(seed));
-        let (mut scene, mut log) = (Scene::new(hasty()), Vec::new());
+        let (mut fixture, mut log) = (Fixture::new(hasty()), Vec::new());
         // The first entry of each open transaction.
         let mut open = BTreeMap::new();
         let (mut snapshot, mut snapshot_from) = (Vec::new(), 0);
@@ -105,27 +105,27 @@ fn the_offset_that_was_written_last_wins_in_any_schedule() {
             match rng.random_range(0..20) {
                 0..8 => {
                     let offset = if rng.random_ratio(7, 8) { step.cast_signed() } else { -2 };
-                    assert_eq!(commit_as(&mut scene, producer, caller("", -1), partition, offset), Ok(()));
+                    assert_eq!(commit_as(&mut fixture, producer, caller("", -1), partition, offset), Ok(()));
                     open.entry(producer).or_insert(log.len());
                     writer = Some(producer);
                 }
                 8..14 => {
                     let outcome = if rng.random() { Outcome::Commit } else { Outcome::Abort };
-                    scene.coordinator.end_transaction(producer, outcome);
+                    fixture.coordinator.end_transaction(producer, outcome);
                     open.remove(&producer);
                     log.push(Entry::Marker(producer, outcome));
                 }
-                14 | 15 => assert_eq!(scene.commit(caller("", -1), TOPIC, partition, step), Ok(())),
-                16 => _ = scene.delete_offsets(TOPIC, &[partition]),
-                17 => _ = scene.delete_group(),
+                14 | 15 => assert_eq!(fixture.commit(caller("", -1), TOPIC, partition, step), Ok(())),
+                16 => _ = fixture.delete_offsets(TOPIC, &[partition]),
+                17 => _ = fixture.delete_group(),
                 _ => {
-                    snapshot = snapshot::all(&scene.coordinator);
+                    snapshot = snapshot::all(&fixture.coordinator);
                     snapshot_from = open.values().copied().fold(log.len(), usize::min);
                 }
             }
-            log.extend(scene.log.drain(..).map(|record| Entry::Record(writer, record)));
-            scene.coordinator.assert_invariants();
-            for coordinator in [&scene.coordinator, &load(&[], &log), &load(&snapshot, &log[snapshot_from..])] {
+            log.extend(fixture.log.drain(..).map(|record| Entry::Record(writer, record)));
+            fixture.coordinator.assert_invariants();
+            for coordinator in [&fixture.coordinator, &load(&[], &log), &load(&snapshot, &log[snapshot_from..])] {
                 assert_eq!(offsets_of(coordinator), expected(&log), "{log:#?}");
             }
         }
@@ -134,43 +134,43 @@ fn the_offset_that_was_written_last_wins_in_any_schedule() {
 
 #[test]
 fn a_transaction_commits_without_a_member_and_before_the_sync_but_not_with_an_old_generation() {
-    let mut scene = Scene::new(hasty());
-    let ids = scene.stable(&[JoinFields::default()]);
-    assert_eq!(commit_as(&mut scene, PRODUCER, caller("", -1), 0, 1), Ok(()));
-    assert_eq!(commit_as(&mut scene, PRODUCER, caller("stranger", 1), 0, 2), Err(GroupError::UnknownMember));
-    let waiter = scene.ask_join(&again(&ids[0], &JoinFields::default()));
-    assert!(scene.joined(waiter).is_ok());
-    assert_eq!(scene.commit(caller(&ids[0], 2), TOPIC, 1, 3), Err(GroupError::RebalanceInProgress));
-    assert_eq!(commit_as(&mut scene, PRODUCER, caller(&ids[0], 2), 1, 3), Ok(()));
-    let refused = commit_as(&mut scene, PRODUCER, caller(&ids[0], 1), 2, 4);
+    let mut fixture = Fixture::new(hasty());
+    let ids = fixture.stable(&[JoinFields::default()]);
+    assert_eq!(commit_as(&mut fixture, PRODUCER, caller("", -1), 0, 1), Ok(()));
+    assert_eq!(commit_as(&mut fixture, PRODUCER, caller("stranger", 1), 0, 2), Err(GroupError::UnknownMember));
+    let waiter = fixture.ask_join(&again(&ids[0], &JoinFields::default()));
+    assert!(fixture.joined(waiter).is_ok());
+    assert_eq!(fixture.commit(caller(&ids[0], 2), TOPIC, 1, 3), Err(GroupError::RebalanceInProgress));
+    assert_eq!(commit_as(&mut fixture, PRODUCER, caller(&ids[0], 2), 1, 3), Ok(()));
+    let refused = commit_as(&mut fixture, PRODUCER, caller(&ids[0], 1), 2, 4);
     assert!(matches!(refused, Err(GroupError::IllegalGeneration { .. })), "{refused:?}");
-    scene.coordinator.end_transaction(PRODUCER, Outcome::Commit);
-    assert_eq!([0, 1, 2].map(|partition| scene.offset(TOPIC, partition)), [Some(1), Some(3), None]);
+    fixture.coordinator.end_transaction(PRODUCER, Outcome::Commit);
+    assert_eq!([0, 1, 2].map(|partition| fixture.offset(TOPIC, partition)), [Some(1), Some(3), None]);
 }
 
 #[test]
 fn an_offset_does_not_expire_while_the_next_one_is_pending() {
     let limits = GroupConfig { offsets_retention_ms: 10_000, offsets_retention_check_interval_ms: 1_000, ..hasty() };
-    let mut scene = Scene::new(limits);
-    assert_eq!(scene.commit(caller("", -1), TOPIC, 0, 1), Ok(()));
-    assert_eq!(commit_as(&mut scene, PRODUCER, caller("", -1), 0, 2), Ok(()));
-    scene.pass(20_000);
-    assert_eq!(offsets_of(&scene.coordinator)[0], (Some(1), true));
-    scene.coordinator.end_transaction(PRODUCER, Outcome::Commit);
-    assert_eq!(offsets_of(&scene.coordinator)[0], (Some(2), false));
-    scene.pass(20_000);
-    assert_eq!(scene.coordinator.group_count(), 0);
+    let mut fixture = Fixture::new(limits);
+    assert_eq!(fixture.commit(caller("", -1), TOPIC, 0, 1), Ok(()));
+    assert_eq!(commit_as(&mut fixture, PRODUCER, caller("", -1), 0, 2), Ok(()));
+    fixture.pass(20_000);
+    assert_eq!(offsets_of(&fixture.coordinator)[0], (Some(1), true));
+    fixture.coordinator.end_transaction(PRODUCER, Outcome::Commit);
+    assert_eq!(offsets_of(&fixture.coordinator)[0], (Some(2), false));
+    fixture.pass(20_000);
+    assert_eq!(fixture.coordinator.group_count(), 0);
 }
 
 #[test]
 fn an_abort_returns_the_memory_of_its_offsets() {
-    let mut scene = Scene::new(hasty());
-    let empty = scene.coordinator.footprint();
+    let mut fixture = Fixture::new(hasty());
+    let empty = fixture.coordinator.footprint();
     let footprints = [1, 2].map(|offset| {
-        assert_eq!(commit_as(&mut scene, PRODUCER, caller("", -1), 0, offset), Ok(()));
-        scene.coordinator.footprint()
+        assert_eq!(commit_as(&mut fixture, PRODUCER, caller("", -1), 0, offset), Ok(()));
+        fixture.coordinator.footprint()
     });
     assert!(footprints[0] != empty && footprints[0] == footprints[1], "{footprints:?}");
-    scene.coordinator.end_transaction(PRODUCER, Outcome::Abort);
-    assert_eq!((scene.coordinator.footprint(), scene.coordinator.group_count()), (empty, 0));
+    fixture.coordinator.end_transaction(PRODUCER, Outcome::Abort);
+    assert_eq!((fixture.coordinator.footprint(), fixture.coordinator.group_count()), (empty, 0));
 }

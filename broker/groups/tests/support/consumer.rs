@@ -3,7 +3,7 @@
 use ouzel_groups::{GroupError, HeartbeatCaller, HeartbeatOutcome, Response};
 use ouzel_protocol::kafka::{Array, ConsumerGroupHeartbeatRequest};
 
-use super::{GROUP, Scene};
+use super::{Fixture, GROUP};
 
 /// Returns the first heartbeat of a member that subscribes to `orders`.
 pub fn first<'a>(member_id: &'a str) -> ConsumerGroupHeartbeatRequest<'a> {
@@ -23,14 +23,17 @@ pub fn beat(member_id: &str, member_epoch: i32) -> ConsumerGroupHeartbeatRequest
 }
 
 /// Sends a heartbeat and returns its outcome.
-pub fn hear(scene: &mut Scene, request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<HeartbeatOutcome, GroupError> {
-    let waiter = scene.waiter();
+pub fn hear(
+    fixture: &mut Fixture,
+    request: &ConsumerGroupHeartbeatRequest<'_>,
+) -> Result<HeartbeatOutcome, GroupError> {
+    let waiter = fixture.waiter();
     let caller =
         HeartbeatCaller { client_id: "new", client_host: "/host", drawn: 1, makes_its_id: true, matches: None };
     let mut effects = Default::default();
-    scene.coordinator.consumer_heartbeat(scene.now, waiter, request, caller, &mut effects);
-    scene.take(effects);
-    match scene.responses.remove(&waiter) {
+    fixture.coordinator.consumer_heartbeat(fixture.now, waiter, request, caller, &mut effects);
+    fixture.take(effects);
+    match fixture.responses.remove(&waiter) {
         Some(Response::ConsumerHeartbeat(outcome)) => outcome,
         other => panic!("{other:?}"),
     }

@@ -1,4 +1,4 @@
-//! A coordinator with its log and a clock that the tests control. Every effect passes through [`Scene::take`], so a
+//! A coordinator with its log and a clock that the tests control. Every effect passes through [`Fixture::take`], so a
 //! waiter that gets two responses fails any test.
 #![allow(dead_code, unreachable_pub, reason = "each test binary uses its part")]
 
@@ -26,7 +26,7 @@ pub const GROUP: &str = "readers";
 
 /// A coordinator with its log and its responses.
 #[derive(Clone)]
-pub struct Scene {
+pub struct Fixture {
     pub coordinator: GroupCoordinator,
     pub now: Now,
     /// All records that were appended.
@@ -106,14 +106,14 @@ pub fn caller(member_id: &str, generation: i32) -> Caller<'_> {
     Caller { member_id, instance_id: None, generation: Generation(generation) }
 }
 
-impl Scene {
+impl Fixture {
     pub fn new(config: GroupConfig) -> Self {
         Self::restarted(config, Vec::new(), 0, 0)
     }
 
     /// Creates a coordinator that starts from `log` at `monotonic_ms`.
     pub fn restarted(config: GroupConfig, log: Vec<GroupRecord>, monotonic_ms: u64, drawn: u128) -> Self {
-        let mut scene = Self {
+        let mut fixture = Self {
             coordinator: GroupCoordinator::new(config),
             now: at(monotonic_ms),
             log: log.clone(),
@@ -124,11 +124,11 @@ impl Scene {
             drawn,
         };
         for record in log {
-            scene.coordinator.apply(record).expect("what a coordinator wrote can be read");
+            fixture.coordinator.apply(record).expect("what a coordinator wrote can be read");
         }
-        let effects = scene.coordinator.start(scene.now);
-        scene.take(effects);
-        scene
+        let effects = fixture.coordinator.start(fixture.now);
+        fixture.take(effects);
+        fixture
     }
 
     /// Replaces the coordinator by one that starts from the log. Requests that wait are forgotten, because the shard

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ouzel_broker_core::{BatchLimits, Command, MetadataImage};
 use ouzel_protocol::NodeId;
 
-use super::member::Member;
+use super::member::ShardPeers;
 use crate::memory::size_limits::memory_mib_for;
 use crate::shard::metadata_changes::propose;
 
@@ -30,7 +30,7 @@ pub(super) fn flaw(image: &MetadataImage, node: NodeId, limits: BatchLimits) -> 
 }
 
 /// Reports the limits of this start. A member is not refused, because the cluster needs its replicas.
-pub(super) async fn report(member: Rc<Member>) {
+pub(super) async fn report(member: Rc<ShardPeers>) {
     let state = &member.state;
     let node = state.node;
     let limits = state.size_limits.batch_limits();

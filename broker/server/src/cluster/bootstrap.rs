@@ -16,7 +16,7 @@ use ouzel_protocol::peer::{Hello, Message};
 use ouzel_protocol::{ClusterId, NodeId, SetId};
 use ouzel_runtime::timeout_at;
 
-use super::member::Member;
+use super::member::ShardPeers;
 use crate::peers::callers::{Callers, PeerPort};
 use crate::shard::metadata_changes::propose;
 
@@ -25,8 +25,8 @@ pub(crate) const LISTENING: Duration = Duration::from_secs(2);
 /// The same time for a node whose `--join` list has just responded. Only a node that the list leaves out can call.
 pub(crate) const LISTENING_AFTER_LIST: Duration = Duration::from_millis(300);
 const RETRY: Duration = Duration::from_millis(200);
-/// Time for which other nodes leave it to the founder to offer its settings.
-const FOUNDER_WAIT: Duration = Duration::from_secs(10);
+/// Time for which other nodes leave it to the bootstrap node to offer its settings.
+const BOOTSTRAP_NODE_WAIT: Duration = Duration::from_secs(10);
 
 /// A call from a member of another cluster.
 #[derive(Debug, thiserror::Error)]
@@ -70,7 +70,7 @@ pub(crate) async fn listen(port: PeerPort<'_>, image: &MetadataImage, time: Dura
 }
 
 /// Stops a serving node that another cluster claims. A member calls again at once, so a single stray frame is ignored.
-pub(super) fn hear(member: &Member, hello: &Hello, caller: SocketAddr) {
+pub(super) fn hear(member: &ShardPeers, hello: &Hello, caller: SocketAddr) {
     if let Some(claim) = Claim::of(hello, caller, &member.state.topics.image())
         && member.claimed_by.replace(Some(claim.cluster_id)) == Some(claim.cluster_id)
     {
@@ -92,15 +92,15 @@ pub(crate) async fn greet_as_empty(port: PeerPort<'_>, hello: Hello) -> Infallib
     }
 }
 
-/// Offers this node's configuration as that of the cluster. Another node does so only if the founder has gone down
-/// before its own offer.
-pub(super) async fn offer_settings(member: Rc<Member>) {
+/// Offers this node's configuration as that of the cluster. Another node does so only if the bootstrap node has gone
+/// down before its own offer.
+pub(super) async fn offer_settings(member: Rc<ShardPeers>) {
     let state = &member.state;
     let node = state.node;
     let is_wanted = || state.topics.image().takes_settings_of(node);
     if state.topics.image().set(SetId::METADATA).is_some_and(|set| set.nodes[0] != node) && is_wanted() {
         state.topics.until(|| state.topics.leaders().is_started).await;
-        state.shard.sleep(FOUNDER_WAIT).await;
+        state.shard.sleep(BOOTSTRAP_NODE_WAIT).await;
     }
     let own = state.topics.image().node_settings().entries();
     let configs: Vec<_> = own.into_iter().map(|(name, text)| (name.to_owned(), text)).collect();

@@ -28,7 +28,7 @@ const KEY_MEMORY_DIVISOR: usize = 2;
 
 /// The reason why a comparison has not reached its end.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Obstacle {
+pub(crate) enum StopReason {
     #[error("node {0} is down, or cannot be reached")]
     Unreachable(NodeId),
     #[error("node {0} does not respond")]
@@ -41,7 +41,7 @@ pub(crate) enum Obstacle {
     Outrun,
 }
 
-impl Obstacle {
+impl StopReason {
     /// Returns the node that is at fault.
     pub(crate) fn node(&self) -> Option<NodeId> {
         match self {
@@ -57,7 +57,7 @@ impl Obstacle {
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
     pub(crate) differences: Vec<Difference>,
-    pub(crate) obstacle: Option<Obstacle>,
+    pub(crate) obstacle: Option<StopReason>,
 }
 
 impl Outcome {
@@ -117,12 +117,12 @@ impl Replicas {
     }
 
     /// Makes the replicas that differ replace these offsets. They do that in the background.
-    pub(crate) async fn repair(&self, differences: &[Difference]) -> Result<(), Obstacle> {
+    pub(crate) async fn repair(&self, differences: &[Difference]) -> Result<(), StopReason> {
         try_join_all(differences.iter().map(|one| self.tell(one.node, Some(*one), true))).await.map(drop)
     }
 
     /// Runs a comparison to its end. Returns the nodes that an earlier one has marked.
-    async fn run(&self, comparison: &mut Comparison, read_bytes: &Cell<u64>) -> Result<Vec<NodeId>, Obstacle> {
+    async fn run(&self, comparison: &mut Comparison, read_bytes: &Cell<u64>) -> Result<Vec<NodeId>, StopReason> {
         let shard = &self.state.shard;
         let mut stuck_since = None;
         loop {
@@ -135,15 +135,15 @@ impl Replicas {
                             stuck_since = None;
                             continue;
                         }
-                        Progress::Waits(node) => Obstacle::Behind(node),
-                        Progress::Outrun => return Err(Obstacle::Outrun),
+                        Progress::Waits(node) => StopReason::Behind(node),
+                        Progress::Outrun => return Err(StopReason::Outrun),
                         Progress::Done => {
                             let marked = self.nodes.iter().zip(responses).filter(|(_, response)| response.is_marked);
                             return Ok(marked.map(|(node, _)| *node).collect());
                         }
                     }
                 }
-                Err(obstacle @ Obstacle::Unreadable(..)) => obstacle,
+                Err(obstacle @ StopReason::Unreadable(..)) => obstacle,
                 Err(obstacle) => return Err(obstacle),
             };
             if shard.now() > *stuck_since.get_or_insert(shard.now()) + PATIENCE {
@@ -153,7 +153,7 @@ impl Replicas {
         }
     }
 
-    async fn ask(&self, Question { offsets, is_by_record }: Question) -> Result<Vec<DigestResponse>, Obstacle> {
+    async fn ask(&self, Question { offsets, is_by_record }: Question) -> Result<Vec<DigestResponse>, StopReason> {
         let PartitionRef { topic_id, partition } = self.at;
         let is_background = self.is_background;
         let request =
@@ -170,29 +170,29 @@ impl Replicas {
         join_all(self.nodes.iter().map(ask)).await.into_iter().collect()
     }
 
-    async fn tell(&self, node: NodeId, difference: Option<Difference>, repairs: bool) -> Result<(), Obstacle> {
+    async fn tell(&self, node: NodeId, difference: Option<Difference>, repairs: bool) -> Result<(), StopReason> {
         let PartitionRef { topic_id, partition } = self.at;
         self.call(node, &ApplyVerdict(Verdict { topic_id, partition, difference, repairs })).await
     }
 
     /// Sends a request to a replica, over the link of its set or else over that of the metadata.
-    async fn call<C: PeerCall>(&self, node: NodeId, call: &C) -> Result<C::Response, Obstacle> {
+    async fn call<C: PeerCall>(&self, node: NodeId, call: &C) -> Result<C::Response, StopReason> {
         let state = &self.state;
         let link =
             [self.set, SetId::METADATA].iter().find_map(|set| state.replica(*set)?.links.borrow().get(&node).cloned());
         let responded = async {
-            let refused = |(_, reason)| Obstacle::Unreadable(node, reason);
+            let refused = |(_, reason)| StopReason::Unreadable(node, reason);
             if node == state.node {
                 return replica::handle(state, C::KIND, &call.encode()).await.map_err(refused);
             }
-            let link = link.ok_or(Obstacle::Unreachable(node))?;
+            let link = link.ok_or(StopReason::Unreachable(node))?;
             let response = link.call_encoded(C::KIND, call.encode()).await;
-            response.map_err(|error| if link.is_up() { refused(error) } else { Obstacle::Unreachable(node) })
+            response.map_err(|error| if link.is_up() { refused(error) } else { StopReason::Unreachable(node) })
         };
 
         let wait = if self.is_background { BACKGROUND_COMPARISON_WAIT } else { C::TIME_LIMIT };
         let response = timeout_at(&state.shard, state.shard.now() + wait, responded).await;
-        let body = response.map_err(|_| Obstacle::Silent(node))??;
-        C::decode_response(&body).map_err(|error| Obstacle::Unreadable(node, error.to_string()))
+        let body = response.map_err(|_| StopReason::Silent(node))??;
+        C::decode_response(&body).map_err(|error| StopReason::Unreadable(node, error.to_string()))
     }
 }

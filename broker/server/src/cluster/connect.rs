@@ -14,14 +14,14 @@ use ouzel_protocol::peer::{Call, Hello, Message, Refusal, Request, Testimony};
 use ouzel_protocol::{ErrorCode, FeatureLevel, NodeId, ReplicaId, SetId, ShardIndex};
 use ouzel_runtime::{Listener, Socket, timeout_at};
 
-use super::member::{Member, Peer, REMOVED, REPLACED};
+use super::member::{Peer, REMOVED, REPLACED, ShardPeers};
 use super::repair::others;
 use super::{
-    comparing, copy, founding, gossip, history, join, log_starts, metadata_copy, moves, proposing, relay, strangers,
+    bootstrap, comparing, copy, gossip, history, join, log_starts, metadata_copy, moves, proposing, relay, strangers,
     tombstones,
 };
 use crate::health;
-use crate::net::unauthenticated_connections::{Lobby, Seat};
+use crate::net::unauthenticated_connections::{HandshakePermit, UnauthenticatedConnections};
 use crate::peers::calls::{PeerResponse, malformed};
 use crate::peers::lane::Lane;
 use crate::peers::link::{Link, response};
@@ -41,27 +41,28 @@ const COURTESY: Duration = Duration::from_millis(250);
 /// Time for which Kafka's clients are still told of a node without a link. librdkafka asks for leaders every second.
 const DEPARTURE: Duration = Duration::from_millis(1_500);
 
-/// Accepts peers. Connections that are no links yet wait in a lobby, so that strangers keep no peer out.
-pub(super) async fn accept(member: Rc<Member>, listener: Listener) {
+/// Accepts peers. Connections that are no links yet are counted apart, so that strangers keep no peer out.
+pub(super) async fn accept(member: Rc<ShardPeers>, listener: Listener) {
     let shard = &member.state.shard;
-    let lobby = Rc::<Lobby>::default();
+    let unauthenticated = Rc::<UnauthenticatedConnections>::default();
     loop {
         let Ok((socket, address)) = listener.accept().await else {
             shard.sleep(PAUSE_MAX).await;
             continue;
         };
-        let seat = lobby.enter(&socket, member.state.descriptors.get().greetings);
+        let handshake_permit = unauthenticated.enter(&socket, member.state.descriptors.get().greetings);
         let member = Rc::clone(&member);
         shard.spawn(async move {
-            if let Err(error) = greet(&member, socket, seat).await {
+            if let Err(error) = greet(&member, socket, handshake_permit).await {
                 tracing::debug!(%address, %error, "a connection to the port of peers has ended early");
             }
         });
     }
 }
 
-/// Checks the proof, exchanges hellos and serves the connection. It counts as no link until `seat` is dropped.
-async fn greet(member: &Rc<Member>, socket: Socket, seat: Seat) -> io::Result<()> {
+/// Checks the proof, exchanges hellos and serves the connection. It counts as no link until `handshake_permit` is
+/// dropped.
+async fn greet(member: &Rc<ShardPeers>, socket: Socket, handshake_permit: HandshakePermit) -> io::Result<()> {
     let ShardState { shard, security, .. } = &*member.state;
     let deadline = shard.now() + proof::patience(security, HELLO_WAIT);
     let proven = timeout_at(shard, deadline, proof::as_listener(security, socket)).await;
@@ -71,7 +72,7 @@ async fn greet(member: &Rc<Member>, socket: Socket, seat: Seat) -> io::Result<()
     };
     let Message::Hello(theirs) = receive(&mut wire).await? else { return Err(io::ErrorKind::InvalidData.into()) };
     if let Some(refusal) = refusal(member, &theirs) {
-        founding::hear(member, &theirs, wire.peer());
+        bootstrap::hear(member, &theirs, wire.peer());
         return wire.send(Message::Refusal(refusal)).await;
     }
     let greeted = member.state.topics.image();
@@ -94,15 +95,15 @@ async fn greet(member: &Rc<Member>, socket: Socket, seat: Seat) -> io::Result<()
     // A dialer that refutes this node sends no confirmation, so the check comes first.
     testimony.map_or(Ok(()), |testimony| history::check(member, &testimony))?;
     let lane = Lane::confirmed_by(&confirmation?).ok_or(io::ErrorKind::InvalidData)?;
-    drop(seat);
+    drop(handshake_permit);
     member.levels.borrow_mut().insert(replica.node(), theirs.level);
     serve(member, (replica.node(), theirs.shard), lane, wire).await;
     Ok(())
 }
 
-/// Handles the roll call of a node that starts, or its request to join.
+/// Handles the startup check of a node that starts, or its request to join.
 async fn respond_before_link(
-    member: &Member,
+    member: &ShardPeers,
     greeted: &MetadataImage,
     wire: &Wire,
     request: Message,
@@ -122,7 +123,7 @@ async fn respond_before_link(
 
 /// Sends this node's testimony, and returns that of the peer. A binary with a lower level has none.
 async fn exchange_testimonies(
-    member: &Member,
+    member: &ShardPeers,
     wire: &mut Wire,
     peer: ReplicaId,
     level: FeatureLevel,
@@ -137,7 +138,7 @@ async fn exchange_testimonies(
     }
 }
 
-fn hello(member: &Member) -> Message {
+fn hello(member: &ShardPeers) -> Message {
     let state = &member.state;
     Message::Hello(Hello {
         cluster_id: state.cluster_id().0,
@@ -147,7 +148,7 @@ fn hello(member: &Member) -> Message {
     })
 }
 
-fn refusal(member: &Member, theirs: &Hello) -> Option<Refusal> {
+fn refusal(member: &ShardPeers, theirs: &Hello) -> Option<Refusal> {
     let state = &member.state;
     let refuse = |reason| Some(Refusal { is_final: false, reason });
     if theirs.cluster_id != state.cluster_id().0 && (theirs.cluster_id != 0 || theirs.replica.is_some()) {
@@ -173,7 +174,7 @@ fn refusal(member: &Member, theirs: &Hello) -> Option<Refusal> {
 }
 
 /// Returns the link to a peer, and keeps it connected from now on.
-pub(super) fn kept_link(member: &Rc<Member>, peer: Peer) -> Rc<Link> {
+pub(super) fn kept_link(member: &Rc<ShardPeers>, peer: Peer) -> Rc<Link> {
     if member.dialed.borrow_mut().insert(peer) {
         member.spawn(dial(Rc::clone(member), peer));
     }
@@ -181,7 +182,7 @@ pub(super) fn kept_link(member: &Rc<Member>, peer: Peer) -> Rc<Link> {
 }
 
 /// Ends the links to the nodes that were removed. Their next hellos are refused.
-pub(super) fn forget_removed(member: &Member, image: &MetadataImage) {
+pub(super) fn forget_removed(member: &ShardPeers, image: &MetadataImage) {
     let is_gone = |node: NodeId| image.removed(node).is_some() && !image.members().contains_key(&node);
     member.links.borrow().iter().filter(|(peer, _)| is_gone(peer.0)).for_each(|(_, link)| link.close());
     member.versions.borrow_mut().retain(|node, _| !is_gone(*node));
@@ -192,7 +193,7 @@ pub(super) fn forget_removed(member: &Member, image: &MetadataImage) {
 
 /// Keeps a link connected until its node is removed. Tells the replicas if the port refuses after a connection has
 /// ended. That happens once for each connection, so a firewall causes no elections.
-async fn dial(member: Rc<Member>, peer: Peer) {
+async fn dial(member: Rc<ShardPeers>, peer: Peer) {
     let state = &member.state;
     let link = member.link(peer);
     let mut sessions = 0;
@@ -237,7 +238,7 @@ async fn dial(member: Rc<Member>, peer: Peer) {
 }
 
 /// Opens the control lane and the bulk lane. Returns `None` if no link is wanted after all.
-async fn open_lanes(member: &Member, peer: Peer, is_probe: bool) -> io::Result<Option<(Wire, Wire)>> {
+async fn open_lanes(member: &ShardPeers, peer: Peer, is_probe: bool) -> io::Result<Option<(Wire, Wire)>> {
     let shard = &member.state.shard;
     let open_in_time = async |lane| {
         let opened = timeout_at(
@@ -253,7 +254,7 @@ async fn open_lanes(member: &Member, peer: Peer, is_probe: bool) -> io::Result<O
 }
 
 /// Connects and exchanges hellos. Returns `None` if no connection is wanted after all.
-async fn open(member: &Member, peer: Peer, lane: Lane, is_probe: bool) -> io::Result<Option<Wire>> {
+async fn open(member: &ShardPeers, peer: Peer, lane: Lane, is_probe: bool) -> io::Result<Option<Wire>> {
     let image = member.state.topics.image();
     let Some(known) = image.members().get(&peer.0) else { return Ok(None) };
     let (host, ports) = known.registration.peer_address();
@@ -294,7 +295,7 @@ async fn open(member: &Member, peer: Peer, lane: Lane, is_probe: bool) -> io::Re
 }
 
 /// Handles the messages of a connection until it ends.
-async fn serve(member: &Rc<Member>, peer: Peer, lane: Lane, wire: Wire) {
+async fn serve(member: &Rc<ShardPeers>, peer: Peer, lane: Lane, wire: Wire) {
     let state = &member.state;
     let link = member.link(peer);
     let session = link.attach(lane, &wire);
@@ -320,7 +321,7 @@ async fn serve(member: &Rc<Member>, peer: Peer, lane: Lane, wire: Wire) {
 }
 
 /// Notes that a node has no link any more. It counts as departed for [`DEPARTURE`].
-fn note_departure(member: &Rc<Member>, peer: Peer) {
+fn note_departure(member: &Rc<ShardPeers>, peer: Peer) {
     member.state.topics.hear(|leaders| {
         leaders.linked.remove(&peer.0);
         leaders.departed.insert(peer.0);
@@ -331,14 +332,14 @@ fn note_departure(member: &Rc<Member>, peer: Peer) {
     let sessions = link.session_count.get();
     member.state.shard.spawn(async move {
         state.shard.sleep(DEPARTURE).await;
-        // A later departure has its own timer.
+        // A later disconnect has its own timer.
         if link.is_up() || link.session_count.get() == sessions {
             state.topics.hear(|leaders| _ = leaders.departed.remove(&peer.0));
         }
     });
 }
 
-fn handle(member: &Rc<Member>, peer: Peer, session: &Rc<Session>, message: Message) {
+fn handle(member: &Rc<ShardPeers>, peer: Peer, session: &Rc<Session>, message: Message) {
     match message {
         Message::Raft(message) if message.from.node() == peer.0 => {
             if let Some(replica) = member.state.replica(message.set) {
@@ -366,7 +367,7 @@ fn handle(member: &Rc<Member>, peer: Peer, session: &Rc<Session>, message: Messa
 }
 
 async fn handle_call(
-    member: &Rc<Member>,
+    member: &Rc<ShardPeers>,
     sender: NodeId,
     call: Call,
     body: &[u8],

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use ouzel_protocol::peer::{Gossip, Message};
 use ouzel_protocol::{MetadataVersion, NodeId, SetId, ShardIndex};
 
-use super::member::Member;
+use super::member::ShardPeers;
 use crate::shard::queues::ShardLink;
 use crate::shard::state::ShardState;
 
@@ -26,7 +26,7 @@ pub(super) fn news(state: &ShardState) -> Gossip {
     Gossip { version: state.published.get(), sets: own.cloned().collect(), linked }
 }
 
-pub(super) fn hear(member: &Member, from: NodeId, news: Gossip) {
+pub(super) fn hear(member: &ShardPeers, from: NodeId, news: Gossip) {
     member.versions.borrow_mut().insert(from, news.version);
     member.links_of_others.borrow_mut().insert(from, news.linked);
     member.version_heard.notify_all();
@@ -35,7 +35,7 @@ pub(super) fn hear(member: &Member, from: NodeId, news: Gossip) {
 }
 
 /// Keeps [`Leaders::is_informed`](crate::shard::leaders::Leaders::is_informed) true to the facts. Runs on shard 0.
-pub(super) async fn watch_metadata(member: Rc<Member>) {
+pub(super) async fn watch_metadata(member: Rc<ShardPeers>) {
     let state = &member.state;
     let mut uninformed_looks = 0;
     loop {
@@ -51,7 +51,7 @@ pub(super) async fn watch_metadata(member: Rc<Member>) {
     }
 }
 
-pub(super) async fn spread(member: Rc<Member>) {
+pub(super) async fn spread(member: Rc<ShardPeers>) {
     let state = &member.state;
     let mut last_sent = None;
     loop {

@@ -6,14 +6,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ouzel_broker_core::history::{History, Judgement};
+use ouzel_broker_core::history::{History, HistoryComparison};
 use ouzel_protocol::peer::{HistoryMark, Message, Testimony};
 use ouzel_protocol::{FeatureLevel, MetadataVersion, ReplicaId, ShardIndex};
 use ouzel_runtime::timeout_at;
 use ouzel_storage::HistoryFile;
 use ouzel_storage::format::history::CONTENT_BYTES_MAX;
 
-use super::member::Member;
+use super::member::ShardPeers;
 use crate::shard::queues::ShardLink;
 use crate::shard::state::ShardState;
 
@@ -29,19 +29,19 @@ pub(crate) const OLD_IMAGE: &str = "another node knows a later state of this one
     image of the disk, or a clone; put the right directory back, or start the node again to join as a new member";
 
 /// Returns this node's testimony for a peer.
-pub(super) fn testify(member: &Member, to: ReplicaId) -> Message {
+pub(super) fn testify(member: &ShardPeers, to: ReplicaId) -> Message {
     let topics = &member.state.topics;
     let is_linked = topics.leaders().linked.contains(&to.node());
     Message::Testimony(Testimony { is_linked, ..member.history.lock().testify(member.id, topics.version(), to) })
 }
 
 /// Returns whether the sender of a testimony knows a later state of this node.
-pub(super) fn is_refuted_by(member: &Member, theirs: &Testimony) -> bool {
-    matches!(member.history.lock().judge(theirs), Judgement::OwnIsOld(_))
+pub(super) fn is_refuted_by(member: &ShardPeers, theirs: &Testimony) -> bool {
+    matches!(member.history.lock().judge(theirs), HistoryComparison::OwnIsOld(_))
 }
 
 /// Fails unless a link to the sender of a testimony is safe. Ends this node if the testimony refutes its history.
-pub(super) fn check(member: &Member, theirs: &Testimony) -> io::Result<()> {
+pub(super) fn check(member: &ShardPeers, theirs: &Testimony) -> io::Result<()> {
     let state = &member.state;
     let is_linked = state.topics.leaders().linked.contains(&theirs.replica.node());
     let mut history = member.history.lock();
@@ -49,20 +49,20 @@ pub(super) fn check(member: &Member, theirs: &Testimony) -> io::Result<()> {
     let reason = match history.judge(theirs) {
         _ if history.is_refuted() => OLD_IMAGE,
         // The link to a process that has ended breaks soon.
-        Judgement::Agreed if is_linked && history.knows_other_start(theirs) => "two processes run as that node",
-        Judgement::Agreed => {
+        HistoryComparison::Agreed if is_linked && history.knows_other_start(theirs) => "two processes run as that node",
+        HistoryComparison::Agreed => {
             history.hear(theirs);
             return Ok(());
         }
-        Judgement::OwnIsOld(lacked) => {
+        HistoryComparison::OwnIsOld(lacked) => {
             let announced = state.topics.image().node(state.node).map(|start| start.incarnation);
             history.refute(lacked, announced.unwrap_or_default());
             drop(history);
             withdraw(member, state.topics.leaders().is_started);
             OLD_IMAGE
         }
-        Judgement::PeerIsOld => "that node runs on an old image of its disk, or on a clone",
-        Judgement::Parted => {
+        HistoryComparison::PeerIsOld => "that node runs on an old image of its disk, or on a clone",
+        HistoryComparison::Parted => {
             "only one of both nodes was restored from a backup; give the wrong one an empty data directory"
         }
     };
@@ -70,14 +70,14 @@ pub(super) fn check(member: &Member, theirs: &Testimony) -> io::Result<()> {
 }
 
 /// Ends the links of a node whose directory is outdated. The node ends when shard 0 has stored that.
-pub(super) fn withdraw(member: &Member, has_served: bool) {
+pub(super) fn withdraw(member: &ShardPeers, has_served: bool) {
     member.history.lock().disqualify(has_served);
     member.links.borrow().values().for_each(|link| link.close());
     member.history_changed.notify_one();
 }
 
 /// Stores the changes of the history. Makes a step after each pause in which a journal was written.
-pub(super) async fn keep(member: Rc<Member>, mut file: HistoryFile) {
+pub(super) async fn keep(member: Rc<ShardPeers>, mut file: HistoryFile) {
     let shard = &member.state.shard;
     let mut stored = None;
     let mut commit_count = 0;
@@ -123,7 +123,7 @@ pub(super) async fn keep(member: Rc<Member>, mut file: HistoryFile) {
 }
 
 /// Makes a step at a stop, so that the peers notice every snapshot from the time in which the node ran.
-pub(crate) async fn finish(member: &Member) {
+pub(crate) async fn finish(member: &ShardPeers) {
     let ShardState { shard, index, .. } = &*member.state;
     if *index == ShardIndex(0) {
         member.wants_last_step.set(true);
@@ -133,7 +133,7 @@ pub(crate) async fn finish(member: &Member) {
     }
 }
 
-fn publish(member: &Member, mark: HistoryMark) {
+fn publish(member: &ShardPeers, mark: HistoryMark) {
     assert_eq!(member.history.lock().step(), mark, "only one task makes steps");
     for node in &member.state.topics.leaders().linked {
         if member.levels.borrow().get(node) >= Some(&FeatureLevel::HISTORY) {

@@ -13,8 +13,8 @@ use ouzel_protocol::{ErrorCode, FeatureLevel, NodeId, ReplicaId, SetId, ShardInd
 use ouzel_runtime::timeout_at;
 
 use super::batch_limits;
-use super::founding::greet_as_empty;
-use super::member::Member;
+use super::bootstrap::greet_as_empty;
+use super::member::ShardPeers;
 use crate::net::addresses::Addresses;
 use crate::net::join_list::JoinList;
 use crate::net::loopback;
@@ -45,15 +45,15 @@ pub enum JoinError {
 }
 
 /// The response of one node to a request to join.
-enum Reception {
-    /// That node belongs to no cluster. `founder` is its id if its `--join` begins with itself.
-    Empty { founder: Option<NodeId> },
+enum JoinOutcome {
+    /// That node belongs to no cluster. `bootstrap_node` is its id if its `--join` begins with itself.
+    Empty { bootstrap_node: Option<NodeId> },
     /// The metadata, or a refusal.
     Decided(PeerResponse),
 }
 
 /// A node that wants to join a cluster.
-pub(crate) struct Applicant<'a> {
+pub(crate) struct JoiningNode<'a> {
     pub(crate) node: NodeId,
     pub(crate) port: PeerPort<'a>,
     pub(crate) addresses: &'a Addresses,
@@ -66,7 +66,7 @@ pub(crate) struct Applicant<'a> {
     pub(crate) limits: BatchLimits,
 }
 
-impl Applicant<'_> {
+impl JoiningNode<'_> {
     /// Asks the nodes of `--join` and the known members to admit this one, until one does or refuses. Returns its
     /// metadata.
     ///
@@ -100,29 +100,28 @@ impl Applicant<'_> {
         for (host, port) in seeds.iter().copied().cycle() {
             let response = timeout_at(shard, shard.now() + PATIENCE, self.ask(host, port)).await;
             // If the lists differ in their order, several nodes would found. The one with the lowest id does.
-            let is_empty =
-                matches!(response, Ok(Ok(Reception::Empty { founder })) if founder.is_none_or(|id| id >= self.node));
+            let is_empty = matches!(response, Ok(Ok(JoinOutcome::Empty { bootstrap_node })) if bootstrap_node.is_none_or(|id| id >= self.node));
             empty_in_a_row = if is_empty { empty_in_a_row + 1 } else { 0 };
             if may_found && empty_in_a_row == seeds.len() {
                 tracing::info!("all other nodes of --join are empty: founding a cluster");
                 return Ok(None);
             }
             let reason = match response {
-                Ok(Ok(Reception::Decided(Ok(snapshot)))) => {
+                Ok(Ok(JoinOutcome::Decided(Ok(snapshot)))) => {
                     return Ok(Some(MetadataImage::decode_snapshot(&snapshot)?));
                 }
-                Ok(Ok(Reception::Decided(Err((code, reason))))) if is_final(code) => {
+                Ok(Ok(JoinOutcome::Decided(Err((code, reason))))) if is_final(code) => {
                     return Err(JoinError::Refused(format!("{host}:{port} refuses: {reason}")));
                 }
-                Ok(Ok(Reception::Decided(Err((_, reason))))) => refusal.insert((host, port, reason)).2.clone(),
-                Ok(Ok(Reception::Empty { .. })) => "that node waits to join too".to_owned(),
+                Ok(Ok(JoinOutcome::Decided(Err((_, reason))))) => refusal.insert((host, port, reason)).2.clone(),
+                Ok(Ok(JoinOutcome::Empty { .. })) => "that node waits to join too".to_owned(),
                 Ok(Err(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
                     refusal.insert((host, port, error.to_string())).2.clone()
                 }
                 Ok(Err(error)) => error.to_string(),
                 Err(_) => "no response".to_owned(),
             };
-            // A founder waits only for the nodes that are not empty.
+            // A bootstrap node waits only for the nodes that are not empty.
             if shard.now() >= logged + PATIENCE && !(may_found && is_empty) {
                 logged = shard.now();
                 // The reason of a node that responds says more than the silence of another one.
@@ -150,8 +149,8 @@ impl Applicant<'_> {
     }
 
     /// Asks one node to admit this one.
-    async fn ask(&self, host: &str, port: u16) -> io::Result<Reception> {
-        let refused = |code, reason| Ok(Reception::Decided(Err((code, reason))));
+    async fn ask(&self, host: &str, port: u16) -> io::Result<JoinOutcome> {
+        let refused = |code, reason| Ok(JoinOutcome::Decided(Err((code, reason))));
         let PeerPort { shard, security, .. } = self.port;
         let mut wire = Wire::new(proof::as_dialer(shard, security, proof::connect(shard, host, port).await?).await?);
         if let Some(flaw) = loopback::flaw_of_node(self.node, self.addresses)
@@ -191,13 +190,13 @@ impl Applicant<'_> {
                 return refused(ErrorCode::PolicyViolation, reason);
             }
             Message::Hello(Hello { cluster_id: 0, replica, .. }) => {
-                return Ok(Reception::Empty { founder: replica.map(ReplicaId::node) });
+                return Ok(JoinOutcome::Empty { bootstrap_node: replica.map(ReplicaId::node) });
             }
             _ => {}
         }
 
         let call = JoinCluster(((self.node, self.registration.clone()), (self.may_lose, self.limits)));
-        Ok(Reception::Decided(call_once(&mut wire, &call).await?))
+        Ok(JoinOutcome::Decided(call_once(&mut wire, &call).await?))
     }
 }
 
@@ -205,7 +204,7 @@ impl Applicant<'_> {
 ///
 /// `greeted` is the metadata from before this node's hello. The joining process still ran after that hello. It may have
 /// ended since, so a member that is newer than `greeted` may be its successor, and is not replaced.
-pub(super) async fn admit(member: &Member, greeted: &MetadataImage, caller: &Wire, request: &[u8]) -> PeerResponse {
+pub(super) async fn admit(member: &ShardPeers, greeted: &MetadataImage, caller: &Wire, request: &[u8]) -> PeerResponse {
     let state = &member.state;
     let read = Reader::new("request to join", request).read("node");
     let ((node, registration), (may_lose, limits)) = read.map_err(malformed)?;
@@ -249,7 +248,7 @@ pub(super) async fn admit(member: &Member, greeted: &MetadataImage, caller: &Wir
 }
 
 /// Registers the addresses of this start, and then the start itself, as soon as the metadata has a leader.
-pub(super) async fn announce_start(member: Rc<Member>) {
+pub(super) async fn announce_start(member: Rc<ShardPeers>) {
     let state = &member.state;
     let node = member.state.node;
     let registered = || state.topics.image().members().get(&node).map(|own| own.registration.clone());

@@ -13,7 +13,7 @@ use ouzel_protocol::{Offset, PartitionId, SetId};
 use ouzel_storage::Store;
 
 use super::copy::pull::raise_log_starts;
-use super::member::Member;
+use super::member::ShardPeers;
 use crate::peers::calls::{GetLogStarts, PeerResponse};
 use crate::peers::link::Link;
 use crate::replication::machine::ApplyError;
@@ -23,7 +23,7 @@ use crate::shard::state::ShardState;
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Takes over the log starts of the other replicas while the disk is full. Runs until the stop.
-pub(super) async fn follow(member: Rc<Member>) {
+pub(super) async fn follow(member: Rc<ShardPeers>) {
     let state = &member.state;
     loop {
         state.shard.sleep(PAUSE).await;

@@ -24,7 +24,7 @@ pub(super) const REPLACED: &str =
 pub(super) const REMOVED: &str = "this node was removed from the cluster; only an empty data directory can join again";
 
 /// One shard as a member of the cluster: its links to other nodes, and its tasks.
-pub(crate) struct Member {
+pub(crate) struct ShardPeers {
     pub(super) state: Rc<ShardState>,
     pub(super) id: ReplicaId,
     pub(super) rack: Option<String>,
@@ -64,7 +64,7 @@ pub(crate) struct Member {
     exits: Cell<Option<mpsc::Sender<Exit>>>,
 }
 
-impl Member {
+impl ShardPeers {
     /// Creates the member. It sets `failed` if the shard cannot go on.
     pub(crate) fn new(state: &Rc<ShardState>, setup: &ShardSetup, failed: &Rc<Event>) -> Rc<Self> {
         Rc::new(Self {

@@ -14,7 +14,7 @@ use ouzel_protocol::native::Reader;
 use ouzel_protocol::peer::{SetStatus, Snapshot};
 
 use crate::replication::machine::{ApplyError, Machine, Source};
-use crate::shard::controller::{Controller, Draft};
+use crate::shard::controller::{Controller, PendingChanges};
 use crate::shard::state::ShardState;
 
 struct Metadata {
@@ -28,7 +28,7 @@ pub(super) fn machine(state: &Rc<ShardState>, controller: Controller) -> Rc<dyn 
 }
 
 /// Returns the metadata after an entry, or `None` if the entry was decided for an earlier version.
-pub(crate) fn apply_entry(image: &MetadataImage, body: &[u8]) -> Result<Option<Draft>, ApplyError> {
+pub(crate) fn apply_entry(image: &MetadataImage, body: &[u8]) -> Result<Option<PendingChanges>, ApplyError> {
     let base: MetadataVersion = Reader::new("entry of the metadata", body).read("version")?;
     if base > image.version() {
         return Err(ApplyError::MetadataBehind { expected: base, got: image.version() });
@@ -40,7 +40,7 @@ pub(crate) fn apply_entry(image: &MetadataImage, body: &[u8]) -> Result<Option<D
     let records = decode_entry(body.get(size_of::<u64>()..).unwrap_or_default())?;
     let mut image = image.clone();
     records.iter().try_for_each(|record| image.apply(record))?;
-    Ok(Some(Draft { image, records }))
+    Ok(Some(PendingChanges { image, records }))
 }
 
 impl Metadata {

@@ -1,24 +1,24 @@
 //! Moves partitions to other nodes (rules V in `docs/rules.md`). `driver.rs` takes the steps on the leader of the
-//! metadata, `copier.rs` copies the records on each new node, and `calls.rs` responds to both. `rescue.rs` takes
-//! partitions out of homes that cannot take these steps any more.
+//! metadata, `copier.rs` copies the records on each new node, and `calls.rs` responds to both. `unclean_election.rs`
+//! takes partitions out of assignments that cannot take these steps any more.
 
 pub(crate) mod calls;
 pub(super) mod copier;
 pub(super) mod driver;
-pub(crate) mod rescue;
+pub(crate) mod unclean_election;
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use ouzel_broker_core::Command;
 
-use super::member::Member;
+use super::member::ShardPeers;
 use crate::shard::metadata_changes::propose;
 
 const RETRY: Duration = Duration::from_millis(100);
 
 /// Tells the cluster the size of this node's disk, which limits its share. Runs on shard 0.
-pub(super) async fn report_disk(member: Rc<Member>) {
+pub(super) async fn report_disk(member: Rc<ShardPeers>) {
     let state = &member.state;
     let node = state.node;
     state.topics.until(|| state.topics.leaders().is_started).await;

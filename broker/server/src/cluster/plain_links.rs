@@ -10,7 +10,7 @@ use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::{ErrorCode, FeatureLevel, SetId};
 use ouzel_runtime::timeout_at;
 
-use super::member::Member;
+use super::member::ShardPeers;
 use crate::limits::CHANGE_COUNT_MAX;
 use crate::peers::proof;
 use crate::security::node_security::SecurityMode;
@@ -21,7 +21,7 @@ const PROBE_PAUSE: Duration = Duration::from_millis(200);
 const PROBE_WAIT: Duration = Duration::from_secs(2);
 
 /// Requires the token as soon as this node leads the metadata and all members prove the token. Runs on shard 0.
-pub(super) async fn close(member: Rc<Member>) {
+pub(super) async fn close(member: Rc<ShardPeers>) {
     let state = &member.state;
     let may_decide = || {
         state.topics.image().level() >= FeatureLevel::HISTORY

@@ -8,18 +8,18 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ouzel_broker_core::{Command, Departure, MetadataError, Record, encode_entry};
+use ouzel_broker_core::{Command, Decommission, MetadataError, Record, encode_entry};
 use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::{ErrorCode, FeatureLevel, MetadataVersion, SetId, ShardIndex};
 use ouzel_runtime::{Inbox, timeout_at};
 
-use super::member::Member;
+use super::member::ShardPeers;
 use super::plain_links;
 use crate::peers::calls::{PeerCall, PeerResponse, ProposeCommands};
 use crate::requests::error_map;
-use crate::shard::controller::Draft;
+use crate::shard::controller::PendingChanges;
 use crate::shard::controller_messages::{AppliedChange, ControllerMessage, ProposeError};
-use crate::shard::hold::Hold;
+use crate::shard::leader_wait::LeaderWait;
 
 /// Longest wait for a leader.
 const LEADER_WAIT: Duration = Duration::from_secs(3);
@@ -30,7 +30,7 @@ const RETRY: Duration = Duration::from_millis(20);
 type Outcomes = Vec<Result<AppliedChange, ProposeError>>;
 
 /// Handles the messages of this node's shards.
-pub(super) async fn serve(member: Rc<Member>, mut inbox: Inbox<ControllerMessage>) {
+pub(super) async fn serve(member: Rc<ShardPeers>, mut inbox: Inbox<ControllerMessage>) {
     while let Some(message) = inbox.recv().await {
         match message {
             // A response to a change waits for every node that can be reached, so the leader need not be asked.
@@ -44,7 +44,7 @@ pub(super) async fn serve(member: Rc<Member>, mut inbox: Inbox<ControllerMessage
     }
 }
 
-async fn propose(member: &Rc<Member>, commands: Vec<Command>) -> Outcomes {
+async fn propose(member: &Rc<ShardPeers>, commands: Vec<Command>) -> Outcomes {
     let shard = &member.state.shard;
     let count = commands.len();
     let outcomes = timeout_at(shard, shard.now() + ProposeCommands::TIME_LIMIT, forward(member, commands)).await;
@@ -65,7 +65,7 @@ fn leaderless() -> (ErrorCode, String) {
     (ErrorCode::NotController, ErrorCode::NotController.to_string())
 }
 
-async fn forward(member: &Rc<Member>, commands: Vec<Command>) -> Result<Outcomes, (ErrorCode, String)> {
+async fn forward(member: &Rc<ShardPeers>, commands: Vec<Command>) -> Result<Outcomes, (ErrorCode, String)> {
     if !commands.iter().all(Command::is_encodable) {
         return Err((ErrorCode::InvalidRequest, "a name or a list of settings is too long".to_owned()));
     }
@@ -113,7 +113,11 @@ fn read_outcomes(response: &[u8], count: usize) -> Result<(MetadataVersion, Outc
 }
 
 /// Handles the request of another node.
-pub(super) async fn handle(member: &Rc<Member>, request: &[u8], is_plain: bool) -> Result<PeerResponse, DecodeError> {
+pub(super) async fn handle(
+    member: &Rc<ShardPeers>,
+    request: &[u8],
+    is_plain: bool,
+) -> Result<PeerResponse, DecodeError> {
     Ok(match plain_links::read_commands(&member.state, request, is_plain)? {
         Ok(commands) => decide(member, commands).await,
         Err(refusal) => Err(refusal),
@@ -121,22 +125,22 @@ pub(super) async fn handle(member: &Rc<Member>, request: &[u8], is_plain: bool) 
 }
 
 /// Decides commands as the leader, and commits their records as one entry. Cancel-safe.
-async fn decide(member: &Member, commands: Vec<Command>) -> PeerResponse {
+async fn decide(member: &ShardPeers, commands: Vec<Command>) -> PeerResponse {
     let state = &member.state;
     let replica = state.replica(SetId::METADATA).ok_or_else(leaderless)?;
-    let hold = Hold::begin(state);
+    let leader_wait = LeaderWait::begin(state);
     let turn = timeout_at(&state.shard, state.shard.now() + LEADER_WAIT, member.deciding.acquire(1))
         .await
         .map_err(|_| leaderless())?;
     // The entry of a cancelled call may still be on its way.
     let ((), earlier) = replica.propose(0, |_| Ok(())).map_err(|_| leaderless())?;
-    if earlier.committed().await.is_err() || !hold.is_confirmed(&replica).await {
+    if earlier.committed().await.is_err() || !leader_wait.is_confirmed(&replica).await {
         return Err(leaderless());
     }
     let checks: Vec<_> = commands.iter().map(|command| check(member, command)).collect();
     let commands = commands.into_iter().zip(&checks).filter_map(|(command, check)| check.is_ok().then_some(command));
     let base = state.topics.version();
-    let mut draft = Draft::of(&state.topics.image());
+    let mut draft = PendingChanges::of(&state.topics.image());
     let term_max = state.topics.leaders().term_max();
     let term = replica.state().term();
     let mut decided = draft.decide_all(state, commands.collect(), term_max).await.into_iter();
@@ -170,10 +174,10 @@ async fn decide(member: &Member, commands: Vec<Command>) -> PeerResponse {
 }
 
 /// Refuses a command that contradicts the facts which no log has.
-fn check(member: &Member, command: &Command) -> Result<(), (ErrorCode, String)> {
+fn check(member: &ShardPeers, command: &Command) -> Result<(), (ErrorCode, String)> {
     match command {
         Command::RaiseLevel { level } => check_level(member, *level),
-        Command::Rescue { from, .. } if member.state.topics.leaders().has_leader(*from) => {
+        Command::UncleanElection { from, .. } if member.state.topics.leaders().has_leader(*from) => {
             Err((ErrorCode::PolicyViolation, "some partitions have a leader again: look at the new plan".to_owned()))
         }
         _ => Ok(()),
@@ -182,12 +186,12 @@ fn check(member: &Member, command: &Command) -> Result<(), (ErrorCode, String)> 
 
 /// Refuses to raise the feature level unless every other node has a link, and has named that level in its hello. A dead
 /// node that is being removed does not count.
-fn check_level(member: &Member, level: FeatureLevel) -> Result<(), (ErrorCode, String)> {
+fn check_level(member: &ShardPeers, level: FeatureLevel) -> Result<(), (ErrorCode, String)> {
     let state = &member.state;
     let image = state.topics.image();
     for node in image.members().keys().filter(|node| **node != state.node && level > image.level()) {
         let reason = match member.levels.borrow().get(node).filter(|_| state.topics.leaders().linked.contains(node)) {
-            None if image.traits(*node).departure == Some(Departure::Removal) => continue,
+            None if image.traits(*node).departure == Some(Decommission::Removal) => continue,
             None => format!("node {node} is down, so its version is unknown: start it, or remove it"),
             Some(theirs) if *theirs < level => {
                 format!("node {node} supports only level {theirs}: give it the new binary")
@@ -200,7 +204,7 @@ fn check_level(member: &Member, level: FeatureLevel) -> Result<(), (ErrorCode, S
 }
 
 /// Waits a while until every node that can be reached has a version, because the client may ask any of them next.
-async fn spread(member: &Member, version: MetadataVersion) {
+async fn spread(member: &ShardPeers, version: MetadataVersion) {
     let state = &member.state;
     let deadline = member.state.shard.now() + SPREAD_WAIT;
     let lags = || state.topics.leaders().reached().any(|node| member.versions.borrow().get(node) < Some(&version));

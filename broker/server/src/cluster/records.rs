@@ -17,9 +17,9 @@ use ouzel_protocol::{PartitionId, SetId};
 use ouzel_storage::BatchOrigin;
 
 use crate::cluster::copy::changes::Changes;
-use crate::cluster::copy::pull::{Puller, Terms, raise_log_starts, unless_deleted};
+use crate::cluster::copy::pull::{CopyOptions, Puller, raise_log_starts, unless_deleted};
 use crate::cluster::copy::source::await_metadata;
-use crate::cluster::member::Member;
+use crate::cluster::member::ShardPeers;
 use crate::peers::calls::GetManifest;
 use crate::replication::machine::{ApplyError, Machine, Source};
 use crate::shard::remains::is_late;
@@ -34,7 +34,7 @@ struct Records {
     copied: Cell<Option<u64>>,
 }
 
-pub(super) fn machine(member: &Member, set: SetId, puller: &Rc<Puller>) -> Rc<dyn Machine> {
+pub(super) fn machine(member: &ShardPeers, set: SetId, puller: &Rc<Puller>) -> Rc<dyn Machine> {
     let state = Rc::clone(&member.state);
     let changes = Rc::clone(&member.changes);
     Rc::new(Records { state, set, changes, puller: Rc::clone(puller), copied: Cell::new(None) })
@@ -61,7 +61,7 @@ impl Machine for Records {
     ) -> LocalBoxFuture<'a, Result<(), ApplyError>> {
         Box::pin(async move {
             let Manifest { token, partitions, .. } = self.list(&sources[0], snapshot.index).await?;
-            let terms = Terms { version: self.state.topics.image().set_changed(self.set), rate: &|| None };
+            let terms = CopyOptions { version: self.state.topics.image().set_changed(self.set), rate: &|| None };
             let pulled = self.puller.pull(sources, &partitions, terms).await;
             self.changes.forget(self.set);
             pulled.inspect(|()| self.copied.set(Some(token)))
@@ -81,9 +81,10 @@ impl Records {
         let manifest = leader.link.call(&state.shard, &call).await.map_err(|(_, text)| ApplyError::Leader(text))?;
         await_metadata(state, manifest.version).await.map_err(|(_, text)| ApplyError::Leader(text))?;
         let image = state.topics.image();
-        // A start may have lost a copy that had arrived. The metadata of that start lifts the seal, or has the switch.
+        // A start may have lost a copy that had arrived. The metadata of that start lifts the freeze, or has the
+        // switch.
         let is_unsure = !state.topics.leaders().is_started
-            && image.begun_moves().any(|(_, moving)| moving.phase == Phase::Sealed && moving.set == Some(self.set));
+            && image.begun_moves().any(|(_, moving)| moving.phase == Phase::Frozen && moving.set == Some(self.set));
         // An older list omits partitions (rule V4).
         if (manifest.version < image.set_changed(self.set) && !Mutation::OldManifest.is_active()) || is_unsure {
             return Err(ApplyError::Leader("partitions have moved since its list of them".to_owned()));
@@ -106,7 +107,7 @@ impl Records {
             if operation.epoch().is_some() {
                 state
                     .topics
-                    .until(|| is_late(&state.topics.image(), id, &operation) || !self.awaits_handover(id))
+                    .until(|| is_late(&state.topics.image(), id, &operation) || !self.awaits_shard_transfer(id))
                     .await;
                 if is_late(&state.topics.image(), id, &operation) && !Mutation::LateRowsApplied.is_active() {
                     continue;
@@ -121,16 +122,16 @@ impl Records {
                     unless_deleted(state.store.apply(id, &header, bytes, Some(origin)).await)?;
                 }
                 Operation::Deletion(offset, _) | Operation::LogStart(offset) => log_starts.push((id, offset)),
-                Operation::Fence(_) if Mutation::FenceDoesNotWait.is_active() => {}
-                // Every later leader has applied this, so it knows the seal (rule V1).
-                Operation::Fence(seal) => state.topics.reached(seal).await,
+                Operation::Barrier(_) if Mutation::FenceDoesNotWait.is_active() => {}
+                // Every later leader has applied this, so it knows the freeze (rule V1).
+                Operation::Barrier(freeze) => state.topics.reached(freeze).await,
             }
         }
         raise_log_starts(&state.store, log_starts).await
     }
 
     /// Returns whether a partition moves into this set, but another shard of this node still has it (rule V9).
-    fn awaits_handover(&self, id: PartitionId) -> bool {
+    fn awaits_shard_transfer(&self, id: PartitionId) -> bool {
         let image = self.state.topics.image();
         image
             .begun_move(id)

@@ -1,5 +1,5 @@
 //! Reaches a node through a third one while the link to it is down. Gossip, the messages of the metadata and calls take
-//! such a detour; records do not. A detour has one third node. Lives on shard 0.
+//! such a relay route; records do not. A relay route has one third node. Lives on shard 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -10,33 +10,33 @@ use ouzel_protocol::peer::{Call, Message, Relay};
 use ouzel_protocol::{ErrorCode, NodeId, SetId, ShardIndex};
 use ouzel_runtime::Instant;
 
-use super::member::Member;
+use super::member::ShardPeers;
 use super::plain_links;
 use crate::peers::calls::PeerResponse;
-use crate::peers::link::Detour;
+use crate::peers::link::RelayRoute;
 
-/// Time between two messages with gossip on a detour. They replace the pings of a link.
+/// Time between two messages with gossip on a relay route. They replace the pings of a link.
 const GOSSIP_PAUSE: Duration = Duration::from_millis(100);
-/// Time without gossip after which a node behind a detour counts as down.
+/// Time without gossip after which a node behind a relay route counts as down.
 const SILENCE_MAX: Duration = Duration::from_millis(1_500);
 
-/// Keeps a detour to each node that only other nodes reach, and sends `news` there. Rests while there is none.
-pub(super) async fn keep_detours(member: Rc<Member>, news: impl Fn(&Member) -> Message) {
+/// Keeps a relay route to each node that only other nodes reach, and sends `news` there. Rests while there is none.
+pub(super) async fn keep_relay_routes(member: Rc<ShardPeers>, news: impl Fn(&ShardPeers) -> Message) {
     let state = &member.state;
     let mut kept = BTreeMap::new();
     loop {
-        let detours = detours(&member);
+        let relay_routes = relay_routes(&member);
         for node in kept.keys() {
-            member.link((*node, ShardIndex(0))).detour.take();
+            member.link((*node, ShardIndex(0))).relay_route.take();
         }
-        for (&to, &via) in &detours {
+        for (&to, &via) in &relay_routes {
             let link = member.link((to, ShardIndex(0)));
             let via = Rc::downgrade(&member.link((via, ShardIndex(0))));
-            link.detour.replace(Some(Detour { via, from: state.node, to }));
+            link.relay_route.replace(Some(RelayRoute { via, from: state.node, to }));
             link.send(news(&member));
         }
-        note_reached(&member, &detours, state.shard.now());
-        kept = detours;
+        note_reached(&member, &relay_routes, state.shard.now());
+        kept = relay_routes;
         if kept.is_empty() {
             member.version_heard.notified().await;
         } else {
@@ -46,7 +46,7 @@ pub(super) async fn keep_detours(member: Rc<Member>, news: impl Fn(&Member) -> M
 }
 
 /// Returns the third node for each member that needs one.
-fn detours(member: &Member) -> BTreeMap<NodeId, NodeId> {
+fn relay_routes(member: &ShardPeers) -> BTreeMap<NodeId, NodeId> {
     let state = &member.state;
     let linked = &state.topics.leaders().linked;
     let links_of = member.links_of_others.borrow();
@@ -56,15 +56,15 @@ fn detours(member: &Member) -> BTreeMap<NodeId, NodeId> {
     unlinked.filter_map(|to| Some((*to, *via(to)?))).collect()
 }
 
-/// Notes the nodes whose gossip arrives on a detour. The word of the third node is not enough: it may notice the end of
-/// a node later than this one.
-fn note_reached(member: &Member, detours: &BTreeMap<NodeId, NodeId>, now: Instant) {
+/// Notes the nodes whose gossip arrives on a relay route. The word of the third node is not enough: it may notice the
+/// end of a node later than this one.
+fn note_reached(member: &ShardPeers, relay_routes: &BTreeMap<NodeId, NodeId>, now: Instant) {
     let topics = &member.state.topics;
     let is_heard = |node: &&NodeId| member.relayed_at.borrow().get(node).is_some_and(|at| now < *at + SILENCE_MAX);
-    let reached: BTreeSet<_> = detours.keys().filter(is_heard).copied().collect();
+    let reached: BTreeSet<_> = relay_routes.keys().filter(is_heard).copied().collect();
     let known = topics.leaders();
     for node in reached.difference(&known.relayed) {
-        tracing::info!(node = node.0, via = detours[node].0, "a node is reached only through a third one");
+        tracing::info!(node = node.0, via = relay_routes[node].0, "a node is reached only through a third one");
     }
     if reached != known.relayed {
         topics.hear(|leaders| leaders.relayed = reached);
@@ -72,7 +72,7 @@ fn note_reached(member: &Member, detours: &BTreeMap<NodeId, NodeId>, now: Instan
 }
 
 /// Passes a message of `sender` on, or returns it with its origin if it is for this node.
-pub(super) fn pass(member: &Member, sender: NodeId, relay: Relay) -> Option<(NodeId, Message)> {
+pub(super) fn pass(member: &ShardPeers, sender: NodeId, relay: Relay) -> Option<(NodeId, Message)> {
     let state = &member.state;
     if relay.to != state.node {
         if relay.from == sender && state.topics.leaders().linked.contains(&relay.to) {
@@ -91,7 +91,7 @@ pub(super) fn pass(member: &Member, sender: NodeId, relay: Relay) -> Option<(Nod
 }
 
 /// Handles a call for another node.
-pub(super) async fn handle(member: &Member, request: &[u8], is_plain: bool) -> Result<PeerResponse, DecodeError> {
+pub(super) async fn handle(member: &ShardPeers, request: &[u8], is_plain: bool) -> Result<PeerResponse, DecodeError> {
     let mut reader = Reader::new("relayed call", request);
     let node: NodeId = reader.read("node")?;
     let call: Call = reader.read("call")?;

@@ -1,7 +1,7 @@
 //! Repairs the damaged segments of this shard from other replicas, one at a time. `storage/src/repair.rs` rewrites
 //! them. Does nothing while no damage is known. Lives on every shard, also of a single node.
 //!
-//! Records are given up only if every other copy lacks them too, and if the operator has accepted their loss
+//! Records are given up only if every other replica lacks them too, and if the operator has accepted their loss
 //! (rule G20). Otherwise the repair is tried again for ever, and the status names its obstacle.
 
 pub(crate) mod others;
@@ -24,7 +24,7 @@ use ouzel_protocol::peer::{Extent, RepairRequest};
 use ouzel_protocol::{NodeId, Offset, PartitionId, PartitionIndex};
 use ouzel_storage::{DamagedRange, ProvenRange, RepairOutcome, StorageError};
 
-use crate::cluster::member::Member;
+use crate::cluster::member::ShardPeers;
 use crate::cluster::moves::copier;
 use crate::peers::calls::{GetSoundBatches, PeerCall};
 use crate::shard::loss_batch::loss_batch;
@@ -48,17 +48,17 @@ struct DamagedPartition<'a> {
 }
 
 /// The reason why a repair has not ended.
-enum Obstacle {
+enum StopReason {
     NoResponse(Range<Offset>),
     NoCopy(Range<Offset>),
-    /// No other node has a copy to ask for, so nothing was tried.
-    OnlyCopy(Range<Offset>),
+    /// No other node has a replica to ask for, so nothing was tried.
+    OnlyReplica(Range<Offset>),
     DiskFull,
     Disk(StorageError),
 }
 
 /// Repairs segments until the broker stops. A single node is no `member` of a cluster.
-pub(crate) async fn run(state: Rc<ShardState>, member: Option<Rc<Member>>) {
+pub(crate) async fn run(state: Rc<ShardState>, member: Option<Rc<ShardPeers>>) {
     let mut pause = PAUSE_MIN;
     let mut logged = BTreeMap::new();
     let mut logged_since = state.shard.now();
@@ -100,18 +100,18 @@ pub(crate) async fn run(state: Rc<ShardState>, member: Option<Rc<Member>>) {
 /// Tries to repair one segment. Returns `false` if the log has changed meanwhile.
 async fn repair(
     state: &ShardState,
-    member: Option<&Rc<Member>>,
+    member: Option<&Rc<ShardPeers>>,
     DamagedPartition { topic, index }: DamagedPartition<'_>,
     damage: &DamagedRange,
-) -> Result<bool, Obstacle> {
+) -> Result<bool, StopReason> {
     let id = damage.partition;
     let accepts_loss = topic.config.rules().accepts_loss;
-    if !accepts_loss && has_one_copy(state, id) {
-        return Err(Obstacle::OnlyCopy(damage.offsets.clone()));
+    if !accepts_loss && has_one_replica(state, id) {
+        return Err(StopReason::OnlyReplica(damage.offsets.clone()));
     }
     // A repair needs space before it frees any. Consumers get the records of other replicas meanwhile.
     if state.store.refuses_appends() {
-        return Err(Obstacle::DiskFull);
+        return Err(StopReason::DiskFull);
     }
 
     // The ends of the ranges that all replicas lack, by their first offsets.
@@ -158,11 +158,11 @@ async fn repair(
             Ok(true)
         }
         Ok(RepairOutcome::Lacking(offsets)) => Err(match lost.get(&offsets.start) {
-            Some(end) => Obstacle::NoCopy(offsets.start..*end),
-            None => Obstacle::NoResponse(offsets),
+            Some(end) => StopReason::NoCopy(offsets.start..*end),
+            None => StopReason::NoResponse(offsets),
         }),
         Ok(RepairOutcome::Overtaken) | Err(StorageError::UnknownPartition { .. } | StorageError::Closing) => Ok(false),
-        Err(error) => Err(Obstacle::Disk(error)),
+        Err(error) => Err(StopReason::Disk(error)),
     }
 }
 
@@ -173,14 +173,14 @@ async fn in_place_of_lost(state: &ShardState, topic: &Topic, id: PartitionId, fr
     loss_batch(from, epoch.unwrap_or_default()).1.into()
 }
 
-fn has_one_copy(state: &ShardState, id: PartitionId) -> bool {
+fn has_one_replica(state: &ShardState, id: PartitionId) -> bool {
     let image = state.topics.image();
     image.begun_move(id).is_none() && image.locate(id).is_some_and(|(.., partition)| partition.set.is_none())
 }
 
 /// Asks the other replicas, and then the new nodes of a move, which may have copied the records before their damage.
 /// A new node itself asks its sources, and gives no records up.
-async fn ask(member: &Rc<Member>, extent: Extent) -> Found {
+async fn ask(member: &Rc<ShardPeers>, extent: Extent) -> Found {
     let state = &member.state;
     let image = state.topics.image();
     let request = |end| RepairRequest { bytes_max: COPY_BYTES, extent: Extent { end, ..extent } };
@@ -194,7 +194,7 @@ async fn ask(member: &Rc<Member>, extent: Extent) -> Found {
     let found = match partition.set {
         Some(set) => others::ask(state, set, request(extent.end), GetSoundBatches::TIME_LIMIT).await,
         None if state.topics.leaders().is_started => Found::Nowhere { end: extent.end },
-        // Newer metadata may have further copies.
+        // Newer metadata may have further replicas.
         None => Found::NotYet,
     };
     let Found::Nowhere { end } = found else { return found };
@@ -204,7 +204,7 @@ async fn ask(member: &Rc<Member>, extent: Extent) -> Found {
     others::ask_all(state, &links, request(end), GetSoundBatches::TIME_LIMIT).await
 }
 
-impl Obstacle {
+impl StopReason {
     fn log(&self, state: &ShardState, damaged: DamagedPartition<'_>) {
         let shard = state.index.0;
         let topic = &damaged.topic.name;
@@ -221,7 +221,7 @@ impl Obstacle {
                 tracing::error!(shard, %topic, partition, %error, "a repair has failed, and will be tried again");
             }
             // The store has logged these.
-            Self::OnlyCopy(_) | Self::DiskFull => {}
+            Self::OnlyReplica(_) | Self::DiskFull => {}
         }
     }
 
@@ -232,7 +232,7 @@ impl Obstacle {
                 format!("a node that may have offset {} does not send it", offsets.start),
                 "start the nodes that are down, or run `ouzel cluster remove` for those that are lost".to_owned(),
             ),
-            Self::NoCopy(offsets) | Self::OnlyCopy(offsets) => (
+            Self::NoCopy(offsets) | Self::OnlyReplica(offsets) => (
                 format!("no node has a sound copy of offset {}", offsets.start),
                 format!("to give the damaged batches up, run `{}`", remedy(&topic.name)),
             ),

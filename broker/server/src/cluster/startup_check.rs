@@ -1,7 +1,7 @@
 //! Asks the other nodes about this node's data directory before a start changes it (rule G27), and finds the members
 //! that have new addresses. Lives on shard 0.
 //!
-//! A roll call sends a hello without an id, as a node does that wants to join. Each side then sends its testimony.
+//! A startup check sends a hello without an id, as a node does that wants to join. Each side then sends its testimony.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -10,14 +10,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::{Either, join_all, select};
-use ouzel_broker_core::history::{Judgement, outdated_peers};
+use ouzel_broker_core::history::{HistoryComparison, outdated_peers};
 use ouzel_broker_core::{MetadataImage, Registration};
 use ouzel_protocol::peer::{Call, Hello, Message, Request, Standing, Testimony};
 use ouzel_protocol::{ErrorCode, FeatureLevel, MetadataVersion, ReplicaId, SetId, ShardIndex};
 use ouzel_runtime::{Shard, timeout_at};
 
 use super::join::JoinError;
-use super::member::Member;
+use super::member::ShardPeers;
 use super::metadata_copy;
 use crate::config::setup::SharedHistory;
 use crate::net::join_list::JoinList;
@@ -38,7 +38,7 @@ const LOG_PAUSE: Duration = Duration::from_secs(5);
 const SEARCH_PAUSE: Duration = Duration::from_millis(500);
 
 /// A member that starts.
-pub(crate) struct RollCall<'a> {
+pub(crate) struct StartupCheck<'a> {
     pub(crate) id: ReplicaId,
     pub(crate) port: PeerPort<'a>,
     pub(crate) list: &'a JoinList,
@@ -58,16 +58,16 @@ pub(crate) enum Resumption {
     AfterInstall(MetadataImage),
 }
 
-/// The responses to one roll call.
+/// The responses to one startup check.
 #[derive(Default)]
-struct Roll {
+struct StartupResponses {
     testimonies: Vec<Testimony>,
     /// Set if a member runs whose binary keeps no history.
     has_older_member: bool,
     is_removed: bool,
 }
 
-impl RollCall<'_> {
+impl StartupCheck<'_> {
     /// Changes the standing of the history if a peer refutes it. Fails if this member runs already.
     pub(crate) async fn check(&self) -> Result<(), JoinError> {
         let node = self.id.node();
@@ -77,7 +77,7 @@ impl RollCall<'_> {
             let roll = self.call_all(BRIEF_WAIT).await;
             for theirs in &roll.testimonies {
                 let mut history = self.history.lock();
-                if let Judgement::OwnIsOld(lacked) = history.judge(theirs) {
+                if let HistoryComparison::OwnIsOld(lacked) = history.judge(theirs) {
                     let peer = theirs.replica.node().0;
                     tracing::warn!(peer, "the data directory is an old image of the disk: a peer knows a later state");
                     history.refute(lacked, announced);
@@ -103,7 +103,7 @@ impl RollCall<'_> {
         let members = self.known.plan(SetId::METADATA);
         let mut logged = shard.now();
         loop {
-            let Roll { testimonies, has_older_member, .. } = self.call_unless_removed().await?;
+            let StartupResponses { testimonies, has_older_member, .. } = self.call_unless_removed().await?;
             if !has_older_member && self.history.lock().restore(self.id, self.known.version(), &members, &testimonies) {
                 return Ok(Resumption::AsBefore);
             }
@@ -153,7 +153,7 @@ impl RollCall<'_> {
         );
     }
 
-    async fn call_unless_removed(&self) -> Result<Roll, JoinError> {
+    async fn call_unless_removed(&self) -> Result<StartupResponses, JoinError> {
         Some(self.call_all(WAIT).await).filter(|roll| !roll.is_removed).ok_or(JoinError::Removed(self.id.node()))
     }
 
@@ -179,11 +179,11 @@ impl RollCall<'_> {
         None
     }
 
-    async fn call_all(&self, wait: Duration) -> Roll {
+    async fn call_all(&self, wait: Duration) -> StartupResponses {
         let shard = self.port.shard;
         let deadline = shard.now() + wait;
         let calls = self.addresses().into_iter().map(|address| timeout_at(shard, deadline, self.call(address)));
-        let mut roll = Roll::default();
+        let mut roll = StartupResponses::default();
         for message in join_all(calls).await.into_iter().flatten().flatten() {
             match message {
                 Message::Testimony(theirs) => roll.testimonies.push(theirs),
@@ -239,7 +239,7 @@ impl RollCall<'_> {
 
 /// Looks for the members at the addresses of `--join` until the cluster knows this start. If most members have new
 /// addresses, no majority could register them otherwise.
-pub(super) async fn search(member: Rc<Member>) {
+pub(super) async fn search(member: Rc<ShardPeers>) {
     let state = &member.state;
     let shard = &state.shard;
     let find = async |address: &(String, u16)| {

@@ -354,7 +354,7 @@ impl BrokerConfig {
         StoreConfig {
             background_bytes_per_second_max: background,
             // The feature level is not known yet.
-            allows_fillers: false,
+            allows_padding: false,
             codec_memory: CodecMemory::new(memory_bytes.saturating_mul(self.shards.into())),
             ..StoreConfig::for_shard(self.journal_bytes_max / shards, memory_bytes)
         }

@@ -13,7 +13,7 @@ use crate::config::broker::BrokerConfig;
 /// The nodes that need the same value of a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// Clients notice the value, so a cluster keeps it in its metadata, beginning with that of its founder.
+    /// Clients notice the value, so a cluster keeps it in its metadata, beginning with that of its bootstrap node.
     Cluster,
     /// The default of a topic setting. A cluster keeps it in the same way.
     Topics,

@@ -83,9 +83,11 @@ pub(crate) enum Exit {
 /// The settings that make a node part of a cluster. The default is a single node.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterConfig {
-    /// Address for other nodes. Further shards take the next ports. Without `join`, the first start founds a cluster.
+    /// Address for other nodes. Further shards take the next ports. Without `join`, the first start bootstraps a
+    /// cluster.
     pub peer: Option<SocketAddr>,
-    /// Hosts and peer ports of all nodes. An empty data directory joins through them, and the first one founds.
+    /// Hosts and peer ports of all nodes. An empty data directory joins through them, and the first one bootstraps the
+    /// cluster.
     pub join: Vec<(String, u16)>,
     /// The replicas of a set are placed in different racks if possible.
     pub rack: Option<String>,
@@ -95,7 +97,7 @@ pub struct ClusterConfig {
     pub is_restored: bool,
 }
 
-/// Defaults for topics that this node was started with. A cluster uses those of its founder.
+/// Defaults for topics that this node was started with. A cluster uses those of its bootstrap node.
 #[derive(Clone, Copy, Debug)]
 pub struct TopicDefaults {
     /// Whether a metadata request for an unknown topic creates it (`auto.create.topics.enable`).
@@ -132,7 +134,7 @@ pub struct ClientLimits {
     pub count_max: usize,
     /// Connections from one address at each shard.
     pub count_per_source_max: usize,
-    /// Time in which a native client must send its Hello, and any client must log in, in milliseconds.
+    /// Time in which a native client must send its Hello, and any client must authenticate, in milliseconds.
     pub hello_ms: u64,
     /// Time after which a connection without a request is closed, in milliseconds.
     pub idle_ms: u64,

@@ -1,5 +1,6 @@
 //! Charges a connection to its holder, and closes the connection that `connection_table.rs` chooses. A node with a
-//! token does so after the authentication. Until then, only the lobby limits the connection. Lives on its shard.
+//! token does so after the authentication. Until then, only the limit of unauthenticated connections applies. Lives on
+//! its shard.
 
 use std::cell::Cell;
 use std::net::IpAddr;
@@ -10,20 +11,21 @@ use ouzel_protocol::holders::Holder;
 use ouzel_runtime::Socket;
 
 use crate::net::connection_table::{ConnectionId, TooManyConnections};
-use crate::net::unauthenticated_connections::Seat;
+use crate::net::unauthenticated_connections::HandshakePermit;
 use crate::shard::state::ShardState;
 
 /// The admission of a connection whose holder follows from its authentication.
 pub(crate) struct Admission {
     pub(super) id: ConnectionId,
     pub(super) socket: Socket,
-    pub(super) seat: Cell<Option<Seat>>,
+    pub(super) handshake_permit: Cell<Option<HandshakePermit>>,
 }
 
 impl Admission {
-    /// Takes the connection out of the lobby, and charges it to a holder. Closes it if that holder has too many.
+    /// Takes the connection out of the unauthenticated ones, and charges it to a holder. Closes it if that holder has
+    /// too many.
     pub(super) fn complete(&self, state: &Rc<ShardState>, holder: &Holder) {
-        self.seat.take();
+        self.handshake_permit.take();
         if !admit(state, self.id, holder) {
             self.socket.shutdown();
             evict(state, self.id);

@@ -1,5 +1,5 @@
 //! The connections of one shard: refuses those beyond the limits, and closes those whose clients are too slow
-//! (`watch.rs`) or have no valid login (`gate.rs`). Lives on every shard.
+//! (`watch.rs`) or have no valid authentication (`gate.rs`). Lives on every shard.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use crate::connection::admission::{self, Admission};
 use crate::limits;
 use crate::net::connection_error::ConnectionError;
 use crate::net::connection_table::{ConnectionId, TooManyConnections};
-use crate::net::unauthenticated_connections::Lobby;
+use crate::net::unauthenticated_connections::UnauthenticatedConnections;
 use crate::requests::wire_protocol::WireProtocol;
 use crate::security::node_security::SecurityMode;
 use crate::shard::state::ShardState;
@@ -29,7 +29,7 @@ pub(crate) struct Connections {
     /// The connections. `None` until a connection is served.
     open: RefCell<BTreeMap<ConnectionId, Option<Rc<Connection>>>>,
     changed: Notify,
-    lobby: Rc<Lobby>,
+    unauthenticated: Rc<UnauthenticatedConnections>,
 }
 
 impl Connections {
@@ -39,7 +39,12 @@ impl Connections {
             let own = Weak::clone(own);
             let evict = move |id| own.upgrade().into_iter().for_each(|connections| connections.evict(id));
             assert!(state.evict_connection.set(Box::new(evict)).is_ok(), "a shard has one list of connections");
-            Self { state: Rc::clone(state), open: RefCell::default(), changed: Notify::new(), lobby: Rc::default() }
+            Self {
+                state: Rc::clone(state),
+                open: RefCell::default(),
+                changed: Notify::new(),
+                unauthenticated: Rc::default(),
+            }
         })
     }
 
@@ -92,19 +97,20 @@ pub(crate) struct ConnectionGuard {
 }
 
 impl ConnectionGuard {
-    /// Seats the connection in the lobby, if the node has logins. The lobbies get half of the free descriptors, because
-    /// a connection that loses its seat needs a moment to close.
-    pub(crate) fn seat(&self, socket: &Socket) -> Option<Admission> {
-        let Connections { state, lobby, .. } = &*self.connections;
+    /// Counts the connection as unauthenticated, if the node requires authentication. Such connections get half of the
+    /// free descriptors, because a connection that loses its entry needs a moment to close.
+    pub(crate) fn handshake_permit(&self, socket: &Socket) -> Option<Admission> {
+        let Connections { state, unauthenticated, .. } = &*self.connections;
         if state.security.mode() == SecurityMode::Open {
             return None;
         }
 
         let admitted = state.connection_table().holdings().total() as usize;
         let free = state.descriptors.get().client_connections.saturating_sub(admitted);
-        lobby.limit_source(self.id.source, state.limits.count_per_source_max);
-        let seat = lobby.enter(socket, (free / 2 / state.links.len()).min(limits::LOBBY_COUNT_MAX));
-        Some(Admission { id: self.id, socket: socket.clone(), seat: Cell::new(Some(seat)) })
+        unauthenticated.limit_source(self.id.source, state.limits.count_per_source_max);
+        let handshake_permit =
+            unauthenticated.enter(socket, (free / 2 / state.links.len()).min(limits::UNAUTHENTICATED_COUNT_MAX));
+        Some(Admission { id: self.id, socket: socket.clone(), handshake_permit: Cell::new(Some(handshake_permit)) })
     }
 
     /// Adds the connection to [`Connections::all`], and counts it for its protocol.

@@ -21,13 +21,13 @@ use ouzel_security::server::login::Identity;
 use crate::connection::admission::Admission;
 use crate::limits::{CLIENT_NAME_BYTES_MAX, LOGIN_REQUEST_COUNT_MAX};
 use crate::net::connection_error::ConnectionError;
-use crate::requests::api_table::Need;
+use crate::requests::api_table::RequiredPermission;
+use crate::security::authentication_thread::source_of;
 use crate::security::authorizer::Authorizer;
-use crate::security::bucket::Sharer;
-use crate::security::login_thread::source_of;
+use crate::security::bucket::BucketUser;
 use crate::security::node_security::SecurityMode;
 use crate::security::shown_ca::ShownCa;
-use crate::security::violations::Lack;
+use crate::security::violations::MissingSecurity;
 use crate::shard::state::ShardState;
 
 /// Decisions about topics that a connection remembers.
@@ -45,14 +45,14 @@ pub(crate) struct Gate {
     /// `None` on a node without a token.
     admission: Option<Admission>,
     login_deadline: Instant,
-    /// The requests that have come without a valid login.
+    /// The requests that have come without a valid authentication.
     unauthenticated_count: Cell<u32>,
     account: Cell<Account>,
-    /// The time after which the client must log in again.
+    /// The time after which the client must authenticate again.
     expires: Cell<Option<Instant>>,
-    /// Set if the login is a certificate. Only a new connection can renew that.
+    /// Set if a certificate has authenticated the client. Only a new connection can renew that.
     has_certificate: Cell<bool>,
-    standing: RefCell<Standing>,
+    standing: RefCell<ClientAccess>,
     /// Set if the session has expired while the next request waited for its quota.
     is_expiry_excused: Cell<bool>,
     /// The time at which a permissive node notes violations next.
@@ -60,7 +60,7 @@ pub(crate) struct Gate {
 }
 
 /// Everything that follows from the client, the metadata and the keys.
-struct Standing {
+struct ClientAccess {
     authorizer: Authorizer,
     /// The version of the metadata and the generation of the keys; `None` after a change of the client.
     basis: Option<(MetadataVersion, u64)>,
@@ -68,7 +68,7 @@ struct Standing {
     /// Whether each operation on each topic is allowed.
     decisions: BTreeMap<(TopicId, Operation), bool>,
     /// The use of the account of each [`QuotaKey`].
-    sharers: [Option<Rc<Sharer>>; 2],
+    sharers: [Option<Rc<BucketUser>>; 2],
 }
 
 impl Gate {
@@ -82,8 +82,13 @@ impl Gate {
     ) -> Self {
         let authorizer =
             Authorizer::new(&state.security, Arc::clone(state.topics.image().access()), peer, None, String::new());
-        let standing =
-            Standing { authorizer, basis: None, is_revoked: false, decisions: BTreeMap::new(), sharers: [None, None] };
+        let standing = ClientAccess {
+            authorizer,
+            basis: None,
+            is_revoked: false,
+            decisions: BTreeMap::new(),
+            sharers: [None, None],
+        };
         Self {
             state: Rc::clone(state),
             peer,
@@ -101,9 +106,9 @@ impl Gate {
         }
     }
 
-    /// Notes a successful login, which holds for `lifetime`.
+    /// Notes a successful authentication, which holds for `lifetime`.
     pub(crate) fn log_in(&self, identity: Identity, lifetime: Option<Duration>) {
-        let Standing { authorizer, basis, .. } = &mut *self.standing.borrow_mut();
+        let ClientAccess { authorizer, basis, .. } = &mut *self.standing.borrow_mut();
         let access = Arc::clone(&authorizer.access);
         *authorizer =
             Authorizer::new(&self.state.security, access, self.peer, Some(identity), authorizer.client_id.clone());
@@ -115,7 +120,7 @@ impl Gate {
         self.count_as(authorizer.holder());
     }
 
-    /// Notes a login by a certificate, which expires after `lifetime`.
+    /// Notes an authentication by a certificate, which expires after `lifetime`.
     pub(crate) fn log_in_by_certificate(&self, identity: Identity, lifetime: Duration) {
         self.log_in(identity, Some(lifetime));
         self.has_certificate.set(true);
@@ -132,8 +137,8 @@ impl Gate {
         }
     }
 
-    /// Returns whether the client must log in before it can do anything.
-    pub(crate) fn awaits_login(&self) -> bool {
+    /// Returns whether the client must authenticate before it can do anything.
+    pub(crate) fn awaits_authentication(&self) -> bool {
         self.is_enforcing() && self.standing.borrow().authorizer.identity().is_none()
     }
 
@@ -142,12 +147,12 @@ impl Gate {
         !self.has_tls && self.is_enforcing()
     }
 
-    /// Returns the account that pays for the connection's time: its user, or its address if it has not logged in.
+    /// Returns the account that pays for the connection's time: its user, or its address if it has not authenticated.
     pub(crate) fn account(&self) -> Account {
         self.account.get()
     }
 
-    /// Counts a frame of any kind. Fails if too many have come without a valid login.
+    /// Counts a frame of any kind. Fails if too many have come without a valid authentication.
     pub(crate) fn count_request(&self) -> Result<(), ConnectionError> {
         self.check_login().or_else(|error| {
             self.unauthenticated_count.update(|count| count + 1);
@@ -156,10 +161,12 @@ impl Gate {
     }
 
     /// Checks that a request may be handled at all. Its handler checks the permissions.
-    pub(crate) fn admit(&self, need: Need) -> Result<(), ConnectionError> {
+    pub(crate) fn admit(&self, need: RequiredPermission) -> Result<(), ConnectionError> {
         match self.state.security.mode() {
             SecurityMode::Open => return Ok(()),
-            _ if need == Need::Nothing => return if self.lacks_tls() { Err(ConnectionError::NoTls) } else { Ok(()) },
+            _ if need == RequiredPermission::Nothing => {
+                return if self.lacks_tls() { Err(ConnectionError::NoTls) } else { Ok(()) };
+            }
             SecurityMode::Permissive => self.note_violations(),
             SecurityMode::Enforcing => {}
         }
@@ -169,13 +176,13 @@ impl Gate {
         self.check_login()
     }
 
-    /// Checks that the client is logged in, as far as the node demands that, and that its credential is valid.
+    /// Checks that the client is authenticated, as far as the node demands that, and that its credential is valid.
     pub(crate) fn check_login(&self) -> Result<(), ConnectionError> {
         if self.state.security.mode() == SecurityMode::Open {
             Ok(())
         } else if self.lacks_tls() {
             Err(ConnectionError::NoTls)
-        } else if self.awaits_login() {
+        } else if self.awaits_authentication() {
             Err(ConnectionError::NoLogin)
         } else if self.standing().is_revoked {
             Err(ConnectionError::Revoked)
@@ -191,7 +198,7 @@ impl Gate {
     /// Returns the reason for closing a connection that sends nothing. One that `is_asking` gets its responses first:
     /// it may have changed its own password.
     pub(crate) fn judge(&self, now: Instant, is_asking: bool) -> Option<ConnectionError> {
-        let is_patient = if self.awaits_login() { now < self.login_deadline } else { is_asking };
+        let is_patient = if self.awaits_authentication() { now < self.login_deadline } else { is_asking };
         if is_patient { None } else { self.check_login().err() }
     }
 
@@ -213,7 +220,7 @@ impl Gate {
         if self.state.security.mode() == SecurityMode::Open {
             return Ok(());
         }
-        let Standing { authorizer, decisions, .. } = &mut *self.standing();
+        let ClientAccess { authorizer, decisions, .. } = &mut *self.standing();
         let is_allowed = decisions.get(&(topic_id, operation)).copied().unwrap_or_else(|| {
             let image = self.state.topics.image();
             let Some(topic) = image.topic(topic_id) else { return true };
@@ -228,7 +235,7 @@ impl Gate {
     }
 
     /// Returns the client's use of its quota, if it has one.
-    pub(crate) fn sharer(&self, key: QuotaKey) -> Option<Rc<Sharer>> {
+    pub(crate) fn sharer(&self, key: QuotaKey) -> Option<Rc<BucketUser>> {
         self.standing().sharers[key as usize].clone()
     }
 
@@ -237,7 +244,7 @@ impl Gate {
         self.is_expiry_excused.set(self.is_expired());
     }
 
-    /// Returns whether the client must log in again.
+    /// Returns whether the client must authenticate again.
     pub(crate) fn is_expired(&self) -> bool {
         self.expires.get().is_some_and(|expires| self.state.shard.now() > expires)
     }
@@ -257,11 +264,11 @@ impl Gate {
         (self.state.topics.version(), self.state.security.generation())
     }
 
-    fn standing(&self) -> RefMut<'_, Standing> {
+    fn standing(&self) -> RefMut<'_, ClientAccess> {
         let basis = Some(self.basis());
         let mut standing = self.standing.borrow_mut();
         if standing.basis != basis {
-            let Standing { authorizer, is_revoked, decisions, sharers, .. } = &mut *standing;
+            let ClientAccess { authorizer, is_revoked, decisions, sharers, .. } = &mut *standing;
             authorizer.access = Arc::clone(self.state.topics.image().access());
             *is_revoked = authorizer.is_revoked();
             self.shown_ca.iter().for_each(|shown_ca| shown_ca.follow(authorizer));
@@ -270,7 +277,7 @@ impl Gate {
                 let quota = authorizer.access.quota(authorizer.user(), &authorizer.client_id, key)?;
                 let bucket = self.state.security.buckets.of(key, quota, authorizer.holder(), self.state.shard.now());
                 let kept = sharers[key as usize].take().filter(|sharer| Arc::ptr_eq(&sharer.bucket, &bucket));
-                Some(kept.unwrap_or_else(|| Rc::new(Sharer::new(bucket))))
+                Some(kept.unwrap_or_else(|| Rc::new(BucketUser::new(bucket))))
             });
             standing.basis = basis;
         }
@@ -288,10 +295,10 @@ impl Gate {
         // The missing ACLs are noted when they are checked.
         standing.decisions.clear();
         if !self.has_tls {
-            standing.authorizer.note_violation(Lack::Tls);
+            standing.authorizer.note_violation(MissingSecurity::Tls);
         }
         if standing.authorizer.identity().is_none() {
-            standing.authorizer.note_violation(Lack::Login);
+            standing.authorizer.note_violation(MissingSecurity::Login);
         }
     }
 }

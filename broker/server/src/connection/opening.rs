@@ -1,4 +1,5 @@
-//! The beginning of a client's connection on a node with a token: the handshake of TLS, and the login by a certificate.
+//! The beginning of a client's connection on a node with a token: the handshake of TLS, and the authentication by a
+//! certificate.
 
 use std::io;
 use std::pin::pin;
@@ -18,12 +19,12 @@ use crate::connection::gate::Gate;
 use crate::net::tls_stream::{TlsStream, tls_error};
 use crate::net::transport::{Transport, first_bytes};
 use crate::requests::wire_protocol::WireProtocol;
-use crate::security::logins::LoginOrigin;
+use crate::security::logins::AuthenticationOrigin;
 use crate::security::node_security::Security;
 use crate::security::shown_ca::ShownCa;
 use crate::shard::state::ShardState;
 
-/// The name of a login by a certificate in the audit log.
+/// The name of an authentication by a certificate in the audit log.
 const MECHANISM: &str = "TLS";
 /// Longest session by a certificate, in seconds. A certificate may name the year 9999, which the clock cannot hold.
 const LIFETIME_S_MAX: i64 = 10 * 365 * 24 * 3600;
@@ -57,17 +58,17 @@ struct ClientCertificate {
     lifetime: Duration,
 }
 
-/// Opens a connection. A node with a token gives it a `seat`. Returns `None` if the connection has failed, took too
-/// long, or the broker stops. A failure of TLS is in the audit log then.
+/// Opens a connection. A node with a token gives it a `handshake_permit`. Returns `None` if the connection has failed,
+/// took too long, or the broker stops. A failure of TLS is in the audit log then.
 pub(crate) async fn open(
     state: &Rc<ShardState>,
     socket: Socket,
-    seat: Option<Admission>,
+    handshake_permit: Option<Admission>,
     protocol: WireProtocol,
 ) -> Option<Opening> {
     let peer = socket.peer();
     let accepted = state.shard.now();
-    let Negotiated { transport, first, certificate, shown_ca } = if seat.is_none() {
+    let Negotiated { transport, first, certificate, shown_ca } = if handshake_permit.is_none() {
         Negotiated::plain(socket, None)
     } else {
         let deadline = accepted + Duration::from_millis(state.limits.hello_ms);
@@ -81,10 +82,10 @@ pub(crate) async fn open(
             })
             .ok()?
     };
-    let mut gate = Gate::new(state, peer, transport.has_tls(), seat, accepted);
+    let mut gate = Gate::new(state, peer, transport.has_tls(), handshake_permit, accepted);
     gate.shown_ca = shown_ca;
     if let Some(ClientCertificate { identity, serial, lifetime }) = certificate {
-        let origin = LoginOrigin { address: peer, client_id: "", mechanism: MECHANISM, port: protocol.into() };
+        let origin = AuthenticationOrigin { address: peer, client_id: "", mechanism: MECHANISM, port: protocol.into() };
         state.security.logged_in_with(origin, &identity.user, &format!("certificate {serial}"));
         gate.log_in_by_certificate(identity, lifetime);
     }

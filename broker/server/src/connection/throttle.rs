@@ -15,7 +15,7 @@ use crate::connection::Connection;
 use crate::connection::backlog::Backlog;
 use crate::limits::{FETCH_THROTTLE_TIME_MAX, PRODUCE_THROTTLE_TIME_MAX, QUOTA_CHECK_PAUSE, QUOTA_WAIT_MAX};
 use crate::net::connection_error::ConnectionError;
-use crate::security::bucket::{BURST, Sharer, TURN_KEPT};
+use crate::security::bucket::{BURST, BucketUser, TURN_KEPT};
 
 // The quota of an unused turn is not lost.
 const _: () = assert!(TURN_KEPT.as_millis() + QUOTA_CHECK_PAUSE.as_millis() < BURST.as_millis());
@@ -27,13 +27,13 @@ pub(super) struct Throttle {
     /// The time until which the metric has the pauses of this connection.
     counted_until: Cell<Instant>,
     /// The payment for the present produce request, until the client turns out to have the right to one of its batches.
-    refundable: Cell<Option<(Rc<Sharer>, usize)>>,
+    refundable: Cell<Option<(Rc<BucketUser>, usize)>>,
     backlog: RefCell<Backlog>,
 }
 
 /// The turn of a fetch. Dropping it passes an unused turn on.
 pub(crate) struct FetchTurn {
-    sharer: Rc<Sharer>,
+    sharer: Rc<BucketUser>,
     _of_connection: Option<Permit>,
 }
 
@@ -171,7 +171,7 @@ impl Connection {
     }
 
     /// Waits until the turn may have come, or until the caller should look for a changed quota.
-    async fn wait_in_queue(&self, sharer: &Sharer, bytes: usize, deadline: Instant) -> Result<(), ConnectionError> {
+    async fn wait_in_queue(&self, sharer: &BucketUser, bytes: usize, deadline: Instant) -> Result<(), ConnectionError> {
         let shard = &self.state.shard;
         let now = shard.now();
         let (due, woken) = sharer.join(bytes, now);

@@ -31,7 +31,7 @@ use crate::limits;
 use crate::memory::state_memory::Charge;
 use crate::partitions::leader::PartitionLeader;
 use crate::requests::partition_requests::PartitionRef;
-use crate::shard::hold::Hold;
+use crate::shard::leader_wait::LeaderWait;
 use crate::shard::metadata_changes::catch_up;
 use crate::shard::state::ShardState;
 
@@ -115,10 +115,10 @@ impl<M: StateMachine> CoordinatorRef<M> {
     /// [`limits::COORDINATOR_LOAD_WAIT_MS_MAX`].
     pub(super) async fn open(
         host: &Rc<Coordinators<M>>,
-        hold: Hold,
+        leader_wait: LeaderWait,
         at: PartitionRef,
     ) -> Result<Self, CoordinatorError> {
-        hold.leased(&host.state, at).await.map_err(|_| CoordinatorError::NotHere)?;
+        leader_wait.leased(&host.state, at).await.map_err(|_| CoordinatorError::NotHere)?;
         let deadline = host.state.shard.now() + Duration::from_millis(limits::COORDINATOR_LOAD_WAIT_MS_MAX);
         Self::begin(host, at)?.loaded(deadline).await
     }
@@ -353,8 +353,8 @@ impl<M: StateMachine> CoordinatorRef<M> {
     }
 
     /// Waits until a majority confirms that no successor has newer commits (rule G22).
-    pub(crate) async fn confirm(&self, hold: Hold) -> Result<(), CoordinatorError> {
-        let confirmed = hold.confirmed(self.state(), self.coordinator.at).await;
+    pub(crate) async fn confirm(&self, leader_wait: LeaderWait) -> Result<(), CoordinatorError> {
+        let confirmed = leader_wait.confirmed(self.state(), self.coordinator.at).await;
         confirmed.ok().filter(|now| now.leader_epoch == self.epoch()).map(drop).ok_or(CoordinatorError::NotHere)
     }
 

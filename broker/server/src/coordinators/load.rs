@@ -96,7 +96,7 @@ pub(super) async fn from_disk<M: StateMachine>(
         loaded.read_log(state, (partition_id, set), start, end).await?;
     }
     // Only damage takes a marker from the log. Its transaction would stay pending for ever.
-    let is_closed = |id: &ProducerId| !log.has_open_range(*id);
+    let is_closed = |id: &ProducerId| !log.has_ongoing_transaction(*id);
     for producer in std::mem::take(&mut loaded.unmarked).into_iter().filter(is_closed) {
         loaded.machine.replay_marker(producer, Outcome::Abort);
     }

@@ -18,7 +18,7 @@ use crate::partitions::committed::StableRead;
 use crate::partitions::owner;
 use crate::requests::error_map;
 use crate::requests::partition_requests::PartitionRef;
-use crate::shard::large_reads::ReadLoan;
+use crate::shard::large_reads::LargeReadPermit;
 use crate::shard::state::ShardState;
 
 /// The position where a read begins.
@@ -74,7 +74,7 @@ pub(crate) async fn read(
     };
     let largest = bytes_max.max(topic.config.rules().message_bytes_max as usize).min(state.budget.record_bytes);
     let mut permit = state.memory.try_reserve_records(largest).ok_or(ErrorCode::Overloaded)?;
-    let loan = ReadLoan::take(state, partition.partition_id, from).await.ok_or(ErrorCode::Overloaded)?;
+    let loan = LargeReadPermit::take(state, partition.partition_id, from).await.ok_or(ErrorCode::Overloaded)?;
     let stable = StableRead::begin(&state.store, partition.partition_id, last_stable).map_err(code)?;
     let is_at_end = (end..=high_watermark).contains(&from);
     let (mut records, is_borrowed) =

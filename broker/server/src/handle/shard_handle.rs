@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use futures_util::future::join;
 use ouzel_broker_core::Command;
-use ouzel_broker_core::outlook::Copies;
-use ouzel_broker_core::rescue::{Rescue, RescueScope};
-use ouzel_protocol::peer::{DiskUse, MoveOutlook};
+use ouzel_broker_core::estimate::CopyProgress;
+use ouzel_broker_core::unclean_election::{ElectionScope, UncleanElection};
+use ouzel_protocol::peer::{DiskUse, MoveEstimate};
 use ouzel_protocol::{ErrorCode, IsolationLevel, NodeId};
 use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_runtime::{Mailbox, SendError};
@@ -24,7 +24,7 @@ use crate::handle::verifications::VerificationReport;
 use crate::handle::view::View;
 use crate::health::security;
 use crate::health::shard::backlog;
-use crate::health::survey::{Reports, outlook, survey};
+use crate::health::survey::{Reports, estimate, survey};
 use crate::limits;
 use crate::requests::change_log::Requester;
 use crate::requests::partition_requests::{PartitionRef, PartitionStatus};
@@ -67,13 +67,13 @@ impl ShardHandle {
 
     /// Returns the name of each queue into the shard, and the number of messages that wait in it.
     pub fn queue_lengths(&self) -> [(&'static str, usize); 8] {
-        let ShardAddress { produce, requests, parked, markers, enrolments, publish, controller } = &self.queues;
+        let ShardAddress { produce, requests, parked, markers, verify_calls, publish, controller } = &self.queues;
         [
             ("produce", produce.queued()),
             ("requests", requests.queued()),
             ("parked", parked.queued()),
             ("groups", self.groups.queued()),
-            ("transactions", self.transactions.queued() + markers.queued() + enrolments.queued()),
+            ("transactions", self.transactions.queued() + markers.queued() + verify_calls.queued()),
             ("admin", self.admin.queued()),
             ("publish", publish.queued()),
             ("plane", controller.queued()),
@@ -174,9 +174,9 @@ impl ShardHandle {
     }
 
     /// Requests the progress of each new copy of a move, and that of all moves. Only shard 0 has links to all nodes.
-    pub fn move_progress(&self) -> PendingResponse<(Copies, Option<MoveOutlook>)> {
+    pub fn move_progress(&self) -> PendingResponse<(CopyProgress, Option<MoveEstimate>)> {
         self.send(Call::<ShardParts>::in_task(async |here| {
-            join(moves::calls::progress(&here.state), outlook(&here.state)).await
+            join(moves::calls::progress(&here.state), estimate(&here.state)).await
         }))
     }
 
@@ -185,14 +185,16 @@ impl ShardHandle {
         self.send(Call::<ShardParts>::in_task(async |here| moves::calls::disk_uses(&here.state).await))
     }
 
-    /// Plans the rescue from the `lost` nodes, which takes a few seconds. Carries the plan out if a requester has
-    /// `accepted` its id. Call it on shard 0.
-    pub fn rescue(
+    /// Plans the unclean election from the `lost` nodes, which takes a few seconds. Carries the plan out if a requester
+    /// has `accepted` its id. Call it on shard 0.
+    pub fn unclean_election(
         &self,
         lost: BTreeSet<NodeId>,
         accepted: Option<(Requester, String)>,
-    ) -> PendingResponse<Result<(Rescue, RescueScope), (ErrorCode, String)>> {
-        self.send(Call::<ShardParts>::in_task(async move |here| moves::rescue::run(&here.state, &lost, accepted).await))
+    ) -> PendingResponse<Result<(UncleanElection, ElectionScope), (ErrorCode, String)>> {
+        self.send(Call::<ShardParts>::in_task(async move |here| {
+            moves::unclean_election::run(&here.state, &lost, accepted).await
+        }))
     }
 
     /// Begins to compare the replicas of one topic, or of all. With `repairs`, replicas that differ are rewritten. Only

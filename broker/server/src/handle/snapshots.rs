@@ -38,7 +38,7 @@ use crate::memory::state_memory::StateUsage;
 use crate::partitions::owner;
 use crate::requests::partition_requests::{PartitionRef, PartitionStatus};
 use crate::shard::calls::Callee;
-use crate::shard::hold::Hold;
+use crate::shard::leader_wait::LeaderWait;
 use crate::shard::metrics::MetricsSnapshot;
 use crate::shard::state::ShardState;
 use crate::shard::status::{self, ShardStatus};
@@ -90,7 +90,8 @@ pub struct ShardSnapshot {
     pub set_aside_bytes: u64,
     pub differing_partitions: usize,
     pub transactions: TransactionStats,
-    /// The age of the oldest open range in the shard's partitions, also in the copies of followers; 0 without one.
+    /// The age of the oldest ongoing transaction in the shard's partitions, also in the copies of followers; 0 without
+    /// one.
     pub last_stable_age_ms: u64,
     /// The shard's part for [`TableUsage::of_node`].
     pub tables: Vec<TableUsage>,
@@ -255,7 +256,7 @@ pub(crate) async fn probe(here: Rc<ShardParts>) -> Option<ShardStatus> {
 /// Returns the shard's counters.
 pub(crate) async fn shard(here: Rc<ShardParts>) -> Box<ShardSnapshot> {
     let state = &*here.state;
-    let opened_ms = state.store.open_ranges().iter().map(|range| range.opened_ms).min();
+    let opened_ms = state.store.ongoing_transactions().iter().map(|range| range.opened_ms).min();
     let age_ms = opened_ms.map_or(0, |opened_ms| state.shard.wall_ms().saturating_sub(opened_ms));
     Box::new(ShardSnapshot {
         described: status::describe(state),
@@ -427,7 +428,7 @@ pub(crate) async fn group(
     }
     let id = group_id.clone();
     let look = async move |coordinator: groups::CoordinatorRef| coordinator.look(|groups| detail(groups, &id));
-    here.groups.at_coordinator(Hold::begin(&here.state), &group_id, look).await.flatten()
+    here.groups.at_coordinator(LeaderWait::begin(&here.state), &group_id, look).await.flatten()
 }
 
 fn detail(groups: &GroupCoordinator, group_id: &str) -> Option<Box<GroupDetail>> {

@@ -15,7 +15,7 @@ use ouzel_protocol::{ErrorCode, NodeId};
 use ouzel_runtime::Instant;
 use ouzel_runtime::sync::Semaphore;
 
-use crate::cluster::comparing::{Obstacle, Outcome, Replicas};
+use crate::cluster::comparing::{Outcome, Replicas, StopReason};
 use crate::requests::partition_requests::PartitionRef;
 use crate::shard::state::ShardState;
 
@@ -96,7 +96,7 @@ struct Verification {
     read_bytes: Cell<u64>,
     asked_at: Cell<Instant>,
     /// The last obstacle of each node, and the number of partitions in a row that had one.
-    obstacles: RefCell<BTreeMap<NodeId, (Obstacle, u32)>>,
+    obstacles: RefCell<BTreeMap<NodeId, (StopReason, u32)>>,
 }
 
 impl Default for Verifications {
@@ -182,12 +182,12 @@ impl Verification {
     }
 
     async fn verify(&self, topic: &Topic, at: PartitionRef, permits: &Semaphore) {
-        let Some(replicas) = Replicas::of_any_count(&self.state, at) else { return self.note_single_copy() };
+        let Some(replicas) = Replicas::of_any_count(&self.state, at) else { return self.note_single_replica() };
         let _permit = permits.acquire(if replicas.is_compacted { COMPACTED_WEIGHT } else { 1 }).await;
         let outcome = self.compare(&replicas).await;
         let is_deleted = outcome.obstacle.is_some() && Replicas::of_any_count(&self.state, at).is_none();
         if is_deleted || (replicas.nodes.len() == 1 && outcome.is_agreed()) {
-            return self.note_single_copy();
+            return self.note_single_replica();
         }
         let can_repair = replicas.can_repair(&outcome);
         let is_repaired = self.repairs && can_repair && self.repair(&replicas, &outcome.differences).await;
@@ -228,7 +228,7 @@ impl Verification {
     }
 
     /// Notes a partition with nothing to compare.
-    fn note_single_copy(&self) {
+    fn note_single_replica(&self) {
         self.report.borrow_mut().single_copy += 1;
     }
 

@@ -10,7 +10,7 @@ use ouzel_broker_core::MetadataImage;
 use ouzel_broker_core::health::{Survey, judge};
 use ouzel_broker_core::tables::TableReport;
 use ouzel_protocol::native::{Finding, Health};
-use ouzel_protocol::peer::{MoveOutlook, NodeReport, ReportRequest};
+use ouzel_protocol::peer::{MoveEstimate, NodeReport, ReportRequest};
 use ouzel_protocol::{ErrorCode, MetadataVersion, NodeId, SetId};
 use ouzel_runtime::{Shard, timeout_at};
 
@@ -44,15 +44,15 @@ pub struct Reports {
     /// The tables of the nodes that have reported.
     pub tables: BTreeMap<NodeId, Vec<TableReport>>,
     /// The progress of the moves, if there are any and the leader of the metadata has reported it.
-    pub outlook: Option<MoveOutlook>,
+    pub estimate: Option<MoveEstimate>,
 }
 
 impl Reports {
     /// Returns the health of the cluster. The work grows with the partitions, so any thread can do it.
     pub fn judge(&self) -> Health {
-        let Self { node, image, leaders, linked, reports, node_warnings, outlook, .. } = self;
-        let outlook = outlook.as_ref();
-        judge(Survey { node: *node, image, linked, heard: &leaders.statuses, reports, node_warnings, outlook })
+        let Self { node, image, leaders, linked, reports, node_warnings, estimate, .. } = self;
+        let estimate = estimate.as_ref();
+        judge(Survey { node: *node, image, linked, heard: &leaders.statuses, reports, node_warnings, estimate })
     }
 }
 
@@ -63,7 +63,7 @@ pub(crate) async fn survey(state: &ShardState, is_thorough: bool) -> Reports {
     let request = ReportRequest { version: state.topics.version(), probe_age_ms_max };
     let gathered = state.metadata_link().requests.call(MetadataVersion(0), move |first| gather(first, request));
     let gathered = timeout_at(&state.shard, state.shard.now() + SURVEY_WAIT, gathered).await;
-    gathered.ok().and_then(Result::ok).unwrap_or_else(|| with_knowledge(state, BTreeSet::new(), BTreeMap::new()))
+    gathered.ok().and_then(Result::ok).unwrap_or_else(|| with_view(state, BTreeSet::new(), BTreeMap::new()))
 }
 
 /// Gathers the reports on shard 0, which has a link to every node.
@@ -75,20 +75,20 @@ async fn gather(state: Rc<ShardState>, request: ReportRequest) -> Reports {
         let report = timeout_at(&state.shard, deadline, ask(&state.shard, link, request)).await;
         Some((*node, report.ok()??))
     }));
-    let (own, others, outlook) = join3(node::report(&state, request), others, outlook(&state)).await;
+    let (own, others, estimate) = join3(node::report(&state, request), others, estimate(&state)).await;
     let reports: BTreeMap<_, _> = others.into_iter().flatten().chain([(state.node, own)]).collect();
     let newest = reports.values().map(|(report, ..)| report.version).max().unwrap_or_default();
     // The verdict notices if the metadata does not arrive.
     let _ = timeout_at(&state.shard, state.shard.now() + METADATA_WAIT, state.topics.reached(newest)).await;
-    Reports { outlook, ..with_knowledge(&state, linked, reports) }
+    Reports { estimate, ..with_view(&state, linked, reports) }
 }
 
 /// Asks the leader of the metadata for the progress of the moves, if there are any. Runs on shard 0.
-pub(crate) async fn outlook(state: &ShardState) -> Option<MoveOutlook> {
+pub(crate) async fn estimate(state: &ShardState) -> Option<MoveEstimate> {
     let image = state.topics.image();
     let leader = state.topics.leaders().leader(SetId::METADATA).filter(|_| image.move_count() > 0)?;
     if leader == state.node {
-        return Some(state.outlook.borrow().clone());
+        return Some(state.estimate.borrow().clone());
     }
     let link = state.replica(SetId::METADATA)?.links.borrow().get(&leader).cloned()?;
     link.call(&state.shard, &GetMoveEstimate).await.ok()
@@ -104,7 +104,7 @@ async fn ask(shard: &Shard, link: &Link, request: ReportRequest) -> Option<FullR
     }
 }
 
-fn with_knowledge(state: &ShardState, mut linked: BTreeSet<NodeId>, reports: BTreeMap<NodeId, FullReport>) -> Reports {
+fn with_view(state: &ShardState, mut linked: BTreeSet<NodeId>, reports: BTreeMap<NodeId, FullReport>) -> Reports {
     let leaders = state.topics.leaders();
     linked.extend(&leaders.linked);
     let node_warnings = reports.values().flat_map(|(_, warnings, _)| warnings).cloned().collect();
@@ -118,6 +118,6 @@ fn with_knowledge(state: &ShardState, mut linked: BTreeSet<NodeId>, reports: BTr
         reports,
         node_warnings,
         tables,
-        outlook: None,
+        estimate: None,
     }
 }

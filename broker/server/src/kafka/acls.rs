@@ -10,10 +10,10 @@ use ouzel_protocol::kafka::{
 };
 use ouzel_runtime::pace;
 
-use super::refusal::{Refusal, change_all, error_code, error_message};
+use super::refusal::{ApiError, change_all, error_code, error_message};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::refused_response::refuse;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::limits::TEXT_COPY_COUNT;
 use crate::requests::paced::Paced;
 use crate::shard::metadata_changes::refresh;
@@ -28,12 +28,12 @@ const BROAD_FILTER_COUNT_MAX: usize = 100;
 pub(super) async fn describe(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    mut ticket: Ticket,
+    mut permit: ResponsePermit,
 ) -> HandlerResult {
     let body: DescribeAclsRequest<'_> = request.message()?;
     let Some(filter) = AclFilter::from(body).parse() else {
-        let Refusal { error: error_code, message } = unknown_number();
-        return ticket.respond(
+        let ApiError { error: error_code, message } = unknown_number();
+        return permit.respond(
             connection,
             &DescribeAclsResponse { error_code, error_message: Some(&message), ..Default::default() },
         );
@@ -41,8 +41,8 @@ pub(super) async fn describe(
     refresh(&connection.state).await;
     let image = connection.state.topics.image();
     let acls = image.access().acls().filter_paced(|acl| filter.matches(acl)).await;
-    if let Err(error) = ticket.claim(connection, acls.iter().map(|acl| DESCRIBED_BYTES + text_bytes(acl)).sum()).await {
-        return refuse(connection, request, ticket, error).await;
+    if let Err(error) = permit.claim(connection, acls.iter().map(|acl| DESCRIBED_BYTES + text_bytes(acl)).sum()).await {
+        return refuse(connection, request, permit, error).await;
     }
     let by_resource = acls.chunk_by(|one, next| {
         (one.resource_type, one.pattern_type, &one.name) == (next.resource_type, next.pattern_type, &next.name)
@@ -61,7 +61,7 @@ pub(super) async fn describe(
             })
             .collect(),
     });
-    ticket
+    permit
         .respond_paced(connection, resources, |resources| DescribeAclsResponse {
             resources,
             error_message: None,
@@ -70,7 +70,11 @@ pub(super) async fn describe(
         .await
 }
 
-pub(super) async fn create(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn create(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    permit: ResponsePermit,
+) -> HandlerResult {
     let body: CreateAclsRequest<'_> = request.message_paced().await?;
     let changes = body
         .creations
@@ -80,24 +84,28 @@ pub(super) async fn create(connection: &KafkaConnection, request: &KafkaRequest,
     let results = outcomes
         .iter()
         .map(|outcome| CreatedAcl { error_code: error_code(outcome), error_message: error_message(outcome) });
-    ticket.respond_paced(connection, results, |results| CreateAclsResponse { results, ..Default::default() }).await
+    permit.respond_paced(connection, results, |results| CreateAclsResponse { results, ..Default::default() }).await
 }
 
-pub(super) async fn delete(connection: &KafkaConnection, request: &KafkaRequest, mut ticket: Ticket) -> HandlerResult {
+pub(super) async fn delete(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    mut permit: ResponsePermit,
+) -> HandlerResult {
     let body: DeleteAclsRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     refresh(state).await;
     let image = state.topics.image();
     let access = image.access();
     let mut broad_count = 0;
-    let mut select = async move |filter: AclFilter<'_>| -> Result<Vec<&AclBinding>, Refusal> {
+    let mut select = async move |filter: AclFilter<'_>| -> Result<Vec<&AclBinding>, ApiError> {
         let filter: AclBindingFilter = filter.parse().ok_or_else(unknown_number)?;
         if let Some(acl) = filter.exact() {
             return Ok(Vec::from_iter(access.acl(&acl)));
         }
         broad_count += 1;
         if broad_count > BROAD_FILTER_COUNT_MAX {
-            return Err(Refusal::new(
+            return Err(ApiError::new(
                 KafkaError::POLICY_VIOLATION,
                 "Too many filters with wildcards: send the rest again.",
             ));
@@ -114,10 +122,10 @@ pub(super) async fn delete(connection: &KafkaConnection, request: &KafkaRequest,
     }
 
     // The grant of a change cannot grow.
-    ticket.resources.work = WorkGrant::default();
+    permit.resources.work = WorkGrant::default();
     match state.work.grant(bytes, Growth::Fixed).await {
-        Ok(work) => ticket.resources.work = work,
-        Err(error) => return refuse(connection, request, ticket, error).await,
+        Ok(work) => permit.resources.work = work,
+        Err(error) => return refuse(connection, request, permit, error).await,
     }
     let acls = selected.iter().flatten().flatten().collect_paced().await;
     let changes = acls.into_iter().map(|acl| command(AccessChange::DeleteAcl { acl: AclBinding::clone(acl) }));
@@ -137,7 +145,7 @@ pub(super) async fn delete(connection: &KafkaConnection, request: &KafkaRequest,
             })
             .collect(),
     });
-    ticket
+    permit
         .respond_paced(connection, filter_results, |filter_results| DeleteAclsResponse {
             filter_results,
             ..Default::default()
@@ -146,13 +154,13 @@ pub(super) async fn delete(connection: &KafkaConnection, request: &KafkaRequest,
 }
 
 /// Returns the command for a change. An illegal change is refused here, so that it does not fail the others.
-pub(super) fn command(change: AccessChange) -> Result<((), Command), Refusal> {
-    change.check_form().map_err(|error| Refusal::of_metadata(&error))?;
+pub(super) fn command(change: AccessChange) -> Result<((), Command), ApiError> {
+    change.check_form().map_err(|error| ApiError::of_metadata(&error))?;
     Ok(((), Command::AlterAccess { change }))
 }
 
-fn unknown_number() -> Refusal {
-    Refusal::new(
+fn unknown_number() -> ApiError {
+    ApiError::new(
         KafkaError::INVALID_REQUEST,
         "A resource type, pattern type, operation or permission is not legal here.",
     )

@@ -14,11 +14,11 @@ use ouzel_protocol::kafka::{
 };
 
 use super::refusal::{
-    Refusal, change_all, check_count, error_code, error_message, known_topic, repeated, repeated_paced,
+    ApiError, change_all, check_count, error_code, error_message, known_topic, repeated, repeated_paced,
 };
 use super::{config_resources, metadata};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
@@ -34,9 +34,13 @@ type Changes = Vec<(String, Option<String>)>;
 /// A resource by kind and name.
 type Resource<'a> = (i8, &'a str);
 
-type AlterResult<'a> = (Resource<'a>, Result<(), Refusal>);
+type AlterResult<'a> = (Resource<'a>, Result<(), ApiError>);
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn handle(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    permit: ResponsePermit,
+) -> HandlerResult {
     let body: AlterConfigsRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     refresh(state).await;
@@ -49,7 +53,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let outcomes = change_all(state, request.requester(connection), commands, body.validate_only).await;
     let named = body.resources.iter().map(|resource| (resource.resource_type, resource.resource_name));
     let outcomes: Vec<_> = named.zip(outcomes).collect();
-    ticket
+    permit
         .respond_paced(connection, responses(&outcomes), |responses| AlterConfigsResponse {
             responses,
             ..Default::default()
@@ -57,7 +61,11 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         .await
 }
 
-pub(super) async fn incremental(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn incremental(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    permit: ResponsePermit,
+) -> HandlerResult {
     let body: IncrementalAlterConfigsRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     refresh(state).await;
@@ -71,7 +79,7 @@ pub(super) async fn incremental(connection: &KafkaConnection, request: &KafkaReq
     let outcomes = change_all(state, request.requester(connection), commands, body.validate_only).await;
     let named = body.resources.iter().map(|resource| (resource.resource_type, resource.resource_name));
     let outcomes: Vec<_> = named.zip(outcomes).collect();
-    ticket
+    permit
         .respond_paced(connection, responses(&outcomes), |responses| IncrementalAlterConfigsResponse {
             responses,
             ..Default::default()
@@ -108,9 +116,9 @@ fn to_alter(
     connection: &KafkaConnection,
     (kind, name): Resource<'_>,
     repeated: &BTreeSet<Resource<'_>>,
-    changes: impl FnOnce(&Subject) -> Result<Changes, Refusal>,
-) -> Result<Command, Refusal> {
-    let invalid = |message: String| Err(Refusal::new(KafkaError::INVALID_REQUEST, message));
+    changes: impl FnOnce(&Subject) -> Result<Changes, ApiError>,
+) -> Result<Command, ApiError> {
+    let invalid = |message: String| Err(ApiError::new(KafkaError::INVALID_REQUEST, message));
     if repeated.contains(&(kind, name)) {
         return invalid("Each resource must appear at most once.".to_owned());
     }
@@ -146,7 +154,7 @@ fn to_alter(
 
 /// Returns the command for changes that name this broker. Only the throttles are its own. Any other value becomes that
 /// of the cluster, unless that could cost data (decision 54).
-fn of_this_broker(state: &ShardState, changes: Changes) -> Result<Command, Refusal> {
+fn of_this_broker(state: &ShardState, changes: Changes) -> Result<Command, ApiError> {
     let image = state.topics.image();
     let before = image.traits(state.node);
     let (mut sending, mut receiving) = (before.sending_rate, before.receiving_rate);
@@ -162,7 +170,7 @@ fn of_this_broker(state: &ShardState, changes: Changes) -> Result<Command, Refus
                     "All brokers share {key}. Remove it for the cluster: with --entity-default, or with `ouzel cluster \
                      config {key}=`."
                 );
-                return Err(Refusal::new(KafkaError::INVALID_CONFIG, message));
+                return Err(ApiError::new(KafkaError::INVALID_CONFIG, message));
             }
             // A node has one data directory, and no other override to remove.
             ("replica.alter.log.dirs.io.max.bytes.per.second", _) | (_, None) => {}
@@ -171,7 +179,7 @@ fn of_this_broker(state: &ShardState, changes: Changes) -> Result<Command, Refus
                     "All brokers share {key}, and this value could delete data on all of them. Set it for the cluster: \
                      with --entity-default, or with `ouzel cluster config`."
                 );
-                return Err(Refusal::new(KafkaError::INVALID_CONFIG, message));
+                return Err(ApiError::new(KafkaError::INVALID_CONFIG, message));
             }
             _ => configs.push((key, text)),
         }
@@ -183,20 +191,20 @@ fn of_this_broker(state: &ShardState, changes: Changes) -> Result<Command, Refus
     }
     if !configs.is_empty() {
         let message = "A request that sets or removes a throttle of a broker cannot change other settings.";
-        return Err(Refusal::new(KafkaError::INVALID_CONFIG, message));
+        return Err(ApiError::new(KafkaError::INVALID_CONFIG, message));
     }
     Ok(Command::SetThrottle { node: state.node, sending, receiving })
 }
 
-fn positive<T: TryFrom<u64>>(key: &str, text: &str) -> Result<T, Refusal> {
+fn positive<T: TryFrom<u64>>(key: &str, text: &str) -> Result<T, ApiError> {
     let number = text.trim().parse().ok().filter(|number| *number > 0).and_then(|number: u64| number.try_into().ok());
     number.ok_or_else(|| {
-        Refusal::new(KafkaError::INVALID_CONFIG, format!("{key} needs a positive number, not {text:?}."))
+        ApiError::new(KafkaError::INVALID_CONFIG, format!("{key} needs a positive number, not {text:?}."))
     })
 }
 
 /// Returns the changes of AlterConfigs: it removes every override that the request does not contain.
-fn whole(subject: &Subject, resource: &AlterConfigsResource<'_>) -> Result<Changes, Refusal> {
+fn whole(subject: &Subject, resource: &AlterConfigsResource<'_>) -> Result<Changes, ApiError> {
     check_distinct(resource.configs.iter().map(|config| config.name))?;
     let mut changes: Changes = subject.names.iter().map(|name| ((*name).to_owned(), None)).collect();
     for config in &resource.configs {
@@ -206,33 +214,33 @@ fn whole(subject: &Subject, resource: &AlterConfigsResource<'_>) -> Result<Chang
     Ok(changes)
 }
 
-fn check_distinct<'a>(keys: impl ExactSizeIterator<Item = &'a str>) -> Result<(), Refusal> {
+fn check_distinct<'a>(keys: impl ExactSizeIterator<Item = &'a str>) -> Result<(), ApiError> {
     check_count("settings", keys.len(), CONFIG_ENTRY_COUNT_MAX, KafkaError::POLICY_VIOLATION)?;
     if !repeated(keys).is_empty() {
-        return Err(Refusal::new(KafkaError::INVALID_REQUEST, "Error due to duplicate config keys"));
+        return Err(ApiError::new(KafkaError::INVALID_REQUEST, "Error due to duplicate config keys"));
     }
     Ok(())
 }
 
-fn null_value(key: &str) -> Refusal {
-    Refusal::new(KafkaError::INVALID_REQUEST, format!("Null value not supported for : {key}"))
+fn null_value(key: &str) -> ApiError {
+    ApiError::new(KafkaError::INVALID_REQUEST, format!("Null value not supported for : {key}"))
 }
 
 /// Returns the changes of IncrementalAlterConfigs.
-fn one_by_one(subject: &Subject, requested: &Array<'_, IncrementalConfig<'_>>) -> Result<Changes, Refusal> {
+fn one_by_one(subject: &Subject, requested: &Array<'_, IncrementalConfig<'_>>) -> Result<Changes, ApiError> {
     check_distinct(requested.iter().map(|config| config.name))?;
     requested.iter().map(|config| Ok((config.name.to_owned(), operation(subject, &config)?))).collect()
 }
 
 /// Returns the new value of one setting.
-fn operation(subject: &Subject, config: &IncrementalConfig<'_>) -> Result<Option<String>, Refusal> {
+fn operation(subject: &Subject, config: &IncrementalConfig<'_>) -> Result<Option<String>, ApiError> {
     let value = match config.config_operation {
         config_operation::DELETE => return Ok(None),
         config_operation::SET | config_operation::APPEND | config_operation::SUBTRACT => {
             config.value.ok_or_else(|| null_value(config.name))?
         }
         other => {
-            return Err(Refusal::new(KafkaError::INVALID_REQUEST, format!("Unsupported operation type: {other}")));
+            return Err(ApiError::new(KafkaError::INVALID_REQUEST, format!("Unsupported operation type: {other}")));
         }
     };
     if config.config_operation == config_operation::SET {
@@ -246,7 +254,7 @@ fn operation(subject: &Subject, config: &IncrementalConfig<'_>) -> Result<Option
     if setting.kind() != ConfigKind::List {
         let operation = if appends { "APPEND" } else { "SUBTRACT" };
         let message = format!("Can't {operation} to key {} because its type is not LIST.", config.name);
-        return Err(Refusal::new(KafkaError::INVALID_CONFIG, message));
+        return Err(ApiError::new(KafkaError::INVALID_CONFIG, message));
     }
     let current = subject.config.describe().into_iter().find(|entry| entry.key == setting.name);
     let current = current.map(|entry| entry.value).unwrap_or_default();

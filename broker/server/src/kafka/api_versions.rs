@@ -4,7 +4,7 @@ use ouzel_protocol::kafka::{ApiVersionsRequest, ApiVersionsResponse, KafkaError,
 
 use super::{features, metadata};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::shard::state::ShardState;
 
 /// First version in which a client sends its name and version.
@@ -12,13 +12,13 @@ const NAMED_FROM: i16 = 3;
 /// Node id in the request of a client that does not know the node.
 const NO_NODE: i32 = -1;
 
-pub(super) fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) fn handle(connection: &KafkaConnection, request: &KafkaRequest, permit: ResponsePermit) -> HandlerResult {
     let body: ApiVersionsRequest<'_> = request.message()?;
     let response = match refusal(&connection.state, &body, request.version) {
         Some(error_code) => ApiVersionsResponse { error_code, ..ApiVersionsResponse::default() },
         None => features::listed(ApiVersionsResponse::offered()),
     };
-    ticket.respond(connection, &response)
+    permit.respond(connection, &response)
 }
 
 /// Returns the error for a client without a legal name, or for one that wants to reach another node (KIP-1242). Such a

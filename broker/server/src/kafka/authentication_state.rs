@@ -1,4 +1,4 @@
-//! The state of a connection's login between its requests. `sasl.rs` changes it.
+//! The state of a connection's authentication between its requests. `sasl.rs` changes it.
 
 use std::cell::{Cell, RefCell};
 
@@ -7,13 +7,13 @@ use ouzel_security::server::login::Exchange;
 
 #[derive(Default)]
 pub(crate) struct Login {
-    pub(super) stage: RefCell<LoginStage>,
-    /// The mechanism of the first login. A renewal must use the same.
+    pub(super) stage: RefCell<AuthenticationStage>,
+    /// The mechanism of the first authentication. A renewal must use the same.
     pub(super) mechanism: Cell<Option<Mechanism>>,
 }
 
 #[derive(Default)]
-pub(super) enum LoginStage {
+pub(super) enum AuthenticationStage {
     /// A handshake may come.
     #[default]
     Idle,
@@ -26,11 +26,11 @@ pub(super) enum LoginStage {
 impl Login {
     /// Returns whether the connection must read no further request.
     pub(crate) fn has_failed(&self) -> bool {
-        matches!(*self.stage.borrow(), LoginStage::Failed)
+        matches!(*self.stage.borrow(), AuthenticationStage::Failed)
     }
 
     /// Returns whether the next frame is a message of the mechanism, without a header.
     pub(super) fn is_bare(&self) -> bool {
-        matches!(*self.stage.borrow(), LoginStage::Running { is_bare: true, .. })
+        matches!(*self.stage.borrow(), AuthenticationStage::Running { is_bare: true, .. })
     }
 }

@@ -1,7 +1,7 @@
 //! DescribeCluster and UnregisterBroker.
 
 use ouzel_broker_core::access::Resource;
-use ouzel_broker_core::{Command, Departure};
+use ouzel_broker_core::{Command, Decommission};
 use ouzel_protocol::NodeId;
 use ouzel_protocol::kafka::{
     ClusterBroker, DescribeClusterRequest, DescribeClusterResponse, KafkaError, UnregisterBrokerRequest,
@@ -12,13 +12,13 @@ use super::metadata;
 use super::refusal::{change_all, error_code, error_message};
 use crate::connection::advertised_nodes::{advertised_nodes, registered_nodes};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 
 /// Endpoint types that a request can ask for.
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-pub(super) fn describe(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) fn describe(connection: &KafkaConnection, request: &KafkaRequest, permit: ResponsePermit) -> HandlerResult {
     let body: DescribeClusterRequest = request.message()?;
     let state = &connection.state;
     let refused = match body.endpoint_type {
@@ -35,7 +35,7 @@ pub(super) fn describe(connection: &KafkaConnection, request: &KafkaRequest, tic
             endpoint_type: body.endpoint_type,
             ..DescribeClusterResponse::default()
         };
-        return ticket.respond(connection, &response);
+        return permit.respond(connection, &response);
     }
     let cluster_id = state.cluster_id().to_string();
     let nodes = advertised_nodes(connection);
@@ -59,15 +59,21 @@ pub(super) fn describe(connection: &KafkaConnection, request: &KafkaRequest, tic
         ),
         ..DescribeClusterResponse::default()
     };
-    ticket.respond(connection, &response)
+    permit.respond(connection, &response)
 }
 
 /// Begins the removal of a node. It stays a member until its partitions have moved.
-pub(super) async fn unregister(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn unregister(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    permit: ResponsePermit,
+) -> HandlerResult {
     let body: UnregisterBrokerRequest = request.message_paced().await?;
-    let command =
-        Command::SetDeparture { node: NodeId(body.broker_id.cast_unsigned()), departure: Some(Departure::Removal) };
+    let command = Command::SetDecommission {
+        node: NodeId(body.broker_id.cast_unsigned()),
+        departure: Some(Decommission::Removal),
+    };
     let outcomes = change_all(&connection.state, request.requester(connection), vec![Ok(((), command))], false).await;
     let (error_code, error_message) = (error_code(&outcomes[0]), error_message(&outcomes[0]));
-    ticket.respond(connection, &UnregisterBrokerResponse { error_code, error_message, throttle_time_ms: 0 })
+    permit.respond(connection, &UnregisterBrokerResponse { error_code, error_message, throttle_time_ms: 0 })
 }

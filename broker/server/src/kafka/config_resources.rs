@@ -10,7 +10,7 @@ use super::metadata;
 use crate::connection::advertised_nodes::advertised_nodes;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::refused_response::refuse;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::limits::TEXT_COPY_COUNT;
 use crate::requests::paced::Paced;
 use crate::security::authorizer::Denial;
@@ -28,11 +28,15 @@ const TYPES: [i8; 5] = [
     resource_type::GROUP,
 ];
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, mut ticket: Ticket) -> HandlerResult {
+pub(super) async fn handle(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    mut permit: ResponsePermit,
+) -> HandlerResult {
     let body: ListConfigResourcesRequest<'_> = request.message_paced().await?;
     if body.resource_types.iter().any(|kind| !TYPES.contains(&kind)) {
         let error_code = KafkaError::UNSUPPORTED_VERSION;
-        return ticket.respond(connection, &ListConfigResourcesResponse { error_code, ..Default::default() });
+        return permit.respond(connection, &ListConfigResourcesResponse { error_code, ..Default::default() });
     }
     let is_wanted = |kind| {
         let types = &body.resource_types;
@@ -42,8 +46,8 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     refresh(state).await;
     let image = state.topics.image();
     let bytes = image.topics().map(|topic| 2 * size_of::<ConfigResource<'_>>() + topic.name.len() * TEXT_COPY_COUNT);
-    if let Err(error) = ticket.claim(connection, bytes.collect_paced().await.into_iter().sum()).await {
-        return refuse(connection, request, ticket, error).await;
+    if let Err(error) = permit.claim(connection, bytes.collect_paced().await.into_iter().sum()).await {
+        return refuse(connection, request, permit, error).await;
     }
     let nodes: Vec<String> =
         advertised_nodes(connection).iter().map(|advertised| metadata::node(advertised.id).to_string()).collect();
@@ -55,7 +59,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     if is_wanted(resource_type::BROKER) {
         rows.extend(nodes.iter().map(|node| resource(resource_type::BROKER, node)));
     }
-    ticket
+    permit
         .respond_paced(connection, rows.into_iter(), |config_resources| ListConfigResourcesResponse {
             config_resources,
             ..Default::default()

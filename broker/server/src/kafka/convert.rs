@@ -15,7 +15,7 @@ use ouzel_storage::Workspace;
 
 use crate::limits::READ_TIME_MAX;
 use crate::requests::batch_walk::Walk;
-use crate::shard::large_reads::ReadLoan;
+use crate::shard::large_reads::LargeReadPermit;
 use crate::shard::state::ShardState;
 
 /// Bytes by which the converted batches of a response may exceed twice their stored size, without a loan from the node.
@@ -85,7 +85,7 @@ impl Conversion {
 
         // The fetch waits for the memory without the new batch.
         drop(made);
-        let loan = if is_first { ReadLoan::of(state, bytes).await } else { None };
+        let loan = if is_first { LargeReadPermit::of(state, bytes).await } else { None };
         let Some(loan) = loan else { return Ok(false) };
         out.extend(loan.attach(run().await?.into_iter().collect()));
         Ok(true)

@@ -9,22 +9,26 @@ use ouzel_protocol::kafka::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsResult, CreatePartitionsTopic, KafkaError,
 };
 
-use super::refusal::{Refusal, change_all, check_count, error_code, error_message, repeated_paced};
+use super::refusal::{ApiError, change_all, check_count, error_code, error_message, repeated_paced};
 use super::replicas;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn handle(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    permit: ResponsePermit,
+) -> HandlerResult {
     let body: CreatePartitionsRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     refresh(state).await;
     let repeated = repeated_paced(body.topics.iter().map(|topic| topic.name)).await;
     let to_change = |topic: CreatePartitionsTopic<'_>| {
         if repeated.contains(topic.name) {
-            return Err(Refusal::new(KafkaError::INVALID_REQUEST, "Duplicate topic name."));
+            return Err(ApiError::new(KafkaError::INVALID_REQUEST, "Duplicate topic name."));
         }
         connection.gate.authorizer().check(Operation::Alter, Resource::topic(topic.name))?;
         Ok(((), to_add(state, &topic)?))
@@ -36,13 +40,13 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         error_code: error_code(outcome),
         error_message: error_message(outcome),
     });
-    ticket
+    permit
         .respond_paced(connection, results, |results| CreatePartitionsResponse { results, ..Default::default() })
         .await
 }
 
-fn to_add(state: &ShardState, topic_request: &CreatePartitionsTopic<'_>) -> Result<Command, Refusal> {
-    let refused = |error, message: String| Err(Refusal::new(error, message));
+fn to_add(state: &ShardState, topic_request: &CreatePartitionsTopic<'_>) -> Result<Command, ApiError> {
+    let refused = |error, message: String| Err(ApiError::new(error, message));
     let Some(topic) = names::topic(state, topic_request.name) else {
         let message = "This server does not host this topic-partition.".to_owned();
         return refused(KafkaError::UNKNOWN_TOPIC_OR_PARTITION, message);

@@ -14,10 +14,10 @@ use ouzel_protocol::{NodeId, TopicId, check_topic_name};
 use ouzel_runtime::pace;
 
 use super::metadata::creates_on_first_use;
-use super::refusal::{Refusal, change_all, check_count, error_code, error_message, repeated_paced};
+use super::refusal::{ApiError, change_all, check_count, error_code, error_message, repeated_paced};
 use super::{config_keys, replicas};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket, unspeakable};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit, unspeakable};
 use crate::requests::error_map;
 use crate::shard::forming;
 use crate::shard::metadata_changes::refresh;
@@ -38,7 +38,11 @@ struct NewTopic {
     config: TopicConfig,
 }
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn handle(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    permit: ResponsePermit,
+) -> HandlerResult {
     let body: CreateTopicsRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     refresh(state).await;
@@ -58,14 +62,14 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         writer.push(&topic_response(topic.name, &outcome, sees_configs.then_some(&configs))).map_err(unspeakable)?;
         pace().await;
     }
-    ticket.respond_rows(connection, writer)
+    permit.respond_rows(connection, writer)
 }
 
 /// Returns the change for each topic. Waits while one of them needs more nodes, because few clients repeat the request.
 async fn once_formed(
     connection: &KafkaConnection,
     request: &CreateTopicsRequest<'_>,
-) -> Vec<Result<(NewTopic, Command), Refusal>> {
+) -> Vec<Result<(NewTopic, Command), ApiError>> {
     let state = &connection.state;
     let wait_ms = request.timeout_ms.clamp(FORMING_WAIT_MS.0, FORMING_WAIT_MS.1);
     let deadline = state.shard.now() + Duration::from_millis(wait_ms.unsigned_abs().into());
@@ -92,7 +96,7 @@ async fn once_formed(
 async fn warn_of_surprises(
     state: &ShardState,
     request: &CreateTopicsRequest<'_>,
-    outcomes: &[Result<NewTopic, Refusal>],
+    outcomes: &[Result<NewTopic, ApiError>],
 ) {
     let mut has_warned = false;
     for (topic, outcome) in request.topics.iter().zip(outcomes) {
@@ -116,7 +120,7 @@ async fn warn_of_surprises(
 }
 
 /// Returns whether a refusal is about the settings or the counts of a topic, so that its first use can create it.
-fn leaves_name_free(refusal: &Refusal) -> bool {
+fn leaves_name_free(refusal: &ApiError) -> bool {
     matches!(
         refusal.error,
         KafkaError::INVALID_CONFIG
@@ -131,17 +135,17 @@ fn to_create(
     topic_request: &CreatableTopic<'_>,
     repeated: &BTreeSet<&str>,
     validate_only: bool,
-) -> Result<(NewTopic, Command), Refusal> {
+) -> Result<(NewTopic, Command), ApiError> {
     let name = topic_request.name;
     if repeated.contains(name) {
-        return Err(Refusal::new(KafkaError::INVALID_REQUEST, "Duplicate topic name."));
+        return Err(ApiError::new(KafkaError::INVALID_REQUEST, "Duplicate topic name."));
     }
     if let Err(error) = check_topic_name(name) {
-        return Err(Refusal::new(KafkaError::INVALID_TOPIC_EXCEPTION, format!("Topic name is invalid: {error}")));
+        return Err(ApiError::new(KafkaError::INVALID_TOPIC_EXCEPTION, format!("Topic name is invalid: {error}")));
     }
     if state.topics.image().topic_named(name).is_some() {
         // Scripts search for this text.
-        return Err(Refusal::new(KafkaError::TOPIC_ALREADY_EXISTS, format!("Topic '{name}' already exists.")));
+        return Err(ApiError::new(KafkaError::TOPIC_ALREADY_EXISTS, format!("Topic '{name}' already exists.")));
     }
     let replicas = assigned(state, topic_request)?;
     let of_assigned = replicas.first().map(|nodes| Ok((replicas.len() as u32, nodes.len() as u16)));
@@ -157,7 +161,7 @@ fn to_create(
     } else {
         Command::CreateAssigned { name: name.to_owned(), topic_id, replicas, configs }
     };
-    forming::check(state, &command).map_err(|(code, message)| Refusal::new(error_map::kafka(code), message))?;
+    forming::check(state, &command).map_err(|(code, message)| ApiError::new(error_map::kafka(code), message))?;
     let created = NewTopic {
         topic_id: if validate_only { TopicId(0) } else { topic_id },
         partitions,
@@ -173,19 +177,19 @@ fn to_create(
 }
 
 /// Returns the number of partitions and of replicas for a new topic. 0 replicas stand for the default.
-fn counts(state: &ShardState, topic_request: &CreatableTopic<'_>) -> Result<(u32, u16), Refusal> {
+fn counts(state: &ShardState, topic_request: &CreatableTopic<'_>) -> Result<(u32, u16), ApiError> {
     let partitions = match topic_request.num_partitions {
         BROKERS_CHOICE => state.topics.setting(ClusterKey::Partitions) as u32,
         count => u32::try_from(count).ok().filter(|count| *count > 0).ok_or_else(|| {
             let message = "Number of partitions was set to an invalid non-positive value.";
-            Refusal::new(KafkaError::INVALID_PARTITIONS, message)
+            ApiError::new(KafkaError::INVALID_PARTITIONS, message)
         })?,
     };
     let replication_factor = match i32::from(topic_request.replication_factor) {
         BROKERS_CHOICE => 0,
         factor => u16::try_from(factor).ok().filter(|factor| *factor > 0).ok_or_else(|| {
             let message = "Replication factor must be larger than 0, or -1 to use the default value.";
-            Refusal::new(KafkaError::INVALID_REPLICATION_FACTOR, message)
+            ApiError::new(KafkaError::INVALID_REPLICATION_FACTOR, message)
         })?,
     };
     Ok((partitions, replication_factor))
@@ -193,11 +197,11 @@ fn counts(state: &ShardState, topic_request: &CreatableTopic<'_>) -> Result<(u32
 
 /// Returns the nodes of each partition, if a client has placed them by hand. Their indexes must begin at 0 and have no
 /// gap.
-fn assigned(state: &ShardState, topic_request: &CreatableTopic<'_>) -> Result<Vec<Vec<NodeId>>, Refusal> {
+fn assigned(state: &ShardState, topic_request: &CreatableTopic<'_>) -> Result<Vec<Vec<NodeId>>, ApiError> {
     if topic_request.assignments.is_empty() {
         return Ok(Vec::new());
     }
-    let refused = |error, message: String| Err(Refusal::new(error, message));
+    let refused = |error, message: String| Err(ApiError::new(error, message));
     for (is_given, what) in [
         (topic_request.num_partitions != BROKERS_CHOICE, "numPartitions"),
         (i32::from(topic_request.replication_factor) != BROKERS_CHOICE, "replication factor"),
@@ -224,13 +228,13 @@ fn assigned(state: &ShardState, topic_request: &CreatableTopic<'_>) -> Result<Ve
     Ok(indices.into_values().collect())
 }
 
-fn configs(topic_request: &CreatableTopic<'_>) -> Result<Vec<(String, String)>, Refusal> {
+fn configs(topic_request: &CreatableTopic<'_>) -> Result<Vec<(String, String)>, ApiError> {
     check_count("settings", topic_request.configs.len(), CONFIG_ENTRY_COUNT_MAX, KafkaError::POLICY_VIOLATION)?;
     let mut configs = Vec::with_capacity(topic_request.configs.len());
     for config in &topic_request.configs {
         let Some(value) = config.value else {
             let message = format!("Null value not supported for topic configs: {}", config.name);
-            return Err(Refusal::new(KafkaError::INVALID_CONFIG, message));
+            return Err(ApiError::new(KafkaError::INVALID_CONFIG, message));
         };
         configs.push((config.name.to_owned(), value.to_owned()));
     }
@@ -239,7 +243,7 @@ fn configs(topic_request: &CreatableTopic<'_>) -> Result<Vec<(String, String)>, 
 
 fn topic_response<'a>(
     name: &'a str,
-    outcome: &'a Result<NewTopic, Refusal>,
+    outcome: &'a Result<NewTopic, ApiError>,
     configs: Option<&'a [ConfigEntry]>,
 ) -> CreatedTopic<'a> {
     let response = CreatedTopic {

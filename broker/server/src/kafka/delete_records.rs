@@ -10,7 +10,7 @@ use ouzel_runtime::pace;
 
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::limits::LOGGED_ROW_COUNT_MAX;
 use crate::partitions::owner;
 use crate::partitions::owners::of_owners;
@@ -21,7 +21,11 @@ use crate::requests::paced::Paced;
 /// Offset that stands for the high watermark, and so for all records.
 const HIGH_WATERMARK: i64 = -1;
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn handle(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    permit: ResponsePermit,
+) -> HandlerResult {
     let body: DeleteRecordsRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     names::look_up(state, body.topics.iter().map(|topic| topic.name)).await;
@@ -54,7 +58,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
             })
             .collect(),
     });
-    ticket.respond_paced(connection, topics, |topics| DeleteRecordsResponse { topics, ..Default::default() }).await
+    permit.respond_paced(connection, topics, |topics| DeleteRecordsResponse { topics, ..Default::default() }).await
 }
 
 /// Logs many partitions of a topic in one line, because a request may have very many partitions.

@@ -6,9 +6,9 @@ use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{DeletableTopic, DeleteTopicsRequest, DeleteTopicsResponse, DeletedTopic, KafkaError};
 use ouzel_protocol::{ErrorCode, TopicId};
 
-use super::refusal::{Refusal, change_all, error_code, error_message, repeated_paced};
+use super::refusal::{ApiError, change_all, error_code, error_message, repeated_paced};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::requests::paced::Paced;
 use crate::shard::metadata_changes::refresh;
 
@@ -19,10 +19,14 @@ const TOPIC_IDS_FROM: i16 = 6;
 struct DeleteResult<'a> {
     name: Option<&'a str>,
     topic_id: TopicId,
-    outcome: Result<(), Refusal>,
+    outcome: Result<(), ApiError>,
 }
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn handle(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    permit: ResponsePermit,
+) -> HandlerResult {
     let body: DeleteTopicsRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     let topics: Vec<DeletableTopic<'_>> = if request.version >= TOPIC_IDS_FROM {
@@ -48,14 +52,14 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         error_code: error_code(outcome),
         error_message: error_message(outcome),
     });
-    ticket
+    permit
         .respond_paced(connection, responses, |responses| DeleteTopicsResponse { responses, ..Default::default() })
         .await
 }
 
 /// Finds the topic that a request means. Returns its name and id.
 fn named(connection: &KafkaConnection, topic_request: &DeletableTopic<'_>) -> TopicLookup {
-    let refused = |error, message: &str| Err(Refusal::new(error, message));
+    let refused = |error, message: &str| Err(ApiError::new(error, message));
     let image = connection.state.topics.image();
     let authorizer = connection.gate.authorizer();
     let topic = match (topic_request.name, topic_request.topic_id) {
@@ -83,9 +87,9 @@ fn named(connection: &KafkaConnection, topic_request: &DeletableTopic<'_>) -> To
     }
 }
 
-fn duplicate(topic_request: &DeletableTopic<'_>) -> Refusal {
+fn duplicate(topic_request: &DeletableTopic<'_>) -> ApiError {
     let what = if topic_request.name.is_some() { "name" } else { "id" };
-    Refusal::new(KafkaError::INVALID_REQUEST, format!("Duplicate topic {what}."))
+    ApiError::new(KafkaError::INVALID_REQUEST, format!("Duplicate topic {what}."))
 }
 
 fn to_delete(topic_request: &DeletableTopic<'_>, name: &str, topic_id: TopicId) -> Command {
@@ -95,12 +99,12 @@ fn to_delete(topic_request: &DeletableTopic<'_>, name: &str, topic_id: TopicId) 
     }
 }
 
-type TopicLookup = Result<(String, TopicId), Refusal>;
+type TopicLookup = Result<(String, TopicId), ApiError>;
 
 /// Returns the result of one topic. If the topic was refused before the proposal, the result has the name or id that
 /// the client sent.
 fn deleted<'a>(
-    ((request, named), outcome): ((&DeletableTopic<'a>, &'a TopicLookup), Result<(), Refusal>),
+    ((request, named), outcome): ((&DeletableTopic<'a>, &'a TopicLookup), Result<(), ApiError>),
 ) -> DeleteResult<'a> {
     let is_duplicate = outcome.as_ref().is_err_and(|refusal| refusal.error == KafkaError::INVALID_REQUEST);
     let Some((name, topic_id)) = named.as_ref().ok().filter(|_| !is_duplicate) else {
@@ -109,7 +113,7 @@ fn deleted<'a>(
     let outcome = outcome.map_err(|refusal| match refusal.error {
         // The topic was deleted after it was looked up. A client that sent an id gets the error for ids.
         KafkaError::UNKNOWN_TOPIC_OR_PARTITION if request.name.is_none() => {
-            Refusal { error: KafkaError::UNKNOWN_TOPIC_ID, ..refusal }
+            ApiError { error: KafkaError::UNKNOWN_TOPIC_ID, ..refusal }
         }
         _ => refusal,
     });

@@ -9,15 +9,19 @@ use ouzel_protocol::kafka::{
 };
 
 use super::config_keys::{ConfigEntry, broker_entries, cluster_entries, topic_entries};
-use super::refusal::{Refusal, error_code, error_message, known_topic, repeated_paced};
+use super::refusal::{ApiError, error_code, error_message, known_topic, repeated_paced};
 use super::{config_resources, metadata};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::kafka::row_response::RowResponse;
 use crate::requests::paced::Paced;
 use crate::shard::metadata_changes::refresh;
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn handle(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    permit: ResponsePermit,
+) -> HandlerResult {
     let body: DescribeConfigsRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     refresh(state).await;
@@ -25,7 +29,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let repeated =
         repeated_paced(body.resources.iter().map(|resource| (resource.resource_type, resource.resource_name))).await;
     let head = |results| DescribeConfigsResponse { results, ..DescribeConfigsResponse::default() };
-    let mut response = RowResponse::begin(connection, request, ticket, body.resources.len(), head)?;
+    let mut response = RowResponse::begin(connection, request, permit, body.resources.len(), head)?;
     for resource in &body.resources {
         let outcome = describe(connection, &resource, &repeated).await;
         let result = DescribedResource {
@@ -46,8 +50,8 @@ async fn describe(
     connection: &KafkaConnection,
     resource: &DescribeConfigsResource<'_>,
     repeated: &BTreeSet<(i8, &str)>,
-) -> Result<Vec<ConfigEntry>, Refusal> {
-    let refused = |error, message: String| Err(Refusal::new(error, message));
+) -> Result<Vec<ConfigEntry>, ApiError> {
+    let refused = |error, message: String| Err(ApiError::new(error, message));
     let state = &connection.state;
     let name = resource.resource_name;
     if repeated.contains(&(resource.resource_type, name)) {

@@ -11,7 +11,7 @@ use ouzel_runtime::pace;
 
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::partitions::owner;
 use crate::partitions::owners::of_replicas;
 use crate::requests::error_map;
@@ -26,7 +26,11 @@ const CONCURRENT_COUNT_MAX: usize = 4;
 /// Work memory of one producer, in bytes.
 const PRODUCER_BYTES: usize = 192;
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, mut ticket: Ticket) -> HandlerResult {
+pub(super) async fn handle(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    mut permit: ResponsePermit,
+) -> HandlerResult {
     let body: DescribeProducersRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     names::look_up(state, body.topics.iter().map(|topic| topic.name)).await;
@@ -37,23 +41,23 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         let rows = topic.partition_indexes.iter().map(|index| (names::partition_ref(topic_id, index), ()));
         rows.for_each_paced(|row| requests.push(row)).await;
     }
-    let outcomes = find(connection, &mut ticket, &requests).await;
+    let outcomes = find(connection, &mut permit, &requests).await;
     let mut outcomes = outcomes.iter();
     let mut writer =
-        ticket.begin_rows(body.topics.len(), |topics| DescribeProducersResponse { topics, ..Default::default() })?;
+        permit.begin_rows(body.topics.len(), |topics| DescribeProducersResponse { topics, ..Default::default() })?;
     for topic in &body.topics {
         let rows = topic.partition_indexes.iter().zip(&mut outcomes).map(|(index, outcome)| partition(index, outcome));
-        ticket
+        permit
             .push_nested(&mut writer, rows, |partitions| ProducersTopicResponse { name: topic.name, partitions })
             .await?;
     }
-    ticket.respond_rows(connection, writer)
+    permit.respond_rows(connection, writer)
 }
 
 /// Asks the replicas for the producers of a few partitions at a time, until the response is full.
 async fn find(
     connection: &KafkaConnection,
-    ticket: &mut Ticket,
+    permit: &mut ResponsePermit,
     requests: &[(PartitionRef, ())],
 ) -> Vec<Result<Vec<KnownProducer>, ErrorCode>> {
     let state = &connection.state;
@@ -68,7 +72,7 @@ async fn find(
         let of_some = of_replicas(state, some, Err, async |state, requests| owner::producers(state, requests));
         let of_some = of_some.await;
         let count = of_some.iter().flatten().map(Vec::len).sum::<usize>();
-        if ticket.claim(connection, count * PRODUCER_BYTES).await.is_ok() {
+        if permit.claim(connection, count * PRODUCER_BYTES).await.is_ok() {
             found += count;
             outcomes.extend(of_some);
         } else {

@@ -12,21 +12,25 @@ use ouzel_runtime::{pace, timeout_at};
 
 use super::reassignments::find;
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::requests::paced::Paced;
 use crate::shard::leaders::Leaders;
 use crate::shard::topic_table::TopicTable;
 
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
-/// Longest wait for a handover, in milliseconds.
+/// Longest wait for a leadership transfer, in milliseconds.
 const WAIT_MS_MAX: i32 = 10_000;
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn handle(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    permit: ResponsePermit,
+) -> HandlerResult {
     let body: ElectLeadersRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     if ![PREFERRED, UNCLEAN].contains(&body.election_type) {
-        return ticket.respond(
+        return permit.respond(
             connection,
             &ElectLeadersResponse { error_code: KafkaError::INVALID_REQUEST, ..Default::default() },
         );
@@ -80,7 +84,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         });
         pace().await;
     }
-    ticket
+    permit
         .respond_paced(connection, results.into_iter(), |replica_election_results| ElectLeadersResponse {
             replica_election_results,
             ..Default::default()
@@ -91,13 +95,13 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
 /// Returns the reason why an election cannot or need not happen, or no error.
 fn judge(image: &MetadataImage, leaders: &Leaders, partition: &Partition, election_type: i8) -> KafkaError {
     let has_leader = leaders.resolve(image, partition).leader.is_some();
-    let is_sealed = image.seal(partition.partition_id).is_some();
+    let is_frozen = image.freeze(partition.partition_id).is_some();
     let preferred = image.assigned(partition).next();
     match election_type {
         UNCLEAN if has_leader => KafkaError::ELECTION_NOT_NEEDED,
         UNCLEAN => KafkaError::ELIGIBLE_LEADERS_NOT_AVAILABLE,
         _ if is_preferred(image, leaders, partition) => KafkaError::ELECTION_NOT_NEEDED,
-        _ if (has_leader || is_sealed) && leaders.in_sync(image, partition).any(|node| Some(node) == preferred) => {
+        _ if (has_leader || is_frozen) && leaders.in_sync(image, partition).any(|node| Some(node) == preferred) => {
             KafkaError::NONE
         }
         _ => KafkaError::PREFERRED_LEADER_NOT_AVAILABLE,

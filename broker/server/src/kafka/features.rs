@@ -9,7 +9,7 @@ use ouzel_protocol::kafka::{
 };
 
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 
 /// A feature and the only version that this broker has of it.
 const FEATURES: [(&str, i16); 2] = [
@@ -45,7 +45,7 @@ fn refusal(name: &str, version: i16) -> Option<String> {
     }
 }
 
-pub(super) fn update(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) fn update(connection: &KafkaConnection, request: &KafkaRequest, permit: ResponsePermit) -> HandlerResult {
     let body: UpdateFeaturesRequest<'_> = request.message()?;
     // The request changes all features or none, so the first refusal applies to all of them.
     let refused = body.feature_updates.iter().find_map(|update| refusal(update.feature, update.max_version_level));
@@ -63,7 +63,7 @@ pub(super) fn update(connection: &KafkaConnection, request: &KafkaRequest, ticke
         results: results.collect(),
         ..UpdateFeaturesResponse::default()
     };
-    ticket.respond(connection, &response)
+    permit.respond(connection, &response)
 }
 
 #[cfg(test)]

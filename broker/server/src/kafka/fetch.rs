@@ -22,7 +22,7 @@ use super::convert::Conversion;
 use super::fetch_session::{ChangedResults, FetchSession, PartitionResult, read_request};
 use super::leader_hint::LeaderHints;
 use super::refused_response::refuse;
-use super::request::{Header, KafkaRequest, Ticket};
+use super::request::{Header, KafkaRequest, ResponsePermit};
 use super::{convert, cost, names};
 use crate::connection::request::ReceivedRequest;
 use crate::kafka::connection::KafkaConnection;
@@ -69,7 +69,7 @@ impl SessionSlot {
         let had = self.memory.take();
         let had_bytes = had.as_ref().map_or(0, FairPermit::count);
         drop(had);
-        // After a login, the session is charged to another principal, which may have no memory for it.
+        // After an authentication, the session is charged to another principal, which may have no memory for it.
         kept.take_if(|_| had_bytes > state.memory.session_bytes_free());
         let id = session_id(state);
         let taken = FetchSession::take_up(&mut kept, fetch, topics_by, id, state.memory.session_bytes_free());
@@ -111,9 +111,9 @@ fn session_id(state: &ShardState) -> i32 {
 
 /// A fetch for the task of its connection.
 pub(crate) enum PendingFetch {
-    Request(KafkaRequest, Ticket),
+    Request(KafkaRequest, ResponsePermit),
     /// The session has all names, so a long poll need not hold the memory of its request.
-    WithinSession(FetchSession, FetchLimits, Ticket),
+    WithinSession(FetchSession, FetchLimits, ResponsePermit),
 }
 
 /// Queues a request behind the connection's earlier fetches. One task handles them, because they share a session.
@@ -125,11 +125,11 @@ pub(crate) fn queue(connection: &Rc<KafkaConnection>, waiting: PendingFetch) {
             while let Some(waiting) = connection.fetches.next().await {
                 connection.rank_task();
                 let responded = match waiting {
-                    PendingFetch::Request(request, ticket) => {
-                        connection.while_open(pin!(handle(&connection, request, ticket))).await
+                    PendingFetch::Request(request, permit) => {
+                        connection.while_open(pin!(handle(&connection, request, permit))).await
                     }
-                    PendingFetch::WithinSession(session, fetch_limits, ticket) => {
-                        connection.while_open(pin!(handle_within(&connection, session, fetch_limits, ticket))).await
+                    PendingFetch::WithinSession(session, fetch_limits, permit) => {
+                        connection.while_open(pin!(handle_within(&connection, session, fetch_limits, permit))).await
                     }
                 };
                 if let Err(error) = responded.flatten() {
@@ -165,19 +165,19 @@ pub(crate) fn try_handle(
     }
     let ReceivedRequest { received, mut resources, .. } = request;
     resources.body = None;
-    let ticket = Ticket::new(header, resources);
+    let permit = ResponsePermit::new(header, resources);
     let topics_by = TopicNaming::of(header.version, IDS_FROM);
     let taken = connection.fetch_session.take_up(&connection.state, &fetch, topics_by);
     let session = match taken.and_then(|session| session.ok_or(KafkaError::FETCH_SESSION_ID_NOT_FOUND)) {
         Ok(session) => session,
         Err(error_code) => {
-            ticket.respond(connection, &FetchResponse { error_code, ..FetchResponse::default() })?;
+            permit.respond(connection, &FetchResponse { error_code, ..FetchResponse::default() })?;
             return Ok(None);
         }
     };
     let fetch_limits = fetch_limits(&connection.state, &fetch, received);
-    if let Some((session, ticket)) = respond_gathered(connection, session, &fetch_limits, ticket)? {
-        queue(connection, PendingFetch::WithinSession(session, fetch_limits, ticket));
+    if let Some((session, permit)) = respond_gathered(connection, session, &fetch_limits, permit)? {
+        queue(connection, PendingFetch::WithinSession(session, fetch_limits, permit));
     }
     Ok(None)
 }
@@ -185,15 +185,15 @@ pub(crate) fn try_handle(
 async fn handle(
     connection: &Rc<KafkaConnection>,
     request: KafkaRequest,
-    mut ticket: Ticket,
+    mut permit: ResponsePermit,
 ) -> Result<(), ConnectionError> {
     // Requests of other kinds come first. They must not wait for memory that this one holds.
     connection.response_order.turn_of(request.slot).await;
     let (fetch, weight): (FetchRequest<'_>, _) = request.weighed(&request.frame)?;
     request.pace().await;
     match connection.state.work.grant(cost::of_weight(request.api, weight), Growth::Fixed).await {
-        Ok(work) => ticket.resources.work = work,
-        Err(error) => return Box::pin(refuse(connection, &request, ticket, error)).await,
+        Ok(work) => permit.resources.work = work,
+        Err(error) => return Box::pin(refuse(connection, &request, permit, error)).await,
     }
     let topics_by = TopicNaming::of(request.version, IDS_FROM);
     let fetch_limits = fetch_limits(&connection.state, &fetch, request.received);
@@ -203,12 +203,12 @@ async fn handle(
         connection.fetch_session.take_up(&connection.state, &fetch, topics_by)
     };
     match taken {
-        Err(error_code) => ticket.respond(connection, &FetchResponse { error_code, ..FetchResponse::default() }),
-        Ok(None) => handle_outside(connection, &request, &fetch, topics_by, fetch_limits, ticket).await,
+        Err(error_code) => permit.respond(connection, &FetchResponse { error_code, ..FetchResponse::default() }),
+        Ok(None) => handle_outside(connection, &request, &fetch, topics_by, fetch_limits, permit).await,
         Ok(Some(session)) => {
             drop(request);
-            ticket.resources.body = None;
-            handle_within(connection, session, fetch_limits, ticket).await
+            permit.resources.body = None;
+            handle_within(connection, session, fetch_limits, permit).await
         }
     }
 }
@@ -234,7 +234,7 @@ async fn handle_outside(
     fetch: &FetchRequest<'_>,
     topics_by: TopicNaming,
     fetch_limits: FetchLimits,
-    mut ticket: Ticket,
+    mut permit: ResponsePermit,
 ) -> Result<(), ConnectionError> {
     let state = &connection.state;
     if topics_by == TopicNaming::Name {
@@ -253,7 +253,7 @@ async fn handle_outside(
         pace_at(partition_results.len()).await;
         partition_results.push(found(state, read, outcome, (topics_by, fetch_limits.viewer.isolation), &mut records));
     }
-    ticket.resources.records =
+    permit.resources.records =
         Some(trim(permits, partition_results.iter().map(|partition_result| partition_result.records_bytes).sum()));
 
     let mut partition_results = partition_results.into_iter();
@@ -266,10 +266,10 @@ async fn handle_outside(
     }
     let records = next_of(records, Outgoing::push);
     if request.frame.len() > limits::UNPACED_BYTES_MAX {
-        return Box::pin(respond_outside_paced(connection, fetch, responses.into_vec(), &hints, ticket, records)).await;
+        return Box::pin(respond_outside_paced(connection, fetch, responses.into_vec(), &hints, permit, records)).await;
     }
     let topics: PartitionList<_> = topic_responses(fetch, &responses).collect();
-    respond_outside(connection, &topics, &hints, ticket, records)
+    respond_outside(connection, &topics, &hints, permit, records)
 }
 
 /// Handles a request without a session, if all records are in this shard's memory and they are enough for a response.
@@ -287,8 +287,8 @@ fn gather_outside(
     let Some((mut fetched, permits)) = gather_for_kafka(connection, reads.iter().copied(), &fetch_limits) else {
         return Ok(Some(request));
     };
-    let mut ticket = Ticket::new(header, request.resources);
-    ticket.resources.records = Some(permits);
+    let mut permit = ResponsePermit::new(header, request.resources);
+    permit.resources.records = Some(permits);
     let FetchResults { results, pieces } = &mut *fetched;
     let mut partition_results =
         results.iter().map(|result| result_of(result, topics_by, fetch_limits.viewer.isolation));
@@ -298,7 +298,7 @@ fn gather_outside(
         responses.extend(partition_responses(connection, header.version, &topic, &mut partition_results, &mut hints));
     }
     let topics: PartitionList<_> = topic_responses(fetch, &responses).collect();
-    respond_outside(connection, &topics, &hints, ticket, next_of(pieces.drain(..), Outgoing::share)).map(|()| None)
+    respond_outside(connection, &topics, &hints, permit, next_of(pieces.drain(..), Outgoing::share)).map(|()| None)
 }
 
 /// Returns the partitions that a request names in one topic.
@@ -348,10 +348,10 @@ fn respond_outside(
     connection: &KafkaConnection,
     topics: &[FetchTopicResponse<'_>],
     hints: &LeaderHints,
-    ticket: Ticket,
+    permit: ResponsePermit,
     records: impl FnMut(&mut Outgoing, usize),
 ) -> Result<(), ConnectionError> {
-    ticket.respond_with_records(connection, &response_outside(connection, topics.into(), hints), records)
+    permit.respond_with_records(connection, &response_outside(connection, topics.into(), hints), records)
 }
 
 /// Sends the same response as [`respond_outside`], while other tasks run in between.
@@ -360,16 +360,16 @@ async fn respond_outside_paced(
     fetch: &FetchRequest<'_>,
     partitions: Vec<FetchPartitionResponse<'_>>,
     hints: &LeaderHints,
-    ticket: Ticket,
+    permit: ResponsePermit,
     records: impl FnMut(&mut Outgoing, usize),
 ) -> Result<(), ConnectionError> {
     let mut partitions = partitions.into_iter();
-    let mut writer = ticket.begin_rows(fetch.topics.len(), |topics| response_outside(connection, topics, hints))?;
+    let mut writer = permit.begin_rows(fetch.topics.len(), |topics| response_outside(connection, topics, hints))?;
     for topic in &fetch.topics {
         let row = |partitions| FetchTopicResponse { topic: topic.topic, topic_id: topic.topic_id, partitions };
-        ticket.push_nested(&mut writer, partitions.by_ref().take(topic.partitions.len()), row).await?;
+        permit.push_nested(&mut writer, partitions.by_ref().take(topic.partitions.len()), row).await?;
     }
-    ticket.respond_rows_with_records(connection, writer, records)
+    permit.respond_rows_with_records(connection, writer, records)
 }
 
 fn response_outside<'a>(
@@ -429,12 +429,12 @@ async fn handle_within(
     connection: &Rc<KafkaConnection>,
     mut session: FetchSession,
     fetch_limits: FetchLimits,
-    mut ticket: Ticket,
+    mut permit: ResponsePermit,
 ) -> Result<(), ConnectionError> {
     let state = &connection.state;
-    ticket.resources.work = WorkGrant::default();
+    permit.resources.work = WorkGrant::default();
     let granted = state.work.grant(session_work_bytes(state, &session), Growth::Fixed).await;
-    ticket.resources.work = granted.expect("a session needs no more than one request may have");
+    permit.resources.work = granted.expect("a session needs no more than one request may have");
     if !session.is_found_at(state.topics.version()) {
         names::look_up(state, session.names()).await;
         session.find(state.topics.version(), |name| names::topic_id(connection, Operation::Read, name));
@@ -451,9 +451,9 @@ async fn handle_within(
             news.push((position, partition_result));
         }
     }
-    ticket.resources.records =
+    permit.resources.records =
         Some(trim(permits, news.iter().map(|(_, partition_result)| partition_result.records_bytes).sum()));
-    respond_news(connection, session, &news, ticket, next_of(records, Outgoing::push))
+    respond_news(connection, session, &news, permit, next_of(records, Outgoing::push))
 }
 
 /// Handles a request in a session, and puts the session back, if all records are in this shard's memory and they are
@@ -462,17 +462,17 @@ fn respond_gathered(
     connection: &Rc<KafkaConnection>,
     mut session: FetchSession,
     fetch_limits: &FetchLimits,
-    mut ticket: Ticket,
-) -> Result<Option<(FetchSession, Ticket)>, ConnectionError> {
+    mut permit: ResponsePermit,
+) -> Result<Option<(FetchSession, ResponsePermit)>, ConnectionError> {
     let state = &connection.state;
-    ticket.resources.work = WorkGrant::default();
+    permit.resources.work = WorkGrant::default();
     let work = state.work.try_grant(session_work_bytes(state, &session));
     let Some(work) = work.filter(|_| session.is_found_at(state.topics.version())) else {
-        return Ok(Some((session, ticket)));
+        return Ok(Some((session, permit)));
     };
     let reads = session.partitions().iter().map(|cached| *cached.as_ref());
     let Some((mut fetched, permits)) = gather_for_kafka(connection, reads, fetch_limits) else {
-        return Ok(Some((session, ticket)));
+        return Ok(Some((session, permit)));
     };
     let mut news = ChangedResults::new();
     for (position, result) in fetched.results.iter().enumerate() {
@@ -481,10 +481,10 @@ fn respond_gathered(
             news.push((position, partition_result));
         }
     }
-    ticket.resources.records = Some(permits);
-    ticket.resources.work = work;
+    permit.resources.records = Some(permits);
+    permit.resources.work = work;
     let records = next_of(fetched.pieces.drain(..), Outgoing::share);
-    respond_news(connection, session, &news, ticket, records)?;
+    respond_news(connection, session, &news, permit, records)?;
     Ok(None)
 }
 
@@ -498,13 +498,13 @@ fn respond_news(
     connection: &KafkaConnection,
     mut session: FetchSession,
     news: &ChangedResults,
-    ticket: Ticket,
+    permit: ResponsePermit,
     records: impl FnMut(&mut Outgoing, usize),
 ) -> Result<(), ConnectionError> {
     let responded = {
         let mut partitions = session.partition_responses(news);
         let mut hints = LeaderHints::default();
-        if ticket.version() >= HINTS_FROM {
+        if permit.version() >= HINTS_FROM {
             for (response, (position, found)) in partitions.iter_mut().zip(news) {
                 response.current_leader = hints.of(connection, found.error, || session.partitions()[*position].at());
             }
@@ -517,7 +517,7 @@ fn respond_news(
             node_endpoints: hints.endpoints(),
             ..FetchResponse::default()
         };
-        ticket.respond_with_records(connection, &response, records)
+        permit.respond_with_records(connection, &response, records)
     };
     session.take_turns();
     connection.fetch_session.put_back(session);
@@ -546,10 +546,10 @@ fn found(
     PartitionResult { preferred, aborted: result.aborted.is_some().then_some(aborted), ..result }
 }
 
-/// Returns Kafka's more exact code for a refused read that names another leader epoch. A sealed partition has no epoch.
+/// Returns Kafka's more exact code for a refused read that names another leader epoch. A frozen partition has no epoch.
 fn epoch_error(state: &ShardState, read: &ReadRequest) -> Option<KafkaError> {
     let image = state.topics.image();
     let partition =
-        image.partition(read.at.topic_id, read.at.partition).filter(|_| !state.topics.is_sealed(read.at))?;
+        image.partition(read.at.topic_id, read.at.partition).filter(|_| !state.topics.is_frozen(read.at))?;
     error_map::of_epoch(read.leader_epoch, state.topics.resolve(partition).leader_epoch)
 }

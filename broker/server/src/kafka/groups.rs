@@ -30,7 +30,7 @@ use crate::groups::errors;
 use crate::groups::{CoordinatorRef, ensure_offsets_topic};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::refused_response::refuse;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket, unspeakable};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit, unspeakable};
 use crate::limits::UNPACED_BYTES_MAX;
 use crate::net::connection_error::ConnectionError;
 use crate::requests::error_map;
@@ -115,7 +115,7 @@ impl Frame {
     }
 }
 
-/// Returns the holder that a request is charged to. The console has the login of the token, and names its own client.
+/// Returns the holder that a request is charged to. The console authenticates with the token, and names its own client.
 fn holder_of(connection: &Connection, client_id: &str) -> Holder {
     let named = client_id.split_once(ON_BEHALF_MARK).filter(|_| connection.gate.authorizer().user() == TOKEN_USER);
     named.map_or_else(|| connection.gate.holder(), |(_, holder)| Holder::named(holder))
@@ -127,7 +127,7 @@ fn holder_of(connection: &Connection, client_id: &str) -> Holder {
 async fn at_group<R: Into<GroupResponse> + Send + 'static, F: Future<Output = Result<R, ConnectionError>> + 'static>(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    mut ticket: Ticket,
+    mut permit: ResponsePermit,
     group_id: &str,
     may_create: bool,
     work: impl FnOnce(CoordinatorRef, Arc<Frame>) -> F + Send + 'static,
@@ -140,7 +140,7 @@ async fn at_group<R: Into<GroupResponse> + Send + 'static, F: Future<Output = Re
         Ok(()) => {
             let sent = Arc::clone(&frame);
             let work = move |coordinator| work(coordinator, sent);
-            let responded = connection.groups.at_coordinator(ticket.hold(), group_id, work);
+            let responded = connection.groups.at_coordinator(permit.leader_wait(), group_id, work);
             responded.await.map(|response| response.map(Into::into)).map_err(errors::of_unavailable)
         }
         Err(error) => Err(error_map::without_coordinator(error)),
@@ -148,8 +148,8 @@ async fn at_group<R: Into<GroupResponse> + Send + 'static, F: Future<Output = Re
     let encoded = match responded.unwrap_or_else(|error| refused(&frame, error).map(GroupResponse::Encoded))? {
         GroupResponse::Encoded(encoded) => encoded,
         GroupResponse::Deferred(bytes, encode) => {
-            if let Err(error) = ticket.claim(connection, bytes).await {
-                return refuse(connection, request, ticket, error).await;
+            if let Err(error) = permit.claim(connection, bytes).await {
+                return refuse(connection, request, permit, error).await;
             }
             // The response has data of the other members, and may have waited minutes for them (rule Q3).
             connection.gate.check_login()?;
@@ -159,7 +159,7 @@ async fn at_group<R: Into<GroupResponse> + Send + 'static, F: Future<Output = Re
             }
         }
     };
-    ticket.respond_bytes(connection, encoded);
+    permit.respond_bytes(connection, encoded);
     Ok(())
 }
 
@@ -199,26 +199,26 @@ async fn assign_if_due(coordinator: &CoordinatorRef, frame: &Frame, group_id: &s
 /// that its response may take, and may be asked again with more.
 async fn read_group<R: Send + 'static>(
     connection: &KafkaConnection,
-    ticket: &mut Ticket,
+    permit: &mut ResponsePermit,
     group_id: &str,
     question: impl Fn(&GroupCoordinator, &MetadataImage, &str, usize) -> Fitted<R> + Send + Sync + 'static,
 ) -> Result<Result<R, CoordinatorError>, OverBudget> {
     let shared = Arc::new((question, group_id.to_owned()));
-    let hold = ticket.hold();
+    let leader_wait = permit.leader_wait();
     let ask = |room| {
         let shared = Arc::clone(&shared);
         let read = async move |coordinator: CoordinatorRef| {
             let (question, group_id) = &*shared;
-            coordinator.confirm(hold).await?;
+            coordinator.confirm(leader_wait).await?;
             let image = coordinator.state().topics.image();
             coordinator.read(|groups| question(groups, &image, group_id, room)).await
         };
         async move {
-            match connection.groups.at_coordinator(hold, group_id, read).await.flatten() {
+            match connection.groups.at_coordinator(leader_wait, group_id, read).await.flatten() {
                 Ok(fitted) => fitted.map(|(response, bytes)| (Ok(response), bytes)),
                 Err(error) => Ok((Err(error), 0)),
             }
         }
     };
-    connection.state.work.fit(&mut ticket.resources.work, ask).await
+    connection.state.work.fit(&mut permit.resources.work, ask).await
 }

@@ -10,8 +10,8 @@ use ouzel_protocol::kafka::ApiKey;
 use crate::connection::advertised_nodes::await_elections;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::groups::{admin, commits, consumer, find, members, offset_fetch, pending};
-use crate::kafka::refusal::Refusal;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::refusal::ApiError;
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::kafka::{
     acls, alter_configs, api_versions, cluster, config_resources, cost, create_partitions, create_topics,
     delete_records, delete_topics, describe_configs, describe_producers, elect_leaders, features, groups,
@@ -20,19 +20,19 @@ use crate::kafka::{
 };
 use crate::memory::fair_semaphore::FairPermit;
 use crate::net::connection_error::ConnectionError;
-use crate::requests::api_table::{self, Class, Need};
+use crate::requests::api_table::{self, Class, RequiredPermission};
 use crate::security::node_security::SecurityMode;
 use crate::shard::metadata_changes::catch_up;
 use crate::shard::work_memory::Growth;
 
-/// Handles a request that came on a connection of either protocol, and responds through `ticket`. The future is large,
+/// Handles a request that came on a connection of either protocol, and responds through `permit`. The future is large,
 /// so it is boxed: the task of an idle connection stays small.
 pub(crate) fn handle<'a>(
     connection: &'a KafkaConnection,
     request: &'a KafkaRequest,
-    ticket: Ticket,
+    permit: ResponsePermit,
 ) -> LocalBoxFuture<'a, HandlerResult> {
-    let mut work = Box::pin(dispatch(connection, request, ticket));
+    let mut work = Box::pin(dispatch(connection, request, permit));
     if !is_interruptible(request.api) {
         return work;
     }
@@ -46,11 +46,11 @@ fn is_interruptible(api: ApiKey) -> bool {
     matches!(api_table::of_kafka(api).1, Class::Description | Class::Groups) && !may_change
 }
 
-async fn dispatch(connection: &KafkaConnection, request: &KafkaRequest, mut ticket: Ticket) -> HandlerResult {
+async fn dispatch(connection: &KafkaConnection, request: &KafkaRequest, mut permit: ResponsePermit) -> HandlerResult {
     let state = &connection.state;
     let (need, class) = api_table::of_kafka(request.api);
     if class == Class::Immediate {
-        return call_handler(connection, request, ticket).await;
+        return call_handler(connection, request, permit).await;
     }
     if matches!(request.api, ApiKey::Metadata | ApiKey::FindCoordinator) {
         await_elections(state).await;
@@ -61,70 +61,70 @@ async fn dispatch(connection: &KafkaConnection, request: &KafkaRequest, mut tick
         // The other members need memory for their requests. The rows of this one exist only while the coordinator reads
         // them.
         Ok(_) if class == Class::Rebalance => {}
-        Ok(work) => ticket.resources.work = work,
-        Err(error) => return refused_response::refuse(connection, request, ticket, error).await,
+        Ok(work) => permit.resources.work = work,
+        Err(error) => return refused_response::refuse(connection, request, permit, error).await,
     }
-    if let Err(Refusal { error, message }) = authorize(connection, request, need, class).await? {
-        return refused_response::refuse_with(connection, request, ticket, error, &message).await;
+    if let Err(ApiError { error, message }) = authorize(connection, request, need, class).await? {
+        return refused_response::refuse_with(connection, request, permit, error, &message).await;
     }
-    call_handler(connection, request, ticket).await
+    call_handler(connection, request, permit).await
 }
 
-async fn call_handler(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+async fn call_handler(connection: &KafkaConnection, request: &KafkaRequest, permit: ResponsePermit) -> HandlerResult {
     match request.api {
         ApiKey::Produce | ApiKey::Fetch => unreachable!("handled where frames are read"),
-        ApiKey::ApiVersions => api_versions::handle(connection, request, ticket),
-        ApiKey::SaslHandshake => sasl::handshake(connection, request, ticket),
-        ApiKey::SaslAuthenticate => sasl::authenticate(connection, request, ticket).await,
-        ApiKey::InitProducerId => init_producer_id::handle(connection, request, ticket).await,
-        ApiKey::Metadata => metadata::handle(connection, request, ticket).await,
-        ApiKey::ListOffsets => list_offsets::handle(connection, request, ticket).await,
-        ApiKey::DescribeQuorum => quorum::handle(connection, request, ticket).await,
-        ApiKey::CreateTopics => create_topics::handle(connection, request, ticket).await,
-        ApiKey::DeleteTopics => delete_topics::handle(connection, request, ticket).await,
-        ApiKey::CreatePartitions => create_partitions::handle(connection, request, ticket).await,
-        ApiKey::DescribeConfigs => describe_configs::handle(connection, request, ticket).await,
-        ApiKey::AlterConfigs => alter_configs::handle(connection, request, ticket).await,
-        ApiKey::IncrementalAlterConfigs => alter_configs::incremental(connection, request, ticket).await,
-        ApiKey::DeleteRecords => delete_records::handle(connection, request, ticket).await,
-        ApiKey::OffsetForLeaderEpoch => leader_epoch::handle(connection, request, ticket).await,
-        ApiKey::DescribeProducers => describe_producers::handle(connection, request, ticket).await,
-        ApiKey::ListConfigResources => config_resources::handle(connection, request, ticket).await,
-        ApiKey::DescribeTopicPartitions => topic_partitions::handle(connection, request, ticket).await,
-        ApiKey::DescribeAcls => acls::describe(connection, request, ticket).await,
-        ApiKey::CreateAcls => acls::create(connection, request, ticket).await,
-        ApiKey::DeleteAcls => acls::delete(connection, request, ticket).await,
-        ApiKey::DescribeUserScramCredentials => users::describe(connection, request, ticket).await,
-        ApiKey::AlterUserScramCredentials => users::alter(connection, request, ticket).await,
-        ApiKey::DescribeClientQuotas => quotas::describe(connection, request, ticket).await,
-        ApiKey::AlterClientQuotas => quotas::alter(connection, request, ticket).await,
-        ApiKey::UpdateFeatures => features::update(connection, request, ticket),
-        ApiKey::DescribeCluster => cluster::describe(connection, request, ticket),
-        ApiKey::DescribeLogDirs => log_dirs::handle(connection, request, ticket).await,
-        ApiKey::ListPartitionReassignments => reassignments::list(connection, request, ticket).await,
-        ApiKey::AlterPartitionReassignments => reassignments::alter(connection, request, ticket).await,
-        ApiKey::ElectLeaders => elect_leaders::handle(connection, request, ticket).await,
-        ApiKey::UnregisterBroker => cluster::unregister(connection, request, ticket).await,
-        ApiKey::FindCoordinator => find::handle(connection, request, ticket).await,
-        ApiKey::JoinGroup => members::join(connection, request, ticket).await,
-        ApiKey::SyncGroup => members::sync(connection, request, ticket).await,
-        ApiKey::Heartbeat => members::heartbeat(connection, request, ticket).await,
-        ApiKey::LeaveGroup => members::leave(connection, request, ticket).await,
-        ApiKey::OffsetCommit => commits::commit(connection, request, ticket).await,
-        ApiKey::OffsetFetch => offset_fetch::handle(connection, request, ticket).await,
-        ApiKey::OffsetDelete => commits::delete(connection, request, ticket).await,
-        ApiKey::AddPartitionsToTxn => transactions::add_partitions(connection, request, ticket).await,
-        ApiKey::AddOffsetsToTxn => transactions::add_offsets(connection, request, ticket).await,
-        ApiKey::TxnOffsetCommit => pending::commit(connection, request, ticket).await,
-        ApiKey::EndTxn => transactions::end(connection, request, ticket).await,
-        ApiKey::WriteTxnMarkers => transactions::admin::abort(connection, request, ticket).await,
-        ApiKey::DescribeTransactions => transactions::admin::describe(connection, request, ticket).await,
-        ApiKey::ListTransactions => transactions::admin::list(connection, request, ticket).await,
-        ApiKey::DescribeGroups => admin::describe(connection, request, ticket).await,
-        ApiKey::ListGroups => admin::list(connection, request, ticket).await,
-        ApiKey::DeleteGroups => admin::delete(connection, request, ticket).await,
-        ApiKey::ConsumerGroupHeartbeat => consumer::heartbeat(connection, request, ticket).await,
-        ApiKey::ConsumerGroupDescribe => consumer::describe(connection, request, ticket).await,
+        ApiKey::ApiVersions => api_versions::handle(connection, request, permit),
+        ApiKey::SaslHandshake => sasl::handshake(connection, request, permit),
+        ApiKey::SaslAuthenticate => sasl::authenticate(connection, request, permit).await,
+        ApiKey::InitProducerId => init_producer_id::handle(connection, request, permit).await,
+        ApiKey::Metadata => metadata::handle(connection, request, permit).await,
+        ApiKey::ListOffsets => list_offsets::handle(connection, request, permit).await,
+        ApiKey::DescribeQuorum => quorum::handle(connection, request, permit).await,
+        ApiKey::CreateTopics => create_topics::handle(connection, request, permit).await,
+        ApiKey::DeleteTopics => delete_topics::handle(connection, request, permit).await,
+        ApiKey::CreatePartitions => create_partitions::handle(connection, request, permit).await,
+        ApiKey::DescribeConfigs => describe_configs::handle(connection, request, permit).await,
+        ApiKey::AlterConfigs => alter_configs::handle(connection, request, permit).await,
+        ApiKey::IncrementalAlterConfigs => alter_configs::incremental(connection, request, permit).await,
+        ApiKey::DeleteRecords => delete_records::handle(connection, request, permit).await,
+        ApiKey::OffsetForLeaderEpoch => leader_epoch::handle(connection, request, permit).await,
+        ApiKey::DescribeProducers => describe_producers::handle(connection, request, permit).await,
+        ApiKey::ListConfigResources => config_resources::handle(connection, request, permit).await,
+        ApiKey::DescribeTopicPartitions => topic_partitions::handle(connection, request, permit).await,
+        ApiKey::DescribeAcls => acls::describe(connection, request, permit).await,
+        ApiKey::CreateAcls => acls::create(connection, request, permit).await,
+        ApiKey::DeleteAcls => acls::delete(connection, request, permit).await,
+        ApiKey::DescribeUserScramCredentials => users::describe(connection, request, permit).await,
+        ApiKey::AlterUserScramCredentials => users::alter(connection, request, permit).await,
+        ApiKey::DescribeClientQuotas => quotas::describe(connection, request, permit).await,
+        ApiKey::AlterClientQuotas => quotas::alter(connection, request, permit).await,
+        ApiKey::UpdateFeatures => features::update(connection, request, permit),
+        ApiKey::DescribeCluster => cluster::describe(connection, request, permit),
+        ApiKey::DescribeLogDirs => log_dirs::handle(connection, request, permit).await,
+        ApiKey::ListPartitionReassignments => reassignments::list(connection, request, permit).await,
+        ApiKey::AlterPartitionReassignments => reassignments::alter(connection, request, permit).await,
+        ApiKey::ElectLeaders => elect_leaders::handle(connection, request, permit).await,
+        ApiKey::UnregisterBroker => cluster::unregister(connection, request, permit).await,
+        ApiKey::FindCoordinator => find::handle(connection, request, permit).await,
+        ApiKey::JoinGroup => members::join(connection, request, permit).await,
+        ApiKey::SyncGroup => members::sync(connection, request, permit).await,
+        ApiKey::Heartbeat => members::heartbeat(connection, request, permit).await,
+        ApiKey::LeaveGroup => members::leave(connection, request, permit).await,
+        ApiKey::OffsetCommit => commits::commit(connection, request, permit).await,
+        ApiKey::OffsetFetch => offset_fetch::handle(connection, request, permit).await,
+        ApiKey::OffsetDelete => commits::delete(connection, request, permit).await,
+        ApiKey::AddPartitionsToTxn => transactions::add_partitions(connection, request, permit).await,
+        ApiKey::AddOffsetsToTxn => transactions::add_offsets(connection, request, permit).await,
+        ApiKey::TxnOffsetCommit => pending::commit(connection, request, permit).await,
+        ApiKey::EndTxn => transactions::end(connection, request, permit).await,
+        ApiKey::WriteTxnMarkers => transactions::admin::abort(connection, request, permit).await,
+        ApiKey::DescribeTransactions => transactions::admin::describe(connection, request, permit).await,
+        ApiKey::ListTransactions => transactions::admin::list(connection, request, permit).await,
+        ApiKey::DescribeGroups => admin::describe(connection, request, permit).await,
+        ApiKey::ListGroups => admin::list(connection, request, permit).await,
+        ApiKey::DeleteGroups => admin::delete(connection, request, permit).await,
+        ApiKey::ConsumerGroupHeartbeat => consumer::heartbeat(connection, request, permit).await,
+        ApiKey::ConsumerGroupDescribe => consumer::describe(connection, request, permit).await,
     }
 }
 
@@ -132,14 +132,14 @@ async fn call_handler(connection: &KafkaConnection, request: &KafkaRequest, tick
 async fn authorize(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    need: Need,
+    need: RequiredPermission,
     class: Class,
-) -> Result<Result<(), Refusal>, ConnectionError> {
+) -> Result<Result<(), ApiError>, ConnectionError> {
     let mode = connection.state.security.mode();
     if mode == SecurityMode::Open {
-        let disabled = || Refusal::from(ErrorCode::SecurityDisabled);
+        let disabled = || ApiError::from(ErrorCode::SecurityDisabled);
         // MirrorMaker copies ACLs by default. After this error it still copies the rest.
-        return Ok(if matches!(need, Need::Grants(_)) { Err(disabled()) } else { Ok(()) });
+        return Ok(if matches!(need, RequiredPermission::Grants(_)) { Err(disabled()) } else { Ok(()) });
     }
     // A node that has lost touch could still forward a change, on the strength of a permission that is revoked.
     if class == Class::Change && !catch_up(&connection.state).await {
@@ -147,16 +147,16 @@ async fn authorize(
     }
     connection.gate.check_login()?;
     let checked = match need {
-        Need::Nothing | Need::Login | Need::Rows => Ok(()),
-        Need::Grants(Operation::Alter) => connection.gate.authorizer().check_grant(),
-        Need::Cluster(operation) | Need::Grants(operation) => {
+        RequiredPermission::Nothing | RequiredPermission::Login | RequiredPermission::Rows => Ok(()),
+        RequiredPermission::Grants(Operation::Alter) => connection.gate.authorizer().check_grant(),
+        RequiredPermission::Cluster(operation) | RequiredPermission::Grants(operation) => {
             connection.gate.authorizer().check(operation, Resource::CLUSTER)
         }
-        Need::Group(operation) => {
+        RequiredPermission::Group(operation) => {
             connection.gate.authorizer().check(operation, Resource::group(groups::group_id(request)?))
         }
     };
-    Ok(checked.map_err(Refusal::from))
+    Ok(checked.map_err(ApiError::from))
 }
 
 /// Waits until a request may be handled. Only a few descriptions and changes are handled at once, and none while many

@@ -5,15 +5,19 @@ use ouzel_protocol::kafka::{InitProducerIdRequest, InitProducerIdResponse, Kafka
 use ouzel_protocol::{ProducerEpoch, ProducerIdentity};
 
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::kafka::transactions;
 use crate::requests::error_map;
 use crate::shard::metadata_changes::new_producer_id;
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn handle(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    permit: ResponsePermit,
+) -> HandlerResult {
     let body: InitProducerIdRequest<'_> = request.message()?;
     let taken = match body.transactional_id {
-        Some(id) => transactions::init(connection, &ticket, id, &body).await?,
+        Some(id) => transactions::init(connection, &permit, id, &body).await?,
         None => idempotent(connection).await,
     };
     let response = match taken.map(ProducerIdentity::to_wire) {
@@ -22,7 +26,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         }
         Err(error_code) => InitProducerIdResponse { error_code, producer_epoch: -1, ..Default::default() },
     };
-    ticket.respond(connection, &response)
+    permit.respond(connection, &response)
 }
 
 async fn idempotent(connection: &KafkaConnection) -> Result<ProducerIdentity, KafkaError> {

@@ -10,14 +10,18 @@ use ouzel_protocol::{ErrorCode, LeaderEpoch};
 
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::partitions::epoch_ends;
 use crate::partitions::owners::of_owners;
 use crate::requests::error_map;
 use crate::requests::paced::Paced;
 use crate::requests::partition_requests::EpochEnd;
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn handle(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    permit: ResponsePermit,
+) -> HandlerResult {
     let body: OffsetForLeaderEpochRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     names::look_up(state, body.topics.iter().map(|topic| topic.topic)).await;
@@ -36,14 +40,14 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let ends = of_owners(state, &requests, EpochEnd::refused, epoch_ends::ends);
     let mut ends = ends.await.into_iter();
     let mut writer =
-        ticket.begin_rows(body.topics.len(), |topics| OffsetForLeaderEpochResponse { topics, ..Default::default() })?;
+        permit.begin_rows(body.topics.len(), |topics| OffsetForLeaderEpochResponse { topics, ..Default::default() })?;
     for topic in &body.topics {
         let rows = topic.partitions.iter().zip(&mut ends).map(|(row, end)| partition_response(&row, &end));
-        ticket
+        permit
             .push_nested(&mut writer, rows, |partitions| LeaderEpochTopicResponse { topic: topic.topic, partitions })
             .await?;
     }
-    ticket.respond_rows(connection, writer)
+    permit.respond_rows(connection, writer)
 }
 
 fn partition_response(partition_request: &LeaderEpochPartition, found: &EpochEnd) -> LeaderEpochPartitionResponse {

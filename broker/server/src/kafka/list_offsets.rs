@@ -10,7 +10,7 @@ use ouzel_protocol::{ErrorCode, IsolationLevel, LeaderEpoch, OffsetSpec};
 
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::partitions::owners;
 use crate::requests::error_map;
 use crate::requests::paced::Paced;
@@ -35,7 +35,11 @@ const EARLIEST_PENDING_UPLOAD_FROM: i16 = 11;
 /// First version whose response has the leader epoch (KIP-320).
 const EPOCH_FROM: i16 = 4;
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn handle(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    permit: ResponsePermit,
+) -> HandlerResult {
     let body: ListOffsetsRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     names::look_up(state, body.topics.iter().map(|topic| topic.name)).await;
@@ -53,15 +57,15 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let mut outcomes =
         owners::offsets(state, &requests, IsolationLevel::from_kafka(body.isolation_level)).await.into_iter();
     let mut writer =
-        ticket.begin_rows(body.topics.len(), |topics| ListOffsetsResponse { topics, ..Default::default() })?;
+        permit.begin_rows(body.topics.len(), |topics| ListOffsetsResponse { topics, ..Default::default() })?;
     for topic in &body.topics {
         let rows = topic.partitions.iter().zip(&mut outcomes);
         let rows = rows.map(|(row, outcome)| partition_response(&state.topics, &row, &outcome, request.version));
-        ticket
+        permit
             .push_nested(&mut writer, rows, |partitions| ListOffsetsTopicResponse { name: topic.name, partitions })
             .await?;
     }
-    ticket.respond_rows(connection, writer)
+    permit.respond_rows(connection, writer)
 }
 
 /// A point in a log that a client asks for.

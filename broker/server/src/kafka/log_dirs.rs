@@ -14,7 +14,7 @@ use ouzel_runtime::pace;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
 use crate::kafka::refused_response::refuse;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::limits::{STATUS_PARTITION_BYTES, TEXT_COPY_COUNT};
 use crate::partitions::owners::statuses;
 use crate::requests::paced::Paced;
@@ -24,7 +24,11 @@ use crate::shard::metadata_changes::refresh;
 /// First version that describes the volume.
 const WITH_VOLUME: i16 = 4;
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, mut ticket: Ticket) -> HandlerResult {
+pub(super) async fn handle(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    mut permit: ResponsePermit,
+) -> HandlerResult {
     let body: DescribeLogDirsRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     refresh(state).await;
@@ -35,8 +39,8 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
             let bytes = |topic: &Arc<Topic>| {
                 topic.partitions.len() * STATUS_PARTITION_BYTES + topic.name.len() * TEXT_COPY_COUNT
             };
-            if let Err(error) = ticket.claim(connection, image.topics().map(bytes).sum()).await {
-                return refuse(connection, request, ticket, error).await;
+            if let Err(error) = permit.claim(connection, image.topics().map(bytes).sum()).await {
+                return refuse(connection, request, permit, error).await;
             }
             let all = |topic: &Arc<Topic>| (Arc::clone(topic), topic.indexed().map(|(index, _)| index.0).collect());
             wanted = image.topics().map(all).collect_paced().await;
@@ -98,7 +102,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     };
     let response =
         DescribeLogDirsResponse { results: [directory].into_iter().collect(), ..DescribeLogDirsResponse::default() };
-    ticket.respond(connection, &response)
+    permit.respond(connection, &response)
 }
 
 fn partition_response(at: PartitionRef, status: PartitionStatus) -> Option<LogDirPartition> {

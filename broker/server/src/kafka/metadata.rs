@@ -17,7 +17,7 @@ use crate::connection::advertised_nodes::{AdvertisedNode, advertised_and_departe
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
 use crate::kafka::refused_response::refuse;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::kafka::row_response::RowResponse;
 use crate::requests::error_map;
 use crate::requests::paced::{Paced, pace_at};
@@ -33,15 +33,19 @@ enum TopicLookup {
     Refused { error: KafkaError, name: Option<String>, topic_id: TopicId },
 }
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, mut ticket: Ticket) -> HandlerResult {
+pub(super) async fn handle(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    mut permit: ResponsePermit,
+) -> HandlerResult {
     let body: MetadataRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     let found = match body.topics.as_ref().filter(|topics| !(topics.is_empty() && request.version == EMPTY_IS_ALL)) {
         None => {
             refresh(state).await;
             let image = state.topics.image();
-            if let Err(error) = ticket.claim(connection, 2 * image.topics().count() * size_of::<TopicLookup>()).await {
-                return refuse(connection, request, ticket, error).await;
+            if let Err(error) = permit.claim(connection, 2 * image.topics().count() * size_of::<TopicLookup>()).await {
+                return refuse(connection, request, permit, error).await;
             }
             let seen = image.topics().filter_paced(|topic| connection.gate.authorizer().sees_topic(&topic.name)).await;
             seen.into_iter().cloned().map(TopicLookup::Known).collect()
@@ -68,7 +72,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     };
     let cluster_id = state.cluster_id().to_string();
     let nodes = advertised_and_departed_nodes(connection);
-    let mut response = RowResponse::begin(connection, request, ticket, found.len(), |topics| MetadataResponse {
+    let mut response = RowResponse::begin(connection, request, permit, found.len(), |topics| MetadataResponse {
         brokers: nodes.iter().map(broker).collect(),
         cluster_id: Some(&cluster_id),
         controller_id: controller(state, &nodes),

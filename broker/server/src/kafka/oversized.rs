@@ -31,7 +31,7 @@ pub(super) async fn read_without_batches(
     let copy_bytes_max = state.budget.outline_bytes_max();
     let (head, permits) = read_body(connection, frames, copy_bytes_max).await?;
     connection.watch().frame(state.shard.now(), frames.position(), frame_bytes - head.len());
-    let mut outline = Outline {
+    let mut outline = StrippedFrame {
         frames,
         head: head.freeze(),
         frame_bytes,
@@ -47,7 +47,7 @@ pub(super) async fn read_without_batches(
 }
 
 /// A frame that is being copied without its batches.
-struct Outline<'a> {
+struct StrippedFrame<'a> {
     frames: &'a mut FrameReader,
     /// The next bytes of the frame, which `frames` has read already.
     head: Bytes,
@@ -60,7 +60,7 @@ struct Outline<'a> {
     copy_bytes_max: usize,
 }
 
-impl Outline<'_> {
+impl StrippedFrame<'_> {
     async fn request(&mut self) -> Result<(), ConnectionError> {
         let key = i16::from_be_bytes(self.fixed().await?);
         let version = i16::from_be_bytes(self.fixed().await?);

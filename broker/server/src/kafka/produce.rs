@@ -19,7 +19,7 @@ use smallvec::SmallVec;
 
 use super::leader_hint::LeaderHints;
 use super::refused_response::refuse;
-use super::request::{HandlerResult, Header, KafkaRequest, Ticket};
+use super::request::{HandlerResult, Header, KafkaRequest, ResponsePermit};
 use super::{cost, names};
 use crate::connection::request::{ReceivedRequest, RequestResources};
 use crate::kafka::connection::KafkaConnection;
@@ -101,16 +101,16 @@ impl ProduceConnection for KafkaConnection {
 
     async fn respond(&self, pending: PendingProduce<ProduceContext>, appends: &[PartitionAppend]) {
         let PendingProduce { acks, resources, request: ProduceContext { header, topics }, .. } = pending;
-        let ticket = Ticket::new(header, resources);
+        let permit = ResponsePermit::new(header, resources);
         if acks == 0 {
-            ticket.respond_nothing(self);
+            permit.respond_nothing(self);
         } else {
             let is_large = appends.len().max(topics.ends.len()) > INLINE_PARTITION_COUNT_MAX
                 || topics.names.len() > UNPACED_BYTES_MAX;
             let responded = if is_large {
-                Box::pin(respond_paced(self, ticket, &topics, appends)).await
+                Box::pin(respond_paced(self, permit, &topics, appends)).await
             } else {
-                respond_at_once(self, ticket, &topics, appends)
+                respond_at_once(self, permit, &topics, appends)
             };
             if let Err(error) = responded {
                 self.fail(&error);
@@ -196,7 +196,7 @@ pub(crate) async fn dispatch(
     match state.work.grant(bytes, Growth::Fixed).await {
         Ok(work) => resources.work = work,
         Err(error) => {
-            return Box::pin(refuse(connection, &request, Ticket::new(request.header, resources), error)).await;
+            return Box::pin(refuse(connection, &request, ResponsePermit::new(request.header, resources), error)).await;
         }
     }
     request.pace().await;
@@ -285,14 +285,14 @@ fn parse(
 
 fn respond_at_once(
     connection: &KafkaConnection,
-    ticket: Ticket,
+    permit: ResponsePermit,
     topics: &Topics,
     appends: &[PartitionAppend],
 ) -> HandlerResult {
     let mut hints = LeaderHints::default();
     let messages = refusal_messages(connection, appends);
     let mut messages = messages.iter().map(String::as_str);
-    let of_append = |append| partition_response(connection, append, ticket.version(), &mut messages, &mut hints);
+    let of_append = |append| partition_response(connection, append, permit.version(), &mut messages, &mut hints);
     let partitions: SmallVec<[ProducePartitionResponse<'_>; 4]> = appends.iter().map(of_append).collect();
 
     let rows = topics.iter().map(|(name, topic_id, range)| ProduceTopicResponse {
@@ -301,28 +301,28 @@ fn respond_at_once(
         partition_responses: (&partitions[range]).into(),
     });
     let rows: SmallVec<[ProduceTopicResponse<'_>; 2]> = rows.collect();
-    ticket.respond(connection, &response(connection, rows.as_slice().into(), &hints))
+    permit.respond(connection, &response(connection, rows.as_slice().into(), &hints))
 }
 
 /// Sends the same response as [`respond_at_once`], while other tasks run in between.
 async fn respond_paced(
     connection: &KafkaConnection,
-    ticket: Ticket,
+    permit: ResponsePermit,
     topics: &Topics,
     appends: &[PartitionAppend],
 ) -> HandlerResult {
     let mut hints = LeaderHints::default();
     let messages = refusal_messages(connection, appends);
     let mut messages = messages.iter().map(String::as_str);
-    let of_append = |append| partition_response(connection, append, ticket.version(), &mut messages, &mut hints);
+    let of_append = |append| partition_response(connection, append, permit.version(), &mut messages, &mut hints);
     let mut partitions = appends.iter().map(of_append).collect_paced().await.into_iter();
 
-    let mut writer = ticket.begin_rows(topics.ends.len(), |rows| response(connection, rows, &hints))?;
+    let mut writer = permit.begin_rows(topics.ends.len(), |rows| response(connection, rows, &hints))?;
     for (name, topic_id, range) in topics.iter() {
         let row = |partition_responses| ProduceTopicResponse { name, topic_id, partition_responses };
-        ticket.push_nested(&mut writer, partitions.by_ref().take(range.len()), row).await?;
+        permit.push_nested(&mut writer, partitions.by_ref().take(range.len()), row).await?;
     }
-    ticket.respond_rows(connection, writer)
+    permit.respond_rows(connection, writer)
 }
 
 /// Returns the messages for the first refused batches.

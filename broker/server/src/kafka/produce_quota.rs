@@ -25,7 +25,7 @@ pub(super) async fn pay(
     let has_quotas = gate.authorizer().access.quotas().len() > 0;
     // A look at the large frames of a client without a quota would copy their first bytes.
     let is_exempt = || frames.is_steady() && gate.sharer(QuotaKey::ProducerByteRate).is_none();
-    if !has_quotas || gate.awaits_login() || is_exempt() {
+    if !has_quotas || gate.awaits_authentication() || is_exempt() {
         return Ok(());
     }
 

@@ -12,14 +12,18 @@ use ouzel_protocol::{NodeId, SetId};
 use super::metadata::node;
 use crate::connection::advertised_nodes::registered_nodes;
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::shard::state::ShardState;
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
 /// First version with the addresses of the voters (KIP-853).
 const ADDRESSES_FROM: i16 = 2;
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn handle(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    permit: ResponsePermit,
+) -> HandlerResult {
     let body: DescribeQuorumRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     let voters = async |there: Rc<ShardState>| there.metadata_voters();
@@ -51,7 +55,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         topics,
         nodes: nodes.collect(),
     };
-    ticket.respond_paced(connection, topics, head).await
+    permit.respond_paced(connection, topics, head).await
 }
 
 fn describe<'a>(state: &ShardState, voters: &[NodeId]) -> QuorumPartitionResponse<'a> {

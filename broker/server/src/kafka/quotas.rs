@@ -9,10 +9,10 @@ use ouzel_protocol::kafka::{
 };
 
 use super::acls::command;
-use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
+use super::refusal::{ApiError, change_all, error_code, error_message, repeated};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::refused_response::refuse;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::limits::TEXT_COPY_COUNT;
 use crate::requests::paced::Paced;
 use crate::shard::metadata_changes::refresh;
@@ -23,7 +23,7 @@ const ENTITY_BYTES: usize = 512;
 pub(super) async fn describe(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    mut ticket: Ticket,
+    mut permit: ResponsePermit,
 ) -> HandlerResult {
     let body: DescribeClientQuotasRequest<'_> = request.message_paced().await?;
     let is_legal =
@@ -36,7 +36,7 @@ pub(super) async fn describe(
             error_message: Some("A filter must name each entity type once, with a known match type."),
             entries: None,
         };
-        return ticket.respond(connection, &response);
+        return permit.respond(connection, &response);
     }
     refresh(&connection.state).await;
     let image = connection.state.topics.image();
@@ -44,8 +44,8 @@ pub(super) async fn describe(
     let name_bytes =
         |entity: &QuotaEntity| entity.parts().filter_map(|(_, name)| name.as_option()).map(str::len).sum::<usize>();
     let bytes = matching.iter().map(|(entity, _)| ENTITY_BYTES + TEXT_COPY_COUNT * name_bytes(entity)).sum();
-    if let Err(error) = ticket.claim(connection, bytes).await {
-        return refuse(connection, request, ticket, error).await;
+    if let Err(error) = permit.claim(connection, bytes).await {
+        return refuse(connection, request, permit, error).await;
     }
     let entries = matching.iter().map(|(entity, rates)| DescribedQuotas {
         entity: entity.parts().map(|(kind, name)| EntityPart::from((kind, name))).collect(),
@@ -59,7 +59,7 @@ pub(super) async fn describe(
         entries: Some(entries.collect_paced().await.into()),
         ..Default::default()
     };
-    ticket.respond(connection, &response)
+    permit.respond(connection, &response)
 }
 
 fn matches(filter: &DescribeClientQuotasRequest<'_>, entity: &QuotaEntity) -> bool {
@@ -74,7 +74,11 @@ fn matches(filter: &DescribeClientQuotasRequest<'_>, entity: &QuotaEntity) -> bo
     filter.components.iter().all(has_part) && (!filter.strict || entity.parts().count() == filter.components.len())
 }
 
-pub(super) async fn alter(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn alter(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    permit: ResponsePermit,
+) -> HandlerResult {
     let body: AlterClientQuotasRequest<'_> = request.message_paced().await?;
     let effective = body.entries.iter().filter(|entry| !removes_address_quotas(entry));
     let changes = effective.map(|entry| command(change_of(&entry)?));
@@ -88,7 +92,7 @@ pub(super) async fn alter(connection: &KafkaConnection, request: &KafkaRequest, 
             entity: entry.entity,
         }
     });
-    ticket
+    permit
         .respond_paced(connection, entries, |entries| AlterClientQuotasResponse { entries, ..Default::default() })
         .await
 }
@@ -98,7 +102,7 @@ fn removes_address_quotas(entry: &QuotaAlteration<'_>) -> bool {
     entry.entity.iter().map(|part| part.entity_type).eq(["ip"]) && entry.ops.iter().all(|change| change.remove)
 }
 
-fn change_of(entry: &QuotaAlteration<'_>) -> Result<AccessChange, Refusal> {
+fn change_of(entry: &QuotaAlteration<'_>) -> Result<AccessChange, ApiError> {
     let entity = QuotaEntity::from_parts(entry.entity.iter().map(|part| (part.entity_type, part.entity_name)));
     let entity = entity.ok_or_else(|| {
         invalid("Quotas are for a user, a client-id, or both. Limit addresses with connections.per.source.max.")
@@ -113,7 +117,7 @@ fn change_of(entry: &QuotaAlteration<'_>) -> Result<AccessChange, Refusal> {
 
 fn rate(
     QuotaChange { key, value: Float64(value), remove }: QuotaChange<'_>,
-) -> Result<(QuotaKey, Option<u64>), Refusal> {
+) -> Result<(QuotaKey, Option<u64>), ApiError> {
     let key =
         key.parse().map_err(|_| invalid("This broker has the quotas producer_byte_rate and consumer_byte_rate."))?;
     if remove || (value >= 1.0 && value.fract() == 0.0) {
@@ -122,6 +126,6 @@ fn rate(
     Err(invalid("A quota must be a whole number above 0."))
 }
 
-fn invalid(message: &str) -> Refusal {
-    Refusal::new(KafkaError::INVALID_REQUEST, message)
+fn invalid(message: &str) -> ApiError {
+    ApiError::new(KafkaError::INVALID_REQUEST, message)
 }

@@ -12,39 +12,49 @@ use ouzel_protocol::kafka::{
 use ouzel_protocol::{NodeId, PartitionId, PartitionIndex};
 use ouzel_runtime::pace;
 
-use super::refusal::{Refusal, change_all, error_code, error_message, repeated_paced};
+use super::refusal::{ApiError, change_all, error_code, error_message, repeated_paced};
 use super::{metadata, replicas};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::requests::paced::Paced;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
 /// A partition and its new nodes; `None` cancels its move.
-type Wish = (PartitionId, Option<Vec<NodeId>>);
+type RequestedReassignment = (PartitionId, Option<Vec<NodeId>>);
 
-pub(super) async fn alter(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn alter(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    permit: ResponsePermit,
+) -> HandlerResult {
     let body: AlterPartitionReassignmentsRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     refresh(state).await;
     let image = state.topics.image();
     let allow_replication_factor_change = body.allow_replication_factor_change;
-    let mut wishes = Vec::new();
+    let mut reassignments = Vec::new();
     for topic in &body.topics {
         let rows = topic.partitions.iter();
-        rows.for_each_paced(|row| wishes.push(wish(state, topic.name, &row, allow_replication_factor_change))).await;
+        rows.for_each_paced(|row| {
+            reassignments.push(reassignment(state, topic.name, &row, allow_replication_factor_change))
+        })
+        .await;
         pace().await;
     }
     // Only one wish for a partition could come true.
-    let repeated = repeated_paced(wishes.iter().flatten().map(|(id, _)| *id)).await;
-    for wish in wishes.iter_mut().filter(|wish| wish.as_ref().is_ok_and(|(id, _)| repeated.contains(id))) {
-        *wish = Err(Refusal::new(KafkaError::INVALID_REQUEST, "Duplicate partition."));
+    let repeated = repeated_paced(reassignments.iter().flatten().map(|(id, _)| *id)).await;
+    for reassignment in
+        reassignments.iter_mut().filter(|reassignment| reassignment.as_ref().is_ok_and(|(id, _)| repeated.contains(id)))
+    {
+        *reassignment = Err(ApiError::new(KafkaError::INVALID_REQUEST, "Duplicate partition."));
         pace().await;
     }
     // A single node has only the assignment that it has.
-    let valid: Vec<_> = wishes.iter().flatten().filter(|_| !image.members().is_empty()).collect();
-    let (queued, cancelled): (Vec<&Wish>, Vec<&Wish>) = valid.into_iter().partition(|(_, nodes)| nodes.is_some());
-    let command = |some: &[&Wish]| match some[0].1 {
+    let valid: Vec<_> = reassignments.iter().flatten().filter(|_| !image.members().is_empty()).collect();
+    let (queued, cancelled): (Vec<&RequestedReassignment>, Vec<&RequestedReassignment>) =
+        valid.into_iter().partition(|(_, nodes)| nodes.is_some());
+    let command = |some: &[&RequestedReassignment]| match some[0].1 {
         Some(_) => {
             let targets = some.iter().map(|(id, nodes)| (*id, nodes.clone().unwrap_or_default())).collect();
             Command::QueueMoves { cause: Cause::Reassignment, targets }
@@ -57,9 +67,9 @@ pub(super) async fn alter(connection: &KafkaConnection, request: &KafkaRequest, 
     let made = chunks.iter().zip(&outcomes).flat_map(|(some, outcome)| some.iter().map(move |(id, _)| (*id, outcome)));
     let made: BTreeMap<_, _> = made.collect();
 
-    let mut wishes = wishes.iter();
+    let mut reassignments = reassignments.iter();
     let mut outcome = |row: ReassignedPartition<'_>| {
-        let (error_code, error_message) = match wishes.next().expect("each row has a wish") {
+        let (error_code, error_message) = match reassignments.next().expect("each row has a wish") {
             Ok((id, _)) => {
                 made.get(id).map_or((KafkaError::NONE, None), |made| (error_code(made), error_message(made)))
             }
@@ -67,7 +77,7 @@ pub(super) async fn alter(connection: &KafkaConnection, request: &KafkaRequest, 
         };
         PartitionOutcome { partition_index: row.partition_index, error_code, error_message }
     };
-    let mut writer = ticket.begin_rows(body.topics.len(), |responses| AlterPartitionReassignmentsResponse {
+    let mut writer = permit.begin_rows(body.topics.len(), |responses| AlterPartitionReassignmentsResponse {
         responses,
         allow_replication_factor_change,
         error_message: None,
@@ -75,41 +85,45 @@ pub(super) async fn alter(connection: &KafkaConnection, request: &KafkaRequest, 
     })?;
     for topic in &body.topics {
         let rows = topic.partitions.iter().map(&mut outcome);
-        ticket.push_nested(&mut writer, rows, |partitions| TopicOutcomes { name: topic.name, partitions }).await?;
+        permit.push_nested(&mut writer, rows, |partitions| TopicOutcomes { name: topic.name, partitions }).await?;
     }
-    ticket.respond_rows(connection, writer)
+    permit.respond_rows(connection, writer)
 }
 
-fn wish(
+fn reassignment(
     state: &ShardState,
     topic: &str,
     row: &ReassignedPartition<'_>,
     may_change_factor: bool,
-) -> Result<Wish, Refusal> {
+) -> Result<RequestedReassignment, ApiError> {
     let image = state.topics.image();
     let partition = find(&image, topic, row.partition_index)?;
     let id = partition.partition_id;
     let Some(nodes) = &row.replicas else {
         let idle =
-            || Refusal::new(KafkaError::NO_REASSIGNMENT_IN_PROGRESS, "No partition reassignment is in progress.");
+            || ApiError::new(KafkaError::NO_REASSIGNMENT_IN_PROGRESS, "No partition reassignment is in progress.");
         return image.move_of(id).map(|_| (id, None)).ok_or_else(idle);
     };
     let present = image.move_of(id).map_or(image.replicas(partition), |moving| &moving.nodes);
     let nodes = replicas::check(state, nodes, present)?;
     if !may_change_factor && nodes.len() != present.len() {
         let message = format!("The replication factor is changed from {} to {}.", present.len(), nodes.len());
-        return Err(Refusal::new(KafkaError::INVALID_REPLICATION_FACTOR, message));
+        return Err(ApiError::new(KafkaError::INVALID_REPLICATION_FACTOR, message));
     }
     Ok((id, Some(nodes)))
 }
 
 /// Returns the partition that a request names.
-pub(super) fn find<'a>(image: &'a MetadataImage, topic: &str, index: i32) -> Result<&'a Partition, Refusal> {
+pub(super) fn find<'a>(image: &'a MetadataImage, topic: &str, index: i32) -> Result<&'a Partition, ApiError> {
     let partition = image.topic_named(topic).and_then(|topic| topic.partition(PartitionIndex(index.cast_unsigned())));
-    partition.ok_or_else(|| Refusal::new(KafkaError::UNKNOWN_TOPIC_OR_PARTITION, "No such partition."))
+    partition.ok_or_else(|| ApiError::new(KafkaError::UNKNOWN_TOPIC_OR_PARTITION, "No such partition."))
 }
 
-pub(super) async fn list(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn list(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    permit: ResponsePermit,
+) -> HandlerResult {
     let body: ListPartitionReassignmentsRequest<'_> = request.message_paced().await?;
     let image = connection.state.topics.image();
     let mut ids: Vec<PartitionId> = image.moves().map(|(id, _)| id).filter(|_| body.topics.is_none()).collect();
@@ -136,7 +150,7 @@ pub(super) async fn list(connection: &KafkaConnection, request: &KafkaRequest, t
         });
     }
     let topics = topics.into_iter().map(|(name, partitions)| MovingTopic { name, partitions: partitions.into() });
-    ticket
+    permit
         .respond_paced(connection, topics, |topics| ListPartitionReassignmentsResponse {
             topics,
             error_message: None,

@@ -23,12 +23,12 @@ use crate::shard::state::ShardState;
 const MESSAGE_BYTES_MAX: usize = 512;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Refusal {
+pub(super) struct ApiError {
     pub(super) error: KafkaError,
     pub(super) message: String,
 }
 
-impl Refusal {
+impl ApiError {
     pub(super) fn new(error: KafkaError, message: impl Into<String>) -> Self {
         let mut message = message.into();
         message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
@@ -41,36 +41,36 @@ impl Refusal {
     }
 }
 
-impl From<ErrorCode> for Refusal {
+impl From<ErrorCode> for ApiError {
     fn from(code: ErrorCode) -> Self {
         Self::new(error_map::kafka(code), code.sentence())
     }
 }
 
-impl From<Denial> for Refusal {
+impl From<Denial> for ApiError {
     fn from(Denial { code, message }: Denial) -> Self {
         Self::new(error_map::kafka(code), message)
     }
 }
 
 /// Returns the topic with this name. The refusal says whether the name is illegal or unknown.
-pub(super) fn known_topic(state: &ShardState, name: &str) -> Result<Arc<Topic>, Refusal> {
+pub(super) fn known_topic(state: &ShardState, name: &str) -> Result<Arc<Topic>, ApiError> {
     if let Some(topic) = names::topic(state, name) {
         return Ok(topic);
     }
     Err(match check_topic_name(name) {
         Err(error) => {
-            Refusal::new(KafkaError::INVALID_TOPIC_EXCEPTION, format!("The topic name {name:?} is illegal: {error}"))
+            ApiError::new(KafkaError::INVALID_TOPIC_EXCEPTION, format!("The topic name {name:?} is illegal: {error}"))
         }
-        Ok(_) => Refusal::new(KafkaError::UNKNOWN_TOPIC_OR_PARTITION, format!("The topic '{name}' does not exist.")),
+        Ok(_) => ApiError::new(KafkaError::UNKNOWN_TOPIC_OR_PARTITION, format!("The topic '{name}' does not exist.")),
     })
 }
 
-pub(super) fn error_code<T>(outcome: &Result<T, Refusal>) -> KafkaError {
+pub(super) fn error_code<T>(outcome: &Result<T, ApiError>) -> KafkaError {
     outcome.as_ref().err().map_or(KafkaError::NONE, |refusal| refusal.error)
 }
 
-pub(super) fn error_message<T>(outcome: &Result<T, Refusal>) -> Option<&str> {
+pub(super) fn error_message<T>(outcome: &Result<T, ApiError>) -> Option<&str> {
     outcome.as_ref().err().map(|refusal| refusal.message.as_str())
 }
 
@@ -81,9 +81,9 @@ pub(super) fn error_message<T>(outcome: &Result<T, Refusal>) -> Option<&str> {
 pub(super) async fn change_all<T>(
     state: &ShardState,
     requester: Requester,
-    changes: impl IntoIterator<Item = Result<(T, Command), Refusal>>,
+    changes: impl IntoIterator<Item = Result<(T, Command), ApiError>>,
     validate_only: bool,
-) -> Vec<Result<T, Refusal>> {
+) -> Vec<Result<T, ApiError>> {
     let changes = changes.into_iter();
     let mut commands = Vec::with_capacity(changes.size_hint().0);
     let mut values = Vec::with_capacity(changes.size_hint().0);
@@ -93,7 +93,7 @@ pub(super) async fn change_all<T>(
             partition_count += command.partition_count(&state.topics.image());
             if partition_count > PARTITION_COUNT_MAX {
                 let message = format!("The topics of a request may have {PARTITION_COUNT_MAX} partitions in all.");
-                return Err(Refusal::new(KafkaError::POLICY_VIOLATION, message));
+                return Err(ApiError::new(KafkaError::POLICY_VIOLATION, message));
             }
             commands.push(command);
             Ok(value)
@@ -101,7 +101,7 @@ pub(super) async fn change_all<T>(
         pace().await;
     }
 
-    let made: Vec<Result<(), Refusal>> = if validate_only {
+    let made: Vec<Result<(), ApiError>> = if validate_only {
         let image = state.topics.image();
         let bytes_max = state.state_memory.usage(StateKind::Topics).bytes_max;
         let down = state.topics.nodes_down();
@@ -111,19 +111,19 @@ pub(super) async fn change_all<T>(
             for command in commands {
                 let record = image.propose_without(command.charged_to(&holder, image.level()), &down);
                 let checked = record.and_then(|record| image.check_memory(&record, bytes_max));
-                outcomes.push(checked.map_err(|error| Refusal::of_metadata(&error)));
+                outcomes.push(checked.map_err(|error| ApiError::of_metadata(&error)));
                 pace().await;
             }
             outcomes
         };
         offload_if(partition_count > INLINE_PLACEMENT_COUNT_MAX, &state.shard, check_all).await
     } else {
-        let refusal = |(code, message)| Refusal::new(error_map::kafka(code), message);
+        let refusal = |(code, message)| ApiError::new(error_map::kafka(code), message);
         let outcomes = metadata_changes::change_all(state, &requester, commands).await;
         outcomes.into_iter().map(|made| made.map(drop).map_err(refusal)).collect_paced().await
     };
     let mut made = made.into_iter();
-    let outcome = |value: Result<T, Refusal>| {
+    let outcome = |value: Result<T, ApiError>| {
         let value = value?;
         made.next().expect("each command has an outcome")?;
         Ok(value)
@@ -132,9 +132,9 @@ pub(super) async fn change_all<T>(
 }
 
 /// Checks the length of a list within one row of a request. Such a row is handled in one turn.
-pub(super) fn check_count(what: &str, count: usize, max: usize, error: KafkaError) -> Result<(), Refusal> {
+pub(super) fn check_count(what: &str, count: usize, max: usize, error: KafkaError) -> Result<(), ApiError> {
     if count > max {
-        Err(Refusal::new(error, format!("Too many {what}: {count}, and the limit is {max}.")))
+        Err(ApiError::new(error, format!("Too many {what}: {count}, and the limit is {max}.")))
     } else {
         Ok(())
     }
@@ -160,9 +160,9 @@ mod tests {
 
     #[test]
     fn a_long_message_is_cut_between_characters() {
-        let refusal = Refusal::new(KafkaError::INVALID_REQUEST, "ä".repeat(MESSAGE_BYTES_MAX));
+        let refusal = ApiError::new(KafkaError::INVALID_REQUEST, "ä".repeat(MESSAGE_BYTES_MAX));
         assert_eq!(refusal.message, "ä".repeat(MESSAGE_BYTES_MAX / 2));
-        let refusal = Refusal::new(KafkaError::INVALID_REQUEST, format!("a{}", "ä".repeat(MESSAGE_BYTES_MAX)));
+        let refusal = ApiError::new(KafkaError::INVALID_REQUEST, format!("a{}", "ä".repeat(MESSAGE_BYTES_MAX)));
         assert_eq!(refusal.message.len(), MESSAGE_BYTES_MAX - 1);
     }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use ouzel_protocol::kafka::*;
 
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket, unspeakable};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit, unspeakable};
 use crate::limits::UNPACED_BYTES_MAX;
 use crate::net::connection_error::ConnectionError;
 use crate::requests::paced::offload_if;
@@ -23,10 +23,10 @@ const SEVERAL_KEYS_FROM: i16 = 4;
 pub(super) async fn refuse(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    ticket: Ticket,
+    permit: ResponsePermit,
     error: OverBudget,
 ) -> HandlerResult {
-    refuse_with(connection, request, ticket, KafkaError::POLICY_VIOLATION, &error.to_string()).await?;
+    refuse_with(connection, request, permit, KafkaError::POLICY_VIOLATION, &error.to_string()).await?;
     connection.log_over_budget(&request.api, error);
     Ok(())
 }
@@ -35,7 +35,7 @@ pub(super) async fn refuse(
 pub(super) async fn refuse_with(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    mut ticket: Ticket,
+    mut permit: ResponsePermit,
     error: KafkaError,
     message: &str,
 ) -> HandlerResult {
@@ -44,13 +44,13 @@ pub(super) async fn refuse_with(
     let bytes = (outer_rows as usize + 1) * (ROW_BYTES_MAX + message.len())
         + inner_rows as usize * ROW_BYTES_MAX
         + text_bytes as usize;
-    ticket.resources.work = WorkGrant::default();
+    permit.resources.work = WorkGrant::default();
     // The response is copied when its buffer is cut to its length.
-    ticket.resources.work = connection.state.work.grant(2 * bytes, Growth::Fixed).await.map_err(|_| closed())?;
+    permit.resources.work = connection.state.work.grant(2 * bytes, Growth::Fixed).await.map_err(|_| closed())?;
     let owned = (request.clone(), message.to_owned());
     let encode = async move { Refused { request: &owned.0, error, message: &owned.1, bytes }.response() };
     let writer = offload_if(bytes > UNPACED_BYTES_MAX, &connection.state.shard, encode).await?.ok_or_else(closed)?;
-    ticket.respond_rows(connection, writer)
+    permit.respond_rows(connection, writer)
 }
 
 /// A response, or `None` if no response can carry the error.

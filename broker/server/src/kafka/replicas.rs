@@ -4,7 +4,7 @@ use ouzel_protocol::NodeId;
 use ouzel_protocol::kafka::{Array, KafkaError};
 
 use super::metadata;
-use super::refusal::Refusal;
+use super::refusal::ApiError;
 use crate::shard::state::ShardState;
 
 /// Nodes of a list that are looked at. No partition has that many.
@@ -12,18 +12,18 @@ const NODE_COUNT_MAX: usize = 6;
 
 /// Checks the nodes that a client has chosen for a partition, and returns them. Rounds an even list up, if possible
 /// with one of the partition's `present` nodes.
-pub(super) fn check(state: &ShardState, nodes: &Array<'_, i32>, present: &[NodeId]) -> Result<Vec<NodeId>, Refusal> {
+pub(super) fn check(state: &ShardState, nodes: &Array<'_, i32>, present: &[NodeId]) -> Result<Vec<NodeId>, ApiError> {
     let image = state.topics.image();
     if image.members().is_empty() {
         return check_single(metadata::node(state.node), nodes).map(|()| vec![state.node]);
     }
     let mut nodes: Vec<_> = nodes.iter().take(NODE_COUNT_MAX).map(|node| NodeId(node.cast_unsigned())).collect();
     image.round_up_assignment(&mut nodes, present, &state.topics.nodes_down());
-    image.check_new_assignment(&nodes).map(|()| nodes).map_err(|error| Refusal::of_metadata(&error))
+    image.check_new_assignment(&nodes).map(|()| nodes).map_err(|error| ApiError::of_metadata(&error))
 }
 
-fn check_single(this_node: i32, nodes: &Array<'_, i32>) -> Result<(), Refusal> {
-    let refused = |message: String| Err(Refusal::new(KafkaError::INVALID_REPLICA_ASSIGNMENT, message));
+fn check_single(this_node: i32, nodes: &Array<'_, i32>) -> Result<(), ApiError> {
+    let refused = |message: String| Err(ApiError::new(KafkaError::INVALID_REPLICA_ASSIGNMENT, message));
     if let Some(stranger) = nodes.iter().find(|node| *node != this_node) {
         return refused(format!(
             "The manual partition assignment includes broker {stranger}, but no such broker is registered."

@@ -20,7 +20,7 @@ use crate::net::connection_error::ConnectionError;
 use crate::requests::change_log::Requester;
 use crate::requests::paced::{pace_at, pace_bytes};
 use crate::requests::wire_protocol::RequestKind;
-use crate::shard::hold::Hold;
+use crate::shard::leader_wait::LeaderWait;
 use crate::shard::work_memory::OverBudget;
 
 /// The result of a handler. An error ends the connection.
@@ -131,25 +131,25 @@ impl KafkaRequest {
 }
 
 /// The right to respond to a request, with the permits that the request holds until then.
-pub(crate) struct Ticket {
+pub(crate) struct ResponsePermit {
     header: Header,
     pub(crate) resources: RequestResources,
 }
 
-impl Ticket {
+impl ResponsePermit {
     pub(super) fn version(&self) -> i16 {
         self.header.version
     }
 
-    /// Returns the ticket to respond with. Counts the request.
+    /// Returns the permit to respond with. Counts the request.
     pub(crate) fn new(header: Header, mut resources: RequestResources) -> Self {
         resources.asks(RequestKind::Kafka(header.api));
         Self { header, resources }
     }
 
-    /// Returns the hold that all parts of the request share.
-    pub(super) fn hold(&self) -> Hold {
-        Hold::since(self.resources.started)
+    /// Returns the leader wait that all parts of the request share.
+    pub(super) fn leader_wait(&self) -> LeaderWait {
+        LeaderWait::since(self.resources.started)
     }
 
     /// Claims work memory for a part of the response that does not follow from the rows of the request. Call it before

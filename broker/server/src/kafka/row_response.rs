@@ -1,12 +1,12 @@
 //! A response that describes the state of the broker row by row. Each row is encoded at once, and claims its work
-//! memory. Owns the ticket until the response is sent. Lives on the connection's shard.
+//! memory. Owns the permit until the response is sent. Lives on the connection's shard.
 
 use ouzel_protocol::kafka::{Array, Field, Message, RowWriter};
 use ouzel_runtime::pace;
 
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::refused_response::refuse;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket, unspeakable};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit, unspeakable};
 use crate::limits::RESPONSE_COPY_COUNT;
 use crate::net::connection_error::ConnectionError;
 use crate::shard::work_memory::OverBudget;
@@ -15,7 +15,7 @@ use crate::shard::work_memory::OverBudget;
 pub(super) struct RowResponse<'c> {
     connection: &'c KafkaConnection,
     request: &'c KafkaRequest,
-    ticket: Ticket,
+    permit: ResponsePermit,
     writer: Result<RowWriter, OverBudget>,
 }
 
@@ -24,13 +24,13 @@ impl<'c> RowResponse<'c> {
     pub(super) fn begin<'a, M: Message<'a>, T: 'a>(
         connection: &'c KafkaConnection,
         request: &'c KafkaRequest,
-        ticket: Ticket,
+        permit: ResponsePermit,
         count: usize,
         response: impl FnOnce(Array<'a, T>) -> M,
     ) -> Result<Self, ConnectionError> {
         let writer = RowWriter::begin((request.version, request.correlation_id), 0, count, response)
             .map_err(|error| unspeakable(request.api, &error))?;
-        Ok(Self { connection, request, ticket, writer: Ok(writer) })
+        Ok(Self { connection, request, permit, writer: Ok(writer) })
     }
 
     /// Adds a row. Returns false if the response has become too large, so that further rows are of no use.
@@ -40,7 +40,7 @@ impl<'c> RowResponse<'c> {
         writer.push(&row).map_err(|error| unspeakable(self.request.api, &error))?;
         drop(row);
         let bytes = RESPONSE_COPY_COUNT * (writer.bytes() - before);
-        if let Err(error) = self.ticket.claim(self.connection, bytes).await {
+        if let Err(error) = self.permit.claim(self.connection, bytes).await {
             self.writer = Err(error);
         }
         pace().await;
@@ -49,10 +49,10 @@ impl<'c> RowResponse<'c> {
 
     /// Sends the response, or refuses the request if the response has become too large.
     pub(super) async fn send(self) -> HandlerResult {
-        let Self { connection, request, ticket, writer } = self;
+        let Self { connection, request, permit, writer } = self;
         match writer {
-            Ok(writer) => ticket.respond_rows(connection, writer),
-            Err(error) => refuse(connection, request, ticket, error).await,
+            Ok(writer) => permit.respond_rows(connection, writer),
+            Err(error) => refuse(connection, request, permit, error).await,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! SaslHandshake and SaslAuthenticate: the login of a client of either protocol, and its renewal (KIP-368).
+//! SaslHandshake and SaslAuthenticate: the authentication of a client of either protocol, and its renewal (KIP-368).
 //! After a failure, the client gets one text for all causes, and the connection ends.
 
 use std::fmt::Display;
@@ -10,50 +10,53 @@ use ouzel_protocol::kafka::{
 };
 use ouzel_runtime::timeout_at;
 use ouzel_security::sasl::Mechanism;
-use ouzel_security::server::login::{Exchange, Identity, LoginError, Progress};
+use ouzel_security::server::login::{AuthenticationError, Exchange, Identity, Progress};
 
 use crate::connection::Connection;
 use crate::connection::frame_reader::FrameReader;
 use crate::connection::read_body;
 use crate::connection::request::RequestResources;
+use crate::kafka::authentication_state::AuthenticationStage;
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::login_state::LoginStage;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::limits::{FAILED_LOGIN_LINGER, FAILED_LOGIN_PAUSE, LOGIN_FRAME_BYTES_MAX};
 use crate::net::connection_error::ConnectionError;
-use crate::security::logins::{LoginOrigin, TOO_MANY_FAILURES};
+use crate::security::logins::{AuthenticationOrigin, TOO_MANY_FAILURES};
 
 /// Longest session that a client is told, in milliseconds. A token may name any expiry.
 const LIFETIME_MS_MAX: u64 = 365 * 24 * 3600 * 1000;
 
-pub(super) fn handshake(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) fn handshake(connection: &KafkaConnection, request: &KafkaRequest, permit: ResponsePermit) -> HandlerResult {
     let body: SaslHandshakeRequest<'_> = request.message()?;
     let login = &connection.login;
     let offered: Vec<Mechanism> = connection.state.security.mechanisms(connection.gate.has_tls).collect();
     let chosen = offered.iter().copied().find(|mechanism| mechanism.name() == body.mechanism);
     let is_renewal_with_another = login.mechanism.get().is_some_and(|first| chosen != Some(first));
     let (error_code, stage) = match (chosen, login.stage.take()) {
-        // As in Kafka, a listener without logins goes on.
-        _ if offered.is_empty() => (KafkaError::ILLEGAL_SASL_STATE, LoginStage::Idle),
+        // As in Kafka, a listener without authentication goes on.
+        _ if offered.is_empty() => (KafkaError::ILLEGAL_SASL_STATE, AuthenticationStage::Idle),
         (None, _) => {
             record_failure(connection, "unknown", None, &"the client has chosen a mechanism that is not offered");
-            (KafkaError::UNSUPPORTED_SASL_MECHANISM, LoginStage::Failed)
+            (KafkaError::UNSUPPORTED_SASL_MECHANISM, AuthenticationStage::Failed)
         }
-        (Some(mechanism), LoginStage::Idle) if !is_renewal_with_another => (
+        (Some(mechanism), AuthenticationStage::Idle) if !is_renewal_with_another => (
             KafkaError::NONE,
-            LoginStage::Running { exchange: Box::new(Exchange::new(mechanism)), is_bare: request.version == 0 },
+            AuthenticationStage::Running {
+                exchange: Box::new(Exchange::new(mechanism)),
+                is_bare: request.version == 0,
+            },
         ),
-        _ => (KafkaError::ILLEGAL_SASL_STATE, LoginStage::Failed),
+        _ => (KafkaError::ILLEGAL_SASL_STATE, AuthenticationStage::Failed),
     };
     login.stage.replace(stage);
     let mechanisms = offered.iter().map(|mechanism| mechanism.name()).collect();
-    ticket.respond(connection, &SaslHandshakeResponse { error_code, mechanisms })
+    permit.respond(connection, &SaslHandshakeResponse { error_code, mechanisms })
 }
 
 pub(super) async fn authenticate(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    ticket: Ticket,
+    permit: ResponsePermit,
 ) -> HandlerResult {
     let body: SaslAuthenticateRequest<'_> = request.message()?;
     let outcome = step(connection, body.auth_bytes).await?;
@@ -70,7 +73,7 @@ pub(super) async fn authenticate(
             SaslAuthenticateResponse { error_code: *error_code, error_message: Some(message), ..Default::default() }
         }
     };
-    ticket.respond(connection, &response)
+    permit.respond(connection, &response)
 }
 
 /// Exchanges the messages that follow version 0 of the handshake. They have only a length, and a failure has none.
@@ -90,14 +93,15 @@ pub(super) async fn exchange_bare(connection: &KafkaConnection, frames: &mut Fra
     Ok(())
 }
 
-/// Lets a client whose login has failed close the connection first. kafka-python drops a response that arrives together
-/// with the end, and its user would not learn the cause.
+/// Lets a client whose authentication has failed close the connection first. kafka-python drops a response that arrives
+/// together with the end, and its user would not learn the cause.
 pub(super) async fn linger(connection: &KafkaConnection, frames: &mut FrameReader) {
     let shard = &connection.state.shard;
     let _ = timeout_at(shard, shard.now() + FAILED_LOGIN_LINGER, frames.begins()).await;
 }
 
-/// Takes the client's next message. Returns the broker's, with the lifetime of the session if the login is complete.
+/// Takes the client's next message. Returns the broker's, with the lifetime of the session if the authentication is
+/// complete.
 async fn step(
     connection: &KafkaConnection,
     message: &[u8],
@@ -107,7 +111,7 @@ async fn step(
     if state.security.keys().is_none() {
         return Ok(Err(KafkaError::ILLEGAL_SASL_STATE));
     }
-    let LoginStage::Running { exchange, is_bare } = login.stage.replace(LoginStage::Failed) else {
+    let AuthenticationStage::Running { exchange, is_bare } = login.stage.replace(AuthenticationStage::Failed) else {
         return Ok(Err(KafkaError::ILLEGAL_SASL_STATE));
     };
     let was_refused = exchange.refusal().is_some();
@@ -126,7 +130,7 @@ async fn step(
         Ok(Progress::Challenge(challenge)) => {
             // The client may give up at this challenge.
             exchange.refusal().into_iter().for_each(|error| fail(error));
-            login.stage.replace(LoginStage::Running { exchange: Box::new(exchange), is_bare });
+            login.stage.replace(AuthenticationStage::Running { exchange: Box::new(exchange), is_bare });
             return Ok(Ok((challenge, 0)));
         }
         Ok(Progress::Success(identity, _)) if is_renewal_as_another(&identity) => fail(&"a renewal names another user"),
@@ -138,7 +142,7 @@ async fn step(
             let lifetime_ms = lifetime_ms(connection, &identity);
             gate.log_in(identity, lifetime_ms.map(Duration::from_millis));
             login.mechanism.set(Some(exchange.mechanism));
-            login.stage.replace(LoginStage::Idle);
+            login.stage.replace(AuthenticationStage::Idle);
             return Ok(Ok((last, lifetime_ms.unwrap_or(0))));
         }
         Err(_) if was_refused => {}
@@ -152,11 +156,11 @@ async fn step(
 fn verdict_pause(
     connection: &Connection,
     exchange: &Exchange,
-    progress: &Result<Progress, LoginError>,
+    progress: &Result<Progress, AuthenticationError>,
 ) -> Option<Duration> {
     let is_right = match progress {
         Ok(Progress::Success(Identity { credential: Some(_), .. }, _)) => true,
-        Err(LoginError::WrongPassword | LoginError::UnknownUser) => false,
+        Err(AuthenticationError::WrongPassword | AuthenticationError::UnknownUser) => false,
         _ => return Some(Duration::ZERO),
     };
     let user = exchange.user.as_deref().unwrap_or_default();
@@ -167,7 +171,7 @@ fn verdict_pause(
     connection.state.security.verdict_pause(connection.peer.ip(), user, is_right)
 }
 
-/// Returns the time until the client must log in again; `None` for never.
+/// Returns the time until the client must authenticate again; `None` for never.
 fn lifetime_ms(connection: &Connection, identity: &Identity) -> Option<u64> {
     let now_ms = connection.state.shard.wall_ms().cast_unsigned();
     let of_token = identity.expiry.map(|expiry| expiry.saturating_mul(1000).saturating_sub(now_ms).max(1));
@@ -177,7 +181,7 @@ fn lifetime_ms(connection: &Connection, identity: &Identity) -> Option<u64> {
 
 fn record_success(connection: &Connection, mechanism: Mechanism, identity: &Identity) {
     let authorizer = connection.gate.authorizer();
-    let origin = LoginOrigin {
+    let origin = AuthenticationOrigin {
         address: connection.peer,
         client_id: &authorizer.client_id,
         mechanism: mechanism.name(),

@@ -17,14 +17,18 @@ use ouzel_protocol::kafka::{
 use super::metadata;
 use crate::connection::advertised_nodes::{AdvertisedNode, advertised_nodes};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::requests::paced::Paced;
 use crate::shard::metadata_changes::refresh;
 
 /// Most partitions of one page: Kafka's `max.request.partition.size.limit`.
 const PAGE_PARTITION_COUNT_MAX: usize = 2000;
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn handle(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    permit: ResponsePermit,
+) -> HandlerResult {
     let body: DescribeTopicPartitionsRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     refresh(state).await;
@@ -37,7 +41,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
             let is_asked_for = |name: &str| names.is_empty() || names.contains(name);
             match usize::try_from(cursor.partition_index) {
                 Ok(partition) if is_asked_for(cursor.topic_name) => (cursor.topic_name, partition),
-                _ => return ticket.respond(connection, &refused(names)),
+                _ => return permit.respond(connection, &refused(names)),
             }
         }
     };
@@ -59,7 +63,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         topic_name,
         partition_index: i32::try_from(partition).unwrap_or(i32::MAX),
     });
-    ticket
+    permit
         .respond_paced(connection, topics, |topics| DescribeTopicPartitionsResponse {
             topics,
             next_cursor,

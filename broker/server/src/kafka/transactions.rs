@@ -22,7 +22,7 @@ use crate::coordinators::partition_of;
 use crate::groups::{ensure_offsets_topic, offsets_topic};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::limits::EVENT_ROW_COUNT_MAX;
 use crate::net::connection_error::ConnectionError;
 use crate::requests::error_map;
@@ -42,7 +42,7 @@ type ProducerResult = Result<ProducerIdentity, KafkaError>;
 /// Handles InitProducerId with a transactional id.
 pub(super) async fn init(
     connection: &KafkaConnection,
-    ticket: &Ticket,
+    permit: &ResponsePermit,
     id: &str,
     body: &InitProducerIdRequest<'_>,
 ) -> Result<ProducerResult, ConnectionError> {
@@ -55,7 +55,7 @@ pub(super) async fn init(
         Ok(()) => ensure_topic(state).await.map_err(error_map::without_coordinator),
     };
     let action = ready.map(|()| Action::Init { timeout_ms: body.transaction_timeout_ms, known });
-    let result = ask(connection, ticket, id, action, INIT_FENCED_FROM).await?;
+    let result = ask(connection, permit, id, action, INIT_FENCED_FROM).await?;
     if result == Err(KafkaError::INVALID_TRANSACTION_TIMEOUT) && state.lines.timeout_refused.admits(state.shard.now()) {
         let key = ClusterKey::TransactionTimeoutMsMax;
         tracing::warn!(
@@ -72,7 +72,7 @@ pub(super) async fn init(
 pub(super) async fn add_partitions(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    ticket: Ticket,
+    permit: ResponsePermit,
 ) -> HandlerResult {
     let body: AddPartitionsToTxnRequest<'_> = request.message_paced().await?;
     let allowed = check_id(connection, Operation::Write, body.transactional_id);
@@ -92,18 +92,18 @@ pub(super) async fn add_partitions(
 
     let result = match allowed {
         Ok(()) if found.iter().all(Result::is_ok) => {
-            add_all(connection, &ticket, &body, found.iter().flatten().copied()).await?
+            add_all(connection, &permit, &body, found.iter().flatten().copied()).await?
         }
         _ => Err(KafkaError::OPERATION_NOT_ATTEMPTED),
     };
     let topics = topic_responses(&body.topics, found.into_iter().map(|found| code(found.and(result))));
-    ticket.respond_paced(connection, topics, |topics| AddPartitionsToTxnResponse { topics, ..Default::default() }).await
+    permit.respond_paced(connection, topics, |topics| AddPartitionsToTxnResponse { topics, ..Default::default() }).await
 }
 
 /// Adds partitions in as many events as they need. After an error, those of earlier events only get a needless marker.
 async fn add_all(
     connection: &KafkaConnection,
-    ticket: &Ticket,
+    permit: &ResponsePermit,
     body: &AddPartitionsToTxnRequest<'_>,
     partitions: impl Iterator<Item = PartitionId>,
 ) -> Result<ProducerResult, ConnectionError> {
@@ -118,14 +118,18 @@ async fn add_all(
         let partitions = rest.by_ref().take(EVENT_ROW_COUNT_MAX).collect();
         let action =
             identity(body.producer_id, body.producer_epoch).map(|producer| Action::Add { producer, partitions });
-        let result = ask(connection, ticket, body.transactional_id, action, FENCED_FROM).await?;
+        let result = ask(connection, permit, body.transactional_id, action, FENCED_FROM).await?;
         if result.is_err() || rest.len() == 0 {
             return Ok(result);
         }
     }
 }
 
-pub(super) async fn add_offsets(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn add_offsets(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    permit: ResponsePermit,
+) -> HandlerResult {
     let body: AddOffsetsToTxnRequest<'_> = request.message()?;
     let state = &connection.state;
     let action = async {
@@ -138,36 +142,39 @@ pub(super) async fn add_offsets(connection: &KafkaConnection, request: &KafkaReq
         let partitions = partition.iter().map(|partition| partition.partition_id).collect();
         Ok(Action::Add { producer: identity(body.producer_id, body.producer_epoch)?, partitions })
     };
-    let error_code = code(ask(connection, &ticket, body.transactional_id, action.await, FENCED_FROM).await?);
-    ticket.respond(connection, &AddOffsetsToTxnResponse { error_code, ..AddOffsetsToTxnResponse::default() })
+    let error_code = code(ask(connection, &permit, body.transactional_id, action.await, FENCED_FROM).await?);
+    permit.respond(connection, &AddOffsetsToTxnResponse { error_code, ..AddOffsetsToTxnResponse::default() })
 }
 
-pub(super) async fn end(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn end(connection: &KafkaConnection, request: &KafkaRequest, permit: ResponsePermit) -> HandlerResult {
     let body: EndTxnRequest<'_> = request.message()?;
     let action = check_id(connection, Operation::Write, body.transactional_id).and_then(|()| {
         let producer = identity(body.producer_id, body.producer_epoch)?;
         let outcome = if body.committed { Outcome::Commit } else { Outcome::Abort };
         Ok(Action::End { producer, outcome, raises: request.version >= RAISES_FROM })
     });
-    let result = ask(connection, &ticket, body.transactional_id, action, FENCED_FROM).await?;
+    let result = ask(connection, &permit, body.transactional_id, action, FENCED_FROM).await?;
     let (producer_id, producer_epoch) = result.map_or((-1, -1), ProducerIdentity::to_wire);
     let response = EndTxnResponse { error_code: code(result), producer_id, producer_epoch, throttle_time_ms: 0 };
-    ticket.respond(connection, &response)
+    permit.respond(connection, &response)
 }
 
 /// Takes an action to the coordinator of an id, unless it is refused already.
 async fn ask(
     connection: &KafkaConnection,
-    ticket: &Ticket,
+    permit: &ResponsePermit,
     id: &str,
     action: Result<Action, KafkaError>,
     fenced_from: i16,
 ) -> Result<ProducerResult, ConnectionError> {
     let Ok(action) = action else { return Ok(Err(code(action))) };
-    match connection.transactions.request(ticket.hold(), id, action, connection.opened, connection.gate.holder()).await
+    match connection
+        .transactions
+        .request(permit.leader_wait(), id, action, connection.opened, connection.gate.holder())
+        .await
     {
         Ok(producer) => Ok(Ok(producer)),
-        Err(TransactionError::Refused(ErrorCode::ProducerFenced)) if ticket.version() < fenced_from => {
+        Err(TransactionError::Refused(ErrorCode::ProducerFenced)) if permit.version() < fenced_from => {
             Ok(Err(KafkaError::INVALID_PRODUCER_EPOCH))
         }
         Err(TransactionError::Refused(error)) => Ok(Err(error_map::kafka(error))),

@@ -13,14 +13,18 @@ use ouzel_protocol::kafka::{
 use ouzel_security::scram::SaltedPassword;
 
 use super::acls::command;
-use super::refusal::{Refusal, change_all, error_code, error_message, repeated, repeated_paced};
+use super::refusal::{ApiError, change_all, error_code, error_message, repeated, repeated_paced};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::kafka::row_response::RowResponse;
 use crate::requests::paced::Paced;
 use crate::shard::metadata_changes::refresh;
 
-pub(super) async fn describe(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn describe(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    permit: ResponsePermit,
+) -> HandlerResult {
     let body: DescribeUserScramCredentialsRequest<'_> = request.message_paced().await?;
     refresh(&connection.state).await;
     let image = connection.state.topics.image();
@@ -32,7 +36,7 @@ pub(super) async fn describe(connection: &KafkaConnection, request: &KafkaReques
         users.extend(image.access().users().map(|(user, _)| user));
     }
     let head = |results| DescribeUserScramCredentialsResponse { error_message: None, results, ..Default::default() };
-    let mut response = RowResponse::begin(connection, request, ticket, users.len(), head)?;
+    let mut response = RowResponse::begin(connection, request, permit, users.len(), head)?;
     for user in users {
         let (error_code, credentials) = match image.access().credentials(user) {
             _ if repeated.contains(user) => (KafkaError::DUPLICATE_RESOURCE, &[][..]),
@@ -62,7 +66,11 @@ pub(super) async fn describe(connection: &KafkaConnection, request: &KafkaReques
 /// The rows of a request that name one user: the mechanisms to delete, and the credentials to set.
 type UserRows<'a> = (Vec<i8>, Vec<CredentialUpsertion<'a>>);
 
-pub(super) async fn alter(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn alter(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    permit: ResponsePermit,
+) -> HandlerResult {
     let body: AlterUserScramCredentialsRequest<'_> = request.message_paced().await?;
     let mut users: BTreeMap<&str, UserRows<'_>> = BTreeMap::new();
     body.deletions.iter().for_each_paced(|row| users.entry(row.name).or_default().0.push(row.mechanism)).await;
@@ -74,7 +82,7 @@ pub(super) async fn alter(connection: &KafkaConnection, request: &KafkaRequest, 
         error_code: error_code(outcome),
         error_message: error_message(outcome),
     });
-    ticket
+    permit
         .respond_paced(connection, results, |results| AlterUserScramCredentialsResponse {
             results,
             ..Default::default()
@@ -82,11 +90,11 @@ pub(super) async fn alter(connection: &KafkaConnection, request: &KafkaRequest, 
         .await
 }
 
-fn change_of(user: &str, (deleted, set): &UserRows<'_>) -> Result<AccessChange, Refusal> {
+fn change_of(user: &str, (deleted, set): &UserRows<'_>) -> Result<AccessChange, ApiError> {
     let numbers = deleted.iter().copied().chain(set.iter().map(|row| row.mechanism));
     if !repeated(numbers).is_empty() || !(deleted.is_empty() || set.is_empty()) {
         let message = "A request cannot alter a credential twice, or both set and delete credentials of one user.";
-        return Err(Refusal::new(KafkaError::DUPLICATE_RESOURCE, message));
+        return Err(ApiError::new(KafkaError::DUPLICATE_RESOURCE, message));
     }
     let user = user.to_owned();
     if set.is_empty() {
@@ -96,17 +104,17 @@ fn change_of(user: &str, (deleted, set): &UserRows<'_>) -> Result<AccessChange, 
     Ok(AccessChange::SetCredentials { user, credentials: set.iter().map(credential).collect::<Result<_, _>>()? })
 }
 
-fn credential(row: &CredentialUpsertion<'_>) -> Result<ScramCredential, Refusal> {
+fn credential(row: &CredentialUpsertion<'_>) -> Result<ScramCredential, ApiError> {
     let mechanism = mechanism(row.mechanism)?;
     if row.salted_password.len() != mechanism.key_bytes() {
-        return Err(Refusal::new(KafkaError::UNACCEPTABLE_CREDENTIAL, "The salted password has the wrong length."));
+        return Err(ApiError::new(KafkaError::UNACCEPTABLE_CREDENTIAL, "The salted password has the wrong length."));
     }
     let iterations = row.iterations.cast_unsigned();
     Ok(SaltedPassword { mechanism, iterations, salt: row.salt.to_vec(), hash: row.salted_password.to_vec() }
         .credential())
 }
 
-fn mechanism(number: i8) -> Result<ScramMechanism, Refusal> {
+fn mechanism(number: i8) -> Result<ScramMechanism, ApiError> {
     ScramMechanism::from_repr(number)
-        .ok_or_else(|| Refusal::new(KafkaError::UNSUPPORTED_SASL_MECHANISM, "Unknown SCRAM mechanism."))
+        .ok_or_else(|| ApiError::new(KafkaError::UNSUPPORTED_SASL_MECHANISM, "Unknown SCRAM mechanism."))
 }

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use ouzel_broker_core::allowance::{Allowance, Ledger, NEWCOMER_QUARTERS, NodeHoldings};
 use ouzel_broker_core::metadata::internal::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use ouzel_broker_core::{MetadataImage, StateKind};
-use ouzel_groups::Room;
+use ouzel_groups::MemoryHeadroom;
 use ouzel_protocol::NodeId;
 use ouzel_protocol::holders::{Holder, Holdings};
 use ouzel_runtime::Instant;
@@ -89,16 +89,16 @@ impl StateMemory {
 
     /// Returns the room for the next event of a group. Events on other shards may take the same room at the same time,
     /// so each shard can exceed a limit by one event.
-    pub(crate) fn room(&self) -> Room {
+    pub(crate) fn room(&self) -> MemoryHeadroom {
         use StateKind::{Groups, Members};
 
-        Room::new(self.allowance(Groups), self.allowance(Members), self.transaction_allowance(Groups))
+        MemoryHeadroom::new(self.allowance(Groups), self.allowance(Members), self.transaction_allowance(Groups))
     }
 
     /// Returns the room for the next event of a transactional id.
-    pub(crate) fn room_of_transactions(&self) -> ouzel_transactions::Room {
+    pub(crate) fn room_of_transactions(&self) -> ouzel_transactions::MemoryHeadroom {
         let kind = StateKind::Transactions;
-        ouzel_transactions::Room { ids: self.allowance(kind), transactions: self.transaction_allowance(kind) }
+        ouzel_transactions::MemoryHeadroom { ids: self.allowance(kind), transactions: self.transaction_allowance(kind) }
     }
 
     /// Returns the largest holders with their bytes, the largest first. Topics have no holders here.

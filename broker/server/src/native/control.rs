@@ -8,12 +8,12 @@ use ouzel_protocol::kafka::{ApiKey, HeaderError};
 
 use crate::connection::request::Request;
 use crate::kafka::handlers;
-use crate::kafka::request::{Header, KafkaRequest, Ticket};
+use crate::kafka::request::{Header, KafkaRequest, ResponsePermit};
 use crate::native::connection::NativeConnection;
 use crate::net::connection_error::ConnectionError;
 use crate::requests::api_table;
 
-/// Returns whether a request is a step of a login.
+/// Returns whether a request is a step of an authentication.
 pub(super) fn is_of_login(request: &Request) -> bool {
     let parsed = Header::in_frame(request.header.correlation, &request.body);
     parsed.is_ok_and(|parsed| matches!(parsed.api, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate))
@@ -36,5 +36,5 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
     };
     connection.gate.admit(api_table::of_kafka(parsed.api).0)?;
     let request = KafkaRequest { header: parsed, frame: body, received };
-    handlers::handle(connection.kafka(), &request, Ticket::new(parsed, resources)).await
+    handlers::handle(connection.kafka(), &request, ResponsePermit::new(parsed, resources)).await
 }

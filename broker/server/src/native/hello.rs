@@ -43,7 +43,7 @@ pub(crate) fn handle(connection: &Rc<NativeConnection>, request: Request) -> Res
     }
     let response = HelloResponse {
         version: PROTOCOL_VERSION,
-        features: if connection.gate.awaits_login() { features | FEATURE_LOGIN_REQUIRED } else { features },
+        features: if connection.gate.awaits_authentication() { features | FEATURE_LOGIN_REQUIRED } else { features },
         node: state.node,
         shard: state.index,
         shards: u16::try_from(state.links.len()).unwrap_or(u16::MAX),

@@ -9,7 +9,7 @@ use crate::net::addresses::Addresses;
 pub(crate) struct JoinList {
     /// Hosts and peer ports of the other nodes, each once.
     pub(crate) others: Vec<(String, u16)>,
-    /// Set if the list begins with this node, which then founds the cluster.
+    /// Set if the list begins with this node, which then bootstraps the cluster.
     pub(crate) is_first: bool,
 }
 

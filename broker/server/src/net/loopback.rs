@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn a_join_from_another_host_names_the_node_with_the_loopback_address() {
-        for (founder, joining, expected) in [
+        for (bootstrap_node, joining, expected) in [
             (("a", "a", 1), ("b", "b", 1), None),
             (("a", "127.0.0.1", 1), ("b", "127.0.0.1", 2), None),
             (("a", "a", 1), ("127.0.0.1", "b", 1), Some("node 1 advertises the loopback address 127.0.0.1:9")),
@@ -126,11 +126,11 @@ mod tests {
             (("a", "localhost", 1), ("b", "localhost", 1), Some("its listener `kafka`")),
             (("a", "a", 1), ("b", "-", 1), Some("node 1 listens for clients only on a loopback address")),
         ] {
-            let image = cluster(&[addresses(founder.0, founder.1, founder.2)]);
+            let image = cluster(&[addresses(bootstrap_node.0, bootstrap_node.1, bootstrap_node.2)]);
             let new = addresses(joining.0, joining.1, joining.2);
             let flaw = flaw_of_join(NodeId(1), &new.registration(DirectoryId(2), None), &image);
             let flaw = flaw.or_else(|| flaw_of_node(NodeId(1), &new));
-            assert_eq!(flaw.is_some(), expected.is_some(), "{founder:?} {joining:?}: {flaw:?}");
+            assert_eq!(flaw.is_some(), expected.is_some(), "{bootstrap_node:?} {joining:?}: {flaw:?}");
             assert!(
                 flaw.zip(expected).is_none_or(|(flaw, words)| flaw.contains(words) && flaw.contains("--advertise"))
             );

@@ -64,8 +64,8 @@ fn take_ciphertext(session: &mut Connection, out: &mut Vec<u8>) {
 }
 
 impl TlsStream {
-    /// Completes a handshake, of which `received` has arrived. With `offload`, the cryptography runs on the login
-    /// thread.
+    /// Completes a handshake, of which `received` has arrived. With `offload`, the cryptography runs on the
+    /// authentication thread.
     pub(crate) async fn handshake(
         socket: Socket,
         mut session: Connection,
@@ -78,9 +78,10 @@ impl TlsStream {
             let outcome;
             (outcome, session, received) = match offload {
                 None => step(),
-                Some(security) => {
-                    security.on_login_thread(socket.peer().ip(), step).await.ok_or(io::ErrorKind::ResourceBusy)?
-                }
+                Some(security) => security
+                    .on_authentication_thread(socket.peer().ip(), step)
+                    .await
+                    .ok_or(io::ErrorKind::ResourceBusy)?,
             };
             // After a failure, this is the alert that tells the peer the reason.
             let mut flight = Vec::new();

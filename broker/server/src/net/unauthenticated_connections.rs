@@ -1,5 +1,6 @@
-//! The connections of one shard whose other end has proved nothing yet. Their number is limited. When the lobby is
-//! full, the address with the most connections loses its oldest one, so a stranger keeps nobody else out.
+//! The connections of one shard whose other end has proved nothing yet. Their number is limited. When the
+//! unauthenticated is full, the address with the most connections loses its oldest one, so a stranger keeps nobody else
+//! out.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -8,26 +9,26 @@ use std::rc::Rc;
 
 use ouzel_runtime::Socket;
 
-use crate::security::login_thread::source_of;
+use crate::security::authentication_thread::source_of;
 
 #[derive(Default)]
-pub(crate) struct Lobby {
+pub(crate) struct UnauthenticatedConnections {
     /// The connections of each source, by the order of their arrival.
     by_source: RefCell<BTreeMap<IpAddr, BTreeMap<u64, Socket>>>,
     count: Cell<usize>,
     next_id: Cell<u64>,
 }
 
-/// Keeps a connection in the lobby until it is dropped.
-pub(crate) struct Seat {
-    lobby: Rc<Lobby>,
+/// Counts a connection as unauthenticated until it is dropped.
+pub(crate) struct HandshakePermit {
+    unauthenticated: Rc<UnauthenticatedConnections>,
     source: IpAddr,
     id: u64,
 }
 
-impl Lobby {
+impl UnauthenticatedConnections {
     /// Adds a connection. Closes others until there are at most `count_max`.
-    pub(crate) fn enter(self: &Rc<Self>, socket: &Socket, count_max: usize) -> Seat {
+    pub(crate) fn enter(self: &Rc<Self>, socket: &Socket, count_max: usize) -> HandshakePermit {
         while self.count.get() >= count_max.max(1) {
             let by_source = self.by_source.borrow();
             let oldest =
@@ -40,7 +41,7 @@ impl Lobby {
         let id = self.next_id.replace(self.next_id.get() + 1);
         self.by_source.borrow_mut().entry(source).or_default().insert(id, socket.clone());
         self.count.set(self.count.get() + 1);
-        Seat { lobby: Rc::clone(self), source, id }
+        HandshakePermit { unauthenticated: Rc::clone(self), source, id }
     }
 
     /// Closes the oldest connection of an address that has `count_max` here.
@@ -65,8 +66,8 @@ impl Lobby {
     }
 }
 
-impl Drop for Seat {
+impl Drop for HandshakePermit {
     fn drop(&mut self) {
-        self.lobby.remove(self.source, self.id);
+        self.unauthenticated.remove(self.source, self.id);
     }
 }

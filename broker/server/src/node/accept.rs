@@ -75,13 +75,13 @@ async fn accept(
         match listener.accept().await {
             Ok((socket, peer)) => match connections.open(peer.ip(), protocol) {
                 Some(open) => {
-                    let seat = open.seat(&socket);
+                    let handshake_permit = open.handshake_permit(&socket);
                     let state = Rc::clone(&state);
                     let coordinators = Rc::clone(&coordinators);
                     let scratch = Rc::clone(&scratch);
                     drop(state.shard.clone().spawn(async move {
                         let Some(Opening { transport, first, gate }) =
-                            opening::open(&state, socket, seat, protocol).await
+                            opening::open(&state, socket, handshake_permit, protocol).await
                         else {
                             return;
                         };

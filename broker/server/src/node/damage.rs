@@ -1,5 +1,5 @@
 //! Decides what a start does about damaged journals, as pure functions. A partition without other replicas needs the
-//! operator's decision. A replica starts in doubt, and its set restores it (rule G17).
+//! operator's decision. A replica starts as recovering, and its set restores it (rule G17).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,9 +38,9 @@ pub(super) fn give_up_lost_records(
     recovered: &mut RecoveryResult,
 ) -> Result<bool, StartError> {
     let losses: BTreeMap<_, _> = recovered.report.lost.iter().map(|lost| (lost.partition, lost)).collect();
-    // A sealed move may have made this copy the only one.
+    // A frozen move may have made this replica the only one.
     let is_alone = |partition: &Partition| match image.move_of(partition.partition_id) {
-        Some(moving) if moving.phase == Phase::Sealed && moving.nodes == [setup.node] => true,
+        Some(moving) if moving.phase == Phase::Frozen && moving.nodes == [setup.node] => true,
         _ => partition.leader == Some(setup.node),
     };
     let alone = image.partitions().filter(|(.., partition)| is_alone(partition));
@@ -51,7 +51,7 @@ pub(super) fn give_up_lost_records(
         .collect();
     if !alone.is_empty() && !setup.accept_loss {
         let topics = in_words(alone.iter().map(|(topic, ..)| *topic).collect());
-        return Err(StartError::OnlyCopyDamaged { path: setup.data_dir.clone(), topics });
+        return Err(StartError::OnlyReplicaDamaged { path: setup.data_dir.clone(), topics });
     }
     for &(topic, partition, lost) in &alone {
         recovered.partitions.get_mut(&lost.partition).expect("a partition with a loss is recovered").skip_to(lost.end);
@@ -78,13 +78,13 @@ pub(super) fn give_up_lost_records(
     Ok(!alone.is_empty())
 }
 
-/// Keeps counters from returning that lost records may have had. After a restore, the replicas skip terms. An only copy
-/// of `__transaction_state` gets the loss record if it may have lost its end (rule X13).
+/// Keeps counters from returning that lost records may have had. After a restore, the replicas skip terms. An only
+/// replica of `__transaction_state` gets the loss record if it may have lost its end (rule X13).
 pub(super) fn advance_counters(node: NodeId, image: &MetadataImage, origin: Origin, recovered: &mut RecoveryResult) {
     let restored = recovered.sets.values_mut().filter(|_| origin == Origin::Restored);
     for state in restored.filter_map(|stored| stored.state.as_mut()) {
         // An interrupted restore must not skip twice, or the other replicas would refuse the term (rule G26).
-        state.term = state.term.max(state.doubt.unwrap_or_default().term + RESTORE_TERM_COUNT);
+        state.term = state.term.max(state.recovery.unwrap_or_default().term + RESTORE_TERM_COUNT);
     }
 
     let partitions = image.topic_named(TRANSACTIONS_TOPIC).into_iter().flat_map(|topic| &topic.partitions);
@@ -107,9 +107,9 @@ fn in_words(topics: BTreeSet<&str>) -> String {
     }
 }
 
-/// Puts every replica of `node` in doubt that may have lost writes since the start `last`. The first checkpoints of
-/// this start store the doubts, before the evidence goes with the old journals.
-pub(super) fn doubt_replicas(
+/// Marks as recovering every replica of `node` that may have lost writes since the start `last`. The first checkpoints
+/// of this start store these marks, before the evidence goes with the old journals.
+pub(super) fn mark_replicas_recovering(
     node: NodeId,
     image: &MetadataImage,
     last: CommittedStart,
@@ -139,7 +139,7 @@ pub(super) fn doubt_replicas(
         };
         let stored = recovered.sets.entry(set_id).or_default();
         let last_entry = stored.last_entry();
-        let state = stored.state.take().unwrap_or_else(|| first_state(id, &set.founders));
+        let state = stored.state.take().unwrap_or_else(|| first_state(id, &set.bootstrap_nodes));
         if image.plan(set_id).voters == [id] {
             *stored = StoredSet { state: Some(state_of_sole_voter_after_loss(id, state)), ..StoredSet::default() };
             continue;
@@ -149,8 +149,8 @@ pub(super) fn doubt_replicas(
     }
 }
 
-/// Returns whether a founder is the only voter by its journal, although the other voters have started. Zeroes may have
-/// replaced the end of that journal, and the founder would then lead without them.
+/// Returns whether a bootstrap node is the only voter by its journal, although the other voters have started. Zeroes
+/// may have replaced the end of that journal, and the bootstrap node would then lead without them.
 fn is_outgrown(
     id: ReplicaId,
     image: &MetadataImage,
@@ -159,13 +159,13 @@ fn is_outgrown(
 ) -> bool {
     let state = stored.and_then(|stored| stored.state.as_ref());
     let planned = image.plan(set_id).voters;
-    *state.map_or(&set.founders, |state| &state.members.voters) == [id]
+    *state.map_or(&set.bootstrap_nodes, |state| &state.members.voters) == [id]
         && planned.len() > 1
         && planned.iter().all(|voter| image.node(voter.node()).is_some())
 }
 
 fn sets_with_lost_records(image: &MetadataImage, recovered: &RecoveryResult) -> BTreeSet<SetId> {
-    // Around a handover, the records are in the journal of another shard than that of their set.
+    // Around a shard transfer, the records are in the journal of another shard than that of their set.
     let changes_shard = |id| {
         image.locate(id).is_some_and(|(.., partition)| partition.ownership_epoch > 0)
             || image.begun_move(id).is_some_and(|moving| matches!(moving.cause, Cause::Cores { .. }))

@@ -10,9 +10,9 @@ use ouzel_runtime::Shard;
 use ouzel_storage::format::node_state::{Fingerprint, NodeState};
 use ouzel_storage::{HistoryFile, NodeStateFile};
 
-use crate::cluster::founding::{self, Claim};
-use crate::cluster::join::{Applicant, JoinError};
-use crate::cluster::roll_call::{Resumption, RollCall};
+use crate::cluster::bootstrap::{self, Claim};
+use crate::cluster::join::{JoinError, JoiningNode};
+use crate::cluster::startup_check::{Resumption, StartupCheck};
 use crate::config::setup::ShardSetup;
 use crate::net::addresses::Addresses;
 use crate::net::join_list::JoinList;
@@ -115,15 +115,15 @@ pub(crate) async fn establish(
     let registration = &register(drawn);
     let limits = setup.size_limits.batch_limits();
     let may_lose = setup.accept_loss;
-    let applicant = Applicant { node: setup.node, port, addresses, list, known, registration, may_lose, limits };
+    let joining_node = JoiningNode { node: setup.node, port, addresses, list, known, registration, may_lose, limits };
     // No other node relies on the only member, unless its backup is from before the growth of the cluster.
     let is_only = known.members().len() == 1;
     let may_have_peers = !is_only || (setup.cluster.is_restored && !list.others.is_empty());
     let member = known.members().get(&setup.node);
     let image = match member.filter(|member| is_only || Some(member.registration.directory_id) == stored) {
-        Some(member) => match resume(setup, &applicant, member.id, is_copy && may_have_peers, history_file).await? {
+        Some(member) => match resume(setup, &joining_node, member.id, is_copy && may_have_peers, history_file).await? {
             Resumption::AsBefore => {
-                founding::listen(port, known, founding::LISTENING).await?;
+                bootstrap::listen(port, known, bootstrap::LISTENING).await?;
                 let is_restored = setup.history.lock().standing == Standing::Restored;
                 let origin = if is_restored { Origin::Restored } else { Origin::Own };
                 return Ok(Some(identity(member.registration.directory_id, origin)));
@@ -138,12 +138,12 @@ pub(crate) async fn establish(
             }
         },
         None if known.members().is_empty() && list.others.is_empty() => {
-            founding::listen(port, known, founding::LISTENING).await?;
+            bootstrap::listen(port, known, bootstrap::LISTENING).await?;
             return Ok(Some(alone));
         }
         None => {
-            let Some(image) = applicant.join().await? else {
-                founding::listen(port, known, founding::LISTENING_AFTER_LIST).await?;
+            let Some(image) = joining_node.join().await? else {
+                bootstrap::listen(port, known, bootstrap::LISTENING_AFTER_LIST).await?;
                 return Ok(Some(identity(drawn, Origin::Own)));
             };
             image
@@ -187,15 +187,15 @@ fn check_membership(setup: &ShardSetup, image: &MetadataImage) -> Result<(), Sta
 /// Lets the peers decide whether the directory goes on as the member `id`.
 async fn resume(
     setup: &ShardSetup,
-    applicant: &Applicant<'_>,
+    joining_node: &JoiningNode<'_>,
     id: ReplicaId,
     is_copy: bool,
     file: &mut HistoryFile,
 ) -> Result<Resumption, StartError> {
-    let Applicant { port, list, known, registration, .. } = *applicant;
+    let JoiningNode { port, list, known, registration, .. } = *joining_node;
     let history = &setup.history;
     let standing = || history.lock().standing;
-    let roll_call = RollCall { id, port, list, known, registration, history };
+    let startup_check = StartupCheck { id, port, list, known, registration, history };
     if standing() == Standing::Member && is_copy {
         // This is not stored, so a later start can still have `--moved`.
         history.lock().disqualify(false);
@@ -203,7 +203,7 @@ async fn resume(
         if let Some(flaw) = loopback::flaw_of_restart(setup.node, registration, known) {
             return Err(StartError::Join(flaw));
         }
-        roll_call.responding(roll_call.check()).await?;
+        startup_check.responding(startup_check.check()).await?;
         if standing() != Standing::Member {
             store_history(setup, file).await?;
         }
@@ -219,13 +219,13 @@ async fn resume(
     }
 
     let join_or_restore = async {
-        roll_call.check_membership().await?;
-        match select(Box::pin(roll_call.await_restore()), Box::pin(applicant.join())).await {
+        startup_check.check_membership().await?;
+        match select(Box::pin(startup_check.await_restore()), Box::pin(joining_node.join())).await {
             Either::Left((restored, _)) => restored,
             Either::Right((joined, _)) => Ok(Resumption::AsNewMember(joined?.expect("a member founds no cluster"))),
         }
     };
-    let resumption = roll_call.responding(join_or_restore).await?;
+    let resumption = startup_check.responding(join_or_restore).await?;
     if matches!(resumption, Resumption::AsBefore) {
         store_history(setup, file).await?;
         tracing::warn!("all members run on copies: restoring the cluster; records from after the copies are gone");

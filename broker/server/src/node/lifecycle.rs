@@ -18,7 +18,7 @@ use ouzel_runtime::{BoundListener, Inbox, Listener, Mailbox, Shard, timeout_at};
 use ouzel_storage::{HistoryFile, NodeStateFile, RecoveredShard, RecoveryProgress, StorageError, Store};
 use ouzel_transactions::TransactionConfig;
 
-use crate::cluster::{self, history, member::Member};
+use crate::cluster::{self, history, member::ShardPeers};
 use crate::config::setup::ShardSetup;
 use crate::connection::connections::{self, Connections};
 use crate::coordinators::{self, Coordinators, StateMachine};
@@ -30,9 +30,9 @@ use crate::net::addresses::{Addresses, ShardListener};
 use crate::node::accept;
 use crate::node::declared;
 use crate::node::identity::{self, Identity};
+use crate::node::liveness;
 use crate::node::metadata_repair::MetadataRepair;
 use crate::node::open_files;
-use crate::node::pulse;
 use crate::node::recovery::{self, NodeRecovery, OldFiles};
 use crate::node::secure;
 use crate::node::set_aside;
@@ -93,7 +93,7 @@ pub(crate) struct ShardSenders {
     pub(crate) handle: ShardHandle,
     pub(crate) control: Mailbox<Control>,
     /// For questions whether the shard's loop still turns.
-    pub(crate) pulse: Mailbox<pulse::Question>,
+    pub(crate) liveness: Mailbox<liveness::ProbeRequest>,
 }
 
 /// Returns the senders into a shard, and the shard's main task. `watch` gets the shard's state once that exists.
@@ -110,7 +110,8 @@ pub(crate) fn begin(
     let handle = ShardHandle { queues: address, groups, transactions, admin };
     let inboxes = Inboxes { queues, groups: group_inbox, transactions: transaction_inbox, admin: admin_inbox };
     let (control, inbox) = shard.mailbox(limits::CONTROL_COUNT_MAX);
-    let up = ShardSenders { index: setup.index.0, handle: handle.clone(), control, pulse: pulse::respond(&shard) };
+    let up =
+        ShardSenders { index: setup.index.0, handle: handle.clone(), control, liveness: liveness::respond(&shard) };
     let lifecycle = Lifecycle {
         watch: Box::new(watch),
         shard,
@@ -169,7 +170,7 @@ struct Lifecycle {
     node_state: Option<(NodeStateFile, Identity, OldFiles)>,
     /// The history of a node with a peer port, until shard 0 serves.
     history: Option<HistoryFile>,
-    member: Option<Rc<Member>>,
+    member: Option<Rc<ShardPeers>>,
     /// The listener for peers of shard 0, until the shard serves.
     peer: Option<Listener>,
     /// The listeners for clients, until they accept.
@@ -336,7 +337,7 @@ impl Lifecycle {
         if let Some(needs) = self.setup.descriptors {
             self.spawn_vital(&state, "limit of open files", open_files::follow_limit(Rc::clone(&state), needs));
         }
-        let ShardInboxes { produce, requests, parked, markers, enrolments, publish, controller } = inboxes.queues;
+        let ShardInboxes { produce, requests, parked, markers, verify_calls, publish, controller } = inboxes.queues;
         let tombstones_end = {
             let of = Rc::clone(&coordinators);
             move |topic: &str, index| {
@@ -356,8 +357,12 @@ impl Lifecycle {
         self.spawn_vital(&state, "watch of files set aside", set_aside::watch(Rc::clone(&state)));
         self.spawn_vital(&state, "scrub", scrubbing::scrubber(Rc::clone(&state)));
         self.spawn_vital(&state, "queue of markers", calls::serve(Rc::clone(&state), markers));
-        self.spawn_vital(&state, "queue of enrolments", calls::serve(Rc::clone(&state), enrolments));
-        self.spawn_vital(&state, "watch of open ranges", transactions::watch_open_ranges(Rc::clone(&coordinators)));
+        self.spawn_vital(&state, "queue of enrolments", calls::serve(Rc::clone(&state), verify_calls));
+        self.spawn_vital(
+            &state,
+            "watch of open ranges",
+            transactions::watch_ongoing_transactions(Rc::clone(&coordinators)),
+        );
         let parts = ShardParts {
             state: Rc::clone(&state),
             groups: Rc::clone(groups),
@@ -370,7 +375,7 @@ impl Lifecycle {
         self.tasks.extend((0..state.links.len()).map(|link| self.shard.spawn(send_batches(Rc::clone(&state), link))));
         let peer = ShardListener::take_peer(&mut listeners).map(|socket| self.shard.adopt_listener(socket));
         if let Some(peer) = peer.or(self.peer.take()) {
-            let member = self.member.insert(Member::new(&state, &self.setup, &self.failed));
+            let member = self.member.insert(ShardPeers::new(&state, &self.setup, &self.failed));
             cluster::start(member, peer, self.controller.take().zip(Some(controller)), self.history.take());
             self.spawn_vital(&state, "comparison", cluster::comparing::background::comparer(Rc::clone(&state)));
         } else if let Some(metadata) = self.controller.take() {

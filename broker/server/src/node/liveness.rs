@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 use ouzel_runtime::{Mailbox, Shard};
 
 /// A question to a shard: the sender for its response.
-pub(crate) type Question = mpsc::Sender<()>;
+pub(crate) type ProbeRequest = mpsc::Sender<()>;
 
 /// The reason why not all shards responded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the fields")]
-pub enum NoPulse {
+pub enum LivenessError {
     /// These shards have not responded yet. They are not asked again until they do.
     #[error("no response from shard(s) {shards:?}")]
     Silent { shards: Vec<u16> },
@@ -27,31 +27,31 @@ pub enum NoPulse {
 
 /// A check on all shards of a broker that can be repeated.
 #[derive(Debug)]
-pub struct Pulse {
+pub struct LivenessProbe {
     shards: Vec<WatchedShard>,
 }
 
 #[derive(Debug)]
 struct WatchedShard {
     index: u16,
-    questions: Mailbox<Question>,
+    questions: Mailbox<ProbeRequest>,
     /// The receiver of a response that the shard still owes.
     owed: Option<mpsc::Receiver<()>>,
 }
 
-impl Pulse {
-    pub(crate) fn new(shards: impl Iterator<Item = (u16, Mailbox<Question>)>) -> Self {
+impl LivenessProbe {
+    pub(crate) fn new(shards: impl Iterator<Item = (u16, Mailbox<ProbeRequest>)>) -> Self {
         Self { shards: shards.map(|(index, questions)| WatchedShard { index, questions, owed: None }).collect() }
     }
 
     /// Asks every shard and waits until all have responded, but at most for `wait`. Blocks the calling thread. Shards
     /// are also silent while the host stops the process.
-    pub fn beat(&mut self, wait: Duration) -> Result<(), NoPulse> {
+    pub fn beat(&mut self, wait: Duration) -> Result<(), LivenessError> {
         for shard in &mut self.shards {
             if shard.owed.is_none() {
                 let (question, response) = mpsc::channel();
                 if shard.questions.send(question).is_err() {
-                    return Err(NoPulse::Ended { shard: shard.index });
+                    return Err(LivenessError::Ended { shard: shard.index });
                 }
                 shard.owed = Some(response);
             }
@@ -63,16 +63,16 @@ impl Pulse {
             match response.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
                 Ok(()) => shard.owed = None,
                 Err(RecvTimeoutError::Timeout) => silent.push(shard.index),
-                Err(RecvTimeoutError::Disconnected) => return Err(NoPulse::Ended { shard: shard.index }),
+                Err(RecvTimeoutError::Disconnected) => return Err(LivenessError::Ended { shard: shard.index }),
             }
         }
-        if silent.is_empty() { Ok(()) } else { Err(NoPulse::Silent { shards: silent }) }
+        if silent.is_empty() { Ok(()) } else { Err(LivenessError::Silent { shards: silent }) }
     }
 }
 
 /// Starts a task that responds for this shard as long as it runs.
-pub(crate) fn respond(shard: &Shard) -> Mailbox<Question> {
-    let (questions, mut inbox) = shard.mailbox::<Question>(1);
+pub(crate) fn respond(shard: &Shard) -> Mailbox<ProbeRequest> {
+    let (questions, mut inbox) = shard.mailbox::<ProbeRequest>(1);
     drop(shard.spawn(async move {
         while let Some(question) = inbox.recv().await {
             // The thread that asked may have given up.

@@ -5,7 +5,7 @@ use ouzel_broker_core::MetadataError;
 use ouzel_protocol::MetadataVersion;
 use ouzel_runtime::Shard;
 use ouzel_storage::format::node_state::NodeState;
-use ouzel_storage::{Proof, delete_copy};
+use ouzel_storage::{Proof, delete_replica};
 
 use crate::cluster::metadata_copy;
 use crate::config::setup::ShardSetup;
@@ -48,7 +48,7 @@ impl MetadataRepair<'_> {
             // The other node has all that the damaged log had.
             Err(OpenError::Log(error)) if error.needs_space() => {
                 for path in set_aside {
-                    delete_copy(&fs, &path, Proof::Duplicate).await?;
+                    delete_replica(&fs, &path, Proof::Duplicate).await?;
                 }
                 Ok(replace().await?)
             }

@@ -14,19 +14,19 @@ use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{ClusterId, FeatureLevel, Incarnation, PartitionId, SetId};
 use ouzel_runtime::Shard;
 use ouzel_storage::{
-    AssignedIds, CommittedStart, NodeStateFile, PartitionConfig, RecoveredPartition, RecoveredShard, RecoveryProgress,
-    RecoveryResult, Stay, Store, recover_watched,
+    AssignedIds, AssignmentEpoch, CommittedStart, NodeStateFile, PartitionConfig, RecoveredPartition, RecoveredShard,
+    RecoveryProgress, RecoveryResult, Store, recover_watched,
 };
 
 use crate::config::setup::ShardSetup;
 use crate::node::identity::{Identity, Origin};
-use crate::node::leftovers::Leftovers;
+use crate::node::unused_replicas::UnusedReplicas;
 use crate::node::{damage, identity};
 use crate::security::node_security::{Security, SecurityMode};
 use crate::shard::controller::Controller;
 use crate::shard::controller_messages::ProposeError;
 use crate::shard::set_aside::SetAside;
-use crate::shard::topic_table::{next_stay, partition_config};
+use crate::shard::topic_table::{next_assignment_epoch, partition_config};
 use crate::startup::data_dir::{groups_dir, incarnation_of, journals_dir, partitions_dir};
 use crate::startup::error::{MetadataMismatch, StartError};
 
@@ -110,12 +110,12 @@ pub(crate) struct NodeRecovery {
 
 /// The directories that a start will not use. Recovery only lists them, because its caller may just show a plan.
 pub(crate) struct OldFiles {
-    /// The copies whose partitions begin again, empty.
+    /// The replicas whose partitions begin again, empty.
     orphans: Vec<PathBuf>,
     /// The damaged or outdated journals of a member of a cluster.
     journals: Vec<PathBuf>,
     set_aside: SetAside,
-    leftovers: Leftovers,
+    unused_replicas: UnusedReplicas,
 }
 
 impl OldFiles {
@@ -149,9 +149,11 @@ pub(crate) async fn recover(
     check_metadata(image, &recovered)
         .map_err(|mismatch| StartError::MetadataMismatch { path: setup.data_dir.clone(), mismatch })?;
     check_metadata_end(setup, image, &recovered)?;
-    let leftovers = Leftovers::find(shard, setup, image, origin, &mut recovered).await?;
+    let unused_replicas = UnusedReplicas::find(shard, setup, image, origin, &mut recovered).await?;
     let has_given_up = damage::give_up_lost_records(setup, image, &mut recovered)?;
-    committed.iter().for_each(|last| damage::doubt_replicas(setup.node, image, *last, origin, &mut recovered));
+    committed
+        .iter()
+        .for_each(|last| damage::mark_replicas_recovering(setup.node, image, *last, origin, &mut recovered));
     damage::advance_counters(setup.node, image, origin, &mut recovered);
     let outdated = match committed {
         Some(last) if origin == Origin::NewMember => {
@@ -197,10 +199,10 @@ pub(crate) async fn recover(
     let free_bytes = shard.fs().free_bytes(&setup.data_dir).await.unwrap_or(0);
     let is_space_short = free_bytes < u64::from(setup.shards) * setup.store.journal_bytes_max;
     let mut shards = by_shard(setup, &started, recovered);
-    leftovers.lend(&mut shards[0]);
+    unused_replicas.lend(&mut shards[0]);
     Ok((
         NodeRecovery { summary, incarnation, shards, is_space_short },
-        OldFiles { orphans, journals, set_aside, leftovers },
+        OldFiles { orphans, journals, set_aside, unused_replicas },
     ))
 }
 
@@ -267,9 +269,12 @@ fn by_shard(setup: &ShardSetup, image: &MetadataImage, mut recovered: RecoveryRe
         if Mutation::RestartDropsArrival.is_active() && image.is_arriving(partition, setup.node) {
             state = RecoveredPartition::empty(state.id);
         }
-        // The node may have crashed before it began the stay.
-        if state.stay == Stay::FIRST && state.segments.is_empty() && image.is_arriving(partition, setup.node) {
-            state.stay = next_stay(image);
+        // The node may have crashed before it began the assignment epoch.
+        if state.assignment_epoch == AssignmentEpoch::FIRST
+            && state.segments.is_empty()
+            && image.is_arriving(partition, setup.node)
+        {
+            state.assignment_epoch = next_assignment_epoch(image);
         }
         shards[usize::from(shard.0)].partitions.push((state, partition_config(image, topic, partition, setup.node)));
     }
@@ -382,14 +387,14 @@ pub(crate) async fn retire(
     shard: &Shard,
     store: &Store,
     incarnation: Incarnation,
-    OldFiles { journals, set_aside, leftovers, .. }: OldFiles,
+    OldFiles { journals, set_aside, unused_replicas, .. }: OldFiles,
 ) {
     if let Err(error) = set_aside.take(&shard.fs(), &journals).await {
         tracing::warn!(%error, "damaged journals were not set aside; the next start removes them");
     } else if let Err(error) = ouzel_storage::retire_old(shard, store.data_dir(), incarnation).await {
         tracing::warn!(%error, "files of earlier starts were not removed; the next start tries again");
     }
-    if let Err(error) = leftovers.clear(shard, store, incarnation).await {
+    if let Err(error) = unused_replicas.clear(shard, store, incarnation).await {
         tracing::warn!(%error, "unused copies of partitions were not set aside; the next start tries again");
     }
 }
@@ -407,7 +412,7 @@ fn live_partitions(
         .partitions()
         .filter(|(_, _, partition)| image.holding_shard(partition, setup.node, setup.shards).is_some())
         .map(|(topic, _, partition)| (partition.partition_id, partition_config(image, topic, partition, setup.node)))
-        .chain(Leftovers::suspected(image, setup.node, origin))
+        .chain(UnusedReplicas::suspected(image, setup.node, origin))
         .collect()
 }
 

@@ -10,8 +10,8 @@ use crate::net::addresses::Addresses;
 use crate::net::loopback;
 use crate::security::config::{TokenSource, token_link};
 use crate::security::keys::{KeySources, generate_token};
+use crate::security::maintenance;
 use crate::security::node_security::{Security, SecurityMode};
-use crate::security::upkeep;
 use crate::startup::error::StartError;
 
 /// An address behind the default route (RFC 5737). Nothing is sent to it.
@@ -44,7 +44,7 @@ pub(super) fn start(config: &BrokerConfig, addresses: &Addresses) -> Result<Arc<
     let sources = KeySources { config: config.security.clone(), token_file, advertised, aliases: aliases(addresses) };
     let keys = sources.load(sources.read_certificates()?)?;
     tracing::info!(tokens = ?keys.keyring.tokens(), "TLS, logins and ACLs are on");
-    upkeep::start(sources, keys, &config.data_dir).map_err(StartError::SecurityThread)
+    maintenance::start(sources, keys, &config.data_dir).map_err(StartError::SecurityThread)
 }
 
 /// Returns the usual ways to name this host.

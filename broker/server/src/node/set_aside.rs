@@ -7,10 +7,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ouzel_broker_core::{Fate, MetadataImage};
+use ouzel_broker_core::{MetadataImage, ReplicaDisposition};
 use ouzel_protocol::{MetadataVersion, PartitionId, ShardIndex};
-use ouzel_storage::format::stay::parse_prefixed_dir_name;
-use ouzel_storage::{Proof, delete_copy};
+use ouzel_storage::format::assignment_epoch::parse_prefixed_dir_name;
+use ouzel_storage::{Proof, delete_replica};
 
 use crate::shard::queues::ShardLink;
 use crate::shard::set_aside::{SetAside, is_kept, is_set_aside};
@@ -23,7 +23,7 @@ const PAUSE_PER_DIRECTORY: Duration = Duration::from_millis(5);
 
 /// The need for a directory. The highest need of all shards and of all its partitions counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Need {
+enum DirectoryUse {
     None,
     UntilCopied,
     Lasting,
@@ -89,10 +89,11 @@ async fn settle(state: &ShardState) -> io::Result<()> {
     }
     let ask = async |link: &ShardLink| {
         let need = link.requests.call(MetadataVersion(0), async |there: Rc<ShardState>| need_of_replicas(&there)).await;
-        need.unwrap_or(Need::UntilCopied)
+        need.unwrap_or(DirectoryUse::UntilCopied)
     };
-    let of_replicas = join_all(state.links.iter().map(&ask)).await.into_iter().fold(Need::None, Need::max);
-    if of_replicas == Need::UntilCopied {
+    let of_replicas =
+        join_all(state.links.iter().map(&ask)).await.into_iter().fold(DirectoryUse::None, DirectoryUse::max);
+    if of_replicas == DirectoryUse::UntilCopied {
         return Ok(());
     }
 
@@ -101,12 +102,12 @@ async fn settle(state: &ShardState) -> io::Result<()> {
     let mut count = 0;
     for (path, known) in waiting {
         match of_replicas.max(need_of_records(state, &path, known.before.as_deref())) {
-            Need::None => {
-                delete_copy(&fs, &path, Proof::Duplicate).await.map_err(io::Error::other)?;
+            DirectoryUse::None => {
+                delete_replica(&fs, &path, Proof::Duplicate).await.map_err(io::Error::other)?;
                 count += 1;
             }
-            Need::UntilCopied => {}
-            Need::Lasting => lasting.push(path),
+            DirectoryUse::UntilCopied => {}
+            DirectoryUse::Lasting => lasting.push(path),
         }
     }
     if count > 0 {
@@ -118,38 +119,38 @@ async fn settle(state: &ShardState) -> io::Result<()> {
     Ok(())
 }
 
-fn need_of_records(state: &ShardState, path: &Path, before: Option<&MetadataImage>) -> Need {
+fn need_of_records(state: &ShardState, path: &Path, before: Option<&MetadataImage>) -> DirectoryUse {
     let image = state.topics.image();
     let leaders = state.topics.leaders();
-    let need = |id: PartitionId| match image.fate(before, state.node, id) {
-        Fate::AlsoIn(home) if !leaders.has_leader(home) => Need::UntilCopied,
-        Fate::Deleted | Fate::Moved | Fate::AlsoIn(_) => Need::None,
-        Fate::Unknown => Need::Lasting,
+    let need = |id: PartitionId| match image.disposition(before, state.node, id) {
+        ReplicaDisposition::AlsoIn(assignment) if !leaders.has_leader(assignment) => DirectoryUse::UntilCopied,
+        ReplicaDisposition::Deleted | ReplicaDisposition::Moved | ReplicaDisposition::AlsoIn(_) => DirectoryUse::None,
+        ReplicaDisposition::Unknown => DirectoryUse::Lasting,
     };
     if let Some((id, _)) = path.file_name().and_then(|name| parse_prefixed_dir_name(name.to_str()?)) {
         return need(id);
     }
     // A metadata log has no records.
     if path.parent() == Some(state.store.data_dir()) {
-        return Need::None;
+        return DirectoryUse::None;
     }
 
     // A journal may have records of each partition that was here.
     let then = before.unwrap_or(&image);
     let needs = then.partitions().filter_map(|(.., partition)| match then.holding_shard(partition, state.node, 1) {
         Some(_) => Some(need(partition.partition_id)),
-        None => before.is_none().then(|| need(partition.partition_id)).filter(|need| *need == Need::Lasting),
+        None => before.is_none().then(|| need(partition.partition_id)).filter(|need| *need == DirectoryUse::Lasting),
     });
-    needs.fold(Need::None, Need::max)
+    needs.fold(DirectoryUse::None, DirectoryUse::max)
 }
 
-fn need_of_replicas(state: &ShardState) -> Need {
-    if state.replicas.borrow().values().any(|replica| replica.state().has_found_majority_in_doubt()) {
-        return Need::Lasting;
+fn need_of_replicas(state: &ShardState) -> DirectoryUse {
+    if state.replicas.borrow().values().any(|replica| replica.state().has_found_recovering_majority()) {
+        return DirectoryUse::Lasting;
     }
-    // A full disk needs the space for the copy, and a leader has all records of its set.
+    // A full disk needs the space for the replica, and a leader has all records of its set.
     let gives_way = |set| state.store.refuses_appends() && state.topics.leaders().leader(set).is_some();
     let sets = state.store.stored_sets().into_iter();
-    let mut in_doubt = sets.filter(|(_, stored)| stored.state.as_ref().is_some_and(|state| state.doubt.is_some()));
-    if in_doubt.all(|(set, _)| gives_way(set)) { Need::None } else { Need::UntilCopied }
+    let mut recovering = sets.filter(|(_, stored)| stored.state.as_ref().is_some_and(|state| state.recovery.is_some()));
+    if recovering.all(|(set, _)| gives_way(set)) { DirectoryUse::None } else { DirectoryUse::UntilCopied }
 }

@@ -14,7 +14,7 @@ use ouzel_runtime::sync::{Event, oneshot};
 use ouzel_storage::{Store, StoreConfig};
 
 use crate::cluster::comparing::Replicas;
-use crate::cluster::moves::rescue;
+use crate::cluster::moves::unclean_election;
 use crate::config::broker::BrokerConfig;
 use crate::config::setup::ShardSetup;
 use crate::health::shard::backlog;
@@ -170,9 +170,9 @@ impl SimulatedShard {
             .collect()
     }
 
-    /// Returns whether a leader on this shard brakes for a follower that catches up.
-    pub fn is_braking(&self) -> bool {
-        self.0.replicas.borrow().values().any(|replica| replica.state().is_braking())
+    /// Returns whether a leader on this shard throttles for a follower that catches up.
+    pub fn is_throttling(&self) -> bool {
+        self.0.replicas.borrow().values().any(|replica| replica.state().is_throttling())
     }
 
     /// Returns the leader that this shard names to clients.
@@ -199,7 +199,7 @@ impl SimulatedShard {
             let replica = self.0.replica(id);
             let is_damaged = replica
                 .as_ref()
-                .is_some_and(|replica| replica.role() == Role::Damaged || replica.state().is_in_doubt());
+                .is_some_and(|replica| replica.role() == Role::Damaged || replica.state().is_recovering());
             (!is_whole || is_damaged).then(|| format!("set {} (damaged: {is_damaged}) has {status:?}", id.0))
         });
         let of_moves = || self.image().moves().next().map(|(id, moving)| format!("partition {id} moves: {moving:?}"));
@@ -239,15 +239,15 @@ impl SimulatedShard {
         self.spawn(async move { propose(&state, command).await.map(drop).map_err(|(code, _)| code) })
     }
 
-    /// Plans the rescue from the `lost` nodes, and accepts that plan. Returns the number of its partitions.
-    pub fn rescue(&self, lost: &[NodeId]) -> oneshot::Receiver<Result<usize, ErrorCode>> {
+    /// Plans the unclean election from the `lost` nodes, and accepts that plan. Returns the number of its partitions.
+    pub fn unclean_election(&self, lost: &[NodeId]) -> oneshot::Receiver<Result<usize, ErrorCode>> {
         let state = Rc::clone(&self.0);
         let requester = Requester::new(([127, 0, 0, 1], 0).into(), "sim", "");
         let lost = lost.iter().copied().collect();
         self.spawn(async move {
-            let (shown, _) = rescue::run(&state, &lost, None).await.map_err(|(code, _)| code)?;
-            let rescued = rescue::run(&state, &lost, Some((requester, shown.id))).await;
-            rescued.map(|(rescue, _)| rescue.partitions.len()).map_err(|(code, _)| code)
+            let (shown, _) = unclean_election::run(&state, &lost, None).await.map_err(|(code, _)| code)?;
+            let rescued = unclean_election::run(&state, &lost, Some((requester, shown.id))).await;
+            rescued.map(|(unclean_election, _)| unclean_election.partitions.len()).map_err(|(code, _)| code)
         })
     }
 

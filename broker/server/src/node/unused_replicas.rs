@@ -1,31 +1,31 @@
-//! The copies that a start finds on the disk, although the metadata does not give them to this node (rule V10). The
+//! The replicas that a start finds on the disk, although the metadata does not give them to this node (rule V10). The
 //! node has crashed before it could act on a change, or its metadata was replaced. Runs on shard 0 before it serves.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 
-use ouzel_broker_core::{Fate, MetadataImage};
+use ouzel_broker_core::{MetadataImage, ReplicaDisposition};
 use ouzel_protocol::{Incarnation, NodeId, PartitionId};
 use ouzel_runtime::Shard;
 use ouzel_storage::{
-    PartitionConfig, Proof, RecoveredPartition, RecoveredShard, RecoveryResult, StorageError, Store, delete_copy,
-    list_copies,
+    PartitionConfig, Proof, RecoveredPartition, RecoveredShard, RecoveryResult, StorageError, Store, delete_replica,
+    list_replicas,
 };
 
 use crate::config::setup::ShardSetup;
 use crate::node::identity::Origin;
 use crate::shard::set_aside::SetAside;
 
-pub(crate) struct Leftovers {
-    /// The copies without a proof that a journal describes. Shard 0 opens them, to write their last records.
+pub(crate) struct UnusedReplicas {
+    /// The replicas without a proof that a journal describes. Shard 0 opens them, to write their last records.
     described: Vec<RecoveredPartition>,
     /// The directories that no journal describes.
-    directories: Vec<(PathBuf, Fate)>,
+    directories: Vec<(PathBuf, ReplicaDisposition)>,
 }
 
-impl Leftovers {
-    /// Returns the partitions of other nodes whose last copy may be here. Recovery must replay them too.
+impl UnusedReplicas {
+    /// Returns the partitions of other nodes whose last replica may be here. Recovery must replay them too.
     pub(super) fn suspected(
         image: &MetadataImage,
         node: NodeId,
@@ -33,7 +33,8 @@ impl Leftovers {
     ) -> impl Iterator<Item = (PartitionId, PartitionConfig)> {
         let elsewhere = image.partitions().filter(move |(.., one)| image.holding_shard(one, node, 1).is_none());
         let ids = elsewhere.map(|(.., partition)| partition.partition_id);
-        ids.filter(move |id| fate(image, node, origin, *id) == Fate::Unknown).map(|id| (id, config()))
+        ids.filter(move |id| disposition(image, node, origin, *id) == ReplicaDisposition::Unknown)
+            .map(|id| (id, config()))
     }
 
     /// Takes the leftovers out of the result of recovery. Changes no file.
@@ -49,23 +50,23 @@ impl Leftovers {
         let described: BTreeMap<_, _> = suspected.filter(|(_, copy)| !copy.segments.is_empty()).collect();
 
         let mut directories = Vec::new();
-        for (id, path) in list_copies(&shard.fs(), &setup.data_dir).await? {
+        for (id, path) in list_replicas(&shard.fs(), &setup.data_dir).await? {
             match recovered.partitions.get(&id).or(described.get(&id)) {
                 Some(known) if known.directory(&setup.data_dir) == path => {}
-                // The files of another stay may be newer than the journal.
-                Some(_) => directories.push((path, Fate::Unknown)),
-                None => directories.push((path, fate(image, setup.node, origin, id))),
+                // The files of another assignment epoch may be newer than the journal.
+                Some(_) => directories.push((path, ReplicaDisposition::Unknown)),
+                None => directories.push((path, disposition(image, setup.node, origin, id))),
             }
         }
         Ok(Self { described: described.into_values().collect(), directories })
     }
 
-    /// Adds the copies that need a store to the partitions of shard 0.
+    /// Adds the replicas that need a store to the partitions of shard 0.
     pub(super) fn lend(&self, first: &mut RecoveredShard) {
         first.partitions.extend(self.described.iter().map(|copy| (copy.clone(), config())));
     }
 
-    /// Deletes the copies of deleted topics, and sets the others aside. Call it once the start is committed.
+    /// Deletes the replicas of deleted topics, and sets the others aside. Call it once the start is committed.
     pub(super) async fn clear(self, shard: &Shard, store: &Store, incarnation: Incarnation) -> io::Result<()> {
         let fs = shard.fs();
         let ids: Vec<_> = self.described.iter().map(|copy| copy.id).collect();
@@ -73,11 +74,13 @@ impl Leftovers {
 
         let mut duplicates = Vec::new();
         let mut kept = Vec::new();
-        for (path, fate) in self.directories {
-            match fate {
-                Fate::Deleted => delete_copy(&fs, &path, Proof::Deleted).await.map_err(io::Error::other)?,
-                Fate::Moved | Fate::AlsoIn(_) => duplicates.push(path),
-                Fate::Unknown => kept.push(path),
+        for (path, disposition) in self.directories {
+            match disposition {
+                ReplicaDisposition::Deleted => {
+                    delete_replica(&fs, &path, Proof::Deleted).await.map_err(io::Error::other)?
+                }
+                ReplicaDisposition::Moved | ReplicaDisposition::AlsoIn(_) => duplicates.push(path),
+                ReplicaDisposition::Unknown => kept.push(path),
             }
         }
         SetAside::kept(incarnation).take(&fs, &kept).await?;
@@ -85,11 +88,11 @@ impl Leftovers {
     }
 }
 
-/// Returns the fate of an unused copy. The metadata proves nothing about a directory from another time.
-fn fate(image: &MetadataImage, node: NodeId, origin: Origin, id: PartitionId) -> Fate {
-    match (origin, image.fate(None, node, id)) {
-        (Origin::Own, fate) | (Origin::Restored, fate @ Fate::Deleted) => fate,
-        _ => Fate::Unknown,
+/// Returns the disposition of an unused replica. The metadata proves nothing about a directory from another time.
+fn disposition(image: &MetadataImage, node: NodeId, origin: Origin, id: PartitionId) -> ReplicaDisposition {
+    match (origin, image.disposition(None, node, id)) {
+        (Origin::Own, disposition) | (Origin::Restored, disposition @ ReplicaDisposition::Deleted) => disposition,
+        _ => ReplicaDisposition::Unknown,
     }
 }
 

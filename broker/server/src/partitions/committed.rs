@@ -8,7 +8,7 @@ use ouzel_storage::{StorageError, Store};
 
 use crate::requests::batch_walk::Walk;
 
-/// The state of a partition before a read. The aborted list fits the records only if it has not changed since.
+/// The state of a partition before a read. The aborted index fits the records only if it has not changed since.
 #[derive(Clone, Copy)]
 pub(crate) struct StableRead {
     id: PartitionId,

@@ -9,7 +9,7 @@ use ouzel_storage::Ack;
 use crate::replication::local::PendingProposal;
 use crate::requests::error_map;
 use crate::requests::partition_requests::{AppendOutcome, PartitionRef};
-use crate::shard::hold::Hold;
+use crate::shard::leader_wait::LeaderWait;
 use crate::shard::state::ShardState;
 
 /// A batch that is dispatched, or was refused. Without an `ack`, its outcome is final.
@@ -69,7 +69,7 @@ impl AsMut<DispatchedBatch> for DispatchedBatch {
 /// Waits until each batch has reached its durability level (produced) or failed. Then every outcome is final.
 pub(crate) async fn produced(state: &ShardState, batches: &mut [impl AsMut<DispatchedBatch>]) {
     let mut has_waited = false;
-    let mut hold = None;
+    let mut leader_wait = None;
     for batch in batches.iter_mut().map(AsMut::as_mut) {
         let Some(ack) = batch.ack.take() else { continue };
         has_waited = true;
@@ -77,7 +77,7 @@ pub(crate) async fn produced(state: &ShardState, batches: &mut [impl AsMut<Dispa
             PendingAck::Journal(ack) => ack.await.map_err(|error| error_map::of_storage(&error)),
             PendingAck::Majority(proposed) => proposed.committed().await.map(|()| Durability::Disk),
             PendingAck::Confirmation(at, epoch) => {
-                let confirmed = hold.get_or_insert_with(|| Hold::begin(state)).confirmed(state, at).await;
+                let confirmed = leader_wait.get_or_insert_with(|| LeaderWait::begin(state)).confirmed(state, at).await;
                 let is_judge = confirmed.is_ok_and(|partition| partition.leader_epoch == epoch);
                 Err(if is_judge { batch.outcome.error } else { ErrorCode::NotLeader })
             }

@@ -14,19 +14,21 @@ use ouzel_storage::{LogOffsets, StorageError};
 
 use crate::requests::error_map;
 use crate::requests::partition_requests::{EpochEnd, PartitionRef};
-use crate::shard::hold::Hold;
+use crate::shard::leader_wait::LeaderWait;
 use crate::shard::state::ShardState;
 
 /// Returns the ends of these epochs, in the order of the requests. Each epoch is searched for once, even if several
 /// requests ask for it: a search may read from disk, and a client can send many of them at little cost.
 pub(crate) async fn ends(state: &ShardState, requests: &[(PartitionRef, LeaderEpoch)]) -> Vec<EpochEnd> {
     let mut found: BTreeMap<(TopicId, PartitionIndex, LeaderEpoch), EpochEnd> = BTreeMap::new();
-    let hold = Hold::begin(state);
+    let leader_wait = LeaderWait::begin(state);
     let mut ends = Vec::with_capacity(requests.len());
     for (at, epoch) in requests {
         let end = match found.entry((at.topic_id, at.partition, *epoch)) {
             Entry::Occupied(known) => *known.get(),
-            Entry::Vacant(free) => *free.insert(end(state, hold, *at, *epoch).await.unwrap_or_else(EpochEnd::refused)),
+            Entry::Vacant(free) => {
+                *free.insert(end(state, leader_wait, *at, *epoch).await.unwrap_or_else(EpochEnd::refused))
+            }
         };
         ends.push(end);
         pace().await;
@@ -34,8 +36,13 @@ pub(crate) async fn ends(state: &ShardState, requests: &[(PartitionRef, LeaderEp
     ends
 }
 
-async fn end(state: &ShardState, hold: Hold, at: PartitionRef, epoch: LeaderEpoch) -> Result<EpochEnd, ErrorCode> {
-    let partition = hold.current(state, at).await?;
+async fn end(
+    state: &ShardState,
+    leader_wait: LeaderWait,
+    at: PartitionRef,
+    epoch: LeaderEpoch,
+) -> Result<EpochEnd, ErrorCode> {
+    let partition = leader_wait.current(state, at).await?;
     let id = partition.partition_id;
     let current = partition.leader_epoch;
     let code = |error: StorageError| error_map::of_storage(&error);

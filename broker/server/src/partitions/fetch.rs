@@ -21,7 +21,7 @@ use crate::partitions::owner_reads::{self, Viewer};
 use crate::partitions::owners::{by_shard, routes};
 use crate::requests::paced::{Paced, pace_at, pace_partitions};
 use crate::requests::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
-use crate::shard::hold::Hold;
+use crate::shard::leader_wait::LeaderWait;
 use crate::shard::state::ShardState;
 use crate::shard::topic_table::Route;
 
@@ -218,7 +218,7 @@ async fn read<Read: AsRef<ReadRequest>>(
     };
     let mut outcomes: Vec<ReadOutcome> = routes.iter().map(refused).collect_paced().await;
     let mut used = 0;
-    let hold = Hold::begin(state);
+    let leader_wait = LeaderWait::begin(state);
     let large_read_deadline = state.shard.now() + limits::LARGE_READ_WAIT_MAX;
     for (shard, indices) in by_shard(routes) {
         let requests: Vec<ReadRequest> = indices
@@ -229,7 +229,7 @@ async fn read<Read: AsRef<ReadRequest>>(
         let left = bytes_max.saturating_sub(used);
         let at_least_one = at_least_one && used == 0 && state.shard.now() < large_read_deadline;
         for (index, outcome) in
-            indices.iter().zip(read_from(state, (hold, viewer), shard, requests, left, at_least_one).await)
+            indices.iter().zip(read_from(state, (leader_wait, viewer), shard, requests, left, at_least_one).await)
         {
             pace_partitions(indices.len()).await;
             used += outcome.response_bytes();
@@ -243,7 +243,7 @@ async fn read<Read: AsRef<ReadRequest>>(
 
 async fn read_from(
     state: &ShardState,
-    terms: (Hold, Viewer),
+    terms: (LeaderWait, Viewer),
     shard: ShardIndex,
     requests: Vec<ReadRequest>,
     bytes_max: usize,

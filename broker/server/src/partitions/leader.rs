@@ -27,7 +27,7 @@ pub(crate) struct PartitionLeader {
     pub(crate) at: PartitionRef,
     partition: Partition,
     log: PartitionHandle,
-    /// `None` if the partition has one copy.
+    /// `None` if the partition has one replica.
     replica: Option<Rc<LocalReplica>>,
 }
 
@@ -145,7 +145,7 @@ impl PartitionLeader {
         if let Some(replica) = self.into_replica() {
             replica.drained().await;
         } else if !state.topics.image().members().is_empty() {
-            // A seal may have ended an earlier leadership. If the log is poisoned, the next append fails.
+            // A freeze may have ended an earlier leadership. If the log is poisoned, the next append fails.
             let _ = state.store.flush().await;
         }
     }
@@ -160,7 +160,7 @@ impl PartitionLeader {
         let Some(stamp) = batch.header.producer() else { return LeaderState::default() };
         let elected_ms = self.replica.as_ref().map(|replica| replica.leading_since_ms());
         LeaderState {
-            since_ms: elected_ms.max(state.topics.unsealed_ms(self.partition.partition_id)),
+            since_ms: elected_ms.max(state.topics.unfrozen_ms(self.partition.partition_id)),
             refused: state.refusals.borrow().find(self.at, stamp),
             starts_at_zero: batch.header.is_transactional() && batch.protocol == Some(TransactionProtocol::Implicit),
             holder: Some(batch.holder),
@@ -196,8 +196,8 @@ impl PartitionLeader {
         let replica = state.replica(set).ok_or(ErrorCode::NotLeader)?;
         replica.check_space()?;
         // As in Kafka, no more replicas are needed than the partition has.
-        let copies_min = batch.copies_min.min(replica.state().planned_count());
-        if copies_min > 1 && replica.state().keeping_up_count() < copies_min {
+        let min_insync_replicas = batch.min_insync_replicas.min(replica.state().planned_count());
+        if min_insync_replicas > 1 && replica.state().keeping_up_count() < min_insync_replicas {
             return Err(ErrorCode::NotEnoughReplicas);
         }
 
@@ -209,7 +209,7 @@ impl PartitionLeader {
             }
             Ok(staged)
         })?;
-        proposed.copies_min = copies_min;
+        proposed.min_insync_replicas = min_insync_replicas;
         Ok(Placement {
             base_offset: staged.header.base_offset,
             max_timestamp: staged.header.max_timestamp,

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ouzel_protocol::{LeaderEpoch, Offset, PartitionId, ProducerId};
-use ouzel_storage::{LogOffsets, OpenRange, ReadPlan, StorageError, Store};
+use ouzel_storage::{LogOffsets, OngoingTransaction, ReadPlan, StorageError, Store};
 
 use crate::shard::state::ShardState;
 
@@ -28,7 +28,7 @@ impl<'a> PartitionLog<'a> {
     }
 
     /// Returns whether a producer has batches without a marker.
-    pub(crate) fn has_open_range(self, producer: ProducerId) -> bool {
+    pub(crate) fn has_ongoing_transaction(self, producer: ProducerId) -> bool {
         self.store.producer(self.id, producer).ok().flatten().is_some_and(|known| known.open.is_some())
     }
 
@@ -43,7 +43,7 @@ impl<'a> PartitionLog<'a> {
     }
 }
 
-/// Returns the open ranges of all partitions that this shard stores.
-pub(crate) fn open_ranges(state: &ShardState) -> Vec<OpenRange> {
-    state.store.open_ranges()
+/// Returns the ongoing transactions of all partitions that this shard stores.
+pub(crate) fn ongoing_transactions(state: &ShardState) -> Vec<OngoingTransaction> {
+    state.store.ongoing_transactions()
 }

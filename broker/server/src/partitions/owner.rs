@@ -22,7 +22,7 @@ use crate::partitions::dispatched_batch::{DispatchedBatch, produced};
 use crate::partitions::leader::PartitionLeader;
 use crate::requests::error_map;
 use crate::requests::partition_requests::{AppendRequest, KnownProducer, OffsetOutcome, PartitionRef, PartitionStatus};
-use crate::shard::hold::Hold;
+use crate::shard::leader_wait::LeaderWait;
 use crate::shard::queues::ProduceMessage;
 use crate::shard::state::ShardState;
 use crate::shard::status;
@@ -83,7 +83,7 @@ pub(crate) async fn propose_log_start(
 /// Looks up offsets: the earliest, the latest, that of the newest timestamp, or the first at or after a time.
 pub(crate) async fn offsets(
     state: &ShardState,
-    (hold, isolation): (Hold, IsolationLevel),
+    (leader_wait, isolation): (LeaderWait, IsolationLevel),
     requests: &[(PartitionRef, OffsetSpec)],
 ) -> Vec<OffsetOutcome> {
     let mut outcomes = Vec::with_capacity(requests.len());
@@ -91,7 +91,8 @@ pub(crate) async fn offsets(
     for equal in requests.chunk_by(|a, b| a == b) {
         pace().await;
         let (at, spec) = equal[0];
-        let outcome = offset_one(state, (hold, isolation), at, spec).await.unwrap_or_else(OffsetOutcome::refused);
+        let outcome =
+            offset_one(state, (leader_wait, isolation), at, spec).await.unwrap_or_else(OffsetOutcome::refused);
         outcomes.extend(std::iter::repeat_n(outcome, equal.len()));
     }
     outcomes
@@ -99,11 +100,11 @@ pub(crate) async fn offsets(
 
 async fn offset_one(
     state: &ShardState,
-    (hold, isolation): (Hold, IsolationLevel),
+    (leader_wait, isolation): (LeaderWait, IsolationLevel),
     at: PartitionRef,
     spec: OffsetSpec,
 ) -> Result<OffsetOutcome, ErrorCode> {
-    let partition = hold.current(state, at).await?;
+    let partition = leader_wait.current(state, at).await?;
     let found = offset_in(state, partition, spec, isolation).await;
     state.topics.check_still_owned(at, partition)?;
     let (offset, timestamp) = found?;
@@ -151,10 +152,10 @@ pub(crate) async fn delete_records(
     requests: &[(PartitionRef, Option<Offset>)],
 ) -> Vec<Result<Offset, ErrorCode>> {
     let mut outcomes = Vec::with_capacity(requests.len());
-    let hold = Hold::begin(state);
+    let leader_wait = LeaderWait::begin(state);
     // The partitions are changed at the same time, so that many share one sync.
     for chunk in requests.chunks(limits::DELETING_COUNT_MAX) {
-        outcomes.extend(join_all(chunk.iter().map(|(at, to)| delete_records_of(state, hold, *at, *to))).await);
+        outcomes.extend(join_all(chunk.iter().map(|(at, to)| delete_records_of(state, leader_wait, *at, *to))).await);
         pace().await;
     }
     outcomes
@@ -162,12 +163,12 @@ pub(crate) async fn delete_records(
 
 async fn delete_records_of(
     state: &ShardState,
-    hold: Hold,
+    leader_wait: LeaderWait,
     at: PartitionRef,
     to: Option<Offset>,
 ) -> Result<Offset, ErrorCode> {
     // Without a confirmation, the high watermark may be an old one.
-    hold.current(state, at).await?;
+    leader_wait.current(state, at).await?;
     let (partition, topic) = state.topics.owned_with_topic(at)?;
     if topic.is_internal() {
         return Err(ErrorCode::InvalidTopic);
@@ -188,7 +189,7 @@ async fn delete_records_of(
         propose_log_start(state, set, id, to).await?;
     }
     let log_start = state.store.advance_log_start(id, to).await.map_err(code)?;
-    // The end of a move may lack a log start that is raised here after the seal.
+    // The end of a move may lack a log start that is raised here after the freeze.
     let is_included = partition.set.is_some() || state.topics.owned(at) == Ok(partition);
     if is_included { Ok(log_start) } else { Err(ErrorCode::NotLeader) }
 }
@@ -203,7 +204,7 @@ pub(crate) fn status(state: &ShardState, partitions: &[PartitionRef]) -> Vec<Par
             log_start: offsets.log_start,
             end_offset: offsets.high_watermark,
             last_stable: offsets.last_stable,
-            open_since_ms: state.store.oldest_open_range(id).map(|range| range.opened_ms),
+            open_since_ms: state.store.oldest_ongoing_transaction(id).map(|range| range.opened_ms),
             bytes: state.store.stored_bytes(id).ok()?,
             segments: state.store.segments(id).ok()?,
             state: state_word,

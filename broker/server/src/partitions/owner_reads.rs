@@ -22,8 +22,8 @@ use crate::requests::error_map;
 use crate::requests::paced::pace_at;
 use crate::requests::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::shard::client_rack::ClientRack;
-use crate::shard::hold::Hold;
-use crate::shard::large_reads::ReadLoan;
+use crate::shard::large_reads::LargeReadPermit;
+use crate::shard::leader_wait::LeaderWait;
 use crate::shard::state::ShardState;
 
 /// The properties of a consumer that decide what it reads, and where.
@@ -37,7 +37,7 @@ pub(crate) struct Viewer {
 /// so that a batch above every limit can still be read.
 pub(crate) async fn read(
     state: &ShardState,
-    terms: (Hold, Viewer),
+    terms: (LeaderWait, Viewer),
     requests: &[ReadRequest],
     mut bytes_max: usize,
     mut at_least_one: bool,
@@ -142,17 +142,17 @@ fn outcome_without_records(
 /// Reads one partition as its leader or as a follower. Checks that role and the leader epoch after each wait.
 async fn read_one(
     state: &ShardState,
-    (hold, viewer): (Hold, Viewer),
+    (leader_wait, viewer): (LeaderWait, Viewer),
     request: &ReadRequest,
     bytes_max: usize,
     at_least_one: bool,
 ) -> Result<ReadOutcome, ErrorCode> {
     let partition = match viewer.rack.followed(state, request.at) {
         Some(followed) => {
-            hold.caught_up(state, followed.partition_id, request.offset).await?;
+            leader_wait.caught_up(state, followed.partition_id, request.offset).await?;
             served(state, viewer.rack, request.at)?
         }
-        None => led(state, hold, request).await?,
+        None => led(state, leader_wait, request).await?,
     };
     let outcome = read_in(state, (in_epoch(request, partition)?, viewer), request, bytes_max, at_least_one).await?;
 
@@ -220,7 +220,7 @@ async fn read_in(
         outcome.is_from_disk |= plan.needs_disk();
         let read = if plan.needs_disk() && at_least_one {
             drop(plan);
-            let Some(loan) = ReadLoan::take(state, id, from).await else { return Ok(outcome) };
+            let Some(loan) = LargeReadPermit::take(state, id, from).await else { return Ok(outcome) };
             store.fetch(id, from, bytes_max, true).await.map(|records| loan.attach(records))
         } else if plan.needs_disk() {
             store.fetch(id, from, bytes_max, false).await
@@ -283,16 +283,16 @@ fn with_records(
 }
 
 /// Returns a partition that this shard leads, and whose end it may name to this request.
-async fn led(state: &ShardState, hold: Hold, request: &ReadRequest) -> Result<Partition, ErrorCode> {
-    let partition = hold.leased(state, request.at).await?;
-    hold.until_applied(state, request.at, partition).await?;
+async fn led(state: &ShardState, leader_wait: LeaderWait, request: &ReadRequest) -> Result<Partition, ErrorCode> {
+    let partition = leader_wait.leased(state, request.at).await?;
+    leader_wait.until_applied(state, request.at, partition).await?;
     let lacks_offset = |id| state.store.offsets(id).is_ok_and(|own| request.offset > own.high_watermark);
     if !lacks_offset(partition.partition_id) {
         return Ok(partition);
     }
 
     // A successor may have this offset, and the refusal would make the consumer reset its position (rule G22).
-    let partition = hold.current(state, request.at).await?;
+    let partition = leader_wait.current(state, request.at).await?;
     let is_stuck = state.store.refuses_appends() && state.trailing_replica(&partition).is_some();
     if is_stuck && lacks_offset(partition.partition_id) {
         return Err(ErrorCode::NotLeader);

@@ -12,24 +12,24 @@ use crate::limits::{ABANDONED_CHECK_PAUSE, ADMIN_SLICE_COUNT};
 use crate::partitions::owner;
 use crate::requests::paced::Paced;
 use crate::requests::partition_requests::{OffsetOutcome, PartitionRef, PartitionStatus};
-use crate::shard::hold::Hold;
+use crate::shard::leader_wait::LeaderWait;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 use crate::shard::topic_table::Route;
 
-/// Longest wait of a request for the end of a seal.
-const SEAL_WAIT: Duration = Duration::from_millis(250);
+/// Longest wait of a request for the end of a freeze.
+const FREEZE_WAIT: Duration = Duration::from_millis(250);
 
 /// Returns the owners of partitions. If this shard does not know a partition, it asks shard 0 once for the newest
-/// metadata (rule Q1). Waits a while for sealed partitions, because a refusal would make their clients back off.
+/// metadata (rule Q1). Waits a while for frozen partitions, because a refusal would make their clients back off.
 pub(crate) async fn routes(
     state: &ShardState,
     partitions: impl Iterator<Item = PartitionRef> + Clone,
 ) -> Vec<Result<Route, ErrorCode>> {
-    let is_open = || !partitions.clone().any(|at| state.topics.is_sealed(at));
-    if partitions.clone().any_paced(|at| state.topics.is_sealed(at)).await {
-        // After the time-out, the sealed partitions have no leader.
-        let _ = timeout_at(&state.shard, state.shard.now() + SEAL_WAIT, state.topics.until(is_open)).await;
+    let is_open = || !partitions.clone().any(|at| state.topics.is_frozen(at));
+    if partitions.clone().any_paced(|at| state.topics.is_frozen(at)).await {
+        // After the time-out, the frozen partitions have no leader.
+        let _ = timeout_at(&state.shard, state.shard.now() + FREEZE_WAIT, state.topics.until(is_open)).await;
     }
     let routes: Vec<_> = partitions.clone().map(|at| state.topics.route(at)).collect_paced().await;
     let is_unknown =
@@ -169,9 +169,9 @@ pub(crate) async fn offsets(
     requests: &[(PartitionRef, OffsetSpec)],
     isolation: IsolationLevel,
 ) -> Vec<OffsetOutcome> {
-    let hold = Hold::begin(state);
+    let leader_wait = LeaderWait::begin(state);
     let look_up = async move |state: &ShardState, requests: &[(PartitionRef, OffsetSpec)]| {
-        owner::offsets(state, (hold, isolation), requests).await
+        owner::offsets(state, (leader_wait, isolation), requests).await
     };
     of_owners(state, requests, OffsetOutcome::refused, look_up).await
 }

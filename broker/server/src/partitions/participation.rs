@@ -1,6 +1,6 @@
-//! The leader of a partition in transactions: enrols batches, lets markers pass, and asks about open ranges (rules X1,
-//! X2, X4 and X6). `ouzel_transactions::Participation` decides each step, and the caller appends. So partitions of
-//! records and the coordinators of groups share this code. Lives on the shard that owns the partition.
+//! The leader of a partition in transactions: verifies batches, lets markers pass, and asks about ongoing transactions
+//! (rules X1, X2, X4 and X6). `ouzel_transactions::Participation` decides each step, and the caller appends. So
+//! partitions of records and the coordinators of groups share this code. Lives on the shard that owns the partition.
 //!
 //! None of these functions may be cancelled: an append could then outlive its lock.
 
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{
-    EnrolRequest, Enrolled, Enrolment, MarkersRequest, OwnerRequest, OwnerResponse, ResolveRequest,
+    MarkersRequest, OwnerRequest, OwnerResponse, ResolveRequest, TransactionVerification, Verified, VerifyRequest,
 };
 use ouzel_protocol::{ErrorCode, LeaderEpoch, Marker, Outcome, ProducerEpoch, ProducerIdentity, TransactionNumber};
 use ouzel_runtime::{Instant, timeout_at};
@@ -21,8 +21,8 @@ use crate::shard::owner_calls::call_coordinator;
 use crate::shard::participants::Participant;
 use crate::shard::state::ShardState;
 
-/// Time after which a batch that has no enrolment is refused. Its producer sends it again.
-pub(crate) const ENROLMENT_WAIT: Duration = Duration::from_secs(5);
+/// Time after which a batch that has no verification is refused. Its producer sends it again.
+pub(crate) const VERIFICATION_WAIT: Duration = Duration::from_secs(5);
 /// Time after which a batch that waits for a marker asks the coordinator whether one will come.
 const MARKER_WAIT: Duration = Duration::from_millis(100);
 /// Pause before a coordinator is asked again.
@@ -41,7 +41,7 @@ pub(crate) struct Leader<'a, L> {
     pub(crate) log: &'a L,
 }
 
-/// The epoch of a batch, the protocol of its request, and the time at which it is refused without an enrolment.
+/// The epoch of a batch, the protocol of its request, and the time at which it is refused without a verification.
 #[derive(Clone, Copy)]
 pub(crate) struct BatchTerms {
     pub(crate) epoch: ProducerEpoch,
@@ -50,22 +50,25 @@ pub(crate) struct BatchTerms {
 }
 
 impl<L: MarkerLog> Leader<'_, L> {
-    /// Runs `append` once the batch has an enrolment, and returns that too. [`Self::confirm`] must follow.
+    /// Runs `append` once the batch has a verification, and returns that too. [`Self::confirm`] must follow.
     pub(crate) async fn admit<T>(
         &self,
         terms: BatchTerms,
         append: impl AsyncFnOnce() -> Result<T, ErrorCode>,
-    ) -> Result<(T, Enrolment), ErrorCode> {
+    ) -> Result<(T, TransactionVerification), ErrorCode> {
         let Self { state, participant, .. } = *self;
         let mut has_asked = false;
         loop {
             let lock = participant.lock.acquire(1).await;
             let step = participant.participation.borrow().batch_step(self.view()?, terms.epoch);
             let progress = match step {
-                BatchStep::Append(enrolment) => return Ok((append().await?, enrolment)),
+                BatchStep::Append(verification) => return Ok((append().await?, verification)),
                 BatchStep::Fenced => return Err(ErrorCode::InvalidProducerEpoch),
                 _ if Mutation::AppendWithoutEnrolment.is_active() => {
-                    return Ok((append().await?, Enrolment { epoch: terms.epoch, number: TransactionNumber(0) }));
+                    return Ok((
+                        append().await?,
+                        TransactionVerification { epoch: terms.epoch, number: TransactionNumber(0) },
+                    ));
                 }
                 _ if state.shard.now() >= terms.deadline || state.stopping.is_set() => {
                     return Err(ErrorCode::CoordinatorNotAvailable);
@@ -76,30 +79,34 @@ impl<L: MarkerLog> Leader<'_, L> {
                     self.await_marker(terms).await
                 }
                 // The last response was void, or the coordinator was not available.
-                BatchStep::Enrol => {
+                BatchStep::Verify => {
                     drop(lock);
                     if std::mem::replace(&mut has_asked, true) {
                         state.shard.sleep(RETRY_PAUSE).await;
                     }
-                    self.enrol(terms, false).await.map(drop)
+                    self.verify(terms, false).await.map(drop)
                 }
             };
             match progress {
                 Err(error) if !error.is_retriable() => return Err(error),
-                Err(_) if step != BatchStep::Enrol => state.shard.sleep(RETRY_PAUSE).await,
+                Err(_) if step != BatchStep::Verify => state.shard.sleep(RETRY_PAUSE).await,
                 _ => {}
             }
         }
     }
 
-    /// Waits until the enrolment of an appended batch is durable (rule X2).
-    pub(crate) async fn confirm(&self, terms: BatchTerms, enrolment: Enrolment) -> Result<(), ErrorCode> {
+    /// Waits until the verification of an appended batch is durable (rule X2).
+    pub(crate) async fn confirm(
+        &self,
+        terms: BatchTerms,
+        verification: TransactionVerification,
+    ) -> Result<(), ErrorCode> {
         let is_skipped = Mutation::AckBeforeEnrolment.is_active() || Mutation::AppendWithoutEnrolment.is_active();
-        while !self.participant.participation.borrow().is_durable(enrolment) && !is_skipped {
-            match self.enrol(terms, true).await {
-                Ok(enrolled) if enrolled.enrolment == enrolment => break,
-                Ok(_) => return self.confirm_ended(enrolment, ErrorCode::TransactionAbortable).await,
-                Err(error) if !error.is_retriable() => return self.confirm_ended(enrolment, error).await,
+        while !self.participant.participation.borrow().is_durable(verification) && !is_skipped {
+            match self.verify(terms, true).await {
+                Ok(verified) if verified.verification == verification => break,
+                Ok(_) => return self.confirm_ended(verification, ErrorCode::TransactionAbortable).await,
+                Err(error) if !error.is_retriable() => return self.confirm_ended(verification, error).await,
                 Err(_) if self.state.shard.now() >= terms.deadline || self.state.stops_within(RETRY_PAUSE).await => {
                     return Err(ErrorCode::CoordinatorNotAvailable);
                 }
@@ -110,16 +117,19 @@ impl<L: MarkerLog> Leader<'_, L> {
     }
 
     /// Confirms a batch whose transaction has ended meanwhile, if that has this partition. Otherwise returns `refusal`.
-    async fn confirm_ended(&self, enrolment: Enrolment, refusal: ErrorCode) -> Result<(), ErrorCode> {
+    async fn confirm_ended(&self, verification: TransactionVerification, refusal: ErrorCode) -> Result<(), ErrorCode> {
         self.resolve().await?;
-        let is_claimed = self.participant.participation.borrow().is_durable(enrolment);
-        if is_claimed || self.view()?.last_number == Some(enrolment.number) { Ok(()) } else { Err(refusal) }
+        let is_claimed = self.participant.participation.borrow().is_durable(verification);
+        if is_claimed || self.view()?.last_number == Some(verification.number) { Ok(()) } else { Err(refusal) }
     }
 
     /// Appends a marker, unless it has nothing to do here. Returns when the end of the log is durable.
     pub(crate) async fn mark(&self, request: &MarkersRequest) -> Result<(), ErrorCode> {
         let participant = self.participant;
-        let own = Enrolment { epoch: request.epoch, number: request.marker.number.ok_or(ErrorCode::InvalidRequest)? };
+        let own = TransactionVerification {
+            epoch: request.epoch,
+            number: request.marker.number.ok_or(ErrorCode::InvalidRequest)?,
+        };
         let step = || self.view().map(|view| participant.participation.borrow().marker_step(view, own));
         let lock = participant.lock.acquire(1).await;
         if step()? == MarkerStep::Resolve {
@@ -138,7 +148,7 @@ impl<L: MarkerLog> Leader<'_, L> {
         PartitionLeader::of(self.state, participant.at, self.check_leader()?)?.flush(self.state).await
     }
 
-    /// Asks the coordinator for the transaction of the open range, and aborts the range if there is none.
+    /// Asks the coordinator for the ongoing transaction, and aborts the range if there is none.
     pub(crate) async fn resolve(&self) -> Result<(), ErrorCode> {
         let _lock = self.participant.lock.acquire(1).await;
         self.resolve_locked().await
@@ -158,8 +168,8 @@ impl<L: MarkerLog> Leader<'_, L> {
         }
         let producer = ProducerIdentity { id: participant.producer, epoch: view.epoch };
         let request = ResolveRequest { producer, partition: participant.id, last_number: view.last_number };
-        let enrolment = match call_coordinator(state, producer.id, OwnerRequest::Resolve(request)).await {
-            Ok(OwnerResponse::Resolved(enrolment)) => enrolment,
+        let verification = match call_coordinator(state, producer.id, OwnerRequest::Resolve(request)).await {
+            Ok(OwnerResponse::Resolved(verification)) => verification,
             // The topic of the coordinators was deleted.
             Err(ErrorCode::InvalidProducerIdMapping) => None,
             _ => return Err(ErrorCode::CoordinatorNotAvailable),
@@ -167,9 +177,9 @@ impl<L: MarkerLog> Leader<'_, L> {
         if self.view()? != view {
             return Ok(());
         }
-        participant.participation.borrow_mut().resolve(enrolment);
+        participant.participation.borrow_mut().resolve(verification);
         participant.heard_at.set(state.shard.now());
-        if enrolment.is_none() {
+        if verification.is_none() {
             let producer = ProducerIdentity { epoch: producer.epoch.next().unwrap_or(ProducerEpoch::MAX), ..producer };
             self.log.append_marker(Marker { producer, outcome: Outcome::Abort, number: None }, LeaderEpoch(0)).await?;
             state.participants.orphan_count.update(|count| count + 1);
@@ -186,29 +196,29 @@ impl<L: MarkerLog> Leader<'_, L> {
         if timeout_at(shard, shard.now() + MARKER_WAIT, self.participant.closed.notified()).await.is_ok() {
             return Ok(());
         }
-        self.enrol(terms, false).await?;
+        self.verify(terms, false).await?;
         self.resolve().await
     }
 
-    /// Asks the coordinator for an enrolment, and takes it unless it is void.
-    async fn enrol(&self, terms: BatchTerms, waits: bool) -> Result<Enrolled, ErrorCode> {
+    /// Asks the coordinator for a verification, and takes it unless it is void.
+    async fn verify(&self, terms: BatchTerms, waits: bool) -> Result<Verified, ErrorCode> {
         let Self { state, participant, .. } = *self;
         let is_stranger = !waits && Participation::is_stranger(self.view()?);
-        let request = EnrolRequest {
+        let request = VerifyRequest {
             producer: ProducerIdentity { id: participant.producer, epoch: terms.epoch },
             partition: participant.id,
             joins: terms.protocol == TransactionProtocol::Implicit,
             waits,
             is_stranger,
         };
-        let response = call_coordinator(state, participant.producer, OwnerRequest::Enrol(request)).await?;
-        let OwnerResponse::Enrolled(enrolled) = response else { return Err(ErrorCode::CoordinatorNotAvailable) };
+        let response = call_coordinator(state, participant.producer, OwnerRequest::Verify(request)).await?;
+        let OwnerResponse::Verified(verified) = response else { return Err(ErrorCode::CoordinatorNotAvailable) };
         // A batch that a deposed leader has got committed still counts.
         if let Ok(view) = self.view() {
-            participant.participation.borrow_mut().enrol(view, enrolled, is_stranger);
+            participant.participation.borrow_mut().verify(view, verified, is_stranger);
             participant.heard_at.set(state.shard.now());
         }
-        Ok(enrolled)
+        Ok(verified)
     }
 
     fn view(&self) -> Result<ProducerView, ErrorCode> {

@@ -101,7 +101,7 @@ impl<'s> Targets<'s> {
     }
 
     /// Inspects the records of all batches. Returns false if that takes longer than a slice, if a batch is malformed,
-    /// has an invalid record, needs a pass for its oldest timestamp, must be compressed again, or needs an enrolment.
+    /// has an invalid record, needs a pass for its oldest timestamp, must be compressed again, or needs a verification.
     fn inspect(&mut self, state: &ShardState, body: &[u8], now_ms: i64) -> bool {
         let mut inspector = InlineInspector::new(state);
         self.list.iter_mut().all(|target| {
@@ -160,9 +160,9 @@ pub(crate) fn try_dispatch<C: ProduceConnection>(
             Ok(header) => {
                 let log_append_ms = log_append_ms(topic, now_ms);
                 let header = stamp(header, bytes, inspected, log_append_ms);
-                let copies_min = copies_min(topic, pending.acks);
+                let min_insync_replicas = min_insync_replicas(topic, pending.acks);
                 let checked =
-                    CheckedBatch { header: &header, bytes, holder, copies_min, log_append_ms, protocol: None };
+                    CheckedBatch { header: &header, bytes, holder, min_insync_replicas, log_append_ms, protocol: None };
                 let appended = partition.try_append(state, reserved, checked, taken);
                 appended
                     .unwrap_or_else(|error| DispatchedBatch::refused_by_owner(state, at, holder, &header, error, taken))
@@ -427,12 +427,12 @@ async fn check_whole(
     }
     let log_append_ms = log_append_ms(topic, state.shard.wall_ms());
     let header = read_whole(state, &batch, move |batch| stamp(header, batch, &inspected, log_append_ms)).await;
-    let copies_min = copies_min(topic, acks);
+    let min_insync_replicas = min_insync_replicas(topic, acks);
     Ok(AppendRequest {
         at,
         header,
         batch,
-        copies_min,
+        min_insync_replicas,
         log_append_ms,
         protocol: None,
         refused_before: None,
@@ -464,7 +464,7 @@ async fn recompress(
 }
 
 /// Returns the replicas that must have a batch. Its owner asks for no more than the partition has.
-fn copies_min(topic: &Topic, acks: i8) -> usize {
+fn min_insync_replicas(topic: &Topic, acks: i8) -> usize {
     if acks < 0 { topic.config.rules().in_sync_min } else { 1 }
 }
 

@@ -95,9 +95,9 @@ async fn expire(state: &ShardState, expired: Vec<RetentionCandidate>) -> usize {
 async fn expire_one(state: &ShardState, partition: &Partition, keep: Retention) -> Result<bool, StorageError> {
     let id = partition.partition_id;
     let before = state.store.log_start(id)?;
-    // The log start of a sealed partition is final, and another home has another way to raise it.
+    // The log start of a frozen partition is final, and another assignment has another way to raise it.
     let image = state.topics.image();
-    if image.seal(id).is_some() || image.locate(id).is_none_or(|(.., now)| now.set != partition.set) {
+    if image.freeze(id).is_some() || image.locate(id).is_none_or(|(.., now)| now.set != partition.set) {
         return Ok(false);
     }
     let Some(set) = partition.set.filter(|_| !state.store.refuses_appends()) else {

@@ -11,7 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use ouzel_protocol::peer::{Hello, Message};
 use ouzel_runtime::{Listener, Shard, timeout_at};
 
-use crate::net::unauthenticated_connections::Lobby;
+use crate::net::unauthenticated_connections::UnauthenticatedConnections;
 use crate::peers::proof;
 use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
 use crate::security::node_security::Security;
@@ -32,13 +32,13 @@ pub(crate) struct PeerPort<'a> {
 /// The callers that have not sent their hellos yet.
 pub(crate) struct Callers<'a> {
     port: PeerPort<'a>,
-    lobby: Rc<Lobby>,
+    unauthenticated: Rc<UnauthenticatedConnections>,
     greetings: FuturesUnordered<LocalBoxFuture<'a, Option<(Wire, Hello)>>>,
 }
 
 impl<'a> Callers<'a> {
     pub(crate) fn new(port: PeerPort<'a>) -> Self {
-        Self { port, lobby: Rc::default(), greetings: FuturesUnordered::new() }
+        Self { port, unauthenticated: Rc::default(), greetings: FuturesUnordered::new() }
     }
 
     /// Returns the next caller that has sent a hello. Cancel-safe.
@@ -58,9 +58,9 @@ impl<'a> Callers<'a> {
                 shard.sleep(RETRY).await;
                 continue;
             };
-            let seat = self.lobby.enter(&socket, GREETING_COUNT_MAX);
+            let handshake_permit = self.unauthenticated.enter(&socket, GREETING_COUNT_MAX);
             let greeting = async move {
-                let _seat = seat;
+                let _handshake_permit = handshake_permit;
                 let mut wire = Wire::new(proof::as_listener(security, socket).await.ok()?);
                 let Ok(Message::Hello(hello)) = wire.receive(HELLO_BYTES_MAX).await else { return None };
                 Some((wire, hello))

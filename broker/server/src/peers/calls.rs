@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ouzel_broker_core::rescue::SurvivingCopy;
 use ouzel_broker_core::tables::TableReport;
+use ouzel_broker_core::unclean_election::SurvivingReplica;
 use ouzel_broker_core::{BatchLimits, Command, Registration};
 use ouzel_protocol::native::{DecodeError, Field, Finding, Reader};
 use ouzel_protocol::peer::{
     ArriveRequest, Call, CompactedRequest, CompactedResponse, CopyRequest, DigestRequest, DigestResponse, DiskUse,
-    Extent, ListRequest, LogStartsRequest, Manifest, MoveOutlook, MoveProgress, MoveRequest, NodeReport, OwnerCall,
-    OwnerResponse, ProducersRequest, RepairRequest, RepairResponse, ReportRequest, SealedEnd, SecurityDetails,
+    Extent, FrozenEnd, ListRequest, LogStartsRequest, Manifest, MoveEstimate, MoveProgress, MoveRequest, NodeReport,
+    OwnerCall, OwnerResponse, ProducersRequest, RepairRequest, RepairResponse, ReportRequest, SecurityDetails,
     SecurityReport, SizedExtent, Verdict,
 };
 use ouzel_protocol::{ErrorCode, MetadataVersion, NodeId};
@@ -20,8 +20,8 @@ use crate::peers::lane::Lane;
 
 /// The time limit of a call that waits as long as its link is up.
 pub(super) const UNLIMITED: Duration = Duration::MAX;
-/// Longest time for which partitions stay sealed.
-pub(crate) const SEAL_TIME_MAX: Duration = Duration::from_secs(2);
+/// Longest time for which partitions stay frozen.
+pub(crate) const FREEZE_TIME_MAX: Duration = Duration::from_secs(2);
 /// Longest wait of a move for the report of a node.
 pub(crate) const MOVE_REPORT_WAIT: Duration = Duration::from_millis(500);
 /// The time limit of a comparison's calls in the background, where a request waits behind those of all other shards.
@@ -35,7 +35,7 @@ pub(crate) type PeerResponse<T = Bytes> = Result<T, (ErrorCode, String)>;
 /// The report of a node, its warnings, and its tables. An older binary reports no tables.
 pub(crate) type FullReport = (NodeReport, Vec<Finding>, Vec<TableReport>);
 /// The replicas of a node, as two lists in the same order. A binary of level 6 reads only the first one.
-pub(crate) type SurvivingOffsets = (Vec<Extent>, Vec<SurvivingCopy>);
+pub(crate) type SurvivingOffsets = (Vec<Extent>, Vec<SurvivingReplica>);
 
 /// A request to another node.
 pub(crate) trait PeerCall {
@@ -128,8 +128,8 @@ calls! {
     // Moves.
     GetExtents(MoveRequest) -> Vec<SizedExtent>, field, Control, UNLIMITED;
     GetMoveProgress -> Vec<MoveProgress>, field, Control, MOVE_REPORT_WAIT;
-    GetFinalOffsets(MoveRequest) -> Vec<SealedEnd>, field, Control, SEAL_TIME_MAX;
-    AwaitRecords(ArriveRequest) -> (), empty, Control, SEAL_TIME_MAX;
+    GetFinalOffsets(MoveRequest) -> Vec<FrozenEnd>, field, Control, FREEZE_TIME_MAX;
+    AwaitRecords(ArriveRequest) -> (), empty, Control, FREEZE_TIME_MAX;
     GetDiskUse -> DiskUse, field, Control, MOVE_REPORT_WAIT;
     /// A request for offsets that include the entries which the receiver has stored but not applied.
     GetSurvivingOffsets(MoveRequest) -> SurvivingOffsets, field, Control, MOVE_REPORT_WAIT;
@@ -137,7 +137,7 @@ calls! {
     // Health.
     GetReport(ReportRequest) -> NodeReport, NodeReport::decode, Control, Duration::from_millis(1_500);
     /// A request to the leader of the metadata.
-    GetMoveEstimate -> MoveOutlook, field, Control, GetReport::TIME_LIMIT;
+    GetMoveEstimate -> MoveEstimate, field, Control, GetReport::TIME_LIMIT;
     /// A request with the seconds of a test of the new CA, or 0. A binary without feature level 7 sends an empty one.
     GetSecurityReport(u32) -> (SecurityReport, SecurityDetails), with_optional_tail, Control, Duration::from_secs(2);
 }

@@ -38,12 +38,12 @@ pub(crate) struct Link {
     /// Signals that the connections have ended.
     pub(crate) ended: Notify,
     /// The way of gossip and of the metadata's messages while the link is down.
-    pub(crate) detour: RefCell<Option<Detour>>,
+    pub(crate) relay_route: RefCell<Option<RelayRoute>>,
     last_id: Cell<u64>,
 }
 
 /// The way to a peer through a third node.
-pub(crate) struct Detour {
+pub(crate) struct RelayRoute {
     /// The link to the third node.
     pub(crate) via: Weak<Link>,
     pub(crate) from: NodeId,
@@ -63,7 +63,7 @@ impl Link {
 
     /// Returns whether the messages of a replica set have a way to the peer.
     pub(crate) fn carries(&self, set: SetId) -> bool {
-        self.is_up() || (set == SetId::METADATA && self.detour.borrow().is_some())
+        self.is_up() || (set == SetId::METADATA && self.relay_route.borrow().is_some())
     }
 
     /// Returns the bytes of a replica set that wait for the bulk lane.
@@ -82,7 +82,7 @@ impl Link {
     pub(crate) fn send(&self, mut message: Message) {
         if let Some(session) = self.session_for(&mut message) {
             session.send(message);
-        } else if let Some(Detour { via, from, to }) = &*self.detour.borrow()
+        } else if let Some(RelayRoute { via, from, to }) = &*self.relay_route.borrow()
             && let Some(via) = via.upgrade()
         {
             via.relay(Relay::of(*from, *to, message));
@@ -123,11 +123,15 @@ impl Link {
         opened(receiver.await.map_err(lost)?)
     }
 
-    /// Sends a call, through a third node if the link is down and has a detour. The relayed call has the id of its
+    /// Sends a call, through a third node if the link is down and has a relay route. The relayed call has the id of its
     /// receiver (`u32`), the kind of the call, and then the body. The caller applies the time limit. Cancel-safe.
     pub(crate) async fn call_by_any_way<C: PeerCall>(&self, call: &C) -> PeerResponse<C::Response> {
-        let detour = self.detour.borrow().as_ref().and_then(|detour| Some((detour.via.upgrade()?, detour.to)));
-        let body = if let Some((via, node)) = detour.filter(|_| !self.is_up()) {
+        let relay_route = self
+            .relay_route
+            .borrow()
+            .as_ref()
+            .and_then(|relay_route| Some((relay_route.via.upgrade()?, relay_route.to)));
+        let body = if let Some((via, node)) = relay_route.filter(|_| !self.is_up()) {
             let mut request = Vec::new();
             (node, C::KIND).write(&mut request);
             request.extend(call.encode());

@@ -1,7 +1,7 @@
 //! The beginning of a connection between two nodes: TLS, and the proof of the cluster token. No frame is parsed before
 //! it, because only this file makes the [`Proven`] that a wire needs. `ouzel_security::server::link` has the scheme.
 //!
-//! The handshakes run on the shard, so that a flood of logins cannot delay an election.
+//! The handshakes run on the shard, so that a flood of authentications cannot delay an election.
 
 use std::io;
 use std::time::Duration;

@@ -41,9 +41,9 @@ pub(crate) struct LocalReplica {
     /// Set once the set is retired.
     is_ended: Cell<bool>,
     /// As of the last tick.
-    is_braking: Cell<bool>,
-    /// Whether the replica was in doubt at the last tick, and whether it had found a majority in doubt.
-    doubt: Cell<(bool, bool)>,
+    is_throttling: Cell<bool>,
+    /// Whether the replica was recovering at the last tick, and whether it had found a majority recovering.
+    recovery: Cell<(bool, bool)>,
     /// The error of the last attempt to catch up, and its time in milliseconds.
     pub(super) failure: RefCell<Option<(String, u64)>>,
     leading_since_ms: Cell<i64>,
@@ -65,7 +65,7 @@ pub(crate) struct PendingProposal {
     replica: Rc<LocalReplica>,
     outcome: Rc<ProposalOutcome>,
     /// Replicas that must have the operations, if that is more than a majority.
-    pub(crate) copies_min: usize,
+    pub(crate) min_insync_replicas: usize,
 }
 
 impl LocalReplica {
@@ -89,8 +89,8 @@ impl LocalReplica {
             readers: Readers::default(),
             role: Cell::new(Role::Following),
             is_ended: Cell::new(false),
-            is_braking: Cell::new(false),
-            doubt: Cell::default(),
+            is_throttling: Cell::new(false),
+            recovery: Cell::default(),
             failure: RefCell::default(),
             leading_since_ms: Cell::new(0),
             leading_term: Cell::new(0),
@@ -161,7 +161,7 @@ impl LocalReplica {
         if let Some(error) = self.store.poisoned() {
             return self.fail(&error);
         }
-        self.log_doubt();
+        self.log_recovery();
         self.forget_old_readers();
         if self.is_leader_delayed() {
             return;
@@ -180,21 +180,21 @@ impl LocalReplica {
         if self.role() == Role::Leading {
             self.announce();
         }
-        let is_braking = self.state().is_braking();
-        if !self.is_braking.replace(is_braking) && is_braking {
+        let is_throttling = self.state().is_throttling();
+        if !self.is_throttling.replace(is_throttling) && is_throttling {
             tracing::info!(set = self.config.set.0, "slowing producers until a replica has caught up");
         }
     }
 
-    fn log_doubt(&self) {
+    fn log_recovery(&self) {
         let set = self.config.set.0;
-        let is_in_doubt = self.state().is_in_doubt();
-        let is_of_majority = self.state().has_found_majority_in_doubt();
-        let (was_in_doubt, was_of_majority) = self.doubt.replace((is_in_doubt, is_of_majority));
+        let is_recovering = self.state().is_recovering();
+        let is_of_majority = self.state().has_found_recovering_majority();
+        let (was_recovering, was_of_majority) = self.recovery.replace((is_recovering, is_of_majority));
         if is_of_majority && !was_of_majority {
             tracing::error!(set, "most replicas of a set may have lost writes: records that only they had are gone");
         }
-        match (was_in_doubt, is_in_doubt) {
+        match (was_recovering, is_recovering) {
             (false, true) => {
                 tracing::warn!(
                     set,
@@ -400,7 +400,7 @@ impl LocalReplica {
             self.close_entry();
         }
         self.has_operations.notify_all();
-        Ok((written, PendingProposal { replica: Rc::clone(self), outcome, copies_min: 0 }))
+        Ok((written, PendingProposal { replica: Rc::clone(self), outcome, min_insync_replicas: 0 }))
     }
 
     pub(super) fn close_entry(&self) {
@@ -423,8 +423,8 @@ impl PendingProposal {
         let replica = self.replica;
         let index = replica.proposals.borrow().outcome(&self.outcome)?;
         let majority = replica.state().members().voters.len() / 2 + 1;
-        while self.copies_min > majority && replica.state().copies(index) < self.copies_min {
-            if replica.state().keeping_up_count() < self.copies_min {
+        while self.min_insync_replicas > majority && replica.state().copies(index) < self.min_insync_replicas {
+            if replica.state().keeping_up_count() < self.min_insync_replicas {
                 return Err(ErrorCode::NotEnoughReplicasAfterAppend);
             }
             // A leader counts as in sync although its own disk hangs.

@@ -7,8 +7,8 @@ use ouzel_protocol::native::Api;
 
 /// The permission that a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Need {
-    /// None, and the request may precede the login.
+pub(crate) enum RequiredPermission {
+    /// None, and the request may precede the authentication.
     Nothing,
     /// Any user.
     Login,
@@ -42,24 +42,26 @@ pub(crate) enum Class {
 }
 
 /// Returns the row of one of Kafka's APIs.
-pub(crate) fn of_kafka(api: ApiKey) -> (Need, Class) {
+pub(crate) fn of_kafka(api: ApiKey) -> (RequiredPermission, Class) {
     match api {
-        ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => (Need::Nothing, Class::Immediate),
-        ApiKey::Produce | ApiKey::Fetch => (Need::Rows, Class::Records),
-        ApiKey::InitProducerId => (Need::Rows, Class::Immediate),
-        ApiKey::DescribeCluster => (Need::Login, Class::Description),
+        ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => {
+            (RequiredPermission::Nothing, Class::Immediate)
+        }
+        ApiKey::Produce | ApiKey::Fetch => (RequiredPermission::Rows, Class::Records),
+        ApiKey::InitProducerId => (RequiredPermission::Rows, Class::Immediate),
+        ApiKey::DescribeCluster => (RequiredPermission::Login, Class::Description),
         ApiKey::Metadata
         | ApiKey::ListOffsets
         | ApiKey::OffsetForLeaderEpoch
         | ApiKey::DescribeConfigs
         | ApiKey::DescribeProducers
-        | ApiKey::DescribeTopicPartitions => (Need::Rows, Class::Description),
+        | ApiKey::DescribeTopicPartitions => (RequiredPermission::Rows, Class::Description),
         ApiKey::CreateTopics
         | ApiKey::DeleteTopics
         | ApiKey::CreatePartitions
         | ApiKey::DeleteRecords
         | ApiKey::AlterConfigs
-        | ApiKey::IncrementalAlterConfigs => (Need::Rows, Class::Change),
+        | ApiKey::IncrementalAlterConfigs => (RequiredPermission::Rows, Class::Change),
         ApiKey::FindCoordinator
         | ApiKey::OffsetFetch
         | ApiKey::DescribeGroups
@@ -67,40 +69,42 @@ pub(crate) fn of_kafka(api: ApiKey) -> (Need, Class) {
         | ApiKey::ListGroups
         | ApiKey::DescribeTransactions
         | ApiKey::ListTransactions
-        | ApiKey::DeleteGroups => (Need::Rows, Class::Groups),
-        ApiKey::JoinGroup | ApiKey::SyncGroup => (Need::Group(Read), Class::Rebalance),
+        | ApiKey::DeleteGroups => (RequiredPermission::Rows, Class::Groups),
+        ApiKey::JoinGroup | ApiKey::SyncGroup => (RequiredPermission::Group(Read), Class::Rebalance),
         ApiKey::Heartbeat | ApiKey::LeaveGroup | ApiKey::ConsumerGroupHeartbeat | ApiKey::OffsetCommit => {
-            (Need::Group(Read), Class::Member)
+            (RequiredPermission::Group(Read), Class::Member)
         }
         ApiKey::AddPartitionsToTxn | ApiKey::AddOffsetsToTxn | ApiKey::TxnOffsetCommit | ApiKey::EndTxn => {
-            (Need::Rows, Class::Member)
+            (RequiredPermission::Rows, Class::Member)
         }
-        ApiKey::WriteTxnMarkers => (Need::Rows, Class::Change),
-        ApiKey::OffsetDelete => (Need::Group(Delete), Class::Groups),
+        ApiKey::WriteTxnMarkers => (RequiredPermission::Rows, Class::Change),
+        ApiKey::OffsetDelete => (RequiredPermission::Group(Delete), Class::Groups),
         ApiKey::DescribeLogDirs | ApiKey::DescribeQuorum | ApiKey::ListPartitionReassignments => {
-            (Need::Cluster(Describe), Class::Description)
+            (RequiredPermission::Cluster(Describe), Class::Description)
         }
-        ApiKey::UpdateFeatures => (Need::Cluster(Alter), Class::Description),
+        ApiKey::UpdateFeatures => (RequiredPermission::Cluster(Alter), Class::Description),
         ApiKey::AlterPartitionReassignments | ApiKey::ElectLeaders | ApiKey::UnregisterBroker => {
-            (Need::Cluster(Alter), Class::Change)
+            (RequiredPermission::Cluster(Alter), Class::Change)
         }
         ApiKey::DescribeClientQuotas | ApiKey::ListConfigResources => {
-            (Need::Cluster(DescribeConfigs), Class::Description)
+            (RequiredPermission::Cluster(DescribeConfigs), Class::Description)
         }
-        ApiKey::AlterClientQuotas => (Need::Cluster(AlterConfigs), Class::Change),
-        ApiKey::DescribeAcls | ApiKey::DescribeUserScramCredentials => (Need::Grants(Describe), Class::Description),
+        ApiKey::AlterClientQuotas => (RequiredPermission::Cluster(AlterConfigs), Class::Change),
+        ApiKey::DescribeAcls | ApiKey::DescribeUserScramCredentials => {
+            (RequiredPermission::Grants(Describe), Class::Description)
+        }
         ApiKey::CreateAcls | ApiKey::DeleteAcls | ApiKey::AlterUserScramCredentials => {
-            (Need::Grants(Alter), Class::Change)
+            (RequiredPermission::Grants(Alter), Class::Change)
         }
     }
 }
 
 /// Returns the permission that a native request needs. That of Control is in the row of the request that it carries.
-pub(crate) fn of_native(api: Api) -> Need {
+pub(crate) fn of_native(api: Api) -> RequiredPermission {
     match api {
-        Api::Hello | Api::Control => Need::Nothing,
-        Api::Produce | Api::Fetch | Api::Metadata | Api::DescribeTopic => Need::Rows,
-        Api::Health => Need::Cluster(Describe),
-        Api::Purge => Need::Cluster(Alter),
+        Api::Hello | Api::Control => RequiredPermission::Nothing,
+        Api::Produce | Api::Fetch | Api::Metadata | Api::DescribeTopic => RequiredPermission::Rows,
+        Api::Health => RequiredPermission::Cluster(Describe),
+        Api::Purge => RequiredPermission::Cluster(Alter),
     }
 }

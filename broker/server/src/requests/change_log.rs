@@ -4,7 +4,7 @@
 use std::fmt::{Display, Write};
 use std::net::SocketAddr;
 
-use ouzel_broker_core::{Command, ConfigOrigin, Departure, MetadataImage};
+use ouzel_broker_core::{Command, ConfigOrigin, Decommission, MetadataImage};
 use ouzel_protocol::holders::Holder;
 use ouzel_protocol::units::counted;
 use ouzel_protocol::{ErrorCode, PartitionId};
@@ -117,9 +117,9 @@ pub(crate) fn in_words(command: &Command, image: &MetadataImage) -> String {
         }
         Command::SetFactor { name, factor } => format!("alter topic {name}, replication factor {factor}"),
         Command::RaiseLevel { level } => format!("raise the feature level to {level}"),
-        Command::SetDeparture { node, departure: Some(Departure::Drain) } => format!("drain node {node}"),
-        Command::SetDeparture { node, departure: Some(Departure::Removal) } => format!("remove node {node}"),
-        Command::SetDeparture { node, departure: None } => format!("keep node {node}"),
+        Command::SetDecommission { node, departure: Some(Decommission::Drain) } => format!("drain node {node}"),
+        Command::SetDecommission { node, departure: Some(Decommission::Removal) } => format!("remove node {node}"),
+        Command::SetDecommission { node, departure: None } => format!("keep node {node}"),
         Command::SetThrottle { node, sending, receiving } => {
             let rate = |rate: &Option<u64>| rate.map_or("no limit".to_owned(), |rate| format!("{rate} B/s"));
             format!("throttle moves from node {node} to {}, and to it to {}", rate(sending), rate(receiving))
@@ -130,8 +130,8 @@ pub(crate) fn in_words(command: &Command, image: &MetadataImage) -> String {
         Command::CancelMoves { partitions, .. } => {
             format!("cancel the moves of {}", partitions_in_words(image, partitions.iter().copied()))
         }
-        Command::Rescue { homes, .. } => {
-            format!("rescue {}, and accept the loss", partitions_in_words(image, homes.iter().map(|(id, _)| *id)))
+        Command::UncleanElection { assignments, .. } => {
+            format!("rescue {}, and accept the loss", partitions_in_words(image, assignments.iter().map(|(id, _)| *id)))
         }
         Command::RetireSets { sets, .. } => format!("give up {}", counted(sets.len(), "replica set")),
         Command::AlterAccess { change } => change.to_string(),

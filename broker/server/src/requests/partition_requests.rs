@@ -74,10 +74,10 @@ pub(crate) struct AppendRequest {
     /// The whole batch.
     pub(crate) batch: Bytes,
     /// Replicas that must have the batch before it is acknowledged.
-    pub(crate) copies_min: usize,
+    pub(crate) min_insync_replicas: usize,
     /// As `AppendOutcome::log_append_ms`.
     pub(crate) log_append_ms: i64,
-    /// The protocol of a client's request. `None` for a batch of the broker itself, which needs no enrolment.
+    /// The protocol of a client's request. `None` for a batch of the broker itself, which needs no verification.
     pub(crate) protocol: Option<TransactionProtocol>,
     /// The earlier batches of the producer that the connection's shard has refused, if that is not the owner.
     pub(crate) refused_before: Option<RefusedBatches>,
@@ -91,7 +91,7 @@ pub(crate) struct CheckedBatch<'a> {
     pub(crate) header: &'a BatchHeader,
     pub(crate) bytes: &'a [u8],
     pub(crate) holder: &'a Holder,
-    pub(crate) copies_min: usize,
+    pub(crate) min_insync_replicas: usize,
     pub(crate) log_append_ms: i64,
     pub(crate) protocol: Option<TransactionProtocol>,
 }
@@ -104,7 +104,7 @@ impl AppendRequest {
             at,
             header,
             batch,
-            copies_min: 1,
+            min_insync_replicas: 1,
             log_append_ms: NO_STAMP,
             protocol: None,
             refused_before: None,
@@ -113,12 +113,12 @@ impl AppendRequest {
     }
 
     pub(crate) fn checked(&self) -> CheckedBatch<'_> {
-        let Self { copies_min, log_append_ms, protocol, .. } = *self;
+        let Self { min_insync_replicas, log_append_ms, protocol, .. } = *self;
         CheckedBatch {
             header: &self.header,
             bytes: &self.batch,
             holder: &self.holder,
-            copies_min,
+            min_insync_replicas,
             log_append_ms,
             protocol,
         }
@@ -322,6 +322,6 @@ pub(crate) struct KnownProducer {
     pub(crate) last_sequence: Option<Sequence>,
     /// Newest timestamp of the producer's last batch, or else the time of its last marker.
     pub(crate) last_timestamp: i64,
-    /// First offset of the producer's open range.
+    /// First offset of the producer's ongoing transaction.
     pub(crate) open_from: Option<Offset>,
 }

@@ -1,8 +1,8 @@
 //! The audit log: lines of JSON, which go to the log with the target [`AUDIT_TARGET`]. `docs/guides/audit-log.md` has
 //! their fields.
 //!
-//! Clients can cause logins and denials at will, so [`AuditLog`] limits these lines. No limit is shared between
-//! principals or between kinds of events. All other lines are always written.
+//! Clients can cause authentications and denials at will, so [`AuditLog`] limits these lines. No limit is shared
+//! between principals or between kinds of events. All other lines are always written.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -17,9 +17,9 @@ use serde_json::json;
 
 /// The target of the lines in `tracing`.
 pub const AUDIT_TARGET: &str = "audit";
-/// The interval of failed logins and of denials.
+/// The interval of failed authentications and of denials.
 pub(super) const INTERVAL: Duration = Duration::from_secs(10);
-/// The interval of successful logins, in multiples of [`INTERVAL`].
+/// The interval of successful authentications, in multiples of [`INTERVAL`].
 const LOGIN_INTERVALS: u64 = 6;
 /// Lines of one series of failures or denials in an interval.
 const SERIES_LINE_COUNT_MAX: u64 = 32;
@@ -69,7 +69,7 @@ pub(super) struct AuditLog {
 }
 
 impl AuditLog {
-    /// Writes a successful login, unless it repeats one of this interval.
+    /// Writes a successful authentication, unless it repeats one of this interval.
     pub(super) fn login(&self, line: &AuditLine<'_>) {
         let kind = [Some(line.operation), line.resource, line.credential].map(Option::unwrap_or_default).join(" ");
         if self.logins.lock().admits(line.principal, (line.address.ip(), kind), 1) {
@@ -77,7 +77,7 @@ impl AuditLog {
         }
     }
 
-    /// Writes or counts a failed login. A stranger can invent names, so all that are no users share one limit.
+    /// Writes or counts a failed authentication. A stranger can invent names, so all that are no users share one limit.
     pub(super) fn failed_login(&self, line: &AuditLine<'_>, is_user: bool) {
         self.failed_login_count.fetch_add(1, Ordering::Relaxed);
         write_limited(&self.failed_logins, if is_user { line.principal } else { "" }, line);

@@ -1,5 +1,5 @@
-//! The thread for the slow steps of logins: signatures of TLS, hashes of passwords, and checks of bearer tokens. It
-//! serves the addresses of clients in rotation, so a flood from one address delays mostly that address.
+//! The thread for the slow steps of authentications: signatures of TLS, hashes of passwords, and checks of bearer
+//! tokens. It serves the addresses of clients in rotation, so a flood from one address delays mostly that address.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -25,7 +25,7 @@ pub(crate) fn source_of(address: IpAddr) -> IpAddr {
 }
 
 /// The handle of the thread. The thread ends when this is dropped.
-pub(crate) struct LoginThread(Arc<(Mutex<Queue>, Condvar)>);
+pub(crate) struct AuthenticationThread(Arc<(Mutex<Queue>, Condvar)>);
 
 #[derive(Default)]
 struct Queue {
@@ -36,7 +36,7 @@ struct Queue {
     is_closed: bool,
 }
 
-impl LoginThread {
+impl AuthenticationThread {
     pub(super) fn start() -> io::Result<Self> {
         let shared = Arc::new((Mutex::new(Queue::default()), Condvar::new()));
         let handle = Self(Arc::clone(&shared));
@@ -73,7 +73,7 @@ impl LoginThread {
     }
 }
 
-impl Drop for LoginThread {
+impl Drop for AuthenticationThread {
     fn drop(&mut self) {
         self.0.0.lock().is_closed = true;
         self.0.1.notify_one();

@@ -15,7 +15,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(125);
 const DOUBLING_COUNT_MAX: usize = 3;
 /// Time that each delayed verdict takes from its source, on however many connections.
 const SPACING: Duration = Duration::from_millis(100);
-/// Longest wait for a verdict. A client has 10 s for its whole login.
+/// Longest wait for a verdict. A client has 10 s for its whole authentication.
 const WAIT_MAX: Duration = Duration::from_secs(6);
 /// Time without a further failure after which the failures of a user at a source are forgotten.
 const FAILURE_AGE_MAX: Duration = Duration::from_secs(60);
@@ -25,9 +25,9 @@ const LOGIN_PAIR_COUNT_MAX: usize = 16_384;
 /// A keyed hash of a user. Clients choose the names, and must choose neither their size nor their order.
 pub(super) type UserHash = u64;
 
-/// The recent failures and the successes of a node's logins with passwords.
+/// The recent failures and the successes of a node's authentications with passwords.
 #[derive(Debug, Default)]
-pub(super) struct LoginThrottle {
+pub(super) struct AuthenticationThrottle {
     /// The number of failures, and the time of the last one.
     failures: BTreeMap<(IpAddr, UserHash), (usize, Instant)>,
     /// The keys of `failures`, by user.
@@ -37,7 +37,7 @@ pub(super) struct LoginThrottle {
     busy_until: BTreeMap<IpAddr, Instant>,
 }
 
-impl LoginThrottle {
+impl AuthenticationThrottle {
     /// Counts a checked password. Returns the pause before the client may learn the verdict. Returns `None` if too many
     /// verdicts of this source wait: the client must not learn this one at all.
     pub(super) fn count(&mut self, source: IpAddr, user: UserHash, is_right: bool, now: Instant) -> Option<Duration> {
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn the_pause_grows_is_the_same_for_the_right_password_and_ends() {
-        let mut throttle = LoginThrottle::default();
+        let mut throttle = AuthenticationThrottle::default();
         let mut now = Instant::now();
         let pauses = (0..12).map(|attempt| {
             let pause = throttle.count(host(1), 1, attempt == 10, now).expect("one client at a time is not refused");
@@ -129,7 +129,7 @@ mod tests {
     #[test]
     fn parallel_guesses_get_ten_verdicts_in_a_second_under_any_names() {
         for name_count in [1, 1000] {
-            let mut throttle = LoginThrottle::default();
+            let mut throttle = AuthenticationThrottle::default();
             let now = Instant::now();
             let pauses = (0..1000).filter_map(|attempt| throttle.count(host(1), attempt % name_count, false, now));
             assert_eq!(pauses.filter(|pause| *pause <= Duration::from_secs(3)).count(), FREE_FAILURE_COUNT + 30);
@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn many_names_and_many_addresses_slow_down_no_user_at_its_usual_address() {
-        let mut throttle = LoginThrottle::default();
+        let mut throttle = AuthenticationThrottle::default();
         let now = Instant::now();
         throttle.count(host(0), 0, true, now);
         for number in 1..20_000 {

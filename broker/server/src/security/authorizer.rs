@@ -15,7 +15,7 @@ use ouzel_security::server::login::Identity;
 use crate::security::audit::AuditLine;
 use crate::security::keys::Keys;
 use crate::security::node_security::{Security, SecurityMode};
-use crate::security::violations::Lack;
+use crate::security::violations::MissingSecurity;
 
 /// The refusal of an operation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -32,7 +32,7 @@ pub struct Denial {
 pub struct Authorizer {
     security: Arc<Security>,
     pub(crate) access: Arc<Access>,
-    /// `None` until the client has logged in.
+    /// `None` until the client has authenticated.
     identity: Option<Identity>,
     principal: String,
     holder: Holder,
@@ -65,7 +65,8 @@ impl Authorizer {
         }
     }
 
-    /// Returns the same client with the newest users and ACLs of the node. A revoked password counts as no login.
+    /// Returns the same client with the newest users and ACLs of the node. A revoked password counts as no
+    /// authentication.
     #[must_use]
     pub fn renewed(&self) -> Self {
         let newest = Self { access: self.security.access().unwrap_or_default(), ..self.clone() };
@@ -75,12 +76,12 @@ impl Authorizer {
         newest
     }
 
-    /// Returns the result of the client's login.
+    /// Returns the result of the client's authentication.
     pub fn identity(&self) -> Option<&Identity> {
         self.identity.as_ref()
     }
 
-    /// Returns the name of the user, which is `ANONYMOUS` without a login.
+    /// Returns the name of the user, which is `ANONYMOUS` without authentication.
     pub fn user(&self) -> &str {
         &self.principal[USER_PREFIX.len()..]
     }
@@ -95,7 +96,7 @@ impl Authorizer {
         (self.security.mode() != SecurityMode::Open).then_some(&self.principal)
     }
 
-    /// Returns whether the password with which the client has logged in is no longer valid.
+    /// Returns whether the password with which the client has authenticated is no longer valid.
     pub fn is_revoked(&self) -> bool {
         let Some(Identity { user, credential: Some(credential), .. }) = &self.identity else { return false };
         let is_valid =
@@ -167,7 +168,7 @@ impl Authorizer {
     }
 
     /// Records that a permissive node lets the client pass although it lacks something.
-    pub fn note_violation(&self, lack: Lack) {
+    pub fn note_violation(&self, lack: MissingSecurity) {
         let client = (self.address.ip().to_canonical(), self.client_id.clone(), self.principal.clone());
         self.security.violations.note(client, lack);
     }
@@ -199,12 +200,12 @@ impl Authorizer {
         if self.security.mode() == SecurityMode::Enforcing {
             return Err(self.denial(operation, resource));
         }
-        // A permissive node lists a client without a login anyway.
+        // A permissive node lists a client without authentication anyway.
         if self.identity.is_some() {
             self.audit_denial("would-deny", operation, resource);
         }
         let name = &name[..name.floor_char_boundary(ACCESS_NAME_BYTES_MAX)];
-        self.note_violation(Lack::Acl(operation, kind, name.to_owned()));
+        self.note_violation(MissingSecurity::Acl(operation, kind, name.to_owned()));
         Ok(())
     }
 

@@ -28,7 +28,7 @@ pub(crate) struct Bucket {
 }
 
 /// One connection's use of a [`Bucket`]. Dropping it leaves the queue.
-pub(crate) struct Sharer {
+pub(crate) struct BucketUser {
     pub(crate) bucket: Arc<Bucket>,
     /// The position in the queue, which is drawn anew at each turn.
     rank: Cell<u64>,
@@ -78,7 +78,7 @@ impl Bucket {
     }
 }
 
-impl Sharer {
+impl BucketUser {
     pub(crate) fn new(bucket: Arc<Bucket>) -> Self {
         let rank = bucket.state.lock().draw_rank();
         Self { bucket, rank: Cell::new(rank), has_had_turn: Cell::new(false) }
@@ -146,7 +146,7 @@ impl Sharer {
     }
 }
 
-impl Drop for Sharer {
+impl Drop for BucketUser {
     fn drop(&mut self) {
         self.leave();
     }
@@ -193,14 +193,14 @@ mod tests {
     }
 
     /// Returns the sharers of 1,000 bytes a second, of which nothing is saved up at time 0.
-    fn sharers<const N: usize>() -> [Sharer; N] {
+    fn sharers<const N: usize>() -> [BucketUser; N] {
         let bucket = Arc::new(Bucket::new(1_000));
-        assert!(Sharer::new(Arc::clone(&bucket)).try_pay(1_000, at(0)));
-        std::array::from_fn(|_| Sharer::new(Arc::clone(&bucket)))
+        assert!(BucketUser::new(Arc::clone(&bucket)).try_pay(1_000, at(0)));
+        std::array::from_fn(|_| BucketUser::new(Arc::clone(&bucket)))
     }
 
     /// Lets all sharers ask for `bytes` once a second. Returns their indices in the order of their turns.
-    fn turns(sharers: &[Sharer], bytes: usize, seconds: u64) -> Vec<usize> {
+    fn turns(sharers: &[BucketUser], bytes: usize, seconds: u64) -> Vec<usize> {
         let mut turns = Vec::new();
         for now in (0..seconds).map(|second| at(second * 1_000)) {
             sharers.iter().for_each(|sharer| drop(sharer.join(bytes, now)));

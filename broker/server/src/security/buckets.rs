@@ -90,7 +90,7 @@ impl Accounts {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::bucket::Sharer;
+    use crate::security::bucket::BucketUser;
 
     #[test]
     fn only_the_ids_of_the_user_that_has_filled_the_table_share_an_account() {
@@ -99,7 +99,7 @@ mod tests {
         let pay = |user: &str, id: u64| {
             let sharers = QuotaEntity { user: None, client_id: Some(QuotaName::Named(format!("{user}-{id}"))) };
             let quota = Quota { bytes_per_second: 1_000, sharers };
-            Sharer::new(buckets.of(QuotaKey::ProducerByteRate, quota, &Holder::user(user), now)).try_pay(3_000, now)
+            BucketUser::new(buckets.of(QuotaKey::ProducerByteRate, quota, &Holder::user(user), now)).try_pay(3_000, now)
         };
         assert!((0..=BUCKET_COUNT_MAX).all(|id| pay("greedy", id)));
         assert!(!pay("greedy", 0) && !pay("greedy", u64::MAX), "neither an old id nor a new one escapes the debt");

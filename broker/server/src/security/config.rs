@@ -12,11 +12,11 @@ pub struct SecurityConfig {
     pub token: Option<TokenSource>,
     /// Lets clients and nodes without TLS, login or permission pass, until the cluster enforces security.
     pub is_permissive: bool,
-    /// The operator's chain of certificates and its key, in PEM. `None` for a certificate of the cluster's authority.
+    /// The operator's chain of certificates and its key, in PEM. `None` for a certificate of the cluster's CA.
     pub identity_files: Option<(PathBuf, PathBuf)>,
     /// Further names and addresses for the certificate that the node issues.
     pub names: Vec<String>,
-    /// The authorities whose certificates log clients in, in PEM.
+    /// The CAs whose certificates log clients in, in PEM.
     pub client_ca_file: Option<PathBuf>,
     /// The rules that turn the subject of such a certificate into a user.
     pub mapping_rules: MappingRules,
@@ -24,7 +24,7 @@ pub struct SecurityConfig {
     pub super_users: Vec<String>,
     /// The identity provider whose tokens log clients in.
     pub bearer: Option<BearerConfig>,
-    /// Time after which a client must log in again, in milliseconds; 0 for never.
+    /// Time after which a client must authenticate again, in milliseconds; 0 for never.
     pub reauth_ms_max: u64,
 }
 

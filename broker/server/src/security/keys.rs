@@ -13,7 +13,7 @@ use ouzel_security::rustls::sign::CertifiedKey;
 use ouzel_security::server::link::LinkTls;
 use ouzel_security::server::listener::{self, Certificates};
 use ouzel_security::server::login::BuiltInUsers;
-use ouzel_security::server::{authority, certificate};
+use ouzel_security::server::{ca, certificate};
 use ouzel_security::{CaKey, Keyring, SecurityError, Token, pem};
 
 use crate::security::config::SecurityConfig;
@@ -47,7 +47,7 @@ pub struct Keys {
 #[derive(Clone, Debug)]
 pub(crate) struct CertificateFiles {
     own: Option<Arc<CertifiedKey>>,
-    client_authorities: Vec<CertificateDer<'static>>,
+    client_cas: Vec<CertificateDer<'static>>,
 }
 
 /// The inputs of [`Keys`].
@@ -64,19 +64,19 @@ pub(crate) struct KeySources {
 impl KeySources {
     pub(crate) fn read_certificates(&self) -> Result<CertificateFiles, SecurityError> {
         let own = self.config.identity_files.as_ref().map(|(chain, key)| pem::read_identity(chain, key)).transpose()?;
-        let client_authorities = self.config.client_ca_file.as_deref().map(pem::read_certificates).transpose()?;
-        Ok(CertificateFiles { own: own.map(Arc::new), client_authorities: client_authorities.unwrap_or_default() })
+        let client_cas = self.config.client_ca_file.as_deref().map(pem::read_certificates).transpose()?;
+        Ok(CertificateFiles { own: own.map(Arc::new), client_cas: client_cas.unwrap_or_default() })
     }
 
     /// Reads the token file, and issues a certificate. Takes some milliseconds.
     pub(crate) fn load(&self, files: CertificateFiles) -> Result<Keys, SecurityError> {
         let keyring = Keyring::read(&self.token_file)?;
-        let CertificateFiles { own, client_authorities } = files.clone();
+        let CertificateFiles { own, client_cas } = files.clone();
         let mut names = [&self.advertised[..], &self.config.names, &self.aliases].concat();
         names.sort();
         names.dedup();
         let issued_at = SystemTime::now();
-        let issue = |ca: &CaKey| authority::issue(ca, &names, issued_at).map(Arc::new);
+        let issue = |ca: &CaKey| ca::issue(ca, &names, issued_at).map(Arc::new);
         let issued = issue(&keyring.oldest().ca())?;
         let of_kept_ca = keyring.kept_ca().filter(|_| own.is_none()).map(issue).transpose()?;
         let chains = issued.cert.iter().chain(own.iter().flat_map(|own| &own.cert));
@@ -89,10 +89,10 @@ impl KeySources {
             )
         });
         let of_token = Certificates { issued: Arc::clone(&issued), own: None };
-        let clients_in_test = of_kept_ca.is_some().then(|| listener::config(of_token, client_authorities.clone()));
+        let clients_in_test = of_kept_ca.is_some().then(|| listener::config(of_token, client_cas.clone()));
         let certificates = Certificates { issued: Arc::clone(&issued), own: own.or(of_kept_ca) };
         Ok(Keys {
-            clients: listener::config(certificates.clone(), client_authorities),
+            clients: listener::config(certificates.clone(), client_cas),
             clients_in_test,
             shown_ca: keyring.ca().fingerprint(),
             token_ca: keyring.oldest().fingerprint(),

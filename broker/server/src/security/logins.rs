@@ -1,4 +1,4 @@
-//! The end of a login on any port: its line in the audit log, and the pause that slows down guessing.
+//! The end of an authentication on any port: its line in the audit log, and the pause that slows down guessing.
 
 use std::fmt::Display;
 use std::hash::BuildHasher;
@@ -12,16 +12,16 @@ use ouzel_security::Token;
 use ouzel_security::server::login::Identity;
 
 use crate::security::audit::AuditLine;
-use crate::security::login_thread::source_of;
-use crate::security::login_throttle::UserHash;
+use crate::security::authentication_thread::source_of;
+use crate::security::authentication_throttle::UserHash;
 use crate::security::node_security::{Security, SecurityMode};
 
 /// The reason why a client learns no verdict on its password.
 pub const TOO_MANY_FAILURES: &str = "too many logins from this address have failed";
 
-/// The place and the way of a login.
+/// The place and the way of an authentication.
 #[derive(Clone, Copy, Debug)]
-pub struct LoginOrigin<'a> {
+pub struct AuthenticationOrigin<'a> {
     /// The address of the client.
     pub address: SocketAddr,
     /// The name that the client gives itself.
@@ -50,8 +50,8 @@ impl Security {
         !self.throttle.lock().pause(source_of(client), user).is_zero()
     }
 
-    /// Records a login with a password or a bearer token.
-    pub fn logged_in(&self, origin: LoginOrigin<'_>, identity: &Identity) {
+    /// Records an authentication with a password or a bearer token.
+    pub fn logged_in(&self, origin: AuthenticationOrigin<'_>, identity: &Identity) {
         let credential = match self.keys().zip(identity.credential.as_ref()) {
             Some((keys, credential)) => keys.built_in.public_name(credential),
             None => format!("bearer token with exp {}", identity.expiry.unwrap_or_default()),
@@ -61,15 +61,15 @@ impl Security {
 
     /// Records a connection between nodes whose other end has proved this token, or none.
     pub(crate) fn peer_logged_in(&self, address: SocketAddr, token: Option<&Token>) {
-        let origin = |mechanism| LoginOrigin { address, client_id: "", mechanism, port: "peer" };
+        let origin = |mechanism| AuthenticationOrigin { address, client_id: "", mechanism, port: "peer" };
         match token.map(|token| format!("token {}", token.fingerprint())) {
             Some(credential) => self.logged_in_with(origin("cluster token"), TOKEN_USER, &credential),
             None => self.logged_in_with(origin("none"), ANONYMOUS_USER, "none"),
         }
     }
 
-    /// Records a login. `credential` is a public name of its secret.
-    pub(crate) fn logged_in_with(&self, origin: LoginOrigin<'_>, user: &str, credential: &str) {
+    /// Records an authentication. `credential` is a public name of its secret.
+    pub(crate) fn logged_in_with(&self, origin: AuthenticationOrigin<'_>, user: &str, credential: &str) {
         self.audit.login(&AuditLine {
             event: "login",
             result: "done",
@@ -83,7 +83,7 @@ impl Security {
         });
     }
 
-    /// Records a failed login. `user` is the name that the client has claimed.
+    /// Records a failed authentication. `user` is the name that the client has claimed.
     pub fn login_failed(
         &self,
         address: SocketAddr,

@@ -9,8 +9,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use ouzel_security::server::authority::RENEWAL_AGE;
 use ouzel_security::server::bearer::KeySet;
+use ouzel_security::server::ca::RENEWAL_AGE;
 
 use crate::security::audit;
 use crate::security::config::token_link;
@@ -30,7 +30,7 @@ pub(crate) fn start(sources: KeySources, keys: Keys, data_dir: &Path) -> io::Res
     let (security, requests) = Security::with_keys(sources.config.clone(), keys)?;
     let security = Arc::new(security);
     let now = Instant::now();
-    let mut upkeep = Upkeep {
+    let mut maintenance = SecurityMaintenance {
         contents: Vec::new(),
         sources,
         missing_link: Some(token_link(data_dir)),
@@ -38,16 +38,16 @@ pub(crate) fn start(sources: KeySources, keys: Keys, data_dir: &Path) -> io::Res
         next_demand: now,
         interval_end: now + audit::INTERVAL,
     };
-    upkeep.contents = upkeep.sources.contents();
+    maintenance.contents = maintenance.sources.contents();
     // The token file may be another one now.
     let _ = fs::remove_file(token_link(data_dir));
-    upkeep.link_token(&security);
+    maintenance.link_token(&security);
     let weak = Arc::downgrade(&security);
-    std::thread::Builder::new().name("security".to_owned()).spawn(move || upkeep.run(&weak, &requests))?;
+    std::thread::Builder::new().name("security".to_owned()).spawn(move || maintenance.run(&weak, &requests))?;
     Ok(security)
 }
 
-struct Upkeep {
+struct SecurityMaintenance {
     sources: KeySources,
     /// The files at the last attempt to load them.
     contents: Vec<Option<Vec<u8>>>,
@@ -59,7 +59,7 @@ struct Upkeep {
     interval_end: Instant,
 }
 
-impl Upkeep {
+impl SecurityMaintenance {
     fn run(&mut self, security: &Weak<Security>, requests: &Receiver<UpkeepRequest>) {
         let mut waiting = None;
         while let Some(security) = security.upgrade() {

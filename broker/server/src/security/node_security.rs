@@ -14,24 +14,24 @@ use ouzel_protocol::peer::{SecurityDetails, SecurityReport};
 use ouzel_runtime::remote_oneshot;
 use ouzel_security::sasl::Mechanism;
 use ouzel_security::server::bearer::KeySet;
-use ouzel_security::server::login::{Directory, Exchange, Identity, LoginError, Progress};
+use ouzel_security::server::login::{AuthenticationError, Directory, Exchange, Identity, Progress};
 use ouzel_security::{Secret, Token};
 use parking_lot::{Mutex, RwLock};
 
 use crate::security::audit::{self, AuditLog};
+use crate::security::authentication_thread::AuthenticationThread;
+use crate::security::authentication_throttle::AuthenticationThrottle;
 use crate::security::buckets::Buckets;
 use crate::security::ca_test::CaTest;
 use crate::security::config::SecurityConfig;
 use crate::security::keys::Keys;
-use crate::security::login_thread::LoginThread;
-use crate::security::login_throttle::LoginThrottle;
 use crate::security::violations::Violations;
 
 /// Time before the expiry of a certificate at which the report warns, in seconds.
 const EXPIRY_WARNING_S: i64 = 14 * 24 * 3600;
 const UPKEEP_REQUEST_COUNT_MAX: usize = 256;
 
-/// The way in which a node treats clients and peers without TLS, a login or a permission.
+/// The way in which a node treats clients and peers without TLS, an authentication or a permission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
 #[strum(serialize_all = "lowercase")]
 pub enum SecurityMode {
@@ -52,7 +52,7 @@ pub(crate) enum CertificateExpiry {
     Past,
 }
 
-/// A request to the thread of `upkeep.rs`.
+/// A request to the thread of `maintenance.rs`.
 pub(super) enum UpkeepRequest {
     /// The node has begun to enforce security.
     Enforcing,
@@ -75,7 +75,7 @@ pub struct Security {
     /// The reason why the last attempt to load something has failed, by its name.
     pub(super) faults: Mutex<BTreeMap<&'static str, String>>,
     pub(super) audit: AuditLog,
-    pub(super) throttle: Mutex<LoginThrottle>,
+    pub(super) throttle: Mutex<AuthenticationThrottle>,
     pub(super) user_hasher: RandomState,
     pub(super) violations: Violations,
     pub(super) ca_test: Mutex<CaTest>,
@@ -86,8 +86,8 @@ pub struct Security {
 /// The parts that need a token.
 struct Keyed {
     keys: RwLock<Arc<Keys>>,
-    login_thread: LoginThread,
-    upkeep: mpsc::SyncSender<UpkeepRequest>,
+    authentication_thread: AuthenticationThread,
+    maintenance: mpsc::SyncSender<UpkeepRequest>,
 }
 
 /// The counters of a node since its start.
@@ -108,8 +108,12 @@ pub struct SecurityMetrics {
 impl Security {
     pub(super) fn with_keys(config: SecurityConfig, keys: Keys) -> io::Result<(Self, mpsc::Receiver<UpkeepRequest>)> {
         audit::tokens(None, &keys.keyring);
-        let (upkeep, requests) = mpsc::sync_channel(UPKEEP_REQUEST_COUNT_MAX);
-        let keyed = Keyed { keys: RwLock::new(Arc::new(keys)), login_thread: LoginThread::start()?, upkeep };
+        let (maintenance, requests) = mpsc::sync_channel(UPKEEP_REQUEST_COUNT_MAX);
+        let keyed = Keyed {
+            keys: RwLock::new(Arc::new(keys)),
+            authentication_thread: AuthenticationThread::start()?,
+            maintenance,
+        };
         let is_enforcing = AtomicBool::new(!config.is_permissive);
         Ok((Self { config, keyed: Some(keyed), is_enforcing, ..Self::default() }, requests))
     }
@@ -175,7 +179,7 @@ impl Security {
         {
             tracing::info!("the cluster enforces security: remove security.mode from this node's settings");
             // The thread also looks by itself.
-            let _ = keyed.upkeep.try_send(UpkeepRequest::Enforcing);
+            let _ = keyed.maintenance.try_send(UpkeepRequest::Enforcing);
         }
         if access.is_token_required()
             && self.mode() == SecurityMode::Permissive
@@ -198,22 +202,22 @@ impl Security {
         }
     }
 
-    /// Runs slow work for a client that has not logged in. Returns `None` if too many clients wait. Cancel-safe.
-    pub(crate) async fn on_login_thread<R: Send + 'static>(
+    /// Runs slow work for a client that has not authenticated. Returns `None` if too many clients wait. Cancel-safe.
+    pub(crate) async fn on_authentication_thread<R: Send + 'static>(
         &self,
         client: IpAddr,
         work: impl FnOnce() -> R + Send + 'static,
     ) -> Option<R> {
-        self.keyed.as_ref()?.login_thread.run(client, work).await
+        self.keyed.as_ref()?.authentication_thread.run(client, work).await
     }
 
-    /// Takes one step of a login. Returns `None` if too many clients wait. Cancel-safe.
+    /// Takes one step of an authentication. Returns `None` if too many clients wait. Cancel-safe.
     pub(crate) async fn step(
         self: &Arc<Self>,
         client: IpAddr,
         mut exchange: Exchange,
         message: &[u8],
-    ) -> Option<(Exchange, Result<Progress, LoginError>)> {
+    ) -> Option<(Exchange, Result<Progress, AuthenticationError>)> {
         if !exchange.is_slow() {
             let progress = self.with_directory(|directory| exchange.step(message, directory));
             return Some((exchange, progress));
@@ -222,19 +226,19 @@ impl Security {
             let security = Arc::clone(self);
             let mut exchange = exchange.clone();
             let message = message.to_vec();
-            self.on_login_thread(client, move || {
+            self.on_authentication_thread(client, move || {
                 let progress = security.with_directory(|directory| exchange.step(&message, directory));
                 (exchange, progress)
             })
             .await
         };
         let first = attempt().await?;
-        if first.0.refusal() != Some(&LoginError::UnknownKey) {
+        if first.0.refusal() != Some(&AuthenticationError::UnknownKey) {
             return Some(first);
         }
         let (sender, refreshed) = remote_oneshot::channel();
         // If the request is dropped, the wait ends at once.
-        drop(self.keyed.as_ref()?.upkeep.try_send(UpkeepRequest::KeySet(sender)));
+        drop(self.keyed.as_ref()?.maintenance.try_send(UpkeepRequest::KeySet(sender)));
         let _ = refreshed.await;
         attempt().await
     }
@@ -246,9 +250,9 @@ impl Security {
         client: IpAddr,
         user: String,
         password: Secret,
-    ) -> Option<(Result<Identity, LoginError>, Option<Duration>)> {
+    ) -> Option<(Result<Identity, AuthenticationError>, Option<Duration>)> {
         let security = Arc::clone(self);
-        self.on_login_thread(client, move || {
+        self.on_authentication_thread(client, move || {
             let verdict = security.with_directory(|directory| directory.check_password(&user, &password));
             let pause = security.verdict_pause(client, &user, verdict.is_ok());
             (verdict, pause)

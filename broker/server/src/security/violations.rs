@@ -16,10 +16,10 @@ const VIOLATION_COUNT_MAX: usize = 1024;
 
 /// The thing that a client lacks.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Lack {
+pub enum MissingSecurity {
     /// It does not use TLS.
     Tls,
-    /// It has not logged in.
+    /// It has not authenticated.
     Login,
     /// No ACL allows this operation on the resource with this type and name.
     Acl(Operation, ResourceType, String),
@@ -29,10 +29,10 @@ pub enum Lack {
 pub(super) type Client = (IpAddr, String, String);
 
 #[derive(Debug, Default)]
-pub(super) struct Violations(Mutex<BTreeMap<(Client, Lack), Instant>>);
+pub(super) struct Violations(Mutex<BTreeMap<(Client, MissingSecurity), Instant>>);
 
 impl Violations {
-    pub(super) fn note(&self, client: Client, lack: Lack) {
+    pub(super) fn note(&self, client: Client, lack: MissingSecurity) {
         let mut seen = self.0.lock();
         let key = (client, lack);
         if seen.len() < VIOLATION_COUNT_MAX || seen.contains_key(&key) {
@@ -47,11 +47,11 @@ impl Violations {
     /// Returns the recent violations, except those that an ACL has mended since.
     pub(super) fn list(&self, access: &Access) -> Vec<Violation> {
         let seen = self.0.lock().clone();
-        let violation = |(((host, client_id, principal), lack), at): ((Client, Lack), Instant)| {
+        let violation = |(((host, client_id, principal), lack), at): ((Client, MissingSecurity), Instant)| {
             let lack = match &lack {
-                Lack::Tls => "TLS".to_owned(),
-                Lack::Login => "a login".to_owned(),
-                Lack::Acl(operation, kind, name) => {
+                MissingSecurity::Tls => "TLS".to_owned(),
+                MissingSecurity::Login => "a login".to_owned(),
+                MissingSecurity::Acl(operation, kind, name) => {
                     let resource = Resource(*kind, name);
                     let is_mended = access.allows(Subject { principal: &principal, host }, *operation, resource);
                     (!is_mended).then(|| format!("{operation} on {resource}"))?

@@ -51,7 +51,7 @@ impl ClientRack {
         if let Some(set) = partition.set {
             let replica = state.replica(set).filter(|replica| replica.role() != Role::Damaged)?;
             let differs = state.comparisons.marked.borrow().contains_key(&partition.partition_id);
-            if differs || replica.state().is_in_doubt() || replica.state().offer().is_some() {
+            if differs || replica.state().is_recovering() || replica.state().offer().is_some() {
                 return None;
             }
             replica.note_reader(state.topics.leaders().leader(set)?);
@@ -73,7 +73,7 @@ impl ClientRack {
     }
 
     fn may_follow(self, state: &ShardState, image: &MetadataImage, partition: &Partition) -> bool {
-        if image.seal(partition.partition_id).is_some() {
+        if image.freeze(partition.partition_id).is_some() {
             return Mutation::ReadsWhileSealed.is_active();
         }
         let leaders = state.topics.leaders();

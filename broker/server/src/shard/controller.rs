@@ -31,7 +31,7 @@ use crate::limits;
 use crate::shard::controller_messages::{AppliedChange, ControllerMessage, ProposalSize, ProposeError, Shortfall};
 use crate::shard::queues::ShardLink;
 use crate::shard::state::ShardState;
-use crate::shard::{config_warnings, handovers};
+use crate::shard::{config_warnings, shard_transfers};
 use crate::startup::data_dir::metadata_dir;
 
 /// Room in the log that only changes that can free space may use on a full disk: enough for 64 of them.
@@ -45,13 +45,13 @@ const RECORD_BYTES_MAX: usize =
 const _: () = assert!(2 * limits::CHANGE_COUNT_MAX * RECORD_BYTES_MAX <= METADATA_PAYLOAD_BYTES_MAX);
 
 /// Changes that are decided but not durable yet.
-pub(crate) struct Draft {
+pub(crate) struct PendingChanges {
     pub(crate) image: MetadataImage,
     /// The records of these changes. Changes without an effect have none.
     pub(crate) records: Vec<Record>,
 }
 
-impl Draft {
+impl PendingChanges {
     pub(crate) fn of(image: &MetadataImage) -> Self {
         Self { image: image.clone(), records: Vec::new() }
     }
@@ -163,7 +163,7 @@ impl Controller {
 
     /// Proposes a command, makes it durable and applies it. Does not publish the new image.
     pub(crate) async fn commit(&mut self, command: Command) -> Result<(), ProposeError> {
-        let mut draft = Draft::of(&self.image);
+        let mut draft = PendingChanges::of(&self.image);
         draft.decide(command, &BTreeSet::new(), 0, usize::MAX)?;
         if draft.records.is_empty() {
             return Ok(());
@@ -235,7 +235,7 @@ impl Controller {
     /// Stores and publishes decided changes. Returns the steps that shards could not do.
     pub(crate) async fn carry_out(
         &mut self,
-        Draft { image, records }: Draft,
+        PendingChanges { image, records }: PendingChanges,
         links: &[ShardLink],
     ) -> Result<Vec<Shortfall>, StorageError> {
         if records.is_empty() {
@@ -266,7 +266,7 @@ impl Controller {
 
     /// Makes several changes together. Each is accepted or refused by itself.
     async fn change(&mut self, commands: Vec<Command>, state: &ShardState) -> Vec<Result<AppliedChange, ProposeError>> {
-        let mut draft = Draft::of(&self.image);
+        let mut draft = PendingChanges::of(&self.image);
         let room = self.log.make_room(ROOM_FOR_FREEING_BYTES).await;
         let mut decided = Vec::new();
         for command in commands {
@@ -298,7 +298,7 @@ async fn publish(
     changed: &Arc<[TopicId]>,
     links: &[ShardLink],
 ) -> Result<Vec<Shortfall>, StorageError> {
-    handovers::run(old, image, links).await?;
+    shard_transfers::run(old, image, links).await?;
     let publishing = links.iter().map(|link| link.publish(Arc::clone(image), Arc::clone(changed)));
     let mut shortfalls = Vec::new();
     for outcome in join_all(publishing).await {
@@ -316,12 +316,12 @@ fn changed_topics(records: &[Record], image: &MetadataImage) -> Arc<[TopicId]> {
     let concerns_all = records.iter().any(Record::changes_settings);
     let of_all = concerns_all.then(|| image.topics().map(|topic| topic.topic_id));
     let rescued = records.iter().flat_map(|record| match record {
-        Record::Moved(MoveRecord::Rescued { homes, .. }) => &homes[..],
+        Record::Moved(MoveRecord::UncleanlyElected { assignments, .. }) => &assignments[..],
         _ => &[],
     });
-    let of_rescued = rescued.filter_map(|(id, _)| Some(image.locate(*id)?.0.topic_id));
+    let of_elected = rescued.filter_map(|(id, _)| Some(image.locate(*id)?.0.topic_id));
     // The image does not contain deleted topics, only the records do.
-    records.iter().filter_map(Record::topic_id).chain(of_rescued).chain(of_all.into_iter().flatten()).collect()
+    records.iter().filter_map(Record::topic_id).chain(of_elected).chain(of_all.into_iter().flatten()).collect()
 }
 
 fn shortfall_of(record: &Record, shortfalls: &[Shortfall]) -> String {
@@ -376,10 +376,10 @@ fn record_in_words(record: &Record) -> String {
             format!("node {} registered with directory {}", member.id.node(), member.registration.directory_id)
         }
         Record::BatchLimitsSet { node, limits } => format!("node {node} takes {limits}"),
-        Record::SetsFounded { sets } => format!("{} replica sets founded", sets.len()),
+        Record::SetsCreated { sets } => format!("{} replica sets founded", sets.len()),
         Record::ClusterNamed { cluster_id } => format!("the cluster id is {cluster_id}"),
         Record::ClusterConfigured { settings } => format!("settings of the cluster changed; all changes: {settings}"),
-        Record::SettingsFounded { settings } => format!("settings of the founder recorded: {settings}"),
+        Record::SettingsBootstrapped { settings } => format!("settings of the founder recorded: {settings}"),
         Record::TopicAltered { topic_id, added, .. } => {
             format!("topic {topic_id} altered, {} added", counted(added.len(), "partition"))
         }

@@ -1,5 +1,5 @@
-//! Holds new topics back while the cluster forms, because a topic keeps the copies that it gets. Owns no state. Runs on
-//! any shard.
+//! Holds new topics back while the cluster forms, because a topic keeps the replicas that it gets. Owns no state. Runs
+//! on any shard.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use ouzel_protocol::ErrorCode;
 
 use crate::shard::state::ShardState;
 
-/// Time after a start in which a topic waits for all nodes of `--join`, even if its copies need fewer.
+/// Time after a start in which a topic waits for all nodes of `--join`, even if its replicas need fewer.
 const ALL_NODES_WAIT: Duration = Duration::from_secs(10);
 
 /// Refuses a command that must wait for more nodes. Clients retry at the error, and know that nothing was changed.

@@ -13,7 +13,7 @@ use crate::limits::{LARGE_READ_BYTES_MIN, LARGE_READ_WAIT_MAX};
 use crate::shard::state::ShardState;
 
 /// The memory for the first batch of a read. A batch that is small or in memory needs no loan.
-pub(crate) struct ReadLoan(Option<RemotePermit>);
+pub(crate) struct LargeReadPermit(Option<RemotePermit>);
 
 /// Bytes that keep their loan.
 struct LentBytes {
@@ -21,7 +21,7 @@ struct LentBytes {
     _loan: RemotePermit,
 }
 
-impl ReadLoan {
+impl LargeReadPermit {
     /// Waits for the memory of a read from offset `from`. Returns `None` if the wait takes too long. Cancel-safe.
     pub(crate) async fn take(state: &ShardState, id: PartitionId, from: Offset) -> Option<Self> {
         let bytes = state.store.first_batch_bytes(id, from).await;

@@ -20,17 +20,17 @@ const FOLLOWER_HOLD_MAX: Duration = Duration::from_millis(250);
 
 /// The waits of one request, for all its partitions and on any shard. They end at the same time. All are cancel-safe.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Hold {
+pub(crate) struct LeaderWait {
     /// A time after the arrival of the request.
     begun: Instant,
 }
 
-impl Hold {
+impl LeaderWait {
     pub(crate) fn begin(state: &ShardState) -> Self {
         Self::since(state.shard.now())
     }
 
-    /// Returns the hold of a request that has arrived by `begun`.
+    /// Returns the leader wait of a request that has arrived by `begun`.
     pub(crate) fn since(begun: Instant) -> Self {
         Self { begun }
     }
@@ -100,14 +100,14 @@ impl Hold {
         replica.is_confirmed(self.begun, self.begun + HOLD_MAX).await
     }
 
-    /// Waits while a partition is sealed, or has no leader but enough nodes to elect one.
+    /// Waits while a partition is frozen, or has no leader but enough nodes to elect one.
     pub(crate) async fn until_elected(self, state: &ShardState, at: PartitionRef) {
         let is_decided = || {
             let image = state.topics.image();
             let set = image.partition(at.topic_id, at.partition).and_then(|partition| partition.set);
             let set = set.and_then(|id| Some((id, image.set(id)?)));
             let elects = set.is_some_and(|(id, set)| state.topics.leaders().elects(id, set));
-            state.stopping.is_set() || !(elects || state.topics.is_sealed(at))
+            state.stopping.is_set() || !(elects || state.topics.is_frozen(at))
         };
         if !is_decided() {
             // After the time-out, the caller finds no leader.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ouzel_broker_core::limits::LEADER_EPOCH_MAX;
 use ouzel_broker_core::replica::FIRST_TERM;
-use ouzel_broker_core::{Home, MetadataImage, Partition, ReplicaSet};
+use ouzel_broker_core::{MetadataImage, Partition, ReplicaAssignment, ReplicaSet};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::SetStatus;
 use ouzel_protocol::{LeaderEpoch, NodeId, SetId, ShardIndex};
@@ -85,8 +85,8 @@ impl Leaders {
 
     /// Returns a partition of `image` with its present leader, the leader's shard, and the leader epoch (rule G10).
     pub fn resolve(&self, image: &MetadataImage, partition: &Partition) -> Partition {
-        // The next home may not reach the epochs of later terms (rule V6).
-        if image.seal(partition.partition_id).is_some() {
+        // The next assignment may not reach the epochs of later terms (rule V6).
+        if image.freeze(partition.partition_id).is_some() {
             let leader_epoch =
                 if Mutation::SealedShowsTerm.is_active() { self.epoch(partition) } else { partition.leader_epoch };
             return Partition { leader: None, shard: ShardIndex(0), leader_epoch, ..*partition };
@@ -112,11 +112,11 @@ impl Leaders {
         LeaderEpoch(terms.saturating_add(partition.leader_epoch.0.into()).min(LEADER_EPOCH_MAX.into()) as u32)
     }
 
-    /// Returns whether a home has a leader that runs.
-    pub(crate) fn has_leader(&self, home: Home) -> bool {
-        match home {
-            Home::Node(node, _) => self.is_live(node),
-            Home::Set(set) => self.leader(set).is_some(),
+    /// Returns whether an assignment has a leader that runs.
+    pub(crate) fn has_leader(&self, assignment: ReplicaAssignment) -> bool {
+        match assignment {
+            ReplicaAssignment::Node(node, _) => self.is_live(node),
+            ReplicaAssignment::Set(set) => self.leader(set).is_some(),
         }
     }
 

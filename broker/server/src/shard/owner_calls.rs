@@ -18,7 +18,7 @@ use crate::peers::calls::{CallOwner, PeerCall, PeerResponse};
 use crate::peers::link::Link;
 use crate::requests::partition_requests::{OwnerResult, PartitionRef};
 use crate::shard::calls::CallLink;
-use crate::shard::hold::Hold;
+use crate::shard::leader_wait::LeaderWait;
 use crate::shard::metadata_changes::catch_up;
 use crate::shard::state::ShardState;
 
@@ -55,7 +55,7 @@ pub(crate) async fn handle(state: &ShardState, request: &[u8]) -> Result<PeerRes
 /// Sends a call on its way. The future is boxed, because shard 0 may continue the way.
 fn route(state: &ShardState, call: OwnerCall) -> LocalBoxFuture<'_, OwnerResult> {
     Box::pin(async move {
-        Hold::begin(state).until_elected(state, locate(state, call.to)?.0).await;
+        LeaderWait::begin(state).until_elected(state, locate(state, call.to)?.0).await;
         let (_, partition) = locate(state, call.to)?;
         let node = partition.leader.ok_or(ErrorCode::LeaderNotAvailable)?;
         if node == state.node {
@@ -86,7 +86,7 @@ fn link_to(state: &ShardState, node: NodeId, set: Option<SetId>) -> Option<Rc<Li
 async fn deliver(state: &ShardState, call: OwnerCall) -> OwnerResult {
     let (at, _) = locate(state, call.to)?;
     // The caller may have heard of an election before this shard.
-    Hold::begin(state).until_elected(state, at).await;
+    LeaderWait::begin(state).until_elected(state, at).await;
     let shard = state.topics.route(at)?.shard;
     if shard == state.index {
         return serve(state, call).await;
@@ -103,5 +103,5 @@ async fn serve(state: &ShardState, call: OwnerCall) -> OwnerResult {
 
 fn queue_for<'s>(state: &'s ShardState, shard: ShardIndex, call: &OwnerCall) -> &'s CallLink<ShardState> {
     let link = state.link(shard);
-    if matches!(call.request, OwnerRequest::WriteMarkers(_)) { &link.markers } else { &link.enrolments }
+    if matches!(call.request, OwnerRequest::WriteMarkers(_)) { &link.markers } else { &link.verify_calls }
 }

@@ -21,9 +21,10 @@ pub(crate) struct Participant {
     pub(crate) producer: ProducerId,
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) participation: RefCell<Participation>,
-    /// One permit. Its holder may append a batch or a marker, or ask about the open range. It waits for no marker.
+    /// One permit. Its holder may append a batch or a marker, or ask about the ongoing transaction. It waits for no
+    /// marker.
     pub(crate) lock: Semaphore,
-    /// Signals that the open range was closed.
+    /// Signals that the ongoing transaction was closed.
     pub(crate) closed: Notify,
     /// Set when the last batch that has arrived has its position in the log, or is refused.
     last_batch: RefCell<Option<Rc<Event>>>,
@@ -63,12 +64,12 @@ impl Drop for Turn {
 #[derive(Default)]
 pub(crate) struct Participants {
     all: RefCell<BTreeMap<(PartitionId, ProducerId), Rc<Participant>>>,
-    /// The open ranges that were aborted because no transaction claimed them (rule X6).
+    /// The ongoing transactions that were aborted because no transaction claimed them (rule X6).
     pub(crate) orphan_count: Cell<u64>,
 }
 
 impl Participants {
-    /// Returns the participant of a partition that this shard leads. In a new leader epoch, it has no enrolment.
+    /// Returns the participant of a partition that this shard leads. In a new leader epoch, it has no verification.
     pub(crate) fn of(
         &self,
         at: PartitionRef,

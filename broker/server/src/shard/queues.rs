@@ -65,7 +65,7 @@ pub(crate) struct ShardAddress {
     /// Calls that write markers. They may wait for calls of the next queue.
     pub(crate) markers: Mailbox<Call<ShardState>>,
     /// Calls of participants to their coordinators.
-    pub(crate) enrolments: Mailbox<Call<ShardState>>,
+    pub(crate) verify_calls: Mailbox<Call<ShardState>>,
     /// New versions of the metadata.
     pub(crate) publish: Mailbox<MetadataUpdate>,
     /// Only the inbox of shard 0 is read.
@@ -79,7 +79,7 @@ pub(crate) struct ShardInboxes {
     pub(crate) requests: Inbox<Call<ShardState>>,
     pub(crate) parked: Inbox<Call<ShardState>>,
     pub(crate) markers: Inbox<Call<ShardState>>,
-    pub(crate) enrolments: Inbox<Call<ShardState>>,
+    pub(crate) verify_calls: Inbox<Call<ShardState>>,
     /// New versions of the metadata.
     pub(crate) publish: Inbox<MetadataUpdate>,
     /// Requests to the controller.
@@ -94,17 +94,17 @@ pub(crate) fn open(shard: &Shard, shards: u16) -> (ShardAddress, ShardInboxes) {
     let (requests, requests_inbox) = shard.mailbox(limits::REQUEST_CREDIT_COUNT * shard_count);
     let (parked, parked_inbox) = shard.mailbox(limits::PARKED_CREDIT_COUNT * shard_count);
     let (markers, markers_inbox) = shard.mailbox(limits::OWNER_CREDIT_COUNT * shard_count);
-    let (enrolments, enrolments_inbox) = shard.mailbox(limits::OWNER_CREDIT_COUNT * shard_count);
+    let (verify_calls, verify_calls_inbox) = shard.mailbox(limits::OWNER_CREDIT_COUNT * shard_count);
     let (publish, publish_inbox) = shard.mailbox(limits::PUBLISH_COUNT_MAX);
     let (controller, controller_inbox) = shard.mailbox(limits::CONTROLLER_QUEUE_COUNT_MAX);
     (
-        ShardAddress { produce, requests, parked, markers, enrolments, publish, controller },
+        ShardAddress { produce, requests, parked, markers, verify_calls, publish, controller },
         ShardInboxes {
             produce: produce_inbox,
             requests: requests_inbox,
             parked: parked_inbox,
             markers: markers_inbox,
-            enrolments: enrolments_inbox,
+            verify_calls: verify_calls_inbox,
             publish: publish_inbox,
             controller: controller_inbox,
         },
@@ -120,7 +120,7 @@ pub(crate) struct ShardLink {
     pub(crate) parked: CallLink<ShardState>,
     /// Queues for transactions (`owner_calls.rs`).
     pub(crate) markers: CallLink<ShardState>,
-    pub(crate) enrolments: CallLink<ShardState>,
+    pub(crate) verify_calls: CallLink<ShardState>,
     produce: Mailbox<ProduceMessage>,
     publish: Mailbox<MetadataUpdate>,
     controller: Mailbox<ControllerMessage>,
@@ -136,7 +136,7 @@ impl ShardLink {
             requests: CallLink::new(address.requests, limits::REQUEST_CREDIT_COUNT),
             parked: CallLink::new(address.parked, limits::PARKED_CREDIT_COUNT),
             markers: CallLink::new(address.markers, limits::OWNER_CREDIT_COUNT),
-            enrolments: CallLink::new(address.enrolments, limits::OWNER_CREDIT_COUNT),
+            verify_calls: CallLink::new(address.verify_calls, limits::OWNER_CREDIT_COUNT),
             produce: address.produce,
             publish: address.publish,
             controller: address.controller,

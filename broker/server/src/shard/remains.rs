@@ -1,11 +1,11 @@
-//! Takes a copy out of a home that will never serve again. Its replica may have stored entries without learning that
-//! they were committed. They may have been acknowledged, so they are applied.
+//! Takes a replica out of an assignment that will never serve again. Its replica may have stored entries without
+//! learning that they were committed. They may have been acknowledged, so they are applied.
 
 use std::collections::BTreeMap;
 use std::io;
 
 use ouzel_broker_core::MetadataImage;
-use ouzel_broker_core::rescue::SurvivingCopy;
+use ouzel_broker_core::unclean_election::SurvivingReplica;
 use ouzel_protocol::peer::{Operation, operations};
 use ouzel_protocol::{PartitionId, SetId};
 use ouzel_runtime::Fs;
@@ -19,18 +19,22 @@ pub(crate) fn stored_bodies(stored: &StoredSet) -> impl Iterator<Item = &[u8]> {
     entries.filter(|entry| !entry.is_membership).map(|entry| &entry.body.bytes()[..])
 }
 
-/// Advances copies to the state that they would have after [`apply_stored`].
-pub(crate) fn add_stored(copies: &mut BTreeMap<PartitionId, SurvivingCopy>, sets: &StoredSets, image: &MetadataImage) {
+/// Advances replicas to the state that they would have after [`apply_stored`].
+pub(crate) fn add_stored(
+    copies: &mut BTreeMap<PartitionId, SurvivingReplica>,
+    sets: &StoredSets,
+    image: &MetadataImage,
+) {
     for (id, operation) in stored_operations(sets, image) {
         if let (Operation::Batch { header, .. }, Some(copy)) = (operation, copies.get_mut(&id))
             && header.base_offset == copy.end
         {
-            *copy = SurvivingCopy { epoch: header.leader_epoch, end: header.end_offset(), ..*copy };
+            *copy = SurvivingReplica { epoch: header.leader_epoch, end: header.end_offset(), ..*copy };
         }
     }
 }
 
-/// Applies the stored operations that continue the wanted partitions. `image` still has their old homes.
+/// Applies the stored operations that continue the wanted partitions. `image` still has their old assignments.
 pub(crate) async fn apply_stored(
     store: &Store,
     sets: &StoredSets,
@@ -44,7 +48,7 @@ pub(crate) async fn apply_stored(
                 store.apply(id, &header, bytes, None).await?;
             }
             Operation::Deletion(to, _) | Operation::LogStart(to) => store.raise_log_start(id, to.min(end)).await?,
-            Operation::Batch { .. } | Operation::Fence(_) => {}
+            Operation::Batch { .. } | Operation::Barrier(_) => {}
         }
     }
     store.flush().await?;

@@ -1,4 +1,4 @@
-//! Directories that the node does not use, and that may have the last copy of a record (rule V10). Their names get a
+//! Directories that the node does not use, and that may have the last replica of a record (rule V10). Their names get a
 //! prefix, which needs no space. Only `ouzel inspect` reads them. Lives on every shard.
 //!
 //! | Prefix | Stays until |
@@ -23,7 +23,7 @@ use crate::limits;
 
 const UNTIL_COPIED: &str = "set-aside";
 const KEPT: &str = "kept";
-/// Time between two attempts to write the last records of a copy to a full disk.
+/// Time between two attempts to write the last records of a replica to a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
 
 /// The prefix that one start gives to directories.
@@ -90,7 +90,7 @@ impl SetAside {
         let mut taken = Vec::new();
         for some in ids.chunks(limits::DROP_COUNT_MAX) {
             // The reserve covers these writes (rule J13), unless another program has taken its space.
-            while store.prepare_handover(some).await.is_err_and(|error| error.needs_space()) {
+            while store.prepare_shard_transfer(some).await.is_err_and(|error| error.needs_space()) {
                 tracing::warn!("disk full: the node waits for space to set a copy aside; free some space");
                 shard.sleep(FULL_DISK_PAUSE).await;
             }

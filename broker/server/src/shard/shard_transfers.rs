@@ -1,5 +1,5 @@
-//! Gives the partitions that a switch has put into another slot to their new shards (rule J16). The controller does
-//! that after the switch is durable, and before any shard learns of it. So the partitions are still sealed.
+//! Gives the partitions that a cutover has put into another slot to their new shards (rule J16). The controller does
+//! that after the cutover is durable, and before any shard learns of it. So the partitions are still frozen.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -14,16 +14,16 @@ use crate::shard::queues::ShardLink;
 use crate::shard::state::ShardState;
 use crate::shard::topic_table::partition_config;
 
-/// Does the handovers on the way from the image `old` to `new`. After an error, only a start finds the partitions
+/// Does the shard transfers on the way from the image `old` to `new`. After an error, only a start finds the partitions
 /// again. Never returns if the node stops meanwhile.
 pub(super) async fn run(
     old: &MetadataImage,
     new: &Arc<MetadataImage>,
     links: &[ShardLink],
 ) -> Result<(), StorageError> {
-    let has_switched = |id: &PartitionId| new.locate(*id).is_some() && new.seal(*id) != old.seal(*id);
+    let has_cut_over = |id: &PartitionId| new.locate(*id).is_some() && new.freeze(*id) != old.freeze(*id);
     let of_slots = old.begun_moves().filter(|(_, moving)| matches!(moving.cause, Cause::Cores { .. }));
-    let ids: Vec<_> = of_slots.map(|(id, _)| id).filter(has_switched).collect();
+    let ids: Vec<_> = of_slots.map(|(id, _)| id).filter(has_cut_over).collect();
     let Some(first) = links.first().filter(|_| !ids.is_empty()) else { return Ok(()) };
     let new = Arc::clone(new);
     match call(first, async move |state| hand_over(&state, &new, &ids).await).await {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_util::future::select;
 use ouzel_broker_core::{MetadataImage, Partition};
 use ouzel_protocol::native::Finding;
-use ouzel_protocol::peer::{MoveOutlook, MoveProgress};
+use ouzel_protocol::peer::{MoveEstimate, MoveProgress};
 use ouzel_protocol::{
     ClusterId, ErrorCode, FeatureLevel, Incarnation, MetadataVersion, NodeId, PartitionId, SetId, ShardIndex,
 };
@@ -71,7 +71,7 @@ pub(crate) struct ShardState {
     /// The obstacles of the last round of repairs.
     pub(crate) repair_waits: RefCell<BTreeMap<PartitionId, Finding>>,
     /// The progress of all moves. Only shard 0 of the leader of the metadata keeps it.
-    pub(crate) outlook: RefCell<MoveOutlook>,
+    pub(crate) estimate: RefCell<MoveEstimate>,
     /// As [`ShardSetup::throttled_until_ns`].
     pub(crate) throttled_until_ns: Arc<AtomicU64>,
     /// The version of the metadata that all shards have applied. Only shard 0 of a cluster keeps it.
@@ -80,7 +80,7 @@ pub(crate) struct ShardState {
     pub(crate) links: Rc<[ShardLink]>,
     /// The listeners of this node.
     pub(crate) addresses: Arc<Addresses>,
-    /// The keys of this node, and its checks of logins and permissions.
+    /// The keys of this node, and its checks of authentications and permissions.
     pub(crate) security: Arc<Security>,
     /// Signals that `topics` has other users, ACLs or quotas.
     pub(crate) access_changed: Notify,
@@ -156,7 +156,7 @@ impl ShardState {
             replica_pools: ReplicaPools::new(&setup.store),
             arrivals: RefCell::default(),
             repair_waits: RefCell::default(),
-            outlook: RefCell::default(),
+            estimate: RefCell::default(),
             throttled_until_ns: Arc::clone(&setup.throttled_until_ns),
             published: Cell::new(image.version()),
             topics: TopicTable::new(setup, incarnation, image),
@@ -215,7 +215,7 @@ impl ShardState {
         let descriptors = self.descriptors.get().client_connections;
         let kept = match self.security.mode() {
             SecurityMode::Open => 0,
-            _ => (descriptors / 8).min(limits::LOBBY_DESCRIPTOR_COUNT * self.links.len()),
+            _ => (descriptors / 8).min(limits::UNAUTHENTICATED_DESCRIPTOR_COUNT * self.links.len()),
         };
         self.limits.count_max.min(descriptors - kept)
     }
@@ -231,7 +231,7 @@ impl ShardState {
     }
 
     /// Returns a partition that this shard owns, if it has the lease at this moment. A request is not refused for a
-    /// lapsed lease: it uses [`Hold`](crate::shard::hold::Hold).
+    /// lapsed lease: it uses [`LeaderWait`](crate::shard::leader_wait::LeaderWait).
     pub(crate) fn readable(&self, at: PartitionRef) -> Result<Partition, ErrorCode> {
         let partition = self.topics.owned(at)?;
         let has_lease = partition.set.is_none_or(|set| self.replica(set).is_some_and(|replica| replica.has_lease()));
@@ -331,8 +331,8 @@ impl ShardState {
 
     /// Follows a new image: tells the store its feature level, and counts the memory of its topics for the node.
     pub(crate) fn follow_image(&self) {
-        if self.topics.image().level() >= FeatureLevel::FILLERS {
-            self.store.allow_fillers();
+        if self.topics.image().level() >= FeatureLevel::PADDING {
+            self.store.allow_padding();
         }
         if self.index == ShardIndex(0) {
             self.state_memory.follow(&self.topics.image(), self.node);

@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use ouzel_broker_core::{ClusterKey, Fate, LargestBatch, MetadataImage, Partition, Topic};
+use ouzel_broker_core::{ClusterKey, LargestBatch, MetadataImage, Partition, ReplicaDisposition, Topic};
 use ouzel_protocol::peer::SetStatus;
 use ouzel_protocol::{ErrorCode, FeatureLevel, Incarnation, MetadataVersion, NodeId, PartitionId, ShardIndex, TopicId};
 use ouzel_runtime::Shard;
 use ouzel_runtime::sync::Notify;
 use ouzel_storage::producers::MISSING_BATCH_WAIT_MS;
-use ouzel_storage::{PartitionConfig, Proof, Stay, Store};
+use ouzel_storage::{AssignmentEpoch, PartitionConfig, Proof, Store};
 
 use crate::config::setup::ShardSetup;
 use crate::limits;
@@ -35,12 +35,12 @@ pub(crate) struct TopicTable {
     /// This start of the node.
     pub(crate) incarnation: Incarnation,
     leaders: RefCell<Arc<Leaders>>,
-    /// The time at which each partition here has lost its seal, as long as that can matter for a batch.
-    unsealed: RefCell<BTreeMap<PartitionId, i64>>,
+    /// The time at which each partition here has lost its freeze, as long as that can matter for a batch.
+    unfrozen: RefCell<BTreeMap<PartitionId, i64>>,
     pub(crate) set_aside: SetAsideList,
     /// Signals a new image or new leaders.
     pub(crate) changed: Notify,
-    /// Signals that this node has lost a leadership, or that a partition was sealed.
+    /// Signals that this node has lost a leadership, or that a partition was frozen.
     pub(crate) resigned: Notify,
 }
 
@@ -65,7 +65,7 @@ impl TopicTable {
             incarnation,
             image: RefCell::new(image),
             leaders,
-            unsealed: RefCell::default(),
+            unfrozen: RefCell::default(),
             set_aside: SetAsideList::default(),
             changed,
             resigned,
@@ -96,16 +96,16 @@ impl TopicTable {
         self.hear(|leaders| leaders.merge(&self.image(), statuses));
     }
 
-    /// Returns whether a partition is sealed.
-    pub(crate) fn is_sealed(&self, at: PartitionRef) -> bool {
+    /// Returns whether a partition is frozen.
+    pub(crate) fn is_frozen(&self, at: PartitionRef) -> bool {
         let image = self.image.borrow();
         image.move_count() > 0
-            && image.partition(at.topic_id, at.partition).is_some_and(|one| image.seal(one.partition_id).is_some())
+            && image.partition(at.topic_id, at.partition).is_some_and(|one| image.freeze(one.partition_id).is_some())
     }
 
-    /// Returns the time at which a partition has lost its seal, in milliseconds since 1970, unless that is long ago.
-    pub(crate) fn unsealed_ms(&self, id: PartitionId) -> Option<i64> {
-        self.unsealed.borrow().get(&id).copied()
+    /// Returns the time at which a partition has lost its freeze, in milliseconds since 1970, unless that is long ago.
+    pub(crate) fn unfrozen_ms(&self, id: PartitionId) -> Option<i64> {
+        self.unfrozen.borrow().get(&id).copied()
     }
 
     /// Waits until a condition on the image or the leaders holds. Cancel-safe.
@@ -120,7 +120,7 @@ impl TopicTable {
         self.leaders.borrow().resolve(&self.image.borrow(), partition)
     }
 
-    /// Returns whether this shard stores a partition of the metadata, as its leader or as a follower. The copy of
+    /// Returns whether this shard stores a partition of the metadata, as its leader or as a follower. The replica of
     /// a move does not count.
     pub(crate) fn stores(&self, partition: &Partition) -> bool {
         self.image.borrow().shard_on(partition, self.node, self.shards) == Some(self.shard)
@@ -208,14 +208,14 @@ impl TopicTable {
     ) -> Vec<Shortfall> {
         let old = self.image();
         let plan = Plan::between(&old, &image, changed, (self.node, self.shards), self.shard);
-        let stay = next_stay(&image);
+        let assignment_epoch = next_assignment_epoch(&image);
         let mut arrivals = Vec::new();
         // A partition that another shard has handed over is open already.
         for (id, config) in plan.opened.into_iter().filter(|(id, _)| !store.has_partition(*id)) {
-            if stay == Stay::FIRST || old.locate(id).is_none() {
+            if assignment_epoch == AssignmentEpoch::FIRST || old.locate(id).is_none() {
                 store.open_partition(id, config);
             } else {
-                arrivals.push(store.begin_stay(id, stay, config));
+                arrivals.push(store.begin_assignment(id, assignment_epoch, config));
             }
         }
         if let Some(error) = join_all(arrivals).await.into_iter().find_map(Result::err) {
@@ -225,14 +225,14 @@ impl TopicTable {
             store.set_config(partition_id, config).expect("a partition that this shard owns is open");
         }
         if !plan.rescued.is_empty() {
-            self.complete_rescued(&old, &plan.rescued, (shard, store)).await;
+            self.complete_elected(&old, &plan.rescued, (shard, store)).await;
         }
         let now_ms = shard.wall_ms();
-        let unsealed =
-            old.begun_moves().map(|(id, _)| id).filter(|id| old.seal(*id).is_some() && store.has_partition(*id));
-        self.unsealed.borrow_mut().retain(|_, at_ms| now_ms < *at_ms + MISSING_BATCH_WAIT_MS);
-        self.unsealed.borrow_mut().extend(unsealed.map(|id| (id, now_ms)));
-        if image.begun_moves().any(|(id, _)| image.seal(id) > old.seal(id) && store.has_partition(id)) {
+        let unfrozen =
+            old.begun_moves().map(|(id, _)| id).filter(|id| old.freeze(*id).is_some() && store.has_partition(*id));
+        self.unfrozen.borrow_mut().retain(|_, at_ms| now_ms < *at_ms + MISSING_BATCH_WAIT_MS);
+        self.unfrozen.borrow_mut().extend(unfrozen.map(|id| (id, now_ms)));
+        if image.begun_moves().any(|(id, _)| image.freeze(id) > old.freeze(id) && store.has_partition(id)) {
             self.resigned.notify_all();
         }
         // A member of a cluster has the changes of the metadata in its journal too (rule G18).
@@ -248,7 +248,7 @@ impl TopicTable {
         self.give_up(&old, plan.dropped, (shard, store)).await
     }
 
-    /// Deletes the copies that have a proof, and sets the others aside (rule V10).
+    /// Deletes the replicas that have a proof, and sets the others aside (rule V10).
     async fn give_up(
         &self,
         old: &Arc<MetadataImage>,
@@ -260,12 +260,14 @@ impl TopicTable {
         let mut duplicates = Vec::new();
         let mut kept = Vec::new();
         for (topic_id, id) in copies {
-            match image.fate(Some(old), self.node, id) {
-                Fate::Deleted => proven.push((topic_id, id, Proof::Deleted)),
-                Fate::Moved => proven.push((topic_id, id, Proof::Moved)),
-                Fate::AlsoIn(home) if self.leaders().has_leader(home) => proven.push((topic_id, id, Proof::Duplicate)),
-                Fate::AlsoIn(_) => duplicates.push(id),
-                Fate::Unknown => kept.push(id),
+            match image.disposition(Some(old), self.node, id) {
+                ReplicaDisposition::Deleted => proven.push((topic_id, id, Proof::Deleted)),
+                ReplicaDisposition::Moved => proven.push((topic_id, id, Proof::Moved)),
+                ReplicaDisposition::AlsoIn(assignment) if self.leaders().has_leader(assignment) => {
+                    proven.push((topic_id, id, Proof::Duplicate))
+                }
+                ReplicaDisposition::AlsoIn(_) => duplicates.push(id),
+                ReplicaDisposition::Unknown => kept.push(id),
             }
         }
 
@@ -293,8 +295,9 @@ impl TopicTable {
         shortfalls
     }
 
-    /// Completes the copies of rescued partitions, whether they are chosen or set aside. Nobody serves them now.
-    async fn complete_rescued(
+    /// Completes the replicas of uncleanly elected partitions, whether they are chosen or set aside. Nobody serves them
+    /// now.
+    async fn complete_elected(
         &self,
         old: &MetadataImage,
         ids: &BTreeSet<PartitionId>,
@@ -312,9 +315,14 @@ impl TopicTable {
     }
 }
 
-/// Returns the stay of a copy that comes to this node with `image`. Older binaries know only the name of the first one.
-pub(crate) fn next_stay(image: &MetadataImage) -> Stay {
-    if image.level() < FeatureLevel::HISTORY { Stay::FIRST } else { Stay::arriving_at(image.version()) }
+/// Returns the assignment epoch of a replica that comes to this node with `image`. Older binaries know only the name of
+/// the first one.
+pub(crate) fn next_assignment_epoch(image: &MetadataImage) -> AssignmentEpoch {
+    if image.level() < FeatureLevel::HISTORY {
+        AssignmentEpoch::FIRST
+    } else {
+        AssignmentEpoch::arriving_at(image.version())
+    }
 }
 
 fn has_start(image: &MetadataImage, node: NodeId, incarnation: Incarnation) -> bool {
@@ -327,7 +335,7 @@ struct Plan {
     opened: Vec<(PartitionId, PartitionConfig)>,
     configured: Vec<(PartitionId, PartitionConfig)>,
     dropped: Vec<(TopicId, PartitionId)>,
-    /// The partitions that a rescue has given to this shard, or taken from it.
+    /// The partitions that an unclean election has given to this shard, or taken from it.
     rescued: BTreeSet<PartitionId>,
 }
 
@@ -359,8 +367,9 @@ impl Plan {
         let stays = |id| partition(new, id).is_some_and(|now| new.holding_shard(&now, node, shards).is_some());
         for id in concerned.collect::<BTreeSet<_>>() {
             let is_led_here = |image| partition(image, id).map(|partition| partition.leader == Some(node));
-            let is_switch = || old.seal(id).is_some() && new.fate(Some(old), node, id) != Fate::Unknown;
-            if (is_led_here(old), is_led_here(new)) == (Some(false), Some(true)) && !is_switch() {
+            let is_cutover =
+                || old.freeze(id).is_some() && new.disposition(Some(old), node, id) != ReplicaDisposition::Unknown;
+            if (is_led_here(old), is_led_here(new)) == (Some(false), Some(true)) && !is_cutover() {
                 plan.rescued.extend(here(new, id).map(|_| id));
             }
             match (here(old, id), here(new, id)) {
@@ -368,7 +377,8 @@ impl Plan {
                 (Some(before), Some(now)) if before != now => plan.configured.push((id, now.1)),
                 (Some((topic_id, _)), None) if !stays(id) => {
                     plan.dropped.push((topic_id, id));
-                    plan.rescued.extend((new.fate(Some(old), node, id) == Fate::Unknown).then_some(id));
+                    plan.rescued
+                        .extend((new.disposition(Some(old), node, id) == ReplicaDisposition::Unknown).then_some(id));
                 }
                 _ => {}
             }
@@ -377,7 +387,7 @@ impl Plan {
     }
 }
 
-/// Returns the settings of a node's copy of a partition in the form that storage takes.
+/// Returns the settings of a node's replica of a partition in the form that storage takes.
 pub(crate) fn partition_config(
     image: &MetadataImage,
     topic: &Topic,

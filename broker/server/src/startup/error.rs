@@ -68,7 +68,7 @@ pub enum StartError {
         "a journal in {path} is damaged, and may have had the only copy of records of these topics: {topics}; the log \
          names the damage; `ouzel serve --accept-loss` starts without those records, and copies all others from the cluster"
     )]
-    OnlyCopyDamaged { path: PathBuf, topics: String },
+    OnlyReplicaDamaged { path: PathBuf, topics: String },
     #[error("cannot join the cluster: {0}")]
     Join(String),
     #[error(

@@ -1,5 +1,5 @@
-//! The calls that the owners of partitions handle for transactions, and the watch over open ranges (rule X6). Lives on
-//! every shard.
+//! The calls that the owners of partitions handle for transactions, and the watch over ongoing transactions (rule X6).
+//! Lives on every shard.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -8,23 +8,23 @@ use std::time::Duration;
 use futures_util::future::{LocalBoxFuture, join_all};
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::{EnrolRequest, Enrolled, MarkersRequest, OwnerCall, OwnerRequest, OwnerResponse};
+use ouzel_protocol::peer::{MarkersRequest, OwnerCall, OwnerRequest, OwnerResponse, Verified, VerifyRequest};
 use ouzel_protocol::{ErrorCode, PartitionId, ProducerId};
 use ouzel_transactions::{Response, TransactionCoordinator};
 
 use super::group_log::GroupLog;
 use crate::coordinators::{CoordinatorRef, Coordinators};
 use crate::groups::Groups;
-use crate::partitions::log::open_ranges;
+use crate::partitions::log::ongoing_transactions;
 use crate::partitions::owner::parked::RecordLog;
 use crate::requests::partition_requests::{OwnerResult, OwnerService};
-use crate::shard::hold::Hold;
+use crate::shard::leader_wait::LeaderWait;
 use crate::shard::owner_calls::locate;
 use crate::shard::state::ShardState;
 
-/// Time between two looks at the open ranges.
+/// Time between two looks at the ongoing transactions.
 const WATCH_PAUSE: Duration = Duration::from_secs(1);
-/// Time after which an open range asks its coordinator again.
+/// Time after which an ongoing transaction asks its coordinator again.
 const ASK_PAUSE: Duration = Duration::from_secs(10);
 
 /// The coordinators of all kinds on one shard.
@@ -35,7 +35,7 @@ pub(crate) struct ShardCoordinators {
 
 /// The work of a participant.
 #[derive(Clone, Copy)]
-enum Duty<'a> {
+enum ParticipantWork<'a> {
     Mark(&'a MarkersRequest),
     Resolve,
 }
@@ -60,40 +60,45 @@ impl ShardCoordinators {
     }
 
     async fn write_markers(&self, request: &MarkersRequest) -> OwnerResponse {
-        let mark = |id: &PartitionId| self.participate(*id, request.marker.producer.id, Duty::Mark(request));
+        let mark = |id: &PartitionId| self.participate(*id, request.marker.producer.id, ParticipantWork::Mark(request));
         let results = join_all(request.partitions.iter().map(mark)).await;
         let unmarked = request.partitions.iter().zip(results).filter(|(_, result)| result.is_err());
         OwnerResponse::Unmarked(unmarked.map(|(id, _)| *id).collect())
     }
 
     /// Does the work of a partition that this shard leads, through the log that the partition has.
-    async fn participate(&self, id: PartitionId, producer: ProducerId, duty: Duty<'_>) -> Result<(), ErrorCode> {
+    async fn participate(
+        &self,
+        id: PartitionId,
+        producer: ProducerId,
+        duty: ParticipantWork<'_>,
+    ) -> Result<(), ErrorCode> {
         let state = self.state();
         let (at, _) = locate(state, id)?;
         let (partition, topic) = state.topics.owned_with_topic(at)?;
         if topic.name == OFFSETS_TOPIC {
-            let log = GroupLog::new(self.groups.open(Hold::begin(state), at).await?, producer)?;
+            let log = GroupLog::new(self.groups.open(LeaderWait::begin(state), at).await?, producer)?;
             return match duty {
-                Duty::Mark(request) => log.leader().mark(request).await,
-                Duty::Resolve => log.leader().resolve().await,
+                ParticipantWork::Mark(request) => log.leader().mark(request).await,
+                ParticipantWork::Resolve => log.leader().resolve().await,
             };
         }
         let log = RecordLog { state, participant: &state.participants.of(at, &partition, producer, state.shard.now()) };
         match duty {
-            Duty::Mark(request) => log.leader().mark(request).await,
-            Duty::Resolve => log.leader().resolve().await,
+            ParticipantWork::Mark(request) => log.leader().mark(request).await,
+            ParticipantWork::Resolve => log.leader().resolve().await,
         }
     }
 
     /// Handles a call to the coordinator of a partition of `__transaction_state`.
     async fn coordinate(&self, to: PartitionId, request: OwnerRequest) -> OwnerResult {
-        let hold = Hold::begin(self.state());
-        let coordinator = self.transactions.open(hold, locate(self.state(), to)?.0).await?;
+        let leader_wait = LeaderWait::begin(self.state());
+        let coordinator = self.transactions.open(leader_wait, locate(self.state(), to)?.0).await?;
         let responded = match request {
-            OwnerRequest::Enrol(request) => enrol(&coordinator, request).await,
+            OwnerRequest::Verify(request) => verify(&coordinator, request).await,
             OwnerRequest::Resolve(request) => {
-                let enrolment = coordinator.submit(|ids, now| ids.resolve(now, request))?;
-                coordinator.read(|_| OwnerResponse::Resolved(enrolment)).await.map_err(ErrorCode::from)
+                let verification = coordinator.submit(|ids, now| ids.resolve(now, request))?;
+                coordinator.read(|_| OwnerResponse::Resolved(verification)).await.map_err(ErrorCode::from)
             }
             OwnerRequest::Name(producer) => {
                 let id = coordinator.look(|ids| ids.id_of(producer).as_ref().map(ToString::to_string))?;
@@ -112,48 +117,48 @@ impl ShardCoordinators {
             .as_ref()
             .map_or_else(|error| !error.is_retriable(), |found| *found == OwnerResponse::Resolved(None))
         {
-            coordinator.confirm(hold).await?;
+            coordinator.confirm(leader_wait).await?;
             coordinator.read(|_| ()).await?;
         }
         responded
     }
 }
 
-async fn enrol(coordinator: &CoordinatorRef<TransactionCoordinator>, request: EnrolRequest) -> OwnerResult {
-    let enrolment = coordinator.submit(|ids, now| ids.enrol(now, request))??;
+async fn verify(coordinator: &CoordinatorRef<TransactionCoordinator>, request: VerifyRequest) -> OwnerResult {
+    let verification = coordinator.submit(|ids, now| ids.verify(now, request))??;
     let waits = request.waits || request.is_stranger;
     if waits {
         coordinator.read(|_| ()).await?;
     }
-    Ok(OwnerResponse::Enrolled(Enrolled { enrolment, is_durable: waits || coordinator.is_settled() }))
+    Ok(OwnerResponse::Verified(Verified { verification, is_durable: waits || coordinator.is_settled() }))
 }
 
-/// Lets every open range that this shard leads ask its coordinator: at once under a new leader, and then every
+/// Lets every ongoing transaction that this shard leads ask its coordinator: at once under a new leader, and then every
 /// [`ASK_PAUSE`]. So no transaction can hang. Also forgets idle participants and old refusals.
-pub(crate) async fn watch_open_ranges(coordinators: Rc<ShardCoordinators>) {
+pub(crate) async fn watch_ongoing_transactions(coordinators: Rc<ShardCoordinators>) {
     let state = coordinators.state();
     while !state.stops_within(WATCH_PAUSE).await {
         let now = state.shard.now();
         let mut open = BTreeSet::new();
-        for range in open_ranges(state) {
+        for range in ongoing_transactions(state) {
             let led = locate(state, range.partition).and_then(|(at, _)| Ok((at, state.topics.owned(at)?)));
             let Ok((at, partition)) = led else { continue };
             open.insert((range.partition, range.producer));
             let participant = state.participants.of(at, &partition, range.producer, now);
             let is_old = now >= participant.heard_at.get() + ASK_PAUSE && !Mutation::RangeNeverAsks.is_active();
             // A participant that is at work now asks at a later look.
-            if (is_old || !participant.participation.borrow().is_enrolled()) && participant.lock.available() > 0 {
+            if (is_old || !participant.participation.borrow().is_verified()) && participant.lock.available() > 0 {
                 let coordinators = Rc::clone(&coordinators);
                 // After a failure, the next look asks again.
                 state.shard.spawn(async move {
-                    let _ = coordinators.participate(range.partition, range.producer, Duty::Resolve).await;
+                    let _ = coordinators.participate(range.partition, range.producer, ParticipantWork::Resolve).await;
                 });
             }
         }
         state.refusals.borrow_mut().expire(state.shard.wall_ms());
         state.participants.sweep(|one| {
             open.contains(&(one.id, one.producer))
-                || (Mutation::EnrolmentSurvivesTerm.is_active() && one.participation.borrow().is_enrolled())
+                || (Mutation::EnrolmentSurvivesTerm.is_active() && one.participation.borrow().is_verified())
         });
     }
 }

@@ -18,7 +18,7 @@ const ID: &str = "billing-0";
 const FIRST: PartitionIndex = PartitionIndex(0);
 
 /// Starts a broker with the topics `orders` and `invoices`, each with two partitions.
-async fn scene() -> (RunningBroker, Client, TempDir) {
+async fn fixture() -> (RunningBroker, Client, TempDir) {
     let dir = directory();
     let broker = start(dir.path());
     let client = connect(&broker).await;
@@ -90,7 +90,7 @@ async fn until_assigned(member: &mut GroupConsumer, count: usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_committed_records_are_read_and_markers_never_are() {
-    let (_broker, client, _dir) = scene().await;
+    let (_broker, client, _dir) = fixture().await;
     let mut producer = producer(&client).await;
     producer.begin().commit().await.expect("an empty transaction commits");
     written(&mut producer, &[0, 1]).await.commit().await.expect("committed");
@@ -108,7 +108,7 @@ async fn only_committed_records_are_read_and_markers_never_are() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_partition_ends_before_an_open_transaction_for_a_consumer_of_committed_records() {
-    let (_broker, client, _dir) = scene().await;
+    let (_broker, client, _dir) = fixture().await;
     let mut producer = producer(&client).await;
     produce(&client, "invoices", 1, 10..12).await;
     let transaction = written(&mut producer, &[0]).await;
@@ -126,7 +126,7 @@ async fn a_partition_ends_before_an_open_transaction_for_a_consumer_of_committed
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_record_aborts_its_transaction_and_the_next_one_commits() {
-    let (_broker, client, _dir) = scene().await;
+    let (_broker, client, _dir) = fixture().await;
     let mut producer = producer(&client).await;
     let large = vec![0; 4 << 20];
     // The client refuses the first record, and the broker the second.
@@ -142,7 +142,7 @@ async fn a_failed_record_aborts_its_transaction_and_the_next_one_commits() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_producer_fences_the_old_one_for_good() {
-    let (_broker, client, _dir) = scene().await;
+    let (_broker, client, _dir) = fixture().await;
     for writes_again in [false, true] {
         let mut old = producer(&client).await;
         let transaction = written(&mut old, &[0, 1]).await;
@@ -162,7 +162,7 @@ async fn a_new_producer_fences_the_old_one_for_good() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_client_commits_a_prepared_transaction_and_the_producer_continues() {
-    let (broker, client, _dir) = scene().await;
+    let (broker, client, _dir) = fixture().await;
     let other = connect(&broker).await;
     let mut producer = producer(&client).await;
     other.commit_prepared(&producer.begin().prepare().await.expect("prepared")).await.expect("nothing to commit");
@@ -180,7 +180,7 @@ async fn another_client_commits_a_prepared_transaction_and_the_producer_continue
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn offsets_share_the_fate_of_their_transaction() {
-    let (_broker, client, _dir) = scene().await;
+    let (_broker, client, _dir) = fixture().await;
     let mut producer = producer(&client).await;
     produce(&client, "orders", 2, 0..2).await;
     let mut consumer = member(&client, OutOfRange::Latest);
@@ -207,7 +207,7 @@ async fn offsets_share_the_fate_of_their_transaction() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rewind_waits_for_the_offsets_of_an_open_transaction() {
-    let (_broker, client, _dir) = scene().await;
+    let (_broker, client, _dir) = fixture().await;
     let mut producer = producer(&client).await;
     produce(&client, "orders", 2, 0..4).await;
     let mut consumer = member(&client, OutOfRange::Earliest);
@@ -223,7 +223,7 @@ async fn a_rewind_waits_for_the_offsets_of_an_open_transaction() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transaction_aborts_if_its_consumer_gives_up_a_partition_or_commits_automatically() {
-    let (_broker, client, _dir) = scene().await;
+    let (_broker, client, _dir) = fixture().await;
     let mut producer = producer(&client).await;
     produce(&client, "orders", 2, 0..4).await;
     let mut consumer = member(&client, OutOfRange::Earliest);
@@ -249,7 +249,7 @@ async fn a_transaction_aborts_if_its_consumer_gives_up_a_partition_or_commits_au
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_lists_describes_and_aborts_a_transaction() {
-    let (_broker, client, _dir) = scene().await;
+    let (_broker, client, _dir) = fixture().await;
     let admin = client.admin();
     assert!(admin.transactions().await.expect("listed").is_empty());
     let unknown = admin.describe_transaction(ID).await.expect_err("no such id");
@@ -276,7 +276,7 @@ mod timed {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_producer_continues_after_the_timeout_of_its_transaction() {
-        let (_broker, client, _dir) = scene().await;
+        let (_broker, client, _dir) = fixture().await;
         let config = |transaction_timeout| ProducerConfig::default().transaction_timeout(transaction_timeout);
         let refused = client.transactional_producer(ID, config(Duration::from_secs(3600))).await.expect_err("too long");
         assert_eq!(refused.code(), Some(ErrorCode::InvalidTransactionTimeout));
@@ -296,7 +296,7 @@ mod timed {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_transaction_survives_restarts_and_a_commit_without_a_broker_is_unknown() {
-        let (broker, client, dir) = scene().await;
+        let (broker, client, dir) = fixture().await;
         let native = broker.addresses().native;
         let hasty = ClientConfig::default().operation_timeout(Duration::from_secs(3));
         let hasty = Client::connect(native.to_string(), hasty).await.expect("connected");

@@ -13,7 +13,7 @@ use ouzel_client::{
     Subscription, Tls,
 };
 use ouzel_security::Keyring;
-use ouzel_security::server::authority::token_client_config;
+use ouzel_security::server::ca::token_client_config;
 
 use crate::support::{config, directory, try_start};
 
@@ -75,7 +75,7 @@ async fn denial<T>(call: impl Future<Output = Result<T, ClientError>>) -> Client
 }
 
 #[tokio::test]
-async fn a_client_needs_tls_the_authority_and_one_right_password() {
+async fn a_client_needs_tls_the_ca_and_one_right_password() {
     let dir = directory();
     let node = Node::start(dir.path(), 0).await;
     let tls = || Some(node.tls.clone());

@@ -15,7 +15,7 @@ use ouzel_protocol::kafka::*;
 use ouzel_security::rustls::{ClientConnection, StreamOwned};
 use ouzel_security::sasl::{ClientExchange, Mechanism};
 use ouzel_security::scram::SaltedPassword;
-use ouzel_security::server::authority::token_client_config;
+use ouzel_security::server::ca::token_client_config;
 use ouzel_security::{Keyring, Secret};
 
 use crate::support::kafka::{

@@ -14,7 +14,7 @@ const BATCH_COUNT: u32 = 10;
 fn replaced_values_leave_all_replicas_and_a_new_disk_shows_no_empty_batches() {
     let mut nodes = Nodes::new([1, 1, 1]);
     let topic = nodes.create("people", 1, &[("cleanup.policy", "compact"), ("max.compaction.lag.ms", "300")]);
-    let home = nodes.leader(topic, 0);
+    let assignment = nodes.leader(topic, 0);
     for number in 0..BATCH_COUNT {
         let value = if (1..BATCH_COUNT - 1).contains(&number) { "the secret" } else { "public" };
         let mut batch = keyed(-1, if number == 0 { "first" } else { "person" }, Some(value));
@@ -31,18 +31,18 @@ fn replaced_values_leave_all_replicas_and_a_new_disk_shows_no_empty_batches() {
         until("no file has the value", || files::containing(&config.data_dir, "the secret").is_empty().then_some(()));
     }
     // The new disk must keep its placeholder batches.
-    nodes.native(home).alter("people", &[("max.compaction.lag.ms", None)]);
-    nodes.stop(home);
-    nodes.configs[home].data_dir.set_file_name("emptied");
-    nodes.start(home);
-    nodes.make_leader(home, topic, 0);
+    nodes.native(assignment).alter("people", &[("max.compaction.lag.ms", None)]);
+    nodes.stop(assignment);
+    nodes.configs[assignment].data_dir.set_file_name("emptied");
+    nodes.start(assignment);
+    nodes.make_leader(assignment, topic, 0);
     let last = u64::from(BATCH_COUNT - 1);
     for (offset, bytes_max, expected) in
         [(0, 1 << 20, &[0, last][..]), (1, 1 << 20, &[last]), (1, 1, &[last]), (6, 1, &[last])]
     {
         let mut request = fetch_request("people", 0, offset, 0);
         request.max_bytes = bytes_max;
-        let (_, records) = fetch_result(&nodes.kafka(home).ask(12, &request));
+        let (_, records) = fetch_result(&nodes.kafka(assignment).ask(12, &request));
         let bases: Vec<u64> = batches(&records).map(|batch| batch.expect("whole").0.base_offset.0).collect();
         assert_eq!(bases, expected, "{bytes_max} bytes from offset {offset}");
     }

@@ -57,7 +57,7 @@ fn a_checkpoint_below_the_oldest_level_is_refused_and_no_file_changes() {
 }
 
 #[test]
-fn a_node_that_was_founded_at_the_oldest_level_starts_and_keeps_its_level() {
+fn a_node_that_was_bootstrapped_at_the_oldest_level_starts_and_keeps_its_level() {
     for (level, upgrade) in [(5.0, None), (6.0, Some(raised(6)))] {
         let dir = support::directory();
         let payloads: Vec<_> = [Vec::new(), raised(5), named()].into_iter().chain(upgrade).collect();
@@ -70,7 +70,8 @@ fn a_node_that_was_founded_at_the_oldest_level_starts_and_keeps_its_level() {
     }
 }
 
-/// Returns nodes of which the first has founded a cluster, and has records. A member would set damaged files aside.
+/// Returns nodes of which the first has bootstrapped a cluster, and has records. A member would set damaged files
+/// aside.
 fn stopped_member() -> Nodes {
     let mut nodes = Nodes::unstarted([1; 3]);
     let config = &mut nodes.configs[0];

@@ -64,7 +64,7 @@ impl Nodes {
         Self { brokers: Default::default(), configs, _directory: directory }
     }
 
-    /// Starts all nodes together. The first one of `join` founds the cluster when the others wait.
+    /// Starts all nodes together. The first one of `join` bootstraps the cluster when the others wait.
     pub(crate) fn start_all(&mut self) {
         let starting = self.configs.clone().map(|config| std::thread::spawn(|| support::try_start(config)));
         until("all nodes have started", || starting.iter().all(|thread| thread.is_finished()).then_some(()));

@@ -56,7 +56,7 @@ fn a_backup_becomes_a_cluster_without_the_later_records() {
 }
 
 #[test]
-fn survivors_on_two_hosts_form_one_cluster_from_their_best_copies_and_keep_the_others() {
+fn survivors_on_two_hosts_form_one_cluster_from_their_best_replicas_and_keep_the_others() {
     let (mut nodes, topic) = cluster_with_records();
     let directories = [0, 1].map(|node| nodes.configs[node].data_dir.clone());
     let files = directories[0].with_file_name("inventories");

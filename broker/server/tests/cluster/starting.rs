@@ -66,7 +66,7 @@ fn a_second_cluster_ends_when_a_member_of_the_first_one_returns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_nodes_obey_the_settings_of_the_founder_until_somebody_changes_them() {
+async fn all_nodes_obey_the_settings_of_the_bootstrap_node_until_somebody_changes_them() {
     support::log::keep();
     let mut nodes = Nodes::unstarted([1, 2, 1]);
     nodes.configs[0].topic_defaults.partitions = 4;
@@ -122,7 +122,7 @@ fn join(nodes: &Nodes, node: usize) -> KafkaError {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn new_partitions_with_one_copy_avoid_a_node_that_is_down() {
+async fn new_partitions_with_one_replica_avoid_a_node_that_is_down() {
     let mut nodes = Nodes::new([1; 3]);
     nodes.kill(2);
     nodes.settle();

@@ -47,7 +47,7 @@ fn a_waiting_fetch_is_refused_when_its_leader_epoch_ends() {
     reorder(&nodes, [leader, last, follower]);
     for mut client in waiting {
         let error = fetch_result(&client.receive(ApiKey::Fetch, 11)).0.error_code;
-        // The second code follows a seal that takes long.
+        // The second code follows a freeze that takes long.
         assert!(matches!(error, KafkaError::FENCED_LEADER_EPOCH | KafkaError::NOT_LEADER_OR_FOLLOWER), "{error:?}");
     }
 

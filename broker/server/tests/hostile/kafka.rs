@@ -16,10 +16,10 @@ use ouzel_protocol::kafka::{
 };
 use ouzel_protocol::native::{Api, FRAME_HEADER_BYTES, FrameHeader, HelloRequest, PROTOCOL_VERSION, request_frame};
 
+use crate::support::fixture::{Fixture, TOPIC, patient};
 use crate::support::kafka::{
     KafkaClient, batch, fetch_request, fetch_result, produce_request, produce_result, read_frame,
 };
-use crate::support::scene::{Scene, TOPIC, patient};
 use crate::support::{ends, log};
 
 const MIB: usize = 1024 * 1024;
@@ -30,8 +30,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Sends bytes and, with `and_ends`, closes the sending side. Checks that the broker ends the connection without a
 /// response and logs `why`.
-fn is_refused(scene: &Scene, what: &str, sent: &[u8], and_ends: bool, why: &str) {
-    let mut stream = scene.stranger();
+fn is_refused(fixture: &Fixture, what: &str, sent: &[u8], and_ends: bool, why: &str) {
+    let mut stream = fixture.stranger();
     let peer = log::name(&stream);
     // The broker may close the connection before it has read everything.
     let _ = stream.write_all(sent);
@@ -64,7 +64,7 @@ fn sampled(api: ApiKey, version: i16, seed: u64) -> (Vec<u8>, usize) {
 
 #[test]
 fn wrong_lengths_end_their_connection() {
-    let mut scene = Scene::start(patient());
+    let mut fixture = Fixture::start(patient());
     for (what, sent, and_ends, why) in [
         ("-1", &[0xff; 4][..], false, "negative length"),
         ("the least", &[0x80, 0, 0, 0, 0], false, "negative length"),
@@ -80,36 +80,36 @@ fn wrong_lengths_end_their_connection() {
         ("a client id of -2", &framed(&[0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xfe]), false, "cannot be -2"),
         ("a client id that is no text", &framed(&[0, 18, 0, 0, 0, 0, 0, 1, 0, 1, 0xff]), false, "UTF-8"),
     ] {
-        is_refused(&scene, what, sent, and_ends, why);
-        scene.serves();
+        is_refused(&fixture, what, sent, and_ends, why);
+        fixture.serves();
     }
-    scene.ends();
+    fixture.ends();
 }
 
 #[test]
 fn unknown_apis_and_versions_end_their_connection() {
-    let scene = Scene::start(patient());
+    let fixture = Fixture::start(patient());
     let request = |key: i16, version: i16| {
         framed(&[&key.to_be_bytes()[..], &version.to_be_bytes(), &[0, 0, 0, 1, 255, 255], &[0; 32]].concat())
     };
     for key in [-1, 4, 5, 6, 7, 38, 56, 9999, i16::MAX, i16::MIN] {
-        is_refused(&scene, &format!("api {key}"), &request(key, 0), false, &format!("api key {key} is not known"));
+        is_refused(&fixture, &format!("api {key}"), &request(key, 0), false, &format!("api key {key} is not known"));
     }
     for &api in ApiKey::ALL.iter().filter(|api| **api != ApiKey::ApiVersions) {
         let versions =
             api.api().offered.clone().map_or(vec![0], |offered| vec![offered.start() - 1, offered.end() + 1]);
         for version in versions.into_iter().chain([-2, i16::MAX, i16::MIN]) {
             let why = format!("{api:?} version {version} is not supported");
-            is_refused(&scene, &why, &request(api.to_wire(), version), false, &why);
+            is_refused(&fixture, &why, &request(api.to_wire(), version), false, &why);
         }
     }
-    scene.ends();
+    fixture.ends();
 }
 
 #[test]
 fn an_unknown_version_of_api_versions_gets_the_list_of_versions() {
-    let scene = Scene::start(patient());
-    let mut stream = scene.stranger();
+    let fixture = Fixture::start(patient());
+    let mut stream = fixture.stranger();
     for version in [6_i16, 99, i16::MAX, -1, i16::MIN] {
         let body = [&[0, 18][..], &version.to_be_bytes(), &[0, 0, 0, 9, 255, 255], &[0xaa; 9]].concat();
         stream.write_all(&framed(&body)).expect("the broker reads");
@@ -120,12 +120,12 @@ fn an_unknown_version_of_api_versions_gets_the_list_of_versions() {
         assert!(response.api_keys.iter().any(|api| api.api_key == 18 && api.max_version == 5));
     }
     drop(stream);
-    scene.ends();
+    fixture.ends();
 }
 
 #[test]
 fn a_truncated_request_ends_its_connection_and_changes_nothing() {
-    let mut scene = Scene::start(patient());
+    let mut fixture = Fixture::start(patient());
     for (api, offered) in ApiKey::offered() {
         for version in offered {
             let (frame, body_at) = sampled(api, version, 40 + u64::from(version.unsigned_abs()));
@@ -135,22 +135,22 @@ fn a_truncated_request_ends_its_connection_and_changes_nothing() {
                 let mut short = frame[..body_at + cut].to_vec();
                 let length = u32::try_from(short.len() - 4).expect("small");
                 short[..4].copy_from_slice(&length.to_be_bytes());
-                is_refused(&scene, &format!("{api:?} {version} cut at {cut}"), &short, false, "malformed");
+                is_refused(&fixture, &format!("{api:?} {version} cut at {cut}"), &short, false, "malformed");
             }
         }
     }
-    scene.recovers();
+    fixture.recovers();
     // No part of a request has created, changed or deleted anything.
     let everything = MetadataRequest { topics: None, ..MetadataRequest::default() };
-    let response = scene.honest.ask(9, &everything);
+    let response = fixture.honest.ask(9, &everything);
     let names: Vec<_> = response.decode::<MetadataResponse<'_>>().topics.iter().map(|topic| topic.name).collect();
     assert_eq!(names, [Some(TOPIC)]);
-    scene.ends();
+    fixture.ends();
 }
 
 #[test]
 fn wrong_counts_end_their_connection_before_memory_is_allocated() {
-    let scene = Scene::start(patient());
+    let fixture = Fixture::start(patient());
     let with = |api: ApiKey, version: i16, body: &[u8]| {
         let mut frame = Vec::new();
         RequestHeader { api, version, correlation_id: 7, client_id: None }.encode(&mut frame).expect("short");
@@ -175,14 +175,14 @@ fn wrong_counts_end_their_connection_before_memory_is_allocated() {
         ("tagged fields of the header", framed(&[&[0, 3, 0, 9, 0, 0, 0, 1, 255, 255][..], &varint].concat())),
     ];
     for (what, sent) in cases {
-        is_refused(&scene, what, &sent, false, "malformed");
+        is_refused(&fixture, what, &sent, false, "malformed");
     }
-    scene.ends();
+    fixture.ends();
 }
 
 #[test]
 fn unknown_tagged_fields_are_ignored_up_to_the_limit_of_rows() {
-    let mut scene = Scene::start(patient());
+    let mut fixture = Fixture::start(patient());
     let with = |tags: &[u8]| {
         let mut frame = Vec::new();
         let header = RequestHeader { api: ApiKey::Metadata, version: 9, correlation_id: 7, client_id: None };
@@ -195,49 +195,49 @@ fn unknown_tagged_fields_are_ignored_up_to_the_limit_of_rows() {
     let large = [&[1, 9, 0x80, 0x80, 0x40][..], &vec![0xee; MIB]].concat();
     let many = [&[0x80, 0x80, 0x18][..], &[7, 0].repeat(384 * 1024)].concat();
     for tags in [large, many] {
-        let mut stream = scene.stranger();
+        let mut stream = fixture.stranger();
         stream.write_all(&with(&tags)).expect("the broker reads");
         assert_eq!(read_frame(&mut stream)[..4], [0, 0, 0, 7]);
         drop(stream);
-        scene.recovers();
+        fixture.recovers();
     }
 
     let too_many = [&[0x81, 0x80, 0x18][..], &[7, 0].repeat(384 * 1024 + 1)].concat();
-    let mut stream = scene.stranger();
+    let mut stream = fixture.stranger();
     stream.write_all(&with(&too_many)).expect("the broker reads");
     assert!(ends(&mut stream));
-    scene.ends();
+    fixture.ends();
 }
 
 #[test]
 fn a_topic_that_is_listed_a_hundred_thousand_times_is_described_once() {
-    let mut scene = Scene::start(patient());
+    let mut fixture = Fixture::start(patient());
     // The description of two thousand partitions takes some 40 kB, so a hundred thousand of them would take 4 GB.
-    scene.witness.created("wide", 2_000, &[]);
+    fixture.witness.created("wide", 2_000, &[]);
     for version in [0, 9] {
         let wide = MetadataRequestTopic { name: Some("wide"), ..MetadataRequestTopic::default() };
         let topics = Some((0..100_000).map(|_| wide.clone()).collect());
-        let response = scene.honest.ask(version, &MetadataRequest { topics, ..MetadataRequest::default() });
+        let response = fixture.honest.ask(version, &MetadataRequest { topics, ..MetadataRequest::default() });
         let topics: Vec<usize> =
             response.decode::<MetadataResponse<'_>>().topics.iter().map(|topic| topic.partitions.len()).collect();
         assert_eq!(topics, [2_000]);
     }
-    assert_eq!(scene.witness.metadata(Some(&vec!["wide"; 100_000])).topics.len(), 1);
-    scene.ends();
+    assert_eq!(fixture.witness.metadata(Some(&vec!["wide"; 100_000])).topics.len(), 1);
+    fixture.ends();
 }
 
 #[test]
 fn a_native_hello_is_recognised_wherever_it_is_split() {
-    let scene = Scene::start(patient());
+    let fixture = Fixture::start(patient());
     let hello =
         HelloRequest { version_min: PROTOCOL_VERSION, version_max: PROTOCOL_VERSION, features: 0, client: "x".into() };
     let frame = request_frame(Api::Hello, CorrelationId(1), |body| hello.encode(body));
     for at in 1..FRAME_HEADER_BYTES {
-        let mut stream = scene.stranger();
+        let mut stream = fixture.stranger();
         stream.set_nodelay(true).expect("a socket");
         stream.write_all(&frame[..at]).expect("open");
         // After a round trip of another client, the broker has probably received the first part alone.
-        KafkaClient::connect(&scene.broker).ask(1, &MetadataRequest::default());
+        KafkaClient::connect(&fixture.broker).ask(1, &MetadataRequest::default());
         stream.write_all(&frame[at..]).expect("open");
         let mut header = [0; FRAME_HEADER_BYTES];
         stream.read_exact(&mut header).unwrap_or_else(|error| panic!("split at {at}: {error}"));
@@ -247,92 +247,92 @@ fn a_native_hello_is_recognised_wherever_it_is_split() {
 
 #[test]
 fn other_protocols_end_their_connection() {
-    let mut scene = Scene::start(patient());
+    let mut fixture = Fixture::start(patient());
     let hello = [0x16, 0x03, 0x01, 0x02, 0x00, 0x01, 0x00, 0x01, 0xfc, 0x03, 0x03];
-    is_refused(&scene, "HTTP", b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", false, "exceeds");
-    is_refused(&scene, "TLS", &[&hello[..], &[0x5a; 600]].concat(), false, "the client speaks TLS");
-    is_refused(&scene, "SSH", b"SSH-2.0-OpenSSH_9.6\r\n", false, "exceeds");
-    is_refused(&scene, "a native fetch", &[28, 0, 0, 0, 4, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0], false, "exceeds");
+    is_refused(&fixture, "HTTP", b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", false, "exceeds");
+    is_refused(&fixture, "TLS", &[&hello[..], &[0x5a; 600]].concat(), false, "the client speaks TLS");
+    is_refused(&fixture, "SSH", b"SSH-2.0-OpenSSH_9.6\r\n", false, "exceeds");
+    is_refused(&fixture, "a native fetch", &[28, 0, 0, 0, 4, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0], false, "exceeds");
     let mut noise = Sampler::new(1);
     for round in 0..200 {
         let bytes: Vec<u8> = (0..noise.below(400)).map(|_| noise.draw() as u8).collect();
-        let mut stream = scene.stranger();
+        let mut stream = fixture.stranger();
         let _ = stream.write_all(&bytes);
         let _ = stream.shutdown(Shutdown::Write);
         assert!(ends(&mut stream), "noise {round}");
     }
-    scene.serves();
-    scene.ends();
+    fixture.serves();
+    fixture.ends();
 }
 
 #[test]
 fn a_frame_that_arrives_byte_by_byte_is_handled_and_delays_no_other_client() {
-    let mut scene = Scene::start(patient());
+    let mut fixture = Fixture::start(patient());
     let batch = batch(Codec::None, &["slow"]);
     let mut frame = Vec::new();
     append_request(&mut frame, 8, 7, None, &produce_request("slow", 0, &batch, -1)).expect("it fits");
-    scene.honest.create("slow");
-    let mut slow: Vec<KafkaClient> = (0..50).map(|_| KafkaClient::connect(&scene.broker)).collect();
+    fixture.honest.create("slow");
+    let mut slow: Vec<KafkaClient> = (0..50).map(|_| KafkaClient::connect(&fixture.broker)).collect();
     for byte in &frame {
         for client in &mut slow {
             client.stream.write_all(&[*byte]).expect("the broker reads");
         }
-        scene.serves();
+        fixture.serves();
     }
     let mut offsets: Vec<i64> =
         slow.iter_mut().map(|client| produce_result(&client.receive(ApiKey::Produce, 8)).base_offset).collect();
     offsets.sort_unstable();
     assert_eq!(offsets, (0..50).collect::<Vec<_>>());
     drop(slow);
-    scene.ends();
+    fixture.ends();
 }
 
 #[test]
 fn a_client_that_stops_within_a_frame_is_closed_after_the_timeout() {
-    let mut scene = Scene::start(ClientLimits { wait_ms: SOON_MS, ..patient() });
+    let mut fixture = Fixture::start(ClientLimits { wait_ms: SOON_MS, ..patient() });
     for (what, sent) in [
         ("within a length", &[0, 0][..]),
         ("after a length", &[0, 0, 1, 0]),
         ("within a header", &[0, 0, 1, 0, 0, 3]),
         ("within a large body", &[&[0, 16, 0, 0][..], &[0; 100_000]].concat()),
     ] {
-        let mut stream = scene.stranger();
+        let mut stream = fixture.stranger();
         let peer = log::name(&stream);
         stream.write_all(sent).expect("the broker reads this much");
         assert!(ends(&mut stream), "a peer that stops {what}");
         let line = log::lines_about(peer);
         assert!(line.contains("a frame did not arrive completely"), "{what}: {line:?}");
     }
-    scene.serves();
-    scene.ends();
+    fixture.serves();
+    fixture.ends();
 }
 
 #[test]
 fn frames_that_stop_within_their_body_are_closed_when_others_need_the_memory() {
-    let mut scene = Scene::start(ClientLimits { shortage_ms: SOON_MS, ..patient() });
+    let mut fixture = Fixture::start(ClientLimits { shortage_ms: SOON_MS, ..patient() });
     let part = [&[0, 0x40, 0, 0][..], &[0; 100 * 1024]].concat();
     let stalled: Vec<TcpStream> = (0..100)
         .map(|_| {
-            let mut stream = scene.stranger();
+            let mut stream = fixture.stranger();
             let _ = stream.write_all(&part);
             stream
         })
         .collect();
     let large = "x".repeat(500 * 1024);
-    let result = scene.honest.produce(TOPIC, 0, &batch(Codec::None, &[&large]));
+    let result = fixture.honest.produce(TOPIC, 0, &batch(Codec::None, &[&large]));
     assert_eq!(result.error_code, KafkaError::NONE);
-    scene.records += 1;
+    fixture.records += 1;
     drop(stalled);
-    scene.ends();
+    fixture.ends();
 }
 
 #[test]
 fn clients_that_send_ten_thousand_requests_and_read_nothing_delay_no_other_client() {
-    let mut scene = Scene::start(ClientLimits { shortage_ms: SOON_MS, ..patient() });
+    let mut fixture = Fixture::start(ClientLimits { shortage_ms: SOON_MS, ..patient() });
     let value = "x".repeat(100 * 1024);
-    scene.honest.create("large");
+    fixture.honest.create("large");
     for offset in 0..100 {
-        assert_eq!(scene.honest.produce("large", 0, &batch(Codec::None, &[&value])).base_offset, offset);
+        assert_eq!(fixture.honest.produce("large", 0, &batch(Codec::None, &[&value])).base_offset, offset);
     }
     let mut request = Vec::new();
     append_request(&mut request, 11, 7, None, &fetch_request("large", 0, 0, 0)).expect("it fits");
@@ -340,7 +340,7 @@ fn clients_that_send_ten_thousand_requests_and_read_nothing_delay_no_other_clien
     append_request(&mut everything, 9, 8, None, &MetadataRequest { topics: None, ..MetadataRequest::default() })
         .expect("it fits");
     for request in [request, everything] {
-        let mut greedy: Vec<TcpStream> = (0..20).map(|_| scene.stranger()).collect();
+        let mut greedy: Vec<TcpStream> = (0..20).map(|_| fixture.stranger()).collect();
         std::thread::scope(|scope| {
             for mut stream in &greedy {
                 let request = &request;
@@ -355,17 +355,17 @@ fn clients_that_send_ten_thousand_requests_and_read_nothing_delay_no_other_clien
                 });
             }
             for _ in 0..20 {
-                scene.serves();
-                let (result, records) = scene.honest.fetch("large", 0, 50);
+                fixture.serves();
+                let (result, records) = fixture.honest.fetch("large", 0, 50);
                 assert_eq!(result.error_code, KafkaError::NONE);
                 assert!(records.len() > value.len());
             }
             greedy.iter().for_each(|stream| drop(stream.shutdown(Shutdown::Both)));
         });
         greedy.clear();
-        scene.recovers();
+        fixture.recovers();
     }
-    scene.ends();
+    fixture.ends();
 }
 
 /// An honest client must not pause for `SOON_MS`.
@@ -374,15 +374,15 @@ mod timed {
 
     #[test]
     fn a_client_that_reads_no_responses_is_closed_after_the_timeout_and_a_long_poll_is_not() {
-        let mut scene = Scene::start(ClientLimits { wait_ms: SOON_MS, ..patient() });
+        let mut fixture = Fixture::start(ClientLimits { wait_ms: SOON_MS, ..patient() });
         let value = "x".repeat(500 * 1024);
-        scene.honest.create("large");
+        fixture.honest.create("large");
         for offset in 0..20 {
-            assert_eq!(scene.honest.produce("large", 0, &batch(Codec::None, &[&value])).base_offset, offset);
+            assert_eq!(fixture.honest.produce("large", 0, &batch(Codec::None, &[&value])).base_offset, offset);
         }
-        let mut poller = KafkaClient::connect(&scene.broker);
+        let mut poller = KafkaClient::connect(&fixture.broker);
         poller.send(11, &fetch_request("large", 0, 20, 60_000));
-        let mut greedy = KafkaClient::connect(&scene.broker);
+        let mut greedy = KafkaClient::connect(&fixture.broker);
         let peer = log::name(&greedy.stream);
         for _ in 0..60 {
             greedy.send(11, &FetchRequest { max_bytes: 8 << 20, ..fetch_request("large", 0, 0, 0) });
@@ -395,12 +395,12 @@ mod timed {
             .any(|why| log::lines_about(peer).contains(why))
         {
             assert!(Instant::now() < limit, "it keeps its responses waiting: {:?}", log::lines_about(peer));
-            scene.serves();
+            fixture.serves();
         }
         assert!(ends(&mut greedy.stream));
-        assert_eq!(scene.honest.produce("large", 0, &batch(Codec::None, &["late"])).base_offset, 20);
+        assert_eq!(fixture.honest.produce("large", 0, &batch(Codec::None, &["late"])).base_offset, 20);
         assert!(!fetch_result(&poller.receive(ApiKey::Fetch, 11)).1.is_empty());
         drop((poller, greedy));
-        scene.ends();
+        fixture.ends();
     }
 }

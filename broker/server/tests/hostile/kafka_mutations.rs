@@ -13,8 +13,8 @@ use ouzel_protocol::kafka::{ApiKey, Request, RequestHeader, append_request};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
+use crate::support::fixture::{Fixture, patient};
 use crate::support::kafka::{batch, fetch_request, produce_request};
-use crate::support::scene::{Scene, patient};
 
 /// Number of connections in a run.
 const CONNECTIONS: u64 = 10_000;
@@ -110,8 +110,8 @@ fn the_broker_survives_mutated_requests_and_serves_other_clients() {
     // captured.
     let _ = writeln!(std::io::stderr(), "mutations of seed OUZEL_FUZZ_SEED={seed}");
     let mut rng = SmallRng::seed_from_u64(seed);
-    let mut scene = Scene::start(patient());
-    scene.honest.create("orders");
+    let mut fixture = Fixture::start(patient());
+    fixture.honest.create("orders");
     let offered: Vec<(ApiKey, i16)> =
         ApiKey::offered().flat_map(|(api, versions)| versions.map(move |version| (api, version))).collect();
     // After a fetch the broker handles only produce and fetch requests at once. Any other request would wait until the
@@ -120,7 +120,7 @@ fn the_broker_survives_mutated_requests_and_serves_other_clients() {
     let overlapping: Vec<_> = offered.iter().copied().filter(is_overlapping).collect();
     let mut responded = 0;
     for round in 0..CONNECTIONS * number("OUZEL_FUZZ_TIMES", 1) {
-        let mut stream = scene.stranger();
+        let mut stream = fixture.stranger();
         let mut polls = false;
         for _ in 0..rng.random_range(1..=6) {
             let frame = frame(&mut rng, if polls { &overlapping } else { &offered });
@@ -137,12 +137,12 @@ fn the_broker_survives_mutated_requests_and_serves_other_clients() {
         }
         responded += usize::from(!responses.is_empty());
         if round.is_multiple_of(SERVES_EVERY) {
-            scene.serves();
+            fixture.serves();
         }
     }
     assert!(
         responded > 100,
         "only {responded} connections got a response: hardly anything is reached behind the parsers"
     );
-    scene.ends();
+    fixture.ends();
 }

@@ -22,14 +22,14 @@ pub fn patient() -> ClientLimits {
     ClientLimits { idle_ms: NEVER_MS, wait_ms: NEVER_MS, ..ClientLimits::default() }
 }
 
-/// Number of connections that a [`Scene`] has.
+/// Number of connections that a [`Fixture`] has.
 pub const OWN_COUNT: u64 = 2;
 
 /// The topic of the well-behaved client.
 pub const TOPIC: &str = "honest";
 
 /// A broker with one shard and 64 MiB of memory, and a well-behaved client of each protocol.
-pub struct Scene {
+pub struct Fixture {
     pub broker: RunningBroker,
     pub honest: KafkaClient,
     pub witness: Client,
@@ -37,7 +37,7 @@ pub struct Scene {
     _directory: TempDir,
 }
 
-impl Scene {
+impl Fixture {
     pub fn start(clients: ClientLimits) -> Self {
         log::keep();
         let directory = directory();

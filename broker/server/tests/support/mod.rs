@@ -3,10 +3,10 @@
 #![allow(dead_code, unreachable_pub, reason = "a module of several test crates, each of which uses a part of it")]
 
 pub mod files;
+pub mod fixture;
 pub mod http;
 pub mod kafka;
 pub mod log;
-pub mod scene;
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

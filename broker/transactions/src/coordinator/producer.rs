@@ -9,13 +9,13 @@ use std::collections::BTreeSet;
 use ouzel_broker_core::coordination::{MonotonicMs, Now, Waiter, WallMs};
 use ouzel_protocol::holders::Holder;
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::{EnrolRequest, Enrolment, ResolveRequest};
+use ouzel_protocol::peer::{ResolveRequest, TransactionVerification, VerifyRequest};
 use ouzel_protocol::{
     ErrorCode, Marker, Outcome, PartitionId, ProducerEpoch, ProducerId, ProducerIdentity, TransactionNumber,
 };
 
 use super::connections::Connections;
-use super::room::Room;
+use super::room::MemoryHeadroom;
 use crate::limits::{self, TransactionConfig};
 use crate::request::{Action, ConnectionTime, Effects, Request, Response};
 use crate::state::{Ending, Succession, Transaction, TransactionRecord, TransactionState, TransactionalId};
@@ -40,7 +40,7 @@ pub(super) struct Context<'a> {
     pub(super) config: &'a TransactionConfig,
     pub(super) counts: &'a TransactionCounts,
     /// Memory that the event may add.
-    pub(super) room: &'a Room,
+    pub(super) room: &'a MemoryHeadroom,
     pub(super) is_short: &'a Cell<bool>,
     pub(super) loaded_at: ConnectionTime,
     pub(super) effects: &'a mut Effects,
@@ -321,8 +321,12 @@ impl Producer {
         step(Response::Done(self.state.producer))
     }
 
-    pub(super) fn enrol(&mut self, ctx: &mut Context<'_>, request: EnrolRequest) -> Result<Enrolment, ErrorCode> {
-        let EnrolRequest { producer, partition, joins, is_stranger, .. } = request;
+    pub(super) fn verify(
+        &mut self,
+        ctx: &mut Context<'_>,
+        request: VerifyRequest,
+    ) -> Result<TransactionVerification, ErrorCode> {
+        let VerifyRequest { producer, partition, joins, is_stranger, .. } = request;
         self.check(ctx, producer).map_err(|_| ErrorCode::InvalidProducerEpoch)?;
         if !joins && self.state.open.as_ref().is_none_or(|open| !open.participants.contains(&partition)) {
             return Err(ErrorCode::TransactionAbortable);
@@ -334,10 +338,14 @@ impl Producer {
         if self.join(ctx, partition, true) || is_stranger {
             self.record(ctx);
         }
-        Ok(Enrolment { epoch: producer.epoch, number: self.state.number })
+        Ok(TransactionVerification { epoch: producer.epoch, number: self.state.number })
     }
 
-    pub(super) fn resolve(&mut self, ctx: &mut Context<'_>, request: ResolveRequest) -> Option<Enrolment> {
+    pub(super) fn resolve(
+        &mut self,
+        ctx: &mut Context<'_>,
+        request: ResolveRequest,
+    ) -> Option<TransactionVerification> {
         let ResolveRequest { producer, partition, last_number } = request;
         let is_its_own = |ending: &&Ending| {
             (ending.marker.producer.id, ending.epoch) == (producer.id, producer.epoch)
@@ -350,7 +358,7 @@ impl Producer {
             Some(self.state.number)
         });
         self.record(ctx);
-        number.map(|number| Enrolment { epoch: producer.epoch, number })
+        number.map(|number| TransactionVerification { epoch: producer.epoch, number })
     }
 
     pub(super) fn abort(&mut self, ctx: &mut Context<'_>, waiter: Waiter, producer: ProducerIdentity) {

@@ -1,24 +1,24 @@
 //! The memory that the node has left for transactional ids (rule X12).
 
-use ouzel_broker_core::allowance::{Allowance, Claimant};
+use ouzel_broker_core::allowance::{Allowance, MemoryRequester};
 use ouzel_protocol::holders::Holder;
 
 /// The memory that the next event may add. The default has no limit.
 #[derive(Clone, Debug, Default)]
-pub struct Room {
+pub struct MemoryHeadroom {
     /// Memory for ids and their transactions.
     pub ids: Allowance,
     /// Memory for the transactions of ids that exist, however much the ids take.
     pub transactions: Allowance,
 }
 
-impl Room {
+impl MemoryHeadroom {
     pub(super) fn charge_to(&mut self, holder: &Holder, caller: &Holder) {
         self.ids.charge_to(holder, caller);
         self.transactions.charge_to(holder, caller);
     }
 
     pub(super) fn admits_transaction(&self, bytes: usize) -> bool {
-        self.transactions.admits(Claimant::Resident, bytes) || self.ids.admits(Claimant::Resident, bytes)
+        self.transactions.admits(MemoryRequester::Resident, bytes) || self.ids.admits(MemoryRequester::Resident, bytes)
     }
 }

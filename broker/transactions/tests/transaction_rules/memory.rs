@@ -9,7 +9,7 @@ use ouzel_protocol::holders::Holder;
 use ouzel_protocol::native::{HeldEntries, PurgeRequest};
 use ouzel_protocol::{Outcome, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, ProducerIdentity};
 use ouzel_transactions::{
-    Action, ConnectionTime, IdCursor, Request, Response, Room, TransactionConfig, TransactionCoordinator,
+    Action, ConnectionTime, IdCursor, MemoryHeadroom, Request, Response, TransactionConfig, TransactionCoordinator,
     TransactionRecord,
 };
 
@@ -118,7 +118,7 @@ fn the_ids_and_transactions_of_one_user_leave_room_for_those_of_another() {
     (0..200).for_each(|number| begin(ids.used_by(&Holder::user("tenant")), number));
     let full = |of: &mut Ledger| Allowance::new(of.total(), of.total(), Some(Arc::new(of.holdings().clone().into())));
     let [of_ids, transactions] = ids.ledgers().map(full);
-    let room = Room { ids: of_ids, transactions };
+    let room = MemoryHeadroom { ids: of_ids, transactions };
 
     let add = Action::Add { producer: producer(0), partitions: vec![PartitionId(2)] };
     for (number, action) in [(200, Action::Init { timeout_ms: 1, known: None }), (0, add)] {

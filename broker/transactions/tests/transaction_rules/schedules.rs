@@ -15,14 +15,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use ouzel_broker_core::coordination::Now;
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::{EnrolRequest, Enrolled, Enrolment, ResolveRequest};
+use ouzel_protocol::peer::{ResolveRequest, TransactionVerification, Verified, VerifyRequest};
 use ouzel_protocol::{ErrorCode, Marker, ProducerEpoch, ProducerIdentity};
 use ouzel_transactions::{Request, Response};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::at;
-use client::{Client, Fate};
+use client::{Client, KnownOutcome};
 use host::Host;
 use partition::Partition;
 
@@ -54,7 +54,7 @@ enum Message {
 #[derive(Clone, Debug)]
 enum ToCoordinator {
     Request(Call, Request),
-    Enrol(Call, EnrolRequest),
+    Verify(Call, VerifyRequest),
     Resolve(Call, ResolveRequest),
     Marked(usize, Marker),
 }
@@ -64,8 +64,8 @@ enum ToPartition {
     Batch(Batch),
     /// Has the epoch of the transaction's batches.
     Marker(Marker, ProducerEpoch),
-    Enrolled(Call, Result<Enrolled, ErrorCode>),
-    Resolved(Call, Option<Enrolment>),
+    Verified(Call, Result<Verified, ErrorCode>),
+    Resolved(Call, Option<TransactionVerification>),
 }
 
 /// The surroundings that all parties share.
@@ -97,7 +97,7 @@ impl Network {
 }
 
 /// The probabilities that differ between schedules.
-struct Odds {
+struct FaultProbabilities {
     coordinator_fails: f64,
     partition_fails: f64,
     forgets: f64,
@@ -107,7 +107,7 @@ struct Odds {
 
 struct World {
     network: Network,
-    odds: Odds,
+    odds: FaultProbabilities,
     delayed: Vec<Message>,
     client: Client,
     host: Host,
@@ -119,7 +119,7 @@ struct World {
 impl World {
     fn new(seed: u64, is_traced: bool) -> Self {
         let mut network = Network { rng: SmallRng::seed_from_u64(seed), now: at(0), messages: vec![], last_number: 0 };
-        let odds = Odds {
+        let odds = FaultProbabilities {
             coordinator_fails: network.pick(&[0.001, 0.004, 0.015]),
             partition_fails: network.pick(&[0.001, 0.01, 0.03]),
             forgets: network.pick(&[0.0, 0.5]),
@@ -231,10 +231,11 @@ impl World {
             let count = |value: &u64| visible.iter().filter(|seen| *seen == value).count();
             let counts: Vec<usize> = values.iter().map(count).collect();
             let is_all = |expected| counts.iter().all(|count| *count == expected);
-            let is_kept = (is_all(0) && *fate != Fate::Committed) || (is_all(1) && *fate != Fate::Aborted);
+            let is_kept =
+                (is_all(0) && *fate != KnownOutcome::Committed) || (is_all(1) && *fate != KnownOutcome::Aborted);
             assert!(is_kept, "the values {values:?} of a transaction that is {fate:?} are read {counts:?} times");
         }
-        self.client.history().iter().filter(|(_, fate)| *fate == Fate::Committed).count()
+        self.client.history().iter().filter(|(_, fate)| *fate == KnownOutcome::Committed).count()
     }
 }
 
@@ -290,7 +291,7 @@ fn assert_caught(mutation: Mutation) {
 }
 
 #[test]
-fn a_stranger_needs_a_recorded_enrolment() {
+fn a_stranger_needs_a_recorded_verification() {
     assert_caught(Mutation::StrangerOnFastPath);
 }
 

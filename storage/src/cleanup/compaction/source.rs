@@ -15,7 +15,7 @@ use ouzel_runtime::sync::RemotePermit;
 use crate::codecs::workspace::Workspace;
 use crate::core::Core;
 use crate::error::StorageError;
-use crate::format::{filler, is_blank};
+use crate::format::{is_blank, padding};
 use crate::segment::OpenSegment;
 
 /// Size of a read while nobody appends.
@@ -61,8 +61,8 @@ impl BatchReader {
             }
             let header = match parse_header(rest) {
                 Ok(header) => header,
-                Err(_) if filler::length(rest) > 0 => {
-                    self.position += filler::length(rest) as u64;
+                Err(_) if padding::length(rest) > 0 => {
+                    self.position += padding::length(rest) as u64;
                     continue;
                 }
                 // The padding at the end of a segment.

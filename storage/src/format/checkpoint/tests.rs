@@ -34,7 +34,7 @@ fn sample() -> Checkpoint {
         partitions: vec![
             PartitionCheckpoint {
                 partition: PartitionId(1),
-                stay: Stay(2),
+                assignment_epoch: AssignmentEpoch(2),
                 leader_epoch: LeaderEpoch(5),
                 log_start: Offset(10),
                 end_offset: Offset(40),
@@ -46,7 +46,7 @@ fn sample() -> Checkpoint {
             },
             PartitionCheckpoint {
                 partition: PartitionId(0x1_0000_0002),
-                stay: Stay::FIRST,
+                assignment_epoch: AssignmentEpoch::FIRST,
                 leader_epoch: LeaderEpoch(0),
                 log_start: Offset(0),
                 end_offset: Offset(0),
@@ -118,7 +118,7 @@ fn version_5_has_replica_sets_behind_the_partitions() {
     assert_eq!((bytes[4], &bytes[CHECKPOINT_HEADER_BYTES..][..golden.len()]), (5, &golden[..]));
     assert_eq!(Checkpoint::decode(&bytes).unwrap(), checkpoint);
     checkpoint.partitions = sample().partitions;
-    let state = ReplicaState { doubt: Some(Default::default()), ..Default::default() };
+    let state = ReplicaState { recovery: Some(Default::default()), ..Default::default() };
     checkpoint.sets.entry(SetId(0)).or_default().apply(Write::State { state, is_snapshot: false }, 0);
     assert_eq!(Checkpoint::decode(&checkpoint.encode().unwrap()).unwrap(), checkpoint);
 }

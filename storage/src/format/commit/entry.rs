@@ -14,7 +14,7 @@
 //! | 24..32 | end offset | |
 //! | 32..40 | segment base | with the position: replay writes to the same place and need not search it |
 //! | 40..48 | position in that segment | |
-//! | 48..52 | stay | |
+//! | 48..52 | assignment epoch | |
 //! | 52..56 | leader epoch | |
 
 use ouzel_protocol::{LeaderEpoch, Offset, PartitionId};
@@ -22,7 +22,7 @@ use zerocopy::byteorder::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::super::{FormatError, is_blank};
-use crate::format::stay::Stay;
+use crate::format::assignment_epoch::AssignmentEpoch;
 
 /// Size of the header of an entry.
 pub const ENTRY_HEADER_BYTES: usize = 56;
@@ -101,7 +101,7 @@ pub struct EntryHeader {
     pub end_offset: Offset,
     pub segment_base: Offset,
     pub position: u64,
-    pub stay: Stay,
+    pub assignment_epoch: AssignmentEpoch,
     pub leader_epoch: LeaderEpoch,
 }
 
@@ -181,7 +181,7 @@ pub(super) struct EntryBytes {
     end_offset: U64,
     segment_base: U64,
     position: U64,
-    stay: U32,
+    assignment_epoch: U32,
     leader_epoch: U32,
 }
 
@@ -199,7 +199,7 @@ impl EntryBytes {
             end_offset: U64::new(header.end_offset.0),
             segment_base: U64::new(header.segment_base.0),
             position: U64::new(header.position),
-            stay: U32::new(header.stay.0),
+            assignment_epoch: U32::new(header.assignment_epoch.0),
             leader_epoch: U32::new(header.leader_epoch.0),
         }
     }
@@ -222,7 +222,7 @@ impl EntryBytes {
             end_offset: Offset(self.end_offset.get()),
             segment_base: Offset(self.segment_base.get()),
             position: self.position.get(),
-            stay: Stay(self.stay.get()),
+            assignment_epoch: AssignmentEpoch(self.assignment_epoch.get()),
             leader_epoch: LeaderEpoch(self.leader_epoch.get()),
         })
     }

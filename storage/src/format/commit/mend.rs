@@ -90,7 +90,7 @@ mod tests {
 
     use super::super::*;
     use super::*;
-    use crate::format::stay::Stay;
+    use crate::format::assignment_epoch::AssignmentEpoch;
 
     /// Returns a commit with one batch for each of these value sizes.
     fn commit(batches: &[usize]) -> Vec<u8> {
@@ -116,7 +116,7 @@ mod tests {
                 end_offset: Offset(1),
                 segment_base: Offset(0),
                 position: 0,
-                stay: Stay::FIRST,
+                assignment_epoch: AssignmentEpoch::FIRST,
                 leader_epoch: LeaderEpoch(0),
             };
             writer.push(&header, &[&builder.build().expect("small")]).expect("fits");
@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn every_flipped_bit_is_repaired() {
-        // The second one is a seal, the shortest commit. One bit less, and its length is invalid.
+        // The second one is a sync marker, the shortest commit. One bit less, and its length is invalid.
         for sound in [commit(&[100, 3000, 2000]), commit(&[])] {
             let checksum = parse_commit(&sound).expect("whole").header().checksum;
             let mut file = sound.clone();

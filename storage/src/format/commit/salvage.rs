@@ -16,7 +16,7 @@ const NAMED_MAX: usize = 16;
 
 /// The readable parts of one damaged commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Salvage {
+pub struct ReadableParts {
     /// Sequence in the header.
     pub sequence: u64,
     /// Checksum of the commit before it, as in the header.
@@ -31,7 +31,7 @@ pub struct Salvage {
     offsets: BTreeMap<PartitionId, (Offset, Offset)>,
 }
 
-impl Salvage {
+impl ReadableParts {
     /// Returns whether this is the commit that continues a chain. Either its sequence or its previous checksum must
     /// match, because the other one may be damaged.
     pub fn continues(&self, sequence: u64, previous_checksum: u32) -> bool {
@@ -46,14 +46,14 @@ impl Salvage {
 
 /// Looks for a commit of this journal in damaged bytes. Two of magic, journal id and incarnation must match, because
 /// one flipped bit damages at most one of them. Returns `None` for blank, old and foreign bytes.
-pub fn salvage(bytes: &[u8], journal_id: u64, incarnation: Incarnation) -> Option<Salvage> {
+pub fn salvage(bytes: &[u8], journal_id: u64, incarnation: Incarnation) -> Option<ReadableParts> {
     let (raw, _) = HeaderBytes::read_from_prefix(bytes).ok()?;
     let matches =
         [raw.magic == COMMIT_MAGIC, raw.journal_id.get() == journal_id, raw.incarnation.get() == incarnation.0];
     if matches.iter().filter(|matches| **matches).count() < 2 {
         return None;
     }
-    let mut salvage = Salvage {
+    let mut salvage = ReadableParts {
         sequence: raw.sequence.get(),
         previous_checksum: raw.previous_checksum.get(),
         ends: Vec::new(),
@@ -98,7 +98,7 @@ fn repeated_end(entry: &EntryHeader, payload: &[u8]) -> Option<Offset> {
     }
 }
 
-impl fmt::Display for Salvage {
+impl fmt::Display for ReadableParts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.entry_count == 0 && self.entries_read == 0 {
             return write!(f, "a damaged commit without entries");
@@ -121,7 +121,7 @@ mod tests {
 
     use super::super::*;
     use super::*;
-    use crate::format::stay::Stay;
+    use crate::format::assignment_epoch::AssignmentEpoch;
     use crate::format::testing::for_every_flipped_bit;
 
     fn commit() -> Vec<u8> {
@@ -145,7 +145,7 @@ mod tests {
                 end_offset: Offset(base + 10),
                 segment_base: Offset(0),
                 position: 0,
-                stay: Stay::FIRST,
+                assignment_epoch: AssignmentEpoch::FIRST,
                 leader_epoch: LeaderEpoch(1),
             };
             writer.push(&header, &[&[5; 100]]).expect("fits");

@@ -4,10 +4,10 @@ use ouzel_protocol::{LeaderEpoch, Offset, PartitionId};
 
 use super::super::testing::for_every_flipped_bit;
 use super::*;
-use crate::format::stay::Stay;
+use crate::format::assignment_epoch::AssignmentEpoch;
 
 const GOLDEN: &[u8] = include_bytes!("../../../tests/golden/commit-v1.bin");
-const GOLDEN_SEAL: &[u8] = include_bytes!("../../../tests/golden/commit-seal-v1.bin");
+const GOLDEN_SYNC_MARKER: &[u8] = include_bytes!("../../../tests/golden/commit-seal-v1.bin");
 
 fn fields() -> CommitHeaderFields {
     CommitHeaderFields {
@@ -30,7 +30,7 @@ fn entry(kind: EntryKind) -> EntryHeader {
         end_offset: Offset(1010),
         segment_base: Offset(500),
         position: 0x2_0001,
-        stay: Stay(3),
+        assignment_epoch: AssignmentEpoch(3),
         leader_epoch: LeaderEpoch(4),
     }
 }
@@ -50,7 +50,7 @@ fn sample() -> Vec<u8> {
     buf
 }
 
-fn seal() -> Vec<u8> {
+fn sync_marker() -> Vec<u8> {
     let mut buf = vec![0xaa; BLOCK];
     assert_eq!(CommitWriter::new(&mut buf, fields()).finish().0, BLOCK);
     buf
@@ -72,7 +72,7 @@ fn a_commit_reads_back_as_it_was_written() {
     assert_eq!(bytes.len(), BLOCK);
     let commit = parse_commit(&bytes).unwrap();
     assert_eq!(commit.header().fields, fields());
-    assert!(!commit.header().seal);
+    assert!(!commit.header().sync_marker);
     assert_eq!(commit.header().entry_count, 2);
     assert_eq!(commit.header().length, 64 + 56 + 16 + 56);
     let expected = vec![(entry(EntryKind::Data), b"hello, ouzel!".to_vec()), (log_start_entry(), Vec::new())];
@@ -81,10 +81,10 @@ fn a_commit_reads_back_as_it_was_written() {
 }
 
 #[test]
-fn a_commit_without_entries_is_a_seal() {
-    let bytes = seal();
+fn a_commit_without_entries_is_a_sync_marker() {
+    let bytes = sync_marker();
     let commit = parse_commit(&bytes).unwrap();
-    assert!(commit.header().seal);
+    assert!(commit.header().sync_marker);
     assert_eq!(commit.entries().count(), 0);
 }
 
@@ -95,12 +95,12 @@ fn the_bytes_of_version_1_are_the_golden_ones() {
     bytes[64 + 56 + 16] = 3;
     reseal(&mut bytes);
     assert_eq!(bytes, GOLDEN);
-    assert_eq!(seal(), GOLDEN_SEAL);
+    assert_eq!(sync_marker(), GOLDEN_SYNC_MARKER);
 }
 
 #[test]
 fn every_flipped_bit_of_a_commit_is_detected() {
-    for bytes in [sample(), seal()] {
+    for bytes in [sample(), sync_marker()] {
         for_every_flipped_bit(&bytes, |position, copy| {
             assert!(parse_commit(copy).is_err(), "flipped bit at byte {position} was not detected");
         });

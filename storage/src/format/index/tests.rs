@@ -4,7 +4,7 @@ use ouzel_protocol::PartitionId;
 
 use super::super::testing::for_every_flipped_bit;
 use super::*;
-use crate::format::stay::Arrival;
+use crate::format::assignment_epoch::Arrival;
 
 const GOLDEN: &[u8] = include_bytes!("../../../tests/golden/index-v1.bin");
 const SEGMENT: SegmentId =

@@ -10,7 +10,7 @@ use crate::format::FormatError;
 pub const ABORTED_BYTES: usize = size_of::<AbortedTransaction>();
 const _: () = assert!(ABORTED_BYTES == 32);
 
-/// The beginning of a producer's open range.
+/// The beginning of a producer's ongoing transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OpenTransaction {
     /// Offset of the first batch.
@@ -29,7 +29,7 @@ pub struct LastMarker {
     pub number: Option<TransactionNumber>,
 }
 
-/// An entry of the aborted list.
+/// An entry of the aborted index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names say it")]
 pub struct AbortedTransaction {
@@ -45,7 +45,7 @@ pub struct AbortedTransaction {
 pub struct TransactionSnapshot {
     /// The list has the entry of every abort marker from this offset on.
     pub listed_from: Offset,
-    /// The aborted list, in the order of the markers.
+    /// The aborted index, in the order of the markers.
     pub aborted: Vec<AbortedTransaction>,
 }
 

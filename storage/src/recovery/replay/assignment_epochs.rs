@@ -1,42 +1,43 @@
-//! Finds the entries of each partition's last stay (rule J6). The files of an earlier stay may be gone, so replay must
-//! know of a drop before it meets the entries in front of that drop.
+//! Finds the entries of each partition's last assignment epoch (rule J6). The files of an earlier assignment epoch may
+//! be gone, so replay must know of a drop before it meets the entries in front of that drop.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ouzel_protocol::PartitionId;
 use ouzel_protocol::mutation::Mutation;
 
+use crate::format::assignment_epoch::AssignmentEpoch;
 use crate::format::checkpoint::{Checkpoint, PartitionCheckpoint};
 use crate::format::commit::{EntryHeader, EntryKind};
-use crate::format::stay::Stay;
 
 #[derive(Default)]
-pub(super) struct Stays {
+pub(super) struct AssignmentEpochs {
     /// The number of each partition's drops that replay has not reached.
     drops_ahead: BTreeMap<PartitionId, usize>,
-    /// The highest stay of each partition so far, unless it is the first.
-    last: BTreeMap<PartitionId, Stay>,
+    /// The highest assignment epoch of each partition so far, unless it is the first.
+    last: BTreeMap<PartitionId, AssignmentEpoch>,
 }
 
-impl Stays {
-    /// Takes the drops of a journal with their commits. Also returns the partitions of the checkpoint whose stays last.
+impl AssignmentEpochs {
+    /// Takes the drops of a journal with their commits. Also returns the partitions of the checkpoint whose assignments
+    /// last.
     pub(super) fn new<'a>(
         checkpoint: &'a Checkpoint,
         drops: &[(u64, PartitionId)],
     ) -> (Self, Vec<&'a PartitionCheckpoint>) {
-        let mut stays = Self::default();
+        let mut assignment_epochs = Self::default();
         let mut ended = BTreeSet::new();
         for &(sequence, id) in drops.iter().filter(|_| !Mutation::DropIsReplayed.is_active()) {
-            *stays.drops_ahead.entry(id).or_default() += 1;
+            *assignment_epochs.drops_ahead.entry(id).or_default() += 1;
             ended.extend((sequence > checkpoint.durable_sequence).then_some(id));
         }
 
         let lasting: Vec<_> = checkpoint.partitions.iter().filter(|one| !ended.contains(&one.partition)).collect();
-        lasting.iter().for_each(|one| stays.raise(one.partition, one.stay));
-        (stays, lasting)
+        lasting.iter().for_each(|one| assignment_epochs.raise(one.partition, one.assignment_epoch));
+        (assignment_epochs, lasting)
     }
 
-    /// Notes the next entry of a partition, and returns whether its stay has ended.
+    /// Notes the next entry of a partition, and returns whether its assignment epoch has ended.
     pub(super) fn has_ended(&mut self, header: &EntryHeader) -> bool {
         if let Some(count) = self.drops_ahead.get_mut(&header.partition).filter(|count| **count > 0) {
             *count -= usize::from(header.kind == EntryKind::Drop);
@@ -44,18 +45,18 @@ impl Stays {
         }
 
         // The drop may have been in a damaged commit.
-        self.raise(header.partition, header.stay);
-        header.stay < self.of(header.partition)
+        self.raise(header.partition, header.assignment_epoch);
+        header.assignment_epoch < self.of(header.partition)
     }
 
-    /// Returns the last stay of a partition so far.
-    pub(super) fn of(&self, id: PartitionId) -> Stay {
-        self.last.get(&id).copied().unwrap_or(Stay::FIRST)
+    /// Returns the last assignment epoch of a partition so far.
+    pub(super) fn of(&self, id: PartitionId) -> AssignmentEpoch {
+        self.last.get(&id).copied().unwrap_or(AssignmentEpoch::FIRST)
     }
 
-    fn raise(&mut self, id: PartitionId, stay: Stay) {
-        if stay > self.of(id) && !Mutation::DropIsReplayed.is_active() {
-            self.last.insert(id, stay);
+    fn raise(&mut self, id: PartitionId, assignment_epoch: AssignmentEpoch) {
+        if assignment_epoch > self.of(id) && !Mutation::DropIsReplayed.is_active() {
+            self.last.insert(id, assignment_epoch);
         }
     }
 }

@@ -79,7 +79,7 @@ async fn last_segment(files: &SegmentFiles, partition: &ReplayedPartition) -> Re
     let segment = partition.state.segments.last().expect("a tail belongs to a segment");
     let id = SegmentId {
         partition: partition.state.id,
-        arrival: partition.state.stay.arrival(),
+        arrival: partition.state.assignment_epoch.arrival(),
         base: segment.base,
         generation: segment.generation,
     };

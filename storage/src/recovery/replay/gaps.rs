@@ -5,7 +5,7 @@ use super::blocks::open_last;
 use super::partition::ReplayedPartition;
 use crate::error::StorageError;
 use crate::format::commit::{EntryHeader, EntryKind};
-use crate::format::filler;
+use crate::format::padding;
 use crate::segment::{SegmentFiles, WholeEnd};
 use crate::state::recovered::LostRecords;
 
@@ -21,7 +21,7 @@ pub(super) async fn follows(
     }
     match partition.state.segments.last() {
         Some(last) if last.base == header.segment_base => {
-            Ok(header.position <= partition.tail_end() || partition.filler_before(header).is_some())
+            Ok(header.position <= partition.tail_end() || partition.padding_before(header).is_some())
         }
         Some(last) if last.base > header.segment_base => Ok(true),
         None if partition.first_base > header.segment_base => Ok(true),
@@ -48,7 +48,7 @@ pub(super) async fn cut(
     }
     let first_batch = partition.tail_first_batch();
     let state = &mut partition.state;
-    if let Some((_, last)) = filler::batches(&state.tail[first_batch..]).map_while(Result::ok).last() {
+    if let Some((_, last)) = padding::batches(&state.tail[first_batch..]).map_while(Result::ok).last() {
         state.end_offset = last.end_offset();
         state.leader_epoch = last.leader_epoch;
     }

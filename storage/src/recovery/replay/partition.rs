@@ -9,14 +9,14 @@ use ouzel_protocol::{Offset, PartitionId};
 use crate::config::ProducerLimits;
 use crate::error::StorageError;
 use crate::format::FormatError;
+use crate::format::assignment_epoch::AssignmentEpoch;
 use crate::format::checkpoint::PartitionCheckpoint;
 use crate::format::commit::{EntryHeader, EntryKind, split_carried};
 use crate::format::direct_write::DirectWriteRef;
-use crate::format::filler;
+use crate::format::padding;
 use crate::format::producers::ProducerSnapshot;
 use crate::format::replicated_direct_write::ReplicatedDirectWriteRef;
 use crate::format::segment_times::SegmentTimes;
-use crate::format::stay::Stay;
 use crate::state::partition::BatchRef;
 use crate::state::producers::ProducerState;
 use crate::state::recovered::{RecoveredPartition, RecoveredSegment};
@@ -50,9 +50,9 @@ pub(super) struct ReplayedPartition {
 }
 
 impl ReplayedPartition {
-    pub(super) fn empty(id: PartitionId, stay: Stay) -> Self {
+    pub(super) fn empty(id: PartitionId, assignment_epoch: AssignmentEpoch) -> Self {
         Self {
-            state: RecoveredPartition { stay, ..RecoveredPartition::empty(id) },
+            state: RecoveredPartition { assignment_epoch, ..RecoveredPartition::empty(id) },
             is_repairable: false,
             replay_from: 0,
             begun: 0,
@@ -113,7 +113,7 @@ impl ReplayedPartition {
             EntryKind::Data => parse_header(payload).into_iter().for_each(roll),
             EntryKind::Carry => split_carried(payload)
                 .into_iter()
-                .flat_map(|(first_batch, bytes)| filler::batches(&bytes[first_batch..]).flatten())
+                .flat_map(|(first_batch, bytes)| padding::batches(&bytes[first_batch..]).flatten())
                 .map(|(_, batch)| batch)
                 .for_each(roll),
             EntryKind::DirectWrite => DirectWriteRef::decode(payload, header.position)
@@ -165,11 +165,11 @@ impl ReplayedPartition {
         self.valid_bytes() + self.state.tail.len() as u64
     }
 
-    /// Returns the filler between the tail and the batches of an entry, if there was one. The journal has no fillers.
-    pub(super) fn filler_before(&self, header: &EntryHeader) -> Option<Vec<u8>> {
+    /// Returns the padding between the tail and the batches of an entry, if there was one. The journal has no padding.
+    pub(super) fn padding_before(&self, header: &EntryHeader) -> Option<Vec<u8>> {
         let is_next = header.kind != EntryKind::Carry && header.base_offset == self.state.end_offset;
-        filler::after(self.tail_end())
-            .filter(|filler| is_next && header.position == self.tail_end() + filler.len() as u64)
+        padding::after(self.tail_end())
+            .filter(|padding| is_next && header.position == self.tail_end() + padding.len() as u64)
     }
 
     /// See [`RecoveredPartition::tail_first_batch`].
@@ -220,7 +220,7 @@ pub(super) fn restore(checkpoint: &PartitionCheckpoint) -> Result<ReplayedPartit
     let id = checkpoint.partition;
     Ok(ReplayedPartition {
         state: RecoveredPartition {
-            stay: checkpoint.stay,
+            assignment_epoch: checkpoint.assignment_epoch,
             leader_epoch: checkpoint.leader_epoch,
             log_start: checkpoint.log_start,
             end_offset: checkpoint.end_offset,
@@ -234,7 +234,7 @@ pub(super) fn restore(checkpoint: &PartitionCheckpoint) -> Result<ReplayedPartit
         first_base,
         unwritten,
         producers_end,
-        ..ReplayedPartition::empty(id, checkpoint.stay)
+        ..ReplayedPartition::empty(id, checkpoint.assignment_epoch)
     })
 }
 

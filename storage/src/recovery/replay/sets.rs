@@ -10,8 +10,8 @@ use ouzel_protocol::native::DecodeError;
 use ouzel_protocol::peer::{Payload, Write};
 use ouzel_runtime::{AlignedBuf, Fs, OpenMode};
 
+use super::assignment_epochs::AssignmentEpochs;
 use super::partition::{FragmentOutcome, assemble};
-use super::stays::Stays;
 use crate::error::{IoContext, StorageError};
 use crate::format::commit::{EntryHeader, EntryKind};
 use crate::format::replicated_direct_write::ReplicatedDirectWriteRef;
@@ -101,13 +101,13 @@ impl ReplayedSets {
         mut self,
         fs: &Fs,
         data_dir: &Path,
-        stays: &Stays,
+        assignment_epochs: &AssignmentEpochs,
         losses: LossPolicy,
     ) -> Result<StoredSets, StorageError> {
         for (id, index) in self.references {
             let Some(set) = self.sets.get_mut(&id) else { continue };
             let Some((_, entry)) = set.entries.get_mut(&index) else { continue };
-            let read = read_body(fs, data_dir, stays, entry.body.bytes()).await;
+            let read = read_body(fs, data_dir, assignment_epochs, entry.body.bytes()).await;
             if let Some(body) = if losses == LossPolicy::Refuse { read? } else { read.ok().flatten() } {
                 tracing::debug!(set = id.0, index, "read an entry of a replica set from its segment");
                 entry.body = Payload::new(body);
@@ -122,10 +122,15 @@ impl ReplayedSets {
 }
 
 /// Returns the body of the entry that a replicated direct write refers to; `None` if its blocks are damaged or missing.
-async fn read_body(fs: &Fs, data_dir: &Path, stays: &Stays, reference: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+async fn read_body(
+    fs: &Fs,
+    data_dir: &Path,
+    assignment_epochs: &AssignmentEpochs,
+    reference: &[u8],
+) -> Result<Option<Vec<u8>>, StorageError> {
     let Ok(reference) = ReplicatedDirectWriteRef::decode(reference) else { return Ok(None) };
     let location = reference.location;
-    let path = segment_path(data_dir, location.segment(stays.of(location.partition).arrival()), "segment");
+    let path = segment_path(data_dir, location.segment(assignment_epochs.of(location.partition).arrival()), "segment");
     let file = match fs.open(&path, OpenMode::ReadWrite).await {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         opened => opened.during("open segment", &path)?,

@@ -7,9 +7,9 @@ use ouzel_protocol::{BatchHeader, Durability, Incarnation, LeaderEpoch, ShardInd
 use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
 
 use super::*;
+use crate::format::assignment_epoch::AssignmentEpoch;
 use crate::format::checkpoint::PartitionCheckpoint;
 use crate::format::commit::{CommitHeaderFields, CommitWriter, carried_prefix};
-use crate::format::stay::Stay;
 
 const PARTITION: PartitionId = PartitionId(1);
 const SEQUENCE: u64 = 5;
@@ -24,7 +24,7 @@ fn entry(kind: EntryKind, end_offset: u64, segment_base: u64, position: u64) -> 
         end_offset: Offset(end_offset),
         segment_base: Offset(segment_base),
         position,
-        stay: Stay::FIRST,
+        assignment_epoch: AssignmentEpoch::FIRST,
         leader_epoch: LeaderEpoch(0),
     }
 }
@@ -33,7 +33,7 @@ fn entry(kind: EntryKind, end_offset: u64, segment_base: u64, position: u64) -> 
 fn checkpoint() -> Checkpoint {
     let partition = PartitionCheckpoint {
         partition: PARTITION,
-        stay: Stay::FIRST,
+        assignment_epoch: AssignmentEpoch::FIRST,
         leader_epoch: LeaderEpoch(0),
         log_start: Offset(0),
         end_offset: Offset(0),
@@ -107,11 +107,14 @@ fn a_drop_also_removes_a_carry_before_it_in_the_same_commit() {
 }
 
 #[test]
-fn a_later_stay_has_nothing_of_an_earlier_one_whose_drop_is_lost() {
+fn a_later_assignment_has_nothing_of_an_earlier_one_whose_drop_is_lost() {
     let carried = [&carried_prefix(0)[..], &BatchHeader::placeholder(Offset(0), Offset(7), LeaderEpoch(0)).to_bytes()];
-    let begun = EntryHeader { stay: Stay(0x100), ..entry(EntryKind::LogStart, 0, 0, 0) };
+    let begun = EntryHeader { assignment_epoch: AssignmentEpoch(0x100), ..entry(EntryKind::LogStart, 0, 0, 0) };
     let partitions = replay(&[(entry(EntryKind::Carry, 7, 0, 0), &carried[..]), (begun, &[])], None).partitions;
-    assert_eq!(partitions, [RecoveredPartition { stay: begun.stay, ..RecoveredPartition::empty(PARTITION) }]);
+    assert_eq!(
+        partitions,
+        [RecoveredPartition { assignment_epoch: begun.assignment_epoch, ..RecoveredPartition::empty(PARTITION) }]
+    );
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The *awaited* state: the producers that the source of a copy had at an offset that this log has not reached yet
 //! (rule G30). They replace the own producers at that offset, whether a copy, an entry or replay brings the last batch.
 //!
-//! The aborted list stays. It describes the batches of this replica, and the source may have removed some of them.
+//! The aborted index stays. It describes the batches of this replica, and the source may have removed some of them.
 
 use ouzel_protocol::Offset;
 

@@ -1,9 +1,9 @@
-//! The transactions of one partition by their offsets: the open ranges, and the aborted list. Pure. Lives inside the
-//! producer state, which tells it about every first batch and every marker.
+//! The transactions of one partition by their offsets: the ongoing transactions, and the aborted index. Pure. Lives
+//! inside the producer state, which tells it about every first batch and every marker.
 //!
 //! It describes the end of the log. Every entry has its offsets, so it also gives the state at the high watermark.
 //!
-//! Memory limits the aborted list. If its oldest entries are forgotten, `read/aborted.rs` finds them in the log.
+//! Memory limits the aborted index. If its oldest entries are forgotten, `read/aborted.rs` finds them in the log.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -16,7 +16,7 @@ use crate::format::producers::{AbortedTransaction, TransactionSnapshot};
 /// See the module.
 #[derive(Clone, Debug, Default)]
 pub struct Transactions {
-    /// The producer of each open range, by the range's first offset.
+    /// The producer of each ongoing transaction, by the range's first offset.
     pub(super) open: BTreeMap<Offset, ProducerId>,
     /// The ranges whose markers are not durable yet, from the first batch to the marker, in the order of the markers.
     closing: VecDeque<Range<Offset>>,
@@ -27,7 +27,7 @@ pub struct Transactions {
 }
 
 impl Transactions {
-    /// Returns the state of a snapshot, without the open ranges, which the producers have.
+    /// Returns the state of a snapshot, without the ongoing transactions, which the producers have.
     pub(super) fn from_snapshot(TransactionSnapshot { listed_from, aborted }: TransactionSnapshot) -> Self {
         Self { aborted: aborted.into(), listed_from, ..Self::default() }
     }
@@ -49,12 +49,12 @@ impl Transactions {
         closing.chain(self.open.keys().next().copied()).fold(end, Offset::min)
     }
 
-    /// Returns the producers of the open ranges, oldest range first.
+    /// Returns the producers of the ongoing transactions, oldest first.
     pub fn open(&self) -> impl ExactSizeIterator<Item = ProducerId> {
         self.open.values().copied()
     }
 
-    /// Returns the number of entries in the aborted list.
+    /// Returns the number of entries in the aborted index.
     pub fn aborted_count(&self) -> usize {
         self.aborted.len()
     }
@@ -97,7 +97,8 @@ impl Transactions {
         while self.closing.pop_front_if(|range| range.end < durable_end).is_some() {}
     }
 
-    /// Forgets the markers from `end` on. Returns their aborted entries. The caller lists the open ranges anew.
+    /// Forgets the markers from `end` on. Returns their aborted entries. The caller lists the ongoing transactions
+    /// anew.
     pub(super) fn cut(&mut self, end: Offset) -> VecDeque<AbortedTransaction> {
         self.closing.retain(|range| range.end < end);
         self.listed_from = self.listed_from.min(end);

@@ -33,13 +33,13 @@ pub(crate) fn config() -> StoreConfig {
         commits_in_flight: Some(1),
         direct_write_bytes_min: usize::MAX,
         remainder_percent_max: 62,
-        allows_fillers: true,
+        allows_padding: true,
         compaction_bytes_max: 0,
         codec_memory: StoreConfig::default().codec_memory,
         background_bytes_per_second_max: None,
         segments_open_max: 8,
         syncs_apart_max: 32,
-        // Long enough that no scene writes its witness, which would prove the last commit.
+        // Long enough that no fixture writes its witness, which would prove the last commit.
         witness_after_ms: 1_000_000,
         segment_bytes_max: 1 << 31,
         producers_max: 64,
@@ -61,7 +61,7 @@ pub(crate) fn live() -> BTreeMap<PartitionId, PartitionConfig> {
     (0..LIVE).map(|id| (PartitionId(id), partition_config())).collect()
 }
 
-/// The history of a scene.
+/// The history of a fixture.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum History {
     /// The journal has not wrapped.
@@ -71,7 +71,7 @@ pub(crate) enum History {
 }
 
 /// A data directory after a crash, and its last commit.
-pub(crate) struct Scene {
+pub(crate) struct Fixture {
     /// The disk just before the last commit was written.
     pub(crate) before: SimDisk,
     /// The disk after the crash.
@@ -151,7 +151,7 @@ impl Appender {
 }
 
 /// Plays a history on a new disk. Every call writes the same bytes.
-pub(crate) fn scene(history: History, last_batches: &[(u64, usize)]) -> Scene {
+pub(crate) fn fixture(history: History, last_batches: &[(u64, usize)]) -> Fixture {
     let disk = SimDisk::new(1);
     let run_disk = disk.clone();
     let outcome = run_sim(1, disk.clone(), |shard| async move {
@@ -187,7 +187,7 @@ pub(crate) fn scene(history: History, last_batches: &[(u64, usize)]) -> Scene {
     });
     let SimOutcome::Done((before, disk, last_offsets)) = outcome else { panic!("the run ends") };
     let last = last_commit(&before, &disk);
-    Scene { before, disk, last, last_offsets }
+    Fixture { before, disk, last, last_offsets }
 }
 
 /// Returns the position of the only commit that differs between two disks.

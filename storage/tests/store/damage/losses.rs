@@ -24,7 +24,7 @@ use ouzel_storage::{
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use super::scene::{self, files, run};
+use super::fixture::{self, files, run};
 use super::{BLOCK, DATA, Kind, LIVE, Tally, on_every_core};
 
 const SEEDS: u64 = 4;
@@ -55,13 +55,13 @@ type Logs = BTreeMap<PartitionId, Log>;
 /// Returns the settings of a history. Every second one has direct writes.
 fn config(seed: u64) -> StoreConfig {
     let direct_write_bytes_min = if seed.is_multiple_of(2) { usize::MAX } else { BLOCK };
-    StoreConfig { direct_write_bytes_min, witness_after_ms: 50, compaction_bytes_max: 64 * 1024, ..scene::config() }
+    StoreConfig { direct_write_bytes_min, witness_after_ms: 50, compaction_bytes_max: 64 * 1024, ..fixture::config() }
 }
 
 /// Returns the partitions. The segments of the first one are large enough for an index.
 fn live() -> BTreeMap<PartitionId, PartitionConfig> {
     let config =
-        |segment_bytes| PartitionConfig { segment_bytes, batch_bytes_max: 32 * 1024, ..scene::partition_config() };
+        |segment_bytes| PartitionConfig { segment_bytes, batch_bytes_max: 32 * 1024, ..fixture::partition_config() };
     (0..LIVE).map(|id| (PartitionId(id), config(if id == 0 { 1 << 20 } else { 16 * 1024 }))).collect()
 }
 

@@ -6,7 +6,7 @@ use ouzel_runtime::sim::SimDisk;
 use ouzel_runtime::{OpenMode, Shard};
 use ouzel_storage::StorageError;
 
-use super::scene::{History, files, run, scene, start};
+use super::fixture::{History, files, fixture, run, start};
 use super::{BLOCK, ExpectedOutcomes, is_part_of, start_with_losses};
 
 /// Returns a disk on which a file has `bytes` left, or is gone.
@@ -25,13 +25,13 @@ fn a_journal_file_that_is_short_or_missing_loses_no_record_in_silence() {
     let mut harmless = 0;
     let mut refused = 0;
     for history in [History::Short, History::Wrapped] {
-        let scene = scene(history, &[(0, 3_000), (1, 3_000)]);
-        let sound = ExpectedOutcomes::of(&scene).with_last.1.partitions;
-        for path in files(&scene.disk).iter().filter(|path| path.extension().is_some_and(|kind| kind == "journal")) {
-            let size = scene.disk.read_file(path).expect("there").len();
+        let fixture = fixture(history, &[(0, 3_000), (1, 3_000)]);
+        let sound = ExpectedOutcomes::of(&fixture).with_last.1.partitions;
+        for path in files(&fixture.disk).iter().filter(|path| path.extension().is_some_and(|kind| kind == "journal")) {
+            let size = fixture.disk.read_file(path).expect("there").len();
             for bytes in (0..size).step_by(BLOCK / 2).map(Some).chain([None]) {
                 let what = format!("{history:?}: {} with {bytes:?} bytes", path.display());
-                let disk = shortened(&scene.disk, path, bytes);
+                let disk = shortened(&fixture.disk, path, bytes);
                 match run(&disk.snapshot(), start) {
                     Ok(outcome) => {
                         assert!(outcome.partitions == sound, "{what} loses records");

@@ -10,19 +10,19 @@ use ouzel_runtime::sim::SimDisk;
 use ouzel_storage::format::witness::{FILE_BYTES, FILE_NAME, Witness};
 use ouzel_storage::{StorageError, Store, StoreConfig};
 
+use super::fixture::{batch, files, partition_config, recovered, run};
 use super::losses::zero;
-use super::scene::{batch, files, partition_config, recovered, run};
 use super::{BLOCK, DATA, JOURNAL, start_with_losses};
 
 const ID: PartitionId = PartitionId(0);
-/// The commits of a scene. Each takes one block, and has two records.
+/// The commits of a fixture. Each takes one block, and has two records.
 const COMMITS: usize = 50;
 /// The time after each commit, which is too short for a quiet journal.
 const PAUSE: Duration = Duration::from_millis(50);
 const IDLE: Duration = Duration::from_millis(200);
 
 /// Writes the commits, runs `then`, and cuts the power.
-fn scene(then: impl AsyncFnOnce(&Shard, &Store, &SimDisk)) -> SimDisk {
+fn fixture(then: impl AsyncFnOnce(&Shard, &Store, &SimDisk)) -> SimDisk {
     let disk = SimDisk::new(1);
     run(&disk, async |shard| {
         let config = StoreConfig::for_shard(8 << 20, 32 << 20);
@@ -43,8 +43,8 @@ fn scene(then: impl AsyncFnOnce(&Shard, &Store, &SimDisk)) -> SimDisk {
     disk
 }
 
-fn idle_scene() -> SimDisk {
-    scene(async |shard, _, _| shard.sleep(IDLE).await)
+fn idle_fixture() -> SimDisk {
+    fixture(async |shard, _, _| shard.sleep(IDLE).await)
 }
 
 fn file(name: &str) -> PathBuf {
@@ -74,7 +74,7 @@ fn assert_refused_without_the_end(disk: &SimDisk, kept: usize) {
 #[test]
 fn a_lost_end_of_a_quiet_journal_is_refused_until_the_loss_is_accepted() {
     for kept in [0, COMMITS - 10, COMMITS - 1] {
-        let disk = idle_scene();
+        let disk = idle_fixture();
         assert_refused_without_the_end(&disk, kept);
         let (_, report) = run(&disk, start_with_losses).expect("the loss is accepted");
         assert!(report.lost.iter().any(|lost| (lost.partition, lost.from) == (ID, Offset(2 * kept as u64))));
@@ -83,14 +83,14 @@ fn a_lost_end_of_a_quiet_journal_is_refused_until_the_loss_is_accepted() {
 
 #[test]
 fn a_busy_journal_is_witnessed_once_a_second() {
-    let disk = scene(async |_, _, _| {});
+    let disk = fixture(async |_, _, _| {});
     assert!((2..=4).contains(&witness(&disk).generation), "{:?}", witness(&disk));
     assert_refused_without_the_end(&disk, COMMITS - 21);
 }
 
 #[test]
 fn an_idle_store_leaves_its_disk_alone() {
-    scene(async |shard, _, disk| {
+    fixture(async |shard, _, disk| {
         shard.sleep(IDLE).await;
         let before = disk.stats();
         shard.sleep(Duration::from_secs(60)).await;
@@ -100,7 +100,7 @@ fn an_idle_store_leaves_its_disk_alone() {
 
 #[test]
 fn the_witness_needs_no_space() {
-    let disk = scene(async |shard, store, disk| {
+    let disk = fixture(async |shard, store, disk| {
         disk.fill_at_nth(1);
         store.advance_log_start(ID, Offset(2)).await.expect("deleted");
         shard.sleep(IDLE).await;
@@ -110,7 +110,7 @@ fn the_witness_needs_no_space() {
 
 #[test]
 fn a_flipped_bit_in_the_last_commit_is_repaired() {
-    let sound = idle_scene();
+    let sound = idle_fixture();
     // The magic, the sequence, the checksum, the length and a record.
     for byte in [0, 24, 44, 48, 190] {
         let disk = sound.snapshot();
@@ -123,7 +123,7 @@ fn a_flipped_bit_in_the_last_commit_is_repaired() {
 #[test]
 fn a_damaged_or_missing_witness_costs_no_record_and_one_slot_still_proves_commits() {
     for zeroed in [Some(0..BLOCK), Some(BLOCK..FILE_BYTES), Some(0..FILE_BYTES), None] {
-        let disk = idle_scene();
+        let disk = idle_fixture();
         match zeroed.clone() {
             Some(range) => zero(&disk, &file(FILE_NAME), range),
             None => run(&disk, async |shard| shard.fs().remove_file(&file(FILE_NAME)).await).expect("there"),

@@ -32,7 +32,7 @@ use crate::units::human_bytes;
 /// Pause between two requests of `--wait`.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
-/// Runs `ouzel cluster status`. Fails unless all is well.
+/// Runs `ouzel cluster status`. Fails unless the cluster is healthy.
 pub(crate) fn status(args: &StatusArgs, json: bool) -> Result<()> {
     let mut port = args.port.http()?;
     let deadline = Instant::now() + Duration::from_secs(args.wait.into());

@@ -34,7 +34,7 @@ use self::mount::Mount;
 use self::progress::Progress;
 use self::verdict::Verdict;
 use crate::config::args::SettingArgs;
-use crate::config::{EffectiveSettings, Exposure};
+use crate::config::{EffectiveSettings, ExposedListeners};
 
 const MIB: u64 = 1024 * 1024;
 /// The measurement before a first start. Takes at most a second, unless the device stalls.
@@ -65,7 +65,7 @@ pub(crate) struct DoctorArgs {
 }
 
 #[derive(Debug)]
-struct Examination {
+struct DoctorResults {
     dir: DataDir,
     findings: Vec<Finding>,
     times: Option<FlushTimes>,
@@ -107,7 +107,12 @@ pub(crate) fn check_mounted(data_dir: &Path) -> Result<()> {
     }
 }
 
-fn examine(config: &BrokerConfig, exposure: Option<Exposure>, plan: FlushPlan, progress: &Progress) -> Examination {
+fn examine(
+    config: &BrokerConfig,
+    exposure: Option<ExposedListeners>,
+    plan: FlushPlan,
+    progress: &Progress,
+) -> DoctorResults {
     let dir = DataDir::find(&config.data_dir);
     let mount = Mount::of(&dir.measured);
     let device = Device::of(&dir.measured, mount.as_ref());
@@ -140,7 +145,7 @@ fn examine(config: &BrokerConfig, exposure: Option<Exposure>, plan: FlushPlan, p
     findings.extend(cores::look(config));
     findings.push(clock::look());
     let verdict = Verdict::of(&findings, times.as_ref(), guarantee, device.as_ref());
-    Examination { dir, findings, times, verdict }
+    DoctorResults { dir, findings, times, verdict }
 }
 
 fn is_usable(findings: &[Finding]) -> bool {

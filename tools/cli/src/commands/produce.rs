@@ -47,7 +47,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 const SETTLE_MAX: Duration = Duration::from_secs(5);
 
 /// The number of a refused line, and the reason.
-type Refusal = (u64, ClientError);
+type RefusedLine = (u64, ClientError);
 
 /// The number of records that were sent, and the bytes of their keys and values.
 #[derive(Default)]
@@ -138,7 +138,7 @@ async fn send_records(
     producer: &Sink<'_>,
     count: u32,
     bar: &ProgressBar,
-    refusals: mpsc::Sender<Refusal>,
+    refusals: mpsc::Sender<RefusedLine>,
     deliveries: mpsc::Sender<Delivery>,
 ) -> Result<SentTotals> {
     let headers: Vec<_> = args.headers.iter().map(|text| parse_header(text)).collect();
@@ -232,7 +232,7 @@ async fn print_offsets(topic: String, mut deliveries: mpsc::Receiver<Delivery>, 
 }
 
 /// Waits for a batch, and reports its first line if the batch is refused.
-async fn watch(delivery: Delivery, line: u64, refusals: mpsc::Sender<Refusal>) {
+async fn watch(delivery: Delivery, line: u64, refusals: mpsc::Sender<RefusedLine>) {
     if let Err(error) = delivery.await {
         // One refusal is enough, because the command stops there.
         let _ = refusals.try_send((line, error));
@@ -240,7 +240,12 @@ async fn watch(delivery: Delivery, line: u64, refusals: mpsc::Sender<Refusal>) {
 }
 
 /// Waits for the lines in flight. Returns an error that names the refused line and counts the others.
-async fn stopped_at(args: &ProduceArgs, (number, reason): Refusal, limit: usize, producer: Sink<'_>) -> anyhow::Error {
+async fn stopped_at(
+    args: &ProduceArgs,
+    (number, reason): RefusedLine,
+    limit: usize,
+    producer: Sink<'_>,
+) -> anyhow::Error {
     if args.transactional_id.is_some() && is_aborted_by_broker(&reason) {
         // The line is not at fault. `in_transaction` words this error.
         return reason.into();

@@ -185,7 +185,7 @@ fn ready(broker: &RunningBroker, stop_with_stdin: bool, json: bool) {
         tracing::warn!(%error, "the ready line has no reader");
     }
     notify(&format!("READY=1\nSTATUS={line}"));
-    watchdog::start(broker.pulse());
+    watchdog::start(broker.liveness());
     if stop_with_stdin {
         watch_stdin();
     }

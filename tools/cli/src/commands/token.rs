@@ -1,11 +1,11 @@
-//! `ouzel token`: creates and rotates the cluster token, and prints its authority. This module works on files, and
+//! `ouzel token`: creates and rotates the cluster token, and prints its CA. This module works on files, and
 //! never connects. Runs on the CLI's main thread.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use clap::Subcommand;
-use ouzel_security::server::authority;
+use ouzel_security::server::ca;
 use ouzel_security::{Keyring, Token, pem};
 use serde_json::json;
 
@@ -47,7 +47,7 @@ pub(crate) fn run(command: &TokenCommand, json: bool) -> Result<()> {
         TokenCommand::Rotate { file, finish } => rotate(file, *finish, json),
         TokenCommand::Authority { file } => {
             let keyring = Keyring::read(file)?;
-            let text = pem::encode(&authority::certificates(&keyring));
+            let text = pem::encode(&ca::certificates(&keyring));
             if json {
                 return print_json(&json!({ "authority": text, "tokens": fingerprints(&keyring) }));
             }

@@ -73,8 +73,8 @@ impl EffectiveSettings {
     fn admin_address(&self, config: &BrokerConfig) -> Result<SocketAddr> {
         let Value { text, source, .. } = self.value("admin");
         let mut address = self.resolve("admin", text)?;
-        let demands_login = config.security.token.is_some() && !config.security.is_permissive;
-        if *source == DEFAULT && demands_login && config.advertises_to_others("admin") {
+        let requires_authentication = config.security.token.is_some() && !config.security.is_permissive;
+        if *source == DEFAULT && requires_authentication && config.advertises_to_others("admin") {
             address.set_ip(Ipv4Addr::UNSPECIFIED.into());
         }
         Ok(address)

@@ -20,7 +20,7 @@ use std::path::Path;
 use anyhow::Result;
 use ouzel_broker::{Kind, Scope, Setting};
 
-use self::given::{Given, first_directory, items};
+use self::given::{KafkaSetting, first_directory, items};
 use self::listeners::Listeners;
 pub(super) use self::properties::is_properties;
 pub(crate) use self::remarks::Remarks;
@@ -85,7 +85,8 @@ impl<'a> Translation<'a> {
         if let Some(old) = old.as_ref().filter(|old| old.text == "-1") {
             self.remarks.add(Verdict::NotNeeded, old, "a single node has the id 0");
         }
-        let ids: Vec<Given> = self.take("node.id").into_iter().chain(old.filter(|old| old.text != "-1")).collect();
+        let ids: Vec<KafkaSetting> =
+            self.take("node.id").into_iter().chain(old.filter(|old| old.text != "-1")).collect();
         match &ids[..] {
             [new, old] if new.text != old.text => {
                 self.remarks.add(Verdict::Refused, old, format!("{} has another id; remove one of the two", new.name));
@@ -113,7 +114,7 @@ impl<'a> Translation<'a> {
             && let Some((volume, data_dir)) = volume::volume_to_use()
         {
             let name = format!("the volume at {volume}");
-            let given = Given { source: name.clone(), name, text: data_dir.to_owned(), is_variable: false };
+            let given = KafkaSetting { source: name.clone(), name, text: data_dir.to_owned(), is_variable: false };
             self.offer("data_dir", given.text.clone(), &given);
         }
     }
@@ -135,7 +136,7 @@ impl<'a> Translation<'a> {
 
     /// Applies the settings that are one key here too. A properties file may also have ouzel's own keys.
     fn single_keys(&mut self) {
-        let key_here = |key: &str, given: &Given| {
+        let key_here = |key: &str, given: &KafkaSetting| {
             if let Some((_, here)) = OF_NODES.iter().find(|(of_kafka, _)| *of_kafka == key) {
                 return Some(*here);
             }

@@ -32,14 +32,14 @@ const CREDENTIAL: &str = "ouzel.token";
 /// Listeners that other hosts can reach, on a node with neither a token nor `--insecure`. Such a node does not start.
 #[derive(Debug, thiserror::Error)]
 #[error("{problem}; {remedy}")]
-pub(crate) struct Exposure {
+pub(crate) struct ExposedListeners {
     pub(crate) problem: String,
     pub(crate) remedy: String,
 }
 
 impl EffectiveSettings {
     /// Returns the reason to refuse a start that would be open to other hosts without the operator's consent.
-    pub(crate) fn exposure(&self, config: &BrokerConfig) -> Option<Exposure> {
+    pub(crate) fn exposure(&self, config: &BrokerConfig) -> Option<ExposedListeners> {
         let exposed = config.exposed_listeners();
         if exposed.is_empty() || config.security.token.is_some() || self.value(MODE).text == INSECURE {
             return None;
@@ -53,7 +53,10 @@ impl EffectiveSettings {
         } else {
             "write one with `ouzel token create` and give it to every node with --token-file FILE"
         };
-        Some(Exposure { problem, remedy: format!("{with_token}, or add --insecure if you trust the whole network") })
+        Some(ExposedListeners {
+            problem,
+            remedy: format!("{with_token}, or add --insecure if you trust the whole network"),
+        })
     }
 
     /// Applies the sources that are not named after their setting: `--secure`, `--insecure`, its variable, and the

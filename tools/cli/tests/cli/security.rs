@@ -32,7 +32,7 @@ struct Secured {
 }
 
 impl Secured {
-    /// Starts the broker, and leaves its token and its authority in the files `token` and `ca.pem`.
+    /// Starts the broker, and leaves its token and its CA in the files `token` and `ca.pem`.
     fn start() -> Secured {
         let home = directory();
         let token = home.path().join("token");
@@ -218,7 +218,7 @@ fn a_user_of_an_imported_profile_sees_only_its_topics() {
 }
 
 #[test]
-fn the_export_for_librdkafka_has_the_kafka_port_and_the_path_of_the_authority() {
+fn the_export_for_librdkafka_has_the_kafka_port_and_the_path_of_the_ca() {
     let secured = Secured::start();
     let output = secured.run_with_token("profile export --for librdkafka");
     let settings = stdout_of(&output);

@@ -1,7 +1,7 @@
 //! Seeds of logins. Each is well-formed, and fails only for its secret.
 
 use ouzel_security::Token;
-use ouzel_security::server::authority;
+use ouzel_security::server::ca;
 
 /// A token with the header `{"alg":"EdDSA"}`, all claims, and a false signature.
 const JWT: &str = "eyJhbGciOiJFZERTQSJ9.eyJpc3MiOiJpIiwiYXVkIjoiYSIsInN1YiI6InMiLCJleHAiOjk5OTk5OTk5OTl9.AAAA";
@@ -16,7 +16,7 @@ pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
     match target {
         "login" => Some(logins.map(String::into_bytes).into()),
         "client-certificate" => {
-            Some(authority::certificates(&Token::generate().into()).iter().map(|one| one.to_vec()).collect())
+            Some(ca::certificates(&Token::generate().into()).iter().map(|one| one.to_vec()).collect())
         }
         _ => None,
     }

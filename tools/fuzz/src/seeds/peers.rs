@@ -72,7 +72,7 @@ fn messages() -> Vec<Message> {
             commit_term: 2,
             reject: false,
             reject_hint: 0,
-            is_handover: false,
+            is_leadership_transfer: false,
             is_copying: false,
             is_full: false,
             stamp_ms: 77,

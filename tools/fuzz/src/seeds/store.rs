@@ -1,9 +1,9 @@
 //! Seeds of the store's files: a commit with every kind of entry, a journal of several commits after its checkpoint,
-//! side files, and a metadata log with a snapshot, entries and a seal.
+//! side files, and a metadata log with a snapshot, entries and a sync marker.
 
 use ouzel_protocol::native::Field;
 use ouzel_protocol::{BatchBuilder, Codec, Dialect, LeaderEpoch, Offset, PartitionId, SetId, ShardIndex};
-use ouzel_storage::Stay;
+use ouzel_storage::AssignmentEpoch;
 use ouzel_storage::StoredSet;
 use ouzel_storage::format::BLOCK;
 use ouzel_storage::format::check::{CheckMap, CheckSlot};
@@ -39,7 +39,7 @@ pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
         "metadata-entry" => vec![
             metadata_entry(MetadataKind::Snapshot, 0, 0, b"").0,
             metadata_entry(MetadataKind::Entry, 17, 0xdead_beef, &[7; 100]).0,
-            metadata_entry(MetadataKind::Seal, 17, 0xdead_beef, b"").0,
+            metadata_entry(MetadataKind::SyncMarker, 17, 0xdead_beef, b"").0,
         ],
         "metadata-log" => vec![metadata_log(0, false), metadata_log(2, true), metadata_log(3, false)],
         _ => return None,
@@ -110,7 +110,7 @@ fn partition(id: u64) -> PartitionCheckpoint {
     };
     PartitionCheckpoint {
         partition: PartitionId(id),
-        stay: Stay(2),
+        assignment_epoch: AssignmentEpoch(2),
         leader_epoch: LeaderEpoch(5),
         log_start: Offset(0),
         end_offset: Offset(20),
@@ -132,7 +132,7 @@ fn entry(kind: EntryKind, partition: u64, base: u64, end: u64, position: u64) ->
         end_offset: Offset(end),
         segment_base: Offset(0),
         position,
-        stay: Stay::FIRST,
+        assignment_epoch: AssignmentEpoch::FIRST,
         leader_epoch: LeaderEpoch(0),
     }
 }
@@ -173,7 +173,7 @@ pub(super) fn stored(offset: u64) -> Vec<u8> {
     batch
 }
 
-/// Returns commits 1 to 5: appends to two partitions, a batch in two fragments, a log start and a seal.
+/// Returns commits 1 to 5: appends to two partitions, a batch in two fragments, a log start and a sync marker.
 fn journal() -> Vec<u8> {
     let batch = stored(0);
     let bytes = batch.len() as u64;
@@ -250,15 +250,15 @@ fn metadata_entry(kind: MetadataKind, index: u64, previous_checksum: u32, payloa
     (out, checksum)
 }
 
-fn metadata_log(entries: u64, seal: bool) -> Vec<u8> {
+fn metadata_log(entries: u64, sync_marker: bool) -> Vec<u8> {
     let (mut file, mut previous) = metadata_entry(MetadataKind::Snapshot, 0, 0, b"");
     for index in 1..=entries {
         let (bytes, checksum) = metadata_entry(MetadataKind::Entry, index, previous, &[index as u8; 100]);
         previous = checksum;
         file.extend(bytes);
     }
-    if seal {
-        file.extend(metadata_entry(MetadataKind::Seal, entries, previous, b"").0);
+    if sync_marker {
+        file.extend(metadata_entry(MetadataKind::SyncMarker, entries, previous, b"").0);
     }
     file
 }

@@ -36,7 +36,7 @@ fn calls() -> [OwnerCall; 5] {
     let markers =
         MarkersRequest { marker: MARKER, epoch: producer.epoch, coordinator_epoch: LeaderEpoch(6), partitions };
     let requests = [
-        OwnerRequest::Enrol(EnrolRequest { producer, partition, joins: true, waits: false, is_stranger: true }),
+        OwnerRequest::Verify(VerifyRequest { producer, partition, joins: true, waits: false, is_stranger: true }),
         OwnerRequest::Resolve(ResolveRequest { producer, partition, last_number: Some(NUMBER) }),
         OwnerRequest::WriteMarkers(markers),
         OwnerRequest::Name(producer.id),
@@ -46,10 +46,10 @@ fn calls() -> [OwnerCall; 5] {
 }
 
 fn responses() -> [OwnerResponse; 5] {
-    let enrolment = Enrolment { epoch: PRODUCER.epoch, number: NUMBER };
+    let verification = TransactionVerification { epoch: PRODUCER.epoch, number: NUMBER };
     [
-        OwnerResponse::Enrolled(Enrolled { enrolment, is_durable: true }),
-        OwnerResponse::Resolved(Some(enrolment)),
+        OwnerResponse::Verified(Verified { verification, is_durable: true }),
+        OwnerResponse::Resolved(Some(verification)),
         OwnerResponse::Unmarked(vec![PartitionId(1)]),
         OwnerResponse::Named("billing".to_owned()),
         OwnerResponse::Aborted,

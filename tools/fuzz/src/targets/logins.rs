@@ -6,7 +6,7 @@ use ouzel_security::Token;
 use ouzel_security::sasl::Mechanism;
 use ouzel_security::server::bearer::{ExpectedClaims, KeySet};
 use ouzel_security::server::certificate;
-use ouzel_security::server::login::{BuiltInUsers, Directory, Exchange, LoginError, Progress};
+use ouzel_security::server::login::{AuthenticationError, BuiltInUsers, Directory, Exchange, Progress};
 use ouzel_security::server::mapping::MappingRules;
 
 /// A key of RFC 8037, appendix A. No seed has its signature.
@@ -32,7 +32,7 @@ pub(super) fn login(bytes: &[u8]) -> bool {
             Ok(Progress::Challenge(challenge)) => {
                 nonce = challenge.into_iter().skip(2).take_while(|byte| *byte != b',').collect()
             }
-            Err(error) => return error != LoginError::Malformed,
+            Err(error) => return error != AuthenticationError::Malformed,
         }
     }
     false

@@ -46,7 +46,7 @@ pub(super) fn operations(bytes: &[u8]) -> bool {
         match operation {
             Operation::LogStart(offset) => peer::write_log_start(partition, offset, &mut written),
             Operation::Deletion(offset, epoch) => peer::write_deletion(partition, offset, epoch, &mut written),
-            Operation::Fence(seal) => peer::write_fence(partition, seal, &mut written),
+            Operation::Barrier(freeze) => peer::write_barrier(partition, freeze, &mut written),
             Operation::Batch { header, bytes: batch, position } => {
                 assert!(bytes[position..].starts_with(batch), "a batch is not at its position");
                 peer::write_batch(partition, &header, batch, &mut written);

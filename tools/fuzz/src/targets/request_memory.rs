@@ -125,12 +125,12 @@ fn random_text(first: u8) -> String {
 /// Runs the plan in `bytes`. Returns false if they are no plan.
 pub(super) fn run(bytes: &[u8]) -> bool {
     let Some(plan) = Plan::from_bytes(bytes) else { return false };
-    Scene::start(plan.seed % 2 == 1).check(&plan);
+    Fixture::start(plan.seed % 2 == 1).check(&plan);
     true
 }
 
 /// A simulated broker with the least memory, a topic, and a group with offsets and a member.
-pub struct Scene {
+pub struct Fixture {
     world: World,
     clients: MachineId,
     node: Rc<SimulatedNode>,
@@ -138,7 +138,7 @@ pub struct Scene {
 
 const ADDRESS: ([u8; 4], u16) = ([10, 0, 0, 1], 9092);
 
-impl Scene {
+impl Fixture {
     /// Starts the broker. `is_assigned_by_broker` chooses the kind of the group.
     pub fn start(is_assigned_by_broker: bool) -> Self {
         static DEFAULTS: LazyLock<BrokerConfig> = LazyLock::new(|| BrokerConfig::new("/data"));
@@ -158,9 +158,9 @@ impl Scene {
         let clients = world.add_machine([10, 0, 0, 2]);
         let node = SimulatedNode::start_in_full_size(&mut world, machine, &config);
         assert!(world.run_until(PATIENCE, || node.has_started()), "the broker starts");
-        let mut scene = Self { world, clients, node };
-        scene.run_client(move |shard| fill(shard, is_assigned_by_broker)).expect("the broker responds");
-        scene
+        let mut fixture = Self { world, clients, node };
+        fixture.run_client(move |shard| fill(shard, is_assigned_by_broker)).expect("the broker responds");
+        fixture
     }
 
     /// Sends the request of a plan. Panics if the broker breaks a promise. Returns the largest growth of the heap,

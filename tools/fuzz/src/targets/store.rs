@@ -11,13 +11,13 @@ use std::path::Path;
 use ouzel_protocol::{Incarnation, Offset, PartitionId};
 use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
 use ouzel_runtime::{AlignedBuf, OpenMode, Shard};
+use ouzel_storage::format::assignment_epoch::Arrival;
 use ouzel_storage::format::check::{CheckMap, SegmentId};
 use ouzel_storage::format::checkpoint::{CHECKPOINT_VERSION, Checkpoint};
 use ouzel_storage::format::commit::{CommitWriter, parse_commit};
 use ouzel_storage::format::index::{IndexEnd, IndexMap};
 use ouzel_storage::format::metadata::{encode_metadata_entry, parse_metadata_entry};
 use ouzel_storage::format::node_state::{self, NodeState};
-use ouzel_storage::format::stay::Arrival;
 use ouzel_storage::format::{BLOCK, padded_to_block};
 use ouzel_storage::metadata_log::{LoadedLog, MetadataLog};
 use ouzel_storage::{AssignedIds, CommittedStart, PartitionConfig, RecoveredPartition, StoreConfig, recover};
@@ -131,9 +131,9 @@ pub(super) fn metadata_entry(bytes: &[u8]) -> bool {
 /// them, a second recovery must have the same result.
 pub(super) fn journal(bytes: &[u8]) -> bool {
     let (checkpoint, file) = bytes.split_at_checked(BLOCK).unwrap_or((bytes, &[]));
-    let checkpoint = reseal::CHECKPOINT.seal(checkpoint);
+    let checkpoint = reseal::CHECKPOINT.finish(checkpoint);
     let raw = one_journal(&checkpoint, file);
-    one_journal(&checkpoint, &reseal::COMMIT.seal_chain(file)) || raw
+    one_journal(&checkpoint, &reseal::COMMIT.finish_chain(file)) || raw
 }
 
 fn one_journal(checkpoint: &[u8], file: &[u8]) -> bool {

@@ -1,7 +1,7 @@
 //! A follower catches up while producers keep all partitions as busy as they can, with the smallest window (rule G24).
 //!
 //! With few partitions the interfaces are the bottleneck, and the copy shares them with the entries for the other
-//! follower. So a leader brakes, and the follower then freezes for a while. With many partitions the disks are the
+//! follower. So a leader throttles, and the follower then freezes for a while. With many partitions the disks are the
 //! bottleneck, and the rounds may shrink by themselves.
 
 use std::cell::Cell;
@@ -20,7 +20,7 @@ use super::{admin, catch_up, events};
 
 /// 4 MB a second for each node. The clients are faster.
 const BYTE_NS: u64 = 250;
-/// Time in which the rounds must end. Three of them pass before a leader brakes, and each may take seconds.
+/// Time in which the rounds must end. Three of them pass before a leader throttles, and each may take seconds.
 const CATCH_UP_MAX: Duration = Duration::from_secs(90);
 const REQUEST_BYTES: usize = 64 * 1024;
 /// Producers for each replica set. Each has its own partitions, and one request in flight.
@@ -28,15 +28,15 @@ const PRODUCER_COUNT: usize = 2;
 /// Partitions in one request.
 const PARTITION_COUNT_MAX: usize = 64;
 const OUTAGE: Duration = Duration::from_secs(1);
-/// Longest time for which a leader may brake for a follower that is frozen.
-const BRAKE_MAX: Duration = Duration::from_millis(600);
+/// Longest time for which a leader may throttle for a follower that is frozen.
+const THROTTLE_MAX: Duration = Duration::from_millis(600);
 /// Longest wait of a producer. It is too short for the end of the follower's link and a request after that.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 /// Time without a copy after which a follower counts as back on the log.
 const STEADY: Duration = Duration::from_secs(1);
 const FEW_PARTITIONS: u32 = 100;
 const FOLLOWER: usize = 2;
-const BRAKING: &str = "slowing producers until a replica has caught up";
+const THROTTLING: &str = "slowing producers until a replica has caught up";
 
 /// The set of each producer, and its acknowledged requests.
 type Progress = Rc<[(SetId, Cell<u64>)]>;
@@ -59,7 +59,7 @@ pub(super) fn play(seed: u64, partitions: u32) -> u64 {
     cluster.expect(|cluster| idle(cluster).then(|| "a partition is idle".to_owned()));
     cluster.start(FOLLOWER);
     if partitions <= FEW_PARTITIONS {
-        freeze_under_a_brake(&mut cluster, &progress);
+        hang_under_a_throttle(&mut cluster, &progress);
     }
 
     let begun = cluster.world.now();
@@ -76,17 +76,17 @@ pub(super) fn play(seed: u64, partitions: u32) -> u64 {
     cluster.finish()
 }
 
-fn freeze_under_a_brake(cluster: &mut Cluster, progress: &Progress) {
-    cluster.expect(|_| (events::counted(BRAKING) == 0).then(|| "no leader brakes".to_owned()));
+fn hang_under_a_throttle(cluster: &mut Cluster, progress: &Progress) {
+    cluster.expect(|_| (events::counted(THROTTLING) == 0).then(|| "no leader brakes".to_owned()));
     cluster.world.freeze(cluster.machines[FOLLOWER]);
     // The follower may lead sets that it has caught up with. Their producers stay with a silent node.
     let led = cluster.led(FOLLOWER);
     let counts = || progress.iter().filter(|(set, _)| !led.contains(set)).map(|(_, count)| count.get());
     let before: Vec<_> = counts().collect();
-    cluster.world.run_for(BRAKE_MAX);
-    let is_braking = |node| cluster.nodes.of(node).shards().iter().any(SimulatedShard::is_braking);
-    assert!(!(0..FOLLOWER).any(is_braking), "a leader brakes for a follower that is silent");
-    cluster.world.run_for(WAIT_MAX - BRAKE_MAX);
+    cluster.world.run_for(THROTTLE_MAX);
+    let is_throttling = |node| cluster.nodes.of(node).shards().iter().any(SimulatedShard::is_throttling);
+    assert!(!(0..FOLLOWER).any(is_throttling), "a leader brakes for a follower that is silent");
+    cluster.world.run_for(WAIT_MAX - THROTTLE_MAX);
     assert!(counts().zip(before).all(|(now, before)| now > before), "a producer is stalled");
     cluster.world.thaw(cluster.machines[FOLLOWER]);
 }

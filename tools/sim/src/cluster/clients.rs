@@ -12,7 +12,7 @@ use ouzel_runtime::{Instant, Shard};
 
 use super::connection::{Connection, encoded};
 use super::events;
-use super::ledger::{Floor, Ledger};
+use super::ledger::{KnownBounds, Ledger};
 
 pub(super) type SharedLedger = Rc<RefCell<Ledger>>;
 
@@ -192,7 +192,7 @@ impl Clients {
         let mut offset = 0;
         while !self.is_ending.get() {
             let may_be_old = connection.reads_at_followers || self.shard.now() < self.deceived_until.get();
-            let floor = if may_be_old { Floor::default() } else { ledger.borrow().floor };
+            let floor = if may_be_old { KnownBounds::default() } else { ledger.borrow().floor };
             match connection.fetch(ledger, offset, 200).await {
                 _ if ledger.borrow().is_void => return,
                 Some(result) if matches!(result.error, ErrorCode::None | ErrorCode::OffsetOutOfRange) => {

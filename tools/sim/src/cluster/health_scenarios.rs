@@ -7,15 +7,15 @@ use ouzel_protocol::native::Health;
 
 use super::ledger::Kind;
 use super::nodes::{Cluster, NODE_COUNT};
-use super::scripts::{create_topic, play};
+use super::scenarios::{create_topic, play};
 
 /// The node that has the fault.
 const STRUCK: usize = 1;
 
 #[test]
-fn no_node_says_that_all_is_well_from_the_first_moment_of_a_fault() {
-    type Strike = fn(&mut Cluster);
-    let faults: [(Strike, &str); 5] = [
+fn no_node_says_that_the_cluster_is_healthy_from_the_first_moment_of_a_fault() {
+    type InjectFault = fn(&mut Cluster);
+    let faults: [(InjectFault, &str); 5] = [
         (|cluster| cluster.world.kill(cluster.machines[STRUCK]), "node 1 "),
         (|cluster| cluster.world.freeze(cluster.machines[STRUCK]), "node 1 does not respond"),
         (|cluster| cluster.world.cut_link(cluster.machines[STRUCK], cluster.machines[2]), "node 2"),
@@ -26,7 +26,7 @@ fn no_node_says_that_all_is_well_from_the_first_moment_of_a_fault() {
         play(|cluster| {
             create_topic(cluster, Kind::Plain);
             for asked in 0..NODE_COUNT {
-                await_well(cluster);
+                await_healthy(cluster);
                 // Probes and fsyncs prove something for a second.
                 cluster.world.run_for(Duration::from_secs(2));
                 strike(cluster);
@@ -46,7 +46,7 @@ fn no_node_says_that_all_is_well_from_the_first_moment_of_a_fault() {
 }
 
 #[test]
-fn a_node_with_a_new_disk_is_neither_ready_nor_well_before_it_has_the_records() {
+fn a_node_with_a_new_disk_is_neither_ready_nor_healthy_before_it_has_the_records() {
     play(|cluster| {
         let ledger = create_topic(cluster, Kind::Plain);
         let produced = Rc::clone(&ledger);
@@ -64,7 +64,7 @@ fn a_node_with_a_new_disk_is_neither_ready_nor_well_before_it_has_the_records() 
                 shard.store().offsets(id).expect("the partition is open").high_watermark.0 >= ledger.floor.end.max(1)
             );
         }
-        await_well(cluster);
+        await_healthy(cluster);
     });
 }
 
@@ -92,10 +92,10 @@ fn ask(cluster: &mut Cluster, node: usize) -> Option<Health> {
     health
 }
 
-fn await_well(cluster: &mut Cluster) {
+fn await_healthy(cluster: &mut Cluster) {
     cluster.settle();
     for _ in 0..100 {
-        if ask(cluster, 0).is_some_and(|health| health.is_well()) {
+        if ask(cluster, 0).is_some_and(|health| health.is_healthy()) {
             return;
         }
         cluster.world.run_for(Duration::from_millis(100));

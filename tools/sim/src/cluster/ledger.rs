@@ -47,7 +47,7 @@ pub(super) type LiveKeys = BTreeMap<(u32, u32), RecordId>;
 
 /// The facts that a request must find if they were known when it was sent.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Floor {
+pub(super) struct KnownBounds {
     pub(super) end: u64,
     pub(super) log_start: u64,
     pub(super) epoch: u32,
@@ -60,7 +60,7 @@ pub(super) struct Ledger {
     pub(super) partition: PartitionIndex,
     /// Set if the partition has one replica, or may have at some time.
     pub(super) may_be_single: bool,
-    pub(super) floor: Floor,
+    pub(super) floor: KnownBounds,
     /// The highest log start that was asked for.
     pub(super) log_start_max: u64,
     /// Set once the records may be gone: the topic is being deleted, or the only replica may be lost.
@@ -147,7 +147,7 @@ impl Ledger {
     }
 
     /// Notes the epoch in which a node has acknowledged a new batch.
-    pub(super) fn note_leader(&mut self, at_request: Floor, node: usize, epoch: u32) {
+    pub(super) fn note_leader(&mut self, at_request: KnownBounds, node: usize, epoch: u32) {
         let kind = self.kind;
         assert!(epoch >= at_request.epoch, "{kind:?}: the epoch has fallen from {} to {epoch}", at_request.epoch);
         assert_eq!(*self.leaders.entry(epoch).or_insert(node), node, "{kind:?}: epoch {epoch} has two leaders");
@@ -155,7 +155,7 @@ impl Ledger {
     }
 
     /// Notes the log start and the high watermark of a response.
-    pub(super) fn note_range(&mut self, at_request: Floor, log_start: u64, end: u64) {
+    pub(super) fn note_range(&mut self, at_request: KnownBounds, log_start: u64, end: u64) {
         let kind = self.kind;
         assert!(end >= at_request.end, "{kind:?}: the high watermark has fallen from {} to {end}", at_request.end);
         let allowed = at_request.log_start..=self.log_start_max.min(end);

@@ -1,11 +1,11 @@
 //! The mistakes of an operator, who follows only the last words of the nodes. A ledger stays in force unless a node
-//! has asked for `--accept-loss`, or a rescue takes its partition. So a silent loss ends the seed.
+//! has asked for `--accept-loss`, or an unclean election takes its partition. So a silent loss ends the seed.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use ouzel_broker::SimulatedNode;
-use ouzel_broker_core::{Command, Departure};
+use ouzel_broker_core::{Command, Decommission};
 use ouzel_protocol::{ErrorCode, NodeId};
 use ouzel_runtime::sim::SimDisk;
 use rand::rngs::SmallRng;
@@ -76,7 +76,7 @@ pub(super) fn make(cluster: &mut Cluster, rng: &mut SmallRng, has_mover: bool) {
     Operator::new(cluster, rng).play(mistake);
 }
 
-/// The story of rule G27.
+/// The scenario of rule G27.
 pub(super) fn old_snapshot_in_an_outage() {
     let rng = &mut SmallRng::seed_from_u64(1);
     let mut cluster = loaded(rng, Kind::Plain);
@@ -116,7 +116,7 @@ impl<'a> Operator<'a> {
             Mistake::Clone | Mistake::Twins => self.start_clone(mistake == Mistake::Twins),
             Mistake::SwappedDirectories => self.swap(),
             Mistake::RemovedNodeReturns => self.return_after_removal(),
-            Mistake::NeedlessRescue => self.rescue(),
+            Mistake::NeedlessRescue => self.unclean_election(),
         }
 
         self.cluster.start(self.node);
@@ -211,7 +211,7 @@ impl<'a> Operator<'a> {
             let others = (0..cluster.node_count()).filter(|other| *other != node);
             others.flat_map(|other| cluster.nodes.of(other).shards()).any(|one| one.image().members().contains_key(&id))
         };
-        self.change(Command::SetDeparture { node: id, departure: Some(Departure::Removal) });
+        self.change(Command::SetDecommission { node: id, departure: Some(Decommission::Removal) });
         self.cluster.expect(|cluster| lists_it(cluster).then(|| format!("node {node} does not leave")));
 
         match self.rng.random_range(0..3) {
@@ -226,8 +226,8 @@ impl<'a> Operator<'a> {
         self.cluster.reserves[node] = 0;
     }
 
-    /// Rescues from as many nodes as the metadata can spare, although they only reboot.
-    fn rescue(&mut self) {
+    /// Elects uncleanly from as many nodes as the metadata can spare, although they only reboot.
+    fn unclean_election(&mut self) {
         let down: Vec<_> = self.others[1..self.others.len() / 2].iter().copied().chain([self.node]).collect();
         down.iter().for_each(|node| self.kill(*node));
         self.cluster.world.run_for(2 * SECOND);
@@ -240,7 +240,7 @@ impl<'a> Operator<'a> {
             let replicas = partition.map_or(&[][..], |partition| image.replicas(partition));
             2 * replicas.iter().filter(|node| lost.contains(node)).count() > replicas.len()
         });
-        let mut response = asked.shards()[0].rescue(&lost);
+        let mut response = asked.shards()[0].unclean_election(&lost);
         let mut outcome = None;
         self.cluster.world.run_until(PATIENCE, || {
             outcome = outcome.or_else(|| response.try_recv());
@@ -334,8 +334,8 @@ impl<'a> Operator<'a> {
 mod tests {
     use super::*;
 
-    /// Empties the disk that has the only copy of a partition, and starts its node behind the back of the checks.
-    fn lose_an_only_copy() -> (Cluster, FileCheck) {
+    /// Empties the disk that has the only replica of a partition, and starts its node behind the back of the checks.
+    fn lose_an_only_replica() -> (Cluster, FileCheck) {
         let mut cluster = loaded(&mut SmallRng::seed_from_u64(1), Kind::Single);
         let files = FileCheck::begin(&cluster);
         assert_eq!(files.flaw(&cluster), None);
@@ -348,9 +348,9 @@ mod tests {
     }
 
     #[test]
-    fn the_check_of_the_files_reports_a_deleted_only_copy() {
+    fn the_check_of_the_files_reports_a_deleted_only_replica() {
         let _log = tracing::subscriber::set_default(events::subscriber(false));
-        let (cluster, files) = lose_an_only_copy();
+        let (cluster, files) = lose_an_only_replica();
         assert!(files.flaw(&cluster).is_some_and(|flaw| flaw.contains("no file has the batch")));
     }
 
@@ -358,6 +358,6 @@ mod tests {
     #[should_panic(expected = "offset")]
     fn a_loss_that_nobody_has_accepted_ends_the_seed() {
         let _log = tracing::subscriber::set_default(events::subscriber(false));
-        lose_an_only_copy().0.finish();
+        lose_an_only_replica().0.finish();
     }
 }

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use ouzel_broker_core::{Cause, Command, Departure, MetadataImage};
+use ouzel_broker_core::{Cause, Command, Decommission, MetadataImage};
 use ouzel_protocol::{ErrorCode, NodeId, PartitionId};
 
 use super::admin;
@@ -24,11 +24,11 @@ async fn run(clients: &Clients, nodes: &Processes, pause_ms_max: u64) {
         // The other nodes must suffice for every factor that a topic may get.
         if matches!(clients.node_count, 4 | 6) && clients.draw(8) == 0 {
             let node = NodeId(1 + clients.draw(clients.node_count as u64 - 1) as u32);
-            // A partition with one copy could move to the node whose segments rot.
+            // A partition with one replica could move to the node whose segments rot.
             if clients.ledgers.borrow().iter().all(|ledger| !ledger.borrow().may_be_single) {
-                change(Command::SetDeparture { node, departure: Some(Departure::Drain) }).await;
+                change(Command::SetDecommission { node, departure: Some(Decommission::Drain) }).await;
                 clients.pause(2_000).await;
-                change(Command::SetDeparture { node, departure: None }).await;
+                change(Command::SetDecommission { node, departure: None }).await;
             }
         } else if let Some(command) = draw_move(clients, nodes) {
             change(command).await;

@@ -1,5 +1,5 @@
-//! One seed of `--moves`: few partitions move all the time, and the faults aim at the moments in which one is sealed.
-//! A seal lasts milliseconds, so the faults of other seeds rarely meet one.
+//! One seed of `--moves`: few partitions move all the time, and the faults aim at the moments in which one is frozen.
+//! A freeze lasts milliseconds, so the faults of other seeds rarely meet one.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -43,7 +43,7 @@ pub(super) fn play(seed: u64) -> u64 {
     cluster.clients.spawn(async move |clients| admin::run_topic(&clients, &nodes, kind, load).await);
     for _ in 0..FAULT_COUNT {
         let fault = *FAULTS.choose(rng).expect("there are faults");
-        strike_at_seal(&mut cluster, rng, fault);
+        fail_at_freeze(&mut cluster, rng, fault);
         let ms_max = if rng.random() { 100 } else { 1_500 };
         cluster.world.run_for(Duration::from_millis(rng.random_range(0..ms_max)));
         nemesis::heal(&mut cluster, rng);
@@ -51,20 +51,20 @@ pub(super) fn play(seed: u64) -> u64 {
     cluster.finish()
 }
 
-/// Begins a fault shortly after the next seal.
-pub(super) fn strike_at_seal(cluster: &mut Cluster, rng: &mut SmallRng, fault: Fault) {
+/// Begins a fault shortly after the next freeze.
+pub(super) fn fail_at_freeze(cluster: &mut Cluster, rng: &mut SmallRng, fault: Fault) {
     if nemesis::prepare(cluster, rng, fault) {
-        await_seal(cluster);
+        await_freeze(cluster);
         cluster.world.run_for(Duration::from_micros(rng.random_range(0..15_000)));
         let node = rng.random_range(0..cluster.node_count());
         nemesis::inflict(cluster, rng, fault, node);
     }
 }
 
-fn await_seal(cluster: &mut Cluster) {
+fn await_freeze(cluster: &mut Cluster) {
     let nodes = Rc::clone(&cluster.nodes);
     cluster.world.run_until(Duration::from_secs(2), || {
         let image = nodes.shards().first().map(ouzel_broker::SimulatedShard::image);
-        image.is_some_and(|image| image.begun_moves().any(|(id, _)| image.seal(id).is_some()))
+        image.is_some_and(|image| image.begun_moves().any(|(id, _)| image.freeze(id).is_some()))
     });
 }

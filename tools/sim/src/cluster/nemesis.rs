@@ -13,7 +13,7 @@ use strum::VariantArray;
 use super::admin;
 use super::damaged_start::{self, Damage};
 use super::nodes::{Cluster, PEER_PORT};
-use super::progress::Casualty;
+use super::progress::FailedNode;
 use super::rot::{self, ROTTING_NODE};
 
 /// Time after its last response in which a leader relies on a follower.
@@ -57,25 +57,27 @@ impl Fault {
         self != Self::PowerCutOfAll
     }
 
-    /// Returns whether the fault may lose a partition that has one copy.
+    /// Returns whether the fault may lose a partition that has one replica.
     pub(super) fn loses_data(self) -> bool {
         matches!(self, Self::EmptyDisk | Self::DamagedFile | Self::Rot)
     }
 
-    fn casualty(self, node: usize) -> Casualty {
+    fn failed_node(self, node: usize) -> FailedNode {
         match self {
-            Self::OneWayCut | Self::LinkCut | Self::Reset | Self::DamagedPacket | Self::SlowInterface => Casualty::None,
-            Self::Rejection => Casualty::Deceived(node),
-            Self::Rot => Casualty::Node(ROTTING_NODE),
-            _ => Casualty::Node(node),
+            Self::OneWayCut | Self::LinkCut | Self::Reset | Self::DamagedPacket | Self::SlowInterface => {
+                FailedNode::None
+            }
+            Self::Rejection => FailedNode::Deceived(node),
+            Self::Rot => FailedNode::Node(ROTTING_NODE),
+            _ => FailedNode::Node(node),
         }
     }
 }
 
 /// Begins a fault, if possible while a batch is on its way.
-pub(super) fn strike(cluster: &mut Cluster, rng: &mut SmallRng, fault: Fault) -> Casualty {
+pub(super) fn strike(cluster: &mut Cluster, rng: &mut SmallRng, fault: Fault) -> FailedNode {
     if !prepare(cluster, rng, fault) {
-        return Casualty::None;
+        return FailedNode::None;
     }
     let sent = cluster.clients.sent.get();
     cluster.world.run_until(Duration::from_millis(100), || cluster.clients.sent.get() != sent);
@@ -98,7 +100,7 @@ pub(super) fn prepare(cluster: &mut Cluster, rng: &mut SmallRng, fault: Fault) -
 }
 
 /// Begins a prepared fault at once.
-pub(super) fn inflict(cluster: &mut Cluster, rng: &mut SmallRng, fault: Fault, node: usize) -> Casualty {
+pub(super) fn inflict(cluster: &mut Cluster, rng: &mut SmallRng, fault: Fault, node: usize) -> FailedNode {
     let count = cluster.node_count();
     let other = (node + rng.random_range(1..count.max(2))) % count;
     tracing::info!(node, other, "fault: {fault:?}");
@@ -149,7 +151,7 @@ pub(super) fn inflict(cluster: &mut Cluster, rng: &mut SmallRng, fault: Fault, n
         // 2 to 100 Mbit/s.
         Fault::SlowInterface => cluster.world.slow_down(machine, rng.random_range(80..4_000)),
     }
-    fault.casualty(node)
+    fault.failed_node(node)
 }
 
 /// Lets a firewall in front of a node reset the connections of its peers. They take the node for dead.
@@ -239,7 +241,7 @@ fn replace_disk(cluster: &mut Cluster, rng: &mut SmallRng, node: usize) {
     start_with_loss(cluster, rng, node);
 }
 
-/// Damages a file of a node. Later faults begin once it runs, and may hit it while its replicas are in doubt.
+/// Damages a file of a node. Later faults begin once it runs, and may hit it while its replicas are recovering.
 fn damage_file(cluster: &mut Cluster, rng: &mut SmallRng, node: usize) {
     crash(cluster, rng, node, Fault::Kill, 30);
     let damage = *Damage::VARIANTS.choose(rng).expect("there are kinds of damage");
@@ -257,7 +259,8 @@ fn start_with_loss(cluster: &mut Cluster, rng: &mut SmallRng, node: usize) {
     cluster.expect(|cluster| cluster.nodes.of(node).shards().is_empty().then(|| format!("node {node} does not join")));
 }
 
-/// Starts an empty node as a founder. The other nodes must keep it from founding a second cluster (rule G25).
+/// Starts an empty node as a bootstrap node. The other nodes must keep it from bootstrapping a second cluster (rule
+/// G25).
 pub(super) fn start_without_join(cluster: &mut Cluster, node: usize) {
     cluster.forgets_join = true;
     cluster.start(node);

@@ -16,7 +16,7 @@ use super::clients::{Clients, SharedLedger};
 use super::ledger::{Kind, Ledger, RecordId, ids_of};
 use super::{comparisons, events, rot};
 
-/// The nodes of most scripts.
+/// The nodes of most scenarios.
 #[cfg(test)]
 pub(super) const NODE_COUNT: usize = 3;
 pub(super) const PEER_PORT: u16 = 9292;

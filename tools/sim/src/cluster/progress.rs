@@ -23,7 +23,7 @@ const FIRST_PRODUCER: u32 = 100;
 
 /// The node that a fault has put out of service.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Casualty {
+pub(super) enum FailedNode {
     None,
     /// The node may hand its leaderships over, or keep them.
     Node(usize),
@@ -35,21 +35,22 @@ pub(super) enum Casualty {
 type Steps = Rc<RefCell<BTreeMap<String, &'static str>>>;
 
 /// Lets `strike` begin a fault in a whole cluster of three nodes or more. Call it once for a cluster.
-pub(super) fn check(cluster: &mut Cluster, strike: impl FnOnce(&mut Cluster) -> Casualty) {
+pub(super) fn check(cluster: &mut Cluster, strike: impl FnOnce(&mut Cluster) -> FailedNode) {
     let partitions = 2 * cluster.node_count() as u32;
     let nodes = Rc::clone(&cluster.nodes);
     cluster.clients.spawn(async move |clients| drop(admin::create(&clients, &nodes, Kind::Older, partitions).await));
     let missing = |cluster: &Cluster| ledgers(&cluster.clients, Kind::Older).is_empty().then(|| "no topic".to_owned());
     cluster.expect(|cluster| missing(cluster).or_else(|| cluster.flaw()));
 
-    let casualty = strike(cluster);
-    let is_sound = |node: &usize| !matches!(casualty, Casualty::Node(out) | Casualty::Deceived(out) if out == *node);
+    let failed_node = strike(cluster);
+    let is_sound =
+        |node: &usize| !matches!(failed_node, FailedNode::Node(out) | FailedNode::Deceived(out) if out == *node);
     let sound: Vec<_> = (0..cluster.node_count()).filter(is_sound).collect();
     let creator = sound[cluster.clients.draw(sound.len() as u64) as usize];
     let steps = Steps::default();
     for node in sound {
         let own = Rc::new(cluster.nodes.only(node));
-        let client = Client { clients: Rc::clone(&cluster.clients), own, node, casualty, steps: Rc::clone(&steps) };
+        let client = Client { clients: Rc::clone(&cluster.clients), own, node, failed_node, steps: Rc::clone(&steps) };
         for ledger in ledgers(&cluster.clients, Kind::Older) {
             client.spawn(format!("{:?}", ledger.borrow().partition), {
                 let ledger = Rc::clone(&ledger);
@@ -59,7 +60,7 @@ pub(super) fn check(cluster: &mut Cluster, strike: impl FnOnce(&mut Cluster) -> 
         client.spawn("admin".to_owned(), async move |client, name| client.administer(name, creator, partitions).await);
     }
     let has_ended = cluster.world.run_until(PROGRESS_MAX, || steps.borrow().is_empty());
-    assert!(has_ended, "no progress during a fault with {casualty:?}: {:?}", steps.borrow());
+    assert!(has_ended, "no progress during a fault with {failed_node:?}: {:?}", steps.borrow());
     events::count("progress during a fault", 1);
 }
 
@@ -74,7 +75,7 @@ struct Client {
     /// That node alone.
     own: Rc<Processes>,
     node: usize,
-    casualty: Casualty,
+    failed_node: FailedNode,
     steps: Steps,
 }
 
@@ -116,7 +117,7 @@ impl Client {
         self.note(name, "writes");
         clients.produce_one(&mut connection, ledger, FIRST_PRODUCER + self.node as u32, 100).await;
         let end = ledger.borrow().floor.end;
-        if let Casualty::Deceived(node) = self.casualty {
+        if let FailedNode::Deceived(node) = self.failed_node {
             self.ask_deposed(node, ledger, end);
         }
         self.note(name, "reads");
@@ -129,12 +130,12 @@ impl Client {
     /// Returns a function that names the leader of a partition, as the client's node does.
     fn guide(&self, ledger: &SharedLedger) -> Box<dyn Fn() -> Option<usize>> {
         let Ledger { topic_id, partition, .. } = *ledger.borrow();
-        let Self { own, casualty, .. } = self.clone();
+        let Self { own, failed_node, .. } = self.clone();
         Box::new(move || {
             let shard = own.shards().into_iter().next()?;
             let leader = shard.leader(shard.image().partition(topic_id, partition)?.set?)?.0 as usize;
             // The check of the old leader needs an early write at its successor.
-            (!matches!(casualty, Casualty::Deceived(old) if old == leader)).then_some(leader)
+            (!matches!(failed_node, FailedNode::Deceived(old) if old == leader)).then_some(leader)
         })
     }
 

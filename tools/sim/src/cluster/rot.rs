@@ -12,7 +12,7 @@ use rand::seq::IndexedRandom;
 use super::events;
 use super::nodes::Cluster;
 
-/// The only node whose segments rot at random, so that every record keeps a sound copy.
+/// The only node whose segments rot at random, so that every record keeps a sound replica.
 pub(super) const ROTTING_NODE: usize = 0;
 const BLOCK: usize = 4096;
 
@@ -20,7 +20,7 @@ const BLOCK: usize = 4096;
 pub(super) fn strike(cluster: &Cluster, rng: &mut SmallRng) {
     let Some(image) = cluster.nodes.shards().first().map(|shard| shard.image()) else { return };
     let disk = cluster.world.disk(cluster.machines[ROTTING_NODE]);
-    // The last segment may have the only copy of an entry that is not applied (rule J15).
+    // The last segment may have the only replica of an entry that is not applied (rule J15).
     let spared = usize::from(cluster.sizes[ROTTING_NODE].store.direct_write_bytes_min < usize::MAX);
     let mut paths = Vec::new();
     for (_, _, partition) in image.partitions().filter(|(_, _, partition)| partition.set.is_some()) {

@@ -1,5 +1,5 @@
 //! Scripted faults on three real nodes: the rules G that the broker keeps outside of a replica, and the bugs that
-//! random seeds have found. A script of a rule also runs with the mutation that breaks the rule, and must fail then.
+//! random seeds have found. A scenario of a rule also runs with the mutation that breaks the rule, and must fail then.
 
 mod damaged_starts;
 mod history;
@@ -22,7 +22,7 @@ use super::clients::{Load, SharedLedger};
 use super::ledger::{Kind, Ledger};
 use super::nemesis::{self, Fault};
 use super::nodes::{Cluster, NODE_COUNT, PEER_PORT, ShardSize};
-use super::progress::{self, Casualty};
+use super::progress::{self, FailedNode};
 use super::{admin, events, round};
 
 /// Rule G5. [`Cluster::finish`] compares the producers that the replicas remember.
@@ -112,14 +112,14 @@ fn a_follower_with_old_metadata_keeps_the_batches_of_a_topic_that_it_does_not_kn
     Mutation::DeletionByStaleMetadata.assert_caught_by(|| {
         during_fault([2; NODE_COUNT], |cluster| {
             cluster.world.cut_port(cluster.machines[2], PEER_PORT);
-            Casualty::Node(2)
+            FailedNode::Node(2)
         });
     });
 }
 
 /// Rule G25.
 #[test]
-fn a_founder_that_has_lost_its_disk_founds_no_second_cluster() {
+fn a_bootstrap_node_that_has_lost_its_disk_bootstraps_no_second_cluster() {
     Mutation::SecondCluster.assert_caught_by(|| {
         play(|cluster| {
             create_topic(cluster, Kind::Plain);
@@ -301,7 +301,7 @@ fn survive<const N: usize>(shards: [u16; N], topics: &[Kind], faults: &[Fault]) 
 }
 
 /// Checks the progress of a new cluster during a fault, and then that all replicas have all acknowledged records.
-fn during_fault<const N: usize>(shards: [u16; N], strike: impl FnOnce(&mut Cluster) -> Casualty) {
+fn during_fault<const N: usize>(shards: [u16; N], strike: impl FnOnce(&mut Cluster) -> FailedNode) {
     let _log = tracing::subscriber::set_default(events::subscriber(false));
     let mut cluster = Cluster::found(1, shards, ShardSize::smallest().store);
     progress::check(&mut cluster, strike);
@@ -309,13 +309,13 @@ fn during_fault<const N: usize>(shards: [u16; N], strike: impl FnOnce(&mut Clust
     cluster.finish();
 }
 
-/// Plays a script on a new cluster, and then checks that all replicas have all acknowledged records.
-pub(super) fn play(script: impl FnOnce(&mut Cluster)) {
+/// Plays a scenario on a new cluster, and then checks that all replicas have all acknowledged records.
+pub(super) fn play(scenario: impl FnOnce(&mut Cluster)) {
     let _log = tracing::subscriber::set_default(events::subscriber(false));
     let store = StoreConfig::for_shard(BrokerConfig::JOURNAL_BYTES_MIN, BrokerConfig::MEMORY_BYTES_MIN as usize);
     let mut cluster = Cluster::found(1, [1; NODE_COUNT], store);
     cluster.settle();
-    script(&mut cluster);
+    scenario(&mut cluster);
     cluster.finish();
 }
 

@@ -3,14 +3,14 @@
 //! time. The promises are in `transactions/history.rs`.
 
 mod audit;
+mod fixture;
 mod history;
 mod load;
 mod producer;
 mod reader;
 mod requests;
-mod scene;
-mod stage;
-pub(super) mod stories;
+pub(super) mod scenarios;
+mod test_cluster;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ use super::ledger::Kind;
 use super::nemesis::{self, Fault};
 use super::nodes::{Cluster, Processes, ShardSize};
 use super::{admin, mover, moves, round};
-use scene::Scene;
+use test_cluster::TransactionCluster;
 
 /// Two nodes cannot create internal topics.
 const NODE_COUNTS: [usize; 8] = [1, 1, 3, 3, 3, 3, 4, 5];
@@ -47,13 +47,14 @@ pub(super) fn play(seed: u64, has_moves: bool) -> u64 {
     }
     let mut cluster = Cluster::found_for(rng.random(), shards, vec![size; count], Some(config));
     cluster.settle();
-    // A lost partition would tear transactions. So a seed has either partitions with one copy or faults that lose data.
+    // A lost partition would tear transactions. So a seed has either partitions with one replica or faults that lose
+    // data.
     let has_singles = count < 3 || rng.random_ratio(1, 3);
-    let scene = create_topics(&mut cluster, rng, has_singles);
-    let ids = load::start(&scene, rng.random_range(20..200));
+    let test_cluster = create_topics(&mut cluster, rng, has_singles);
+    let ids = load::start(&test_cluster, rng.random_range(20..200));
     if has_moves {
-        let (nodes, scene) = (Rc::clone(&cluster.nodes), Rc::clone(&scene));
-        cluster.clients.spawn(async move |_| move_partitions(&scene, &nodes, &ids, has_singles).await);
+        let (nodes, test_cluster) = (Rc::clone(&cluster.nodes), Rc::clone(&test_cluster));
+        cluster.clients.spawn(async move |_| move_partitions(&test_cluster, &nodes, &ids, has_singles).await);
     }
     cluster.world.run_for(Duration::from_millis(rng.random_range(100..600)));
 
@@ -62,7 +63,7 @@ pub(super) fn play(seed: u64, has_moves: bool) -> u64 {
     for _ in 0..if seed.is_multiple_of(20) { 12 } else { rng.random_range(1..=4) } {
         let fault = *faults.choose(rng).expect("there are faults");
         if has_moves && rng.random() {
-            moves::strike_at_seal(&mut cluster, rng, fault);
+            moves::fail_at_freeze(&mut cluster, rng, fault);
         } else {
             nemesis::strike(&mut cluster, rng, fault);
         }
@@ -74,11 +75,11 @@ pub(super) fn play(seed: u64, has_moves: bool) -> u64 {
         cluster.world.run_for(Duration::from_millis(rng.random_range(0..600)));
     }
     nemesis::heal(&mut cluster, rng);
-    audit::finish(cluster, scene)
+    audit::finish(cluster, test_cluster)
 }
 
 /// Creates a plain topic with two partitions, and a second topic that loses records to compaction or retention.
-fn create_topics(cluster: &mut Cluster, rng: &mut SmallRng, has_singles: bool) -> Rc<Scene> {
+fn create_topics(cluster: &mut Cluster, rng: &mut SmallRng, has_singles: bool) -> Rc<TransactionCluster> {
     let second = if rng.random_ratio(1, 4) { Kind::Retained } else { Kind::Compacted };
     let topics = [(Kind::Plain, 2), (second, 1)].map(|(kind, partitions)| {
         let is_single = cluster.node_count() < 3 || (has_singles && rng.random());
@@ -92,9 +93,9 @@ fn create_topics(cluster: &mut Cluster, rng: &mut SmallRng, has_singles: bool) -
         (kind, topic_id, partitions, command)
     });
     let places = topics.iter().flat_map(|&(kind, topic_id, partitions, _)| {
-        (0..partitions).map(move |index| scene::Place { kind, topic_id, index: PartitionIndex(index) })
+        (0..partitions).map(move |index| test_cluster::Place { kind, topic_id, index: PartitionIndex(index) })
     });
-    let scene = Scene::new(&cluster.clients, places.collect());
+    let test_cluster = TransactionCluster::new(&cluster.clients, places.collect());
     let offsets = Command::create_internal_topic(internal::OFFSETS_TOPIC, TopicId(100));
     for command in topics.map(|(.., command)| command).into_iter().chain([offsets]) {
         let nodes = Rc::clone(&cluster.nodes);
@@ -102,19 +103,19 @@ fn create_topics(cluster: &mut Cluster, rng: &mut SmallRng, has_singles: bool) -
         cluster.clients.spawn(async move |clients| admin::change(&clients, &nodes, command, done).await);
     }
     cluster.settle();
-    scene
+    test_cluster
 }
 
-/// Moves the partitions of the scene, and those that coordinate its group and these transactional ids.
-async fn move_partitions(scene: &Scene, nodes: &Processes, ids: &[String], has_singles: bool) {
-    let clients = &scene.clients;
+/// Moves the partitions of the fixture, and those that coordinate its group and these transactional ids.
+async fn move_partitions(test_cluster: &TransactionCluster, nodes: &Processes, ids: &[String], has_singles: bool) {
+    let clients = &test_cluster.clients;
     while !clients.is_ending.get() {
         clients.pause(MOVER_PAUSE_MS_MAX).await;
         let Some(image) = nodes.shards().first().map(ouzel_broker::SimulatedShard::image) else { continue };
-        let place = scene.places[clients.draw(scene.places.len() as u64) as usize];
+        let place = test_cluster.places[clients.draw(test_cluster.places.len() as u64) as usize];
         let partition = match clients.draw(4) {
-            0 => scene::coordinator(&image, &ids[clients.draw(ids.len() as u64) as usize]),
-            1 if clients.draw(2) == 0 => scene::group_coordinator(&image),
+            0 => test_cluster::coordinator(&image, &ids[clients.draw(ids.len() as u64) as usize]),
+            1 if clients.draw(2) == 0 => test_cluster::group_coordinator(&image),
             _ => image.partition(place.topic_id, place.index).copied(),
         };
         let factors: &[_] = if has_singles { &[1, 1, 3, 3, 5] } else { &[3, 3, 3, 5] };

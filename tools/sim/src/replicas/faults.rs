@@ -56,9 +56,9 @@ impl Fault {
 /// Lets a fault hit a node, often the leader.
 pub(super) fn inject(world: &mut World, fault: Fault) {
     let count = world.nodes.len();
-    let node = world.leader().filter(|_| world.dice.chance(40)).unwrap_or_else(|| world.dice.index(count));
-    let peer = world.dice.index(count);
-    let until = world.now + world.dice.outage();
+    let node = world.leader().filter(|_| world.rng.chance(40)).unwrap_or_else(|| world.rng.index(count));
+    let peer = world.rng.index(count);
+    let until = world.now + world.rng.outage();
     if !world.is_awake(node) {
         return;
     }
@@ -66,7 +66,7 @@ pub(super) fn inject(world: &mut World, fault: Fault) {
     match fault {
         Fault::Kill => restart(world, node, true),
         Fault::PowerCut => restart(world, node, false),
-        Fault::Blackout if world.dice.chance(25) => (0..count).for_each(|node| restart(world, node, false)),
+        Fault::Blackout if world.rng.chance(25) => (0..count).for_each(|node| restart(world, node, false)),
         Fault::Retire => {
             world.change(node, Replica::retire);
             world.at(until, node, Event::Stop);
@@ -88,8 +88,8 @@ pub(super) fn inject(world: &mut World, fault: Fault) {
         Fault::Stranger if world.membership.set != SetId::METADATA => intrude(world, peer, node),
         Fault::Forget if can_forget(world, node) => {
             restart(world, node, true);
-            let loss = world.dice.pick(&[Loss::LastWrites, Loss::Entries, Loss::Effects]);
-            world.nodes[node].lose(loss, &world.membership.replica_set().founders);
+            let loss = world.rng.pick(&[Loss::LastWrites, Loss::Entries, Loss::Effects]);
+            world.nodes[node].lose(loss, &world.membership.replica_set().bootstrap_nodes);
             world.history.count("replicas in doubt");
         }
         Fault::Blackout | Fault::Empty | Fault::Stranger | Fault::Forget => {}
@@ -122,15 +122,15 @@ fn can_lose_a_disk(world: &mut World) -> bool {
     members.voters.len() >= 3
         && lag == 0
         && world.membership.is_reached(&members)
-        && !world.nodes.iter().any(Node::is_in_doubt)
+        && !world.nodes.iter().any(Node::is_recovering)
 }
 
-/// Returns whether a node would be the only one in doubt, among at least three voters that it knows. None of them may
+/// Returns whether a node would be the only recovering one, among at least three voters that it knows. None of them may
 /// have lost its disk: with two such losses of three, a set must wait for its operator (`docs/guides/repair.md`).
 fn can_forget(world: &mut World, node: usize) -> bool {
     let voters = world.process(node).replica.members().voters.clone();
     let have_disks = voters.iter().all(|voter| world.membership.id(voter.node().0 as usize) == *voter);
-    let is_alone = world.nodes.iter().enumerate().all(|(at, other)| at == node || !other.is_in_doubt());
+    let is_alone = world.nodes.iter().enumerate().all(|(at, other)| at == node || !other.is_recovering());
     voters.len() >= 3 && have_disks && is_alone && world.nodes[node].plan == world.membership.plan()
 }
 
@@ -154,7 +154,7 @@ fn restart(world: &mut World, node: usize, is_refusing: bool) {
 fn reset(world: &mut World, node: usize, peer: usize, until: u64) {
     for (from, to) in [(node, peer), (peer, node)] {
         let link = &mut world.links[from][to];
-        link.queue.truncate(world.dice.index(link.queue.len() + 1));
+        link.queue.truncate(world.rng.index(link.queue.len() + 1));
         link.down_until = until;
     }
 }

@@ -87,7 +87,7 @@ impl History {
         // A full follower takes one more message, and each leader adds entries of its own.
         let excess = (self.message_entries_max + 2 * self.leaders.len()) * ENTRY_BYTES_MAX;
         // A pinned window also takes the entries that were pending when it became full.
-        let pinned = if process.replica.is_braking() { config.pending_bytes_max + excess } else { 0 };
+        let pinned = if process.replica.is_throttling() { config.pending_bytes_max + excess } else { 0 };
         assert!(window <= config.window_bytes_max + pinned || !process.is_idle(), "the window has {window} bytes");
         assert!(pending <= config.pending_bytes_max + config.window_bytes_max + excess, "{pending} bytes are pending");
     }

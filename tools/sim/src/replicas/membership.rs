@@ -12,7 +12,7 @@ pub(super) struct Membership {
 }
 
 impl Membership {
-    /// Registers `nodes` nodes. If there are several, founds the sets of a topic, and chooses that with `rotation`.
+    /// Registers `nodes` nodes. If there are several, creates the sets of a topic, and chooses that with `rotation`.
     pub(super) fn new(nodes: usize, rotation: usize) -> Self {
         let mut membership = Self { image: MetadataImage::new(), set: SetId::METADATA };
         (0..nodes).for_each(|node| membership.register(node));

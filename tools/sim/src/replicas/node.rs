@@ -64,10 +64,10 @@ impl Node {
         Self { config, plan, disk: Disk::default(), process: None, incarnation: 0, disk_at_start: Disk::default() }
     }
 
-    pub(super) fn start(&mut self, now: u64, founders: &[ReplicaId]) {
+    pub(super) fn start(&mut self, now: u64, bootstrap_nodes: &[ReplicaId]) {
         self.disk_at_start = self.disk.clone();
         let (state, entries) = if self.disk.set == StoredSet::default() {
-            (first_state(self.config.id, founders), Vec::new())
+            (first_state(self.config.id, bootstrap_nodes), Vec::new())
         } else {
             self.disk.set.clone().into_log().expect("a crash leaves no gap in the log")
         };
@@ -88,16 +88,16 @@ impl Node {
     }
 
     /// Takes the writes since the last start from the disk, and then does as recovery does after this loss.
-    pub(super) fn lose(&mut self, loss: Loss, founders: &[ReplicaId]) {
+    pub(super) fn lose(&mut self, loss: Loss, bootstrap_nodes: &[ReplicaId]) {
         let Disk { mut set, content } = self.disk_at_start.clone();
-        let state = set.state.take().unwrap_or_else(|| first_state(self.config.id, founders));
+        let state = set.state.take().unwrap_or_else(|| first_state(self.config.id, bootstrap_nodes));
         set.state = Some(state_after_loss(loss, state, set.last_entry()));
         set.entries.retain(|_, _| loss == Loss::LastWrites);
         self.disk = Disk { set, content: if loss == Loss::Effects { 0 } else { content } };
     }
 
-    pub(super) fn is_in_doubt(&self) -> bool {
-        self.disk.set.state.as_ref().is_some_and(|state| state.doubt.is_some())
+    pub(super) fn is_recovering(&self) -> bool {
+        self.disk.set.state.as_ref().is_some_and(|state| state.recovery.is_some())
     }
 
     /// Makes the oldest `count` changes durable. Returns their marks.
@@ -115,7 +115,7 @@ impl Node {
 
 impl Process {
     pub(super) fn clock_ms(&self, now: u64) -> u64 {
-        (now - self.started) / super::dice::MS
+        (now - self.started) / super::rng::MS
     }
 
     pub(super) fn write(&mut self, change: Change) {

@@ -18,7 +18,7 @@ pub(super) enum Work {
     Tick,
 }
 
-pub(super) struct Dice {
+pub(super) struct SeededRng {
     random: SmallRng,
     /// The longest usual delay of each kind of work, and the percentage of stalls.
     paces: [(u64, u64); 5],
@@ -26,11 +26,11 @@ pub(super) struct Dice {
     pub(super) is_calm: bool,
 }
 
-impl Dice {
+impl SeededRng {
     pub(super) fn new(seed: u64) -> Self {
-        let mut dice = Self { random: SmallRng::seed_from_u64(seed), paces: Default::default(), is_calm: false };
-        dice.paces = std::array::from_fn(|_| (dice.pick(&[100, 100, 2 * MS, 20 * MS]), dice.pick(&[0, 0, 0, 1, 4])));
-        dice
+        let mut rng = Self { random: SmallRng::seed_from_u64(seed), paces: Default::default(), is_calm: false };
+        rng.paces = std::array::from_fn(|_| (rng.pick(&[100, 100, 2 * MS, 20 * MS]), rng.pick(&[0, 0, 0, 1, 4])));
+        rng
     }
 
     pub(super) fn below(&mut self, end: u64) -> u64 {

@@ -1,10 +1,10 @@
 //! The course of one schedule: proposals under a drawn subset of the faults, the recovery, and a last trial of the
 //! healthy set.
 
-use super::dice::{MS, SECOND};
 use super::faults::{self, Fault};
 use super::history::Counts;
 use super::node::Node;
+use super::rng::{MS, SECOND};
 use super::world::{Event, World};
 
 /// Time in which a set must be whole again after its last fault has begun.
@@ -20,15 +20,15 @@ const SILENCE_GAP_MAX: u64 = SECOND;
 pub(super) fn play(seed: u64, is_verbose: bool) -> (Counts, u64) {
     let mut world = World::new(seed, is_verbose);
     disturb(&mut world);
-    world.dice.is_calm = true;
+    world.rng.is_calm = true;
     // An idle set must recover too, so the first proposal comes afterwards.
     await_state(&mut world, RECOVERY_MAX, "whole set", is_whole);
     commit_everywhere(&mut world);
-    if world.nodes.len() >= 3 && world.dice.chance(25) {
+    if world.nodes.len() >= 3 && world.rng.chance(25) {
         // The longest fault is a stop that begins late.
         world.run(4 * SECOND);
         commit_everywhere(&mut world);
-        match world.dice.below(3) {
+        match world.rng.below(3) {
             0 => roll_back_a_follower(&mut world),
             kind => fail_over(&mut world, kind == 1),
         }
@@ -37,26 +37,26 @@ pub(super) fn play(seed: u64, is_verbose: bool) -> (Counts, u64) {
 }
 
 fn disturb(world: &mut World) {
-    let faults: Vec<Fault> = Fault::ALL.into_iter().filter(|_| world.dice.chance(40)).collect();
-    let fault_percent = world.dice.pick(&[5, 15, 40]);
-    let pause_max = world.dice.pick(&[40 * MS, 150 * MS, 300 * MS]);
-    let load_percent = world.dice.pick(&[10, 40, 80]);
-    let node_count = world.dice.pick(&[1, 2, 3, 3, 3, 4, 5, 5, 6]);
+    let faults: Vec<Fault> = Fault::ALL.into_iter().filter(|_| world.rng.chance(40)).collect();
+    let fault_percent = world.rng.pick(&[5, 15, 40]);
+    let pause_max = world.rng.pick(&[40 * MS, 150 * MS, 300 * MS]);
+    let load_percent = world.rng.pick(&[10, 40, 80]);
+    let node_count = world.rng.pick(&[1, 2, 3, 3, 3, 4, 5, 5, 6]);
     for _ in 0..60 {
         // Short pauses let a fault hit the work that the step before has caused.
-        let longest = world.dice.pick(&[MS, pause_max, pause_max]);
-        let pause = world.dice.below(longest);
+        let longest = world.rng.pick(&[MS, pause_max, pause_max]);
+        let pause = world.rng.below(longest);
         world.run(pause);
-        if world.dice.chance(load_percent) {
-            for _ in 0..world.dice.pick(&[1, 1, 1, 4]) {
+        if world.rng.chance(load_percent) {
+            for _ in 0..world.rng.pick(&[1, 1, 1, 4]) {
                 (0..world.nodes.len()).for_each(|node| world.propose(node));
             }
         }
-        if !faults.is_empty() && world.dice.chance(fault_percent) {
-            let fault = world.dice.pick(&faults);
+        if !faults.is_empty() && world.rng.chance(fault_percent) {
+            let fault = world.rng.pick(&faults);
             faults::inject(world, fault);
         }
-        if world.nodes.len() < node_count && world.dice.chance(20) {
+        if world.nodes.len() < node_count && world.rng.chance(20) {
             faults::grow(world);
         }
     }
@@ -77,7 +77,7 @@ fn is_whole(world: &mut World) -> bool {
     let has_caught_up = |node: &Node| {
         node.process.as_ref().is_some_and(|process| {
             process.is_idle()
-                && !process.replica.is_in_doubt()
+                && !process.replica.is_recovering()
                 && process.replica.applied() == leader.replica.last()
                 && process.written.content >= world.history.last_acknowledged()
                 && world.membership.is_reached(process.replica.members())

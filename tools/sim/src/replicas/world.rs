@@ -6,10 +6,10 @@ use ouzel_broker_core::replica::{Replica, ReplicaConfig, Role, TICK_MS};
 use ouzel_protocol::NodeId;
 use ouzel_protocol::peer::{Payload, RaftKind, RaftMessage};
 
-use super::dice::{Dice, MS, Work};
 use super::history::{ENTRY_BYTES_MAX, History};
 use super::membership::Membership;
 use super::node::{Change, Node, Process};
+use super::rng::{MS, SeededRng, Work};
 
 pub(super) const NODES_MAX: usize = 6;
 /// Events after which a schedule counts as a storm of messages.
@@ -47,7 +47,7 @@ pub(super) struct Link {
 
 pub(super) struct World {
     pub(super) now: u64,
-    pub(super) dice: Dice,
+    pub(super) rng: SeededRng,
     pub(super) membership: Membership,
     pub(super) nodes: Vec<Node>,
     /// The links by sender and receiver.
@@ -64,17 +64,17 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new(seed: u64, is_verbose: bool) -> Self {
-        let mut dice = Dice::new(seed);
-        let count = dice.pick(&[1, 1, 3, 3, 3, 5]);
-        let membership = Membership::new(count, dice.index(2 * count));
-        let pending_bytes_max = dice.pick(&[1, 4, 32]) * ENTRY_BYTES_MAX;
-        let window_bytes_max = dice.pick(&[0, 1, 4, 64]) * ENTRY_BYTES_MAX;
+        let mut rng = SeededRng::new(seed);
+        let count = rng.pick(&[1, 1, 3, 3, 3, 5]);
+        let membership = Membership::new(count, rng.index(2 * count));
+        let pending_bytes_max = rng.pick(&[1, 4, 32]) * ENTRY_BYTES_MAX;
+        let window_bytes_max = rng.pick(&[0, 1, 4, 64]) * ENTRY_BYTES_MAX;
         let config =
             |node| ReplicaConfig { set: membership.set, id: membership.id(node), pending_bytes_max, window_bytes_max };
         let mut world = Self {
             nodes: (0..count).map(|node| Node::new(config(node), membership.plan())).collect(),
             now: 0,
-            dice,
+            rng,
             membership,
             links: Default::default(),
             history: History::default(),
@@ -121,12 +121,12 @@ impl World {
     }
 
     pub(super) fn after_outage(&mut self, node: usize, event: Event) {
-        let time = self.now + self.dice.outage();
+        let time = self.now + self.rng.outage();
         self.at(time, node, event);
     }
 
     fn after_work(&mut self, work: Work, node: usize, event: Event) {
-        let time = self.now + self.dice.delay(work) + if matches!(work, Work::Tick) { TICK_MS * MS } else { 0 };
+        let time = self.now + self.rng.delay(work) + if matches!(work, Work::Tick) { TICK_MS * MS } else { 0 };
         self.at(time, node, event);
     }
 
@@ -151,7 +151,7 @@ impl World {
     }
 
     fn start(&mut self, node: usize) {
-        self.nodes[node].start(self.now, &self.membership.replica_set().founders);
+        self.nodes[node].start(self.now, &self.membership.replica_set().bootstrap_nodes);
         self.log(node, format_args!("Start"));
         self.after_work(Work::Tick, node, Event::Tick);
         self.after_outage(node, Event::LearnPlan);
@@ -161,14 +161,14 @@ impl World {
     /// Ends a process. Any prefix of its writes and of its messages survives. Its port may refuse connections.
     pub(super) fn crash(&mut self, node: usize, is_refusing: bool) {
         let unflushed = self.process(node).unflushed.len();
-        self.nodes[node].flush(self.dice.index(unflushed + 1));
+        self.nodes[node].flush(self.rng.index(unflushed + 1));
         self.nodes[node].process = None;
         self.nodes[node].incarnation += 1;
         self.history.count("crashes");
         for peer in (0..self.nodes.len()).filter(|peer| *peer != node) {
             self.links[peer][node].queue.clear();
             let sent = &mut self.links[node][peer].queue;
-            sent.truncate(self.dice.index(sent.len() + 1));
+            sent.truncate(self.rng.index(sent.len() + 1));
             if is_refusing {
                 self.after_work(Work::Send, peer, Event::Probe(node));
             }
@@ -180,7 +180,7 @@ impl World {
         if !self.is_awake(node) || !self.process(node).replica.has_capacity(0) {
             return;
         }
-        let body = Payload::new(self.dice.below(u64::MAX).to_le_bytes().repeat(self.dice.pick(&[1, 64])));
+        let body = Payload::new(self.rng.below(u64::MAX).to_le_bytes().repeat(self.rng.pick(&[1, 64])));
         let now = self.now;
         let bytes_max = self.nodes[node].config.pending_bytes_max + ENTRY_BYTES_MAX;
         let process = self.process(node);
@@ -237,7 +237,7 @@ impl World {
             Event::Copied => {
                 let snapshot = process.replica.offer().and_then(|offer| offer.snapshot.as_ref());
                 let content = snapshot.and_then(|snapshot| snapshot.content.bytes().first_chunk().copied());
-                let content = content.filter(|_| self.dice.is_calm || self.dice.chance(75));
+                let content = content.filter(|_| self.rng.is_calm || self.rng.chance(75));
                 if let Some(content) = content {
                     process.write(Change::Content(u64::from_le_bytes(content)));
                     self.history.count("snapshots");
@@ -303,7 +303,7 @@ impl World {
         if applies {
             self.after_work(Work::Apply, node, Event::Applied);
         }
-        if copies && self.dice.chance(20) {
+        if copies && self.rng.chance(20) {
             self.after_outage(node, Event::Copied);
         } else if copies {
             self.after_work(Work::Apply, node, Event::Copied);
@@ -326,7 +326,7 @@ impl World {
         // Messages keep their order only within a lane.
         let is_bulk = |message: &RaftMessage| matches!(message.kind, RaftKind::Append | RaftKind::Snapshot);
         let earlier = queue.iter().rfind(|(_, earlier)| is_bulk(earlier) == is_bulk(&message));
-        let arrival = (self.now + self.dice.delay(Work::Send)).max(earlier.map_or(0, |(arrival, _)| *arrival));
+        let arrival = (self.now + self.rng.delay(Work::Send)).max(earlier.map_or(0, |(arrival, _)| *arrival));
         queue.insert(queue.partition_point(|(other, _)| *other <= arrival), (arrival, message));
         self.at(arrival, to, Event::Receive(from));
     }

@@ -68,7 +68,7 @@ pub struct Responses {
 
 /// The facts about a request that are needed to read its response.
 #[derive(Clone, Copy, Debug)]
-pub struct Ticket {
+pub struct SentRequest {
     version: i16,
     correlation_id: i32,
 }
@@ -77,7 +77,7 @@ pub struct Ticket {
 #[derive(Debug)]
 pub struct Response {
     address: Address,
-    ticket: Ticket,
+    ticket: SentRequest,
     frame: Bytes,
 }
 
@@ -103,14 +103,14 @@ impl Connection {
 
 impl Requests {
     /// Returns the frame of a request, which must be sent next. `bytes` estimates its size.
-    pub fn encode<'a, M: Message<'a>>(&mut self, request: &M, bytes: usize) -> Result<(Ticket, Bytes), RunError> {
+    pub fn encode<'a, M: Message<'a>>(&mut self, request: &M, bytes: usize) -> Result<(SentRequest, Bytes), RunError> {
         let version = newest_common_version(M::API, &self.offered)
             .ok_or_else(|| RunError::Version { address: self.address.clone(), api: M::API })?;
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let mut frame = Vec::with_capacity(bytes);
         append_request(&mut frame, version, self.correlation_id, Some(CLIENT_ID), request)
             .map_err(|error| RunError::Flags { problem: format!("{error}; check --config") })?;
-        Ok((Ticket { version, correlation_id: self.correlation_id }, frame.into()))
+        Ok((SentRequest { version, correlation_id: self.correlation_id }, frame.into()))
     }
 
     /// Sends a frame. Not cancel-safe.
@@ -121,7 +121,7 @@ impl Requests {
 
 impl Responses {
     /// Waits for the response to the oldest request in flight.
-    pub async fn receive(&mut self, ticket: Ticket) -> Result<Response, RunError> {
+    pub async fn receive(&mut self, ticket: SentRequest) -> Result<Response, RunError> {
         let address = self.address.clone();
         match tokio::time::timeout(RESPONSE_TIMEOUT, self.reader.next_kafka()).await {
             Ok(Ok(Some(frame))) => Ok(Response { address, ticket, frame }),
@@ -135,7 +135,7 @@ impl Responses {
 impl Response {
     /// Checks the header, and decodes the body.
     pub fn decode<'a, M: Message<'a>>(&'a self) -> Result<M, RunError> {
-        let Ticket { version, correlation_id } = self.ticket;
+        let SentRequest { version, correlation_id } = self.ticket;
         let (got, body) = decode_response_header(M::API, version, &self.frame).map_err(|error| self.bad(error))?;
         if got != correlation_id {
             return Err(self.bad(format!("expected the correlation id {correlation_id}, got {got}")));

@@ -74,7 +74,7 @@ fn new_partitions_use_every_shard_that_the_nodes_have_now() {
 }
 
 #[test]
-fn a_topic_waits_for_the_nodes_that_its_copies_need_if_they_are_due() {
+fn a_topic_waits_for_the_nodes_that_its_replicas_need_if_they_are_due() {
     let offsets = internal::OFFSETS_TOPIC;
     // Nodes that have joined, nodes that are due, topic, requested factor, default factor, awaited nodes.
     for (joined, count, topic, requested, default, awaited) in [

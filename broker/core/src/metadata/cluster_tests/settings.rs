@@ -27,7 +27,7 @@ fn differences(image: &MetadataImage) -> Vec<String> {
 }
 
 #[test]
-fn a_change_hides_the_founder_and_the_founder_hides_every_other_node() {
+fn a_change_hides_the_bootstrap_node_and_the_bootstrap_node_hides_every_other_node() {
     let mut image = cluster(3);
     run(&mut image, create(0, 1, 3));
     let values = |image: &MetadataImage| {

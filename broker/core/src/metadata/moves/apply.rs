@@ -26,7 +26,7 @@ impl MetadataImage {
 
     /// Sets the moves back that rely on the disk of a node. Call it for each start and each new data directory.
     ///
-    /// An only copy may have lost records, whose offsets are then used again, so its move begins anew (rule V7). The
+    /// An only replica may have lost records, whose offsets are then used again, so its move begins anew (rule V7). The
     /// node of another target must arrive again (rule V3).
     pub(in crate::metadata) fn distrust_moves(&mut self, node: NodeId, since: MetadataVersion) {
         for (&id, moving) in &self.moves.begun.clone() {
@@ -55,25 +55,25 @@ impl MetadataImage {
                 let queued = self.move_in(*id, Phase::Queued)?;
                 self.put_move(*id, Move { set: *set, phase: Phase::Copying, since: version, ..queued })
             }),
-            MoveRecord::Sealed { partitions } => partitions.iter().try_for_each(|id| {
+            MoveRecord::Frozen { partitions } => partitions.iter().try_for_each(|id| {
                 let copying = self.move_in(*id, Phase::Copying)?;
                 self.note_change(self.locate(*id)?.2.set, version);
-                self.put_move(*id, Move { phase: Phase::Sealed, since: version, ..copying })
+                self.put_move(*id, Move { phase: Phase::Frozen, since: version, ..copying })
             }),
             MoveRecord::Reopened { partitions } => partitions.iter().try_for_each(|id| {
-                let sealed = self.move_in(*id, Phase::Sealed)?;
-                self.put_move(*id, Move { phase: Phase::Copying, since: version, ..sealed })
+                let frozen = self.move_in(*id, Phase::Frozen)?;
+                self.put_move(*id, Move { phase: Phase::Copying, since: version, ..frozen })
             }),
             MoveRecord::Ended { epochs } => {
-                let topics = epochs.iter().map(|(id, epoch)| self.switch(*id, *epoch, version));
+                let topics = epochs.iter().map(|(id, epoch)| self.cutover(*id, *epoch, version));
                 topics
                     .collect::<Option<BTreeSet<_>>>()?
                     .into_iter()
                     .try_for_each(|topic_id| self.follow_copies(topic_id))
             }
             MoveRecord::SetsRetired { sets, term_max } => self.retire(sets, *term_max),
-            MoveRecord::Rescued { homes, term_max } => {
-                homes.iter().try_for_each(|(id, node)| self.rescue(*id, *node, *term_max, version))
+            MoveRecord::UncleanlyElected { assignments, term_max } => {
+                assignments.iter().try_for_each(|(id, node)| self.unclean_election(*id, *node, *term_max, version))
             }
         }
     }
@@ -90,10 +90,10 @@ impl MetadataImage {
         self.put_move(id, Move { nodes: nodes.to_vec(), set: None, cause, phase: Phase::Queued, since })
     }
 
-    /// Makes the target of a partition its home. Returns its topic.
-    fn switch(&mut self, id: PartitionId, leader_epoch: LeaderEpoch, version: MetadataVersion) -> Option<TopicId> {
-        let sealed = self.move_in(id, Phase::Sealed).filter(|_| leader_epoch.0 <= LEADER_EPOCH_MAX);
-        let Move { nodes, set, cause, .. } = sealed?;
+    /// Makes the target of a partition its assignment. Returns its topic.
+    fn cutover(&mut self, id: PartitionId, leader_epoch: LeaderEpoch, version: MetadataVersion) -> Option<TopicId> {
+        let frozen = self.move_in(id, Phase::Frozen).filter(|_| leader_epoch.0 <= LEADER_EPOCH_MAX);
+        let Move { nodes, set, cause, .. } = frozen?;
         let (topic, _, &old) = self.locate(id)?;
         let topic_id = topic.topic_id;
         let slot = self.target_slot(&old, cause);
@@ -103,7 +103,7 @@ impl MetadataImage {
         Some(topic_id)
     }
 
-    /// Replaces a partition by one with another home, and ends its move.
+    /// Replaces a partition by one with another assignment, and ends its move.
     pub(super) fn rehome(&mut self, new: Partition, version: MetadataVersion) -> Option<()> {
         let old = std::mem::replace(self.partition_mut(new.partition_id)?, new);
         self.count_out(&[old]);
@@ -131,7 +131,7 @@ impl MetadataImage {
         for id in sets {
             idle.take(id)?;
             let set = &mut Arc::make_mut(&mut self.sets)[id.0 as usize];
-            (set.nodes, set.founders) = (Vec::new(), Vec::new());
+            (set.nodes, set.bootstrap_nodes) = (Vec::new(), Vec::new());
             self.moves.set_changes.remove_mut(id);
         }
         // The epochs of deleted topics included the terms of these sets (rule G10).

@@ -55,24 +55,25 @@ impl MetadataImage {
         MoveRecord::Begun { sets: self.in_phase(Phase::Queued, seen, ids).map(with_set).collect() }
     }
 
-    pub(in crate::metadata) fn propose_seal(&self, seen: MetadataVersion, ids: &[PartitionId]) -> MoveRecord {
-        MoveRecord::Sealed { partitions: self.in_phase(Phase::Copying, seen, ids).map(|(id, _)| id).collect() }
+    pub(in crate::metadata) fn propose_freeze(&self, seen: MetadataVersion, ids: &[PartitionId]) -> MoveRecord {
+        MoveRecord::Frozen { partitions: self.in_phase(Phase::Copying, seen, ids).map(|(id, _)| id).collect() }
     }
 
-    pub(in crate::metadata) fn propose_reopening(&self, seal: MetadataVersion, ids: &[PartitionId]) -> MoveRecord {
-        MoveRecord::Reopened { partitions: self.in_phase(Phase::Sealed, seal, ids).map(|(id, _)| id).collect() }
+    pub(in crate::metadata) fn propose_reopening(&self, freeze: MetadataVersion, ids: &[PartitionId]) -> MoveRecord {
+        MoveRecord::Reopened { partitions: self.in_phase(Phase::Frozen, freeze, ids).map(|(id, _)| id).collect() }
     }
 
-    /// Proposes the switch of the partitions that still have this seal (rule V2). `epochs` has those of the source.
-    pub(in crate::metadata) fn propose_switch(
+    /// Proposes the cutover of the partitions that still have this freeze (rule V2). `epochs` has those of the source.
+    pub(in crate::metadata) fn propose_cutover(
         &self,
-        seal: MetadataVersion,
+        freeze: MetadataVersion,
         epochs: &[(PartitionId, LeaderEpoch)],
     ) -> MoveRecord {
         let mut seen = BTreeSet::new();
         let first_epoch = |&(id, reported): &(PartitionId, LeaderEpoch)| {
-            let is_sealed = self.seal(id).is_some_and(|present| present == seal || Mutation::OldAttempt.is_active());
-            let (.., partition) = self.locate(id).filter(|_| is_sealed && seen.insert(id))?;
+            let is_frozen =
+                self.freeze(id).is_some_and(|present| present == freeze || Mutation::OldAttempt.is_active());
+            let (.., partition) = self.locate(id).filter(|_| is_frozen && seen.insert(id))?;
             let step = u32::from(!Mutation::SwitchKeepsEpoch.is_active());
             Some((id, LeaderEpoch(reported.max(partition.leader_epoch).0.saturating_add(step).min(LEADER_EPOCH_MAX))))
         };
@@ -84,7 +85,7 @@ impl MetadataImage {
         MoveRecord::SetsRetired { sets: idle.into_iter().filter(|id| sets.contains(id)).collect(), term_max }
     }
 
-    /// Returns the sets of partitions that are neither a home nor a target.
+    /// Returns the sets of partitions that are neither an assignment nor a target.
     pub(crate) fn idle_sets(&self) -> BTreeSet<SetId> {
         let targets: BTreeSet<_> = self.begun_moves().filter_map(|(_, moving)| moving.set).collect();
         self.sets().skip(1).map(|(id, _)| id).filter(|id| self.set_size(*id) == 0 && !targets.contains(id)).collect()

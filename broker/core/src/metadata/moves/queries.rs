@@ -2,7 +2,7 @@
 
 use ouzel_protocol::{MetadataVersion, NodeId, PartitionId, SetId, ShardIndex};
 
-use super::{Cause, Home, Move, Phase};
+use super::{Cause, Move, Phase, ReplicaAssignment};
 use crate::limits::SHARD_COUNT_MAX;
 use crate::metadata::{MetadataImage, Partition};
 
@@ -12,7 +12,7 @@ impl MetadataImage {
         self.begun_moves().chain(self.queued_moves())
     }
 
-    /// Returns the moves that copy or are sealed.
+    /// Returns the moves that copy or are frozen.
     pub fn begun_moves(&self) -> impl Iterator<Item = (PartitionId, &Move)> {
         self.moves.begun.iter().map(|(id, moving)| (*id, moving))
     }
@@ -37,19 +37,22 @@ impl MetadataImage {
         self.moves.begun.get(&id)
     }
 
-    /// Returns the version at which a partition was sealed, while it is.
-    pub fn seal(&self, id: PartitionId) -> Option<MetadataVersion> {
-        self.begun_move(id).filter(|moving| moving.phase == Phase::Sealed).map(|moving| moving.since)
+    /// Returns the version at which a partition was frozen, while it is.
+    pub fn freeze(&self, id: PartitionId) -> Option<MetadataVersion> {
+        self.begun_move(id).filter(|moving| moving.phase == Phase::Frozen).map(|moving| moving.since)
     }
 
-    /// Returns the version of the last seal in a set, or of the last switch from or to it.
+    /// Returns the version of the last freeze in a set, or of the last cutover from or to it.
     pub fn set_changed(&self, id: SetId) -> MetadataVersion {
         self.moves.set_changes.get(&id).copied().unwrap_or_default()
     }
 
-    /// Returns the home of a partition.
-    pub fn home(&self, partition: &Partition) -> Option<Home> {
-        partition.set.map(Home::Set).or_else(|| Some(Home::Node(partition.leader?, partition.shard.0)))
+    /// Returns the assignment of a partition.
+    pub fn assignment(&self, partition: &Partition) -> Option<ReplicaAssignment> {
+        partition
+            .set
+            .map(ReplicaAssignment::Set)
+            .or_else(|| Some(ReplicaAssignment::Node(partition.leader?, partition.shard.0)))
     }
 
     /// Returns the replicas of a partition in Kafka's sense: during a move, the target and then the nodes that leave.
@@ -64,7 +67,8 @@ impl MetadataImage {
             && !self.replicas(partition).contains(&node)
     }
 
-    /// Returns the shard on which a node has a partition open: in its home, or in the target of a move that has begun.
+    /// Returns the shard on which a node has a partition open: in its assignment, or in the target of a move that has
+    /// begun.
     pub fn holding_shard(&self, partition: &Partition, node: NodeId, shards: u16) -> Option<ShardIndex> {
         let holds = self.replicas(partition).contains(&node) || self.is_arriving(partition, node);
         holds.then(|| ShardIndex(self.slot(partition) % shards))
@@ -84,7 +88,7 @@ impl MetadataImage {
         };
         let needs_set = moving.phase != Phase::Queued && moving.nodes.len() > 1;
         self.check_assignment(&moving.nodes).is_ok()
-            && self.home(partition).is_some()
+            && self.assignment(partition).is_some()
             && (slot == self.slot(partition) || (slot < SHARD_COUNT_MAX && self.replicas(partition) == moving.nodes))
             && moving.set.map_or(!needs_set, |set| needs_set && is_target(set))
     }

@@ -1,32 +1,33 @@
-//! The rescue of partitions whose home will never serve again. It is a switch without a seal, so records may be lost.
+//! The unclean election of partitions whose assignment will never serve again. It is a cutover without a freeze, so
+//! records may be lost.
 
 use std::collections::BTreeSet;
 
 use ouzel_protocol::{MetadataVersion, NodeId, PartitionId, ShardIndex};
 
-use super::{Home, MoveRecord};
+use super::{MoveRecord, ReplicaAssignment};
 use crate::limits::LEADER_EPOCH_MAX;
 use crate::metadata::succession::far_above;
 use crate::metadata::{MetadataImage, Partition};
 
 impl MetadataImage {
-    /// Proposes the rescue of those partitions that still have the home `from`.
-    pub(in crate::metadata) fn propose_rescue(
+    /// Proposes the unclean election of those partitions that still have the assignment `from`.
+    pub(in crate::metadata) fn propose_unclean_election(
         &self,
-        from: Home,
-        mut homes: Vec<(PartitionId, NodeId)>,
+        from: ReplicaAssignment,
+        mut assignments: Vec<(PartitionId, NodeId)>,
         term_max: u64,
     ) -> MoveRecord {
         let mut seen = BTreeSet::new();
-        homes.retain(|(id, node)| {
-            let is_there = self.locate(*id).is_some_and(|(.., partition)| self.home(partition) == Some(from));
+        assignments.retain(|(id, node)| {
+            let is_there = self.locate(*id).is_some_and(|(.., partition)| self.assignment(partition) == Some(from));
             is_there && self.check_assignment(&[*node]).is_ok() && seen.insert(*id)
         });
-        MoveRecord::Rescued { homes, term_max }
+        MoveRecord::UncleanlyElected { assignments, term_max }
     }
 
-    /// Makes one node the home of a partition. The planner then restores the copies of its topic.
-    pub(super) fn rescue(
+    /// Makes one node the assignment of a partition. The planner then restores the replicas of its topic.
+    pub(super) fn unclean_election(
         &mut self,
         id: PartitionId,
         node: NodeId,

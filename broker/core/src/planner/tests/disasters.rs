@@ -1,20 +1,20 @@
-//! Plans of rescues and recoveries, on the clusters of the planner's tests.
+//! Plans of unclean elections and recoveries, on the clusters of the planner's tests.
 
 use super::*;
 use crate::recovery::{Inventory, Recovery, SurvivorMismatch};
-use crate::rescue::RescueScope;
-use crate::{Home, follows_loss};
+use crate::unclean_election::ElectionScope;
+use crate::{ReplicaAssignment, follows_loss};
 
 fn nodes(ids: &[u32]) -> BTreeSet<NodeId> {
     ids.iter().copied().map(NodeId).collect()
 }
 
-fn copy(epoch: u32, end: u64, is_sound: bool) -> SurvivingCopy {
-    SurvivingCopy { epoch: LeaderEpoch(epoch), end: Offset(end), is_sound, log_start: Offset::ZERO }
+fn copy(epoch: u32, end: u64, is_sound: bool) -> SurvivingReplica {
+    SurvivingReplica { epoch: LeaderEpoch(epoch), end: Offset(end), is_sound, log_start: Offset::ZERO }
 }
 
-/// Returns the inventory of a node that has copies of the first partitions.
-fn inventory(image: &MetadataImage, node: u32, copies: &[SurvivingCopy]) -> Inventory {
+/// Returns the inventory of a node that has replicas of the first partitions.
+fn inventory(image: &MetadataImage, node: u32, copies: &[SurvivingReplica]) -> Inventory {
     Inventory {
         node: NodeId(node),
         registration: image.members()[&NodeId(node)].registration.clone(),
@@ -27,34 +27,35 @@ fn inventory(image: &MetadataImage, node: u32, copies: &[SurvivingCopy]) -> Inve
 }
 
 #[test]
-fn a_rescue_takes_only_homes_whose_absent_nodes_are_all_named() {
+fn an_unclean_election_takes_only_assignments_whose_absent_nodes_are_all_named() {
     let image = cluster(5, &[30]);
     let (set, _) = image.sets().find(|(_, set)| set.nodes == [2, 3, 4].map(NodeId)).unwrap();
-    let [of_both, of_3, of_4] = [Home::Set(set), Home::Node(NodeId(3), 0), Home::Node(NodeId(4), 0)];
-    for (lost, homes, awaited) in
+    let [of_both, of_3, of_4] =
+        [ReplicaAssignment::Set(set), ReplicaAssignment::Node(NodeId(3), 0), ReplicaAssignment::Node(NodeId(4), 0)];
+    for (lost, assignments, awaited) in
         [(vec![], vec![], vec![3, 4]), (vec![4], vec![of_4], vec![3]), (vec![3, 4], vec![of_both, of_3, of_4], vec![])]
     {
-        let scope = RescueScope::of(&image, &[of_both, of_3, of_4].into(), &nodes(&[3, 4]), &nodes(&lost));
-        assert_eq!((scope.homes, scope.awaited), (BTreeSet::from_iter(homes), nodes(&awaited)));
+        let scope = ElectionScope::of(&image, &[of_both, of_3, of_4].into(), &nodes(&[3, 4]), &nodes(&lost));
+        assert_eq!((scope.assignments, scope.awaited), (BTreeSet::from_iter(assignments), nodes(&awaited)));
     }
 
-    let damaged = |lost| RescueScope::of(&image, &[of_both].into(), &nodes(&[0]), &nodes(lost)).homes.len();
+    let damaged = |lost| ElectionScope::of(&image, &[of_both].into(), &nodes(&[0]), &nodes(lost)).assignments.len();
     assert_eq!((damaged(&[]), damaged(&[0])), (1, 0));
 }
 
 #[test]
-fn a_rescue_that_keeps_other_records_has_another_id() {
+fn an_unclean_election_that_keeps_other_records_has_another_id() {
     let image = cluster(3, &[1]);
-    let homes = image.partitions().filter_map(|(.., partition)| image.home(partition)).collect();
+    let assignments = image.partitions().filter_map(|(.., partition)| image.assignment(partition)).collect();
     let id = |end| {
         let surviving = [((PartitionId(0), NodeId(0)), copy(0, end, true))].into();
-        Rescue::plan(&image, &homes, &surviving, &[NodeId(0)]).id
+        UncleanElection::plan(&image, &assignments, &surviving, &[NodeId(0)]).id
     };
     assert!(id(5) == id(5) && id(5) != id(4));
 }
 
 #[test]
-fn a_recovery_takes_the_newest_metadata_and_the_best_copy_of_each_partition() {
+fn a_recovery_takes_the_newest_metadata_and_the_best_replica_of_each_partition() {
     let first = inventory(&cluster(5, &[5]), 1, &[copy(1, 9, false), copy(1, 9, true), copy(1, 5, true)]);
     let second = [copy(1, 8, true), copy(2, 6, true), copy(1, 5, false), copy(0, 0, true)];
     let second = inventory(&cluster(5, &[5, 1]), 3, &second);
@@ -62,8 +63,8 @@ fn a_recovery_takes_the_newest_metadata_and_the_best_copy_of_each_partition() {
     assert_eq!(Recovery::plan(&[second, first]).unwrap(), recovery);
 
     let Recovery { mut image, ends, locked_out } = recovery;
-    let homes = ends.iter().map(|(id, end)| (image.locate(*id).unwrap().2.leader.unwrap().0, end.0));
-    assert_eq!(Vec::from_iter(homes), [(1, 9), (3, 6), (1, 5), (3, 0)]);
+    let assignments = ends.iter().map(|(id, end)| (image.locate(*id).unwrap().2.leader.unwrap().0, end.0));
+    assert_eq!(Vec::from_iter(assignments), [(1, 9), (3, 6), (1, 5), (3, 0)]);
     assert_eq!((image.partition_count(), locked_out.len()), (6, 3));
     assert!(image.partitions().all(|(.., partition)| follows_loss(partition.leader_epoch, LeaderEpoch(100_007))));
     assert!(image.next_partition_id().0.min(image.next_producer_id().0) > 1_000_000);
@@ -97,7 +98,7 @@ fn an_inventory_reads_back_unless_it_is_cut_or_damaged() {
 }
 
 #[test]
-fn the_start_of_a_restored_node_skips_ids_and_the_epochs_of_its_only_copies() {
+fn the_start_of_a_restored_node_skips_ids_and_the_epochs_of_its_only_replicas() {
     let mut image = cluster(2, &[2]);
     let incarnation = ouzel_protocol::Incarnation(crate::limits::RESTORE_INCARNATION_COUNT);
     run(&mut image, Command::NodeStarted { node: NodeId(0), incarnation, shards: 2 });

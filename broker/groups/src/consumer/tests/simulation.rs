@@ -65,7 +65,7 @@ enum Message {
 
 struct World {
     rng: SmallRng,
-    scene: Scene,
+    fixture: Fixture,
     clients: Vec<Client>,
     /// Messages in flight, by the time at which they arrive.
     messages: BTreeMap<(u64, u64), Message>,
@@ -80,10 +80,10 @@ impl World {
     fn new(seed: u64) -> World {
         let mut rng = SmallRng::seed_from_u64(seed);
         let count = |rng: &mut SmallRng| rng.random_range(1..8);
-        let scene = Scene::new(&[("a", count(&mut rng)), ("b", count(&mut rng))]);
+        let fixture = Fixture::new(&[("a", count(&mut rng)), ("b", count(&mut rng))]);
         let clients = (0..rng.random_range(1..6)).map(|number| Client::new(number, &mut rng)).collect();
         let lost = rng.random_range(0..2) * rng.random_range(3..30);
-        World { rng, scene, clients, messages: BTreeMap::new(), undurable: Vec::new(), sequence: 0, lost }
+        World { rng, fixture, clients, messages: BTreeMap::new(), undurable: Vec::new(), sequence: 0, lost }
     }
 
     fn send(&mut self, message: Message) {
@@ -92,26 +92,26 @@ impl World {
         }
         self.sequence += 1;
         // A client has only one request in flight, so messages never overtake each other.
-        let arrives = self.scene.now + self.rng.random_range(1..400);
+        let arrives = self.fixture.now + self.rng.random_range(1..400);
         self.messages.insert((arrives, self.sequence), message);
     }
 
     /// Lets 50 ms pass.
     fn step(&mut self) {
-        self.scene.now += 50;
+        self.fixture.now += 50;
         self.deliver();
         for index in 0..self.clients.len() {
             self.act(index);
         }
-        let before = self.scene.records.len();
-        self.scene.tick();
+        let before = self.fixture.records.len();
+        self.fixture.tick();
         self.keep(before, None);
         self.settle();
         self.check();
     }
 
     fn deliver(&mut self) {
-        let later = self.messages.split_off(&(self.scene.now + 1, 0));
+        let later = self.messages.split_off(&(self.fixture.now + 1, 0));
         for message in std::mem::replace(&mut self.messages, later).into_values() {
             match message {
                 Message::Request(sent) => self.respond(sent),
@@ -122,7 +122,7 @@ impl World {
 
     /// Lets the coordinator handle a request.
     fn respond(&mut self, sent: SentHeartbeat) {
-        let before = self.scene.records.len();
+        let before = self.fixture.records.len();
         let names = sent.subscription.as_ref().map(|(names, _)| names.as_slice());
         let request = ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest {
             instance_id: sent.instance.as_deref(),
@@ -132,22 +132,22 @@ impl World {
             topic_partitions: sent.owned.as_ref().map(member_topics),
             ..beat(&sent.member_id, sent.epoch)
         };
-        let outcome = self.scene.hear(&request);
+        let outcome = self.fixture.hear(&request);
         self.keep(before, Some(Message::Response(sent, outcome)));
     }
 
     /// Holds back records and a response until they are durable. Effects become durable in order.
     fn keep(&mut self, before: usize, response: Option<Message>) {
-        let records = self.scene.records.split_off(before);
+        let records = self.fixture.records.split_off(before);
         let last = self.undurable.last().map_or(0, |(at, ..)| *at);
-        let at = last.max(self.scene.now + self.rng.random_range(0..150));
+        let at = last.max(self.fixture.now + self.rng.random_range(0..150));
         self.undurable.push((at, records, response));
     }
 
     fn settle(&mut self) {
-        let durable = self.undurable.iter().take_while(|(at, ..)| *at <= self.scene.now).count();
+        let durable = self.undurable.iter().take_while(|(at, ..)| *at <= self.fixture.now).count();
         for (_, records, response) in self.undurable.drain(..durable).collect::<Vec<_>>() {
-            self.scene.records.extend(records);
+            self.fixture.records.extend(records);
             if let Some(response) = response {
                 self.send(response);
             }
@@ -157,14 +157,14 @@ impl World {
     /// Ends the coordinator, and starts another one from the log.
     fn restart(&mut self) {
         self.undurable.clear();
-        let before = self.scene.records.len();
-        self.scene.restart();
+        let before = self.fixture.records.len();
+        self.fixture.restart();
         self.keep(before, None);
     }
 
     /// Lets a client handle a response, unless the client has given up on it.
     fn hear(&mut self, sent: SentHeartbeat, outcome: Result<HeartbeatOutcome, GroupError>) {
-        let now = self.scene.now;
+        let now = self.fixture.now;
         let slow = if self.rng.random_ratio(1, 12) { 80_000 } else { 6_000 };
         let delay = self.rng.random_range(0..slow);
         let client = &mut self.clients[sent.client];
@@ -208,7 +208,7 @@ impl World {
 
     /// Lets a client act on its own: give up, revoke partitions, or send a request.
     fn act(&mut self, index: usize) {
-        let now = self.scene.now;
+        let now = self.fixture.now;
         let client = &mut self.clients[index];
         if !client.is_alive {
             return;
@@ -252,7 +252,7 @@ impl World {
             4 | 5 => {
                 let client = &mut self.clients[index];
                 if !client.is_alive {
-                    client.start(self.scene.now);
+                    client.start(self.fixture.now);
                 }
             }
             6 => {
@@ -264,14 +264,14 @@ impl World {
             }
             7 => {
                 let name = NAMES[self.rng.random_range(0..3)];
-                let count = self.scene.topics.topics.get(name).map_or(0, |view| view.partition_count);
-                self.scene.topics.set(name, count + self.rng.random_range(1..4));
+                let count = self.fixture.topics.topics.get(name).map_or(0, |view| view.partition_count);
+                self.fixture.topics.set(name, count + self.rng.random_range(1..4));
             }
-            8 => self.scene.topics.delete(NAMES[self.rng.random_range(0..3)]),
+            8 => self.fixture.topics.delete(NAMES[self.rng.random_range(0..3)]),
             9 if self.clients.len() < 7 => {
                 let number = self.clients.len() as u32;
                 let mut client = Client::new(number, &mut self.rng);
-                client.heard_at = self.scene.now;
+                client.heard_at = self.fixture.now;
                 self.clients.push(client);
             }
             _ => {}
@@ -306,23 +306,23 @@ impl World {
     /// Checks that every live client has its assignment, and that together they have all subscribed partitions.
     fn check_settled(&self) {
         let alive: Vec<_> = self.clients.iter().filter(|client| client.is_alive).collect();
-        let group = &self.scene.group;
+        let group = &self.fixture.group;
         assert_eq!(group.member_count(), alive.len());
         let expected = if alive.is_empty() { ConsumerGroupPhase::Empty } else { ConsumerGroupPhase::Stable };
         assert_eq!(group.phase(), expected, "{group:#?}");
         let mut all = Vec::new();
         for client in &alive {
-            assert_eq!(client.owned, self.scene.assigned(&client.member_id), "{client:?}");
+            assert_eq!(client.owned, self.fixture.assigned(&client.member_id), "{client:?}");
             all.extend(client.owned.iter());
             let reads = |name: &str| client.names.contains(&name) || client.pattern.is_some_and(|_| name != "c");
-            let ids = self.scene.topics.topics.iter().filter(|(name, _)| reads(name)).map(|(_, view)| view.topic_id);
+            let ids = self.fixture.topics.topics.iter().filter(|(name, _)| reads(name)).map(|(_, view)| view.topic_id);
             let ids: Vec<_> = ids.collect();
             assert!(client.owned.iter().all(|partition| ids.contains(&partition.topic_id)), "{client:?}");
         }
         let is_read = |name: &str| {
             alive.iter().any(|client| client.names.contains(&name) || client.pattern.is_some_and(|_| name != "c"))
         };
-        let read = self.scene.topics.topics.iter().filter(|(name, _)| is_read(name));
+        let read = self.fixture.topics.topics.iter().filter(|(name, _)| is_read(name));
         assert_eq!(all.len(), read.map(|(_, view)| view.partition_count as usize).sum::<usize>());
     }
 
@@ -330,7 +330,7 @@ impl World {
     fn check_epochs(&self) {
         let mut group = Generation(0);
         let mut target = Generation(0);
-        for record in &self.scene.records {
+        for record in &self.fixture.records {
             match record {
                 ConsumerRecord::Group(Some(stored)) => {
                     assert!(stored.epoch >= group);

@@ -103,7 +103,7 @@ pub(super) fn owning<'a>(member_id: &'a str, epoch: i32, owned: &PartitionSet) -
 
 /// A group with its topics, settings and log.
 #[derive(Clone, Debug)]
-pub(super) struct Scene {
+pub(super) struct Fixture {
     pub(super) group: ConsumerGroup,
     pub(super) topics: TestTopics,
     pub(super) config: ConsumerGroupConfig,
@@ -112,9 +112,9 @@ pub(super) struct Scene {
     drawn: u128,
 }
 
-impl Scene {
-    pub(super) fn new(topics: &[(&str, u32)]) -> Scene {
-        Scene {
+impl Fixture {
+    pub(super) fn new(topics: &[(&str, u32)]) -> Fixture {
+        Fixture {
             group: ConsumerGroup::new(GroupId::from("group"), at(0)),
             topics: TestTopics::new(topics),
             config: ConsumerGroupConfig::default(),
@@ -147,7 +147,7 @@ impl Scene {
     ) -> Result<HeartbeatOutcome, GroupError> {
         let config = &self.config;
         let topics = &self.topics;
-        let room = &Room::default();
+        let room = &MemoryHeadroom::default();
         let ctx = ConsumerContext { now: at(self.now), config, topics, room };
         let matches = self.group.due_pattern(ctx.now, topics, request).map(|due| PatternMatches::find(due, topics));
         self.group.heartbeat(ctx, request, HeartbeatCaller { matches: matches.as_ref(), ..caller(self.drawn) }, effects)

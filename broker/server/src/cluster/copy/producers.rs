@@ -1,5 +1,5 @@
-//! Both sides of the call for the producers of partitions: their sequences, open ranges and last markers. A replica
-//! stores a gap only if its disk has the producers as of an offset behind that gap (rule G30).
+//! Both sides of the call for the producers of partitions: their sequences, ongoing transactions and last markers. A
+//! replica stores a gap only if its disk has the producers as of an offset behind that gap (rule G30).
 
 use std::collections::BTreeMap;
 
@@ -61,7 +61,7 @@ pub(super) fn uncovered(store: &Store, body: &[u8]) -> Vec<PartitionId> {
             Operation::Batch { header, .. } if header.is_placeholder() => header.end_offset()..header.end_offset(),
             Operation::Batch { header, .. } => header.base_offset..header.end_offset(),
             Operation::LogStart(end) => end..end,
-            Operation::Deletion(..) | Operation::Fence(_) => continue,
+            Operation::Deletion(..) | Operation::Barrier(_) => continue,
         };
         let (end, needed) = ends.entry(id).or_insert_with(|| (store.end_offset(id).unwrap_or_default(), Offset::ZERO));
         if records.start > *end {

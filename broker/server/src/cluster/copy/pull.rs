@@ -42,7 +42,7 @@ pub(crate) struct Puller {
 
 /// The conditions of a copy.
 #[derive(Clone, Copy)]
-pub(crate) struct Terms<'a> {
+pub(crate) struct CopyOptions<'a> {
     /// The version of the metadata that a source must have.
     pub(crate) version: MetadataVersion,
     /// Returns the present limit for all shards together in bytes per second, if there is one.
@@ -51,7 +51,7 @@ pub(crate) struct Terms<'a> {
 
 /// The state of one call of [`Puller::pull`].
 struct Pull<'a> {
-    terms: Terms<'a>,
+    terms: CopyOptions<'a>,
     /// The call for records. Below feature level 7, their gaps bring the producers.
     call: Call,
     /// The size of the next response.
@@ -72,7 +72,7 @@ impl Puller {
         &self,
         sources: &[Source],
         extents: &[Extent],
-        terms: Terms<'_>,
+        terms: CopyOptions<'_>,
     ) -> Result<(), ApplyError> {
         let store = &self.state.store;
         // A full disk may need this space for the copy.
@@ -220,7 +220,7 @@ impl Puller {
                     let idle_ms = idle_ms.flatten().filter(|_| !Mutation::ProducersStayBehind.is_active());
                     store.import(id, &header, bytes, idle_ms).await
                 }
-                Operation::Deletion(..) | Operation::Fence(_) => continue,
+                Operation::Deletion(..) | Operation::Barrier(_) => continue,
             };
             failures.extend(unless_deleted(imported).err().map(|error| (id, error)));
         }

@@ -16,11 +16,11 @@ use ouzel_runtime::timeout_at;
 use ouzel_storage::{LogOffsets, StorageError, Store};
 
 use super::level_6;
-use crate::cluster::member::Member;
+use crate::cluster::member::ShardPeers;
 use crate::peers::calls::PeerResponse;
 use crate::replication::local::LocalReplica;
 use crate::requests::error_map;
-use crate::shard::large_reads::ReadLoan;
+use crate::shard::large_reads::LargeReadPermit;
 use crate::shard::state::ShardState;
 
 /// Smallest limit for a response with copied records. A larger batch is sent whole.
@@ -40,7 +40,7 @@ pub(super) fn copy_bytes_max(state: &ShardState) -> usize {
 
 /// Handles the request of a node for records. Any replica can, because its partitions have only committed records.
 pub(crate) async fn handle(
-    member: &Member,
+    member: &ShardPeers,
     node: NodeId,
     call: Call,
     request: &[u8],
@@ -75,7 +75,7 @@ fn replica_of(state: &ShardState, partition: PartitionId) -> Option<Rc<LocalRepl
 }
 
 /// Returns the size of a response that gains on the producers. The shards of a larger node share that size.
-fn response_bytes_max(member: &Member, node: NodeId) -> usize {
+fn response_bytes_max(member: &ShardPeers, node: NodeId) -> usize {
     let state = &member.state;
     let appended = state.store.stats().payload_bytes;
     let needed = (appended - member.appended_at_copy.replace(appended)).saturating_mul(COPY_GAIN);
@@ -133,7 +133,7 @@ async fn read_one(
 ) -> Result<Vec<u8>, StorageError> {
     // A replica must not depend on slow clients, so it reads without a loan if the wait takes too long.
     let from = extent.from.max(state.store.log_start(extent.partition)?);
-    let _loan = if at_least_one { ReadLoan::take(state, extent.partition, from).await } else { None };
+    let _loan = if at_least_one { LargeReadPermit::take(state, extent.partition, from).await } else { None };
     let mut out = Vec::new();
     read(&state.store, call, extent, bytes_max, at_least_one, &mut out).await.map(|()| out)
 }
@@ -169,11 +169,11 @@ async fn read(
     if call == Call::GetRecords && next < log_start && (log_start == end || proven.end > log_start) {
         write_deletion(id, log_start, LeaderEpoch(0), out);
     }
-    let stand_ins = LazyCell::new(|| level_6::stand_ins(store, id));
+    let placeholders = LazyCell::new(|| level_6::placeholders(store, id));
     let write_gap = |from: Offset, end: Offset, out: &mut Vec<u8>| {
         if from < end && call == Call::GetLegacyRecords {
-            let at = |offset| stand_ins.partition_point(|(header, _)| header.base_offset < offset);
-            stand_ins[at(from)..at(end)].iter().for_each(|(header, batch)| write_batch(id, header, batch, out));
+            let at = |offset| placeholders.partition_point(|(header, _)| header.base_offset < offset);
+            placeholders[at(from)..at(end)].iter().for_each(|(header, batch)| write_batch(id, header, batch, out));
         }
     };
     for (header, batch) in batches(&bytes).flatten() {

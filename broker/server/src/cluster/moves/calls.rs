@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
-use ouzel_broker_core::outlook::Copies;
-use ouzel_broker_core::rescue::SurvivingCopy;
+use ouzel_broker_core::estimate::CopyProgress;
+use ouzel_broker_core::unclean_election::SurvivingReplica;
 use ouzel_broker_core::{Cause, Partition};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{
-    ArriveRequest, Call, DiskUse, Extent, MoveProgress, MoveRequest, NodeReport, ReportRequest, SealedEnd, SizedExtent,
-    write_fence,
+    ArriveRequest, Call, DiskUse, Extent, FrozenEnd, MoveProgress, MoveRequest, NodeReport, ReportRequest, SizedExtent,
+    write_barrier,
 };
 use ouzel_protocol::{ErrorCode, LeaderEpoch, MetadataVersion, NodeId, Offset, PartitionId, SetId};
 use ouzel_runtime::timeout_at;
@@ -24,8 +24,8 @@ use crate::cluster::copy::pull::raise_log_starts;
 use crate::cluster::copy::source::await_metadata;
 use crate::health;
 use crate::peers::calls::{
-    GetDiskUse, GetExtents, GetFinalOffsets, GetMoveEstimate, GetMoveProgress, GetReport, GetSurvivingOffsets,
-    MOVE_REPORT_WAIT, PeerCall, PeerResponse, SEAL_TIME_MAX, SurvivingOffsets, field, malformed, timed_out,
+    FREEZE_TIME_MAX, GetDiskUse, GetExtents, GetFinalOffsets, GetMoveEstimate, GetMoveProgress, GetReport,
+    GetSurvivingOffsets, MOVE_REPORT_WAIT, PeerCall, PeerResponse, SurvivingOffsets, field, malformed, timed_out,
 };
 use crate::shard::remains;
 use crate::shard::state::ShardState;
@@ -50,9 +50,9 @@ pub(crate) async fn handle(state: &ShardState, call: Call, body: &[u8]) -> PeerR
             Ok(GetFinalOffsets::encode_response(&ends.await?))
         }
         Call::AwaitRecords => {
-            let ArriveRequest { seal, partitions } = field(body).map_err(malformed)?;
+            let ArriveRequest { freeze, partitions } = field(body).map_err(malformed)?;
             let first = partitions.first().map(|extent| extent.partition);
-            at_holder(state, seal, first, async move |there| arrive(&there, seal, &partitions).await).await?;
+            at_holder(state, freeze, first, async move |there| arrive(&there, freeze, &partitions).await).await?;
             Ok(Bytes::new())
         }
         Call::GetSurvivingOffsets => {
@@ -60,14 +60,14 @@ pub(crate) async fn handle(state: &ShardState, call: Call, body: &[u8]) -> PeerR
             await_metadata(state, version).await?;
             Ok(GetSurvivingOffsets::encode_response(&own_remains(state, &partitions).await?))
         }
-        Call::GetMoveEstimate => Ok(GetMoveEstimate::encode_response(&state.outlook.borrow())),
+        Call::GetMoveEstimate => Ok(GetMoveEstimate::encode_response(&state.estimate.borrow())),
         Call::GetDiskUse => Ok(GetDiskUse::encode_response(&own_sizes(state).await?)),
         _ => Ok(GetMoveProgress::encode_response(&own_progress(state).await)),
     }
 }
 
 /// Returns the progress of each new copy on the nodes that respond in time. Runs on shard 0.
-pub(crate) async fn progress(state: &ShardState) -> Copies {
+pub(crate) async fn progress(state: &ShardState) -> CopyProgress {
     let image = state.topics.image();
     let mut nodes: Vec<NodeId> = image.begun_moves().flat_map(|(_, moving)| moving.nodes.iter().copied()).collect();
     nodes.sort_unstable();
@@ -145,7 +145,7 @@ async fn own_remains(state: &ShardState, ids: &[PartitionId]) -> PeerResponse<Su
         let store = &there.store;
         let damaged = store.damaged_ranges();
         let copy = |id| {
-            Some(SurvivingCopy {
+            Some(SurvivingReplica {
                 epoch: store.last_epoch(id).ok()?,
                 end: store.end_offset(id).ok()?,
                 is_sound: !damaged.iter().any(|damage| damage.partition == id),
@@ -172,38 +172,39 @@ async fn of_all_shards<T: Send + 'static>(
     Ok(try_join_all(calls).await.map_err(|_| stopped())?.into_iter().flatten().collect())
 }
 
-/// Runs `work` on the shard that holds a partition, once that shard knows the seal.
+/// Runs `work` on the shard that holds a partition, once that shard knows the freeze.
 async fn at_holder<T: Send + 'static, F: Future<Output = PeerResponse<T>> + 'static>(
     state: &ShardState,
-    seal: MetadataVersion,
+    freeze: MetadataVersion,
     id: Option<PartitionId>,
     work: impl FnOnce(Rc<ShardState>) -> F + Send + 'static,
 ) -> PeerResponse<T> {
-    await_metadata(state, seal).await?;
+    await_metadata(state, freeze).await?;
     let image = state.topics.image();
     let shards = state.links.len() as u16;
-    let shard = id.and_then(|id| image.holding_shard(image.locate(id)?.2, state.node, shards)).ok_or_else(unsealed)?;
+    let shard = id.and_then(|id| image.holding_shard(image.locate(id)?.2, state.node, shards)).ok_or_else(unfrozen)?;
     let in_time = async move |there: Rc<ShardState>| {
         let shard = there.shard.clone();
-        let outcome = timeout_at(&shard, shard.now() + SEAL_TIME_MAX, work(there)).await;
+        let outcome = timeout_at(&shard, shard.now() + FREEZE_TIME_MAX, work(there)).await;
         outcome.unwrap_or_else(|_| Err((ErrorCode::RequestTimedOut, "the records have not come in time".to_owned())))
     };
-    state.link(shard).requests.call(seal, in_time).await.map_err(|_| stopped())?
+    state.link(shard).requests.call(freeze, in_time).await.map_err(|_| stopped())?
 }
 
-/// Returns the final ends of sealed partitions of one home that this shard leads (rule V2).
-async fn end(state: &ShardState, seal: MetadataVersion, ids: &[PartitionId]) -> PeerResponse<Vec<SealedEnd>> {
+/// Returns the final ends of frozen partitions of one assignment that this shard leads (rule V2).
+async fn end(state: &ShardState, freeze: MetadataVersion, ids: &[PartitionId]) -> PeerResponse<Vec<FrozenEnd>> {
     let not_leader = || (ErrorCode::NotLeader, format!("node {} does not lead the partitions", state.node));
-    let first = sealed(state, seal, ids.iter().copied())?[0];
+    let first = frozen(state, freeze, ids.iter().copied())?[0];
     let terms = if let Some(set) = first.set {
         let replica = state.replica(set).ok_or_else(not_leader)?;
-        let fence = |body: &mut Vec<u8>| {
+        let barrier = |body: &mut Vec<u8>| {
             if !Mutation::NoFence.is_active() {
-                write_fence(first.partition_id, seal, body);
+                write_barrier(first.partition_id, freeze, body);
             }
             Ok(())
         };
-        let (term, ((), proposed)) = ({ replica.state().term() }, replica.propose(0, fence).map_err(|_| not_leader())?);
+        let (term, ((), proposed)) =
+            ({ replica.state().term() }, replica.propose(0, barrier).map_err(|_| not_leader())?);
         proposed.committed().await.map_err(|_| not_leader())?;
         // Followers that stay would learn of the commit only with the next heartbeat.
         replica.event(|replica| replica.ask_followers(state.shard.now().as_nanos() / 1_000_000));
@@ -218,17 +219,17 @@ async fn end(state: &ShardState, seal: MetadataVersion, ids: &[PartitionId]) -> 
     };
     let end = |partition: Partition| {
         let epoch = LeaderEpoch(terms.saturating_add(partition.leader_epoch.0.into()).try_into().unwrap_or(u32::MAX));
-        let is_of_home = (partition.set, partition.leader) == (first.set, first.leader);
-        Some(SealedEnd { extent: extent(&state.store, partition.partition_id).filter(|_| is_of_home)?, epoch })
+        let is_of_assignment = (partition.set, partition.leader) == (first.set, first.leader);
+        Some(FrozenEnd { extent: extent(&state.store, partition.partition_id).filter(|_| is_of_assignment)?, epoch })
     };
-    sealed(state, seal, ids.iter().copied())?.into_iter().map(end).collect::<Option<_>>().ok_or_else(not_leader)
+    frozen(state, freeze, ids.iter().copied())?.into_iter().map(end).collect::<Option<_>>().ok_or_else(not_leader)
 }
 
-/// Waits until this shard has sealed partitions on its disk, up to their ends (rule V3).
-async fn arrive(state: &ShardState, seal: MetadataVersion, extents: &[Extent]) -> PeerResponse<()> {
+/// Waits until this shard has frozen partitions on its disk, up to their ends (rule V3).
+async fn arrive(state: &ShardState, freeze: MetadataVersion, extents: &[Extent]) -> PeerResponse<()> {
     let store = &state.store;
     let ids = || extents.iter().map(|extent| extent.partition);
-    let partitions = sealed(state, seal, ids())?;
+    let partitions = frozen(state, freeze, ids())?;
     for &Extent { partition, end, .. } in extents.iter().filter(|extent| extent.end > Offset::ZERO) {
         store.wait_durable(partition, Offset(end.0 - 1)).await;
     }
@@ -244,34 +245,38 @@ async fn arrive(state: &ShardState, seal: MetadataVersion, extents: &[Extent]) -
     let is_new = |one: &&Partition| image.is_arriving(one, state.node) && !Mutation::OldGroupSnapshot.is_active();
     let new = partitions.iter().filter(is_new).map(id);
     remains::remove_group_snapshots(&state.shard.fs(), store, &image, new).await.map_err(failed)?;
-    // A failure of this work after the switch would stop the node.
+    // A failure of this work after the cutover would stop the node.
     let target_slot = |one: &Partition| Some(image.target_slot(one, image.begun_move(one.partition_id)?.cause));
     let leaves_shard =
         |one: &&Partition| target_slot(one).is_some_and(|slot| slot % state.links.len() as u16 != state.index.0);
-    store.prepare_handover(&Vec::from_iter(partitions.iter().filter(leaves_shard).map(id))).await.map_err(failed)?;
+    store
+        .prepare_shard_transfer(&Vec::from_iter(partitions.iter().filter(leaves_shard).map(id)))
+        .await
+        .map_err(failed)?;
     // A move to another slot keeps all copies, so their damage does not matter.
-    let keeps_copies = |id| image.begun_move(id).is_some_and(|moving| matches!(moving.cause, Cause::Cores { .. }));
+    let keeps_replicas = |id| image.begun_move(id).is_some_and(|moving| matches!(moving.cause, Cause::Cores { .. }));
     let damaged = store.damaged_ranges();
     let is_whole = |&Extent { partition, end, .. }: &Extent| {
         store.offsets(partition).is_ok_and(|own| own.high_watermark == end)
-            && (keeps_copies(partition) || !damaged.iter().any(|damage| damage.partition == partition))
+            && (keeps_replicas(partition) || !damaged.iter().any(|damage| damage.partition == partition))
     };
-    sealed(state, seal, ids())?;
+    frozen(state, freeze, ids())?;
     match extents.iter().find(|extent| !is_whole(extent)) {
         Some(extent) => Err(failed(format!("its copy of partition {} is damaged or short", extent.partition))),
         None => Ok(()),
     }
 }
 
-/// Returns the partitions, if all still have this seal.
-fn sealed(
+/// Returns the partitions, if all still have this freeze.
+fn frozen(
     state: &ShardState,
-    seal: MetadataVersion,
+    freeze: MetadataVersion,
     ids: impl Iterator<Item = PartitionId>,
 ) -> PeerResponse<Vec<Partition>> {
     let image = state.topics.image();
-    let partition = |id| image.locate(id).filter(|_| image.seal(id) == Some(seal)).map(|(.., partition)| *partition);
-    ids.map(partition).collect::<Option<_>>().ok_or_else(unsealed)
+    let partition =
+        |id| image.locate(id).filter(|_| image.freeze(id) == Some(freeze)).map(|(.., partition)| *partition);
+    ids.map(partition).collect::<Option<_>>().ok_or_else(unfrozen)
 }
 
 fn extent(store: &Store, partition: PartitionId) -> Option<Extent> {
@@ -283,7 +288,7 @@ fn stopped() -> (ErrorCode, String) {
     (ErrorCode::ShardUnavailable, ErrorCode::ShardUnavailable.to_string())
 }
 
-fn unsealed() -> (ErrorCode, String) {
+fn unfrozen() -> (ErrorCode, String) {
     (ErrorCode::NotLeader, "the seal is lifted".to_owned())
 }
 

@@ -1,7 +1,8 @@
 //! Copies the partitions that move to this shard, outside of any Raft log. Lives on every shard.
 //!
-//! Partitions that begin to move from one home at the same time form a batch. A batch is copied in rounds: each asks a
-//! source for the ends, and copies up to them. Batches do not wait for each other, so a large one delays no seal.
+//! Partitions that begin to move from one assignment at the same time form a batch. A batch is copied in rounds: each
+//! asks a source for the ends, and copies up to them. Batches do not wait for each other, so a large one delays no
+//! freeze.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -20,25 +21,25 @@ use ouzel_protocol::{NodeId, PartitionId};
 use ouzel_runtime::timeout_at;
 
 use crate::cluster::connect::kept_link;
-use crate::cluster::copy::pull::{Puller, Terms};
-use crate::cluster::member::Member;
+use crate::cluster::copy::pull::{CopyOptions, Puller};
+use crate::cluster::member::ShardPeers;
 use crate::peers::calls::GetExtents;
 use crate::replication::machine::Source;
 use crate::shard::state::ShardState;
 
-/// A round that takes at most this long, or copies at most this much, makes its partitions ready for a seal.
+/// A round that takes at most this long, or copies at most this much, makes its partitions ready for a freeze.
 const READY_TIME: Duration = Duration::from_millis(100);
 const READY_BYTES: u64 = 256 * 1024;
 /// So does a round up to this time, if the rounds have stopped shrinking.
 const STEADY_TIME: Duration = Duration::from_secs(1);
-/// Pause between two rounds, under a seal and without one.
-const SEALED_PAUSE: Duration = Duration::from_millis(2);
+/// Pause between two rounds, under a freeze and without one.
+const FROZEN_PAUSE: Duration = Duration::from_millis(2);
 const PAUSE: Duration = Duration::from_millis(50);
 /// Time without a failure after which a round has passed the obstacle of the round before.
 const OBSTACLE_TIME: Duration = Duration::from_secs(2);
 
 /// Starts a batch for the partitions that each new image moves here. Runs until the stop.
-pub(in crate::cluster) async fn follow(member: Rc<Member>) {
+pub(in crate::cluster) async fn follow(member: Rc<ShardPeers>) {
     let state = &member.state;
     let puller = Puller::new(state);
     let mut batches = FuturesUnordered::new();
@@ -47,7 +48,7 @@ pub(in crate::cluster) async fn follow(member: Rc<Member>) {
         let mut new = BTreeMap::<_, Vec<_>>::new();
         for (id, moving) in image.begun_moves().filter(|(id, _)| !state.arrivals.borrow().contains_key(id)) {
             if let Some(partition) = arriving(state, &image, id) {
-                new.entry((image.home(partition), moving.cause)).or_default().push(id);
+                new.entry((image.assignment(partition), moving.cause)).or_default().push(id);
             }
         }
         for ids in new.into_values() {
@@ -77,7 +78,7 @@ fn arriving<'a>(state: &ShardState, image: &'a MetadataImage, id: PartitionId) -
 }
 
 /// Copies one batch until its moves have ended.
-async fn copy(member: &Rc<Member>, puller: &Puller, mut ids: Vec<PartitionId>) {
+async fn copy(member: &Rc<ShardPeers>, puller: &Puller, mut ids: Vec<PartitionId>) {
     let state = &member.state;
     let mut last_took = Duration::MAX;
     loop {
@@ -104,9 +105,9 @@ async fn copy(member: &Rc<Member>, puller: &Puller, mut ids: Vec<PartitionId>) {
             };
             note_obstacle(state, &ids, &outcome.err().unwrap_or_default());
 
-            let is_sealed = ids.iter().any(|id| state.topics.image().seal(*id).is_some());
+            let is_frozen = ids.iter().any(|id| state.topics.image().freeze(*id).is_some());
             let changed = state.topics.until(|| state.topics.version() > image.version());
-            let _ = timeout_at(&state.shard, state.shard.now() + if is_sealed { SEALED_PAUSE } else { PAUSE }, changed)
+            let _ = timeout_at(&state.shard, state.shard.now() + if is_frozen { FROZEN_PAUSE } else { PAUSE }, changed)
                 .await;
         };
         select(pin!(state.topics.until(has_left)), pin!(work)).await;
@@ -121,7 +122,7 @@ fn note_obstacle(state: &ShardState, ids: &[PartitionId], obstacle: &str) {
 
 /// Copies a batch up to its present ends, and notes the progress. Returns the obstacle, for people. Cancel-safe.
 async fn round(
-    member: &Rc<Member>,
+    member: &Rc<ShardPeers>,
     puller: &Puller,
     image: &MetadataImage,
     ids: &[PartitionId],
@@ -151,15 +152,19 @@ async fn round(
     }
     let extents: Vec<_> = sized.iter().map(|one| one.extent).collect();
     let rate = || rate(state, ids, source.node);
-    let pulled = puller.pull(&sources, &extents, Terms { version: image.version(), rate: &rate }).await;
+    let pulled = puller.pull(&sources, &extents, CopyOptions { version: image.version(), rate: &rate }).await;
     let took = state.shard.now() - begun;
     let is_steady = took >= std::mem::replace(last_took, took) && took <= STEADY_TIME;
     note(&|_, one| !is_short(one) && (took <= READY_TIME || lacking_bytes <= READY_BYTES || is_steady));
     pulled.map_err(|error| error.to_string())
 }
 
-/// Returns the nodes of the home that have a link: the leader, then those in sync, then the others.
-pub(in crate::cluster) fn sources(member: &Rc<Member>, image: &MetadataImage, partition: &Partition) -> Vec<Source> {
+/// Returns the nodes of the assignment that have a link: the leader, then those in sync, then the others.
+pub(in crate::cluster) fn sources(
+    member: &Rc<ShardPeers>,
+    image: &MetadataImage,
+    partition: &Partition,
+) -> Vec<Source> {
     let leaders = member.state.topics.leaders();
     let leader = partition.set.and_then(|set| leaders.leader(set));
     let mut nodes = image.replicas(partition).to_vec();
@@ -169,7 +174,7 @@ pub(in crate::cluster) fn sources(member: &Rc<Member>, image: &MetadataImage, pa
 
 /// Returns a node that holds a partition as a source, if it has a link.
 pub(in crate::cluster) fn source(
-    member: &Rc<Member>,
+    member: &Rc<ShardPeers>,
     image: &MetadataImage,
     partition: &Partition,
     node: NodeId,
@@ -178,13 +183,13 @@ pub(in crate::cluster) fn source(
     Some(Source { node, link: kept_link(member, (node, shard)) }).filter(|source| source.link.is_up())
 }
 
-/// Returns the lowest limit for a batch, in bytes per second. Nothing limits the copy under a seal, or the replacement
-/// of a missing copy.
+/// Returns the lowest limit for a batch, in bytes per second. Nothing limits the copy under a freeze, or the
+/// replacement of a missing copy.
 fn rate(state: &ShardState, ids: &[PartitionId], source: NodeId) -> Option<u64> {
     let image = state.topics.image();
-    let home = image.locate(ids[0]).map_or(&[][..], |(.., partition)| image.replicas(partition));
+    let assignment = image.locate(ids[0]).map_or(&[][..], |(.., partition)| image.replicas(partition));
     let is_missing = |node: &NodeId| image.traits(*node).departure.is_some() && !state.topics.leaders().is_live(*node);
-    if home.iter().any(is_missing) || ids.iter().any(|id| image.seal(*id).is_some()) {
+    if assignment.iter().any(is_missing) || ids.iter().any(|id| image.freeze(*id).is_some()) {
         return None;
     }
     let balances = image.move_of(ids[0]).is_some_and(|moving| moving.cause.is_balancing());

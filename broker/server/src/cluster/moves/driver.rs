@@ -9,18 +9,18 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryStreamExt};
-use ouzel_broker_core::driver::Situation;
-use ouzel_broker_core::outlook::{Copies, Pace};
+use ouzel_broker_core::driver::DriverInput;
+use ouzel_broker_core::estimate::{CopyProgress, Pace};
 use ouzel_broker_core::planner::{self, Balancer, DRIFT, space};
 use ouzel_broker_core::{ClusterKey, Command, MetadataImage};
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::{ArriveRequest, MoveOutlook, MoveRequest, SealedEnd};
+use ouzel_protocol::peer::{ArriveRequest, FrozenEnd, MoveEstimate, MoveRequest};
 use ouzel_protocol::{LeaderEpoch, MetadataVersion, NodeId, PartitionId, ReplicaId, SetId};
 use ouzel_runtime::{Instant, timeout_at};
 
 use super::calls;
-use crate::cluster::member::Member;
-use crate::peers::calls::{AwaitRecords, GetFinalOffsets, SEAL_TIME_MAX};
+use crate::cluster::member::ShardPeers;
+use crate::peers::calls::{AwaitRecords, FREEZE_TIME_MAX, GetFinalOffsets};
 use crate::requests::paced::offload_if;
 use crate::shard::leaders::Leaders;
 use crate::shard::metadata_changes::propose;
@@ -41,7 +41,7 @@ const LOST_TIME: Duration = Duration::from_secs(30);
 const DISKS_PAUSE: Duration = Duration::from_secs(30);
 /// Time between two checks whether the new copies fit on their disks.
 const SPACE_PAUSE: Duration = Duration::from_secs(3);
-/// Time after a lifted seal in which its partitions are not sealed again. It is longer after this many such seals.
+/// Time after a lifted freeze in which its partitions are not frozen again. It is longer after this many such freezes.
 const REST_TIME: Duration = Duration::from_secs(3);
 const LONG_REST_TIME: Duration = Duration::from_secs(15);
 const SHORT_REST_COUNT: u32 = 5;
@@ -57,19 +57,19 @@ struct Driver {
     balancer: Balancer,
     compares_disks_at: Instant,
     checks_space_at: Instant,
-    /// The moves whose seal was lifted.
-    setbacks: BTreeMap<PartitionId, Setback>,
-    /// The version of the metadata after the last lifted seal.
+    /// The moves whose freeze was lifted.
+    backoffs: BTreeMap<PartitionId, MoveBackoff>,
+    /// The version of the metadata after the last lifted freeze.
     lifted: MetadataVersion,
     pace: Pace,
-    /// The next time to renew the outlook.
+    /// The next time to renew the estimate.
     observes_at: Instant,
-    /// The version of the metadata at the last outlook.
+    /// The version of the metadata at the last estimate.
     observed: MetadataVersion,
 }
 
-/// The lifted seals of one move.
-struct Setback {
+/// The lifted freezes of one move.
+struct MoveBackoff {
     count: u32,
     rests_until: Instant,
     /// The reason for the last one.
@@ -77,7 +77,7 @@ struct Setback {
 }
 
 /// The knowledge of this node at one moment.
-struct Knowledge {
+struct ClusterView {
     image: Arc<MetadataImage>,
     leaders: Arc<Leaders>,
     down: BTreeSet<NodeId>,
@@ -86,7 +86,7 @@ struct Knowledge {
 }
 
 /// Runs until the stop.
-pub(in crate::cluster) async fn drive(member: Rc<Member>) {
+pub(in crate::cluster) async fn drive(member: Rc<ShardPeers>) {
     let state = &member.state;
     let leads = || {
         let leaders = state.topics.leaders();
@@ -103,7 +103,7 @@ pub(in crate::cluster) async fn drive(member: Rc<Member>) {
             balancer: Balancer::default(),
             compares_disks_at: now + DISKS_PAUSE,
             checks_space_at: now,
-            setbacks: BTreeMap::new(),
+            backoffs: BTreeMap::new(),
             lifted: state.topics.version(),
             pace: Pace::default(),
             observes_at: now,
@@ -123,9 +123,9 @@ pub(in crate::cluster) async fn drive(member: Rc<Member>) {
 
 impl Driver {
     /// Cancels and plans moves, retires sets and removes nodes, if the time for that has come.
-    async fn tend(&mut self, member: &Member) {
+    async fn tend(&mut self, member: &ShardPeers) {
         let state = &member.state;
-        let known = Knowledge::of(member, self.lifted);
+        let known = ClusterView::of(member, self.lifted);
         let now = state.shard.now();
         let nodes = (known.image.members().keys().copied().collect(), known.down.clone());
         if std::mem::replace(&mut self.nodes, nodes) != self.nodes {
@@ -146,7 +146,7 @@ impl Driver {
         let may_balance = may_balance && is_calm && known.image.move_count() == 0;
         if std::mem::replace(&mut self.planned, inputs) != inputs {
             let moves = self.plan(state, known, is_calm).await;
-            let known = Knowledge::of(member, self.lifted);
+            let known = ClusterView::of(member, self.lifted);
             let lost = if are_lost { &known.down & &self.nodes.1 } else { BTreeSet::new() };
             commands.extend(known.situation().cancel(&lost));
             commands.extend(known.situation().retire());
@@ -165,8 +165,8 @@ impl Driver {
     }
 
     /// Returns the commands that queue the moves that are due. Plans for a large cluster on a worker thread.
-    async fn plan(&mut self, state: &ShardState, known: Knowledge, is_calm: bool) -> Vec<Command> {
-        let Knowledge { image, down, .. } = known;
+    async fn plan(&mut self, state: &ShardState, known: ClusterView, is_calm: bool) -> Vec<Command> {
+        let ClusterView { image, down, .. } = known;
         let is_large = image.partition_count() >= OFFLOAD_PARTITION_COUNT;
         let mut balancer = std::mem::take(&mut self.balancer);
         let work = async move {
@@ -180,38 +180,38 @@ impl Driver {
     }
 
     /// Takes the next step of each move that can take one.
-    async fn advance(&mut self, member: &Member) {
+    async fn advance(&mut self, member: &ShardPeers) {
         let state = &member.state;
         let image = state.topics.image();
-        self.setbacks.retain(|id, _| image.begun_move(*id).is_some());
+        self.backoffs.retain(|id, _| image.begun_move(*id).is_some());
         if image.move_count() == 0 {
-            (self.pace, *state.outlook.borrow_mut()) = Default::default();
+            (self.pace, *state.estimate.borrow_mut()) = Default::default();
             return;
         }
-        if let Some(command) = Knowledge::of(member, self.lifted).situation().begin() {
+        if let Some(command) = ClusterView::of(member, self.lifted).situation().begin() {
             carry_out(state, command).await;
         }
-        if Knowledge::of(member, self.lifted).situation().sealed().is_empty() {
+        if ClusterView::of(member, self.lifted).situation().frozen().is_empty() {
             let progress = calls::progress(state).await;
-            let known = Knowledge::of(member, self.lifted);
+            let known = ClusterView::of(member, self.lifted);
             self.observe(state, &known, &progress);
             let is_ready = |id, node| progress.get(&(id, node)).is_some_and(|progress| progress.is_ready);
-            let failures = |id| match self.setbacks.get(&id) {
-                Some(setback) => (setback.rests_until <= state.shard.now()).then_some(setback.count),
+            let failures = |id| match self.backoffs.get(&id) {
+                Some(backoff) => (backoff.rests_until <= state.shard.now()).then_some(backoff.count),
                 None => Some(0),
             };
-            let Some(command) = known.situation().seal(failures, is_ready) else { return };
+            let Some(command) = known.situation().freeze(failures, is_ready) else { return };
             carry_out(state, command).await;
         }
-        let known = Knowledge::of(member, self.lifted);
-        let seals = known.situation().sealed().into_iter();
-        let outcomes = join_all(seals.map(|((seal, _), ids)| switch(state, &known, seal, ids))).await;
+        let known = ClusterView::of(member, self.lifted);
+        let freezes = known.situation().frozen().into_iter();
+        let outcomes = join_all(freezes.map(|((freeze, _), ids)| cutover(state, &known, freeze, ids))).await;
         for (ids, reason) in outcomes.into_iter().filter_map(Result::err) {
             self.lifted = state.topics.version();
             for id in ids {
-                let count = self.setbacks.get(&id).map_or(0, |setback| setback.count).saturating_add(1);
+                let count = self.backoffs.get(&id).map_or(0, |backoff| backoff.count).saturating_add(1);
                 let rests_until = state.shard.now() + if count > SHORT_REST_COUNT { LONG_REST_TIME } else { REST_TIME };
-                self.setbacks.insert(id, Setback { count, rests_until, reason: Rc::clone(&reason) });
+                self.backoffs.insert(id, MoveBackoff { count, rests_until, reason: Rc::clone(&reason) });
             }
         }
     }
@@ -238,34 +238,34 @@ impl Driver {
         }
     }
 
-    /// Renews the outlook, if the time for that has come.
-    fn observe(&mut self, state: &ShardState, known: &Knowledge, copies: &Copies) {
+    /// Renews the estimate, if the time for that has come.
+    fn observe(&mut self, state: &ShardState, known: &ClusterView, copies: &CopyProgress) {
         let (now, image) = (state.shard.now(), &known.image);
         if now < self.observes_at {
             return;
         }
         self.observes_at = now + PLAN_PAUSE.max(PLAN_PAUSE_EACH * image.move_count() as u32);
-        let outlook =
+        let estimate =
             self.pace.note(now.as_nanos() / 1_000_000, copies, image.begun_moves().count(), image.move_count());
         // A node that lacks only the newest steps is no obstacle yet.
         let observed = std::mem::replace(&mut self.observed, image.version());
         let mut published = known.published.clone();
         published.retain(|_, version| *version < observed);
-        let situation = Situation { published: &published, ..known.situation() };
+        let situation = DriverInput { published: &published, ..known.situation() };
         let mut obstacles = image.moves().filter_map(|(id, moving)| {
-            let of_seal = || self.setbacks.get(&id).map(|setback| setback.reason.to_string());
-            situation.obstacle(id, moving, copies).or_else(of_seal)
+            let of_freeze = || self.backoffs.get(&id).map(|backoff| backoff.reason.to_string());
+            situation.obstacle(id, moving, copies).or_else(of_freeze)
         });
         let first = obstacles.next();
         let blocked_count = (first.iter().count() + obstacles.count()) as u32;
-        let seconds_left = outlook.seconds_left.filter(|_| blocked_count == 0);
+        let seconds_left = estimate.seconds_left.filter(|_| blocked_count == 0);
         let obstacle = first.unwrap_or_default();
-        state.outlook.replace(MoveOutlook { seconds_left, blocked_count, obstacle, ..outlook });
+        state.estimate.replace(MoveEstimate { seconds_left, blocked_count, obstacle, ..estimate });
     }
 }
 
-impl Knowledge {
-    fn of(member: &Member, lifted: MetadataVersion) -> Self {
+impl ClusterView {
+    fn of(member: &ShardPeers, lifted: MetadataVersion) -> Self {
         let state = &member.state;
         let mut published = member.versions.borrow().clone();
         published.insert(state.node, state.published.get());
@@ -278,8 +278,8 @@ impl Knowledge {
         }
     }
 
-    fn situation(&self) -> Situation<'_> {
-        Situation {
+    fn situation(&self) -> DriverInput<'_> {
+        DriverInput {
             image: &self.image,
             down: &self.down,
             published: &self.published,
@@ -289,49 +289,50 @@ impl Knowledge {
     }
 }
 
-/// Ends the moves of one seal and one home, or lifts the seal. Returns the partitions and the reason then.
-async fn switch(
+/// Ends the moves of one freeze and one assignment, or lifts the freeze. Returns the partitions and the reason then.
+async fn cutover(
     state: &ShardState,
-    known: &Knowledge,
-    seal: MetadataVersion,
+    known: &ClusterView,
+    freeze: MetadataVersion,
     ids: Vec<PartitionId>,
 ) -> Result<(), (Vec<PartitionId>, Rc<str>)> {
-    let arrived = timeout_at(&state.shard, state.shard.now() + SEAL_TIME_MAX, arrive(state, known, seal, &ids)).await;
+    let arrived =
+        timeout_at(&state.shard, state.shard.now() + FREEZE_TIME_MAX, arrive(state, known, freeze, &ids)).await;
     match arrived.unwrap_or_else(|_| Err("a node has not responded in time".to_owned())) {
         Ok(epochs) => {
-            carry_out(state, Command::EndMoves { seal, epochs }).await;
+            carry_out(state, Command::EndMoves { freeze, epochs }).await;
             Ok(())
         }
         Err(reason) => {
             tracing::warn!(partitions = ids.len(), reason, "moves cannot end yet: their partitions serve again");
-            carry_out(state, Command::ReopenMoves { seal, partitions: ids.clone() }).await;
+            carry_out(state, Command::ReopenMoves { freeze, partitions: ids.clone() }).await;
             Err((ids, reason.into()))
         }
     }
 }
 
-/// Gets the ends of sealed partitions, and waits until every node of their targets has them. Returns the last epochs.
+/// Gets the ends of frozen partitions, and waits until every node of their targets has them. Returns the last epochs.
 async fn arrive(
     state: &ShardState,
-    known: &Knowledge,
-    seal: MetadataVersion,
+    known: &ClusterView,
+    freeze: MetadataVersion,
     ids: &[PartitionId],
 ) -> Result<Vec<(PartitionId, LeaderEpoch)>, String> {
     let image = &known.image;
     let failed = |node: NodeId, (_, text): (_, String)| format!("node {node}: {text}");
     let leader = image.locate(ids[0]).and_then(|(.., partition)| known.situation().leader(partition));
     let leader = leader.ok_or("their home has no leader")?;
-    let request = GetFinalOffsets(MoveRequest { version: seal, partitions: ids.to_vec() });
+    let request = GetFinalOffsets(MoveRequest { version: freeze, partitions: ids.to_vec() });
     let ends = calls::call(state, leader, &request).await.map_err(|error| failed(leader, error))?;
 
     let mut wanted = BTreeMap::<NodeId, Vec<_>>::new();
-    for SealedEnd { extent, .. } in &ends {
+    for FrozenEnd { extent, .. } in &ends {
         let moving = image.begun_move(extent.partition).ok_or("the leader has named another partition")?;
         moving.nodes.iter().for_each(|node| wanted.entry(*node).or_default().push(*extent));
     }
 
     let ask = async |(node, partitions)| {
-        let request = AwaitRecords(ArriveRequest { seal, partitions });
+        let request = AwaitRecords(ArriveRequest { freeze, partitions });
         calls::call(state, node, &request).await.map_err(|error| failed(node, error))
     };
     let needed = if Mutation::MajorityArrives.is_active() { wanted.len() / 2 + 1 } else { wanted.len() };

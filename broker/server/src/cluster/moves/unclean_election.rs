@@ -1,12 +1,12 @@
-//! `ouzel cluster rescue`: finds the homes of lost nodes, and makes the longest copy of each of their partitions
-//! its new home. `ouzel_broker_core` plans that. Runs on shard 0 of any node.
+//! `ouzel cluster rescue`: finds the assignments of lost nodes, and makes the longest replica of each of their
+//! partitions its new assignment. `ouzel_broker_core` plans that. Runs on shard 0 of any node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ouzel_broker_core::rescue::{Rescue, RescueScope};
-use ouzel_broker_core::{Home, MetadataImage};
+use ouzel_broker_core::unclean_election::{ElectionScope, UncleanElection};
+use ouzel_broker_core::{MetadataImage, ReplicaAssignment};
 use ouzel_protocol::peer::MoveRequest;
 use ouzel_protocol::{ErrorCode, NodeId, SetId};
 
@@ -16,36 +16,36 @@ use crate::requests::change_log::Requester;
 use crate::shard::metadata_changes::change_all;
 use crate::shard::state::ShardState;
 
-/// Time for which a home must have no leader. An election takes less.
+/// Time for which an assignment must have no leader. An election takes less.
 const LEADERLESS_TIME: Duration = Duration::from_secs(3);
 
-/// Plans the rescue from the `lost` nodes. Carries the plan out if a requester has `accepted` its id.
+/// Plans the unclean election from the `lost` nodes. Carries the plan out if a requester has `accepted` its id.
 pub(crate) async fn run(
     state: &ShardState,
     lost: &BTreeSet<NodeId>,
     accepted: Option<(Requester, String)>,
-) -> PeerResponse<(Rescue, RescueScope)> {
+) -> PeerResponse<(UncleanElection, ElectionScope)> {
     let earlier = leaderless(state)?;
     if !earlier.is_empty() {
         state.shard.sleep(LEADERLESS_TIME).await;
     }
     check_lost(state, lost)?;
     let image = state.topics.image();
-    let scope = RescueScope::of(&image, &(&earlier & &leaderless(state)?), &state.topics.nodes_down(), lost);
-    if scope.homes.is_empty() {
-        return Ok((Rescue::default(), scope));
+    let scope = ElectionScope::of(&image, &(&earlier & &leaderless(state)?), &state.topics.nodes_down(), lost);
+    if scope.assignments.is_empty() {
+        return Ok((UncleanElection::default(), scope));
     }
 
-    let rescue = plan(state, &image, &scope.homes).await?;
-    let Some((requester, id)) = accepted else { return Ok((rescue, scope)) };
+    let unclean_election = plan(state, &image, &scope.assignments).await?;
+    let Some((requester, id)) = accepted else { return Ok((unclean_election, scope)) };
     check_lost(state, lost)?;
-    if id != rescue.id {
+    if id != unclean_election.id {
         let why = "the plan is no longer the one that was shown, so nothing was changed: look at the new plan first";
         return Err((ErrorCode::PolicyViolation, why.to_owned()));
     }
-    let commands = rescue.commands(&image, state.topics.leaders().term_max());
+    let commands = unclean_election.commands(&image, state.topics.leaders().term_max());
     change_all(state, &requester, commands).await.into_iter().try_for_each(|outcome| outcome.map(drop))?;
-    Ok((rescue, scope))
+    Ok((unclean_election, scope))
 }
 
 /// Checks that the lost nodes are members that are down.
@@ -58,8 +58,8 @@ fn check_lost(state: &ShardState, lost: &BTreeSet<NodeId>) -> PeerResponse<()> {
     })
 }
 
-/// Returns the homes without a leader, also the empty sets.
-fn leaderless(state: &ShardState) -> PeerResponse<BTreeSet<Home>> {
+/// Returns the assignments without a leader, also the empty sets.
+fn leaderless(state: &ShardState) -> PeerResponse<BTreeSet<ReplicaAssignment>> {
     let image = state.topics.image();
     let leaders = state.topics.leaders();
     if image.members().is_empty() {
@@ -69,13 +69,19 @@ fn leaderless(state: &ShardState) -> PeerResponse<BTreeSet<Home>> {
         let remedy = "start a majority of the nodes; if that is lost, run `ouzel cluster recover` on the survivors";
         return Err((ErrorCode::NotController, format!("the metadata has no leader: {remedy}")));
     }
-    let of_partitions = image.partitions().filter_map(|(.., partition)| image.home(partition));
-    let homes = image.sets().skip(1).map(|(set, _)| Home::Set(set)).chain(of_partitions);
-    Ok(homes.filter(|home| !leaders.has_leader(*home)).collect())
+    let of_partitions = image.partitions().filter_map(|(.., partition)| image.assignment(partition));
+    let assignments = image.sets().skip(1).map(|(set, _)| ReplicaAssignment::Set(set)).chain(of_partitions);
+    Ok(assignments.filter(|assignment| !leaders.has_leader(*assignment)).collect())
 }
 
-async fn plan(state: &ShardState, image: &MetadataImage, homes: &BTreeSet<Home>) -> PeerResponse<Rescue> {
-    let stranded = image.partitions().filter(|(.., one)| image.home(one).is_some_and(|home| homes.contains(&home)));
+async fn plan(
+    state: &ShardState,
+    image: &MetadataImage,
+    assignments: &BTreeSet<ReplicaAssignment>,
+) -> PeerResponse<UncleanElection> {
+    let stranded = image
+        .partitions()
+        .filter(|(.., one)| image.assignment(one).is_some_and(|assignment| assignments.contains(&assignment)));
     let partitions = stranded.map(|(.., partition)| partition.partition_id).collect();
     let request = GetSurvivingOffsets(MoveRequest { version: image.version(), partitions });
     let is_live = |node: &NodeId| state.topics.leaders().is_live(*node) && image.node(*node).is_some();
@@ -83,12 +89,12 @@ async fn plan(state: &ShardState, image: &MetadataImage, homes: &BTreeSet<Home>)
     let responses = join_all(live.iter().map(|node| ask(state, *node, &request)));
     let mut surviving = BTreeMap::new();
     for (node, response) in live.iter().zip(responses.await) {
-        // That node may have the longest copy.
+        // That node may have the longest replica.
         let remedy = "give it this node's binary if it has an older one, and try again";
         let silent = |(code, why)| (code, format!("node {node} runs, but has not listed its copies: {why}; {remedy}"));
         let (extents, copies) = response.map_err(silent)?;
         surviving.extend(extents.iter().map(|extent| (extent.partition, *node)).zip(copies));
     }
     let staying: Vec<_> = image.staying().filter(is_live).collect();
-    Ok(Rescue::plan(image, homes, &surviving, if staying.is_empty() { &live } else { &staying }))
+    Ok(UncleanElection::plan(image, assignments, &surviving, if staying.is_empty() { &live } else { &staying }))
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use ouzel_broker_core::Departure;
+use ouzel_broker_core::Decommission;
 use ouzel_protocol::native::DecodeError;
 use ouzel_protocol::peer::{Extent, RepairRequest, RepairResponse};
 use ouzel_protocol::{NodeId, Offset, PartitionId, SetId};
@@ -18,7 +18,7 @@ use ouzel_storage::{ProvenRange, StorageError};
 use crate::peers::calls::{GetSoundBatches, PeerResponse};
 use crate::peers::link::Link;
 use crate::requests::error_map;
-use crate::shard::large_reads::ReadLoan;
+use crate::shard::large_reads::LargeReadPermit;
 use crate::shard::state::ShardState;
 
 /// Time without a response after which the next replica is asked too.
@@ -77,7 +77,7 @@ pub(super) async fn ask(state: &ShardState, set: SetId, request: RepairRequest, 
     let Some(set) = image.set(set) else { return Found::NotYet };
     // The removal of a dead node waits for this repair, so the repair must not wait for that node.
     let is_lost = |node: NodeId| {
-        image.traits(node).departure == Some(Departure::Removal) && !state.topics.leaders().is_live(node)
+        image.traits(node).departure == Some(Decommission::Removal) && !state.topics.leaders().is_live(node)
     };
     let others: BTreeSet<_> = set.nodes.iter().filter(|node| **node != state.node && !is_lost(**node)).collect();
     let link = |node| replica.links.borrow().get(node).cloned().unwrap_or_default();
@@ -136,7 +136,7 @@ pub(crate) async fn handle(state: &ShardState, request: &[u8]) -> Result<PeerRes
             return Ok(RepairResponse::Lacking { end });
         }
         // A replica must not depend on slow clients, so it reads without a loan if the wait takes too long.
-        let _loan = ReadLoan::take(state, id, from).await;
+        let _loan = LargeReadPermit::take(state, id, from).await;
         match state.store.read_proven(id, from..end, bytes_max.min(RESPONSE_BYTES_MAX), true).await {
             Err(StorageError::DamagedRecords { end, .. }) => Ok(RepairResponse::Lacking { end }),
             read => read.map(|ProvenRange { batches, end }| RepairResponse::Proven { batches, end }),

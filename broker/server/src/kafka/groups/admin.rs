@@ -19,7 +19,7 @@ use crate::groups::{list as list_groups, offsets_topic};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::metadata;
 use crate::kafka::refused_response::refuse;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::limits::RESPONSE_COPY_COUNT;
 use crate::requests::paced::Paced;
 use crate::shard::work_memory::{OverBudget, fitted};
@@ -32,14 +32,14 @@ pub(super) const MEMBER_BYTES: usize = 768;
 pub(in crate::kafka) async fn describe(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    mut ticket: Ticket,
+    mut permit: ResponsePermit,
 ) -> HandlerResult {
     let body: DescribeGroupsRequest<'_> = request.message_paced().await?;
     let group_ids = body.groups.iter();
     let found =
-        match describe_each(connection, &mut ticket, group_ids, GroupCoordinator::describe_classic, work_bytes).await {
+        match describe_each(connection, &mut permit, group_ids, GroupCoordinator::describe_classic, work_bytes).await {
             Ok(found) => found,
-            Err(error) => return refuse(connection, request, ticket, error).await,
+            Err(error) => return refuse(connection, request, permit, error).await,
         };
     let messages: Vec<String> = body
         .groups
@@ -63,14 +63,14 @@ pub(in crate::kafka) async fn describe(
             Err(error) => DescribedGroup { error_code: *error, ..blank },
         }
     });
-    ticket.respond_paced(connection, groups, |groups| DescribeGroupsResponse { groups, ..Default::default() }).await
+    permit.respond_paced(connection, groups, |groups| DescribeGroupsResponse { groups, ..Default::default() }).await
 }
 
 /// Describes each group at its coordinator, and claims the `work_bytes` of each description. Returns `None` for a group
 /// that does not exist.
 pub(super) async fn describe_each<'a, R: Send + 'static>(
     connection: &KafkaConnection,
-    ticket: &mut Ticket,
+    permit: &mut ResponsePermit,
     group_ids: impl Iterator<Item = &'a str>,
     describe: fn(&GroupCoordinator, &str) -> Option<R>,
     work_bytes: fn(&MetadataImage, &R) -> usize,
@@ -82,7 +82,7 @@ pub(super) async fn describe_each<'a, R: Send + 'static>(
             found.push(Err(KafkaError::GROUP_AUTHORIZATION_FAILED));
             continue;
         }
-        let responded = read_group(connection, ticket, group_id, move |groups, image, group_id, room| {
+        let responded = read_group(connection, permit, group_id, move |groups, image, group_id, room| {
             let group = describe(groups, group_id);
             let bytes = group.as_ref().map_or(0, |group| work_bytes(image, group));
             fitted(group, bytes, room)
@@ -130,15 +130,15 @@ fn described<'a>(group: &'a GroupDescription, blank: DescribedGroup<'a>) -> Desc
 pub(in crate::kafka) async fn list(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    mut ticket: Ticket,
+    mut permit: ResponsePermit,
 ) -> HandlerResult {
     let body: ListGroupsRequest<'_> = request.message_paced().await?;
     let states = body.states_filter.iter().map(str::to_owned).collect_paced().await.into();
     let kinds = body.types_filter.iter().map(str::to_owned).collect_paced().await.into();
     let ask = |room| list_groups(&connection.groups, &states, &kinds, room);
-    let (mut listed, failed) = match connection.state.work.fit(&mut ticket.resources.work, ask).await {
+    let (mut listed, failed) = match connection.state.work.fit(&mut permit.resources.work, ask).await {
         Ok(found) => found,
-        Err(error) => return refuse(connection, request, ticket, error).await,
+        Err(error) => return refuse(connection, request, permit, error).await,
     };
     if !connection.gate.authorizer().allows(Operation::Describe, Resource::CLUSTER) {
         let sees = |id: &str| connection.gate.authorizer().allows(Operation::Describe, Resource::group(id));
@@ -151,7 +151,7 @@ pub(in crate::kafka) async fn list(
         group_state: group.state,
         group_type: group.kind,
     });
-    ticket
+    permit
         .respond_paced(connection, groups, |groups| ListGroupsResponse { groups, error_code, ..Default::default() })
         .await
 }
@@ -159,7 +159,7 @@ pub(in crate::kafka) async fn list(
 pub(in crate::kafka) async fn delete(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    ticket: Ticket,
+    permit: ResponsePermit,
 ) -> HandlerResult {
     let body: DeleteGroupsRequest<'_> = request.message_paced().await?;
     let mut results = Vec::with_capacity(body.groups_names.len());
@@ -175,7 +175,7 @@ pub(in crate::kafka) async fn delete(
             continue;
         }
         let id = group_id.to_owned();
-        let responded = connection.groups.at_coordinator(ticket.hold(), group_id, async move |coordinator| {
+        let responded = connection.groups.at_coordinator(permit.leader_wait(), group_id, async move |coordinator| {
             coordinator.ask(|groups, _, waiter| groups.delete_group(waiter, &id)).await
         });
         let error_code = match responded.await.flatten() {
@@ -193,7 +193,7 @@ pub(in crate::kafka) async fn delete(
         let error_message = (!error_code.is_none()).then(|| error_code.sentence());
         results.push(DeletedGroup { group_id, error_code, error_message });
     }
-    ticket
+    permit
         .respond_paced(connection, results.into_iter(), |results| DeleteGroupsResponse {
             results,
             ..Default::default()

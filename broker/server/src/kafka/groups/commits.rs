@@ -23,7 +23,7 @@ use crate::groups::errors;
 use crate::groups::{CoordinatorRef, offsets_topic};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::limits::{EVENT_ROW_COUNT_MAX, LOGGED_ROW_COUNT_MAX};
 use crate::requests::change_log::Requester;
 use crate::requests::paced::{Paced, pace_at};
@@ -99,7 +99,7 @@ fn unknown_topic(topics_by: TopicNaming) -> KafkaError {
 pub(in crate::kafka) async fn commit(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    ticket: Ticket,
+    permit: ResponsePermit,
 ) -> HandlerResult {
     let body: OffsetCommitRequest<'_> = request.message_paced().await?;
     let refused = |frame: &Frame, error| commit_response(frame, std::iter::repeat(error));
@@ -107,7 +107,7 @@ pub(in crate::kafka) async fn commit(
     let checksum = crc32c(body.group_id.as_bytes());
     if !body.member_id.is_empty() || connection.reset_groups.borrow().contains(&checksum) {
         let work = |coordinator, frame| commit_here(coordinator, frame, checked, |_| {});
-        return at_group(connection, request, ticket, body.group_id, true, work, refused).await;
+        return at_group(connection, request, permit, body.group_id, true, work, refused).await;
     }
     // A commit from outside of a group is a reset. Consumers that assign partitions to themselves send the same request
     // again and again, so only the first one of a connection is logged.
@@ -122,7 +122,7 @@ pub(in crate::kafka) async fn commit(
         }
     };
     let work = |coordinator, frame| commit_here(coordinator, frame, checked, log);
-    at_group(connection, request, ticket, body.group_id, true, work, refused).await?;
+    at_group(connection, request, permit, body.group_id, true, work, refused).await?;
     if is_logged.now_or_never().is_some_and(|sent| sent.is_ok()) {
         let mut groups = connection.reset_groups.borrow_mut();
         groups.insert(0, checksum);
@@ -163,8 +163,9 @@ async fn commit_here(
     let mut outcomes = Vec::new();
     let mut error = KafkaError::NONE;
     for topics in plan.take_events() {
-        let wish = CommitRequest { caller, retention_ms: u64::try_from(request.retention_time_ms).ok(), topics };
-        match commit_event(&coordinator, &frame, request.group_id, wish).await {
+        let reassignment =
+            CommitRequest { caller, retention_ms: u64::try_from(request.retention_time_ms).ok(), topics };
+        match commit_event(&coordinator, &frame, request.group_id, reassignment).await {
             Ok(more) => outcomes.extend(more),
             Err(refusal) => {
                 error = refusal;
@@ -185,10 +186,10 @@ async fn commit_event(
     coordinator: &CoordinatorRef,
     frame: &Frame,
     group_id: &str,
-    wish: CommitRequest<'_>,
+    reassignment: CommitRequest<'_>,
 ) -> Result<Vec<TopicOutcomes>, KafkaError> {
     let response = coordinator
-        .ask(|groups, now, waiter| groups.used_by(&frame.holder).commit_offsets(now, waiter, group_id, wish));
+        .ask(|groups, now, waiter| groups.used_by(&frame.holder).commit_offsets(now, waiter, group_id, reassignment));
     let response = response.await.map_err(errors::of_unavailable)?;
     let Response::OffsetCommit(outcomes) = response else { unreachable!("a commit got the response {response:?}") };
     outcomes.map_err(|error| match error {
@@ -215,17 +216,17 @@ fn commit_response(frame: &Frame, mut codes: impl Iterator<Item = KafkaError>) -
 pub(in crate::kafka) async fn delete(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    ticket: Ticket,
+    permit: ResponsePermit,
 ) -> HandlerResult {
     let body: OffsetDeleteRequest<'_> = request.message_paced().await?;
     if offsets_topic(&connection.state).is_none() {
         let error_code = KafkaError::GROUP_ID_NOT_FOUND;
-        return ticket.respond(connection, &OffsetDeleteResponse { error_code, ..OffsetDeleteResponse::default() });
+        return permit.respond(connection, &OffsetDeleteResponse { error_code, ..OffsetDeleteResponse::default() });
     }
     let requester = request.requester(connection);
     let checked = CheckedTopics::of(connection, body.topics.iter().map(|topic| (topic.name, TopicId(0)))).await;
     let work = |coordinator, frame| delete_here(coordinator, frame, checked, requester);
-    at_group(connection, request, ticket, body.group_id, false, work, delete_refused).await
+    at_group(connection, request, permit, body.group_id, false, work, delete_refused).await
 }
 
 async fn delete_here(

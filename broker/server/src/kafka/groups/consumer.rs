@@ -25,7 +25,7 @@ use crate::groups::{CoordinatorRef, heartbeat_interval_ms, numbers};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::metadata;
 use crate::kafka::refused_response::refuse;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::limits::RESPONSE_COPY_COUNT;
 use crate::requests::paced::{Paced, pace_at};
 use crate::security::authorizer::Denial;
@@ -38,18 +38,18 @@ const MEMBER_OF_CONSUMER: i8 = 1;
 pub(in crate::kafka) async fn heartbeat(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    ticket: Ticket,
+    permit: ResponsePermit,
 ) -> HandlerResult {
     let body: ConsumerGroupHeartbeatRequest<'_> = request.message_paced().await?;
     if let Err(Denial { message, .. }) = authorize_subscription(connection, &body).await {
         let error_code = KafkaError::TOPIC_AUTHORIZATION_FAILED;
         let response =
             ConsumerGroupHeartbeatResponse { error_code, error_message: Some(&message), ..Default::default() };
-        return ticket.respond(connection, &response);
+        return permit.respond(connection, &response);
     }
     let refused = |frame: &Frame, error| refused(frame, error, None);
     let joins = body.member_epoch == MemberEpoch::JOIN.0;
-    at_group(connection, request, ticket, body.group_id, joins, heartbeat_here, refused).await
+    at_group(connection, request, permit, body.group_id, joins, heartbeat_here, refused).await
 }
 
 /// Checks that the client may describe each topic that it subscribes to. Kafka leaves the other topics out of a
@@ -133,16 +133,16 @@ fn refused(frame: &Frame, error_code: KafkaError, error: Option<&GroupError>) ->
 pub(in crate::kafka) async fn describe(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    mut ticket: Ticket,
+    mut permit: ResponsePermit,
 ) -> HandlerResult {
     let body: ConsumerGroupDescribeRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
     let group_ids = body.group_ids.iter();
-    let found = match describe_each(connection, &mut ticket, group_ids, GroupCoordinator::describe_consumer, work_bytes)
+    let found = match describe_each(connection, &mut permit, group_ids, GroupCoordinator::describe_consumer, work_bytes)
         .await
     {
         Ok(found) => found,
-        Err(error) => return refuse(connection, request, ticket, error).await,
+        Err(error) => return refuse(connection, request, permit, error).await,
     };
     let messages: Vec<String> = body
         .group_ids
@@ -174,7 +174,7 @@ pub(in crate::kafka) async fn describe(
             Err(error) => ConsumerGroup { error_code: *error, ..blank },
         }
     });
-    ticket
+    permit
         .respond_paced(connection, groups, |groups| ConsumerGroupDescribeResponse { groups, ..Default::default() })
         .await
 }

@@ -13,7 +13,7 @@ use crate::coordinators::partition_of;
 use crate::groups::ensure_offsets_topic;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::metadata;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::requests::error_map;
 use crate::requests::paced::Paced;
 use crate::shard::state::ShardState;
@@ -31,7 +31,7 @@ struct LookupOutcome {
 pub(in crate::kafka) async fn handle(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    ticket: Ticket,
+    permit: ResponsePermit,
 ) -> HandlerResult {
     let body: FindCoordinatorRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
@@ -49,12 +49,12 @@ pub(in crate::kafka) async fn handle(
         outcomes.map(|(key, outcome)| coordinator_response(state, &nodes, outcome, (body.key_type, key)));
     if request.version >= SEVERAL_FROM {
         let head = |coordinators| FindCoordinatorResponse { coordinators, ..FindCoordinatorResponse::default() };
-        return ticket.respond_paced(connection, coordinators, head).await;
+        return permit.respond_paced(connection, coordinators, head).await;
     }
     let Coordinator { error_code, error_message, node_id, host, port, .. } =
         coordinators.next().expect("there is one key");
     let response = FindCoordinatorResponse { error_code, error_message, node_id, host, port, ..Default::default() };
-    ticket.respond(connection, &response)
+    permit.respond(connection, &response)
 }
 
 fn denial(connection: &KafkaConnection, kind: i8, key: &str) -> Option<LookupOutcome> {

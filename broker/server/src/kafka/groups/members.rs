@@ -16,7 +16,7 @@ use super::{EncodeResult, Frame, GroupResponse, assign_if_due, at_group, encode_
 use crate::groups::CoordinatorRef;
 use crate::groups::errors::{self};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::limits::RESPONSE_COPY_COUNT;
 use crate::net::connection_error::ConnectionError;
 use crate::requests::paced::Paced;
@@ -33,10 +33,10 @@ const SEVERAL_LEAVE_FROM: i16 = 3;
 pub(in crate::kafka) async fn join(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    ticket: Ticket,
+    permit: ResponsePermit,
 ) -> HandlerResult {
     let body: JoinGroupRequest<'_> = request.message_paced().await?;
-    at_group(connection, request, ticket, body.group_id, false, join_here, |frame, error| {
+    at_group(connection, request, permit, body.group_id, false, join_here, |frame, error| {
         let body: JoinGroupRequest<'_> = frame.message()?;
         join_refused(frame, error, body.member_id)
     })
@@ -46,7 +46,7 @@ pub(in crate::kafka) async fn join(
 async fn join_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Result<GroupResponse, ConnectionError> {
     let request: JoinGroupRequest<'_> = frame.message()?;
     let protocols = request.protocols.iter();
-    let wish = JoinRequest {
+    let reassignment = JoinRequest {
         member_id: request.member_id,
         instance_id: request.group_instance_id,
         client_id: &frame.client_id,
@@ -62,7 +62,7 @@ async fn join_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Result<Gro
         skips_assignment: frame.version >= SKIPS_ASSIGNMENT_FROM,
     };
     let response = coordinator
-        .ask(|groups, now, waiter| groups.used_by(&frame.holder).join(now, waiter, request.group_id, wish))
+        .ask(|groups, now, waiter| groups.used_by(&frame.holder).join(now, waiter, request.group_id, reassignment))
         .await;
     match response {
         Ok(Response::Join(Ok(outcome))) => {
@@ -119,15 +119,15 @@ fn join_refused(frame: &Frame, error_code: KafkaError, member_id: &str) -> Encod
 pub(in crate::kafka) async fn sync(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    ticket: Ticket,
+    permit: ResponsePermit,
 ) -> HandlerResult {
     let body: SyncGroupRequest<'_> = request.message_paced().await?;
-    at_group(connection, request, ticket, body.group_id, false, sync_here, sync_refused).await
+    at_group(connection, request, permit, body.group_id, false, sync_here, sync_refused).await
 }
 
 async fn sync_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Result<GroupResponse, ConnectionError> {
     let request: SyncGroupRequest<'_> = frame.message()?;
-    let wish = SyncRequest {
+    let reassignment = SyncRequest {
         caller: Caller {
             member_id: request.member_id,
             instance_id: request.group_instance_id,
@@ -138,7 +138,7 @@ async fn sync_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Result<Gro
         assignments: request.assignments.iter().map(|member| (member.member_id, member.assignment.into())).collect(),
     };
     match coordinator
-        .ask(|groups, now, waiter| groups.used_by(&frame.holder).sync(now, waiter, request.group_id, wish))
+        .ask(|groups, now, waiter| groups.used_by(&frame.holder).sync(now, waiter, request.group_id, reassignment))
         .await
     {
         Ok(Response::Sync(Ok(outcome))) => Ok(GroupResponse::Deferred(
@@ -168,10 +168,10 @@ fn sync_refused(frame: &Frame, error_code: KafkaError) -> EncodeResult {
 pub(in crate::kafka) async fn heartbeat(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    ticket: Ticket,
+    permit: ResponsePermit,
 ) -> HandlerResult {
     let body: HeartbeatRequest<'_> = request.message()?;
-    at_group(connection, request, ticket, body.group_id, false, heartbeat_here, heartbeat_response).await
+    at_group(connection, request, permit, body.group_id, false, heartbeat_here, heartbeat_response).await
 }
 
 async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResult {
@@ -196,10 +196,10 @@ fn heartbeat_response(frame: &Frame, error_code: KafkaError) -> EncodeResult {
 pub(in crate::kafka) async fn leave(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    ticket: Ticket,
+    permit: ResponsePermit,
 ) -> HandlerResult {
     let body: LeaveGroupRequest<'_> = request.message_paced().await?;
-    at_group(connection, request, ticket, body.group_id, false, leave_here, leave_refused).await
+    at_group(connection, request, permit, body.group_id, false, leave_here, leave_refused).await
 }
 
 async fn leave_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResult {

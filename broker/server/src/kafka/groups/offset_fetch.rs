@@ -19,7 +19,7 @@ use super::read_group;
 use crate::groups::{errors, offsets_topic};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::refused_response::refuse;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::limits::{EVENT_ROW_COUNT_MAX, TEXT_COPY_COUNT};
 use crate::requests::paced::Paced;
 use crate::requests::wire_protocol::TopicNaming;
@@ -57,7 +57,7 @@ struct RequestedTopic {
 
 /// The client that fetches offsets. Only members of groups whose broker assigns partitions send an id and an epoch.
 #[derive(Clone)]
-struct Asker {
+struct OffsetRequester {
     member_id: Option<String>,
     epoch: Generation,
     /// Set if it wants no offset that an open transaction may still change (KIP-447).
@@ -67,43 +67,44 @@ struct Asker {
 pub(in crate::kafka) async fn handle(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    mut ticket: Ticket,
+    mut permit: ResponsePermit,
 ) -> HandlerResult {
     let body: OffsetFetchRequest<'_> = request.message_paced().await?;
     let topics_by = TopicNaming::of(request.version, IDS_FROM);
     if request.version < SEVERAL_FROM {
         let requested = requested_topics(body.topics.as_ref()).await;
-        let nobody = Asker { member_id: None, epoch: Generation::NONE, requires_stable: body.require_stable };
+        let nobody = OffsetRequester { member_id: None, epoch: Generation::NONE, requires_stable: body.require_stable };
         let (topics, error) =
-            match fetch_group(connection, &mut ticket, body.group_id, nobody, topics_by, requested).await {
+            match fetch_group(connection, &mut permit, body.group_id, nobody, topics_by, requested).await {
                 Ok(found) => found,
-                Err(error) => return refuse(connection, request, ticket, error).await,
+                Err(error) => return refuse(connection, request, permit, error).await,
             };
         let rows = topic_responses(&topics, partition_error(error, &body, request.version));
         let head = |topics| OffsetFetchResponse { topics, error_code: error, ..Default::default() };
-        return ticket.respond_paced(connection, rows, head).await;
+        return permit.respond_paced(connection, rows, head).await;
     }
     let mut found = Vec::with_capacity(body.groups.len());
     for group in &body.groups {
         let requested = requested_topics(group.topics.as_ref()).await;
         let member_id = group.member_id.map(str::to_owned);
-        let asker = Asker { member_id, epoch: Generation(group.member_epoch), requires_stable: body.require_stable };
-        match fetch_group(connection, &mut ticket, group.group_id, asker, topics_by, requested).await {
+        let asker =
+            OffsetRequester { member_id, epoch: Generation(group.member_epoch), requires_stable: body.require_stable };
+        match fetch_group(connection, &mut permit, group.group_id, asker, topics_by, requested).await {
             Ok(of_group) => found.push(of_group),
             Err(error) => {
                 drop(found);
-                return refuse(connection, request, ticket, error).await;
+                return refuse(connection, request, permit, error).await;
             }
         }
     }
-    let mut writer = ticket.begin_rows(found.len(), |groups| OffsetFetchResponse { groups, ..Default::default() })?;
+    let mut writer = permit.begin_rows(found.len(), |groups| OffsetFetchResponse { groups, ..Default::default() })?;
     for (group, (topics, error_code)) in body.groups.iter().zip(found) {
         let rows = topic_responses(&topics, partition_error(error_code, &body, request.version));
         let row = |topics| OffsetFetchGroupResponse { group_id: group.group_id, topics, error_code };
-        ticket.push_nested(&mut writer, rows, row).await?;
+        permit.push_nested(&mut writer, rows, row).await?;
         topics.into_iter().for_each_paced(drop).await;
     }
-    ticket.respond_rows(connection, writer)
+    permit.respond_rows(connection, writer)
 }
 
 /// Cuts the wanted topics of a group into pieces that its coordinator reads in one turn each. A row with more
@@ -133,9 +134,9 @@ async fn requested_topics(topics: Option<&Array<'_, OffsetFetchTopic<'_>>>) -> V
 /// Returns the offsets of all pieces. The error of any piece is that of the group.
 async fn fetch_group(
     connection: &KafkaConnection,
-    ticket: &mut Ticket,
+    permit: &mut ResponsePermit,
     group_id: &str,
-    asker: Asker,
+    asker: OffsetRequester,
     topics_by: TopicNaming,
     pieces: Vec<RequestedTopics>,
 ) -> Result<(Vec<FetchedTopic>, KafkaError), OverBudget> {
@@ -143,7 +144,7 @@ async fn fetch_group(
     let mut error = KafkaError::NONE;
     for piece in pieces {
         let (more, of_piece) = match error {
-            KafkaError::NONE => fetch_piece(connection, ticket, group_id, asker.clone(), topics_by, piece).await?,
+            KafkaError::NONE => fetch_piece(connection, permit, group_id, asker.clone(), topics_by, piece).await?,
             error => outcome(Err(error), &piece),
         };
         topics.reserve_exact(more.len());
@@ -157,9 +158,9 @@ async fn fetch_group(
 /// Returns offsets of one group as [`read_offsets`] does, as far as the client may see them.
 async fn fetch_piece(
     connection: &KafkaConnection,
-    ticket: &mut Ticket,
+    permit: &mut ResponsePermit,
     group_id: &str,
-    asker: Asker,
+    asker: OffsetRequester,
     topics_by: TopicNaming,
     requested: RequestedTopics,
 ) -> Result<(Vec<FetchedTopic>, KafkaError), OverBudget> {
@@ -167,7 +168,7 @@ async fn fetch_piece(
         return Ok(outcome(Err(KafkaError::GROUP_AUTHORIZATION_FAILED), &requested));
     }
     let is_for_all = requested.is_none();
-    let (mut topics, error) = read_offsets(connection, ticket, group_id, asker, topics_by, requested).await?;
+    let (mut topics, error) = read_offsets(connection, permit, group_id, asker, topics_by, requested).await?;
     if is_for_all {
         let seen = topics.into_iter().filter_paced(|topic| connection.gate.authorizer().sees_topic(&topic.name));
         return Ok((seen.await, error));
@@ -184,9 +185,9 @@ async fn fetch_piece(
 /// Returns the offsets of one group as [`outcome`] does, and claims their work memory.
 async fn read_offsets(
     connection: &KafkaConnection,
-    ticket: &mut Ticket,
+    permit: &mut ResponsePermit,
     group_id: &str,
-    Asker { member_id, epoch, requires_stable }: Asker,
+    OffsetRequester { member_id, epoch, requires_stable }: OffsetRequester,
     topics_by: TopicNaming,
     requested: RequestedTopics,
 ) -> Result<(Vec<FetchedTopic>, KafkaError), OverBudget> {
@@ -196,7 +197,7 @@ async fn read_offsets(
     }
     let requested = Arc::new(requested);
     let wanted = Arc::clone(&requested);
-    let responded = read_group(connection, ticket, group_id, move |groups, image, group_id, room| {
+    let responded = read_group(connection, permit, group_id, move |groups, image, group_id, room| {
         if let Err(error) = groups.check_fetch(group_id, member_id.as_deref(), epoch) {
             return Ok((Err(errors::of_group(&error)), 0));
         }

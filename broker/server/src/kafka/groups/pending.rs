@@ -1,5 +1,5 @@
-//! TxnOffsetCommit: offsets that share the fate of a transaction (KIP-447). The coordinator of the group is a
-//! participant, so the offsets need an enrolment as any batch does.
+//! TxnOffsetCommit: offsets that share the disposition of a transaction (KIP-447). The coordinator of the group is a
+//! participant, so the offsets need a verification as any batch does.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -21,9 +21,9 @@ use crate::coordinators::Framing;
 use crate::groups::{CoordinatorRef, errors};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::refused_response::refuse_with;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::kafka::transactions::{check_id, identity};
-use crate::partitions::participation::{BatchTerms, ENROLMENT_WAIT};
+use crate::partitions::participation::{BatchTerms, VERIFICATION_WAIT};
 use crate::requests::error_map;
 use crate::requests::paced::{Paced, pace_at};
 use crate::requests::partition_requests::TransactionProtocol;
@@ -40,7 +40,7 @@ const IDS_FROM: i16 = 6;
 pub(in crate::kafka) async fn commit(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    ticket: Ticket,
+    permit: ResponsePermit,
 ) -> HandlerResult {
     let body: TxnOffsetCommitRequest<'_> = request.message_paced().await?;
     let allowed = async {
@@ -53,7 +53,7 @@ pub(in crate::kafka) async fn commit(
     };
     let producer = match allowed.await {
         Ok(producer) => producer,
-        Err(error) => return refuse_with(connection, request, ticket, error, error.sentence()).await,
+        Err(error) => return refuse_with(connection, request, permit, error, error.sentence()).await,
     };
     let checked = CheckedTopics::of(connection, body.topics.iter().map(|topic| (topic.name, topic.topic_id))).await;
     let work = async move |coordinator: CoordinatorRef, frame| {
@@ -62,7 +62,7 @@ pub(in crate::kafka) async fn commit(
         committed.unwrap_or(Err(crate::net::connection_error::ConnectionError::Protocol("the broker stops")))
     };
     let refused = |frame: &Frame, error| response(frame, std::iter::repeat(error));
-    at_group(connection, request, ticket, body.group_id, true, work, refused).await
+    at_group(connection, request, permit, body.group_id, true, work, refused).await
 }
 
 async fn commit_here(
@@ -86,8 +86,8 @@ async fn commit_here(
     let mut outcomes = Vec::new();
     let mut error = KafkaError::NONE;
     for topics in plan.take_events().filter(|topics| !topics.is_empty()) {
-        let wish = OffsetCommitRequest { caller, retention_ms: None, topics };
-        error = match commit_enrolled(coordinator.clone(), producer, &frame, request.group_id, wish).await {
+        let reassignment = OffsetCommitRequest { caller, retention_ms: None, topics };
+        error = match commit_verified(coordinator.clone(), producer, &frame, request.group_id, reassignment).await {
             Ok(Ok(more)) => {
                 outcomes.extend(more);
                 pace().await;
@@ -105,28 +105,28 @@ async fn commit_here(
     encode_codes(&coordinator, &frame, plan.codes(&outcomes, error), response).await
 }
 
-/// Writes the offsets under an enrolment. Returns when both are durable (rule X2).
-async fn commit_enrolled(
+/// Writes the offsets under a verification. Returns when both are durable (rule X2).
+async fn commit_verified(
     coordinator: CoordinatorRef,
     producer: ProducerIdentity,
     frame: &Frame,
     group_id: &str,
-    wish: OffsetCommitRequest<'_>,
+    reassignment: OffsetCommitRequest<'_>,
 ) -> Result<Result<Vec<TopicOutcomes>, GroupError>, ErrorCode> {
-    let deadline = coordinator.state().shard.now() + ENROLMENT_WAIT;
+    let deadline = coordinator.state().shard.now() + VERIFICATION_WAIT;
     let terms =
         BatchTerms { epoch: producer.epoch, protocol: TransactionProtocol::of(frame.version, JOINS_FROM), deadline };
     let log = GroupLog::new(coordinator, producer.id)?;
     let append = async || {
         let framing = Framing::Transaction(producer);
         let asked = log.coordinator.ask_in(framing, |groups, now, waiter| {
-            groups.used_by(&frame.holder).commit_as(Some(producer.id), now, waiter, group_id, wish)
+            groups.used_by(&frame.holder).commit_as(Some(producer.id), now, waiter, group_id, reassignment)
         });
         Ok(asked.await?)
     };
-    let (response, enrolment) = log.leader().admit(terms, append).await?;
+    let (response, verification) = log.leader().admit(terms, append).await?;
     let Response::OffsetCommit(outcomes) = response else { unreachable!("a commit got the response {response:?}") };
-    log.leader().confirm(terms, enrolment).await.map(|()| outcomes)
+    log.leader().confirm(terms, verification).await.map(|()| outcomes)
 }
 
 fn of_transaction(error: ErrorCode, version: i16) -> KafkaError {

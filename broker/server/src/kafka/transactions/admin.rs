@@ -24,7 +24,7 @@ use super::{check_id, code, identity, topic_responses};
 use crate::coordinators::{CoordinatorError, CoordinatorRef};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::refused_response::refuse;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::kafka::row_response::RowResponse;
 use crate::requests::error_map;
 use crate::requests::paced::Paced;
@@ -43,16 +43,16 @@ const FOREIGN_PHASES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 pub(in crate::kafka) async fn describe(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    mut ticket: Ticket,
+    mut permit: ResponsePermit,
 ) -> HandlerResult {
     let body: DescribeTransactionsRequest<'_> = request.message_paced().await?;
     let mut states = Vec::with_capacity(body.transactional_ids.len());
     for id in &body.transactional_ids {
-        let state = state_of(connection, &ticket, id).await;
+        let state = state_of(connection, &permit, id).await;
         let shown = state.iter().filter_map(|state| state.transactions().next());
         let bytes = shown.map(|transaction| transaction.participants.size() * PARTICIPANT_BYTES).sum();
-        if let Err(error) = ticket.claim(connection, bytes).await {
-            return refuse(connection, request, ticket, error).await;
+        if let Err(error) = permit.claim(connection, bytes).await {
+            return refuse(connection, request, permit, error).await;
         }
         states.push(state);
         pace().await;
@@ -82,7 +82,7 @@ pub(in crate::kafka) async fn describe(
             topics: topics.into_iter().map(topic).collect(),
         }
     });
-    ticket
+    permit
         .respond_paced(connection, rows, |transactions| DescribeTransactionsResponse {
             transactions,
             ..Default::default()
@@ -90,7 +90,11 @@ pub(in crate::kafka) async fn describe(
         .await
 }
 
-async fn state_of(connection: &KafkaConnection, ticket: &Ticket, id: &str) -> Result<TransactionState, KafkaError> {
+async fn state_of(
+    connection: &KafkaConnection,
+    permit: &ResponsePermit,
+    id: &str,
+) -> Result<TransactionState, KafkaError> {
     check_id(connection, Operation::Describe, id)?;
     if id.is_empty() {
         return Err(KafkaError::INVALID_REQUEST);
@@ -98,13 +102,13 @@ async fn state_of(connection: &KafkaConnection, ticket: &Ticket, id: &str) -> Re
     if !is_any_id_kept(&connection.state).await {
         return Err(KafkaError::TRANSACTIONAL_ID_NOT_FOUND);
     }
-    let hold = ticket.hold();
+    let leader_wait = permit.leader_wait();
     let owned_id = id.to_owned();
     let read = async move |coordinator: CoordinatorRef<TransactionCoordinator>| {
-        coordinator.confirm(hold).await?;
+        coordinator.confirm(leader_wait).await?;
         coordinator.read(|ids| ids.state(&owned_id)).await
     };
-    let found = connection.transactions.at_coordinator(hold, id, read).await.flatten();
+    let found = connection.transactions.at_coordinator(leader_wait, id, read).await.flatten();
     found.map_err(|error| error_map::kafka(error.into()))?.ok_or(KafkaError::TRANSACTIONAL_ID_NOT_FOUND)
 }
 
@@ -149,7 +153,7 @@ impl Filter {
 pub(in crate::kafka) async fn list(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    mut ticket: Ticket,
+    mut permit: ResponsePermit,
 ) -> HandlerResult {
     let body: ListTransactionsRequest<'_> = request.message_paced().await?;
     let state = &connection.state;
@@ -172,14 +176,14 @@ pub(in crate::kafka) async fn list(
         started_before_ms: (body.duration_filter >= 0)
             .then(|| state.shard.wall_ms().saturating_sub(body.duration_filter)),
     });
-    let slices = match collect(connection, &mut ticket, &filter, pattern).await {
+    let slices = match collect(connection, &mut permit, &filter, pattern).await {
         Ok(slices) => slices,
-        Err(ListError::Pattern) => return ticket.respond(connection, &refused(KafkaError::INVALID_REGULAR_EXPRESSION)),
-        Err(ListError::TooLarge(error)) => return refuse(connection, request, ticket, error).await,
+        Err(ListError::Pattern) => return permit.respond(connection, &refused(KafkaError::INVALID_REGULAR_EXPRESSION)),
+        Err(ListError::TooLarge(error)) => return refuse(connection, request, permit, error).await,
         Err(ListError::Coordinator(CoordinatorError::Loading)) => {
-            return ticket.respond(connection, &refused(KafkaError::COORDINATOR_LOAD_IN_PROGRESS));
+            return permit.respond(connection, &refused(KafkaError::COORDINATOR_LOAD_IN_PROGRESS));
         }
-        Err(_) => return ticket.respond(connection, &refused(KafkaError::COORDINATOR_NOT_AVAILABLE)),
+        Err(_) => return permit.respond(connection, &refused(KafkaError::COORDINATOR_NOT_AVAILABLE)),
     };
 
     let response = |transactions| ListTransactionsResponse {
@@ -187,7 +191,7 @@ pub(in crate::kafka) async fn list(
         transactions,
         ..ListTransactionsResponse::default()
     };
-    let mut rows = RowResponse::begin(connection, request, ticket, slices.iter().map(Vec::len).sum(), response)?;
+    let mut rows = RowResponse::begin(connection, request, permit, slices.iter().map(Vec::len).sum(), response)?;
     for slice in slices {
         for (id, producer, phase) in &slice {
             let producer_id = producer.0.cast_signed();
@@ -201,14 +205,14 @@ pub(in crate::kafka) async fn list(
 /// and other tasks run in between.
 async fn collect(
     connection: &KafkaConnection,
-    ticket: &mut Ticket,
+    permit: &mut ResponsePermit,
     filter: &Arc<Filter>,
     pattern: Option<&str>,
 ) -> Result<Vec<Vec<Listed>>, ListError> {
     let here = &connection.state.shard;
     let mut matcher = None;
     if let Some(text) = pattern.map(str::to_owned) {
-        ticket.claim(connection, PATTERN_BYTES).await.map_err(ListError::TooLarge)?;
+        permit.claim(connection, PATTERN_BYTES).await.map_err(ListError::TooLarge)?;
         let compile = async move { SubscriptionPattern::parse(&text).map(|pattern| pattern.matcher()) };
         matcher = Some(here.offload(compile).await.map_err(|_| ListError::Pattern)?);
     }
@@ -236,7 +240,7 @@ async fn collect(
         }
         slice.shrink_to_fit();
         let bytes = slice.iter().map(|(id, ..)| size_of::<Listed>() + heap_bytes(id.len())).sum();
-        ticket.claim(connection, bytes).await.map_err(ListError::TooLarge)?;
+        permit.claim(connection, bytes).await.map_err(ListError::TooLarge)?;
         slices.extend((!slice.is_empty()).then_some(slice));
         pace().await;
     }
@@ -278,7 +282,7 @@ fn slice_here(
 pub(in crate::kafka) async fn abort(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    ticket: Ticket,
+    permit: ResponsePermit,
 ) -> HandlerResult {
     let body: WriteTxnMarkersRequest<'_> = request.message_paced().await?;
     let mut markers = Vec::with_capacity(body.markers.len());
@@ -288,7 +292,7 @@ pub(in crate::kafka) async fn abort(
         markers.push(WritableMarkerResponse { producer_id: marker.producer_id, topics });
         pace().await;
     }
-    ticket.respond_paced(connection, markers.into_iter(), |markers| WriteTxnMarkersResponse { markers }).await
+    permit.respond_paced(connection, markers.into_iter(), |markers| WriteTxnMarkersResponse { markers }).await
 }
 
 async fn abort_one(

@@ -1,14 +1,14 @@
 //! One data directory in a recovery. It makes two starts that end before they serve:
 //!
 //! 1. With the old metadata: applies the entries that the replicas have only stored. The new metadata follows.
-//! 2. With the new metadata: forgets the replica sets, and sets the unused copies aside.
+//! 2. With the new metadata: forgets the replica sets, and sets the unused replicas aside.
 //!
 //! Between the two, the node state names no real cluster. So an interrupted recovery can only be repeated.
 
 use std::collections::BTreeMap;
 
 use ouzel_broker_core::recovery::Inventory;
-use ouzel_broker_core::rescue::SurvivingCopy;
+use ouzel_broker_core::unclean_election::SurvivingReplica;
 use ouzel_broker_core::{MetadataImage, Registration};
 use ouzel_protocol::{ClusterId, PartitionId, SetId};
 use ouzel_runtime::Shard;
@@ -150,16 +150,16 @@ fn with_stored_changes(image: &MetadataImage, stored: Option<&StoredSet>) -> Met
     image
 }
 
-/// Returns the copies that the `committed` metadata gives to the node, and those that the stored changes create.
+/// Returns the replicas that the `committed` metadata gives to the node, and those that the stored changes create.
 async fn copies(
     shard: &Shard,
     setup: &ShardSetup,
     (committed, image): (&MetadataImage, &MetadataImage),
     recovered: &RecoveredShard,
-) -> BTreeMap<PartitionId, SurvivingCopy> {
+) -> BTreeMap<PartitionId, SurvivingReplica> {
     let held = |image: &MetadataImage| {
         let held = image.partitions().filter(|(.., partition)| image.holding_shard(partition, setup.node, 1).is_some());
-        BTreeMap::from_iter(held.map(|(.., partition)| (partition.partition_id, SurvivingCopy::default())))
+        BTreeMap::from_iter(held.map(|(.., partition)| (partition.partition_id, SurvivingReplica::default())))
     };
     let mut copies = held(committed);
     copies.extend(held(image).split_off(&committed.next_partition_id()));
@@ -171,13 +171,13 @@ async fn copies(
         let is_sound = file_bytes >= found.segments.iter().map(|segment| segment.bytes).sum()
             && found.segments.iter().all(|segment| !segment.is_damaged && segment.known_damage.is_none());
         *copy =
-            SurvivingCopy { epoch: found.leader_epoch, end: found.end_offset, is_sound, log_start: found.log_start };
+            SurvivingReplica { epoch: found.leader_epoch, end: found.end_offset, is_sound, log_start: found.log_start };
     }
     add_stored(&mut copies, &recovered.sets, image);
     copies
 }
 
-/// Brings the copies to the ends that the inventory has. Removes the groups of the partitions that are elsewhere.
+/// Brings the replicas to the ends that the inventory has. Removes the groups of the partitions that are elsewhere.
 async fn complete(shard: &Shard, store: &Store, inventory: &Inventory) -> Result<(), StartError> {
     let Inventory { node, image, copies, .. } = inventory;
     for (topic, _, partition) in

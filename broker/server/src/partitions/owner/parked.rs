@@ -1,5 +1,5 @@
 //! Transactional batches at the owner of their partition. Each is *parked* in a task of its own until it has an
-//! enrolment (rule X1). It keeps its order among the batches of its producer, and holds no other batch up.
+//! verification (rule X1). It keeps its order among the batches of its producer, and holds no other batch up.
 
 use std::rc::Rc;
 
@@ -9,7 +9,7 @@ use ouzel_runtime::sync::oneshot;
 
 use crate::partitions::dispatched_batch::{DispatchedBatch, PendingAck, produced};
 use crate::partitions::leader::PartitionLeader;
-use crate::partitions::participation::{BatchTerms, ENROLMENT_WAIT, Leader, MarkerLog};
+use crate::partitions::participation::{BatchTerms, Leader, MarkerLog, VERIFICATION_WAIT};
 use crate::requests::partition_requests::{AppendOutcome, AppendRequest, TransactionProtocol};
 use crate::shard::participants::{Participant, Turn};
 use crate::shard::state::ShardState;
@@ -50,7 +50,7 @@ pub(super) fn park(
 ) -> Result<DispatchedBatch, ErrorCode> {
     let participant = state.participants.of(request.at, &state.topics.owned(request.at)?, producer.id, taken);
     let turn = participant.line_up();
-    let terms = BatchTerms { epoch: producer.epoch, protocol, deadline: taken + ENROLMENT_WAIT };
+    let terms = BatchTerms { epoch: producer.epoch, protocol, deadline: taken + VERIFICATION_WAIT };
     let (sender, outcome) = oneshot::channel();
     let task_state = Rc::clone(state);
     state.shard.spawn(async move {
@@ -64,7 +64,7 @@ pub(super) fn park(
     })
 }
 
-/// Appends a parked batch. Returns when the batch and its enrolment are both durable (rule X2).
+/// Appends a parked batch. Returns when the batch and its verification are both durable (rule X2).
 async fn produce(
     log: &RecordLog<'_>,
     turn: Turn,
@@ -91,9 +91,9 @@ async fn produce(
     drop(turn);
 
     let mut batch = [match admitted {
-        Ok((batch, enrolment)) => {
+        Ok((batch, verification)) => {
             let batch = DispatchedBatch { outcome: batch.outcome.appended_at(state.shard.now()), ..batch };
-            match leader.confirm(terms, enrolment).await {
+            match leader.confirm(terms, verification).await {
                 Ok(()) => batch,
                 Err(error) => DispatchedBatch::refused(for_producer(error), taken),
             }

@@ -11,7 +11,7 @@ use super::{Batch, Call, Message, Network, ToCoordinator, ToPartition};
 
 /// The end of a transaction, as far as its client knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum KnownOutcome {
     Aborted,
     Unknown,
     Committed,
@@ -40,7 +40,7 @@ pub(super) struct Client {
     call: Call,
     connection: ConnectionTime,
     /// The values of each transaction, and its fate.
-    history: Vec<(Vec<u64>, Fate)>,
+    history: Vec<(Vec<u64>, KnownOutcome)>,
 }
 
 impl Client {
@@ -57,7 +57,7 @@ impl Client {
         }
     }
 
-    pub(super) fn history(&self) -> &[(Vec<u64>, Fate)] {
+    pub(super) fn history(&self) -> &[(Vec<u64>, KnownOutcome)] {
         &self.history
     }
 
@@ -86,7 +86,7 @@ impl Client {
             (Response::Refused(_), Step::Probe) => self.steps = [Step::Recover].into(),
             (Response::Refused(error), Step::End(_)) => {
                 if *error == ErrorCode::InvalidTransactionState && self.is_protocol_2 {
-                    self.set_fate(Fate::Aborted);
+                    self.set_fate(KnownOutcome::Aborted);
                 }
                 self.steps = [Step::Recover].into();
             }
@@ -98,8 +98,8 @@ impl Client {
     fn succeed(&mut self, step: Step, next: ProducerIdentity, network: &mut Network) {
         match step {
             Step::Produce(index, _) => self.sequences[index] += 1,
-            Step::End(Outcome::Commit) => self.set_fate(Fate::Committed),
-            Step::Probe => self.set_fate(Fate::Aborted),
+            Step::End(Outcome::Commit) => self.set_fate(KnownOutcome::Committed),
+            Step::Probe => self.set_fate(KnownOutcome::Aborted),
             Step::Restart => self.is_protocol_2 ^= network.happens(0.2),
             _ => {}
         }
@@ -123,7 +123,7 @@ impl Client {
         }
         let outcome = if network.happens(0.6) { Outcome::Commit } else { Outcome::Abort };
         self.steps.push_back(if network.happens(0.05) { Step::Restart } else { Step::End(outcome) });
-        self.history.push((values, Fate::Aborted));
+        self.history.push((values, KnownOutcome::Aborted));
     }
 
     /// Ends a transaction that has failed. In protocol 1, only a higher epoch keeps its batches out of the next one.
@@ -132,7 +132,7 @@ impl Client {
         self.steps.extend((!self.is_protocol_2).then_some(Step::Recover));
     }
 
-    fn set_fate(&mut self, fate: Fate) {
+    fn set_fate(&mut self, fate: KnownOutcome) {
         self.history.last_mut().expect("a transaction has begun").1 = fate;
     }
 
@@ -145,7 +145,7 @@ impl Client {
             Step::Add(index) => Action::Add { producer, partitions: vec![PartitionId(index as u64)] },
             Step::Probe => Action::End { producer, outcome: Outcome::Abort, raises: true },
             Step::End(outcome) => {
-                self.set_fate(if outcome == Outcome::Commit { Fate::Unknown } else { Fate::Aborted });
+                self.set_fate(if outcome == Outcome::Commit { KnownOutcome::Unknown } else { KnownOutcome::Aborted });
                 Action::End { producer, outcome, raises: is_protocol_2 }
             }
             Step::Produce(index, value) => {

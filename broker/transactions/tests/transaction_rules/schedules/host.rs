@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use ouzel_broker_core::coordination::Waiter;
-use ouzel_protocol::peer::Enrolled;
+use ouzel_protocol::peer::Verified;
 use ouzel_protocol::{Marker, ProducerEpoch, ProducerId};
 use ouzel_transactions::{Effects, Response, TransactionCoordinator, TransactionRecord, TransactionState};
 use rand::RngExt;
@@ -52,20 +52,22 @@ impl Host {
                 let effects = self.coordinator.handle(now, Waiter(call), ID, request);
                 self.take(effects, None, network);
             }
-            ToCoordinator::Enrol(call, request) => {
-                let (result, effects) = self.coordinator.enrol(now, request);
+            ToCoordinator::Verify(call, request) => {
+                let (result, effects) = self.coordinator.verify(now, request);
                 let waits = request.waits || request.is_stranger || result.is_err();
                 let is_durable = waits || (effects.records.is_empty() && self.durable_count == self.log.len());
-                let enrolled = ToPartition::Enrolled(call, result.map(|enrolment| Enrolled { enrolment, is_durable }));
-                let response = Message::Partition(request.partition.0 as usize, enrolled);
+                let verified =
+                    ToPartition::Verified(call, result.map(|verification| Verified { verification, is_durable }));
+                let response = Message::Partition(request.partition.0 as usize, verified);
                 if !waits {
                     network.send(response.clone());
                 }
                 self.take(effects, waits.then_some(response), network);
             }
             ToCoordinator::Resolve(call, request) => {
-                let (enrolment, effects) = self.coordinator.resolve(now, request);
-                let response = Message::Partition(request.partition.0 as usize, ToPartition::Resolved(call, enrolment));
+                let (verification, effects) = self.coordinator.resolve(now, request);
+                let response =
+                    Message::Partition(request.partition.0 as usize, ToPartition::Resolved(call, verification));
                 self.take(effects, Some(response), network);
             }
             ToCoordinator::Marked(index, marker) => {
@@ -109,7 +111,7 @@ impl Host {
                 }
                 Message::Client(_, Response::TimedOut(..)) => {}
                 Message::Client(_, Response::Refused(_))
-                | Message::Partition(_, ToPartition::Enrolled(_, Err(_)) | ToPartition::Resolved(_, None))
+                | Message::Partition(_, ToPartition::Verified(_, Err(_)) | ToPartition::Resolved(_, None))
                     if self.is_deposed => {}
                 message => network.send(message),
             }

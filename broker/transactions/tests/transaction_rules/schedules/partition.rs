@@ -1,9 +1,9 @@
 //! The leader of a partition, with a log in memory. It follows the steps that [`Participation`] names, as the broker
-//! does. While it asks for the transaction of an open range, the batches and markers of that producer wait.
+//! does. While it asks for an ongoing transaction, the batches and markers of that producer wait.
 
 use std::collections::BTreeMap;
 
-use ouzel_protocol::peer::{EnrolRequest, Enrolled, Enrolment, ResolveRequest};
+use ouzel_protocol::peer::{ResolveRequest, TransactionVerification, Verified, VerifyRequest};
 use ouzel_protocol::{ErrorCode, Marker, Outcome, PartitionId, ProducerEpoch, ProducerId, ProducerIdentity};
 use ouzel_transactions::{BatchStep, MarkerStep, Participation, ProducerView, Response};
 use rand::RngExt;
@@ -14,7 +14,7 @@ use super::{Batch, Call, Message, Network, ToCoordinator, ToPartition};
 pub(super) enum Entry {
     Batch(Batch),
     Marker(Marker),
-    /// The producers without an open range are forgotten here.
+    /// The producers without an ongoing transaction are forgotten here.
     Forgetting,
 }
 
@@ -34,12 +34,12 @@ struct Session {
     waiting: Vec<ToPartition>,
 }
 
-/// A batch whose request for an enrolment is under way.
-struct Enrolling {
+/// A batch whose request for a verification is under way.
+struct VerifyingBatch {
     batch: Batch,
     is_stranger: bool,
-    /// Set if the batch is in the log under this enrolment.
-    appended: Option<Enrolment>,
+    /// Set if the batch is in the log under this verification.
+    appended: Option<TransactionVerification>,
 }
 
 #[derive(Default)]
@@ -51,7 +51,7 @@ pub(super) struct Partition {
     /// The producers as they were when they were last forgotten.
     forgotten: BTreeMap<ProducerId, Known>,
     sessions: BTreeMap<ProducerId, Session>,
-    enrolling: BTreeMap<Call, Enrolling>,
+    verifying: BTreeMap<Call, VerifyingBatch>,
     /// The acknowledgements that wait for the end of the log.
     acks: Vec<Message>,
 }
@@ -82,12 +82,12 @@ impl Partition {
         }
         self.append(Entry::Forgetting);
         self.durable_count += 1;
-        self.enrolling.clear();
+        self.verifying.clear();
         self.sessions.values_mut().for_each(|session| session.waiting.clear());
         true
     }
 
-    /// Asks about every open range (rule X6), and gives up the earlier questions.
+    /// Asks about every ongoing transaction (rule X6), and gives up the earlier questions.
     pub(super) fn tick(&mut self, network: &mut Network) {
         let open = self.producers.iter().filter(|(_, known)| known.view.is_open);
         Vec::from_iter(open.map(|(id, _)| *id)).into_iter().for_each(|id| self.ask_resolve(id, network));
@@ -102,8 +102,8 @@ impl Partition {
             }
             ToPartition::Batch(batch) => self.produce(batch, network),
             ToPartition::Marker(marker, epoch) => self.mark(marker, epoch, network),
-            ToPartition::Enrolled(call, result) => self.enrolled(call, result, network),
-            ToPartition::Resolved(call, enrolment) => self.resolved(call, enrolment, network),
+            ToPartition::Verified(call, result) => self.verified(call, result, network),
+            ToPartition::Resolved(call, verification) => self.resolved(call, verification, network),
         }
     }
 
@@ -130,13 +130,13 @@ impl Partition {
             BatchStep::Fenced => {
                 self.acks.push(Message::Client(batch.call, Response::Refused(ErrorCode::InvalidProducerEpoch)));
             }
-            BatchStep::Enrol => self.ask_enrol(batch, None, network),
+            BatchStep::Verify => self.ask_verify(batch, None, network),
             BatchStep::AwaitMarker => self.hold(id, ToPartition::Batch(batch)),
             BatchStep::Resolve => {
                 self.hold(id, ToPartition::Batch(batch));
                 self.ask_resolve(id, network);
             }
-            BatchStep::Append(enrolment) => {
+            BatchStep::Append(verification) => {
                 let is_new_epoch = view.epoch < batch.producer.epoch;
                 match self.producers.get(&id).and_then(|known| if is_new_epoch { Some(0) } else { known.next_sequence })
                 {
@@ -144,35 +144,35 @@ impl Partition {
                     Some(due) if batch.sequence < due => {}
                     _ => self.append(Entry::Batch(batch)),
                 }
-                if self.session(id).participation.is_durable(enrolment) {
+                if self.session(id).participation.is_durable(verification) {
                     self.acks.push(Message::Client(batch.call, Response::Done(batch.producer)));
                 } else {
-                    self.ask_enrol(batch, Some(enrolment), network);
+                    self.ask_verify(batch, Some(verification), network);
                 }
             }
         }
     }
 
-    fn ask_enrol(&mut self, batch: Batch, appended: Option<Enrolment>, network: &mut Network) {
+    fn ask_verify(&mut self, batch: Batch, appended: Option<TransactionVerification>, network: &mut Network) {
         let (call, is_stranger) = (network.fresh(), Participation::is_stranger(self.view(batch.producer.id)));
-        self.enrolling.insert(call, Enrolling { batch, is_stranger, appended });
+        self.verifying.insert(call, VerifyingBatch { batch, is_stranger, appended });
         let Batch { producer, joins, .. } = batch;
         let partition = PartitionId(self.index as u64);
-        let request = EnrolRequest { producer, partition, joins, waits: appended.is_some(), is_stranger };
-        network.send(Message::Coordinator(ToCoordinator::Enrol(call, request)));
+        let request = VerifyRequest { producer, partition, joins, waits: appended.is_some(), is_stranger };
+        network.send(Message::Coordinator(ToCoordinator::Verify(call, request)));
     }
 
-    fn enrolled(&mut self, call: Call, result: Result<Enrolled, ErrorCode>, network: &mut Network) {
-        let Some(Enrolling { batch, is_stranger, appended }) = self.enrolling.remove(&call) else { return };
-        let enrolled = match result {
-            Ok(enrolled) => enrolled,
+    fn verified(&mut self, call: Call, result: Result<Verified, ErrorCode>, network: &mut Network) {
+        let Some(VerifyingBatch { batch, is_stranger, appended }) = self.verifying.remove(&call) else { return };
+        let verified = match result {
+            Ok(verified) => verified,
             Err(error) => return network.send(Message::Client(batch.call, Response::Refused(error))),
         };
         let view = self.view(batch.producer.id);
-        self.session(batch.producer.id).participation.enrol(view, enrolled, is_stranger);
+        self.session(batch.producer.id).participation.verify(view, verified, is_stranger);
         if appended.is_none() {
             self.receive(ToPartition::Batch(batch), network);
-        } else if appended == Some(enrolled.enrolment) {
+        } else if appended == Some(verified.verification) {
             self.acks.push(Message::Client(batch.call, Response::Done(batch.producer)));
         }
     }
@@ -180,12 +180,12 @@ impl Partition {
     fn mark(&mut self, marker: Marker, epoch: ProducerEpoch, network: &mut Network) {
         let (id, view) = (marker.producer.id, self.view(marker.producer.id));
         let number = marker.number.expect("a coordinator's marker has a number");
-        // A known limit of rule X2: such a marker would let an enrolment of a deposed coordinator pass for a new one.
+        // A known limit of rule X2: such a marker would let a verification of a deposed coordinator pass for a new one.
         let last_forgotten = self.forgotten.get(&id).and_then(|known| known.view.last_number);
         if view.last_number.is_none() && !view.is_open && last_forgotten.is_some_and(|last| !last.is_at_most(number)) {
             return;
         }
-        match self.session(id).participation.marker_step(view, Enrolment { epoch, number }) {
+        match self.session(id).participation.marker_step(view, TransactionVerification { epoch, number }) {
             MarkerStep::Resolve => {
                 self.hold(id, ToPartition::Marker(marker, epoch));
                 return self.ask_resolve(id, network);
@@ -208,13 +208,13 @@ impl Partition {
         network.send(Message::Coordinator(ToCoordinator::Resolve(call, request)));
     }
 
-    fn resolved(&mut self, call: Call, enrolment: Option<Enrolment>, network: &mut Network) {
+    fn resolved(&mut self, call: Call, verification: Option<TransactionVerification>, network: &mut Network) {
         let Some((&id, session)) = self.sessions.iter_mut().find(|(_, one)| one.resolving == Some(call)) else {
             return;
         };
         session.resolving = None;
-        session.participation.resolve(enrolment);
-        if enrolment.is_none() {
+        session.participation.resolve(verification);
+        if verification.is_none() {
             let producer = ProducerIdentity { id, epoch: ProducerEpoch(self.view(id).epoch.0 + 1) };
             self.append(Entry::Marker(Marker { producer, outcome: Outcome::Abort, number: None }));
         }

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use ouzel_admin_api::client::Http;
 use ouzel_admin_api::{
-    Balance, BalancePlan, Departure, Move, Moves, NewDeparture, NodeShare, PlannedMove, Session, Upgrade,
+    Balance, BalancePlan, Decommission, Move, Moves, NewDeparture, NodeShare, PlannedMove, Session, Upgrade,
 };
 use ouzel_protocol::units::counted;
 use serde_json::{Value, json};
@@ -33,12 +33,12 @@ const PLAN_COUNT_MAX: usize = 16;
 
 /// Runs `ouzel cluster drain`.
 pub(crate) fn drain(args: &DepartureArgs, json: bool) -> Result<()> {
-    block_on(depart(args, Departure::Drain, json))
+    block_on(depart(args, Decommission::Drain, json))
 }
 
 /// Runs `ouzel cluster remove`.
 pub(crate) fn remove(args: &DepartureArgs, json: bool) -> Result<()> {
-    block_on(depart(args, Departure::Removal, json))
+    block_on(depart(args, Decommission::Removal, json))
 }
 
 /// Runs `ouzel cluster shrink`.
@@ -111,8 +111,8 @@ pub(crate) fn list(port: &AdminArgs, json: bool) -> Result<()> {
     let now: Moves = parse(&body)?;
     let row = |node: &NodeShare| {
         let state = match node.departure {
-            Some(Departure::Drain) => "drain",
-            Some(Departure::Removal) => "removal",
+            Some(Decommission::Drain) => "drain",
+            Some(Decommission::Removal) => "removal",
             None if node.live => "up",
             None => "down",
         };
@@ -135,30 +135,30 @@ pub(crate) fn upgrade(port: &AdminArgs, json: bool) -> Result<()> {
     }
 }
 
-async fn depart(args: &DepartureArgs, way: Departure, json: bool) -> Result<()> {
+async fn depart(args: &DepartureArgs, way: Decommission, json: bool) -> Result<()> {
     let id = args.node;
     let mut http = args.port.http()?;
     let before: Moves = parse(&http.get(MOVES).await?)?;
-    let advises_rotation = way == Departure::Removal && !args.cancel && has_token(&mut http).await;
-    let body = set_departure(&mut http, id, (!args.cancel).then_some(way)).await?;
+    let advises_rotation = way == Decommission::Removal && !args.cancel && has_token(&mut http).await;
+    let body = set_decommission(&mut http, id, (!args.cancel).then_some(way)).await?;
     if !args.cancel && !args.no_wait {
         // A node that is removed ends, so another one must tell.
         let own = http.node().await?.node == id;
         let mut others =
             before.nodes.iter().filter(|node| own && node.id != id && node.live && node.departure.is_none());
-        let other = others.find_map(|node| node.admin.as_deref()).filter(|_| way == Departure::Removal);
+        let other = others.find_map(|node| node.admin.as_deref()).filter(|_| way == Decommission::Removal);
         let mut http = other.map(|other| http.at(other)).unwrap_or(http);
         let left = |now: &Moves| {
             let Some(node) = now.nodes.iter().find(|node| node.id == id) else { return Ok(None) };
             ensure!(node.departure.is_some(), "somebody has cancelled the departure of node {id}");
-            Ok((node.copies > 0 || way == Departure::Removal).then_some(node.copies))
+            Ok((node.copies > 0 || way == Decommission::Removal).then_some(node.copies))
         };
         follow(&mut http, json, left).await?;
     }
     let outcome = match way {
         _ if args.cancel => "stays, and takes partitions again",
         _ if args.no_wait => "leaves; `ouzel cluster moves` shows the progress",
-        Departure::Drain => "has no partitions any more",
+        Decommission::Drain => "has no partitions any more",
         _ => "is removed",
     };
     if json { print_json(&parse::<Value>(&body)?) } else { print_line(&format!("node {id} {outcome}")) }?;
@@ -178,9 +178,9 @@ async fn has_token(http: &mut Http) -> bool {
 /// are undone.
 async fn begin_removals(http: &mut Http, nodes: &[&NodeShare]) -> Result<()> {
     for (begun_count, node) in nodes.iter().enumerate() {
-        let Err(refusal) = set_departure(http, node.id, Some(Departure::Removal)).await else { continue };
+        let Err(refusal) = set_decommission(http, node.id, Some(Decommission::Removal)).await else { continue };
         for begun in &nodes[..begun_count] {
-            let undone = set_departure(http, begun.id, begun.departure).await;
+            let undone = set_decommission(http, begun.id, begun.departure).await;
             undone.with_context(|| format!("{refusal}; the removal of node {} cannot be undone", begun.id))?;
         }
         return Err(refusal);
@@ -188,7 +188,7 @@ async fn begin_removals(http: &mut Http, nodes: &[&NodeShare]) -> Result<()> {
     Ok(())
 }
 
-async fn set_departure(http: &mut Http, node: u32, departure: Option<Departure>) -> Result<Bytes> {
+async fn set_decommission(http: &mut Http, node: u32, departure: Option<Decommission>) -> Result<Bytes> {
     let path = format!("/api/v1/cluster/nodes/{node}/departure");
     Ok(http.post(&path, &NewDeparture { departure }).await?)
 }
@@ -219,13 +219,13 @@ fn progress(now: &Moves, left: usize, total: usize) -> String {
     let share = if total == 0 { 1.0 } else { ((total - left) as f64 + partly) / total as f64 };
     let bar = "#".repeat((share * BAR_WIDTH as f64) as usize);
     let is_idle = left > 0 && now.count == 0;
-    let outlook =
-        if is_idle { "; no move is possible yet: see `ouzel cluster status`".to_owned() } else { outlook(now) };
-    format!("[{bar:<BAR_WIDTH$}] {} of {total} partitions moved{outlook}", total - left)
+    let estimate =
+        if is_idle { "; no move is possible yet: see `ouzel cluster status`".to_owned() } else { estimate(now) };
+    format!("[{bar:<BAR_WIDTH$}] {} of {total} partitions moved{estimate}", total - left)
 }
 
 /// Returns the first obstacle, or else the time left.
-fn outlook(now: &Moves) -> String {
+fn estimate(now: &Moves) -> String {
     let obstacle = now.moves.iter().find_map(|one| one.obstacle.as_deref()).or(now.obstacle.as_deref());
     match (obstacle, now.seconds_left) {
         (Some(obstacle), _) => format!("; waiting, because {}", printable(obstacle)),
@@ -236,7 +236,7 @@ fn outlook(now: &Moves) -> String {
 
 fn summary(now: &Moves) -> String {
     let rows = now.moves.iter().map(move_row);
-    format!("{}\n\n{}{}", moves_table(now.count, rows), counted(now.count, "move"), outlook(now))
+    format!("{}\n\n{}{}", moves_table(now.count, rows), counted(now.count, "move"), estimate(now))
 }
 
 /// Explains a plan without moves.

@@ -2,7 +2,7 @@
 //! it has printed. Runs on the CLI's main thread.
 
 use anyhow::{Result, bail, ensure};
-use ouzel_admin_api::{NewRescue, Rescue, RescuedPartition};
+use ouzel_admin_api::{ElectedPartition, NewRescue, Rescue};
 use ouzel_protocol::units::counted;
 use serde_json::Value;
 
@@ -42,7 +42,7 @@ fn command(lost: &[u32]) -> String {
 fn in_words(rescue: &Rescue) -> String {
     let mut lines = Vec::new();
     if rescue.count > 0 {
-        let row = |one: &RescuedPartition| {
+        let row = |one: &ElectedPartition| {
             let kept = one.end_offset.map_or("nothing".to_owned(), |end| format!("offsets below {end}"));
             vec![one.topic.clone(), one.partition.to_string(), listed(&one.from), one.node.to_string(), kept]
         };

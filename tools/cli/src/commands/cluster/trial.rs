@@ -28,7 +28,7 @@ use crate::output::{listed, print_json, print_line, print_note, table};
 use crate::profile::Target;
 
 const TOPIC: &str = "demo";
-/// The files of a secure cluster: its token, and the settings and the authority for kcat.
+/// The files of a secure cluster: its token, and the settings and the CA for kcat.
 const TOKEN_FILE: &str = "token";
 const KCAT_FILE: &str = "kcat.conf";
 const AUTHORITY_FILE: &str = "ca.pem";
@@ -57,7 +57,7 @@ pub(crate) fn run(args: &TryArgs, json: bool) -> Result<()> {
     let ids = (0..).take_while(|id| *id < args.nodes || ChildNode::exists(directory, *id));
     let nodes = ids.map(|id| ChildNode::new(directory, id, token_file.clone())).collect::<Result<Vec<_>>>()?;
     let ports = nodes.iter().map(|node| admin_port(&node.address(Port::Admin), &security)).collect();
-    let mut trial = Trial { args, directory, token_file, nodes, ports };
+    let mut trial = LocalCluster { args, directory, token_file, nodes, ports };
     block_on(async {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
@@ -88,7 +88,7 @@ fn token_file(directory: &Path, is_secure: bool) -> Result<Option<PathBuf>> {
     Ok(path.exists().then_some(path))
 }
 
-struct Trial<'a> {
+struct LocalCluster<'a> {
     args: &'a TryArgs,
     directory: &'a Path,
     token_file: Option<PathBuf>,
@@ -120,7 +120,7 @@ struct NodeRow {
     leads: BTreeMap<String, Vec<u32>>,
 }
 
-impl Trial<'_> {
+impl LocalCluster<'_> {
     async fn watch(&mut self, json: bool) -> Result<()> {
         if !json {
             print_line(&format!(

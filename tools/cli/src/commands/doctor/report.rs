@@ -4,12 +4,12 @@ use anyhow::Result;
 use ouzel_runtime::host::FlushTimes;
 use serde_json::{Value, json};
 
-use super::Examination;
+use super::DoctorResults;
 use super::finding::State;
 use super::verdict::commits_per_second;
 use crate::output::{print_json, print_line, table};
 
-pub(super) fn print(examination: &Examination, json: bool) -> Result<()> {
+pub(super) fn print(examination: &DoctorResults, json: bool) -> Result<()> {
     if json {
         return print_json(&as_json(examination));
     }
@@ -31,7 +31,7 @@ pub(super) fn print(examination: &Examination, json: bool) -> Result<()> {
     print_line(&format!("\n{}", examination.verdict.sentence))
 }
 
-fn as_json(examination: &Examination) -> Value {
+fn as_json(examination: &DoctorResults) -> Value {
     let wanting = examination.findings.iter().filter(|finding| finding.state == State::Wanting).count();
     json!({
         "data_dir": examination.dir.data_dir,

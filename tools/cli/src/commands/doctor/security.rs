@@ -10,13 +10,13 @@ use ouzel_security::{Keyring, SecurityError, pem};
 
 use super::finding::{Finding, shell_word};
 use crate::commands::inspect::stored_metadata;
-use crate::config::Exposure;
+use crate::config::ExposedListeners;
 
 const CHECK: &str = "security";
 /// The bit of a mode that lets every user read.
 const OTHERS_READ: u32 = 0o004;
 
-pub(super) fn look(config: &BrokerConfig, exposure: Option<Exposure>) -> Finding {
+pub(super) fn look(config: &BrokerConfig, exposure: Option<ExposedListeners>) -> Finding {
     let image = stored_metadata(&config.data_dir);
     let needs_token = image.as_ref().is_some_and(ouzel_broker_core::MetadataImage::needs_token);
     let is_enforced = image.is_some_and(|image| image.access().is_enforced());
@@ -27,7 +27,7 @@ pub(super) fn look(config: &BrokerConfig, exposure: Option<Exposure>) -> Finding
             "the data directory belongs to a cluster that requires a token, but there is no token",
             "add --token-file FILE, or --secure if the first start had that",
         ),
-        (None, Some(Exposure { problem, remedy })) => Finding::blocking(CHECK, problem, remedy),
+        (None, Some(ExposedListeners { problem, remedy })) => Finding::blocking(CHECK, problem, remedy),
         (None, None) => without_token(&config.exposed_listeners()),
     }
 }

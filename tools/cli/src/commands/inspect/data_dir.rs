@@ -8,13 +8,13 @@ use anyhow::Result;
 use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::units::counted;
 use ouzel_protocol::{Incarnation, NodeId, Offset, PartitionId};
+use ouzel_storage::format::assignment_epoch::partition_dir;
 use ouzel_storage::format::check::SegmentId;
 use ouzel_storage::format::commit::EntryKind;
 use ouzel_storage::format::direct_write::DirectWriteRef;
 use ouzel_storage::format::node_state::NodeState;
 use ouzel_storage::format::producers::ProducerSnapshot;
 use ouzel_storage::format::replicated_direct_write::ReplicatedDirectWriteRef;
-use ouzel_storage::format::stay::partition_dir;
 use serde_json::{Value, json};
 
 use super::findings::{Findings, Section, hex_name, list};
@@ -235,7 +235,7 @@ fn verify_segments(
         let Some(summary) = partitions.get(&partition.partition) else { continue };
         let first =
             partition.segments.iter().rposition(|segment| segment.base_offset <= summary.log_start).unwrap_or(0);
-        let arrival = partition.stay.arrival();
+        let arrival = partition.assignment_epoch.arrival();
         let directory = partition_dir(path, partition.partition, arrival);
         for known in partition.segments.iter().skip(first) {
             let partition = partition.partition;
@@ -293,7 +293,7 @@ fn verify_direct_writes(
             _ => DirectWriteRef::decode(&payload, entry.position).ok().map(|direct| (entry.position, direct.checksums)),
         };
         if let Some((position, checksums)) = blocks.filter(|_| is_kept && is_new) {
-            let file = partition_dir(path, entry.partition, entry.stay.arrival())
+            let file = partition_dir(path, entry.partition, entry.assignment_epoch.arrival())
                 .join(format!("{:016x}.segment", entry.segment_base.0));
             segment::verify_blocks(&file, position, &checksums, findings)?;
         }

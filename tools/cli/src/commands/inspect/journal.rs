@@ -12,7 +12,7 @@ use ouzel_protocol::{Offset, PartitionId};
 use ouzel_storage::format::BLOCK;
 use ouzel_storage::format::checkpoint::Checkpoint;
 use ouzel_storage::format::commit::{
-    Commit, CommitError, CommitHeader, EntryHeader, EntryKind, Salvage, parse_commit, salvage,
+    Commit, CommitError, CommitHeader, EntryHeader, EntryKind, ReadableParts, parse_commit, salvage,
 };
 use ouzel_storage::format::size_mark::SizeMark;
 use ouzel_storage::format::witness::FILE_NAME as WITNESS_NAME;
@@ -67,13 +67,13 @@ pub(super) struct Journal {
 
 impl Journal {
     /// Forgets the state of each partition before its last drop, as replay does. A partition that has left a node may
-    /// return with the same id, and the files of its earlier stay are gone.
+    /// return with the same id, and the files of its earlier assignment epoch are gone.
     pub(super) fn forget_dropped(&mut self) {
         let mut dropped = BTreeSet::new();
         for (sequence, commit) in self.commits.iter_mut().rev() {
             commit.forget(|partition| dropped.contains(&partition));
             dropped.extend(commit.drops.iter().copied());
-            // A checkpoint from after a drop has the later stay.
+            // A checkpoint from after a drop has the later assignment epoch.
             if let Some(checkpoint) = self.checkpoint.as_mut().filter(|of| of.durable_sequence < *sequence) {
                 checkpoint.partitions.retain(|old| !commit.drops.contains(&old.partition));
             }
@@ -140,7 +140,7 @@ pub(super) fn inspect_size_mark(path: &Path, mark: SizeMark) -> Inspection {
 struct DamagedCommit {
     file: PathBuf,
     position: u64,
-    salvage: Salvage,
+    salvage: ReadableParts,
     why: String,
 }
 
@@ -444,7 +444,7 @@ fn commits_section<'a>(commits: impl Iterator<Item = &'a FoundCommit>) -> Sectio
             fields.sequence.to_string(),
             fields.durable_sequence.to_string(),
             fields.incarnation.to_string(),
-            if commit.header.seal { "seal".to_string() } else { commit.header.entry_count.to_string() },
+            if commit.header.sync_marker { "seal".to_string() } else { commit.header.entry_count.to_string() },
             human_bytes(commit.data_bytes),
         ]
     });
@@ -458,7 +458,7 @@ fn commit_json(commit: &FoundCommit) -> Value {
         "sequence": commit.header.fields.sequence,
         "durable_sequence": commit.header.fields.durable_sequence,
         "incarnation": commit.header.fields.incarnation.0,
-        "seal": commit.header.seal,
+        "seal": commit.header.sync_marker,
         "entries": commit.header.entry_count,
         "data_bytes": commit.data_bytes,
         "written_at_ms": commit.header.fields.written_at_ms,
@@ -473,7 +473,7 @@ mod tests {
     use ouzel_storage::format::witness::Witness;
 
     use super::*;
-    use ouzel_storage::Stay;
+    use ouzel_storage::AssignmentEpoch;
 
     fn commit(sequence: u64, previous_checksum: u32) -> (Vec<u8>, u32) {
         let mut bytes = vec![0; BLOCK];
@@ -495,7 +495,7 @@ mod tests {
             end_offset: Offset(10 * sequence + 10),
             segment_base: Offset(0),
             position: 0,
-            stay: Stay::FIRST,
+            assignment_epoch: AssignmentEpoch::FIRST,
             leader_epoch: LeaderEpoch(0),
         };
         writer.push(&header, &[&[7; 100]]).expect("fits");
@@ -523,7 +523,7 @@ mod tests {
         for (durable_sequence, count) in [(1, 0), (2, 1)] {
             let partitions = vec![PartitionCheckpoint {
                 partition: PartitionId(5),
-                stay: Stay::FIRST,
+                assignment_epoch: AssignmentEpoch::FIRST,
                 leader_epoch: LeaderEpoch(0),
                 log_start: Offset(0),
                 end_offset: Offset(0),

@@ -87,7 +87,7 @@ fn read_file(path: &Path) -> Result<Log> {
                     broken = Some((position, format!("entry {} does not continue the chain", entry.header.index)));
                 }
                 if broken.is_none() {
-                    if entry.header.kind != MetadataKind::Seal {
+                    if entry.header.kind != MetadataKind::SyncMarker {
                         previous = Some(entry.checksum);
                         last_index = entry.header.index;
                     }
@@ -127,7 +127,7 @@ fn read_file(path: &Path) -> Result<Log> {
 
 fn apply(log: &mut Log, path: &Path, position: u64, kind: MetadataKind, index: u64, payload: &[u8]) {
     let (kind, what) = match kind {
-        MetadataKind::Seal => ("seal", String::new()),
+        MetadataKind::SyncMarker => ("seal", String::new()),
         MetadataKind::Snapshot if payload.is_empty() => {
             log.image = Some(MetadataImage::new());
             ("snapshot", "empty".to_string())
@@ -172,7 +172,7 @@ fn describe(record: &Record) -> String {
             format!("node {} registered: directory {}", member.id.node(), member.registration.directory_id)
         }
         Record::BatchLimitsSet { node, limits } => format!("node {node} takes {limits}"),
-        Record::SetsFounded { sets } => format!("{} replica sets founded", sets.len()),
+        Record::SetsCreated { sets } => format!("{} replica sets founded", sets.len()),
         Record::NodeStarted { node, incarnation, shards, moves } => {
             format!(
                 "node {node} started: start {incarnation}, {}, {} moved",
@@ -187,7 +187,7 @@ fn describe(record: &Record) -> String {
         Record::ProducerIdBlock { first, count } => format!("{count} producer ids allocated, starting at {first}"),
         Record::ClusterNamed { cluster_id } => format!("cluster named {cluster_id}"),
         Record::ClusterConfigured { settings } => format!("settings of the cluster changed: {settings}"),
-        Record::SettingsFounded { settings } => format!("settings of the founder recorded: {settings}"),
+        Record::SettingsBootstrapped { settings } => format!("settings of the founder recorded: {settings}"),
         Record::TopicAltered { topic_id, added, .. } => {
             format!("topic {topic_id} altered: {} added", counted(added.len(), "partition"))
         }

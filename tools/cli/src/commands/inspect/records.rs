@@ -9,7 +9,7 @@ use ouzel_protocol::peer::{Operation, operations};
 use ouzel_protocol::records::{DecodeLimits, DecodedBatch};
 use ouzel_protocol::{BATCH_HEADER_BYTES, LeaderEpoch, Offset, PartitionId, SetId, check_batch, parse_header};
 use ouzel_storage::format::commit::{EntryKind, parse_commit, split_carried};
-use ouzel_storage::format::filler;
+use ouzel_storage::format::padding;
 
 use super::findings::Window;
 use super::{journal, segment};
@@ -83,7 +83,7 @@ fn batches_of(kind: EntryKind, id: PartitionId, payload: &[u8]) -> Vec<(Partitio
         EntryKind::Data => vec![(id, payload)],
         EntryKind::Carry => {
             let bytes = split_carried(payload).and_then(|(first, bytes)| bytes.get(first..)).unwrap_or_default();
-            let found = filler::batches(bytes).flatten();
+            let found = padding::batches(bytes).flatten();
             found.filter_map(|(at, header)| Some((id, bytes.get(at..at + header.total_bytes())?))).collect()
         }
         EntryKind::SetEntry if id.0 != u64::from(SetId::METADATA.0) => operations(payload)

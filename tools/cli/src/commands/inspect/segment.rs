@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use ouzel_protocol::{BATCH_HEADER_BYTES, BatchHeader, check_batch, crc, parse_header};
 use ouzel_storage::config::BLOCK;
+use ouzel_storage::format::assignment_epoch::parse_prefixed_dir_name;
 use ouzel_storage::format::check::{CHECK_SLOT_BYTES, CheckMap, SegmentId};
-use ouzel_storage::format::filler;
 use ouzel_storage::format::index::{IndexEnd, IndexMap};
-use ouzel_storage::format::stay::parse_prefixed_dir_name;
+use ouzel_storage::format::padding;
 use serde_json::json;
 
 use super::Inspection;
@@ -151,8 +151,8 @@ fn walk(
             window.get(position, BATCH_HEADER_BYTES).with_context(|| format!("cannot read {}", path.display()))?;
         let header = match parse_header(head) {
             Ok(header) => header,
-            Err(_) if filler::length(head) > 0 => {
-                position += filler::length(head) as u64;
+            Err(_) if padding::length(head) > 0 => {
+                position += padding::length(head) as u64;
                 continue;
             }
             // The last block of a finished segment is padded with zeros.

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use ouzel_broker::is_set_aside;
 use ouzel_broker_core::MetadataImage;
-use ouzel_storage::format::stay::parse_prefixed_dir_name;
+use ouzel_storage::format::assignment_epoch::parse_prefixed_dir_name;
 use serde_json::{Value, json};
 
 use super::findings::{Section, list};

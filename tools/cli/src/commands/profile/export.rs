@@ -1,4 +1,4 @@
-//! `ouzel profile export`: finds the addresses, the authority and the login for a client. It prints them only after a
+//! `ouzel profile export`: finds the addresses, the CA and the login for a client. It prints them only after a
 //! login with them has worked. Runs on the CLI's main thread.
 
 use std::net::IpAddr;
@@ -13,7 +13,7 @@ use ouzel_client::{Address, Client, ClientError, ClientSecurity, Login, Tls};
 use ouzel_protocol::access::ADMIN_USER;
 use ouzel_protocol::native::NodeInfo;
 use ouzel_security::rustls::pki_types::CertificateDer;
-use ouzel_security::server::authority;
+use ouzel_security::server::ca;
 use ouzel_security::{Secret, Token, pem, tls};
 use serde_json::json;
 
@@ -67,7 +67,7 @@ enum Format {
 
 pub(super) fn run(args: &ExportArgs, json: bool) -> Result<()> {
     let settings = block_on(checked_settings(args, args.broker.target()?))?;
-    let authority_file = write_authority(args, &settings)?;
+    let authority_file = write_ca(args, &settings)?;
     let text = match args.format {
         Format::Librdkafka => settings.librdkafka(authority_file.as_deref())?,
         Format::Java => settings.java(),
@@ -106,17 +106,17 @@ pub(super) fn run(args: &ExportArgs, json: bool) -> Result<()> {
     Ok(())
 }
 
-/// Returns the settings for kcat with the login of admin, and writes their authority. `target` has Kafka ports.
+/// Returns the settings for kcat with the login of admin, and writes their CA. `target` has Kafka ports.
 pub(crate) async fn for_kcat(target: Target, authority_file: PathBuf) -> Result<String> {
     let broker = BrokerArgs { bootstrap: None, profile: None, login: LoginArgs::default() };
     let format = Format::Librdkafka;
     let args = ExportArgs { format, as_user: None, as_password_file: None, authority_file, admin: None, broker };
     let settings = checked_settings(&args, target).await?;
-    settings.librdkafka(write_authority(&args, &settings)?.as_deref())
+    settings.librdkafka(write_ca(&args, &settings)?.as_deref())
 }
 
-/// Writes the authority if the format needs it in a file. Returns the absolute path of that file.
-fn write_authority(args: &ExportArgs, settings: &ClientSettings) -> Result<Option<PathBuf>> {
+/// Writes the CA if the format needs it in a file. Returns the absolute path of that file.
+fn write_ca(args: &ExportArgs, settings: &ClientSettings) -> Result<Option<PathBuf>> {
     let Some(text) = settings.authority.as_ref().filter(|_| args.format == Format::Librdkafka) else { return Ok(None) };
     let path = std::path::absolute(&args.authority_file)?;
     let unwritten = || format!("cannot write {} (choose another file with --authority-file)", path.display());
@@ -125,7 +125,7 @@ fn write_authority(args: &ExportArgs, settings: &ClientSettings) -> Result<Optio
 }
 
 async fn checked_settings(args: &ExportArgs, mut target: Target) -> Result<ClientSettings> {
-    // Here --ca-file names the authority for the client, so it does not rule out the token on this host.
+    // Here --ca-file names the CA for the client, so it does not rule out the token on this host.
     if target.is_default() && target.login.summary().is_none() {
         target.login.token_file = local_token();
     }
@@ -150,9 +150,9 @@ async fn checked_settings(args: &ExportArgs, mut target: Target) -> Result<Clien
         None => vec![None],
     };
     let mut failures = Vec::new();
-    for (authorities, is_exported) in authority_choices(&login, settings.is_tls)? {
-        settings.authority = authorities.as_deref().filter(|_| is_exported).map(pem::encode);
-        let tls = authorities.map(|authorities| Tls::new(tls::client_config(authorities, None)));
+    for (ca_certificates, is_exported) in ca_choices(&login, settings.is_tls)? {
+        settings.authority = ca_certificates.as_deref().filter(|_| is_exported).map(pem::encode);
+        let tls = ca_certificates.map(|ca_certificates| Tls::new(tls::client_config(ca_certificates, None)));
         for candidate in &logins {
             settings.login.clone_from(candidate);
             match check(&settings, tls.clone(), &target.address, &kafka[0].host).await {
@@ -195,17 +195,17 @@ fn credentials(args: &ExportArgs, login: &LoginArgs) -> Result<(Option<String>, 
     Ok((Some(user), passwords))
 }
 
-/// The authorities that a client trusts, or `None` without TLS, and whether they are part of the export.
-type AuthorityChoice = (Option<Vec<CertificateDer<'static>>>, bool);
+/// The CAs that a client trusts, or `None` without TLS, and whether they are part of the export.
+type CaChoice = (Option<Vec<CertificateDer<'static>>>, bool);
 
-/// Returns the authorities to try: the named ones, that of the token, and those of this host.
-fn authority_choices(login: &LoginArgs, is_tls: bool) -> Result<Vec<AuthorityChoice>> {
+/// Returns the CAs to try: the named ones, that of the token, and those of this host.
+fn ca_choices(login: &LoginArgs, is_tls: bool) -> Result<Vec<CaChoice>> {
     if !is_tls {
         return Ok(vec![(None, false)]);
     }
-    let exported = [login.authorities()?, login.keyring()?.as_ref().map(authority::certificates)];
-    let exported = exported.into_iter().flatten().map(|authorities| (Some(authorities), true));
-    Ok(exported.chain([(Some(tls::system_authorities()), false)]).collect())
+    let exported = [login.ca_certificates()?, login.keyring()?.as_ref().map(ca::certificates)];
+    let exported = exported.into_iter().flatten().map(|ca_certificates| (Some(ca_certificates), true));
+    Ok(exported.chain([(Some(tls::system_cas()), false)]).collect())
 }
 
 /// Logs in as a client would. If this host cannot reach the advertised addresses, logs in at `reached` and expects a

@@ -16,7 +16,7 @@ pub(super) struct ClientSettings {
     pub(super) bootstrap: String,
     pub(super) admin: Option<String>,
     pub(super) is_tls: bool,
-    /// The authorities in PEM; `None` for those of the client's host.
+    /// The CAs in PEM; `None` for those of the client's host.
     pub(super) authority: Option<String>,
     /// The user and its password.
     pub(super) login: Option<(String, Secret)>,
@@ -24,7 +24,7 @@ pub(super) struct ClientSettings {
 }
 
 impl ClientSettings {
-    /// Returns a file for `kcat -F`. A line of that file cannot hold PEM, so the authority is in `authority_file`.
+    /// Returns a file for `kcat -F`. A line of that file cannot hold PEM, so the CA is in `authority_file`.
     pub(super) fn librdkafka(&self, authority_file: Option<&Path>) -> Result<String> {
         let mut lines = self.shared_lines();
         lines.extend(authority_file.map(|path| format!("ssl.ca.location={}", path.display())));
@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn java_gets_any_password_and_its_authorities_on_one_line_each() {
+    fn java_gets_any_password_and_its_cas_on_one_line_each() {
         let login = Some(("alice".to_owned(), Secret::from(r#"a"b\é"#)));
         let text = ClientSettings { login, authority: Some("A\nB\n".to_owned()), ..ClientSettings::default() }.java();
         assert!(text.contains(r#"username="alice" password="a\\"b\\\\\u00e9";"#), "{text}");

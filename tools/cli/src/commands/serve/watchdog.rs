@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use ouzel_broker::{NoPulse, Pulse};
+use ouzel_broker::{LivenessError, LivenessProbe};
 
 use super::notify::notify;
 
@@ -12,11 +12,11 @@ use super::notify::notify;
 const FEEDS_PER_PERIOD: u32 = 3;
 
 /// Starts the notifications if systemd has set a watchdog for this process.
-pub(crate) fn start(pulse: Pulse) {
+pub(crate) fn start(liveness: LivenessProbe) {
     let variable = |name| std::env::var(name).ok();
     let Some(period) = period(variable("WATCHDOG_USEC"), variable("WATCHDOG_PID"), std::process::id()) else { return };
     let thread = std::thread::Builder::new().name("watchdog".to_owned());
-    if let Err(error) = thread.spawn(move || feed(pulse, period / FEEDS_PER_PERIOD)) {
+    if let Err(error) = thread.spawn(move || feed(liveness, period / FEEDS_PER_PERIOD)) {
         tracing::error!(%error, "the watchdog cannot be fed: systemd will restart the broker");
     }
 }
@@ -30,16 +30,16 @@ fn period(microseconds: Option<String>, for_process: Option<String>, process: u3
     Some(Duration::from_micros(microseconds))
 }
 
-fn feed(mut pulse: Pulse, interval: Duration) {
+fn feed(mut liveness: LivenessProbe, interval: Duration) {
     loop {
-        match pulse.beat(interval) {
+        match liveness.beat(interval) {
             Ok(()) => {
                 notify("WATCHDOG=1");
                 std::thread::sleep(interval);
             }
-            Err(silent @ NoPulse::Silent { .. }) => tracing::warn!(%silent, "the watchdog is not fed"),
+            Err(silent @ LivenessError::Silent { .. }) => tracing::warn!(%silent, "the watchdog is not fed"),
             // The broker stops and reports the reason. systemd limits the time for that.
-            Err(NoPulse::Ended { .. }) => return,
+            Err(LivenessError::Ended { .. }) => return,
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use ouzel_admin_api::{Cache, Connection, Journal, Memory, NodeStatus, ShardLoad, ShardStatus};
 
-use super::picture::Picture;
+use super::picture::TopSnapshot;
 use super::rates;
 use super::sample::{Group, Sample, Shard, Topic};
 
@@ -67,7 +67,7 @@ pub(super) fn sample(at: Instant) -> Sample {
 }
 
 /// Returns the picture one second later: 3 MiB have arrived, and 200 requests were handled.
-pub(super) fn picture() -> Picture {
+pub(super) fn picture() -> TopSnapshot {
     let before = sample(Instant::now());
     let mut now = before.clone();
     now.at += Duration::from_secs(1);
@@ -86,5 +86,5 @@ pub(super) fn picture() -> Picture {
         age_ms: u64::from(port),
         shard: 1,
     };
-    Picture { connections: Some((5_000..5_050).map(connection).collect()), ..rates::picture(Some(&before), &now) }
+    TopSnapshot { connections: Some((5_000..5_050).map(connection).collect()), ..rates::picture(Some(&before), &now) }
 }

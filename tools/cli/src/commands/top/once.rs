@@ -7,7 +7,7 @@ use anyhow::Result;
 
 use super::grid::{ColumnKind, Sort};
 use super::overview::{holdings, identity, traffic, warnings};
-use super::picture::Picture;
+use super::picture::TopSnapshot;
 use super::rates;
 use super::sampler::Sampler;
 use super::tables::Tab;
@@ -26,7 +26,7 @@ pub(super) fn run(mut sampler: Sampler, interval: Duration, is_json: bool) -> Re
     if is_json { print_json(&picture) } else { print_line(&text(&picture)) }
 }
 
-fn text(picture: &Picture) -> String {
+fn text(picture: &TopSnapshot) -> String {
     let overview = &picture.overview;
     let head = [identity(overview), traffic(overview), holdings(overview)].map(|facts| facts.join("   ")).join("\n");
     let warnings = warnings(picture).into_iter().map(|warning| format!("warning: {warning}"));

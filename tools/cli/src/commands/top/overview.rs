@@ -1,6 +1,6 @@
 //! Summary of the node, above the lists on the screen and in the plain output. Pure.
 
-use super::picture::{Overview, Picture};
+use super::picture::{Overview, TopSnapshot};
 use super::tables::percent;
 use crate::units::{human_age, human_bytes, human_rate};
 
@@ -39,7 +39,7 @@ pub(super) fn holdings(overview: &Overview) -> Vec<String> {
 }
 
 /// Returns the warnings: shards or a cluster with a problem, and missing data.
-pub(super) fn warnings(picture: &Picture) -> Vec<String> {
+pub(super) fn warnings(picture: &TopSnapshot) -> Vec<String> {
     let ill = picture.shards.iter().filter(|shard| !shard.reason.is_empty());
     let ill = ill.map(|shard| format!("shard {} is {}: {}", shard.shard, shard.state, shard.reason));
     ill.chain(picture.notes.iter().cloned()).collect()

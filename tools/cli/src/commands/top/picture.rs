@@ -6,7 +6,7 @@ use serde::Serialize;
 
 /// All values of one moment. A rate is `None` until there are two samples of the same process.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(super) struct Picture {
+pub(super) struct TopSnapshot {
     #[serde(flatten)]
     pub(super) overview: Overview,
     pub(super) shards: Vec<ShardRow>,

@@ -1,14 +1,14 @@
 //! Computes a picture from two samples. This module owns every division by time, and detects a restart of the broker in
 //! between. Pure.
 
-use super::picture::{GroupRow, Overview, Picture, ShardRow, TopicRow};
+use super::picture::{GroupRow, Overview, ShardRow, TopSnapshot, TopicRow};
 use super::sample::{Group, Sample, Shard, Topic};
 
 /// The quantile of produce requests that is shown.
 const PRODUCE_QUANTILE: f64 = 0.99;
 
 /// Returns the numbers of `now`, with rates since `before`.
-pub(super) fn picture(before: Option<&Sample>, now: &Sample) -> Picture {
+pub(super) fn picture(before: Option<&Sample>, now: &Sample) -> TopSnapshot {
     // The counters start at zero in every process.
     let before = before.filter(|before| before.started_s == now.started_s);
     let seconds = before.map_or(0.0, |before| now.at.saturating_duration_since(before.at).as_secs_f64());
@@ -25,7 +25,7 @@ pub(super) fn picture(before: Option<&Sample>, now: &Sample) -> Picture {
         let known = before.and_then(|before| before.groups.get(name));
         group_row(name, known, group, seconds)
     });
-    Picture {
+    TopSnapshot {
         overview: overview(before, now, seconds),
         shards: shards.collect(),
         topics: topics.collect(),

@@ -4,7 +4,7 @@
 use ouzel_admin_api::Connection;
 
 use super::grid::{Cell, Column, ColumnKind, Grid};
-use super::picture::{GroupRow, Picture, ShardRow, TopicRow};
+use super::picture::{GroupRow, ShardRow, TopSnapshot, TopicRow};
 use crate::units::{human_age, human_bytes, human_rate};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ impl Tab {
     }
 
     /// Returns the number of rows. Connections are counted even if they are not listed.
-    pub(super) fn row_count(self, picture: &Picture) -> u64 {
+    pub(super) fn row_count(self, picture: &TopSnapshot) -> u64 {
         match self {
             Tab::Shards => picture.shards.len() as u64,
             Tab::Topics => picture.topics.len() as u64,
@@ -41,7 +41,7 @@ impl Tab {
         }
     }
 
-    pub(super) fn grid(self, picture: &Picture) -> Grid {
+    pub(super) fn grid(self, picture: &TopSnapshot) -> Grid {
         match self {
             Tab::Shards => grid(&SHARDS, &picture.shards),
             Tab::Topics => grid(&TOPICS, &picture.topics),

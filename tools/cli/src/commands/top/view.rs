@@ -7,7 +7,7 @@ use anyhow::{Error, Result};
 use ouzel_admin_api::Connections;
 
 use super::grid::Sort;
-use super::picture::Picture;
+use super::picture::TopSnapshot;
 use super::rates;
 use super::sample::Sample;
 use super::tables::Tab;
@@ -64,7 +64,7 @@ pub(super) struct View {
     pub(super) lists: [List; Tab::ALL.len()],
     pub(super) mode: Mode,
     pub(super) is_paused: bool,
-    pub(super) picture: Option<Picture>,
+    pub(super) picture: Option<TopSnapshot>,
     pub(super) outage: Option<Outage>,
     /// The last sample, also while the screen is paused. The next sample is compared with it.
     last: Option<Sample>,
@@ -95,7 +95,7 @@ impl View {
                 self.outage = None;
                 if !self.is_paused {
                     let connections = self.picture.take().and_then(|picture| picture.connections);
-                    self.picture = Some(Picture { connections, ..rates::picture(self.last.as_ref(), &sample) });
+                    self.picture = Some(TopSnapshot { connections, ..rates::picture(self.last.as_ref(), &sample) });
                 }
                 self.last = Some(sample);
             }
@@ -118,7 +118,7 @@ impl View {
     }
 }
 
-impl Picture {
+impl TopSnapshot {
     /// Adds the connections, or a note with the reason why they are missing.
     pub(super) fn connect(&mut self, connections: Result<Connections>) {
         match connections {

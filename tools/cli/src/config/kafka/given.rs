@@ -2,7 +2,7 @@
 
 /// One of Kafka's settings. It has no `Debug`, because the value may be a secret.
 #[derive(Clone)]
-pub(super) struct Given {
+pub(super) struct KafkaSetting {
     /// The name in remarks: the variable, or the key with its line.
     pub(super) name: String,
     /// The source as `ouzel config` shows it.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ouzel_broker::is_loopback;
 
-use super::given::{Given, items};
+use super::given::{KafkaSetting, items};
 use super::remarks::Verdict;
 use super::sources::BITNAMI_PREFIX;
 use super::translation::Translation;
@@ -30,7 +30,7 @@ pub(super) struct Listener {
 
 /// A list of listeners, and the setting that has it.
 struct List {
-    given: Given,
+    given: KafkaSetting,
     listeners: Vec<Listener>,
 }
 
@@ -38,7 +38,7 @@ struct List {
 pub(super) struct Protocol {
     pub(super) name: String,
     pub(super) is_of_controller: bool,
-    pub(super) given: Given,
+    pub(super) given: KafkaSetting,
 }
 
 /// All of Kafka's settings for listeners.
@@ -85,7 +85,7 @@ impl Listeners {
     }
 
     /// Sets `kafka` and `advertise`. `of_cluster` has the entries of `advertise` that a node of a cluster needs.
-    pub(super) fn apply(&self, translation: &mut Translation<'_>, of_cluster: Option<(Vec<String>, Given)>) {
+    pub(super) fn apply(&self, translation: &mut Translation<'_>, of_cluster: Option<(Vec<String>, KafkaSetting)>) {
         let (mut entries, mut source) = of_cluster.map_or((Vec::new(), None), |(all, given)| (all, Some(given)));
         if let Some(list) = self.bound.as_ref().or(self.advertised.as_ref()) {
             let clients = self.for_clients(list, translation);
@@ -183,7 +183,7 @@ impl Listeners {
         let pairs = items(&text).map(|item| item.split_once(':').unwrap_or((item, "")));
         let pairs: BTreeMap<&str, &str> = pairs.map(|(name, protocol)| (name.trim(), protocol.trim())).collect();
         let lists = [&self.advertised, &self.bound].into_iter().flatten();
-        let mut used: BTreeMap<&str, &Given> =
+        let mut used: BTreeMap<&str, &KafkaSetting> =
             lists.flat_map(|list| list.listeners.iter().map(|listener| (&*listener.name, &list.given))).collect();
         if let Some(map) = &map {
             translation.remarks.obeyed(map);

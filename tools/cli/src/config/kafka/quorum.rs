@@ -2,7 +2,7 @@
 
 use ouzel_broker::is_loopback;
 
-use super::given::{Given, items};
+use super::given::{KafkaSetting, items};
 use super::listeners::{ANY, Listeners, address, host_name};
 use super::remarks::Verdict;
 use super::translation::Translation;
@@ -21,7 +21,7 @@ struct Voter {
 impl Translation<'_> {
     /// Makes the node a part of a cluster, unless it is the only voter. Returns the entries of `advertise` by which the
     /// other nodes reach it, and their source.
-    pub(super) fn quorum(&mut self, node: Option<u64>, listeners: &Listeners) -> Option<(Vec<String>, Given)> {
+    pub(super) fn quorum(&mut self, node: Option<u64>, listeners: &Listeners) -> Option<(Vec<String>, KafkaSetting)> {
         let is_controller = self.roles();
         let quorum = self.take_first([VOTERS, "controller.quorum.bootstrap.servers"]);
         self.zookeeper(quorum.is_some());

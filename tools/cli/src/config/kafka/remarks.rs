@@ -5,7 +5,7 @@ use std::fmt;
 use anyhow::{Result, bail};
 use serde::Serialize;
 
-use super::given::Given;
+use super::given::KafkaSetting;
 
 const PAGE: &str = "docs/getting-started/from-kafka-images.md";
 
@@ -52,18 +52,18 @@ impl Remarks {
         }
     }
 
-    pub(super) fn obeyed(&mut self, given: &Given) {
+    pub(super) fn obeyed(&mut self, given: &KafkaSetting) {
         if !self.0.iter().any(|remark| remark.names.contains(&given.name)) {
             self.add(Verdict::Obeyed, given, "");
         }
     }
 
-    pub(super) fn overridden(&mut self, given: &Given, source: &str) {
+    pub(super) fn overridden(&mut self, given: &KafkaSetting, source: &str) {
         self.add(Verdict::NotNeeded, given, format!("overridden by {source}"));
     }
 
     /// Adds a remark. A setting with a reason is no longer listed as obeyed.
-    pub(super) fn add(&mut self, verdict: Verdict, given: &Given, reason: impl Into<String>) {
+    pub(super) fn add(&mut self, verdict: Verdict, given: &KafkaSetting, reason: impl Into<String>) {
         let reason = reason.into();
         let is_same = |remark: &Remark| remark.verdict == verdict && remark.reason == reason;
         self.0.retain_mut(|remark| {

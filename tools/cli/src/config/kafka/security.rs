@@ -1,7 +1,7 @@
 //! Judges Kafka's settings that ask for security. Each is obeyed or stops the start, so that a node is never more open
 //! than its operator believes.
 
-use super::given::{Given, items};
+use super::given::{KafkaSetting, items};
 use super::listeners::{Listeners, PLAINTEXT, Protocol};
 use super::remarks::Verdict;
 use super::translation::Translation;
@@ -52,7 +52,7 @@ impl Translation<'_> {
         if lack.is_none() {
             self.certificates();
         }
-        let is_asking = |key: &String, given: &mut Given| {
+        let is_asking = |key: &String, given: &mut KafkaSetting| {
             asks_for_security(key, &given.text) || (key == ALLOW_EVERYONE && lack.is_none())
         };
         let asking: Vec<_> = self.given.extract_if(.., is_asking).collect();
@@ -105,8 +105,8 @@ impl Translation<'_> {
                 self.remarks.obeyed(&kind);
             }
         }
-        let has_authorities = self.settings.value("tls.client.ca.file").text != "none";
-        if has_authorities
+        let has_ca_certificates = self.settings.value("tls.client.ca.file").text != "none";
+        if has_ca_certificates
             && self.given.get(CLIENT_AUTH).is_some_and(|given| given.text.eq_ignore_ascii_case("requested"))
             && let Some(given) = self.take(CLIENT_AUTH)
         {

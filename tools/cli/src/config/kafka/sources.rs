@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::Result;
 use ouzel_broker::Setting;
 
-use super::given::Given;
+use super::given::KafkaSetting;
 use super::properties;
 use super::remarks::{Remarks, Verdict};
 
@@ -27,7 +27,7 @@ pub(super) fn collect(
     file: Option<&Path>,
     environment: &BTreeMap<OsString, OsString>,
     remarks: &mut Remarks,
-) -> Result<BTreeMap<String, Given>> {
+) -> Result<BTreeMap<String, KafkaSetting>> {
     let mut all = file.map(of_file).transpose()?.unwrap_or_default();
     all.extend(of_variables(environment));
     let mut by_key = BTreeMap::new();
@@ -44,7 +44,7 @@ pub(super) fn collect(
     Ok(by_key)
 }
 
-fn of_file(path: &Path) -> Result<Vec<(String, Given)>> {
+fn of_file(path: &Path) -> Result<Vec<(String, KafkaSetting)>> {
     let entries = properties::read(path)?.into_iter().map(|entry| {
         let place = format!("{}:{}", path.display(), entry.line);
         // A stray line may be a part of a secret.
@@ -55,19 +55,19 @@ fn of_file(path: &Path) -> Result<Vec<(String, Given)>> {
                 .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"._-".contains(&byte));
         let is_key = has_form || ["listeners", "port"].contains(&&*entry.key) || Setting::find(&entry.key).is_some();
         let name = if is_key { format!("{} ({place})", entry.key) } else { place.clone() };
-        (entry.key, Given { name, source: format!("file {place}"), text: entry.text, is_variable: false })
+        (entry.key, KafkaSetting { name, source: format!("file {place}"), text: entry.text, is_variable: false })
     });
     Ok(entries.collect())
 }
 
-fn of_variables(environment: &BTreeMap<OsString, OsString>) -> Vec<(String, Given)> {
+fn of_variables(environment: &BTreeMap<OsString, OsString>) -> Vec<(String, KafkaSetting)> {
     let has_any = environment.keys().any(|name| is_variable_of_kafka(name));
     let is_read =
         |name: &OsStr| is_variable_of_kafka(name) || (has_any && WITHOUT_PREFIX.iter().any(|other| name == *other));
     let variables = environment.iter().filter(|(name, _)| is_read(name)).map(|(name, text)| {
         let name = name.to_string_lossy().into_owned();
         let text = text.to_string_lossy().trim().to_owned();
-        (key_of(&name), Given { source: format!("environment {name}"), name, text, is_variable: true })
+        (key_of(&name), KafkaSetting { source: format!("environment {name}"), name, text, is_variable: true })
     });
     let mut variables: Vec<_> = variables.collect();
     variables.sort_by_key(|(_, given)| given.name.starts_with(BITNAMI_PREFIX));
@@ -81,7 +81,7 @@ fn key_of(name: &str) -> String {
 }
 
 /// Returns whether a variable is one of those that a container gets for each service whose name begins with `kafka`.
-fn is_of_a_service(Given { name, text, .. }: &Given) -> bool {
+fn is_of_a_service(KafkaSetting { name, text, .. }: &KafkaSetting) -> bool {
     let has_port = name.split("_PORT_").skip(1).any(|rest| rest.starts_with(|letter: char| letter.is_ascii_digit()));
     let is_address = name.ends_with("_PORT") && ["tcp://", "udp://", "sctp://"].iter().any(|at| text.starts_with(at));
     has_port || is_address || name.ends_with("_SERVICE_HOST") || name.contains("_SERVICE_PORT")

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::given::Given;
+use super::given::KafkaSetting;
 use super::remarks::{Remarks, Verdict};
 use crate::config::effective::{EffectiveSettings, Layer};
 
@@ -10,17 +10,20 @@ use crate::config::effective::{EffectiveSettings, Layer};
 pub(in crate::config) struct Translation<'a> {
     pub(super) settings: &'a mut EffectiveSettings,
     /// The settings that no step has taken yet, by Kafka's keys.
-    pub(super) given: BTreeMap<String, Given>,
+    pub(super) given: BTreeMap<String, KafkaSetting>,
     pub(super) remarks: Remarks,
 }
 
 impl Translation<'_> {
-    pub(super) fn take(&mut self, key: &str) -> Option<Given> {
+    pub(super) fn take(&mut self, key: &str) -> Option<KafkaSetting> {
         self.given.remove(key)
     }
 
     /// Takes all of these keys, and returns the first that is given. The others get a remark.
-    pub(super) fn take_first(&mut self, keys: impl IntoIterator<Item = &'static str>) -> Option<(&'static str, Given)> {
+    pub(super) fn take_first(
+        &mut self,
+        keys: impl IntoIterator<Item = &'static str>,
+    ) -> Option<(&'static str, KafkaSetting)> {
         let mut found = keys.into_iter().filter_map(|key| Some((key, self.given.remove(key)?)));
         let first = found.next()?;
         found.for_each(|(_, weaker)| self.remarks.overridden(&weaker, &first.1.source));
@@ -33,7 +36,7 @@ impl Translation<'_> {
     }
 
     /// Sets one of ouzel's settings, unless a stronger source has set it.
-    pub(super) fn offer(&mut self, key: &str, text: String, given: &Given) {
+    pub(super) fn offer(&mut self, key: &str, text: String, given: &KafkaSetting) {
         if self.is_overridden(key) {
             return self.remarks.overridden(given, &self.settings.value(key).source);
         }

@@ -27,7 +27,7 @@ fn has_metrics(admin: &str, lines: &[&str]) -> bool {
 }
 
 #[test]
-fn every_node_shows_its_copies_and_the_loss_of_another_node() {
+fn every_node_shows_its_replicas_and_the_loss_of_another_node() {
     let mut trial = RunningCommand::start(&["cluster", "try", "--json", "--restart-seconds", "1000"]);
     let first = parsed(&trial.line());
     let admins = [0, 1, 2].map(|node| text(&first["nodes"][node]["admin"]));

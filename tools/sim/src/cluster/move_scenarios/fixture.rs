@@ -1,5 +1,5 @@
-//! The levers of the stories. Every node has two shards: shard 0 has the metadata, and shard 1 has the partitions. So a
-//! cut port stops either alone. Node 0 leads the metadata.
+//! The fixture of the scenarios. Every node has two shards: shard 0 has the metadata, and shard 1 has the partitions.
+//! So a cut port stops either alone. Node 0 leads the metadata.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -22,27 +22,32 @@ use crate::cluster::{admin, round};
 pub(super) const SLOT: u16 = 1;
 
 /// A cluster with one topic.
-pub(super) struct Stage {
+pub(super) struct Fixture {
     pub(super) cluster: Cluster,
-    /// The partition of most stories, and a second one with the same home.
-    pub(super) first: Actor,
-    pub(super) second: Actor,
+    /// The partition of most scenarios, and a second one with the same assignment.
+    pub(super) first: TestPartition,
+    pub(super) second: TestPartition,
 }
 
-/// A partition in a story.
+/// A partition in a scenario.
 #[derive(Clone)]
-pub(super) struct Actor {
+pub(super) struct TestPartition {
     pub(super) id: PartitionId,
     pub(super) ledger: SharedLedger,
 }
 
-impl Stage {
-    /// Starts nodes, and creates a topic on the nodes of `home`. The partition `first` gets one batch.
-    pub(super) fn new(node_count: usize, home: &[usize]) -> Self {
-        Self::with_topic(node_count, home, Kind::Plain, admin::configs(Kind::Plain))
+impl Fixture {
+    /// Starts nodes, and creates a topic on the nodes of `assignment`. The partition `first` gets one batch.
+    pub(super) fn new(node_count: usize, assignment: &[usize]) -> Self {
+        Self::with_topic(node_count, assignment, Kind::Plain, admin::configs(Kind::Plain))
     }
 
-    pub(super) fn with_topic(node_count: usize, home: &[usize], kind: Kind, configs: Vec<(String, String)>) -> Self {
+    pub(super) fn with_topic(
+        node_count: usize,
+        assignment: &[usize],
+        kind: Kind,
+        configs: Vec<(String, String)>,
+    ) -> Self {
         // The window of a set has 4 KiB.
         let store = StoreConfig { dirty_bytes_max: 64 * 1024, ..round::draw_store(1, &mut SmallRng::seed_from_u64(1)) };
         let size = ShardSize { store, ..ShardSize::smallest() };
@@ -51,29 +56,29 @@ impl Stage {
         let actor = |index| {
             let ledger = Rc::new(RefCell::new(Ledger::new(kind, topic_id, PartitionIndex(index), 1)));
             cluster.clients.ledgers.borrow_mut().push(Rc::clone(&ledger));
-            Actor { id: PartitionId(index.into()), ledger }
+            TestPartition { id: PartitionId(index.into()), ledger }
         };
-        let mut stage = Self { first: actor(1), second: actor(3), cluster };
-        stage.cluster.settle();
+        let mut fixture = Self { first: actor(1), second: actor(3), cluster };
+        fixture.cluster.settle();
         // The slots of these partitions alternate, from slot 0.
-        stage.change(Command::CreateAssigned {
+        fixture.change(Command::CreateAssigned {
             name: format!("{kind:?}"),
             topic_id,
-            replicas: vec![ids(home); 4],
+            replicas: vec![ids(assignment); 4],
             configs,
         });
-        // This topic founds the sets of the ring, whose links then exist.
+        // This topic creates the sets of the ring, whose links then exist.
         let (name, configs) = ("ring".to_owned(), Vec::new());
-        stage.change(Command::CreateTopic {
+        fixture.change(Command::CreateTopic {
             name,
             topic_id: TopicId(2),
             partitions: 1,
             replication_factor: 3,
             configs,
         });
-        stage.cluster.settle();
-        stage.write(&stage.first.clone(), 0, home[0]);
-        stage
+        fixture.cluster.settle();
+        fixture.write(&fixture.first.clone(), 0, assignment[0]);
+        fixture
     }
 
     /// Ends all faults, and checks every replica.
@@ -99,7 +104,7 @@ impl Stage {
     }
 
     /// Runs until the leader of the metadata has ended the move of the first partition.
-    pub(super) fn until_switched(&mut self) {
+    pub(super) fn until_cut_over(&mut self) {
         let id = self.first.id;
         self.until("the switch", |nodes| shard(nodes, 0, SLOT).image().move_of(id).is_none());
     }
@@ -110,7 +115,7 @@ impl Stage {
     }
 
     /// Runs until a node has all acknowledged records of a partition.
-    pub(super) fn until_copied(&mut self, actor: &Actor, node: usize) {
+    pub(super) fn until_copied(&mut self, actor: &TestPartition, node: usize) {
         let end = actor.ledger.borrow().floor.end;
         let has_all = |store: Store| store.offsets(actor.id).is_ok_and(|own| own.high_watermark.0 >= end);
         self.until("the copy", |nodes| has_all(shard(nodes, node, SLOT).store()));
@@ -134,7 +139,7 @@ impl Stage {
     }
 
     /// Gives partitions targets, and returns as soon as the leader of the metadata has them.
-    pub(super) fn queue(&mut self, cause: Cause, moves: &[(&Actor, &[usize])]) {
+    pub(super) fn queue(&mut self, cause: Cause, moves: &[(&TestPartition, &[usize])]) {
         let targets = moves.iter().map(|(actor, nodes)| (actor.id, ids(nodes))).collect();
         drop(shard(&self.cluster.nodes, 0, 0).propose(Command::QueueMoves { cause, targets }));
         self.until("a move", |nodes| shard(nodes, 0, SLOT).image().move_of(moves[0].0.id).is_some());
@@ -145,15 +150,15 @@ impl Stage {
         self.queue(Cause::Reassignment, &[(&self.first.clone(), nodes)]);
     }
 
-    /// Moves the first partition, and writes one batch in its new home.
+    /// Moves the first partition, and writes one batch in its new assignment.
     pub(super) fn move_and_write(&mut self, nodes: &[usize]) {
         self.reassign(nodes);
-        self.until_switched();
+        self.until_cut_over();
         self.write(&self.first.clone(), 0, nodes[0]);
     }
 
-    /// Begins moves, and lets their new nodes copy. Freezes node 0, so that no seal follows. Thaw it soon.
-    pub(super) fn copy_without_seal(&mut self, moves: &[(&Actor, &[usize])]) {
+    /// Begins moves, and lets their new nodes copy. Freezes node 0, so that no freeze follows. Thaw it soon.
+    pub(super) fn copy_without_freeze(&mut self, moves: &[(&TestPartition, &[usize])]) {
         moves.iter().for_each(|(_, nodes)| self.cut_records(nodes[nodes.len() - 1]));
         self.queue(Cause::Reassignment, moves);
         self.until_everywhere("the copy", |image| moves.iter().all(|(actor, _)| image.begun_move(actor.id).is_some()));
@@ -166,18 +171,18 @@ impl Stage {
         self.run_ms(120);
     }
 
-    /// Seals moves, while one of their new nodes cannot copy the changes that `meanwhile` makes.
-    pub(super) fn seal_with_laggard(
+    /// Freezes moves, while one of their new nodes cannot copy the changes that `meanwhile` makes.
+    pub(super) fn freeze_with_laggard(
         &mut self,
-        moves: &[(&Actor, &[usize])],
+        moves: &[(&TestPartition, &[usize])],
         laggard: usize,
         meanwhile: impl FnOnce(&mut Self),
     ) {
-        self.copy_without_seal(moves);
+        self.copy_without_freeze(moves);
         self.cut_records(laggard);
         meanwhile(self);
         self.cluster.world.thaw(self.cluster.machines[0]);
-        self.until_everywhere("the seal", |image| moves.iter().all(|(actor, _)| image.seal(actor.id).is_some()));
+        self.until_everywhere("the seal", |image| moves.iter().all(|(actor, _)| image.freeze(actor.id).is_some()));
     }
 
     /// Cuts a node off from the metadata, just before the next step of the first partition's move.
@@ -188,13 +193,13 @@ impl Stage {
         self.cut_metadata(node);
     }
 
-    /// Lets the first partition switch, while one node knows only the seal.
-    pub(super) fn switch_without(&mut self, node: usize) {
+    /// Lets the first partition cut over, while one node knows only the freeze.
+    pub(super) fn cutover_without(&mut self, node: usize) {
         let id = self.first.id;
-        self.until("the seal", |nodes| shard(nodes, 0, 0).image().seal(id).is_some());
+        self.until("the seal", |nodes| shard(nodes, 0, 0).image().freeze(id).is_some());
         self.withhold_next_step(node);
-        self.until_switched();
-        assert!(shard(&self.cluster.nodes, node, SLOT).image().seal(id).is_some(), "node {node} knows of the switch");
+        self.until_cut_over();
+        assert!(shard(&self.cluster.nodes, node, SLOT).image().freeze(id).is_some(), "node {node} knows of the switch");
     }
 
     pub(super) fn cut_metadata(&mut self, node: usize) {
@@ -210,7 +215,7 @@ impl Stage {
     }
 
     /// Starts a client that sends one batch to a node, and then to the others until it is acknowledged.
-    pub(super) fn send(&self, actor: &Actor, producer: u32, node: usize) {
+    pub(super) fn send(&self, actor: &TestPartition, producer: u32, node: usize) {
         let ledger = Rc::clone(&actor.ledger);
         self.cluster.clients.spawn(async move |clients| {
             let mut connection = Connection::to(&clients.shard, clients.node_count, node);
@@ -219,7 +224,7 @@ impl Stage {
     }
 
     /// Sends one batch, and waits for its acknowledgement.
-    pub(super) fn write(&mut self, actor: &Actor, producer: u32, node: usize) {
+    pub(super) fn write(&mut self, actor: &TestPartition, producer: u32, node: usize) {
         self.send(actor, producer, node);
         self.until_clients_end();
     }

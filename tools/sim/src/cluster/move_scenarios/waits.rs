@@ -1,17 +1,17 @@
-//! Stories of the waits in `docs/guides/stuck-operations.md`. Each one checks the status, and then takes the exit.
+//! Scenarios of the waits in `docs/guides/stuck-operations.md`. Each one checks the status, and then takes the exit.
 
 use std::rc::Rc;
 
-use ouzel_broker_core::{Command, Departure};
+use ouzel_broker_core::{Command, Decommission};
 use ouzel_protocol::NodeId;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
+use super::fixture::{Fixture, SLOT, shard};
 use super::operations::play;
-use super::stage::{SLOT, Stage, shard};
 use crate::cluster::connection::Connection;
 use crate::cluster::damaged_start::{self, Damage};
-use crate::cluster::health_scripts::await_finding;
+use crate::cluster::health_scenarios::await_finding;
 use crate::cluster::ledger::Kind;
 use crate::cluster::{events, rot};
 
@@ -19,11 +19,11 @@ use crate::cluster::{events, rot};
 fn a_reassignment_waits_until_its_source_and_its_target_run() {
     for (down, words) in [(3, "because the partition has no leader"), (2, "because node 2 is down")] {
         play(|| {
-            let mut stage = Stage::new(4, &[3]);
-            stage.kill(down);
-            stage.reassign(&[2]);
-            await_finding(&mut stage.cluster, words);
-            stage.finish();
+            let mut fixture = Fixture::new(4, &[3]);
+            fixture.kill(down);
+            fixture.reassign(&[2]);
+            await_finding(&mut fixture.cluster, words);
+            fixture.finish();
         });
     }
 }
@@ -32,12 +32,12 @@ fn a_reassignment_waits_until_its_source_and_its_target_run() {
 fn a_move_waits_until_the_peer_ports_of_its_nodes_are_open() {
     for (cut, words) in [(3, "because no node with a copy can be reached"), (1, "because node 1 is not in sync")] {
         play(|| {
-            let mut stage = Stage::new(4, &[0, 1, 2]);
-            stage.cut_records(cut);
-            stage.run_ms(3_000);
-            stage.reassign(&[0, 1, 3]);
-            await_finding(&mut stage.cluster, words);
-            stage.finish();
+            let mut fixture = Fixture::new(4, &[0, 1, 2]);
+            fixture.cut_records(cut);
+            fixture.run_ms(3_000);
+            fixture.reassign(&[0, 1, 3]);
+            await_finding(&mut fixture.cluster, words);
+            fixture.finish();
         });
     }
 }
@@ -46,31 +46,31 @@ fn a_move_waits_until_the_peer_ports_of_its_nodes_are_open() {
 fn a_drain_takes_another_node_if_its_target_dies_or_has_no_room() {
     for dies in [false, true] {
         play(|| {
-            let mut stage = Stage::new(5, &[0, 1, 2]);
-            let id = stage.first.id;
-            fill_segment(&mut stage, 0);
-            [3, 4].into_iter().for_each(|node| throttle(&mut stage, node, 1));
-            depart(&mut stage, 2, Departure::Drain);
-            stage.until_everywhere("the copy", |image| image.begun_move(id).is_some());
+            let mut fixture = Fixture::new(5, &[0, 1, 2]);
+            let id = fixture.first.id;
+            fill_segment(&mut fixture, 0);
+            [3, 4].into_iter().for_each(|node| throttle(&mut fixture, node, 1));
+            depart(&mut fixture, 2, Decommission::Drain);
+            fixture.until_everywhere("the copy", |image| image.begun_move(id).is_some());
 
-            let target = shard(&stage.cluster.nodes, 0, 0).image().move_of(id).expect("it moves").nodes[2].0;
+            let target = shard(&fixture.cluster.nodes, 0, 0).image().move_of(id).expect("it moves").nodes[2].0;
             let other = if target == 3 { 4 } else { 3 };
-            let disk = stage.cluster.world.disk(stage.cluster.machines[target as usize]);
+            let disk = fixture.cluster.world.disk(fixture.cluster.machines[target as usize]);
             if dies {
-                stage.kill(target as usize)
+                fixture.kill(target as usize)
             } else {
                 disk.set_capacity(0)
             }
-            throttle(&mut stage, other, u64::from(u32::MAX));
-            stage.run_ms(if dies { 30_000 } else { 0 });
-            stage.until("the new home", |nodes| {
+            throttle(&mut fixture, other, u64::from(u32::MAX));
+            fixture.run_ms(if dies { 30_000 } else { 0 });
+            fixture.until("the new home", |nodes| {
                 let image = shard(nodes, 0, 0).image();
                 image.locate(id).is_some_and(|(.., partition)| image.replicas(partition).contains(&NodeId(other)))
             });
 
             disk.heal();
-            throttle(&mut stage, target, u64::from(u32::MAX));
-            stage.finish();
+            throttle(&mut fixture, target, u64::from(u32::MAX));
+            fixture.finish();
         });
     }
 }
@@ -79,21 +79,24 @@ fn a_drain_takes_another_node_if_its_target_dies_or_has_no_room() {
 fn a_throttle_holds_a_drain_until_it_is_raised_or_a_copy_is_missing() {
     for is_raised in [false, true] {
         play(|| {
-            let mut stage = Stage::new(4, &[0, 1, 3]);
-            fill_segment(&mut stage, 0);
-            throttle(&mut stage, 2, 1);
-            depart(&mut stage, 3, Departure::Drain);
-            stage.run_ms(5_000);
-            assert!(shard(&stage.cluster.nodes, 0, 0).image().move_of(stage.first.id).is_some(), "the throttle holds");
-            await_finding(&mut stage.cluster, "nodes with a throttle: 2");
+            let mut fixture = Fixture::new(4, &[0, 1, 3]);
+            fill_segment(&mut fixture, 0);
+            throttle(&mut fixture, 2, 1);
+            depart(&mut fixture, 3, Decommission::Drain);
+            fixture.run_ms(5_000);
+            assert!(
+                shard(&fixture.cluster.nodes, 0, 0).image().move_of(fixture.first.id).is_some(),
+                "the throttle holds"
+            );
+            await_finding(&mut fixture.cluster, "nodes with a throttle: 2");
 
             if is_raised {
-                throttle(&mut stage, 2, 1 << 20)
+                throttle(&mut fixture, 2, 1 << 20)
             } else {
-                stage.kill(3)
+                fixture.kill(3)
             }
-            stage.until("the end of the drain", |nodes| shard(nodes, 0, 0).image().move_count() == 0);
-            stage.finish();
+            fixture.until("the end of the drain", |nodes| shard(nodes, 0, 0).image().move_count() == 0);
+            fixture.finish();
         });
     }
 }
@@ -101,131 +104,131 @@ fn a_throttle_holds_a_drain_until_it_is_raised_or_a_copy_is_missing() {
 #[test]
 fn a_damaged_node_heals_while_an_unrelated_one_is_dead() {
     play(|| {
-        let mut stage = Stage::new(5, &[0, 1, 2, 3, 4]);
-        [1, 4].into_iter().for_each(|node| stage.kill(node));
+        let mut fixture = Fixture::new(5, &[0, 1, 2, 3, 4]);
+        [1, 4].into_iter().for_each(|node| fixture.kill(node));
         let rng = &mut SmallRng::seed_from_u64(1);
         // Each draw hits the journal of one of the two shards.
-        (0..8).for_each(|_| damaged_start::inflict(&mut stage.cluster, rng, 1, Damage::ZeroedCheckpoints));
-        stage.cluster.start(1);
-        stage.until("the start", |nodes| nodes.of(1).shards().len() == 2);
-        stage.until_copied(&stage.first.clone(), 1);
-        stage.finish();
+        (0..8).for_each(|_| damaged_start::inflict(&mut fixture.cluster, rng, 1, Damage::ZeroedCheckpoints));
+        fixture.cluster.start(1);
+        fixture.until("the start", |nodes| nodes.of(1).shards().len() == 2);
+        fixture.until_copied(&fixture.first.clone(), 1);
+        fixture.finish();
     });
 }
 
 #[test]
-fn an_only_copy_is_repaired_from_the_new_node_of_its_move() {
+fn an_only_replica_is_repaired_from_the_new_node_of_its_move() {
     play(|| {
-        let mut stage = Stage::new(4, &[3]);
-        fill_segment(&mut stage, 3);
-        accept_loss(&mut stage);
-        throttle(&mut stage, 2, 1);
-        stage.reassign(&[3, 1, 2]);
-        stage.until_copied(&stage.first.clone(), 1);
+        let mut fixture = Fixture::new(4, &[3]);
+        fill_segment(&mut fixture, 3);
+        accept_loss(&mut fixture);
+        throttle(&mut fixture, 2, 1);
+        fixture.reassign(&[3, 1, 2]);
+        fixture.until_copied(&fixture.first.clone(), 1);
 
-        flip(&mut stage, &[3]);
-        rot::await_repairs(&mut stage.cluster);
-        assert_eq!(shard(&stage.cluster.nodes, 3, SLOT).store().stats().segments_repaired, 1);
-        throttle(&mut stage, 2, 1 << 20);
-        stage.finish();
+        flip(&mut fixture, &[3]);
+        rot::await_repairs(&mut fixture.cluster);
+        assert_eq!(shard(&fixture.cluster.nodes, 3, SLOT).store().stats().segments_repaired, 1);
+        throttle(&mut fixture, 2, 1 << 20);
+        fixture.finish();
     });
 }
 
 #[test]
 fn a_repair_waits_for_a_dead_replica_only_until_its_removal_begins() {
     play(|| {
-        let mut stage = Stage::new(4, &[0, 1, 3]);
-        fill_segment(&mut stage, 0);
-        accept_loss(&mut stage);
-        stage.kill(3);
-        flip(&mut stage, &[0, 1]);
-        await_finding(&mut stage.cluster, "does not send it");
+        let mut fixture = Fixture::new(4, &[0, 1, 3]);
+        fill_segment(&mut fixture, 0);
+        accept_loss(&mut fixture);
+        fixture.kill(3);
+        flip(&mut fixture, &[0, 1]);
+        await_finding(&mut fixture.cluster, "does not send it");
 
         events::count(events::LOSS, 1);
-        depart(&mut stage, 3, Departure::Removal);
-        until_removed(&mut stage, 3);
-        rot::await_repairs(&mut stage.cluster);
+        depart(&mut fixture, 3, Decommission::Removal);
+        until_removed(&mut fixture, 3);
+        rot::await_repairs(&mut fixture.cluster);
     });
 }
 
 #[test]
 fn a_repair_waits_until_its_disk_has_space() {
     play(|| {
-        let mut stage = Stage::new(4, &[0, 1, 3]);
-        fill_segment(&mut stage, 0);
-        let disk = stage.cluster.world.disk(stage.cluster.machines[3]);
+        let mut fixture = Fixture::new(4, &[0, 1, 3]);
+        fill_segment(&mut fixture, 0);
+        let disk = fixture.cluster.world.disk(fixture.cluster.machines[3]);
         disk.set_capacity(0);
-        flip(&mut stage, &[3]);
-        await_finding(&mut stage.cluster, "node 3 cannot repair partition 1 of Plain");
+        flip(&mut fixture, &[3]);
+        await_finding(&mut fixture.cluster, "node 3 cannot repair partition 1 of Plain");
         disk.heal();
-        stage.finish();
+        fixture.finish();
     });
 }
 
 #[test]
-fn a_removal_waits_until_enough_nodes_run_for_its_copies() {
+fn a_removal_waits_until_enough_nodes_run_for_its_replicas() {
     play(|| {
-        let mut stage = Stage::new(4, &[0, 1, 3]);
-        stage.kill(2);
-        stage.run_ms(1_000);
-        depart(&mut stage, 3, Departure::Removal);
-        stage.run_ms(2_000);
-        await_finding(&mut stage.cluster, "node 3 is being removed, and has copies");
+        let mut fixture = Fixture::new(4, &[0, 1, 3]);
+        fixture.kill(2);
+        fixture.run_ms(1_000);
+        depart(&mut fixture, 3, Decommission::Removal);
+        fixture.run_ms(2_000);
+        await_finding(&mut fixture.cluster, "node 3 is being removed, and has copies");
 
-        stage.cluster.start(2);
-        until_removed(&mut stage, 3);
+        fixture.cluster.start(2);
+        until_removed(&mut fixture, 3);
     });
 }
 
 #[test]
 fn a_removal_waits_for_a_dead_voter_until_that_is_removed_too() {
     play(|| {
-        let mut stage = Stage::new(5, &[0, 1, 3]);
-        stage.kill(2);
-        stage.run_ms(3_000);
-        depart(&mut stage, 4, Departure::Removal);
-        await_finding(&mut stage.cluster, "node 4 is being removed, and keeps its vote");
+        let mut fixture = Fixture::new(5, &[0, 1, 3]);
+        fixture.kill(2);
+        fixture.run_ms(3_000);
+        depart(&mut fixture, 4, Decommission::Removal);
+        await_finding(&mut fixture.cluster, "node 4 is being removed, and keeps its vote");
 
-        depart(&mut stage, 2, Departure::Removal);
-        [2, 4].into_iter().for_each(|node| until_removed(&mut stage, node));
+        depart(&mut fixture, 2, Decommission::Removal);
+        [2, 4].into_iter().for_each(|node| until_removed(&mut fixture, node));
     });
 }
 
 /// Writes more to the first partition than memory keeps, so that its first segment has records.
-fn fill_segment(stage: &mut Stage, leader: usize) {
-    let ledger = Rc::clone(&stage.first.ledger);
-    stage.cluster.clients.spawn(async move |clients| {
+fn fill_segment(fixture: &mut Fixture, leader: usize) {
+    let ledger = Rc::clone(&fixture.first.ledger);
+    fixture.cluster.clients.spawn(async move |clients| {
         let mut connection = Connection::to(&clients.shard, clients.node_count, leader);
         for _ in 0..60 {
             clients.produce_one(&mut connection, &ledger, 0, 10_000).await;
         }
     });
-    stage.until_clients_end();
-    stage.run_ms(3_000);
+    fixture.until_clients_end();
+    fixture.run_ms(3_000);
 }
 
 /// Damages the same batch of the first partition on these nodes, and lets them find that.
-fn flip(stage: &mut Stage, nodes: &[usize]) {
+fn flip(fixture: &mut Fixture, nodes: &[usize]) {
     for node in nodes {
-        let disk = stage.cluster.world.disk(stage.cluster.machines[*node]);
-        rot::flip(&disk, &rot::segments(&disk, stage.first.id)[0], 6_000, 1);
+        let disk = fixture.cluster.world.disk(fixture.cluster.machines[*node]);
+        rot::flip(&disk, &rot::segments(&disk, fixture.first.id)[0], 6_000, 1);
     }
-    rot::scrub(&mut stage.cluster);
+    rot::scrub(&mut fixture.cluster);
 }
 
-fn accept_loss(stage: &mut Stage) {
+fn accept_loss(fixture: &mut Fixture) {
     let configs = vec![("ouzel.accept.loss".to_owned(), Some("true".to_owned()))];
-    stage.change(Command::AlterTopic { name: format!("{:?}", Kind::Plain), partitions: None, configs });
+    fixture.change(Command::AlterTopic { name: format!("{:?}", Kind::Plain), partitions: None, configs });
 }
 
-fn throttle(stage: &mut Stage, node: u32, bytes_per_second: u64) {
-    stage.change(Command::SetThrottle { node: NodeId(node), sending: None, receiving: Some(bytes_per_second) });
+fn throttle(fixture: &mut Fixture, node: u32, bytes_per_second: u64) {
+    fixture.change(Command::SetThrottle { node: NodeId(node), sending: None, receiving: Some(bytes_per_second) });
 }
 
-fn depart(stage: &mut Stage, node: u32, departure: Departure) {
-    stage.change(Command::SetDeparture { node: NodeId(node), departure: Some(departure) });
+fn depart(fixture: &mut Fixture, node: u32, departure: Decommission) {
+    fixture.change(Command::SetDecommission { node: NodeId(node), departure: Some(departure) });
 }
 
-fn until_removed(stage: &mut Stage, node: u32) {
-    stage.until("the removal", |nodes| shard(nodes, 0, 0).image().removed(NodeId(node)).is_some());
+fn until_removed(fixture: &mut Fixture, node: u32) {
+    fixture.until("the removal", |nodes| shard(nodes, 0, 0).image().removed(NodeId(node)).is_some());
 }

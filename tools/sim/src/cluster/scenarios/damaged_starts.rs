@@ -69,9 +69,9 @@ fn a_node_with_a_full_disk_replaces_its_damaged_metadata_log() {
     });
 }
 
-/// The founder's checkpoint is from the time when it was the only voter.
+/// The bootstrap node's checkpoint is from the time when it was the only voter.
 #[test]
-fn a_founder_with_a_zeroed_journal_does_not_lead_alone() {
+fn a_bootstrap_node_with_a_zeroed_journal_does_not_lead_alone() {
     play(|cluster| {
         cluster.machines.clone().into_iter().for_each(|machine| cluster.world.kill(machine));
         let edits = damaged_start::zeroed_journals(cluster, 0);
@@ -85,7 +85,7 @@ fn a_founder_with_a_zeroed_journal_does_not_lead_alone() {
 
 /// Only the leader and the damaged node had the records.
 #[test]
-fn a_damaged_node_waits_for_the_last_copy_and_keeps_its_files_meanwhile() {
+fn a_damaged_node_waits_for_the_last_replica_and_keeps_its_files_meanwhile() {
     play(|cluster| {
         let ledger = create_topic(cluster, Kind::Plain);
         let leader = await_leader(cluster, &ledger, None);
@@ -146,7 +146,7 @@ fn a_node_with_an_old_metadata_log_copies_the_metadata_before_it_takes_part() {
     });
 }
 
-/// Writes a few batches, and waits until the journals have sealed them.
+/// Writes a few batches, and waits until the journals have synced them.
 pub(super) fn write(cluster: &mut Cluster, ledger: &SharedLedger, leader: usize) {
     let ledger = Rc::clone(ledger);
     cluster.clients.spawn(async move |clients| {

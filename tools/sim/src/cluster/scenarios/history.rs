@@ -23,7 +23,7 @@ fn a_node_on_an_old_snapshot_elects_no_leader_however_often_it_starts() {
 }
 
 #[test]
-fn the_hello_refuses_an_old_snapshot_whose_roll_call_has_reached_no_peer() {
+fn the_hello_refuses_an_old_snapshot_whose_startup_check_has_reached_no_peer() {
     lose_records_to_a_snapshot(true);
 }
 

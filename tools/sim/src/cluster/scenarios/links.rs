@@ -15,7 +15,7 @@ use crate::cluster::connection::Connection;
 use crate::cluster::ledger::Kind;
 use crate::cluster::nemesis;
 use crate::cluster::nodes::{Cluster, NODE_COUNT, PEER_PORT};
-use crate::cluster::progress::Casualty;
+use crate::cluster::progress::FailedNode;
 use crate::cluster::{admin, events};
 
 const ELECTED: &str = "leading a replica set";
@@ -127,7 +127,7 @@ fn a_leader_behind_resets_denies_no_offset_of_its_successor() {
     Mutation::LeaseAsConfirmation.assert_caught_by(|| {
         during_fault([1; 3], |cluster| {
             nemesis::reject(cluster, 1);
-            Casualty::Deceived(1)
+            FailedNode::Deceived(1)
         });
     });
 }
@@ -193,7 +193,7 @@ fn the_clients_of_every_node_go_on_while_a_link_to_the_leader_of_the_metadata_is
 fn a_node_without_news_of_the_metadata_hands_its_leaderships_over() {
     during_fault([2; 3], |cluster| {
         cluster.world.cut_port(cluster.machines[2], PEER_PORT);
-        Casualty::Node(2)
+        FailedNode::Node(2)
     });
 }
 
@@ -212,7 +212,7 @@ fn a_node_that_cannot_store_the_metadata_hands_its_idle_leaderships_over() {
     });
 }
 
-fn cut_from_metadata(cluster: &mut Cluster, nodes: &[usize], is_two_way: bool) -> Casualty {
+fn cut_from_metadata(cluster: &mut Cluster, nodes: &[usize], is_two_way: bool) -> FailedNode {
     assert!(cluster.led(0).contains(&SetId::METADATA));
     for node in nodes {
         cluster.world.cut_link(cluster.machines[0], cluster.machines[*node]);
@@ -220,7 +220,7 @@ fn cut_from_metadata(cluster: &mut Cluster, nodes: &[usize], is_two_way: bool) -
             cluster.world.cut_link(cluster.machines[*node], cluster.machines[0]);
         }
     }
-    Casualty::None
+    FailedNode::None
 }
 
 /// Returns a group that a node coordinates.

@@ -1,4 +1,4 @@
-//! Scripts with damaged segments.
+//! Scenarios with damaged segments.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ use ouzel_storage::StoreConfig;
 use super::{await_clients, await_leader, create_topic, isolate, partition, survive};
 use crate::cluster::clients::{Load, SharedLedger};
 use crate::cluster::connection::{Connection, encoded};
-use crate::cluster::health_scripts::await_finding;
+use crate::cluster::health_scenarios::await_finding;
 use crate::cluster::ledger::{Kind, Ledger};
 use crate::cluster::nemesis::Fault;
 use crate::cluster::nodes::{Cluster, NODE_COUNT, ShardSize};
@@ -73,7 +73,7 @@ fn a_repair_gives_nothing_up_while_a_replica_is_silent_even_if_losses_are_accept
 }
 
 #[test]
-fn records_without_a_sound_copy_stay_damaged_until_their_loss_is_accepted() {
+fn records_without_a_sound_replica_stay_damaged_until_their_loss_is_accepted() {
     play(|cluster, ledger| {
         events::count(events::LOSS, 1);
         for node in 0..NODE_COUNT {
@@ -95,7 +95,7 @@ fn records_without_a_sound_copy_stay_damaged_until_their_loss_is_accepted() {
 }
 
 #[test]
-fn a_damaged_only_copy_moves_once_its_loss_is_accepted() {
+fn a_damaged_only_replica_moves_once_its_loss_is_accepted() {
     play(|cluster, ledger| {
         let id = partition(cluster, ledger).partition_id;
         let reassign = |nodes: &[u32]| Command::QueueMoves {
@@ -148,8 +148,8 @@ fn segments_rot_while_topics_are_compacted_and_trimmed_and_nodes_lose_power() {
     survive([1, 2, 1], &[Kind::Compacted, Kind::Plain, Kind::Trimmed], &faults);
 }
 
-/// Plays a script on a topic with several segments of 64 KiB, and then checks that all replicas have all records.
-fn play(script: impl FnOnce(&mut Cluster, &SharedLedger)) {
+/// Plays a scenario on a topic with several segments of 64 KiB, and then checks that all replicas have all records.
+fn play(scenario: impl FnOnce(&mut Cluster, &SharedLedger)) {
     let _log = tracing::subscriber::set_default(events::subscriber(false));
     let store = StoreConfig { segment_bytes_max: 64 * KIB as u64, ..ShardSize::smallest().store };
     let mut cluster = Cluster::found(1, [1; NODE_COUNT], store);
@@ -163,7 +163,7 @@ fn play(script: impl FnOnce(&mut Cluster, &SharedLedger)) {
     cluster.settle();
     cluster.world.run_for(Duration::from_secs(1));
     restart_all(&mut cluster);
-    script(&mut cluster, &ledger);
+    scenario(&mut cluster, &ledger);
     cluster.finish();
 }
 

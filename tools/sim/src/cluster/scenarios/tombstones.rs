@@ -65,9 +65,9 @@ fn a_new_disk_that_copies_from_two_sources_in_turn_misses_no_tombstone() {
     });
 }
 
-/// Plays a script on a compacted topic that has a value whose tombstone comes next. The script gets the leader. Then
-/// waits until no replica has a tombstone, except as its last record.
-fn play_with_tombstones(script: impl FnOnce(&mut Cluster, &SharedLedger, usize)) {
+/// Plays a scenario on a compacted topic that has a value whose tombstone comes next. The scenario gets the leader.
+/// Then waits until no replica has a tombstone, except as its last record.
+fn play_with_tombstones(scenario: impl FnOnce(&mut Cluster, &SharedLedger, usize)) {
     let _log = tracing::subscriber::set_default(events::subscriber(false));
     // The window of a set has 4 KiB, so a follower that returns must copy.
     let store = StoreConfig { dirty_bytes_max: 64 * 1024, ..round::draw_store(1, &mut SmallRng::seed_from_u64(1)) };
@@ -76,7 +76,7 @@ fn play_with_tombstones(script: impl FnOnce(&mut Cluster, &SharedLedger, usize))
     let leader = await_leader(&mut cluster, &ledger, None);
     write(&mut cluster, &ledger, leader, 1);
     cluster.world.run_for(EXPIRY);
-    script(&mut cluster, &ledger, leader);
+    scenario(&mut cluster, &ledger, leader);
     cluster.settle();
 
     cluster.world.run_for(2 * EXPIRY);

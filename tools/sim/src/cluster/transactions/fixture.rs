@@ -1,5 +1,5 @@
-//! The levers of the stories of transactions. Three nodes have one shard each. Unless a story asks for replicas, each
-//! partition has one copy, so a fault of one node hits exactly one role.
+//! The fixture of the scenarios of transactions. Three nodes have one shard each. Unless a scenario asks for replicas,
+//! each partition has one replica, so a fault of one node hits exactly one role.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -18,7 +18,7 @@ use super::history::Read;
 use super::producer::{Producer, Receiver, Refused, TransactionalId, exchange};
 use super::reader::Reader;
 use super::requests::{Request, Style};
-use super::scene::{self, Place, Scene};
+use super::test_cluster::{self, Place, TransactionCluster};
 use crate::cluster::ledger::Kind;
 use crate::cluster::nodes::{Cluster, PATIENCE, ShardSize};
 use crate::cluster::{admin, round};
@@ -28,42 +28,49 @@ pub(super) const COORDINATOR: usize = 2;
 const TOPIC_ID: TopicId = TopicId(1);
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(super) struct Stage {
+pub(super) struct Fixture {
     pub(super) cluster: Cluster,
-    pub(super) scene: Rc<Scene>,
+    pub(super) test_cluster: Rc<TransactionCluster>,
     id: Rc<TransactionalId>,
     /// The newest process of the producer, unless it is busy.
     producer: Rc<RefCell<Option<Producer>>>,
 }
 
-impl Stage {
-    /// Returns a stage with a plain topic.
+impl Fixture {
+    /// Returns a fixture with a plain topic.
     pub(super) fn new(style: Style) -> Self {
         Self::with_topic(style, Kind::Plain, Vec::new(), [&[0], &[1]])
     }
 
     /// Creates a topic whose two places are on these nodes, and commits one transaction in both.
-    pub(super) fn with_topic(style: Style, kind: Kind, configs: Vec<(String, String)>, homes: [&[u32]; 2]) -> Self {
+    pub(super) fn with_topic(
+        style: Style,
+        kind: Kind,
+        configs: Vec<(String, String)>,
+        assignments: [&[u32]; 2],
+    ) -> Self {
         // The window of a set has 4 KiB, so a follower that returns must copy.
         let store = StoreConfig { dirty_bytes_max: 64 * 1024, ..round::draw_store(1, &mut SmallRng::seed_from_u64(1)) };
         let sizes = vec![ShardSize { store, ..ShardSize::smallest() }; 3];
         let cluster = Cluster::found_for(1, vec![1; 3], sizes, Some(Default::default()));
         let places = [0, 1].map(|index| Place { kind, topic_id: TOPIC_ID, index: PartitionIndex(index) });
-        let scene = Scene::new(&cluster.clients, places.into());
-        let mut stage = Self { cluster, scene, id: TransactionalId::new("story".to_owned()), producer: Rc::default() };
-        stage.cluster.settle();
-        let replicas = homes.map(|nodes| nodes.iter().copied().map(NodeId).collect()).into();
-        stage.change(Command::CreateAssigned { name: format!("{kind:?}"), topic_id: TOPIC_ID, replicas, configs });
-        stage.change(Command::create_internal_topic(internal::OFFSETS_TOPIC, TopicId(2)));
-        stage.restart_producer(style, TIMEOUT);
-        stage.cluster.settle();
-        let image = stage.image();
-        let coordinators = [scene::coordinator(&image, &stage.id.name), scene::group_coordinator(&image)];
+        let test_cluster = TransactionCluster::new(&cluster.clients, places.into());
+        let mut fixture =
+            Self { cluster, test_cluster, id: TransactionalId::new("story".to_owned()), producer: Rc::default() };
+        fixture.cluster.settle();
+        let replicas = assignments.map(|nodes| nodes.iter().copied().map(NodeId).collect()).into();
+        fixture.change(Command::CreateAssigned { name: format!("{kind:?}"), topic_id: TOPIC_ID, replicas, configs });
+        fixture.change(Command::create_internal_topic(internal::OFFSETS_TOPIC, TopicId(2)));
+        fixture.restart_producer(style, TIMEOUT);
+        fixture.cluster.settle();
+        let image = fixture.image();
+        let coordinators =
+            [test_cluster::coordinator(&image, &fixture.id.name), test_cluster::group_coordinator(&image)];
         let target = |one: Option<Partition>| (one.expect("it exists").partition_id, vec![NodeId(COORDINATOR as u32)]);
-        stage.change(Command::QueueMoves { cause: Cause::Reassignment, targets: coordinators.map(target).into() });
-        stage.transact(&[0, 1], Some(Outcome::Commit));
-        stage.run_ms(50);
-        stage
+        fixture.change(Command::QueueMoves { cause: Cause::Reassignment, targets: coordinators.map(target).into() });
+        fixture.transact(&[0, 1], Some(Outcome::Commit));
+        fixture.run_ms(50);
+        fixture
     }
 
     /// Ends all faults, and checks all promises.
@@ -71,14 +78,14 @@ impl Stage {
         self.cluster.world.heal_links();
         (0..self.cluster.node_count()).for_each(|node| self.cluster.start(node));
         self.cluster.settle();
-        let Self { cluster, scene, producer, .. } = self;
+        let Self { cluster, test_cluster, producer, .. } = self;
         drop(producer);
-        audit::finish(cluster, scene);
+        audit::finish(cluster, test_cluster);
     }
 
     /// Replaces the process of the producer. The new one fences the old one.
     pub(super) fn restart_producer(&mut self, style: Style, timeout: Duration) {
-        self.producer.replace(Some(Producer::new(&self.scene, &self.id, style, timeout)));
+        self.producer.replace(Some(Producer::new(&self.test_cluster, &self.id, style, timeout)));
         self.act(async |producer| producer.init().await);
     }
 
@@ -129,12 +136,17 @@ impl Stage {
 
     /// Reads a place up to its last stable offset. The history checks the responses.
     pub(super) fn read(&mut self, place: usize) -> Read {
-        audit::within(&mut self.cluster, &self.scene, format!("place {place} is not read"), async move |scene| {
-            let mut reader = Reader::new(&scene, place, false);
-            reader.read(0, 0).await;
-            let (_, last_stable) = reader.ends;
-            reader.read_whole(last_stable).await
-        })
+        audit::within(
+            &mut self.cluster,
+            &self.test_cluster,
+            format!("place {place} is not read"),
+            async move |test_cluster| {
+                let mut reader = Reader::new(&test_cluster, place, false);
+                reader.read(0, 0).await;
+                let (_, last_stable) = reader.ends;
+                reader.read_whole(last_stable).await
+            },
+        )
     }
 
     /// Changes the metadata, and waits until the cluster is whole.
@@ -147,7 +159,8 @@ impl Stage {
 
     /// Moves a place to other nodes.
     pub(super) fn reassign(&mut self, place: usize, nodes: &[u32]) {
-        let partition = *self.image().partition(TOPIC_ID, self.scene.places[place].index).expect("the topic stays");
+        let partition =
+            *self.image().partition(TOPIC_ID, self.test_cluster.places[place].index).expect("the topic stays");
         let targets = vec![(partition.partition_id, nodes.iter().copied().map(NodeId).collect())];
         self.change(Command::QueueMoves { cause: Cause::Reassignment, targets });
     }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::scene::INPUT;
+use super::test_cluster::INPUT;
 use crate::cluster::events;
 use crate::cluster::ledger::Kind;
 
@@ -18,7 +18,7 @@ pub(super) type Value = usize;
 
 /// The state of a transaction, as far as clients know it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum KnownOutcome {
     /// No commit was sent. A transaction that its producer has abandoned stays in this state.
     #[default]
     Open,
@@ -32,7 +32,7 @@ pub(super) enum Fate {
 
 #[derive(Default)]
 struct Transaction {
-    fate: Fate,
+    fate: KnownOutcome,
     /// The transactions whose values this one has read.
     sources: BTreeSet<TransactionId>,
     /// The offsets of the input that this transaction copies, and the offset that it commits for the group.
@@ -114,10 +114,13 @@ impl History {
         self.transactions[transaction].copy = Some((read.values.keys().copied().collect(), read.range.end));
     }
 
-    pub(super) fn note_fate(&mut self, transaction: TransactionId, fate: Fate) {
+    pub(super) fn note_fate(&mut self, transaction: TransactionId, fate: KnownOutcome) {
         tracing::debug!(transaction, ?fate, "fate noted");
         let known = std::mem::replace(&mut self.transactions[transaction].fate, fate);
-        assert!(known != Fate::Seen || fate == Fate::Committed, "aborted read: transaction {transaction} was read");
+        assert!(
+            known != KnownOutcome::Seen || fate == KnownOutcome::Committed,
+            "aborted read: transaction {transaction} was read"
+        );
     }
 
     /// Returns the last stable offset that a leader must show from now on.
@@ -139,10 +142,12 @@ impl History {
             let write = self.writes[value];
             let fate = &mut self.transactions[write.transaction].fate;
             match *fate {
-                Fate::Open => panic!("intermediate read: {write:?} at offset {offset} is read before any commit"),
-                Fate::Aborted => panic!("aborted read: {write:?} at offset {offset}"),
-                Fate::Unknown => *fate = Fate::Seen,
-                Fate::Seen | Fate::Committed => {}
+                KnownOutcome::Open => {
+                    panic!("intermediate read: {write:?} at offset {offset} is read before any commit")
+                }
+                KnownOutcome::Aborted => panic!("aborted read: {write:?} at offset {offset}"),
+                KnownOutcome::Unknown => *fate = KnownOutcome::Seen,
+                KnownOutcome::Seen | KnownOutcome::Committed => {}
             }
         }
         self.reads.push(read.clone());
@@ -167,7 +172,7 @@ impl History {
         for (offset, write) in self.committed(read.place, read.range.clone()) {
             let is_removable = self.logs[read.place].kind == Kind::Compacted
                 && (write.is_tombstone || self.is_replaced(offset, write));
-            let promise = if self.fate(write) == Fate::Seen { "torn" } else { "lost, or out of order" };
+            let promise = if self.fate(write) == KnownOutcome::Seen { "torn" } else { "lost, or out of order" };
             assert!(
                 read.values.contains_key(&offset) || is_removable,
                 "{promise}: a read of {:?} skips {write:?} at offset {offset}",
@@ -180,7 +185,7 @@ impl History {
     fn is_replaced(&self, offset: u64, write: Write) -> bool {
         let later = self.logs[write.place].values.range(offset + 1..).map(|(_, value)| self.writes[*value]);
         later.filter(|later| later.key == write.key).any(|later| {
-            self.is_committed(later.transaction) || (later.is_tombstone && self.fate(later) == Fate::Unknown)
+            self.is_committed(later.transaction) || (later.is_tombstone && self.fate(later) == KnownOutcome::Unknown)
         })
     }
 
@@ -225,10 +230,10 @@ impl History {
     }
 
     fn is_committed(&self, transaction: TransactionId) -> bool {
-        matches!(self.transactions[transaction].fate, Fate::Seen | Fate::Committed)
+        matches!(self.transactions[transaction].fate, KnownOutcome::Seen | KnownOutcome::Committed)
     }
 
-    fn fate(&self, write: Write) -> Fate {
+    fn fate(&self, write: Write) -> KnownOutcome {
         self.transactions[write.transaction].fate
     }
 }
@@ -253,7 +258,7 @@ mod tests {
     use super::*;
 
     /// Returns a history in which transaction `i` has written value `i` at offset `i`, all with one key.
-    fn history(kind: Kind, fates: &[Fate]) -> History {
+    fn history(kind: Kind, fates: &[KnownOutcome]) -> History {
         let mut history = History::new([kind].into_iter());
         for fate in fates {
             let transaction = history.begin();
@@ -277,9 +282,9 @@ mod tests {
 
     #[test]
     fn each_wrong_read_breaks_its_promise() {
-        use Fate::{Aborted, Committed, Open, Unknown};
+        use KnownOutcome::{Aborted, Committed, Open, Unknown};
         type Reads = &'static [&'static [Value]];
-        let cases: [(Kind, &[Fate], Reads, Option<&str>); 8] = [
+        let cases: [(Kind, &[KnownOutcome], Reads, Option<&str>); 8] = [
             (Kind::Plain, &[Committed, Aborted, Unknown, Open], &[&[0]], None),
             (Kind::Plain, &[Aborted], &[&[0]], Some("aborted read")),
             (Kind::Plain, &[Open], &[&[0]], Some("intermediate read")),
@@ -310,7 +315,7 @@ mod tests {
             (|history| (0..2).for_each(|id| history.note_sources(id, &read(2, &[1 - id]))), "circular flow"),
         ];
         for (step, expected) in cases {
-            let found = broken(history(Kind::Plain, &[Fate::Committed; 2]), |history| {
+            let found = broken(history(Kind::Plain, &[KnownOutcome::Committed; 2]), |history| {
                 step(history);
                 history.check(&[], 0);
             });

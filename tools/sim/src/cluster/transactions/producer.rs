@@ -12,16 +12,16 @@ use std::time::Duration;
 use ouzel_protocol::{BatchBuilder, Codec, Dialect, ErrorCode, Outcome, ProducerIdentity};
 use ouzel_runtime::Instant;
 
-use super::history::{Fate, TransactionId, Value, Write};
+use super::history::{KnownOutcome, TransactionId, Value, Write};
 use super::requests::{Request, Response, Sender, Style};
-use super::scene::{INPUT, Scene};
+use super::test_cluster::{INPUT, TransactionCluster};
 use crate::cluster::connection::Connection;
 use crate::cluster::events;
 
 /// Time for which a request is delayed at most.
 const DELAY_MS_MAX: u64 = 500;
 /// Time after which an InitProducerId without a response fences nobody: faults and waits in a node have ended.
-const DOUBT: Duration = Duration::from_secs(8);
+const RECOVERY: Duration = Duration::from_secs(8);
 
 /// The errors for a transaction that has timed out or was fenced.
 const REFUSALS: [ErrorCode; 5] = [
@@ -38,7 +38,7 @@ pub(super) struct TransactionalId {
     /// The number of the newest process.
     newest: Cell<u64>,
     /// Until this time, a late InitProducerId may fence any process.
-    doubtful_until: Cell<Option<Instant>>,
+    recovering_until: Cell<Option<Instant>>,
 }
 
 /// The end of a transaction that a node has refused for a good reason.
@@ -65,7 +65,7 @@ pub(super) struct Batch {
 }
 
 pub(super) struct Producer {
-    pub(super) scene: Rc<Scene>,
+    pub(super) test_cluster: Rc<TransactionCluster>,
     id: Rc<TransactionalId>,
     process: u64,
     pub(super) style: Style,
@@ -89,16 +89,21 @@ pub(super) struct Producer {
 
 impl TransactionalId {
     pub(super) fn new(name: String) -> Rc<Self> {
-        Rc::new(Self { name, newest: Cell::new(0), doubtful_until: Cell::new(None) })
+        Rc::new(Self { name, newest: Cell::new(0), recovering_until: Cell::new(None) })
     }
 }
 
 impl Producer {
     /// Creates the next process of an id. Its first step must be [`Self::init`].
-    pub(super) fn new(scene: &Rc<Scene>, id: &Rc<TransactionalId>, style: Style, timeout: Duration) -> Self {
+    pub(super) fn new(
+        test_cluster: &Rc<TransactionCluster>,
+        id: &Rc<TransactionalId>,
+        style: Style,
+        timeout: Duration,
+    ) -> Self {
         id.newest.update(|newest| newest + 1);
         Self {
-            scene: Rc::clone(scene),
+            test_cluster: Rc::clone(test_cluster),
             id: Rc::clone(id),
             process: id.newest.get(),
             style,
@@ -109,7 +114,7 @@ impl Producer {
             sequences: BTreeMap::new(),
             transaction: 0,
             added: BTreeSet::new(),
-            since: scene.clients.shard.now(),
+            since: test_cluster.clients.shard.now(),
             has_strays: false,
             attempts: 0,
         }
@@ -133,7 +138,7 @@ impl Producer {
             self.init().await?;
         }
         self.added.clear();
-        self.transaction = self.scene.history.borrow_mut().begin();
+        self.transaction = self.test_cluster.history.borrow_mut().begin();
         tracing::debug!(id = self.id.name, self.transaction, ?self.style, ?self.identity, "transaction begun");
         Ok(())
     }
@@ -144,7 +149,7 @@ impl Producer {
             return Ok(());
         }
         let request = match participant {
-            Receiver::Leader(place) => self.sender().add_partition(self.scene.places[place]),
+            Receiver::Leader(place) => self.sender().add_partition(self.test_cluster.places[place]),
             _ => self.sender().add_offsets(),
         };
         let response = self.call(Receiver::Coordinator, &request).await;
@@ -174,14 +179,15 @@ impl Producer {
         builder.set_transactional();
         let push = |&(key, bytes): &Content| {
             let write = Write { transaction: self.transaction, place, key, is_tombstone: bytes.is_none() };
-            let value = self.scene.history.borrow_mut().write(write);
+            let value = self.test_cluster.history.borrow_mut().write(write);
             let body = bytes.map(|bytes| vec![value as u8; bytes]);
-            let now_ms = self.scene.clients.shard.wall_ms();
+            let now_ms = self.test_cluster.clients.shard.wall_ms();
             builder.push(now_ms, Some(&key.to_le_bytes()), body.as_deref(), &[("value", Some(&value.to_le_bytes()))]);
             value
         };
         let values = records.iter().map(push).collect();
-        let request = self.sender().produce(self.scene.places[place], builder.build().expect("the batch is small"));
+        let request =
+            self.sender().produce(self.test_cluster.places[place], builder.build().expect("the batch is small"));
         Batch { request, values }
     }
 
@@ -193,7 +199,7 @@ impl Producer {
                 self.judge("a batch", response, self.may_be_aborted())?;
                 let batch = pending.pop_front().expect("each response has a request");
                 for (offset, value) in (response.offset.expect("a success has an offset")..).zip(batch.values) {
-                    self.scene.history.borrow_mut().note_offset(place, offset, value);
+                    self.test_cluster.history.borrow_mut().note_offset(place, offset, value);
                 }
             }
         }
@@ -212,7 +218,7 @@ impl Producer {
     /// Adds the group's offset in the input to the transaction.
     pub(super) async fn commit_offset(&mut self, offset: u64) -> Result<(), Refused> {
         self.add(Receiver::Group).await?;
-        let request = self.sender().commit_offset(self.scene.places[INPUT], offset);
+        let request = self.sender().commit_offset(self.test_cluster.places[INPUT], offset);
         let response = self.call(Receiver::Group, &request).await;
         self.judge("an offset", response, self.may_be_aborted())
     }
@@ -221,12 +227,12 @@ impl Producer {
     pub(super) async fn end(&mut self, outcome: Outcome) -> Result<(), Refused> {
         let since = self.now();
         let is_commit = outcome == Outcome::Commit;
-        self.note_fate(if is_commit { Fate::Unknown } else { Fate::Aborted });
+        self.note_fate(if is_commit { KnownOutcome::Unknown } else { KnownOutcome::Aborted });
         let response = self.call(Receiver::Coordinator, &self.sender().end(outcome)).await;
         // In protocol 2, a repeated commit is refused only if the transaction has aborted or its producer is fenced.
         let is_certain = self.attempts == 1 || (self.style != Style::Protocol1 && !self.may_be_fenced());
         if is_commit && (response.error.is_none() || is_certain) {
-            self.note_fate(if response.error.is_none() { Fate::Committed } else { Fate::Aborted });
+            self.note_fate(if response.error.is_none() { KnownOutcome::Committed } else { KnownOutcome::Aborted });
         }
         self.judge("EndTxn", response, self.may_be_aborted())?;
         self.since = since;
@@ -236,13 +242,13 @@ impl Producer {
 
     /// Sends a commit that arrives later, as the last step of the process.
     pub(super) async fn die_committing(&mut self) {
-        self.note_fate(Fate::Unknown);
+        self.note_fate(KnownOutcome::Unknown);
         self.delay(Receiver::Coordinator, &[self.sender().end(Outcome::Commit)]).await;
     }
 
     /// Goes on after a refusal, unless the process is fenced.
     pub(super) async fn recover(&mut self) -> Result<(), Refused> {
-        if self.style == Style::Protocol1 || self.scene.once_in(3) {
+        if self.style == Style::Protocol1 || self.test_cluster.once_in(3) {
             return self.init().await;
         }
         let since = self.now();
@@ -257,12 +263,12 @@ impl Producer {
         Sender { style: self.style, id: &self.id.name, producer: self.identity }
     }
 
-    pub(super) fn note_fate(&self, fate: Fate) {
-        self.scene.history.borrow_mut().note_fate(self.transaction, fate);
+    pub(super) fn note_fate(&self, fate: KnownOutcome) {
+        self.test_cluster.history.borrow_mut().note_fate(self.transaction, fate);
     }
 
     pub(super) fn connection(&mut self, receiver: Receiver) -> &mut Connection {
-        self.connections.entry(receiver).or_insert_with(|| self.scene.connection(self.style != Style::Native))
+        self.connections.entry(receiver).or_insert_with(|| self.test_cluster.connection(self.style != Style::Native))
     }
 
     fn adopt(&mut self, producer: ProducerIdentity) {
@@ -293,7 +299,7 @@ impl Producer {
     }
 
     fn may_be_fenced(&self) -> bool {
-        self.process < self.id.newest.get() || self.id.doubtful_until.get().is_some_and(|until| self.since < until)
+        self.process < self.id.newest.get() || self.id.recovering_until.get().is_some_and(|until| self.since < until)
     }
 
     async fn call(&mut self, receiver: Receiver, request: &Request) -> Response {
@@ -306,8 +312,8 @@ impl Producer {
         loop {
             self.attempts += 1;
             let node = self.connection(receiver).node;
-            self.scene.clients.sent.update(|(count, _)| (count + 1, node));
-            let is_delayed = self.delay_every.is_some_and(|every| self.scene.once_in(every));
+            self.test_cluster.clients.sent.update(|(count, _)| (count + 1, node));
+            let is_delayed = self.delay_every.is_some_and(|every| self.test_cluster.once_in(every));
             let mut responses = Vec::new();
             if is_delayed {
                 self.delay(receiver, requests).await;
@@ -316,7 +322,7 @@ impl Producer {
             }
             tracing::debug!(id = self.id.name, ?receiver, node, is_delayed, ?responses, "attempt ended");
             if responses.is_empty() && self.identity.is_none() {
-                self.id.doubtful_until.set(Some(self.now() + DOUBT));
+                self.id.recovering_until.set(Some(self.now() + RECOVERY));
             }
             self.has_strays |= responses.is_empty() && receiver == Receiver::Group;
             responses.truncate(responses.iter().take_while(|response| !response.error.is_retriable()).count());
@@ -335,7 +341,7 @@ impl Producer {
         let Some(mut connection) = self.connection(receiver).split_off().await else { return };
         let requests = requests.to_vec();
         events::count("transactions: request delayed", 1);
-        self.scene.clients.spawn(async move |clients| {
+        self.test_cluster.clients.spawn(async move |clients| {
             clients.pause([2, 30, DELAY_MS_MAX][clients.draw(3) as usize]).await;
             let responses = exchange(&mut connection, &requests).await;
             tracing::debug!(?receiver, node = connection.node, ?responses, "delayed attempt ended");
@@ -343,7 +349,7 @@ impl Producer {
     }
 
     fn now(&self) -> Instant {
-        self.scene.clients.shard.now()
+        self.test_cluster.clients.shard.now()
     }
 }
 

@@ -14,14 +14,14 @@ use ouzel_protocol::{
 use super::history::{Read, Value};
 use super::producer::exchange;
 use super::requests::{Request, code_of, decode, encode};
-use super::scene::{INPUT, Place, Scene};
+use super::test_cluster::{INPUT, Place, TransactionCluster};
 use crate::cluster::connection::{Connection, encoded};
 use crate::cluster::events;
 
 const FETCH_VERSION: i16 = 11;
 
 pub(super) struct Reader {
-    scene: Rc<Scene>,
+    test_cluster: Rc<TransactionCluster>,
     place: usize,
     pub(super) connection: Connection,
     /// The high watermark and the last stable offset of the last response.
@@ -29,8 +29,13 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub(super) fn new(scene: &Rc<Scene>, place: usize, is_kafka: bool) -> Self {
-        Self { scene: Rc::clone(scene), place, connection: scene.connection(is_kafka), ends: (0, 0) }
+    pub(super) fn new(test_cluster: &Rc<TransactionCluster>, place: usize, is_kafka: bool) -> Self {
+        Self {
+            test_cluster: Rc::clone(test_cluster),
+            place,
+            connection: test_cluster.connection(is_kafka),
+            ends: (0, 0),
+        }
     }
 
     /// Fetches at node after node, until one responds.
@@ -61,15 +66,15 @@ impl Reader {
 
     /// Fetches once. The read begins behind `offset` if that is below the log start.
     async fn try_read(&mut self, offset: u64, max_wait_ms: u32) -> Option<Read> {
-        let (scene, place) = (Rc::clone(&self.scene), self.place);
-        let clients = &scene.clients;
+        let (test_cluster, place) = (Rc::clone(&self.test_cluster), self.place);
+        let clients = &test_cluster.clients;
         let may_be_old = self.connection.reads_at_followers || clients.shard.now() < clients.deceived_until.get();
-        let floor = if may_be_old { 0 } else { scene.history.borrow().last_stable(place) };
+        let floor = if may_be_old { 0 } else { test_cluster.history.borrow().last_stable(place) };
         let max_bytes = [300, 3_000, 32_000][clients.draw(3) as usize];
         let result = self.fetch(offset, max_wait_ms, max_bytes).await?;
-        if result.error == ErrorCode::OffsetOutOfRange && scene.places[place].kind.moves_log_start() {
+        if result.error == ErrorCode::OffsetOutOfRange && test_cluster.places[place].kind.moves_log_start() {
             // Kafka's response has no log start with this error, so the consumer tries a later offset.
-            let known = scene.history.borrow().last_stable(place);
+            let known = test_cluster.history.borrow().last_stable(place);
             let start = if self.connection.is_kafka { known.min(offset + 5).max(offset) } else { result.log_start.0 };
             assert!(self.connection.is_kafka || start > offset, "a node denies offset {offset} of {place}");
             return Some(Read { place, range: start..start, values: BTreeMap::new() });
@@ -83,9 +88,10 @@ impl Reader {
         tracing::debug!(place, node, offset, ends = ?self.ends, aborted = ?result.aborted, "committed records fetched");
         assert!(result.last_stable <= result.high_watermark, "order: {place} is stable beyond its high watermark");
         let read = self.filter(offset, &result);
-        let mut history = scene.history.borrow_mut();
-        // An open range that begins below the log start holds the last stable offset at the log start. A replica that
-        // has copied the partition since then does not know that beginning, and may have shown a higher offset.
+        let mut history = test_cluster.history.borrow_mut();
+        // An ongoing transaction that begins below the log start holds the last stable offset at the log start. A
+        // replica that has copied the partition since then does not know that beginning, and may have shown a higher
+        // offset.
         let is_at_log_start = result.log_start.0 > 0 && result.last_stable == result.log_start;
         history.note_last_stable(place, if is_at_log_start { 0 } else { floor }, result.last_stable.0);
         history.note_read(&read);
@@ -116,7 +122,7 @@ impl Reader {
     }
 
     async fn fetch(&mut self, offset: u64, max_wait_ms: u32, max_bytes: u32) -> Option<FetchResult> {
-        let place = self.scene.places[self.place];
+        let place = self.test_cluster.places[self.place];
         if self.connection.is_kafka {
             let request = kafka_request(place, offset, max_wait_ms, max_bytes);
             return Some(kafka_result(place, &self.connection.call(Api::Control, &[request]).await.pop()?));
@@ -131,12 +137,12 @@ impl Reader {
 }
 
 /// Returns the group's offset in the input, as soon as no transaction may change it.
-pub(super) async fn stable_offset(scene: &Scene, connection: &mut Connection) -> u64 {
-    let request = [Request::stable_offset(scene.places[INPUT])];
+pub(super) async fn stable_offset(test_cluster: &TransactionCluster, connection: &mut Connection) -> u64 {
+    let request = [Request::stable_offset(test_cluster.places[INPUT])];
     loop {
         match exchange(connection, &request).await.pop() {
             Some(response) if response.error.is_none() => return response.offset.unwrap_or(0),
-            Some(response) if response.error == ErrorCode::UnstableOffsetCommit => scene.clients.pause(50).await,
+            Some(response) if response.error == ErrorCode::UnstableOffsetCommit => test_cluster.clients.pause(50).await,
             refused => {
                 assert!(refused.is_none_or(|response| response.error.is_retriable()), "OffsetFetch gets {refused:?}");
                 connection.move_on().await;

@@ -5,7 +5,7 @@ use ouzel_protocol::kafka::{self, KafkaError, Message, Records};
 use ouzel_protocol::native::{self, Api, decode_control_response, encode_control};
 use ouzel_protocol::{ErrorCode, Outcome, ProducerIdentity};
 
-use super::scene::{GROUP, Place};
+use super::test_cluster::{GROUP, Place};
 use crate::cluster::connection::encoded;
 
 /// A kind of client.

@@ -28,14 +28,14 @@ pub(super) struct Place {
     pub(super) index: PartitionIndex,
 }
 
-pub(super) struct Scene {
+pub(super) struct TransactionCluster {
     pub(super) clients: Rc<Clients>,
     /// Other types name a place by its index in this list.
     pub(super) places: Vec<Place>,
     pub(super) history: RefCell<History>,
 }
 
-impl Scene {
+impl TransactionCluster {
     pub(super) fn new(clients: &Rc<Clients>, places: Vec<Place>) -> Rc<Self> {
         let history = RefCell::new(History::new(places.iter().map(|place| place.kind)));
         Rc::new(Self { clients: Rc::clone(clients), places, history })
