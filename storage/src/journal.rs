@@ -177,6 +177,7 @@ impl Journal {
     pub(crate) fn enqueue(&self, entry: QueuedEntry, permit: Reservation) -> u64 {
         assert!(permit.bytes() >= entry.payload_bytes, "the permit is for this entry");
         permit.spend();
+
         let mut state = self.state.borrow_mut();
         state.queued_index += 1;
         state.queued_bytes += entry.payload_bytes + ENTRY_OVERHEAD as usize;
@@ -186,6 +187,7 @@ impl Journal {
         }
         state.queue.push_back(IndexedEntry { index, entry, sent_bytes: 0, first_sequence: 0, first_file: 0 });
         drop(state);
+
         self.work.notify_all();
         index
     }
@@ -221,6 +223,7 @@ impl Journal {
         if reached >= index {
             return true;
         }
+
         let later = waiters.iter().rev().take_while(|(other, _)| *other > index).count();
         waiters.insert(waiters.len() - later, (index, waker.clone()));
         false
@@ -246,6 +249,7 @@ impl Journal {
     /// Notes that the write of every entry up to `index` has completed.
     pub(crate) fn note_written(&self, index: u64) {
         let mut state = self.state.borrow_mut();
+        assert!(index <= state.queued_index, "only a queued entry is written");
         state.written_index = index;
         if Mutation::AckAtWrite.is_active() {
             state.durable_index = index;
@@ -254,15 +258,18 @@ impl Journal {
             state.durable_index = state.queued_index;
         }
         drop(state);
+
         self.wake_reached();
     }
 
     /// Notes that commit `sequence` and all before it are durable, and so is every entry up to `index`.
     pub(crate) fn note_durable(&self, sequence: u64, index: Option<u64>) {
         let mut state = self.state.borrow_mut();
+        assert!(sequence <= state.sequence, "only a built commit becomes durable");
         state.durable_sequence = sequence;
         state.durable_index = state.durable_index.max(index.unwrap_or(0));
         drop(state);
+
         self.wake_reached();
     }
 
@@ -403,6 +410,7 @@ impl Journal {
         if state.preparing || slot >= self.files_max(config) {
             return None;
         }
+
         state.preparing = true;
         Some(slot)
     }
@@ -442,6 +450,7 @@ impl Journal {
     pub(crate) fn take_free(&self) {
         let mut state = self.state.borrow_mut();
         let journal_file = state.free.pop().expect("every permit has capacity in a file (rule J8)");
+
         state.numbers_used += 1;
         let used = UsedFile {
             number: state.numbers_used,

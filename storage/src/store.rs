@@ -313,6 +313,7 @@ impl Store {
         if from == partition.high_watermark() {
             return Ok(true);
         }
+
         let is_cached =
             partition.tail.cached_from(from, partition.visible(), bytes_max, at_least_one, pieces).is_some();
         if is_cached {
@@ -519,6 +520,7 @@ impl Store {
         let cache = &self.0.cache;
         let before = cache.budget();
         cache.set_budget(bytes);
+
         if cache.budget() < before && cache.is_far_over_budget() {
             // An append would free the memory, but none may follow.
             cache.work.notify_all();
@@ -563,8 +565,10 @@ impl Store {
         core.lifecycle.enter(Stage::Stopping);
         core.wake_everyone();
         core.lifecycle.wait_ended().await;
+
         // The later steps may fail on a full disk.
         write_witness(core, false).await?;
+
         for handle in core.partitions.all() {
             let (id, writable) = {
                 let partition = handle.borrow();
@@ -574,6 +578,7 @@ impl Store {
                 write_back_partition(core, id).await?;
             }
         }
+
         remove_spares(core).await;
         sync_segments(core).await?;
         write_checkpoint(core, core.journal.before_oldest()).await?;

@@ -74,10 +74,12 @@ pub(crate) async fn read_requests(
 ) -> Result<(), ConnectionError> {
     let state = &connection.state;
     connection.close_at_end();
+
     loop {
         let slot = connection.acquire_slot().await?;
         let Some(bytes) = frames.kafka_frame(&state.shard, connection.watch()).await? else { return Ok(()) };
         connection.gate.count_request()?;
+
         // Kafka closes the connection too. Such a length is usually the beginning of another protocol.
         let max = if connection.gate.awaits_authentication() { LOGIN_FRAME_BYTES_MAX } else { FRAME_BYTES_MAX };
         if bytes > max {
@@ -90,6 +92,7 @@ pub(crate) async fn read_requests(
         if bytes <= state.budget.frame_bytes_max {
             produce_quota::pay(connection, frames, bytes).await?;
         }
+
         state.metrics.received(WireProtocol::Kafka, FRAME_LENGTH_BYTES + bytes);
         let started = state.shard.now();
         let incoming =
@@ -99,10 +102,12 @@ pub(crate) async fn read_requests(
             Box::pin(refuse_oversized(connection, frames, bytes, incoming.resources)).await?;
             continue;
         }
+
         let handler = |incoming: ReceivedRequest<Option<Header>>, frame: &[u8]| try_handle(connection, incoming, frame);
         let Some((incoming, frame)) = read_request(connection, frames, incoming, bytes, handler).await? else {
             continue;
         };
+
         let ReceivedRequest { header, received, mut resources } = incoming;
         let header = match header.map_or_else(|| Header::parse(connection, &frame), Ok) {
             Ok(header) => header,
@@ -114,21 +119,25 @@ pub(crate) async fn read_requests(
             }
             Err(error) => return Err(error.into()),
         };
+
         let request = KafkaRequest { header, frame, received };
         if header.api == ApiKey::Produce {
             // Awaited, so that the order of produce requests is fixed before the next frame is read.
             produce::dispatch(connection, request, resources, None).await?;
             continue;
         }
+
         let permit = ResponsePermit::new(header, resources);
         if header.api == ApiKey::Fetch {
             fetch::queue(connection, PendingFetch::Request(request, permit));
             continue;
         }
+
         connection.response_order.turn_of(request.slot).await;
         connection.is_handling.set(true);
         handlers::handle(connection, &request, permit).await?;
         connection.is_handling.set(false);
+
         if connection.login.is_bare() {
             Box::pin(sasl::exchange_bare(connection, frames)).await?;
         }
@@ -148,8 +157,10 @@ fn try_handle(
     // The loop reports an invalid header.
     let Ok(header) = Header::parse(connection, frame) else { return Ok(Some(request)) };
     let mut request = ReceivedRequest { header: Some(header), ..request };
+
     connection.gate.admit(api_table::of_kafka(header.api).0)?;
     request.resources.asks(RequestKind::Kafka(header.api));
+
     match header.api {
         ApiKey::Produce => produce::try_dispatch(connection, header, request, frame),
         ApiKey::Fetch => fetch::try_handle(connection, header, request, frame),
@@ -167,8 +178,10 @@ async fn refuse_oversized(
     let (frame, permits) = oversized::read_without_batches(connection, frames, frame_bytes).await?;
     resources.body = Some(permits);
     resources.asks(RequestKind::Kafka(ApiKey::Produce));
+
     let header = Header::parse(connection, &frame)?;
     connection.gate.admit(api_table::of_kafka(header.api).0)?;
+
     let request = KafkaRequest { header, frame, received: connection.state.shard.now() };
     produce::dispatch(connection, request, resources, Some(ErrorCode::MessageTooLarge)).await
 }

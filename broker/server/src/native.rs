@@ -61,6 +61,7 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
             return Ok(());
         }
     }
+
     match request.header.api {
         Api::Fetch => return connection.while_open(pin!(fetch::handle(connection, request))).await?,
         Api::Control => return control::handle(connection, request).await,
@@ -69,11 +70,13 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
         Api::Metadata => await_elections(&connection.state).await,
         _ => {}
     }
+
     // The size of these responses is known only once they are made. So only a few are made at once, and none while many
     // wait to be sent.
     let state = &connection.state;
     let _one_of_few = state.describing.acquire(1).await;
     state.memory.responses_allowed().await;
+
     match request.header.api {
         Api::Metadata => connection.while_open(pin!(metadata::handle(connection, request))).await?,
         Api::DescribeTopic => describe_topic::handle(connection, request).await,
@@ -92,12 +95,14 @@ pub(crate) async fn read_requests(
     let deadline = shard.now() + Duration::from_millis(connection.state.limits.hello_ms);
     let greeted = timeout_at(shard, deadline, read_hello(connection, frames)).await;
     let Some(request) = greeted.map_err(|_| ConnectionError::Slow("no hello"))?? else { return Ok(()) };
+
     if request.header.api != Api::Hello {
         return Err(ConnectionError::Protocol("the first request must be a hello"));
     }
     if !hello::handle(connection, request)? {
         return Ok(());
     }
+
     while let Some(request) = next_request(connection, frames).await? {
         let header = request.header;
         match header.api {
@@ -173,6 +178,7 @@ async fn refuse_oversized(
     connection.watch().frame(received, frames.position(), header.body_bytes());
     frames.pass(header.body_bytes(), |_| {}).await?;
     connection.watch().receiving(ReceiveState::Nothing);
+
     let reason = ConnectionError::TooLarge { got: header.frame_bytes(), max: connection.state.budget.frame_bytes_max };
     connection.refuse(&header, ErrorCode::MessageTooLarge, &format!("{reason}; send smaller requests"), resources);
     Ok(())
@@ -186,6 +192,7 @@ async fn read_hello(
     let Some((incoming, body_bytes)) = read_header(connection, frames, limits::HELLO_FRAME_BYTES_MAX).await? else {
         return Ok(None);
     };
+
     let request = read_request(connection, frames, incoming, body_bytes, |incoming, _| Ok(Some(incoming))).await?;
     Ok(request.map(|(ReceivedRequest { header, received, resources }, body)| Request {
         header,
@@ -207,11 +214,13 @@ async fn read_header(
     if header.is_response() {
         return Err(ConnectionError::Protocol("a response was sent as a request"));
     }
+
     connection.gate.count_request()?;
     // The Hello gets a response that says what the client lacks.
     if header.api != Api::Hello {
         connection.gate.admit(api_table::of_native(header.api))?;
     }
+
     let frame_bytes_max = if connection.gate.awaits_authentication() {
         frame_bytes_max.min(limits::HELLO_FRAME_BYTES_MAX)
     } else {
@@ -220,6 +229,7 @@ async fn read_header(
     if header.frame_bytes() > frame_bytes_max {
         return Err(ConnectionError::TooLarge { got: header.frame_bytes(), max: frame_bytes_max });
     }
+
     connection.begin_body(frames.position(), header.body_bytes());
     let is_charged = header.api == Api::Produce && header.frame_bytes() <= connection.state.budget.frame_bytes_max;
     if is_charged && !connection.try_pay_for_produce(header.frame_bytes()) {

@@ -41,6 +41,7 @@ impl Journal {
         let used = state.used.back_mut().expect("the commit loop took a file");
         let remaining = used.bytes_left() as usize;
         let limit = image.len().min(remaining);
+
         let fields = CommitHeaderFields {
             journal_id: self.id,
             incarnation: self.incarnation,
@@ -50,10 +51,12 @@ impl Journal {
             written_at_ms: now_ms,
         };
         let mut writer = CommitWriter::new(&mut image[..limit], fields);
+
         while state.queue.front().is_some_and(|first| first.index <= index_max) {
             if let Some(later) = state.queue.get(LOOK_AHEAD).and_then(|later| later.entry.partition.as_deref()) {
                 prefetch(later);
             }
+
             let Some(indexed) = state.queue.front_mut() else { break };
             let rest = indexed.entry.payload_bytes - indexed.sent_bytes;
             let capacity = writer.capacity();
@@ -66,6 +69,7 @@ impl Journal {
             if now_bytes == 0 && rest > 0 {
                 break;
             }
+
             push_fragment(&mut writer, indexed, now_bytes, state.sequence, used.number);
             state.queued_bytes -= now_bytes;
             if indexed.sent_bytes == indexed.entry.payload_bytes {
@@ -77,8 +81,11 @@ impl Journal {
                 break;
             }
         }
+
         state.queued_bytes -= state.search.release(state.queue.front());
         let (padded, checksum) = writer.finish();
+        assert!(padded <= remaining, "a commit lies within its file");
+
         let position = used.position;
         used.position += padded as u64;
         used.journal_file.written_bytes = used.journal_file.written_bytes.max(used.position);
@@ -92,11 +99,14 @@ fn writer_fits(writer: &CommitWriter<'_>, payload_bytes: usize) -> bool {
 }
 
 fn push_fragment(writer: &mut CommitWriter<'_>, indexed: &mut IndexedEntry, bytes: usize, sequence: u64, file: u64) {
+    assert!(indexed.sent_bytes + bytes <= indexed.entry.payload_bytes, "a fragment lies within its entry");
+
     let first = indexed.sent_bytes == 0;
     if first {
         indexed.first_sequence = sequence;
         indexed.first_file = file;
     }
+
     let last = indexed.sent_bytes + bytes == indexed.entry.payload_bytes;
     let header = EntryHeader {
         first_fragment: first,
@@ -105,6 +115,7 @@ fn push_fragment(writer: &mut CommitWriter<'_>, indexed: &mut IndexedEntry, byte
             + if indexed.entry.header.kind == EntryKind::Data { indexed.sent_bytes as u64 } else { 0 },
         ..indexed.entry.header
     };
+
     let mut skip = indexed.sent_bytes;
     let mut take = bytes;
     let mut parts: SmallVec<[&[u8]; 4]> = SmallVec::new();
@@ -117,12 +128,14 @@ fn push_fragment(writer: &mut CommitWriter<'_>, indexed: &mut IndexedEntry, byte
             parts.push(&part[from..to]);
         }
     }
+
     let checksum = indexed.entry.checksum.filter(|_| first && last);
     writer.push_with_checksum(&header, &parts, checksum).expect("capacity was asked for");
     // Only batches count as copied on the produce path. The statistics of the store count carried bytes.
     if indexed.entry.header.kind == EntryKind::Data {
         counting::copied(bytes);
     }
+
     indexed.sent_bytes += bytes;
     if matches!(indexed.entry.header.kind, EntryKind::Data | EntryKind::DirectWrite | EntryKind::Carry)
         && let Some(partition) = &indexed.entry.partition

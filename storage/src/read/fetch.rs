@@ -39,6 +39,7 @@ pub(crate) async fn fetch(
     let bytes_max = bytes_max.min(core.background.read_bytes(FETCH_BYTES_MAX));
     let first = plan(bytes_max)?;
     let Some(disk) = first.disk() else { return read::execute(core, first).await };
+
     if let Some(reader) = Reader::open(core, disk).await
         && let Some(parts) = reader.collect().await
     {
@@ -46,6 +47,7 @@ pub(crate) async fn fetch(
         core.partitions.find(id)?;
         return Ok(parts);
     }
+
     drop(first);
     let turn = core.background.turn().await;
     read::execute(core, plan(turn.bytes(bytes_max))?).await
@@ -53,8 +55,12 @@ pub(crate) async fn fetch(
 
 /// See [`crate::Store::prefetch`].
 pub(crate) fn prefetch(core: &Rc<Core>, id: PartitionId, from: Offset, bytes_max: usize) {
-    let plan = core.partitions.find(id).and_then(|handle| read::plan(&handle.borrow(), from, bytes_max, true));
-    let Some(plan) = plan.ok().filter(|plan| plan.needs_disk() && may_read_ahead(core)) else { return };
+    let Ok(handle) = core.partitions.find(id) else { return };
+    let Ok(plan) = read::plan(&handle.borrow(), from, bytes_max, true) else { return };
+    if !plan.needs_disk() || !may_read_ahead(core) {
+        return;
+    }
+
     let core = core.clone();
     core.shard.clone().spawn(async move {
         if let Some(disk) = plan.disk()
@@ -85,6 +91,7 @@ impl<'a> Reader<'a> {
         if plan.request.valid <= INDEX_INTERVAL_BYTES {
             return None;
         }
+
         let id = plan.segment;
         let segment = core.open_segment(plan.segment).await.ok()?;
         let content = SegmentVersion { partition: id.partition, base: id.base, generation: id.generation };
@@ -98,10 +105,12 @@ impl<'a> Reader<'a> {
         let request = &self.plan.request;
         let behind_bytes = self.plan.log_bytes.saturating_sub(self.start);
         reads.note_fetch(self.content, self.start, behind_bytes, self.core.shard.now());
+
         let before = reads.find(self.content, self.start.saturating_sub(1));
         if matches!(before, CacheLookup::Ready(_)) {
             self.read_ahead(self.start..self.start + AHEAD_BYTES, EXTENT_BYTES_MAX);
         }
+
         let mut parts = Vec::new();
         let mut position = self.start;
         let mut taken = 0;
@@ -141,9 +150,11 @@ impl<'a> Reader<'a> {
                 }
             }
         };
+
         if taken == 0 && !is_full {
             return None;
         }
+
         if awaited.is_some() {
             self.core.metrics.read_disk()
         } else {
@@ -162,6 +173,7 @@ impl<'a> Reader<'a> {
             if header.end_offset() <= request.from {
                 continue;
             }
+
             let before = taken + selection.bytes();
             let fits = before + header.total_bytes() <= request.bytes_max || (before == 0 && request.at_least_one);
             if !fits || header.base_offset >= request.end_offset {
@@ -195,6 +207,7 @@ impl<'a> Reader<'a> {
         let limit = limit.min(self.plan.request.valid);
         let wish = limit.min(start + bytes.min(EXTENT_BYTES_MAX).min(share / 8) as u64);
         let end = index.last_start_within(wish).filter(|end| *end > start).or(index.next_start_after(start))?;
+
         // Slow clients keep whole extents alive with small parts of them. That memory must not block producers.
         let has_memory = self.core.evicted_bytes() + (end - start) as usize <= share / 2;
         (end <= limit && has_memory).then_some(start..end)
@@ -206,6 +219,7 @@ impl<'a> Reader<'a> {
         let segment = self.segment.clone();
         let content = self.content;
         core.reads.begin(content, &range);
+
         self.core.shard.spawn(async move {
             let read = read_extent(&core, &segment, &range).await;
             core.evict();
@@ -220,6 +234,7 @@ async fn read_extent(core: &Core, segment: &OpenSegment, range: &Range<u64>) -> 
     let file = segment.cached(&core.shard.fs()).await;
     let (buf, start, bytes) = core.background.read(segment.read_through(file, range.start, range.end)).await.ok()?;
     core.note_read(bytes);
+
     let memory = buf.len();
     let within = range.start.checked_sub(start)? as usize..(range.end - start) as usize;
     (within.end <= bytes).then(|| (Bytes::from(core.cache.adopt(buf).slice(within)), memory))

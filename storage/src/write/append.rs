@@ -49,31 +49,37 @@ pub(crate) fn append(
     batch: &[u8],
 ) -> Result<AppendResult, StorageError> {
     assert!(reservation.bytes() >= batch.len());
+
     let mut partition = handle.borrow_mut();
     check_batch(core, &partition, header)?;
     // The partition may have moved here. Its replica was durable at the cutover (rule V3).
     partition.is_replica = false;
+
     // A power cut must not take one part of a transaction back (rule X2).
     let is_bound = header.is_transactional() && !Mutation::TransactionAtWritten.is_active();
     let durability = if is_bound { Durability::Disk } else { partition.config.durability };
     let log_start = partition.log_start;
     let base_offset = partition.end_offset;
     let ack = |index| Ack { core: core.clone(), index, durability };
+
     if let Some(first) = admit_producer(core, &mut partition, leader, header, base_offset)? {
         let base_offset = first.base_offset;
         let last_offset = first.last_offset();
         let max_timestamp = first.max_timestamp;
         return Ok(AppendResult { base_offset, last_offset, max_timestamp, log_start, ack: ack(first.journal_index) });
     }
+
     let mut entry = append_to_tail(core, handle, &mut partition, epoch, header, batch);
     entry.sync_within_ms = (durability == Durability::Written).then_some(partition.config.flush_interval_ms);
     let last_offset = Offset(partition.end_offset.0 - 1);
     let may_end_direct_write = partition.may_have_direct_write(&core.config);
     drop(partition);
+
     let index = core.journal.enqueue(entry, reservation);
     if may_end_direct_write {
         core.journal.hint_direct_write(index);
     }
+
     // In a commit with other entries, a batch takes less than its permit covers. So a waiting batch may join the same
     // commit.
     core.admit_waiting();
@@ -84,11 +90,13 @@ pub(crate) fn append(
 /// Checks that the partition takes a batch of this size now. No marker is too large.
 pub(crate) fn check_batch(core: &Core, partition: &Partition, header: &BatchHeader) -> Result<(), StorageError> {
     core.check_appends()?;
+
     let bytes = header.total_bytes();
     let limit = partition.config.batch_bytes_max as usize;
     if bytes > limit && !header.is_control() {
         return Err(StorageError::BatchTooLarge { bytes, limit });
     }
+
     if partition.phase == Phase::Open {
         Ok(())
     } else {
@@ -110,6 +118,7 @@ pub(crate) fn append_to_tail(
     partition.tail.chunk_bytes_max = core.cache.chunk_bytes_max(core.partitions.sizes().cached);
     let now_ms = core.shard.wall_ms();
     let placement = core.change(partition, |partition| partition.append(header, batch, epoch, segment_bytes, now_ms));
+
     let mut entry = QueuedEntry::new(EntryKind::Data, handle, partition, placement.parts);
     entry.header.base_offset = placement.base_offset;
     entry.header.position = placement.position;

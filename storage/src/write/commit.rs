@@ -120,11 +120,13 @@ pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
     for _ in 1..commits_in_flight {
         core.shard.spawn(overlap_loop(core.clone(), flight.clone()));
     }
+
     // All producers wait for this task.
     core.shard.prefer(true);
     let mut image = AlignedBuf::zeroed(core.config.commit_bytes_max);
     let mut unsynced = UnsyncedEntries::default();
     let mut quiet_since = core.shard.now();
+
     loop {
         let step = next_step(&core, &unsynced, quiet_since);
         core.background.set_committing(matches!(step, Step::Commit | Step::Sync));
@@ -155,11 +157,13 @@ pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
                 result
             }
         };
+
         if let Err(error) = result {
             core.poison(error);
             break;
         }
     }
+
     core.end();
 }
 
@@ -169,6 +173,7 @@ async fn overlap_loop(core: Rc<Core>, flight: Rc<CommitOrder>) {
     let journal = &core.journal;
     let mut unsynced = UnsyncedEntries::default();
     let mut image = AlignedBuf::zeroed(core.config.commit_bytes_max);
+
     while core.lifecycle.is_running() {
         if flight.is_open.get()
             && journal.has_urgent()
@@ -188,15 +193,18 @@ fn next_step(core: &Core, unsynced: &UnsyncedEntries, quiet_since: Instant) -> S
     if core.lifecycle.is_poisoned() {
         return Step::Stop;
     }
+
     let sync_in = unsynced.sync_by.map(|deadline| unsynced.pace.spare(now, deadline));
     if sync_in == Some(Duration::ZERO) {
         return Step::Sync;
     }
+
     if core.journal.has_queued() {
         let is_pressed = core.lifecycle.is_stopping() || core.permits.has_waiting() || unsynced.sequence > 0;
         let is_due = core.journal.has_urgent() || is_pressed || now >= quiet_since + LINGER;
         return if is_due { Step::Commit } else { Step::Wait(Some(quiet_since + LINGER)) };
     }
+
     if unsynced.sequence > 0 {
         return if core.lifecycle.is_stopping() { Step::Sync } else { Step::Wait(sync_in.map(|wait| now + wait)) };
     }
@@ -219,17 +227,20 @@ async fn commit(
     let begun = core.shard.now();
     let built = core.journal.build_commit(&core.config, &mut image, &mut unsynced.effects, begun, core.shard.wall_ms());
     image.set_len(built.bytes);
+
     let mut is_synced = writer == Writer::Overlap || unsynced.may_sync_with_write();
     let issued = core.shard.now();
     // Commits can overlap only if they sync themselves.
     if is_synced && writer == Writer::Loop && !flight.is_open.get() {
         (is_synced, unsynced.timed_from) = (unsynced.way.is_self_synced(), Some(issued));
     }
+
     flight.built.set(built.sequence);
     flight.is_open.set(flight.is_open.get() && is_synced);
     if flight.is_open.get() && core.journal.has_urgent() {
         core.journal.work.notify_all();
     }
+
     let (written, image) = match is_synced {
         true => built.file.file.write_synced_at(image, built.position).await,
         false => built.file.file.write_at(image, built.position).await,
@@ -237,13 +248,16 @@ async fn commit(
     if let Err(error) = written {
         core.poison(StorageError::io("journal write", &built.file.path, error));
     }
+
     flight.wait_landed(built.sequence - 1).await;
+    assert_eq!(flight.landed.get() + 1, built.sequence, "commits land in order");
     flight.landed.set(built.sequence);
     flight.moved.notify_all();
     // The failed commit may be another one.
     if let Err(error) = core.lifecycle.check_poison() {
         return (Err(error), image);
     }
+
     core.metrics.count(|stats| {
         stats.journal_commits += 1;
         stats.journal_bytes += built.bytes as u64;
@@ -253,23 +267,27 @@ async fn commit(
     let now = core.shard.now();
     core.metrics.journal_write.time(begun, now);
     unsynced.pace.note_write(now - begun);
+
     let effects = &unsynced.effects[earlier..];
     let batches = effects.iter().map(|effect| effect.batches).sum::<usize>();
     if batches > 0 {
         core.metrics.commit_batches.count(batches as u64);
     }
+
     let sync_by = effects.iter().map(|effect| effect.sync_by.unwrap_or(now)).min().unwrap_or(now);
     unsynced.sync_by = Some(unsynced.sync_by.map_or(sync_by, |earlier| earlier.min(sync_by)));
     if let Some(last) = effects.last() {
         core.background.note_commit(now, built.bytes);
         core.journal.note_written(last.index);
     }
+
     // Entries use less capacity than their permits covered.
     core.admit_waiting();
     if core.permits.has_waiting() {
         // A carry may have taken capacity that an entry still had when it began to wait for memory.
         core.prepare_file_if_needed();
     }
+
     if is_synced {
         note_synced(core, unsynced, issued);
     }
@@ -287,14 +305,17 @@ async fn prepare(core: &Rc<Core>, flight: &CommitOrder, unsynced: &mut UnsyncedE
             write_directly(core, direct_writes).await?;
         }
     }
+
     if core.journal.has_commit_capacity(&core.config) {
         return Ok(());
     }
+
     flight.wait_landed(flight.built.get()).await;
     // An fdatasync covers one file, so the old file is synced before the new one is written.
     if unsynced.sequence > 0 {
         sync(core, unsynced).await?;
     }
+
     core.journal.take_free();
     core.metrics.count(|stats| stats.wraps_files += 1);
     core.prepare_file_if_needed();
@@ -309,6 +330,7 @@ async fn sync(core: &Rc<Core>, unsynced: &mut UnsyncedEntries) -> Result<(), Sto
     if !Mutation::NoFdatasync.is_active() {
         journal_file.file.fdatasync().await.during("journal fdatasync", &journal_file.path)?;
     }
+
     note_synced(core, unsynced, issued);
     Ok(())
 }
@@ -321,9 +343,14 @@ fn note_synced(core: &Rc<Core>, unsynced: &mut UnsyncedEntries, issued: Instant)
     if let Some(written) = unsynced.timed_from.take() {
         unsynced.way.note(ended - written);
     }
-    core.metrics.count(|stats| (stats.fdatasyncs, stats.synced_at) = (stats.fdatasyncs + 1, Some(ended)));
+    core.metrics.count(|stats| {
+        stats.fdatasyncs += 1;
+        stats.synced_at = Some(ended);
+    });
+
     let sequence = std::mem::take(&mut unsynced.sequence);
     (unsynced.sync_by, unsynced.file) = (None, None);
+
     let mut durable_index = None;
     let mut effects = unsynced.effects.drain(..);
     loop {
@@ -335,6 +362,7 @@ fn note_synced(core: &Rc<Core>, unsynced: &mut UnsyncedEntries, issued: Instant)
         apply(core, effect);
     }
     drop(effects);
+
     core.journal.note_durable(sequence, durable_index);
     core.witness.note_change(ended);
     if !core.journal.has_urgent() {
@@ -377,11 +405,13 @@ fn apply(core: &Rc<Core>, effect: Effect) {
             EntryKind::Drop => core.partitions.remove(partition.id),
             EntryKind::SetEntry | EntryKind::SetState | EntryKind::ReplicatedDirectWrite => {}
         }
+
         core.partitions.note(Condition::Writable, &mut partition);
         if effect.batches > 0 {
             core.write_back.note_grown(&mut partition);
         }
     }
+
     if let Some(done) = effect.done {
         let _ = done.send(());
     }

@@ -75,6 +75,7 @@ impl FrameReader {
         watch.receiving(ReceiveState::Next { since: shard.now() });
         self.chunk().await?;
         let mut first = self.chunk.take().ok_or(ConnectionError::Closed)?;
+
         let is_hello = loop {
             if let Some(is_hello) = FrameHeader::is_hello(&first) {
                 break is_hello;
@@ -84,9 +85,11 @@ impl FrameReader {
             let Some(next) = self.transport.recv().await? else { break false };
             first = first.joined(next);
         };
+
         if is_handshake(&first) == Some(true) {
             return Err(ConnectionError::UnexpectedTls);
         }
+
         self.chunk = Some(first);
         Ok(is_hello)
     }
@@ -103,22 +106,26 @@ impl FrameReader {
         if self.chunk.is_none() && self.is_steady {
             return self.prefix_alone(watch).await;
         }
+
         let mut bytes = [0; N];
         let mut got = 0;
         while got < bytes.len() {
             let Some(chunk) = self.chunk().await? else {
                 return if got == 0 { Ok(None) } else { Err(ConnectionError::Cut { expected: bytes.len(), got }) };
             };
+
             let taken = chunk.len().min(bytes.len() - got);
             for (to, from) in bytes.iter_mut().skip(got).zip(chunk.iter()) {
                 *to = *from;
             }
             got += taken;
             self.consume(taken);
+
             if got < bytes.len() {
                 watch.frame(shard.now(), self.position, bytes.len() - got);
             }
         }
+
         watch.receiving(ReceiveState::Nothing);
         Ok(Some(bytes))
     }
@@ -127,8 +134,10 @@ impl FrameReader {
         self.header.clear();
         let header = std::mem::take(&mut self.header);
         self.header = self.transport.recv_direct(header, N).await?;
+
         self.position += self.header.len() as u64;
         watch.receiving(ReceiveState::Nothing);
+
         match self.header.first_chunk() {
             Some(bytes) => Ok(Some(*bytes)),
             None if self.header.is_empty() => Ok(None),
@@ -162,6 +171,8 @@ impl FrameReader {
     /// Reads into `body` until it has `body_bytes`, for which the caller holds memory. Connections that hold all ring
     /// buffers cannot hold this one up: a receive then uses other memory.
     pub(crate) async fn body(&mut self, mut body: BytesMut, body_bytes: usize) -> Result<BytesMut, ConnectionError> {
+        assert!(body.len() <= body_bytes, "the buffer has no bytes of the next frame");
+
         // The receive that brings the rest of a small frame also brings the next frames.
         while body.len() < body_bytes && (self.chunk.is_some() || body_bytes < LARGE_BYTES_MIN) {
             let chunk = self.chunk().await?.ok_or(ConnectionError::Cut { expected: body_bytes, got: body.len() })?;
@@ -170,6 +181,7 @@ impl FrameReader {
             counting::copied(taken);
             self.consume(taken);
         }
+
         let missing = body_bytes - body.len();
         self.is_steady = self.chunk.is_none() && body_bytes >= LARGE_BYTES_MIN;
         if missing > 0 {
@@ -180,6 +192,7 @@ impl FrameReader {
             })?;
             self.position += missing as u64;
         }
+
         Ok(body)
     }
 

@@ -52,15 +52,15 @@ impl ResponseQueue {
         if self.is_closed.get() {
             return;
         }
+
         let mut waiting = self.waiting.borrow_mut();
         if waiting.back().is_none_or(Message::is_full) {
             waiting.push_back(self.spare.take().unwrap_or_default());
         }
-        if let Some(message) = waiting.back_mut() {
-            let resources = fill(&mut message.outgoing);
-            message.resources.push(resources);
-        }
+        let message = waiting.back_mut().expect("the last message has room");
+        message.resources.push(fill(&mut message.outgoing));
         drop(waiting);
+
         self.changed.notify_one();
     }
 
@@ -95,17 +95,21 @@ impl ResponseQueue {
                 self.changed.notified().await;
                 continue;
             };
+
             let bytes = outgoing.len();
             watch.sending(Some((shard.now(), bytes)));
             let (sent, mut outgoing) = transport.send_outgoing(outgoing).await;
             sent?;
             watch.sending(None);
+
             self.sent_count.set(self.sent_count.get().saturating_add(1));
             self.rank_task(shard);
             shard.charge_to(gate.account());
             metrics.sent(protocol, bytes);
+
             let now = shard.now();
             resources.iter().for_each(|resources| resources.responded(now));
+
             resources.clear();
             outgoing.clear(MESSAGE_SPARE_BYTES);
             self.spare.replace(Some(Message { outgoing, resources }));

@@ -69,10 +69,12 @@ impl SessionSlot {
         let had = self.memory.take();
         let had_bytes = had.as_ref().map_or(0, FairPermit::count);
         drop(had);
+
         // After an authentication, the session is charged to another principal, which may have no memory for it.
         kept.take_if(|_| had_bytes > state.memory.session_bytes_free());
         let id = session_id(state);
         let taken = FetchSession::take_up(&mut kept, fetch, topics_by, id, state.memory.session_bytes_free());
+
         let session = taken.as_ref().ok().and_then(Option::as_ref).or(kept.as_ref());
         let bytes = session.map_or(0, FetchSession::bytes);
         if bytes > 0 {
@@ -81,6 +83,7 @@ impl SessionSlot {
         if bytes != had_bytes {
             state.memory_changed();
         }
+
         taken
     }
 
@@ -89,6 +92,7 @@ impl SessionSlot {
         drop((self.kept.take(), self.memory.take()));
         let session = FetchSession::open(fetch, topics_by, session_id(state), state.memory.session_bytes_free()).await;
         let session = session.filter(|session| session.bytes() <= state.memory.session_bytes_free());
+
         self.memory.replace(session.as_ref().map(|session| state.memory.session(session.bytes())));
         state.memory_changed();
         session
@@ -153,9 +157,11 @@ pub(crate) fn try_handle(
         return Ok(Some(request));
     };
     request.resources.work = work;
+
     if fetch.topics.len().max(weight.inner_rows as usize) > limits::INLINE_PARTITION_COUNT_MAX {
         return Ok(Some(request));
     }
+
     let is_turn = connection.response_order.is_turn_of(header.slot);
     if is_turn && (fetch.session_id, fetch.session_epoch) == NO_SESSION {
         return gather_outside(connection, header, &fetch, request);
@@ -163,9 +169,11 @@ pub(crate) fn try_handle(
     if !is_turn || !connection.fetch_session.is_steady(&fetch) {
         return Ok(Some(request));
     }
+
     let ReceivedRequest { received, mut resources, .. } = request;
     resources.body = None;
     let permit = ResponsePermit::new(header, resources);
+
     let topics_by = TopicNaming::of(header.version, IDS_FROM);
     let taken = connection.fetch_session.take_up(&connection.state, &fetch, topics_by);
     let session = match taken.and_then(|session| session.ok_or(KafkaError::FETCH_SESSION_ID_NOT_FOUND)) {
@@ -175,6 +183,7 @@ pub(crate) fn try_handle(
             return Ok(None);
         }
     };
+
     let fetch_limits = fetch_limits(&connection.state, &fetch, received);
     if let Some((session, permit)) = respond_gathered(connection, session, &fetch_limits, permit)? {
         queue(connection, PendingFetch::WithinSession(session, fetch_limits, permit));
@@ -189,12 +198,14 @@ async fn handle(
 ) -> Result<(), ConnectionError> {
     // Requests of other kinds come first. They must not wait for memory that this one holds.
     connection.response_order.turn_of(request.slot).await;
+
     let (fetch, weight): (FetchRequest<'_>, _) = request.weighed(&request.frame)?;
     request.pace().await;
     match connection.state.work.grant(cost::of_weight(request.api, weight), Growth::Fixed).await {
         Ok(work) => permit.resources.work = work,
         Err(error) => return Box::pin(refuse(connection, &request, permit, error)).await,
     }
+
     let topics_by = TopicNaming::of(request.version, IDS_FROM);
     let fetch_limits = fetch_limits(&connection.state, &fetch, request.received);
     let taken = if fetch.session_epoch == 0 && request.frame.len() > limits::UNPACED_BYTES_MAX {
@@ -202,6 +213,7 @@ async fn handle(
     } else {
         connection.fetch_session.take_up(&connection.state, &fetch, topics_by)
     };
+
     match taken {
         Err(error_code) => permit.respond(connection, &FetchResponse { error_code, ..FetchResponse::default() }),
         Ok(None) => handle_outside(connection, &request, &fetch, topics_by, fetch_limits, permit).await,
@@ -241,20 +253,21 @@ async fn handle_outside(
         names::look_up(state, fetch.topics.iter().map(|topic| topic.topic)).await;
         request.pace().await;
     }
+
     let mut reads = PartitionList::new();
     for topic in &fetch.topics {
         request.pace().await;
         read_requests(connection, &topic, topics_by).for_each_paced(|read| reads.push(read)).await;
     }
     let (outcomes, permits) = collect_for_kafka(connection, &reads, fetch_limits).await?;
+
     let mut records = Vec::new();
     let mut partition_results = Vec::with_capacity(outcomes.len());
     for (read, outcome) in reads.iter().zip(outcomes) {
         pace_at(partition_results.len()).await;
         partition_results.push(found(state, read, outcome, (topics_by, fetch_limits.viewer.isolation), &mut records));
     }
-    permit.resources.records =
-        Some(trim(permits, partition_results.iter().map(|partition_result| partition_result.records_bytes).sum()));
+    permit.resources.records = Some(trim(permits, partition_results.iter().map(|result| result.records_bytes).sum()));
 
     let mut partition_results = partition_results.into_iter();
     let mut responses = PartitionList::with_capacity(reads.len());
@@ -264,6 +277,7 @@ async fn handle_outside(
         let rows = partition_responses(connection, request.version, &topic, &mut partition_results, &mut hints);
         rows.for_each_paced(|response| responses.push(response)).await;
     }
+
     let records = next_of(records, Outgoing::push);
     if request.frame.len() > limits::UNPACED_BYTES_MAX {
         return Box::pin(respond_outside_paced(connection, fetch, responses.into_vec(), &hints, permit, records)).await;
@@ -282,13 +296,18 @@ fn gather_outside(
 ) -> Result<Option<ReceivedRequest<Option<Header>>>, ConnectionError> {
     let topics_by = TopicNaming::of(header.version, IDS_FROM);
     let mut reads = PartitionList::new();
-    fetch.topics.iter().for_each(|topic| reads.extend(read_requests(connection, &topic, topics_by)));
+    for topic in &fetch.topics {
+        reads.extend(read_requests(connection, &topic, topics_by));
+    }
+
     let fetch_limits = fetch_limits(&connection.state, fetch, request.received);
     let Some((mut fetched, permits)) = gather_for_kafka(connection, reads.iter().copied(), &fetch_limits) else {
         return Ok(Some(request));
     };
+
     let mut permit = ResponsePermit::new(header, request.resources);
     permit.resources.records = Some(permits);
+
     let FetchResults { results, pieces } = &mut *fetched;
     let mut partition_results =
         results.iter().map(|result| result_of(result, topics_by, fetch_limits.viewer.isolation));
@@ -297,6 +316,7 @@ fn gather_outside(
     for topic in &fetch.topics {
         responses.extend(partition_responses(connection, header.version, &topic, &mut partition_results, &mut hints));
     }
+
     let topics: PartitionList<_> = topic_responses(fetch, &responses).collect();
     respond_outside(connection, &topics, &hints, permit, next_of(pieces.drain(..), Outgoing::share)).map(|()| None)
 }
@@ -393,6 +413,7 @@ async fn collect_for_kafka(
 ) -> Result<(Vec<ReadOutcome>, (Permit, FairPermit)), ConnectionError> {
     let state = &connection.state;
     let (mut outcomes, permits) = collect(connection, reads, fetch_limits).await?;
+
     let mut conversion: Option<Conversion> = None;
     for outcome in outcomes.iter_mut().filter(|outcome| convert::is_needed(&outcome.records)) {
         let stored = std::mem::take(&mut outcome.records);
@@ -404,6 +425,7 @@ async fn collect_for_kafka(
             }
         }
     }
+
     if conversion.is_some() {
         withhold_denied(connection, reads, &mut outcomes)?;
     }
@@ -435,10 +457,12 @@ async fn handle_within(
     permit.resources.work = WorkGrant::default();
     let granted = state.work.grant(session_work_bytes(state, &session), Growth::Fixed).await;
     permit.resources.work = granted.expect("a session needs no more than one request may have");
+
     if !session.is_found_at(state.topics.version()) {
         names::look_up(state, session.names()).await;
         session.find(state.topics.version(), |name| names::topic_id(connection, Operation::Read, name));
     }
+
     let (outcomes, permits) = collect_for_kafka(connection, session.partitions(), fetch_limits).await?;
     let mut records = Vec::new();
     let mut news = ChangedResults::new();
@@ -451,8 +475,8 @@ async fn handle_within(
             news.push((position, partition_result));
         }
     }
-    permit.resources.records =
-        Some(trim(permits, news.iter().map(|(_, partition_result)| partition_result.records_bytes).sum()));
+
+    permit.resources.records = Some(trim(permits, news.iter().map(|(_, result)| result.records_bytes).sum()));
     respond_news(connection, session, &news, permit, next_of(records, Outgoing::push))
 }
 
@@ -470,10 +494,12 @@ fn respond_gathered(
     let Some(work) = work.filter(|_| session.is_found_at(state.topics.version())) else {
         return Ok(Some((session, permit)));
     };
+
     let reads = session.partitions().iter().map(|cached| *cached.as_ref());
     let Some((mut fetched, permits)) = gather_for_kafka(connection, reads, fetch_limits) else {
         return Ok(Some((session, permit)));
     };
+
     let mut news = ChangedResults::new();
     for (position, result) in fetched.results.iter().enumerate() {
         let partition_result = result_of(result, session.topics_by(), fetch_limits.viewer.isolation);
@@ -481,6 +507,7 @@ fn respond_gathered(
             news.push((position, partition_result));
         }
     }
+
     permit.resources.records = Some(permits);
     permit.resources.work = work;
     let records = next_of(fetched.pieces.drain(..), Outgoing::share);
@@ -509,6 +536,7 @@ fn respond_news(
                 response.current_leader = hints.of(connection, found.error, || session.partitions()[*position].at());
             }
         }
+
         let responses = session.responses(news, &partitions);
         let response = FetchResponse {
             throttle_time_ms: connection.throttle_time_ms(QuotaKey::ConsumerByteRate),
@@ -519,6 +547,7 @@ fn respond_news(
         };
         permit.respond_with_records(connection, &response, records)
     };
+
     session.take_turns();
     connection.fetch_session.put_back(session);
     responded
@@ -538,6 +567,7 @@ fn found(
         error @ KafkaError::NOT_LEADER_OR_FOLLOWER => epoch_error(state, read).unwrap_or(error),
         error => error,
     };
+
     let records_bytes = pieces.iter().map(Bytes::len).sum();
     records.extend(pieces);
     let preferred = preferred.filter(|_| error.is_none());
@@ -548,8 +578,11 @@ fn found(
 
 /// Returns Kafka's more exact code for a refused read that names another leader epoch. A frozen partition has no epoch.
 fn epoch_error(state: &ShardState, read: &ReadRequest) -> Option<KafkaError> {
+    if state.topics.is_frozen(read.at) {
+        return None;
+    }
+
     let image = state.topics.image();
-    let partition =
-        image.partition(read.at.topic_id, read.at.partition).filter(|_| !state.topics.is_frozen(read.at))?;
+    let partition = image.partition(read.at.topic_id, read.at.partition)?;
     error_map::of_epoch(read.leader_epoch, state.topics.resolve(partition).leader_epoch)
 }

@@ -107,15 +107,17 @@ impl ProduceConnection for KafkaConnection {
         } else {
             let is_large = appends.len().max(topics.ends.len()) > INLINE_PARTITION_COUNT_MAX
                 || topics.names.len() > UNPACED_BYTES_MAX;
+            let refusals = refusal_messages(self, appends);
             let responded = if is_large {
-                Box::pin(respond_paced(self, permit, &topics, appends)).await
+                Box::pin(respond_paced(self, permit, &topics, appends, &refusals)).await
             } else {
-                respond_at_once(self, permit, &topics, appends)
+                respond_at_once(self, permit, &topics, appends, &refusals)
             };
             if let Err(error) = responded {
                 self.fail(&error);
             }
         }
+
         self.give_back(topics);
     }
 }
@@ -146,6 +148,7 @@ pub(crate) fn try_dispatch(
 ) -> Result<Option<ReceivedRequest<Option<Header>>>, ConnectionError> {
     let (produce, weight): (ProduceRequest<'_>, _) = header.weighed(frame)?;
     connection.check_awaited(produce.acks != 0, produce.timeout_ms.unsigned_abs())?;
+
     let bytes = cost::of_weight(header.api, weight);
     if produce.topic_data.len() > INLINE_PARTITION_COUNT_MAX
         || refusal(connection, &produce).is_some()
@@ -153,9 +156,11 @@ pub(crate) fn try_dispatch(
     {
         return Ok(Some(request));
     }
+
     let state = &connection.state;
     let Some(work) = state.work.try_grant(bytes) else { return Ok(Some(request)) };
     request.resources.work = work;
+
     let mut topics = connection.take_topics();
     let mut targets = Targets::new(&connection.scratch.targets);
     for topic in &produce.topic_data {
@@ -169,6 +174,7 @@ pub(crate) fn try_dispatch(
             }
         }
     }
+
     let pending = pending_produce(&produce, header, topics, request);
     let left = produce::try_dispatch(connection, pending, targets, frame, parse(&produce, header.version));
     Ok(left.map(|PendingProduce { received, resources, .. }| ReceivedRequest {
@@ -187,8 +193,9 @@ pub(crate) async fn dispatch(
 ) -> Result<(), ConnectionError> {
     let (produce, weight): (ProduceRequest<'_>, _) = request.weighed(&request.frame)?;
     connection.check_awaited(produce.acks != 0, produce.timeout_ms.unsigned_abs())?;
+
     let state = &connection.state;
-    let parked_count = produce.transactional_id.map_or(0, |_| weight.inner_rows as usize);
+    let parked_count = if produce.transactional_id.is_some() { weight.inner_rows as usize } else { 0 };
     let bytes = cost::of_weight(request.api, weight) + parked_count * crate::limits::PARKED_BATCH_BYTES;
     if must_wait_for_fetches(connection, request.header, bytes) {
         connection.response_order.turn_of(request.slot).await;
@@ -199,9 +206,11 @@ pub(crate) async fn dispatch(
             return Box::pin(refuse(connection, &request, ResponsePermit::new(request.header, resources), error)).await;
         }
     }
+
     request.pace().await;
     names::look_up(state, produce.topic_data.iter().map(|topic| topic.name)).await;
     request.pace().await;
+
     let header = request.header;
     let refused = refusal(connection, &produce).or(refused);
     let mut batches = Vec::with_capacity(weight.inner_rows as usize);
@@ -217,12 +226,9 @@ pub(crate) async fn dispatch(
             batches.push(Batch { at: names::partition_ref(topic_id, partition.index), bytes, refused });
         }
     }
-    let pending = pending_produce(
-        &produce,
-        header,
-        topics,
-        ReceivedRequest { header: Some(header), received: request.received, resources },
-    );
+
+    let incoming = ReceivedRequest { header: Some(header), received: request.received, resources };
+    let pending = pending_produce(&produce, header, topics, incoming);
     let parse = parse(&produce, header.version);
     connection.while_producing(pending.acks, pin!(produce::dispatch(connection, pending, batches, parse))).await
 }
@@ -232,6 +238,7 @@ fn topic_id(connection: &KafkaConnection, topic: &ProduceTopic<'_>, version: i16
     if TopicNaming::of(version, IDS_FROM) == TopicNaming::Id {
         return topic.topic_id;
     }
+
     match names::topic_id(connection, Operation::Write, topic.name) {
         DENIED_TOPIC => DENIED_TOPIC,
         UNKNOWN_TOPIC => refusals::placeholder_id(topic.name),
@@ -288,12 +295,11 @@ fn respond_at_once(
     permit: ResponsePermit,
     topics: &Topics,
     appends: &[PartitionAppend],
+    refusals: &[String],
 ) -> HandlerResult {
     let mut hints = LeaderHints::default();
-    let messages = refusal_messages(connection, appends);
-    let mut messages = messages.iter().map(String::as_str);
-    let of_append = |append| partition_response(connection, append, permit.version(), &mut messages, &mut hints);
-    let partitions: SmallVec<[ProducePartitionResponse<'_>; 4]> = appends.iter().map(of_append).collect();
+    let partitions: SmallVec<[_; 4]> =
+        partition_responses(connection, appends, permit.version(), refusals, &mut hints).collect();
 
     let rows = topics.iter().map(|(name, topic_id, range)| ProduceTopicResponse {
         name,
@@ -310,12 +316,11 @@ async fn respond_paced(
     permit: ResponsePermit,
     topics: &Topics,
     appends: &[PartitionAppend],
+    refusals: &[String],
 ) -> HandlerResult {
     let mut hints = LeaderHints::default();
-    let messages = refusal_messages(connection, appends);
-    let mut messages = messages.iter().map(String::as_str);
-    let of_append = |append| partition_response(connection, append, permit.version(), &mut messages, &mut hints);
-    let mut partitions = appends.iter().map(of_append).collect_paced().await.into_iter();
+    let partitions = partition_responses(connection, appends, permit.version(), refusals, &mut hints);
+    let mut partitions = partitions.collect_paced().await.into_iter();
 
     let mut writer = permit.begin_rows(topics.ends.len(), |rows| response(connection, rows, &hints))?;
     for (name, topic_id, range) in topics.iter() {
@@ -340,25 +345,28 @@ fn response<'a>(
     ProduceResponse { responses, node_endpoints: hints.endpoints(), throttle_time_ms }
 }
 
-/// Returns the response for one batch. A refused batch takes the next of `refusals` as its message, if one is left.
-fn partition_response<'a>(
+/// Returns the response of each partition. The first refused partitions get the messages in `refusals`.
+fn partition_responses<'a>(
     connection: &KafkaConnection,
-    append: &PartitionAppend,
+    appends: &[PartitionAppend],
     version: i16,
-    refusals: &mut impl Iterator<Item = &'a str>,
+    refusals: &'a [String],
     hints: &mut LeaderHints,
-) -> ProducePartitionResponse<'a> {
-    let index = append.at.partition.0.cast_signed();
-    let outcome = append.outcome();
-    if outcome.error.is_none() {
-        ProducePartitionResponse {
-            index,
-            base_offset: signed(outcome.base_offset.0),
-            log_append_time_ms: outcome.log_append_ms,
-            log_start_offset: signed(outcome.log_start.0),
-            ..ProducePartitionResponse::default()
+) -> impl ExactSizeIterator<Item = ProducePartitionResponse<'a>> {
+    let mut refusals = refusals.iter().map(String::as_str);
+    appends.iter().map(move |append| {
+        let index = append.at.partition.0.cast_signed();
+        let outcome = append.outcome();
+        if outcome.error.is_none() {
+            return ProducePartitionResponse {
+                index,
+                base_offset: signed(outcome.base_offset.0),
+                log_append_time_ms: outcome.log_append_ms,
+                log_start_offset: signed(outcome.log_start.0),
+                ..ProducePartitionResponse::default()
+            };
         }
-    } else {
+
         let error_code = match outcome.error {
             ErrorCode::TransactionAbortable if version < ABORTABLE_FROM => KafkaError::INVALID_TXN_STATE,
             error => error_map::of_produce(error, TopicNaming::of(version, IDS_FROM)),
@@ -372,7 +380,7 @@ fn partition_response<'a>(
             error_message: refusals.next().or(Some(outcome.error.sentence())),
             ..ProducePartitionResponse::default()
         }
-    }
+    })
 }
 
 fn record_error(invalid: &InvalidRecord) -> RecordError<'static> {

@@ -30,6 +30,7 @@ pub(crate) fn try_handle(
 ) -> Result<Option<ReceivedRequest<FrameHeader>>, ConnectionError> {
     let fetch = FetchView::parse(body)?;
     let Some(work) = connection.state.work.try_grant(work_bytes(&fetch)) else { return Ok(Some(request)) };
+
     let reads = fetch.partitions().map(|partition_request| read_request(&partition_request));
     let fetch_limits = fetch_limits(
         connection,
@@ -42,10 +43,12 @@ pub(crate) fn try_handle(
     else {
         return Ok(Some(request));
     };
+
     let ReceivedRequest { header, mut resources, .. } = request;
     resources.body = None;
     resources.records = Some(permits);
     resources.work = work;
+
     let gathered = &mut *gathered;
     let to_header = |&LocalResult { at, error, offsets, records_bytes }: &LocalResult| FetchResultHeader {
         topic_id: at.topic_id,
@@ -71,27 +74,25 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
             return Ok(());
         }
     }
+
     let mut reads = Vec::with_capacity(fetch.partition_count);
     fetch.partitions().for_each_paced(|partition| reads.push(read_request(&partition))).await;
     let isolation = fetch.isolation;
     let fetch_limits =
         fetch_limits(connection, (fetch.min_bytes, fetch.max_bytes), (fetch.max_wait_ms, received), isolation);
+
     drop(body);
     // A long poll must not keep the memory of its request.
     resources.body = None;
 
     let (outcomes, permits) = collect(connection, &reads, fetch_limits).await?;
     resources.records = Some(trim(permits, outcomes.iter().map(ReadOutcome::bytes).sum()));
+
     if reads.len() <= limits::INLINE_PARTITION_COUNT_MAX {
-        respond(
-            connection,
-            header,
-            resources,
-            (result_headers(&reads, &outcomes), &trailer(&outcomes, isolation)),
-            |out| {
-                outcomes.iter().flat_map(|outcome| &outcome.records).for_each(|piece| out.push(piece.clone()));
-            },
-        );
+        let trailer = trailer(&outcomes, isolation);
+        respond(connection, header, resources, (result_headers(&reads, &outcomes), &trailer), |out| {
+            outcomes.iter().flat_map(|outcome| &outcome.records).for_each(|piece| out.push(piece.clone()));
+        });
         return Ok(());
     }
 
@@ -103,6 +104,7 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
         (table.into_boxed_slice(), records, trailer.into_boxed_slice())
     };
     let (table, records, trailer) = connection.state.shard.offload(encode).await;
+
     let resources = resources.with_response(&connection.state, table.len() + trailer.len());
     connection.responses.push(|out| {
         out.push(table.into());
@@ -176,6 +178,7 @@ fn respond(
         let before = out.len();
         out.write(|out| append_fetch_response(out, header.correlation, results, trailer.len()));
         let own_bytes = out.len() - before + trailer.len();
+
         records(out);
         if !trailer.is_empty() {
             out.write(|out| out.extend_from_slice(trailer));

@@ -48,10 +48,12 @@ impl ProduceConnection for NativeConnection {
         if acks == 0 {
             return;
         }
+
         let started = resources.started;
         let timings =
             wants_timings.then(|| stage_timings(started, received, appends.iter().map(PartitionAppend::outcome)));
         let results = appends.iter().map(|append| result(append.at, append.outcome()));
+
         if appends.len() > limits::INLINE_PARTITION_COUNT_MAX {
             let results = results.collect_paced().await.into_iter();
             let encode = move |out: &mut Vec<u8>| ProduceResponse::encode_results(out, timings, results);
@@ -59,6 +61,7 @@ impl ProduceConnection for NativeConnection {
                 self.state.shard.offload(async move { response_frame(Api::Produce, header.correlation, encode) });
             return Connection::respond(self, frame.await, resources);
         }
+
         self.respond_with(resources, |out| {
             append_response(out, Api::Produce, header.correlation, |out| {
                 ProduceResponse::encode_results(out, timings, results);
@@ -78,6 +81,7 @@ pub(crate) fn try_dispatch(
     connection.check_awaited(view.acks != 0, view.timeout_ms)?;
     let Some(work) = connection.state.work.try_grant(work_bytes(&view)) else { return Ok(Some(incoming)) };
     incoming.resources.work = work;
+
     let mut targets = Targets::new(&connection.scratch.targets);
     for partition_request in view.partitions() {
         let at = PartitionRef { topic_id: partition_request.topic_id, partition: partition_request.partition };
@@ -85,6 +89,7 @@ pub(crate) fn try_dispatch(
             return Ok(Some(incoming));
         }
     }
+
     let pending = pending_produce(incoming, view.acks, view.timings);
     let left = produce::try_dispatch(connection, pending, targets, body, parse);
     Ok(left.map(|PendingProduce { received, resources, request, .. }| ReceivedRequest {
@@ -100,6 +105,7 @@ pub(crate) async fn dispatch(connection: &Rc<NativeConnection>, request: Request
     let view = ProduceView::parse(&body)?;
     connection.check_awaited(view.acks != 0, view.timeout_ms)?;
     pace_partitions(view.partition_count).await;
+
     let headers = view.partitions().filter_map(|row| ouzel_protocol::batch::parse_header(row.batch).ok());
     let parked_bytes = headers.filter(BatchHeader::is_transactional).count() * limits::PARKED_BATCH_BYTES;
     match connection.state.work.grant(work_bytes(&view) + parked_bytes, Growth::Fixed).await {
@@ -110,6 +116,7 @@ pub(crate) async fn dispatch(connection: &Rc<NativeConnection>, request: Request
             return Ok(());
         }
     }
+
     let pending = pending_produce(ReceivedRequest { header, received, resources }, view.acks, view.timings);
     let rows = view.partitions().map(|partition_request| Batch {
         at: PartitionRef { topic_id: partition_request.topic_id, partition: partition_request.partition },
@@ -119,6 +126,7 @@ pub(crate) async fn dispatch(connection: &Rc<NativeConnection>, request: Request
     let mut batches = Vec::with_capacity(view.partition_count);
     rows.for_each_paced(|batch| batches.push(batch)).await;
     drop(body);
+
     connection.while_producing(pending.acks, pin!(produce::dispatch(connection, pending, batches, parse))).await
 }
 
@@ -164,6 +172,7 @@ fn stage_timings<'a>(
     let slowest = outcomes.map(|outcome| outcome.times).max_by_key(|times| times.committed);
     let (taken, appended, committed) =
         slowest.map_or((received, received, received), |times| (times.taken, times.appended, times.committed));
+
     StageTimings {
         received_us: micros(started, received),
         queued_us: micros(received, taken),

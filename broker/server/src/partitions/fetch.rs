@@ -20,7 +20,7 @@ use crate::net::connection_error::ConnectionError;
 use crate::partitions::owner_reads::{self, Viewer};
 use crate::partitions::owners::{by_shard, routes};
 use crate::requests::paced::{Paced, pace_at, pace_partitions};
-use crate::requests::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
+use crate::requests::partition_requests::{ReadOutcome, ReadRequest};
 use crate::shard::leader_wait::LeaderWait;
 use crate::shard::state::ShardState;
 use crate::shard::topic_table::Route;
@@ -49,13 +49,19 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
     let FetchLimits { deadline, viewer, .. } = fetch_limits;
     let bytes_most = bytes_most(state, fetch_limits.bytes_max);
     let bytes_min = fetch_limits.bytes_min.min(bytes_most);
+
     let mut seen = Vec::new();
     loop {
         let turn = connection.fetch_turn(deadline).await?;
         let mut routes = routes(state, requests.iter().map(|request| request.as_ref().at)).await;
-        for (route, request) in routes.iter_mut().zip(requests).filter(|(route, _)| route.is_err()) {
-            viewer.rack.route(state, request.as_ref().at).into_iter().for_each(|of_follower| *route = Ok(of_follower));
+        for (route, request) in routes.iter_mut().zip(requests) {
+            if route.is_err()
+                && let Some(of_follower) = viewer.rack.route(state, request.as_ref().at)
+            {
+                *route = Ok(of_follower);
+            }
         }
+
         // The client's rights may have ended while the fetch was parked.
         connection.gate.check_login()?;
         for (index, (route, request)) in routes.iter_mut().zip(requests).enumerate() {
@@ -64,9 +70,11 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
                 *route = Err(denial);
             }
         }
+
         let quota_bytes = connection.fetch_bytes_max();
         let bytes_min = bytes_min.min(quota_bytes);
         let bytes_max = bytes_most.min(state.memory.record_bytes_fair().max(bytes_min)).min(quota_bytes);
+
         // Fetches that read from disk wait for each other before they take memory. Consumers at the tail can use that
         // memory meanwhile.
         let among_few = if connection.reads_disk.get() {
@@ -77,7 +85,9 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
         let (mut outcomes, permits, is_small) =
             read_within_memory(connection, (&routes, viewer), requests, bytes_max, quota_bytes > 0).await?;
         drop(among_few);
+        assert_eq!(outcomes.len(), requests.len());
         connection.reads_disk.set(outcomes.iter().any(|outcome| outcome.is_from_disk));
+
         let marks: Vec<Offset> = outcomes.iter().map(|outcome| outcome.end(viewer.isolation)).collect_paced().await;
         let is_over = state.shard.now() >= deadline || state.stopping.is_set() || connection.ended.is_set();
         // The fetch was woken without new records, because the log is poisoned or closing. Waiting again would be a
@@ -92,10 +102,13 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
             if !connection.try_pay(QuotaKey::ConsumerByteRate, outcomes.iter().map(ReadOutcome::bytes).sum()) {
                 continue;
             }
-            let read = requests.iter().map(|request| request.as_ref().at.topic_id).zip(&outcomes);
-            read.for_each(|(topic_id, outcome)| state.metrics.read(topic_id, outcome.bytes()));
+
+            for (request, outcome) in requests.iter().zip(&outcomes) {
+                state.metrics.read(request.as_ref().at.topic_id, outcome.bytes());
+            }
             return Ok((outcomes, permits));
         }
+
         drop((outcomes, permits, turn));
         park(connection, (&routes, viewer), requests, &marks, deadline).await;
         seen = marks;
@@ -150,6 +163,7 @@ async fn read_within_memory<Read: AsRef<ReadRequest>>(
     let bytes = bytes_max.max(first_batch_bytes(state, routes));
     let of_connection = connection.response_bytes.acquire(bytes.min(limits::CONNECTION_RESPONSE_BYTES_MAX));
     let of_connection = connection.unless_closed(of_connection).await?;
+
     let mut of_shard = memory.try_reserve_records(bytes);
     if of_shard.is_none()
         && let Some(small) = memory.try_reserve_small_records()
@@ -160,6 +174,7 @@ async fn read_within_memory<Read: AsRef<ReadRequest>>(
         }
         of_shard = memory.try_reserve_records(bytes);
     }
+
     let of_shard = match of_shard {
         Some(permit) => permit,
         None => {
@@ -172,6 +187,7 @@ async fn read_within_memory<Read: AsRef<ReadRequest>>(
             connection.unless_closed(in_line).await?
         }
     };
+
     Ok((read(state, (routes, viewer), requests, bytes_max, at_least_one).await, (of_connection, of_shard), false))
 }
 
@@ -217,25 +233,22 @@ async fn read<Read: AsRef<ReadRequest>>(
         ReadOutcome::refused(route.as_ref().err().copied().unwrap_or(ErrorCode::Unknown))
     };
     let mut outcomes: Vec<ReadOutcome> = routes.iter().map(refused).collect_paced().await;
+
     let mut used = 0;
     let leader_wait = LeaderWait::begin(state);
     let large_read_deadline = state.shard.now() + limits::LARGE_READ_WAIT_MAX;
     for (shard, indices) in by_shard(routes) {
-        let requests: Vec<ReadRequest> = indices
-            .iter()
-            .filter_map(|index| requests.get(*index).map(|request| *request.as_ref()))
-            .collect_paced()
-            .await;
+        let requests: Vec<ReadRequest> = indices.iter().map(|index| *requests[*index].as_ref()).collect_paced().await;
+
         let left = bytes_max.saturating_sub(used);
         let at_least_one = at_least_one && used == 0 && state.shard.now() < large_read_deadline;
-        for (index, outcome) in
-            indices.iter().zip(read_from(state, (leader_wait, viewer), shard, requests, left, at_least_one).await)
-        {
+        let of_shard = read_from(state, (leader_wait, viewer), shard, requests, left, at_least_one).await;
+        assert_eq!(of_shard.len(), indices.len());
+
+        for (index, outcome) in indices.iter().zip(of_shard) {
             pace_partitions(indices.len()).await;
             used += outcome.response_bytes();
-            if let Some(slot) = outcomes.get_mut(*index) {
-                *slot = outcome;
-            }
+            outcomes[*index] = outcome;
         }
     }
     outcomes
@@ -252,6 +265,7 @@ async fn read_from(
     if shard == state.index {
         return owner_reads::read(state, terms, &requests, bytes_max, at_least_one).await;
     }
+
     state.metrics.hopped();
     let count = requests.len();
     let read =
@@ -278,12 +292,13 @@ async fn park<Read: AsRef<ReadRequest>>(
     if requests.len() * limits::FETCH_PARTITION_BYTES > limits::WORK_FREE_BYTES {
         waiting.push(Box::pin(state.work.until_short()));
     }
+
     for (shard, indices) in by_shard(routes) {
-        let mut beyond: Vec<(PartitionRef, Offset)> =
-            indices.iter().filter_map(|index| Some((requests.get(*index)?.as_ref().at, *marks.get(*index)?))).collect();
+        let mut beyond: Vec<_> = indices.iter().map(|index| (requests[*index].as_ref().at, marks[*index])).collect();
         // The end of a wait takes time for each other waiter of its partition, so a request waits only once for each.
         beyond.sort_unstable_by_key(|(at, mark)| (at.topic_id, at.partition, *mark));
         beyond.dedup_by_key(|(at, _)| *at);
+
         if shard == state.index {
             waiting.push(Box::pin(async move { owner_reads::park(state, viewer, &beyond, deadline).await }));
         } else {
@@ -296,5 +311,6 @@ async fn park<Read: AsRef<ReadRequest>>(
             }));
         }
     }
+
     select_all(waiting).await;
 }

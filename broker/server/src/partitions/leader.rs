@@ -84,6 +84,7 @@ impl PartitionLeader {
         if let Some((set, replica)) = self.partition.set.zip(self.into_replica()) {
             return replica.wait_for_capacity().await.map(|()| AppendReservation::Set(set));
         }
+
         state.store.reserve(batch_bytes).await.map(AppendReservation::Journal).map_err(|error| refused(state, &error))
     }
 
@@ -114,7 +115,10 @@ impl PartitionLeader {
             AppendReservation::Journal(reservation) => self.append_locally(state, reservation, &leader, batch)?,
             AppendReservation::Set(set) => self.propose(state, set, &leader, batch)?,
         };
-        if let Some(stamp) = leader.refused.and(batch.header.producer()) {
+
+        if leader.refused.is_some()
+            && let Some(stamp) = batch.header.producer()
+        {
             state.refusals.borrow_mut().note_appended(self.at, stamp, batch.header, state.shard.wall_ms());
         }
 
@@ -136,6 +140,7 @@ impl PartitionLeader {
         let Some(replica) = self.into_replica() else {
             return state.store.flush().await.map_err(|error| error_map::of_storage(&error));
         };
+
         let ((), earlier) = replica.propose(0, |_| Ok(()))?;
         earlier.committed().await
     }
@@ -177,6 +182,7 @@ impl PartitionLeader {
         let epoch = self.partition.leader_epoch;
         let appended = state.store.append_to(reservation, &self.log, epoch, leader, batch.header, batch.bytes);
         let appended = appended.map_err(|error| self.rejected(state, batch.header, &error))?;
+
         Ok(Placement {
             base_offset: appended.base_offset,
             max_timestamp: appended.max_timestamp,
@@ -195,6 +201,7 @@ impl PartitionLeader {
     ) -> Result<Placement, ErrorCode> {
         let replica = state.replica(set).ok_or(ErrorCode::NotLeader)?;
         replica.check_space()?;
+
         // As in Kafka, no more replicas are needed than the partition has.
         let min_insync_replicas = batch.min_insync_replicas.min(replica.state().planned_count());
         if min_insync_replicas > 1 && replica.state().keeping_up_count() < min_insync_replicas {
@@ -210,6 +217,7 @@ impl PartitionLeader {
             Ok(staged)
         })?;
         proposed.min_insync_replicas = min_insync_replicas;
+
         Ok(Placement {
             base_offset: staged.header.base_offset,
             max_timestamp: staged.header.max_timestamp,

@@ -69,12 +69,15 @@ impl FetchResults {
         requests: impl Iterator<Item = ReadRequest>,
         bytes_max: usize,
     ) -> Option<usize> {
+        assert!(self.results.is_empty() && self.pieces.is_empty(), "the last fetch has left nothing");
+
         let mut used = 0;
         for request in requests {
             let left = bytes_max.saturating_sub(used).min(request.bytes_max);
             let first = self.pieces.len();
             let request = ReadRequest { bytes_max: left, ..request };
             let read = owner_reads::try_read(state, viewer, &request, used == 0, &mut self.pieces)?;
+
             let ReadOutcome { error, high_watermark, last_stable, log_start, .. } = read;
             let records_bytes = self.pieces.iter().skip(first).map(|piece| piece.len()).sum();
             used += records_bytes;
@@ -106,13 +109,19 @@ pub(crate) fn gather<'s>(
         let route = route.filter(|route| route.shard == state.index)?;
         largest = largest.max(route.topic.config.rules().message_bytes_max as usize);
     }
-    let quota_bytes = Some(connection.fetch_bytes_max()).filter(|bytes| *bytes > 0)?;
+
+    let quota_bytes = connection.fetch_bytes_max();
+    if quota_bytes == 0 {
+        return None;
+    }
     let bytes_most = bytes_most(state, fetch_limits.bytes_max).min(quota_bytes);
     let bytes_min = fetch_limits.bytes_min.min(bytes_most);
     let bytes_max = bytes_most.min(state.memory.record_bytes_fair().max(bytes_min));
+
     let memory = bytes_max.max(largest.min(state.budget.record_bytes));
     let of_connection = connection.response_bytes.try_acquire(memory.min(limits::CONNECTION_RESPONSE_BYTES_MAX))?;
     let of_shard = state.memory.try_reserve_records(memory)?;
+
     let mut gathered = FetchResultsGuard(scratch.borrow_mut());
     let used = gathered.read(state, fetch_limits.viewer, requests, bytes_max)?;
     let has_error = || gathered.results.iter().any(|result| !result.error.is_none());
@@ -122,6 +131,7 @@ pub(crate) fn gather<'s>(
     if !connection.try_pay(QuotaKey::ConsumerByteRate, used) {
         return None;
     }
+
     connection.reads_disk.set(false);
     gathered.results.iter().for_each(|result| state.metrics.read(result.at.topic_id, result.records_bytes));
     Some((gathered, trim((of_connection, of_shard), used)))

@@ -37,6 +37,7 @@ pub(crate) async fn append(state: &Rc<ShardState>, requests: Vec<AppendRequest>)
         if !dispatched.is_empty() && is_turn_over() {
             state.shard.yield_now().await;
         }
+
         let taken = state.shard.now();
         let AppendRequest { at, header, .. } = request;
         if let Some((refused, stamp)) = request.refused_before.zip(header.producer()) {
@@ -71,8 +72,11 @@ pub(crate) async fn propose_log_start(
     to: Offset,
 ) -> Result<(), ErrorCode> {
     let present = state.topics.image().locate(id).map(|(.., partition)| state.topics.resolve(partition));
-    let present = present.filter(|now| (now.leader, now.set) == (Some(state.node), Some(set)));
-    let epoch = present.ok_or(ErrorCode::NotLeader)?.leader_epoch;
+    let epoch = match present {
+        Some(now) if now.leader == Some(state.node) && now.set == Some(set) => now.leader_epoch,
+        _ => return Err(ErrorCode::NotLeader),
+    };
+
     let ((), proposed) = state.replica(set).ok_or(ErrorCode::NotLeader)?.propose(0, |body| {
         write_deletion(id, to, epoch, body);
         Ok(())
@@ -108,6 +112,7 @@ async fn offset_one(
     let found = offset_in(state, partition, spec, isolation).await;
     state.topics.check_still_owned(at, partition)?;
     let (offset, timestamp) = found?;
+
     let current_epoch = partition.leader_epoch;
     // The offset is right even if its batch is damaged or was just deleted. A fetch reports that.
     let written = state.store.epoch_at(partition.partition_id, offset).await.ok();
@@ -128,6 +133,7 @@ pub(crate) async fn offset_in(
     let store = &state.store;
     let code = |error: StorageError| error_map::of_storage(&error);
     let offsets = store.offsets(id).map_err(code)?;
+
     let found = match spec {
         OffsetSpec::Earliest => Ok(Some((offsets.log_start, -1))),
         OffsetSpec::Latest => Ok(None),
@@ -140,6 +146,7 @@ pub(crate) async fn offset_in(
         }
         code(error)
     })?;
+
     // A lookup may have waited for its record.
     let end = store.offsets(id).map_err(code)?.end(isolation);
     let is_visible = |(offset, _): &(Offset, i64)| *offset < end || spec == OffsetSpec::Earliest;
@@ -173,11 +180,13 @@ async fn delete_records_of(
     if topic.is_internal() {
         return Err(ErrorCode::InvalidTopic);
     }
+
     let rules = topic.config.rules();
     // Such a topic promises to keep the latest record of each key.
     if rules.compaction.is_some() && !rules.is_deleting {
         return Err(ErrorCode::PolicyViolation);
     }
+
     let id = partition.partition_id;
     let code = |error: StorageError| error_map::of_storage(&error);
     let high_watermark = state.store.offsets(id).map_err(code)?.high_watermark;
@@ -185,10 +194,12 @@ async fn delete_records_of(
     if to > high_watermark {
         return Err(ErrorCode::OffsetOutOfRange);
     }
+
     if let Some(set) = partition.set {
         propose_log_start(state, set, id, to).await?;
     }
     let log_start = state.store.advance_log_start(id, to).await.map_err(code)?;
+
     // The end of a move may lack a log start that is raised here after the freeze.
     let is_included = partition.set.is_some() || state.topics.owned(at) == Ok(partition);
     if is_included { Ok(log_start) } else { Err(ErrorCode::NotLeader) }
@@ -239,12 +250,14 @@ pub(crate) fn producers(
 pub(crate) async fn serve_produce_queue(state: Rc<ShardState>, mut inbox: Inbox<ProduceMessage>) {
     // The batches of this queue have arrived completely, and other shards wait for them.
     state.shard.prefer(true);
+
     let mut messages = Vec::new();
     while inbox.recv_batch(&mut messages).await {
         for message in messages.drain(..) {
             state.topics.reached(message.version).await;
             for part in message.parts {
                 let mut batches = append(&state, part.appends).await;
+
                 let task_state = Rc::clone(&state);
                 let response = part.response;
                 state.shard.spawn(async move {

@@ -47,6 +47,7 @@ pub(crate) async fn read(
     let mut deadline = None;
     let mut prefetched = 0;
     let large_read_deadline = state.shard.now() + limits::LARGE_READ_WAIT_MAX;
+
     for request in requests {
         pace_at(outcomes.len()).await;
         let left = bytes_max.saturating_sub(used).min(request.bytes_max);
@@ -55,6 +56,7 @@ pub(crate) async fn read(
             Err(error) => ReadOutcome::refused(error),
         };
         used += outcome.response_bytes();
+
         // After a long wait for the memory of one large batch, the fetch does not wait for that of the next one.
         at_least_one &= !outcome.is_from_disk || state.shard.now() < large_read_deadline;
         if outcome.is_from_disk
@@ -62,6 +64,7 @@ pub(crate) async fn read(
         {
             bytes_max = 0;
         }
+
         if outcome.is_from_disk && outcomes.len() >= prefetched {
             let later = outcomes.len() + 1;
             prefetched = later + prefetch(state, &requests[later..], bytes_max.saturating_sub(used));
@@ -100,6 +103,7 @@ pub(crate) fn try_read(
         Err(_) => (rack.followed(state, request.at)?, true),
     };
     let id = in_epoch(request, partition).ok()?.partition_id;
+
     let hides = |outcome: &ReadOutcome| {
         isolation == IsolationLevel::ReadCommitted
             && (outcome.last_stable < outcome.high_watermark || state.store.may_have_aborted(id, request.offset))
@@ -111,6 +115,7 @@ pub(crate) fn try_read(
         Ok((None, outcome)) => return Some(outcome),
         Err(error) => return Some(ReadOutcome::refused(error)),
     };
+
     let first = pieces.len();
     match state.store.read_cached(id, request.offset, request.bytes_max, at_least_one, pieces) {
         Ok(true) if is_follower && has_later_epoch(request, &pieces[first..]) => None,
@@ -131,6 +136,7 @@ fn outcome_without_records(
     let LogOffsets { log_start, last_stable, high_watermark } =
         state.store.offsets(id).map_err(|error| error_map::of_storage(&error))?;
     let mut outcome = ReadOutcome { high_watermark, last_stable, log_start, ..ReadOutcome::refused(ErrorCode::None) };
+
     if (outcome.end(isolation)..=high_watermark).contains(&request.offset) || (bytes_max == 0 && !at_least_one) {
         let is_out_of_range = request.offset < log_start || request.offset > high_watermark;
         outcome.error = if is_out_of_range { ErrorCode::OffsetOutOfRange } else { ErrorCode::None };
@@ -205,9 +211,11 @@ async fn read_in(
         outcome.preferred = rack.preferred(state, &partition);
     }
     let Some(id) = id.filter(|_| outcome.preferred.is_none()) else { return Ok(outcome) };
+
     let store = &state.store;
     let code = |error: StorageError| error_map::of_storage(&error);
     let stable = StableRead::begin(store, id, outcome.last_stable).map_err(code)?;
+
     let mut from = request.offset;
     let mut skipped_count = 0;
     let mut is_borrowed = false;
@@ -217,6 +225,7 @@ async fn read_in(
             Ok(plan) => plan,
             Err(error) => return Ok(ReadOutcome { error: code(error), ..outcome }),
         };
+
         outcome.is_from_disk |= plan.needs_disk();
         let read = if plan.needs_disk() && at_least_one {
             drop(plan);
@@ -227,6 +236,7 @@ async fn read_in(
         } else {
             store.read(plan).await
         };
+
         let read = match read {
             Ok(records) => Ok(records),
             Err(error) => {
@@ -235,6 +245,7 @@ async fn read_in(
                 read_instead(state, FailedRead { id, set, from, bytes_max, at_least_one }, error).await
             }
         };
+
         // Some clients do not advance after a response that has batches but no records.
         match read.as_deref().ok().and_then(end_of_placeholders) {
             Some(end) if end < outcome.end(isolation) && skipped_count < limits::SKIPPED_READ_COUNT_MAX => from = end,
@@ -242,6 +253,7 @@ async fn read_in(
         }
         skipped_count += 1;
     };
+
     let read = match read {
         Ok(mut records) if isolation == IsolationLevel::ReadCommitted => {
             stable.finish(store, from, (&mut records, is_borrowed)).await.map(|aborted| (records, aborted))
@@ -272,6 +284,7 @@ fn with_records(
                 let offset = offset.0;
                 tracing::error!(shard = state.index.0, partition = id.0, offset, %error, "a read failed");
             }
+
             // The consumer continues at the log start, which has moved since the read began.
             if let StorageError::OffsetOutOfRange { log_start, .. } = error {
                 outcome.log_start = outcome.log_start.max(log_start);
@@ -326,6 +339,7 @@ pub(crate) async fn park(
     }
     waiting.push(Box::pin(state.stopping.wait()));
     waiting.push(Box::pin(state.shard.sleep_until(deadline)));
+
     for (at, beyond) in partitions {
         let Ok(partition) = served(state, rack, *at) else { return };
         waiting.push(Box::pin(state.store.wait_visible(partition.partition_id, *beyond, isolation)));

@@ -77,7 +77,9 @@ impl Drop for Targets<'_> {
 
 impl<'s> Targets<'s> {
     pub(crate) fn new(scratch: &'s TargetScratch) -> Self {
-        Self { list: scratch.0.borrow_mut(), bytes: 0 }
+        let list = scratch.0.borrow_mut();
+        assert!(list.is_empty(), "the last request has left no target");
+        Self { list, bytes: 0 }
     }
 
     /// Adds a batch of `body`. Returns false if this shard does not own or know its partition, if its replica set has
@@ -90,6 +92,7 @@ impl<'s> Targets<'s> {
         if self.list.len() == INLINE_PARTITION_COUNT_MAX || body.len() > CodecRunner::SHARD_BATCH_BYTES_MAX {
             return false;
         }
+
         let Ok((owned, topic)) = state.topics.owned_with_topic(at) else { return false };
         let Ok(partition) = PartitionLeader::of(state, at, owned) else { return false };
         let Some(journal_bytes) = partition.journal_bytes(batch.len()) else { return false };
@@ -114,6 +117,7 @@ impl<'s> Targets<'s> {
             {
                 return false;
             }
+
             let Some(inspected) = inspector.inspect(&header, batch, rules.compaction.is_some()) else { return false };
             target.inspected = inspected;
             inspected.fault(&record_rules(&target.topic, now_ms)).is_none()
@@ -124,7 +128,8 @@ impl<'s> Targets<'s> {
 /// Returns the producer of a batch if a transactional id governs it. That includes a plain batch in the name of a
 /// transactional producer, which could take that producer's sequences or fence it.
 fn transactional_producer(header: &BatchHeader) -> Option<ProducerId> {
-    header.identity().map(|producer| producer.id).filter(|id| header.is_transactional() || id.coordinator().is_some())
+    let id = header.identity()?.id;
+    (header.is_transactional() || id.coordinator().is_some()).then_some(id)
 }
 
 /// Dispatches a request if there is capacity for its batches and they are quickly checked. Otherwise returns the
@@ -143,16 +148,19 @@ pub(crate) fn try_dispatch<C: ProduceConnection>(
     if !targets.inspect(state, body, now_ms) {
         return Some(pending);
     }
+
     let mut appends = connection.producing().appends();
     // The clocks are read once for all batches, because reading them costs as much as a small append.
     let taken = state.shard.now();
     let holder = &connection.gate.holder();
     let mut coming = targets.list.iter();
     coming.by_ref().take(LOOK_AHEAD).for_each(|target| target.partition.expect_append(target.batch.len()));
+
     for Target { batch, topic, partition, inspected } in &*targets.list {
         if let Some(target) = coming.next() {
             target.partition.expect_append(target.batch.len());
         }
+
         let at = partition.at;
         let bytes = &body[batch.clone()];
         let reserved = partition.reserve_from(&mut reservation, bytes.len());
@@ -163,26 +171,30 @@ pub(crate) fn try_dispatch<C: ProduceConnection>(
                 let min_insync_replicas = min_insync_replicas(topic, pending.acks);
                 let checked =
                     CheckedBatch { header: &header, bytes, holder, min_insync_replicas, log_append_ms, protocol: None };
-                let appended = partition.try_append(state, reserved, checked, taken);
-                appended
-                    .unwrap_or_else(|error| DispatchedBatch::refused_by_owner(state, at, holder, &header, error, taken))
+                match partition.try_append(state, reserved, checked, taken) {
+                    Ok(batch) => batch,
+                    Err(error) => DispatchedBatch::refused_by_owner(state, at, holder, &header, error, taken),
+                }
             }
             Err(error) => DispatchedBatch::refused(error, taken),
         };
         appends.push(PartitionAppend { at, bytes: bytes.len(), batch, invalid_records: Box::default() });
     }
+
     if !targets.list.is_empty() {
         connection.keep_payment();
     }
     drop(targets);
+
     let appended = state.shard.now();
-    appends.iter_mut().for_each(|append| append.batch.outcome = append.batch.outcome.appended_at(appended));
+    for append in &mut appends {
+        append.batch.outcome = append.batch.outcome.appended_at(appended);
+    }
+
     // The batches were copied, so the body's memory can be released.
     pending.resources.body = None;
-    respond_when_produced(
-        connection,
-        DispatchedProduce { pending, appends, remote: Vec::new(), _compressed: Vec::new() },
-    );
+    let dispatched = DispatchedProduce { pending, appends, remote: Vec::new(), _compressed: Vec::new() };
+    respond_when_produced(connection, dispatched);
     None
 }
 
@@ -205,44 +217,45 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
 ) {
     let state = &connection.state;
     let routes = routes(state, batches.iter().map(|batch| batch.at)).await;
+    assert_eq!(routes.len(), batches.len());
+
     let mut appends = connection.producing().appends();
     appends.reserve(batches.len());
     let mut owners: Vec<_> = by_shard(&routes).into_iter().map(OwnerBatches::with_room).collect();
     let mut checks = RequestChecks::default();
     let protocol = Some(C::transaction_protocol(&pending.request));
     let mut is_any_parked = false;
+
     for (Batch { at, bytes, refused }, route) in batches.into_iter().zip(&routes) {
         pace().await;
         let allowed = connection.gate.check_topic(Operation::Write, at.topic_id);
         let length = bytes.len();
         let header = parse_header(&bytes);
-        let request = match refused.map_or(allowed, Err).and(route.as_ref().map_err(|error| *error)) {
-            Ok(route) => {
+        let mut request = match (refused, allowed, route) {
+            (Some(error), _, _) | (None, Err(error), _) | (None, Ok(()), &Err(error)) => Err(error),
+            (None, Ok(()), Ok(route)) => {
                 connection.keep_payment();
                 check_whole(state, (&route.topic, pending.acks), at, bytes, &mut checks, parse).await
             }
-            Err(error) => Err(error),
         };
-        let request = match request.as_ref().ok().and_then(|request| transactional_producer(&request.header)) {
-            Some(producer) => {
-                is_any_parked = true;
-                let allowed = Box::pin(connection.transactional_ids.check(state, &connection.gate, producer)).await;
-                allowed.and(request).map(|request| AppendRequest { protocol, ..request })
-            }
-            None => request,
-        };
-        if let (Err(error), Ok(header)) = (&request, &header) {
-            state.refusals.borrow_mut().note_refused(
-                at,
-                &connection.gate.holder(),
-                header,
-                *error,
-                state.shard.wall_ms(),
-            );
+
+        if let Ok(checked) = &request
+            && let Some(producer) = transactional_producer(&checked.header)
+        {
+            is_any_parked = true;
+            let allowed = Box::pin(connection.transactional_ids.check(state, &connection.gate, producer)).await;
+            request = allowed.and(request).map(|request| AppendRequest { protocol, ..request });
         }
+
+        if let (Err(error), Ok(header)) = (&request, &header) {
+            let holder = connection.gate.holder();
+            state.refusals.borrow_mut().note_refused(at, &holder, header, *error, state.shard.wall_ms());
+        }
+
         let error = request.as_ref().err().copied().unwrap_or(ErrorCode::Unknown);
         let batch = DispatchedBatch::refused(error, state.shard.now());
         appends.push(PartitionAppend { at, bytes: length, batch, invalid_records: checks.take_invalid() });
+
         if let (Ok(mut request), Ok(route)) = (request, route) {
             if request.header.producer().is_some() {
                 request.holder = connection.gate.holder();
@@ -252,24 +265,27 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
             owner.batches.push(request);
         }
     }
+
     if let Err(error) = refuse_denied(connection, &mut appends, &mut owners) {
         return connection.fail(&error);
     }
+
     let mut local = (Vec::new(), Vec::new());
     let mut remote = Vec::new();
     for OwnerBatches { shard, indices, batches } in owners.into_iter().filter(|owner| !owner.batches.is_empty()) {
+        assert_eq!(indices.len(), batches.len());
         if shard == state.index {
             local = (indices, batches);
         } else {
             remote.push(RemoteAppend { indices, outcomes: send_to_owner(state, shard, batches) });
         }
     }
+
     // This is the last step, because waiting for capacity on this shard must not hold up batches for other shards.
     for (index, batch) in local.0.into_iter().zip(owner::append(state, local.1).await) {
-        if let Some(append) = appends.get_mut(index) {
-            append.batch = batch;
-        }
+        appends[index].batch = batch;
     }
+
     if remote.is_empty() && !is_any_parked {
         // The batches were copied, so the memory can be released.
         pending.resources.body = None;
@@ -359,12 +375,14 @@ impl RequestChecks {
         // The response may be ten times as long as the records, and has no grant for them.
         let room = if state.shortage().responses { 1 } else { INVALID_RECORD_COUNT_MAX };
         let room = room.saturating_sub(self.invalid_count);
+
         match inspect(state, (header, batch), rules, room).await {
             Ok(InspectedBatch { findings: mut inspected, invalid, unpacked_bytes }) => {
                 if needs_oldest_timestamp(topic, &header) {
                     let find = move |batch: &[u8]| inspected.find_oldest_timestamp(&header, batch).map(|()| inspected);
                     inspected = read_whole(state, batch, find).await.map_err(|error| refused(&error))?;
                 }
+
                 let Some(fault) = inspected.fault(&rules) else { return Ok((inspected, unpacked_bytes)) };
                 self.invalid = invalid;
                 // As in Kafka, an invalid timestamp decides the error even if another record has no key.
@@ -402,6 +420,7 @@ async fn check_whole(
     check(state, topic, &batch)?;
     let mut header = read_whole(state, &batch, parse).await?;
     let (inspected, unpacked_bytes) = checks.inspect(state, topic, header, &batch).await?;
+
     let rules = topic.config.rules();
     let recompression = rules.compression().filter(|(codec, _)| header.codec() != Ok(*codec));
     // Recompression, compaction and the conversion for a Kafka client hold all records of a batch at once.
@@ -411,20 +430,24 @@ async fn check_whole(
     if is_unpacked_whole && unpacked_bytes > state.work.unpacked_bytes_max() {
         return Err(ErrorCode::MessageTooLarge);
     }
+
     // Only now are the records known to be valid, and their decompressed size to be within the limits.
     if let Some((codec, level)) = recompression {
         if codec == Codec::None && unpacked_bytes > batch_bytes_max(state, topic) {
             return Err(ErrorCode::MessageTooLarge);
         }
         let made = Box::pin(recompress(state, topic, (header, &batch), unpacked_bytes, (codec, level))).await?;
+
         // The new batch may be much larger than the old one, whose memory is granted already. Clients retry only if
         // both can fit at once.
         let can_fit = state.budget.can_hold_both(batch.len(), made.len());
         let error = if can_fit { ErrorCode::Overloaded } else { ErrorCode::MessageTooLarge };
         checks.compressed.push(state.memory.try_reserve_batch(made.len()).ok_or(error)?);
+
         batch = made;
         header = read_whole(state, &batch, parse).await?;
     }
+
     let log_append_ms = log_append_ms(topic, state.shard.wall_ms());
     let header = read_whole(state, &batch, move |batch| stamp(header, batch, &inspected, log_append_ms)).await;
     let min_insync_replicas = min_insync_replicas(topic, acks);
@@ -457,6 +480,7 @@ async fn recompress(
             workspace.compress(unpacked, compression, bytes_max).await
         }
     });
+
     match select(pin!(made), pin!(state.stopping.wait())).await {
         Either::Left((made, _)) => made.map_err(|error| refused(&error)),
         Either::Right(_) => Err(ErrorCode::ShuttingDown),
@@ -516,6 +540,7 @@ fn stamp(header: BatchHeader, batch: &[u8], inspected: &Inspection, log_append_m
     if log_append_ms != NO_STAMP {
         return with_append_time(&header, batch, log_append_ms);
     }
+
     // Some producers do not set this field, but the index and every lookup by time use it.
     let newest = inspected.newest_timestamp;
     if newest == header.max_timestamp { header } else { with_max_timestamp(&header, batch, newest) }
