@@ -43,7 +43,7 @@ pub struct NodeShare {
     pub id: u32,
     pub live: bool,
     pub admin: Option<String>,
-    pub departure: Option<Departure>,
+    pub departure: Option<Decommission>,
     pub weight: u64,
     pub copies: usize,
     pub preferred_leaders: usize,
@@ -52,7 +52,7 @@ pub struct NodeShare {
 /// The way in which a node leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum Departure {
+pub enum Decommission {
     Drain,
     Removal,
 }
@@ -61,16 +61,16 @@ pub enum Departure {
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(extend("required" = ["departure"]))]
-pub struct NewDeparture {
+pub struct NewDecommission {
     #[serde(deserialize_with = "Option::deserialize")]
-    pub departure: Option<Departure>,
+    pub departure: Option<Decommission>,
 }
 
 /// The departure of a node after a change.
 #[derive(Debug, Serialize, JsonSchema)]
-pub struct NodeDeparture {
+pub struct NodeDecommission {
     pub node: u32,
-    pub departure: Option<Departure>,
+    pub departure: Option<Decommission>,
 }
 
 /// A request to even out the nodes.
@@ -95,7 +95,7 @@ pub struct BalancePlan {
 /// A request for an unclean election in the partitions of lost nodes.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct NewRescue {
+pub struct NewUncleanElection {
     #[serde(default)]
     pub lost_nodes: BTreeSet<u32>,
     pub accept_loss: bool,
@@ -105,7 +105,7 @@ pub struct NewRescue {
 
 /// The plan or the result of an unclean election.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
-pub struct Rescue {
+pub struct UncleanElection {
     pub rescued: bool,
     /// Null if there is nothing to rescue.
     pub plan: Option<String>,
@@ -115,12 +115,12 @@ pub struct Rescue {
     pub count: usize,
     pub without_copy: usize,
     pub replica_sets: Vec<u32>,
-    pub partitions: Vec<RescuedPartition>,
+    pub partitions: Vec<ElectedPartition>,
 }
 
 /// A partition with the node that has its longest replica.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
-pub struct RescuedPartition {
+pub struct ElectedPartition {
     pub topic: String,
     pub partition: u32,
     pub from: Vec<u32>,

@@ -68,7 +68,7 @@ fn verdict(health: &Health, client: &HttpClient) -> api::ClusterHealth {
             under_replicated: topics(|topic| topic.under_replicated),
             damaged: topics(|topic| topic.damaged),
             differing: topics(|topic| topic.differing),
-            one_replica: topics(TopicHealth::with_one_replica),
+            one_copy: topics(TopicHealth::with_one_replica),
         },
     }
 }

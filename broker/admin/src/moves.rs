@@ -57,9 +57,9 @@ pub(super) async fn depart(
     State(admin): State<Arc<Admin>>,
     client: HttpClient,
     PathParams(node): PathParams<u32>,
-    body: JsonBody<api::NewDeparture>,
+    body: JsonBody<api::NewDecommission>,
 ) -> HandlerResult<api::NodeDecommission> {
-    let api::NewDeparture { departure } = body.parse("drain or remove a node")?;
+    let api::NewDecommission { departure } = body.parse("drain or remove a node")?;
     let (departure, done) = match departure {
         Some(api::Decommission::Drain) => (Some(Decommission::Drain), "drained"),
         Some(api::Decommission::Removal) => (Some(Decommission::Removal), "removed"),
@@ -111,9 +111,9 @@ pub(super) async fn balance(
 pub(super) async fn unclean_election(
     State(admin): State<Arc<Admin>>,
     client: HttpClient,
-    body: JsonBody<api::NewRescue>,
+    body: JsonBody<api::NewUncleanElection>,
 ) -> HandlerResult<api::UncleanElection> {
-    let api::NewRescue { lost_nodes, accept_loss, plan } = body.parse("rescue partitions")?;
+    let api::NewUncleanElection { lost_nodes, accept_loss, plan } = body.parse("rescue partitions")?;
     if accept_loss && plan.is_none() {
         let why = "accept_loss needs the field plan, from the response to the same request with accept_loss false";
         return Err(HttpError::of_code(ErrorCode::InvalidRequest, "nothing was rescued", why));

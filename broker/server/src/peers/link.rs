@@ -126,12 +126,8 @@ impl Link {
     /// Sends a call, through a third node if the link is down and has a relay route. The relayed call has the id of its
     /// receiver (`u32`), the kind of the call, and then the body. The caller applies the time limit. Cancel-safe.
     pub(crate) async fn call_by_any_way<C: PeerCall>(&self, call: &C) -> PeerResponse<C::Response> {
-        let relay_route = self
-            .relay_route
-            .borrow()
-            .as_ref()
-            .and_then(|relay_route| Some((relay_route.via.upgrade()?, relay_route.to)));
-        let body = if let Some((via, node)) = relay_route.filter(|_| !self.is_up()) {
+        let relay = self.relay_route.borrow().as_ref().and_then(|relay| Some((relay.via.upgrade()?, relay.to)));
+        let body = if let Some((via, node)) = relay.filter(|_| !self.is_up()) {
             let mut request = Vec::new();
             (node, C::KIND).write(&mut request);
             request.extend(call.encode());

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use ouzel_admin_api::client::Http;
 use ouzel_admin_api::{
-    Balance, BalancePlan, Decommission, Move, Moves, NewDeparture, NodeShare, PlannedMove, Session, Upgrade,
+    Balance, BalancePlan, Decommission, Move, Moves, NewDecommission, NodeShare, PlannedMove, Session, Upgrade,
 };
 use ouzel_protocol::units::counted;
 use serde_json::{Value, json};
@@ -190,7 +190,7 @@ async fn begin_removals(http: &mut Http, nodes: &[&NodeShare]) -> Result<()> {
 
 async fn set_decommission(http: &mut Http, node: u32, departure: Option<Decommission>) -> Result<Bytes> {
     let path = format!("/api/v1/cluster/nodes/{node}/departure");
-    Ok(http.post(&path, &NewDeparture { departure }).await?)
+    Ok(http.post(&path, &NewDecommission { departure }).await?)
 }
 
 /// Shows the progress until `left` returns no number of partitions any more.

@@ -2,7 +2,7 @@
 //! it has printed. Runs on the CLI's main thread.
 
 use anyhow::{Result, bail, ensure};
-use ouzel_admin_api::{ElectedPartition, NewRescue, Rescue};
+use ouzel_admin_api::{ElectedPartition, NewUncleanElection, UncleanElection};
 use ouzel_protocol::units::counted;
 use serde_json::Value;
 
@@ -14,9 +14,10 @@ use crate::output::{listed, print_json, print_line, table};
 /// Runs the command. Without `--accept-loss` and `--plan`, it only prints, and fails if a partition has no leader.
 pub(crate) fn run(args: &RescueArgs, json: bool) -> Result<()> {
     let accept_loss = args.accept_loss && args.plan.is_some();
-    let request = NewRescue { lost_nodes: args.lost.iter().copied().collect(), accept_loss, plan: args.plan.clone() };
+    let request =
+        NewUncleanElection { lost_nodes: args.lost.iter().copied().collect(), accept_loss, plan: args.plan.clone() };
     let body = block_on(async { Ok(args.port.http()?.post("/api/v1/cluster/rescue", &request).await?) })?;
-    let rescue: Rescue = parse(&body)?;
+    let rescue: UncleanElection = parse(&body)?;
     if json { print_json(&parse::<Value>(&body)?) } else { print_line(&in_words(&rescue)) }?;
     if rescue.rescued {
         return Ok(());
@@ -39,7 +40,7 @@ fn command(lost: &[u32]) -> String {
     lost.iter().fold("ouzel cluster rescue".to_owned(), |words, node| format!("{words} {node}"))
 }
 
-fn in_words(rescue: &Rescue) -> String {
+fn in_words(rescue: &UncleanElection) -> String {
     let mut lines = Vec::new();
     if rescue.count > 0 {
         let row = |one: &ElectedPartition| {
