@@ -18,9 +18,9 @@ pub use copy::{CopyRequest, CopyResponse, ListRequest, LiveProducer, ProducersRe
 pub use digests::{Difference, Digest, DigestRequest, DigestResponse, Verdict};
 pub use frame::{PEER_HEADER_BYTES, PEER_VERSION, PeerHeader, decode_frame, encode_frame};
 pub use message::{
-    Call, Extent, Gossip, Hello, HistoryMark, LogEntry, LogPosition, LogStartsRequest, Manifest, Members, Message,
-    Payload, RaftKind, RaftMessage, Refusal, Relay, ReplicaState, Request, Response, SetStatus, Sighting, Snapshot,
-    Standing, Testimony, Write,
+    Call, Extent, Gossip, Hello, HistoryMark, HistoryReport, HistoryStatus, LogEntry, LogPosition, LogStartsRequest,
+    Manifest, Members, Message, ObservedMark, Payload, RaftKind, RaftMessage, Refusal, Relay, ReplicaState, Request,
+    Response, SetStatus, Snapshot, Write,
 };
 pub use moves::{ArriveRequest, DiskUse, FrozenEnd, MoveEstimate, MoveProgress, MoveRequest, SizedExtent};
 pub use operations::{Operation, operations, write_barrier, write_batch, write_deletion, write_log_start};

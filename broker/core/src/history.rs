@@ -5,7 +5,7 @@
 
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::native::{DecodeError, Field, Reader};
-use ouzel_protocol::peer::{HistoryMark, Members, Sighting, Standing, Testimony};
+use ouzel_protocol::peer::{HistoryMark, HistoryReport, HistoryStatus, Members, ObservedMark};
 use ouzel_protocol::{ClusterId, DirectoryId, Incarnation, MetadataVersion, NodeId, ReplicaId};
 
 use crate::limits::NODE_COUNT_MAX;
@@ -20,11 +20,11 @@ pub struct History {
     /// The directory that has this history. `None` before its first start in a cluster.
     pub owner: Option<(ClusterId, DirectoryId)>,
     /// The directory's right to take part.
-    pub standing: Standing,
+    pub standing: HistoryStatus,
     /// The last mark of each start, oldest first.
     pub starts: Vec<HistoryMark>,
     /// One sighting for each peer. The peer that has started last is at the end.
-    pub sightings: Vec<Sighting>,
+    pub sightings: Vec<ObservedMark>,
 }
 
 /// The result of a comparison with the testimony of a peer.
@@ -52,11 +52,12 @@ impl Default for History {
 
 impl History {
     /// Largest size of the encoding. 64 bytes cover the owner, the standing and the lengths of the lists.
-    pub const BYTES_MAX: usize = 64 + START_COUNT_MAX * HistoryMark::BYTES_MIN + NODE_COUNT_MAX * Sighting::BYTES_MIN;
+    pub const BYTES_MAX: usize =
+        64 + START_COUNT_MAX * HistoryMark::BYTES_MIN + NODE_COUNT_MAX * ObservedMark::BYTES_MIN;
 
     /// Returns a history without starts.
     pub fn new(owner: Option<(ClusterId, DirectoryId)>) -> Self {
-        Self { owner, standing: Standing::Member, starts: Vec::new(), sightings: Vec::new() }
+        Self { owner, standing: HistoryStatus::Member, starts: Vec::new(), sightings: Vec::new() }
     }
 
     /// Reads a history.
@@ -76,7 +77,7 @@ impl History {
 
     /// Returns whether the directory must not take part as the member that it was.
     pub fn is_refuted(&self) -> bool {
-        matches!(self.standing, Standing::Outdated | Standing::Forked)
+        matches!(self.standing, HistoryStatus::Outdated | HistoryStatus::Forked)
     }
 
     /// Adds a start with a random id. A directory that has got a new id begins a new history.
@@ -84,7 +85,7 @@ impl History {
         if self.owner != Some(owner) {
             *self = Self::new(Some(owner));
         }
-        self.standing = Standing::Member;
+        self.standing = HistoryStatus::Member;
         push_bounded(&mut self.starts, HistoryMark { incarnation, start, step: 0 }, START_COUNT_MAX);
     }
 
@@ -96,8 +97,8 @@ impl History {
     }
 
     /// Returns the testimony of the member `own` for the member `to`.
-    pub fn testify(&self, own: ReplicaId, metadata_version: MetadataVersion, to: ReplicaId) -> Testimony {
-        Testimony {
+    pub fn testify(&self, own: ReplicaId, metadata_version: MetadataVersion, to: ReplicaId) -> HistoryReport {
+        HistoryReport {
             replica: own,
             standing: self.standing,
             metadata_version,
@@ -108,8 +109,8 @@ impl History {
     }
 
     /// Compares the histories of both sides.
-    pub fn judge(&self, theirs: &Testimony) -> HistoryComparison {
-        if theirs.standing != Standing::Member {
+    pub fn judge(&self, theirs: &HistoryReport) -> HistoryComparison {
+        if theirs.standing != HistoryStatus::Member {
             return HistoryComparison::PeerIsOld;
         }
         match (missing(&self.starts, theirs.of_receiver), missing(&theirs.starts, self.sighting(theirs.replica))) {
@@ -130,18 +131,21 @@ impl History {
 
     /// Notes that the directory is outdated, and whether it has served since it fell behind.
     pub fn disqualify(&mut self, has_served: bool) {
-        self.standing =
-            if has_served || self.standing == Standing::Forked { Standing::Forked } else { Standing::Outdated };
+        self.standing = if has_served || self.standing == HistoryStatus::Forked {
+            HistoryStatus::Forked
+        } else {
+            HistoryStatus::Outdated
+        };
     }
 
     /// Returns whether another start of that member was heard last.
-    pub fn knows_other_start(&self, theirs: &Testimony) -> bool {
+    pub fn knows_other_start(&self, theirs: &HistoryReport) -> bool {
         self.sighting(theirs.replica).is_some_and(|known| known.mark.start != last(&theirs.starts).start)
     }
 
     /// Notes the last mark of a peer whose testimony agrees.
-    pub fn hear(&mut self, theirs: &Testimony) {
-        let sighting = Sighting { replica: theirs.replica, mark: last(&theirs.starts), is_restored: false };
+    pub fn hear(&mut self, theirs: &HistoryReport) {
+        let sighting = ObservedMark { replica: theirs.replica, mark: last(&theirs.starts), is_restored: false };
         if !self.sightings.contains(&sighting) {
             self.sightings.retain(|known| known.replica.node() != theirs.replica.node());
             push_bounded(&mut self.sightings, sighting, NODE_COUNT_MAX);
@@ -150,7 +154,7 @@ impl History {
 
     /// Notes a step of the start that was heard last.
     pub fn hear_step(&mut self, node: NodeId, mark: HistoryMark) {
-        let is_its = |known: &&mut Sighting| known.replica.node() == node && known.mark.start == mark.start;
+        let is_its = |known: &&mut ObservedMark| known.replica.node() == node && known.mark.start == mark.start;
         if let Some(known) = self.sightings.iter_mut().find(is_its) {
             known.mark.step = known.mark.step.max(mark.step);
         }
@@ -160,35 +164,48 @@ impl History {
     ///
     /// A voter decides once all members have the same metadata. The decision names the other directories, so they can
     /// follow after the voter has started.
-    pub fn restore(&mut self, own: ReplicaId, version: MetadataVersion, members: &Members, roll: &[Testimony]) -> bool {
-        let names_own = |known: Sighting| known.is_restored && known.mark == last(&self.starts);
+    pub fn restore(
+        &mut self,
+        own: ReplicaId,
+        version: MetadataVersion,
+        members: &Members,
+        roll: &[HistoryReport],
+    ) -> bool {
+        let names_own = |known: ObservedMark| known.is_restored && known.mark == last(&self.starts);
         let follows = roll.iter().any(|theirs| theirs.of_receiver.is_some_and(names_own));
         let may_decide = members.voters.contains(&own) && roll.iter().all(|theirs| theirs.metadata_version == version);
         let named = outdated_peers(own, members, roll).filter(|_| may_decide);
-        if self.standing != Standing::Outdated || !(follows || named.is_some()) {
+        if self.standing != HistoryStatus::Outdated || !(follows || named.is_some()) {
             return false;
         }
-        let sight =
-            |theirs: &Testimony| Sighting { replica: theirs.replica, mark: last(&theirs.starts), is_restored: true };
+        let sight = |theirs: &HistoryReport| ObservedMark {
+            replica: theirs.replica,
+            mark: last(&theirs.starts),
+            is_restored: true,
+        };
         self.sightings = named.into_iter().flatten().map(sight).collect();
-        self.standing = Standing::Restored;
+        self.standing = HistoryStatus::Restored;
         true
     }
 
-    fn sighting(&self, replica: ReplicaId) -> Option<Sighting> {
+    fn sighting(&self, replica: ReplicaId) -> Option<ObservedMark> {
         self.sightings.iter().copied().find(|known| known.replica == replica)
     }
 }
 
 /// Returns the testimonies of all other members, if there are any and all directories in the roll are outdated.
-pub fn outdated_peers<'a>(own: ReplicaId, members: &Members, roll: &'a [Testimony]) -> Option<Vec<&'a Testimony>> {
+pub fn outdated_peers<'a>(
+    own: ReplicaId,
+    members: &Members,
+    roll: &'a [HistoryReport],
+) -> Option<Vec<&'a HistoryReport>> {
     let others = members.voters.iter().chain(&members.learners).filter(|id| **id != own);
     let present: Vec<_> = others.map(|id| roll.iter().find(|theirs| theirs.replica == *id)).collect::<Option<_>>()?;
-    (!present.is_empty() && roll.iter().all(|theirs| theirs.standing == Standing::Outdated)).then_some(present)
+    (!present.is_empty() && roll.iter().all(|theirs| theirs.standing == HistoryStatus::Outdated)).then_some(present)
 }
 
 /// Returns the mark of a sighting if the starts lack it. A mark from before the oldest start proves nothing.
-fn missing(starts: &[HistoryMark], sighting: Option<Sighting>) -> Option<HistoryMark> {
+fn missing(starts: &[HistoryMark], sighting: Option<ObservedMark>) -> Option<HistoryMark> {
     let mark = sighting?.mark;
     let is_there = starts.iter().any(|own| own.start == mark.start && own.step >= mark.step);
     let is_forgotten = mark.incarnation < starts.first()?.incarnation;
@@ -224,7 +241,7 @@ mod tests {
         history
     }
 
-    fn said(history: &History, from: u32, to: u32) -> Testimony {
+    fn said(history: &History, from: u32, to: u32) -> HistoryReport {
         history.testify(id(from), VERSION, id(to))
     }
 
@@ -269,7 +286,7 @@ mod tests {
 
     #[test]
     fn an_old_directory_has_forked_if_the_cluster_has_taken_one_of_its_later_starts() {
-        use Standing::{Forked, Outdated};
+        use HistoryStatus::{Forked, Outdated};
         for (start, announced, expected) in [(2, 2, Outdated), (2, 3, Forked), (7, 1, Outdated), (7, 2, Forked)] {
             let mut history = after(&History::default(), 1..4);
             history.refute(HistoryMark { incarnation: Incarnation(2), start, step: 1 }, Incarnation(announced));
@@ -280,15 +297,15 @@ mod tests {
     #[test]
     fn only_outdated_directories_of_all_members_restore_the_cluster() {
         let original = after(&History::default(), [1]);
-        let copy = History { standing: Standing::Outdated, ..original.clone() };
+        let copy = History { standing: HistoryStatus::Outdated, ..original.clone() };
         let members = Members { voters: (0..3).map(id).collect(), learners: Vec::new() };
         let [one, two] = [1, 2].map(|node| said(&copy, node, 0));
         let refused = [
             vec![one.clone()],
             vec![one.clone(), said(&original, 2, 0)],
             vec![one.clone(), two.clone(), said(&original, 2, 0)],
-            vec![one.clone(), Testimony { standing: Standing::Forked, ..two.clone() }],
-            vec![one.clone(), Testimony { metadata_version: MetadataVersion(6), ..two.clone() }],
+            vec![one.clone(), HistoryReport { standing: HistoryStatus::Forked, ..two.clone() }],
+            vec![one.clone(), HistoryReport { metadata_version: MetadataVersion(6), ..two.clone() }],
         ];
         for roll in refused {
             assert!(!copy.clone().restore(id(0), VERSION, &members, &roll), "{roll:?}");

@@ -22,4 +22,4 @@ pub use coordinator::{IdCursor, MemoryHeadroom, TransactionCoordinator, Transact
 pub use limits::TransactionConfig;
 pub use participation::{BatchStep, MarkerStep, Participation, ProducerView};
 pub use request::{Action, ConnectionTime, Effects, Request, Response};
-pub use state::{Ending, Succession, Transaction, TransactionRecord, TransactionState, TransactionalId};
+pub use state::{Ending, EpochEndReason, Transaction, TransactionRecord, TransactionState, TransactionalId};

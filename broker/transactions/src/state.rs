@@ -43,7 +43,7 @@ pub struct TransactionState {
     /// The producer that may use the id.
     pub producer: ProducerIdentity,
     /// The producer before, if it may repeat its last request or recover.
-    pub previous: Option<(ProducerIdentity, Succession)>,
+    pub previous: Option<(ProducerIdentity, EpochEndReason)>,
     /// Time after its start at which a transaction aborts, in milliseconds; 0 if the producer id is retired.
     pub timeout_ms: u32,
     /// The outcome of the last transaction since the producer was initialized.
@@ -60,7 +60,7 @@ pub struct TransactionState {
 
 /// The reason why an epoch has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Succession {
+pub enum EpochEndReason {
     /// The producer has asked for a higher epoch.
     Initialized,
     /// The coordinator has aborted the producer's transaction. The producer may recover.
@@ -187,12 +187,12 @@ fn decode_state(value: &[u8]) -> Result<TransactionState, DecodeError> {
     reader.finish().map(|()| state)
 }
 
-impl Succession {
+impl EpochEndReason {
     pub(crate) const ALL: [Self; 4] =
         [Self::Initialized, Self::Fenced, Self::Ended(Outcome::Abort), Self::Ended(Outcome::Commit)];
 }
 
-impl Field for Succession {
+impl Field for EpochEndReason {
     const BYTES_MIN: usize = 1;
 
     fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {

@@ -59,14 +59,14 @@ choices! {
         /// Tells the leader of a set that clients read at this follower, which therefore needs each commit at once.
         10: Readers(set: SetId);
         /// Follows the hellos, if both have the level [`FeatureLevel::HISTORY`].
-        11: Testimony(testimony: Testimony);
+        11: HistoryReport(testimony: HistoryReport);
         /// The new end of the sender's history.
         12: Step(mark: HistoryMark);
     }
 
     /// The right of a data directory to take part as the member that it once was.
     #[derive(Copy)]
-    Standing {
+    HistoryStatus {
         /// Nothing is known against the directory.
         1: Member;
         /// The directory is a copy, or a peer knows a later mark of its member.
@@ -159,7 +159,7 @@ structures! {
 
     /// The last mark that a node has heard of a peer.
     #[derive(Copy)]
-    Sighting {
+    ObservedMark {
         replica: ReplicaId;
         mark: HistoryMark;
         /// Set if the node has restored the cluster together with the directory whose history ends at the mark.
@@ -167,13 +167,13 @@ structures! {
     }
 
     /// A node's own history, and its knowledge of the receiver's history.
-    Testimony {
+    HistoryReport {
         replica: ReplicaId;
-        standing: Standing;
+        standing: HistoryStatus;
         metadata_version: MetadataVersion;
         /// The last mark of each recent start, oldest first.
         starts: Vec<HistoryMark>;
-        of_receiver: Option<Sighting>;
+        of_receiver: Option<ObservedMark>;
         /// Set if the sender has a link to a process with the receiver's node id.
         is_linked: bool;
     }
@@ -407,7 +407,7 @@ impl Message {
             | Self::Bulk
             | Self::Gossip(_)
             | Self::Readers(_)
-            | Self::Testimony(_)
+            | Self::HistoryReport(_)
             | Self::Step(_) => (&mut [], None),
         };
         entries.iter_mut().map(|entry| &mut entry.body).chain(last)

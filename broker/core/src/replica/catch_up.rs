@@ -98,7 +98,8 @@ impl CatchUp {
 
     /// Returns whether the pace lets producers append beyond this many bytes.
     pub(super) fn allows(&self, appended_bytes: u64) -> bool {
-        !matches!(self.throttle_kind(), Some(ThrottleKind::Pace { allowed_bytes, .. }) if appended_bytes > allowed_bytes)
+        let kind = self.throttle_kind();
+        !matches!(kind, Some(ThrottleKind::Pace { allowed_bytes, .. }) if appended_bytes > allowed_bytes)
     }
 
     fn throttle_kind(&self) -> Option<ThrottleKind> {

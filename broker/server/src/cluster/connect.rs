@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future;
 use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::native::DecodeError;
-use ouzel_protocol::peer::{Call, Hello, Message, Refusal, Request, Testimony};
+use ouzel_protocol::peer::{Call, Hello, HistoryReport, Message, Refusal, Request};
 use ouzel_protocol::{ErrorCode, FeatureLevel, NodeId, ReplicaId, SetId, ShardIndex};
 use ouzel_runtime::{Listener, Socket, timeout_at};
 
@@ -109,10 +109,10 @@ async fn respond_before_link(
     request: Message,
 ) -> io::Result<()> {
     let message = match request {
-        Message::Testimony(Testimony { replica, .. }) if greeted.removed(replica.node()) >= Some(replica) => {
+        Message::HistoryReport(HistoryReport { replica, .. }) if greeted.removed(replica.node()) >= Some(replica) => {
             Message::Refusal(Refusal { is_final: true, reason: REMOVED.to_owned() })
         }
-        Message::Testimony(Testimony { replica, .. }) => history::testify(member, replica),
+        Message::HistoryReport(HistoryReport { replica, .. }) => history::testify(member, replica),
         Message::Request(Request { id, call: Call::JoinCluster, body }) => {
             response(id, join::admit(member, greeted, wire, body.bytes()).await)
         }
@@ -127,13 +127,13 @@ async fn exchange_testimonies(
     wire: &mut Wire,
     peer: ReplicaId,
     level: FeatureLevel,
-) -> io::Result<Option<Testimony>> {
+) -> io::Result<Option<HistoryReport>> {
     if level < FeatureLevel::HISTORY {
         return Ok(None);
     }
     wire.send(history::testify(member, peer)).await?;
     match wire.receive(HELLO_BYTES_MAX).await? {
-        Message::Testimony(theirs) if theirs.replica == peer => Ok(Some(theirs)),
+        Message::HistoryReport(theirs) if theirs.replica == peer => Ok(Some(theirs)),
         _ => Err(io::ErrorKind::InvalidData.into()),
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ouzel_broker_core::history::{History, HistoryComparison};
-use ouzel_protocol::peer::{HistoryMark, Message, Testimony};
+use ouzel_protocol::peer::{HistoryMark, HistoryReport, Message};
 use ouzel_protocol::{FeatureLevel, MetadataVersion, ReplicaId, ShardIndex};
 use ouzel_runtime::timeout_at;
 use ouzel_storage::HistoryFile;
@@ -32,16 +32,19 @@ pub(crate) const OLD_IMAGE: &str = "another node knows a later state of this one
 pub(super) fn testify(member: &ShardPeers, to: ReplicaId) -> Message {
     let topics = &member.state.topics;
     let is_linked = topics.leaders().linked.contains(&to.node());
-    Message::Testimony(Testimony { is_linked, ..member.history.lock().testify(member.id, topics.version(), to) })
+    Message::HistoryReport(HistoryReport {
+        is_linked,
+        ..member.history.lock().testify(member.id, topics.version(), to)
+    })
 }
 
 /// Returns whether the sender of a testimony knows a later state of this node.
-pub(super) fn is_refuted_by(member: &ShardPeers, theirs: &Testimony) -> bool {
+pub(super) fn is_refuted_by(member: &ShardPeers, theirs: &HistoryReport) -> bool {
     matches!(member.history.lock().judge(theirs), HistoryComparison::OwnIsOld(_))
 }
 
 /// Fails unless a link to the sender of a testimony is safe. Ends this node if the testimony refutes its history.
-pub(super) fn check(member: &ShardPeers, theirs: &Testimony) -> io::Result<()> {
+pub(super) fn check(member: &ShardPeers, theirs: &HistoryReport) -> io::Result<()> {
     let state = &member.state;
     let is_linked = state.topics.leaders().linked.contains(&theirs.replica.node());
     let mut history = member.history.lock();

@@ -89,7 +89,7 @@ impl JoiningNode<'_> {
         let members = self.known.members().values().filter(|member| member.id.node() != self.node);
         let members = members.map(|member| member.registration.first_peer_address());
         let seeds: Vec<_> = self.list.others.iter().map(|(host, port)| (host.as_str(), *port)).chain(members).collect();
-        let may_found = self.known.members().is_empty() && self.list.is_first;
+        let may_bootstrap = self.known.members().is_empty() && self.list.is_first;
         let begun = shard.now();
         let mut logged = shard.now();
         let is_final = |code: ErrorCode| {
@@ -99,10 +99,13 @@ impl JoiningNode<'_> {
         let mut refusal = None;
         for (host, port) in seeds.iter().copied().cycle() {
             let response = timeout_at(shard, shard.now() + PATIENCE, self.ask(host, port)).await;
-            // If the lists differ in their order, several nodes would found. The one with the lowest id does.
-            let is_empty = matches!(response, Ok(Ok(JoinOutcome::Empty { bootstrap_node })) if bootstrap_node.is_none_or(|id| id >= self.node));
+            // If the lists differ in their order, several nodes would bootstrap. The one with the lowest id does.
+            let is_empty = match response {
+                Ok(Ok(JoinOutcome::Empty { bootstrap_node })) => bootstrap_node.is_none_or(|id| id >= self.node),
+                _ => false,
+            };
             empty_in_a_row = if is_empty { empty_in_a_row + 1 } else { 0 };
-            if may_found && empty_in_a_row == seeds.len() {
+            if may_bootstrap && empty_in_a_row == seeds.len() {
                 tracing::info!("all other nodes of --join are empty: founding a cluster");
                 return Ok(None);
             }
@@ -122,7 +125,7 @@ impl JoiningNode<'_> {
                 Err(_) => "no response".to_owned(),
             };
             // A bootstrap node waits only for the nodes that are not empty.
-            if shard.now() >= logged + PATIENCE && !(may_found && is_empty) {
+            if shard.now() >= logged + PATIENCE && !(may_bootstrap && is_empty) {
                 logged = shard.now();
                 // The reason of a node that responds says more than the silence of another one.
                 let (host, port, reason) = refusal.take().unwrap_or((host, port, reason));

@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures_util::future::{Either, join_all, select};
 use ouzel_broker_core::history::{HistoryComparison, outdated_peers};
 use ouzel_broker_core::{MetadataImage, Registration};
-use ouzel_protocol::peer::{Call, Hello, Message, Request, Standing, Testimony};
+use ouzel_protocol::peer::{Call, Hello, HistoryReport, HistoryStatus, Message, Request};
 use ouzel_protocol::{ErrorCode, FeatureLevel, MetadataVersion, ReplicaId, SetId, ShardIndex};
 use ouzel_runtime::{Shard, timeout_at};
 
@@ -61,7 +61,7 @@ pub(crate) enum Resumption {
 /// The responses to one startup check.
 #[derive(Default)]
 struct StartupResponses {
-    testimonies: Vec<Testimony>,
+    testimonies: Vec<HistoryReport>,
     /// Set if a member runs whose binary keeps no history.
     has_older_member: bool,
     is_removed: bool,
@@ -72,7 +72,7 @@ impl StartupCheck<'_> {
     pub(crate) async fn check(&self) -> Result<(), JoinError> {
         let node = self.id.node();
         let announced = self.known.node(node).map(|start| start.incarnation).unwrap_or_default();
-        let is_running = |theirs: &Testimony| theirs.is_linked && theirs.of_receiver.is_some();
+        let is_running = |theirs: &HistoryReport| theirs.is_linked && theirs.of_receiver.is_some();
         for _ in 0..LINKED_CALLS_MAX {
             let roll = self.call_all(BRIEF_WAIT).await;
             for theirs in &roll.testimonies {
@@ -136,8 +136,8 @@ impl StartupCheck<'_> {
         }
     }
 
-    fn log_wait(&self, testimonies: &[Testimony]) {
-        let outdated = testimonies.iter().filter(|theirs| theirs.standing != Standing::Member);
+    fn log_wait(&self, testimonies: &[HistoryReport]) {
+        let outdated = testimonies.iter().filter(|theirs| theirs.standing != HistoryStatus::Member);
         let outdated: BTreeSet<_> =
             outdated.map(|theirs| theirs.replica).chain([self.id]).map(|id| id.node().0).collect();
         let others = self.known.members().keys().filter(|node| **node != self.id.node());
@@ -186,7 +186,7 @@ impl StartupCheck<'_> {
         let mut roll = StartupResponses::default();
         for message in join_all(calls).await.into_iter().flatten().flatten() {
             match message {
-                Message::Testimony(theirs) => roll.testimonies.push(theirs),
+                Message::HistoryReport(theirs) => roll.testimonies.push(theirs),
                 Message::Refusal(_) => roll.is_removed = true,
                 _ => roll.has_older_member = true,
             }
@@ -220,7 +220,7 @@ impl StartupCheck<'_> {
     async fn respond(&self, mut wire: Wire, own: Hello) -> io::Result<()> {
         wire.send(Message::Hello(own)).await?;
         match wire.receive(HELLO_BYTES_MAX).await? {
-            Message::Testimony(theirs) => wire.send(self.testify(theirs.replica)).await,
+            Message::HistoryReport(theirs) => wire.send(self.testify(theirs.replica)).await,
             Message::Request(Request { id, call: Call::GetMetadata, body }) => {
                 wire.send(response(id, metadata_copy::handle(self.known, body.bytes()))).await
             }
@@ -233,7 +233,7 @@ impl StartupCheck<'_> {
     }
 
     fn testify(&self, to: ReplicaId) -> Message {
-        Message::Testimony(self.history.lock().testify(self.id, self.known.version(), to))
+        Message::HistoryReport(self.history.lock().testify(self.id, self.known.version(), to))
     }
 }
 

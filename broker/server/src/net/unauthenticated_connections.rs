@@ -1,6 +1,5 @@
 //! The connections of one shard whose other end has proved nothing yet. Their number is limited. When the
-//! unauthenticated is full, the address with the most connections loses its oldest one, so a stranger keeps nobody else
-//! out.
+//! table is full, the address with the most connections loses its oldest one, so a stranger keeps nobody else out.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

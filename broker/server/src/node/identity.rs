@@ -4,7 +4,7 @@
 use futures_util::future::{Either, select};
 use ouzel_broker_core::history::History;
 use ouzel_broker_core::{MetadataImage, Registration};
-use ouzel_protocol::peer::Standing;
+use ouzel_protocol::peer::HistoryStatus;
 use ouzel_protocol::{ClusterId, DirectoryId, Incarnation, ReplicaId};
 use ouzel_runtime::Shard;
 use ouzel_storage::format::node_state::{Fingerprint, NodeState};
@@ -124,7 +124,7 @@ pub(crate) async fn establish(
         Some(member) => match resume(setup, &joining_node, member.id, is_copy && may_have_peers, history_file).await? {
             Resumption::AsBefore => {
                 bootstrap::listen(port, known, bootstrap::LISTENING).await?;
-                let is_restored = setup.history.lock().standing == Standing::Restored;
+                let is_restored = setup.history.lock().standing == HistoryStatus::Restored;
                 let origin = if is_restored { Origin::Restored } else { Origin::Own };
                 return Ok(Some(identity(member.registration.directory_id, origin)));
             }
@@ -196,26 +196,26 @@ async fn resume(
     let history = &setup.history;
     let standing = || history.lock().standing;
     let startup_check = StartupCheck { id, port, list, known, registration, history };
-    if standing() == Standing::Member && is_copy {
+    if standing() == HistoryStatus::Member && is_copy {
         // This is not stored, so a later start can still have `--moved`.
         history.lock().disqualify(false);
-    } else if standing() == Standing::Member {
+    } else if standing() == HistoryStatus::Member {
         if let Some(flaw) = loopback::flaw_of_restart(setup.node, registration, known) {
             return Err(StartError::Join(flaw));
         }
         startup_check.responding(startup_check.check()).await?;
-        if standing() != Standing::Member {
+        if standing() != HistoryStatus::Member {
             store_history(setup, file).await?;
         }
     }
     match standing() {
-        Standing::Member | Standing::Restored => return Ok(Resumption::AsBefore),
-        Standing::Forked if !setup.accept_loss => return Err(StartError::Forked { path: setup.data_dir.clone() }),
+        HistoryStatus::Member | HistoryStatus::Restored => return Ok(Resumption::AsBefore),
+        HistoryStatus::Forked if !setup.accept_loss => return Err(StartError::Forked { path: setup.data_dir.clone() }),
         _ if known.members().len() == 1 && list.others.is_empty() => {
             let reason = "the data directory is an old image from before the other nodes joined; name them with --join";
             return Err(StartError::Join(reason.to_owned()));
         }
-        Standing::Forked | Standing::Outdated => {}
+        HistoryStatus::Forked | HistoryStatus::Outdated => {}
     }
 
     let join_or_restore = async {

@@ -25,7 +25,7 @@ fn a_program_that_is_no_member_gets_no_link() {
         let greeting = Message::Hello(Hello { replica: Some(id), ..hello });
         send(&mut stream, [greeting, testimony(id), Message::Ping, Message::Request(request)]);
         assert!(matches!(receive(&mut stream), Some(Message::Hello(_))));
-        assert!(matches!(receive(&mut stream), Some(Message::Testimony(_))));
+        assert!(matches!(receive(&mut stream), Some(Message::HistoryReport(_))));
         assert_eq!(receive(&mut stream), None, "{id:?}");
     }
 }
@@ -42,7 +42,7 @@ fn a_lane_ends_if_the_other_one_does_not_come() {
     let hello = Hello { replica: Some(ReplicaId::first(NodeId(1))), ..hello_for(address) };
     send(&mut stream, [Message::Hello(hello), testimony(ReplicaId::first(NodeId(1))), Message::Bulk]);
     assert!(matches!(receive(&mut stream), Some(Message::Hello(_))));
-    assert!(matches!(receive(&mut stream), Some(Message::Testimony(_))));
+    assert!(matches!(receive(&mut stream), Some(Message::HistoryReport(_))));
     let mut pings = 0;
     while receive(&mut stream).is_some() {
         pings += 1;
@@ -88,7 +88,7 @@ fn hello_for(address: SocketAddr) -> Hello {
 
 /// Returns the testimony of a member without a history.
 fn testimony(id: ReplicaId) -> Message {
-    Message::Testimony(History::default().testify(id, MetadataVersion(0), id))
+    Message::HistoryReport(History::default().testify(id, MetadataVersion(0), id))
 }
 
 fn frames(messages: impl IntoIterator<Item = Message>) -> Vec<u8> {

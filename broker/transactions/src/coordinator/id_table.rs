@@ -11,7 +11,7 @@ use super::connections::Connections;
 use super::holder_numbers::HolderNumbers;
 use super::pages::Pages;
 use super::producer::Producer;
-use crate::state::{Succession, TransactionState};
+use crate::state::{EpochEndReason, TransactionState};
 
 /// Usual memory of an id without its name.
 pub(super) const PACKED_BYTES: usize = 56;
@@ -100,7 +100,7 @@ fn pack(of: &Producer, holder: usize) -> Vec<u8> {
         // The previous producer nearly always has the same id, which then takes one byte.
         before.id.0 ^ producer.id.0,
         before.epoch.0.into(),
-        index_in(&Succession::ALL, previous.map(|(_, succession)| succession)),
+        index_in(&EpochEndReason::ALL, previous.map(|(_, succession)| succession)),
         timeout_ms.into(),
         index_in(&OUTCOMES, last_outcome) | ((holder as u64) << OUTCOME_BITS),
         number.0.into(),
@@ -136,7 +136,9 @@ fn unpack(mut entry: &[u8], holders: &HolderNumbers) -> Producer {
     let identity = |id, epoch: u64| ProducerIdentity { id: ProducerId(id), epoch: ProducerEpoch(epoch as u16) };
     let state = TransactionState {
         producer: identity(id, epoch),
-        previous: Succession::ALL.get(succession as usize).map(|how| (identity(id ^ id_change, epoch_before), *how)),
+        previous: EpochEndReason::ALL
+            .get(succession as usize)
+            .map(|how| (identity(id ^ id_change, epoch_before), *how)),
         timeout_ms: timeout_ms as u32,
         last_outcome: OUTCOMES.get(outcome as usize % (1 << OUTCOME_BITS)).copied(),
         number: TransactionNumber(number as u32),

@@ -18,7 +18,7 @@ use super::connections::Connections;
 use super::room::MemoryHeadroom;
 use crate::limits::{self, TransactionConfig};
 use crate::request::{Action, ConnectionTime, Effects, Request, Response};
-use crate::state::{Ending, Succession, Transaction, TransactionRecord, TransactionState, TransactionalId};
+use crate::state::{Ending, EpochEndReason, Transaction, TransactionRecord, TransactionState, TransactionalId};
 
 /// Memory of a participant: a node of a tree, and the id that it points to.
 pub(super) const PARTICIPANT_BYTES: usize = 96;
@@ -88,7 +88,7 @@ impl Producer {
     ) -> Self {
         let state = TransactionState {
             producer: ProducerIdentity { id: fresh, epoch: ProducerEpoch(0) },
-            previous: known.map(|known| (known, Succession::Initialized)),
+            previous: known.map(|known| (known, EpochEndReason::Initialized)),
             timeout_ms,
             last_outcome: None,
             number: TransactionNumber::default(),
@@ -204,7 +204,7 @@ impl Producer {
         // A zombie must not abort the transaction of its successor.
         match known.filter(|known| self.check(ctx, *known).is_err()).map(|known| self.succession_of(known)) {
             None => {}
-            Some(Some(Succession::Initialized)) => {
+            Some(Some(EpochEndReason::Initialized)) => {
                 self.record_again(ctx);
                 return Ok(Step::Respond(Response::Done(self.state.producer)));
             }
@@ -218,7 +218,7 @@ impl Producer {
             return Ok(Step::Repeat(request));
         }
         let Some(next) = usable(ctx, raised(self.state.producer), &request) else { return Ok(NEEDS_ID) };
-        let previous = known.map(|known| (known, Succession::Initialized));
+        let previous = known.map(|known| (known, EpochEndReason::Initialized));
         self.state =
             TransactionState { producer: next, previous, timeout_ms, last_outcome: None, ..self.state.clone() };
         Ok(Step::Respond(Response::Done(self.welcome(ctx))))
@@ -280,7 +280,7 @@ impl Producer {
         let marked = if raises { raised(producer) } else { producer };
         let Some(next) = usable(ctx, marked, &request) else { return Ok(NEEDS_ID) };
         if raises {
-            self.state.previous = Some((producer, Succession::Ended(outcome)));
+            self.state.previous = Some((producer, EpochEndReason::Ended(outcome)));
         } else {
             self.connections(ctx).note_end(request.connection);
         }
@@ -299,11 +299,11 @@ impl Producer {
     ) -> Option<Result<Step, ErrorCode>> {
         let is_open = self.state.open.is_some();
         match self.succession_of(producer)? {
-            Succession::Ended(decided) if decided == outcome => self.record_again(ctx),
-            Succession::Ended(_) if !is_open => return Some(Err(ErrorCode::InvalidTransactionState)),
+            EpochEndReason::Ended(decided) if decided == outcome => self.record_again(ctx),
+            EpochEndReason::Ended(_) if !is_open => return Some(Err(ErrorCode::InvalidTransactionState)),
             // An abort learns the epoch with which the coordinator has aborted the transaction. A commit is fenced:
             // Kafka Streams recovers from that error, and not from an invalid state (KAFKA-20785).
-            Succession::Fenced if raises && !is_open && outcome == Outcome::Abort => {
+            EpochEndReason::Fenced if raises && !is_open && outcome == Outcome::Abort => {
                 let Some(next) = usable(ctx, self.state.producer, request) else { return Some(Ok(NEEDS_ID)) };
                 self.state.producer = next;
                 self.record(ctx);
@@ -399,7 +399,7 @@ impl Producer {
             ctx.counts.aborted.update(|count| count + 1);
         }
         let next = raised(self.state.producer);
-        self.state.previous = may_recover.map(|producer| (producer, Succession::Fenced));
+        self.state.previous = may_recover.map(|producer| (producer, EpochEndReason::Fenced));
         self.close(ctx, Outcome::Abort, next, next);
     }
 
@@ -470,7 +470,7 @@ impl Producer {
         self.connections.get_or_insert_with(|| Connections::unknown_before(ctx.loaded_at))
     }
 
-    fn succession_of(&self, producer: ProducerIdentity) -> Option<Succession> {
+    fn succession_of(&self, producer: ProducerIdentity) -> Option<EpochEndReason> {
         self.state.previous.filter(|(previous, _)| *previous == producer).map(|(_, succession)| succession)
     }
 

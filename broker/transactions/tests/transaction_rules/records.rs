@@ -2,7 +2,7 @@
 
 use ouzel_broker_core::coordination::WallMs;
 use ouzel_protocol::{Marker, Outcome, PartitionId, ProducerEpoch, ProducerId, ProducerIdentity, TransactionNumber};
-use ouzel_transactions::{Ending, Succession, Transaction, TransactionRecord, TransactionState};
+use ouzel_transactions::{Ending, EpochEndReason, Transaction, TransactionRecord, TransactionState};
 
 use crate::{at, load};
 
@@ -27,7 +27,7 @@ fn sample() -> TransactionRecord {
     let marker = Marker { producer: producer(4), outcome: Outcome::Commit, number: Some(TransactionNumber(5)) };
     let state = TransactionState {
         producer: producer(4),
-        previous: Some((producer(3), Succession::Ended(Outcome::Commit))),
+        previous: Some((producer(3), EpochEndReason::Ended(Outcome::Commit))),
         timeout_ms: 60_000,
         last_outcome: Some(Outcome::Commit),
         number: TransactionNumber(6),

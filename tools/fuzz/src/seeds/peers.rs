@@ -99,7 +99,7 @@ fn messages() -> Vec<Message> {
         raft(RaftKind::Snapshot, Vec::new(), Some(snapshot)),
         Message::Gossip(Gossip { version: MetadataVersion(4), sets: vec![status], linked: vec![NodeId(2)] }),
         Message::Bulk,
-        Message::Testimony(History::default().testify(REPLICA, MetadataVersion(4), REPLICA)),
+        Message::HistoryReport(History::default().testify(REPLICA, MetadataVersion(4), REPLICA)),
         Message::Step(Default::default()),
         Message::Relay(Relay::of(NodeId(1), NodeId(2), Message::Ping)),
         Message::Request(Request { id: 1, call: Call::GetLegacyRecords, body: body.clone() }),

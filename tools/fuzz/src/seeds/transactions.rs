@@ -6,7 +6,7 @@ use ouzel_protocol::peer::*;
 use ouzel_protocol::*;
 use ouzel_storage::ProducerLimits;
 use ouzel_storage::producers::ProducerState;
-use ouzel_transactions::{Ending, Succession, Transaction, TransactionRecord, TransactionState};
+use ouzel_transactions::{Ending, EpochEndReason, Transaction, TransactionRecord, TransactionState};
 
 use crate::targets::write_record;
 
@@ -61,7 +61,7 @@ fn records() -> [TransactionRecord; 2] {
     let transaction = Transaction { started_at: WallMs(7), has_joined: true, participants };
     let state = TransactionState {
         producer: PRODUCER,
-        previous: Some((PRODUCER, Succession::Fenced)),
+        previous: Some((PRODUCER, EpochEndReason::Fenced)),
         timeout_ms: 60_000,
         last_outcome: Some(Outcome::Abort),
         number: NUMBER.next(),
