@@ -65,8 +65,7 @@ move_scenarios! {
     a_batch_that_has_waited_goes_to_the_present_assignment: RoomNotChecked => assignment_epochs::waiting_batch;
     a_set_continues_at_the_end_of_another_assignment: StagedIsTrusted => assignment_epochs::return_to_a_set;
     a_start_replays_only_the_last_assignment: DropIsReplayed => assignment_epochs::return_to_a_node;
-    a_node_that_returns_after_an_unclean_election_keeps_its_last_replicas:
-        RescueIsProof => last_replicas::return_after_an_unclean_election;
+    a_node_that_returns_keeps_its_last_replicas: RescueIsProof => last_replicas::return_after_an_unclean_election;
     a_node_forgets_the_groups_of_an_earlier_assignment: OldGroupSnapshot => assignment_epochs::old_groups;
     a_node_on_an_old_snapshot_elects_no_leader: HistoryNotChecked => mistakes::old_snapshot_in_an_outage;
     a_late_batch_joins_no_transaction: AppendWithoutEnrolment => transactions::late_batch;
