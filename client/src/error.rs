@@ -22,7 +22,7 @@ pub enum ClientError {
     #[error("TLS with {address} failed: {reason}")]
     Tls { address: Address, reason: String },
     /// The broker refused the login, or it requires TLS or authentication that the client does not have.
-    #[error("cannot log in at {address}: {reason}")]
+    #[error("cannot authenticate at {address}: {reason}")]
     Login { address: Address, reason: String },
     /// A connection ended with requests in flight. The broker may or may not have executed them.
     #[error("connection to {address} lost: {reason}")]

@@ -18,19 +18,19 @@ groups:
         annotations:
           summary: The broker {{ $labels.instance }} does not serve clients
           description: It has been recovering, catching up or stopping for ten minutes. Its path /ready says which.
-      - alert: OuzelNotWell
-        expr: ouzel_cluster_well == 0
+      - alert: OuzelUnhealthy
+        expr: ouzel_cluster_healthy == 0
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: The broker {{ $labels.instance }} sees a problem in its cluster
           description: The command `ouzel cluster status` names it; see docs/guides/health.md.
-      - alert: OuzelPartitionsWithOneCopy
-        expr: ouzel_cluster_single_copy_partitions > 0 and ouzel_cluster_nodes >= 3
+      - alert: OuzelPartitionsWithOneReplica
+        expr: ouzel_cluster_single_replica_partitions > 0 and ouzel_cluster_nodes >= 3
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: The broker {{ $labels.instance }} sees {{ $value }} partitions with one copy
+          summary: The broker {{ $labels.instance }} sees {{ $value }} partitions with one replica
           description: They are lost with one disk. The command `ouzel cluster status` names their topics.
       - alert: OuzelDiskNearlyFull
         expr: ouzel_disk_free_bytes / ouzel_disk_size_bytes < 0.1
@@ -52,13 +52,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The broker {{ $labels.instance }} sees under-replicated partitions
-          description: A replica is down or behind. Stop no other node until it is in sync; see docs/guides/cluster.md.
-      - alert: OuzelMovesBlocked
+          description: A replica is down or behind. Stop no other node until it is among the in-sync replicas (ISR); see docs/guides/cluster.md.
+      - alert: OuzelReassignmentsBlocked
         expr: ouzel_cluster_moves_blocked > 0
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: The broker {{ $labels.instance }} sees moves of partitions that cannot go on
+          summary: The broker {{ $labels.instance }} sees reassignments of partitions that cannot go on
           description: Run `ouzel cluster moves`, which names the obstacle.
       - alert: OuzelPartitionsLeaderless
         expr: ouzel_cluster_leaderless_partitions > 0
@@ -80,7 +80,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: The broker {{ $labels.instance }} has damaged segments that are not repaired
-          description: No replica with a sound copy responds, or the disk is full. See the log and docs/guides/repair.md.
+          description: No intact replica responds, or the disk is full. See the log and docs/guides/repair.md.
       - alert: OuzelShardSilent
         expr: ouzel_shard_up == 0
         for: 1m
@@ -181,12 +181,12 @@ groups:
         annotations:
           summary: A certificate of {{ $labels.instance }} expires within 14 days
           description: Replace the file in tls.cert.file, and the node loads it. `ouzel security status` has the details.
-      - alert: OuzelLoginsFail
-        expr: rate(ouzel_failed_logins_total[5m]) > 1
+      - alert: OuzelAuthenticationsFail
+        expr: rate(ouzel_failed_authentications_total[5m]) > 1
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: '{{ $value | humanize }} logins a second fail on {{ $labels.instance }}'
+          summary: '{{ $value | humanize }} authentications a second fail on {{ $labels.instance }}'
           description: A client has an old password, or somebody guesses. The audit log has the addresses and the reasons.
       - alert: OuzelGroupFallsBehind
         expr: >-

@@ -88,7 +88,7 @@ codes! {
     ClusterAuthorizationFailed = 31, false, "no ACL allows this on the cluster; the broker's log names the missing one";
     InvalidTimestamp = 32, false, "a record's timestamp is further from the broker's clock than the topic allows";
     UnsupportedSaslMechanism = 33, false, "the broker does not offer this SASL mechanism";
-    IllegalSaslState = 34, false, "the broker does not expect this step of a login";
+    IllegalSaslState = 34, false, "the broker does not expect this step of authentication";
     UnsupportedVersion = 35, false, "the broker does not support this version of the request";
     TopicAlreadyExists = 36, false, "a topic of this name exists";
     InvalidPartitions = 37, false, "the partition count is not legal";
@@ -109,7 +109,7 @@ codes! {
     SecurityDisabled = 54, false, "the broker runs without a cluster token, so it has no users and no ACLs";
     OperationNotAttempted = 55, false, "another part of the request was refused";
     StorageError = 56, true, "the broker cannot write to or read from its disk";
-    SaslAuthenticationFailed = 58, false, "the login has failed";
+    SaslAuthenticationFailed = 58, false, "authentication has failed";
     UnknownProducerId = 59, false, "the broker has no state for the producer";
     NonEmptyGroup = 68, false, "the group has members";
     GroupIdNotFound = 69, false, "there is no such group";

@@ -1,5 +1,5 @@
 # Three nodes. Kafka clients use localhost:9092, 9093 and 9094 on this host, and ouzel-0:9092 to ouzel-2:9092 in other
-# services, with TLS and a login. OUZEL_TOKEN_FILE names the file of the cluster token. See
+# services, with TLS and authentication. OUZEL_TOKEN_FILE names the file of the cluster token. See
 # docs/getting-started/docker.md.
 name: ouzel-cluster
 x-node: &node

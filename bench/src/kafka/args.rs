@@ -26,7 +26,7 @@ pub struct RunArgs {
     /// Workloads to run
     #[arg(value_name = "WORKLOAD", default_values = ["throughput", "latency"], value_delimiter = ',')]
     pub(crate) workloads: Vec<Workload>,
-    /// Cluster to compare, may be repeated: NAME=HOST:PORT with the login of the flags, or a profile with its own
+    /// Cluster to compare, may be repeated: NAME=HOST:PORT with the credentials of the flags, or a profile with its own
     #[arg(long = "target", value_name = "TARGET", value_parser = parse_target)]
     #[arg(conflicts_with_all = ["bootstrap", "profile"])]
     pub targets: Vec<TargetName>,
@@ -49,7 +49,7 @@ pub struct RunArgs {
     #[arg(long, value_name = "RECORDS", default_value_t = RATE_MAX)]
     #[arg(value_parser = value_parser!(u64).range(1..=RATE_MAX))]
     pub(crate) rate_max: u64,
-    /// Copies of each partition [default: 3, or the number of nodes if that is less]
+    /// Replicas of each partition [default: 3, or the number of nodes if that is less]
     #[arg(long, value_name = "N", value_parser = value_parser!(i16).range(1..))]
     pub(crate) replication_factor: Option<i16>,
     /// Setting of the topics on all targets, may be repeated; flush.messages=1 makes Apache Kafka sync

@@ -202,10 +202,10 @@ impl Http {
         let said = serde_json::from_slice(body).map(|ErrorBody { what, why, .. }| format!("{what}: {why}"));
         let reason = match (status, self.login(), said) {
             (StatusCode::UNAUTHORIZED, Some(_), _) => {
-                "the login has failed; check --token-file, or --user and its password".to_owned()
+                "authentication has failed; check --token-file, or --user and its password".to_owned()
             }
             (StatusCode::UNAUTHORIZED | StatusCode::UPGRADE_REQUIRED, _, _) => {
-                "it requires TLS and a login; give --token-file, or --user and --ca-file".to_owned()
+                "it requires TLS and authentication; give --token-file, or --user and --ca-file".to_owned()
             }
             (StatusCode::FORBIDDEN, _, Ok(said)) => {
                 format!("{}; give --token-file, or a --user that has the permission", said.trim_end_matches('.'))

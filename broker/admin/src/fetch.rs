@@ -66,7 +66,7 @@ pub(crate) async fn body(url: &str, bytes_max: usize) -> FetchResult {
 fn explained(error: io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)) => {
-            "this host does not trust the server's authority; add it to the system's, or set SSL_CERT_FILE".to_owned()
+            "this host does not trust the server's CA; add it to the system's, or set SSL_CERT_FILE".to_owned()
         }
         _ => error.to_string(),
     }

@@ -128,7 +128,7 @@ async fn pass(State((admin, need)): State<(Arc<Admin>, RequiredPermission)>, req
         Ok(None) => {
             let why = "send a user and its password with HTTP Basic, or log in to the console; `ouzel profile export` \
                  prints the first password of the user admin";
-            return unauthorized(&parts.headers, "this broker needs a login", why);
+            return unauthorized(&parts.headers, "this broker needs authentication", why);
         }
         Err(refusal) => return refusal.into_response(),
     };

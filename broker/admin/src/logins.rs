@@ -93,7 +93,7 @@ impl Logins {
         }
 
         match self.security.check_password(client, user.clone(), password).await {
-            None => Err(HttpError::unavailable("too many clients log in", "try again").into_response()),
+            None => Err(HttpError::unavailable("too many clients authenticate", "try again").into_response()),
             Some((_, None)) => {
                 failed(Some(&user), &TOO_MANY_FAILURES);
                 Err(HttpError::unavailable(TOO_MANY_FAILURES, "try again in some seconds").into_response())
@@ -167,7 +167,7 @@ pub(super) fn user_agent(headers: &HeaderMap) -> &str {
 
 async fn refuse_after(pause: Duration, headers: &HeaderMap) -> Response {
     tokio::time::sleep(pause.max(Duration::from_millis(LOGIN_FAILURE_PAUSE_MS))).await;
-    unauthorized(headers, "the login has failed", "the user or the password is wrong")
+    unauthorized(headers, "authentication has failed", "the user or the password is wrong")
 }
 
 fn basic(authorization: &HeaderValue) -> Option<(String, Secret)> {

@@ -123,7 +123,7 @@ pub(super) async fn unclean_election(
     let lost = lost_nodes.iter().copied().map(NodeId).collect();
     let image = admin.calls().view().await?.image;
     let planned = admin.calls().one_slow(ShardIndex(0), |shard| shard.unclean_election(lost, accepted)).await?;
-    let failure = if accept_loss { "the rescue is not complete" } else { "no rescue was planned" };
+    let failure = if accept_loss { "the unclean election is not complete" } else { "no unclean election was planned" };
     let (unclean_election, scope) = planned.map_err(|(code, why)| HttpError::of_code(code, failure.to_owned(), why))?;
     let row = |one: &ElectedPartition| {
         let (topic, index, partition) = image.locate(one.partition)?;

@@ -205,7 +205,7 @@ impl Status {
         let (node, rarest) = digests.iter().min_by_key(|(_, digest)| copies(digest))?;
         (copies(rarest) < digests.len()).then(|| {
             format!(
-                "node {node} has other users or ACLs than the rest: if that lasts, a stranger has changed them, so \
+                "node {node} has other users or ACLs than the rest: if that lasts, an intruder has changed them, so \
                  start that node with an empty data directory"
             )
         })
@@ -222,7 +222,7 @@ impl Status {
         let more = if users.len() > NAMED_USER_COUNT_MAX { " and others" } else { "" };
         (!users.is_empty()).then(|| {
             format!(
-                "a stranger may have set the passwords of {named}{more} before all nodes had the token: run `ouzel \
+                "an intruder may have set the passwords of {named}{more} before all nodes had the token: run `ouzel \
                  user password NAME` or `ouzel user delete NAME` for each, or trust them with --keep-passwords"
             )
         })
@@ -238,7 +238,7 @@ impl Status {
         } else if self.has_old_ca() {
             vec![
                 "an earlier token can still pose as a node towards clients: give them the CAs that `ouzel token \
-                 authority FILE` prints, restart them, and run `ouzel security replace-ca FILE`",
+                 ca FILE` prints, restart them, and run `ouzel security replace-ca FILE`",
             ]
         } else {
             Vec::new()

@@ -186,8 +186,8 @@ impl Server {
 }
 
 fn tls_required() -> HttpError {
-    let why = "use https:// on the same port, and trust the authority that `ouzel token authority FILE` prints";
-    HttpError::of(StatusCode::UPGRADE_REQUIRED, "this broker needs TLS and a login", why)
+    let why = "use https:// on the same port, and trust the CA that `ouzel token ca FILE` prints";
+    HttpError::of(StatusCode::UPGRADE_REQUIRED, "this broker needs TLS and authentication", why)
 }
 
 /// Reads the whole body of a request, up to [`limits::ADMIN_BODY_BYTES_MAX`].

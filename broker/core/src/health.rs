@@ -78,9 +78,9 @@ fn verdict(survey: Survey<'_>, health: &Health) -> String {
     let counts: Vec<_> =
         counts.filter(|(count, _)| *count > 0).map(|(count, word)| format!("{count} {word}")).collect();
     if counts.is_empty() {
-        format!("not well: {nodes}; {}", first.what)
+        format!("unhealthy: {nodes}; {}", first.what)
     } else {
-        format!("not well: {nodes}; partitions: {}", counts.join(", "))
+        format!("unhealthy: {nodes}; partitions: {}", counts.join(", "))
     }
 }
 

@@ -120,7 +120,7 @@ pub(crate) async fn hand_over(member: &ShardPeers) {
         replicas.iter().filter(leads).for_each(|replica| replica.event(Replica::retire));
     }
     let kept = replicas.iter().filter(leads).count();
-    tracing::info!(kept, shard = state.index.0, "the handover of leaderships has ended");
+    tracing::info!(kept, shard = state.index.0, "the leadership transfer has ended");
 }
 
 async fn follow_metadata(member: Rc<ShardPeers>, mut metadata: Option<Rc<dyn Machine>>) {

@@ -140,14 +140,14 @@ def test_each_page_fits_a_laptop_and_reports_a_node_that_is_down(testbed, browse
         for partition in range(3):
             node.run("produce", topic, "--partition", partition, lines="one\n")
     node.run("consume", "single", "--group", "audit", "--from", "earliest", "--count", 3)
-    every_page(remote, "well")
+    every_page(remote, "healthy")
     [lost] = [index for index, replicas in enumerate(cluster.replicas_of("single")) if replicas == [3]]
     cluster.nodes[2].kill()
     remote.page("topics/single/partitions", f"Partition {lost} is offline.")
     remote.page("topics/safe/partitions", "Partitions 0, 1 and 2 are under-replicated.")
     assert remote.texts("[data-name=State]") == ["under-replicated"] * 3, "no partition looks well"
     remote.page("groups/audit", "The lag is not known for all partitions", "at least 0")
-    every_page(remote, "not well")
+    every_page(remote, "unhealthy")
 
 
 def open_under(console, name, hash_, *texts):

@@ -28,5 +28,5 @@ def test_the_picture_is_written(console, browser, broker, registry):
     browser.size(1400, 585)
     console.page("topics/orders", "Shown: 50")
     assert not console.texts(".value .hint"), "all values are decoded; a busy machine may be too slow for that"
-    browser.see("well", "#state")
+    browser.see("healthy", "#state")
     browser.driver.save_screenshot(f"{command.ROOT}/docs/console.png")

@@ -217,11 +217,11 @@ def test_the_check_fails_if_its_login_may_not_see_everything(move):
     allow_reading(TOPIC)
     expect_of_reader("the login may not describe the cluster", ["unchecked: Kafka may hide topics and groups"])
     allow_cluster()
-    expect_of_reader("the login sees only some topics", ["unchecked: the login at Kafka may not describe every topic"])
+    expect_of_reader("the login sees only some topics", ["unchecked: the user at Kafka may not describe every topic"])
     allow_reading("*")
     expect(move, "the login has the rights that the guide names", [], "--skip-user", READER, user=READER)
     for fact, finding, denial in (
-            ("a denial hides a topic", "the login at Kafka may not describe the topics with the prefix pay", ("DESCRIBE", "TOPIC", "pay", "DENY", "PREFIXED")),
+            ("a denial hides a topic", "the user at Kafka may not describe the topics with the prefix pay", ("DESCRIBE", "TOPIC", "pay", "DENY", "PREFIXED")),
             ("the login may not read a topic", "offset 50 cannot be read at Kafka", ("READ", "TOPIC", "payments", "DENY")),
             ("the login may not see settings", "its records are not compared", ("DESCRIBE_CONFIGS", "TOPIC", TOPIC, "DENY")),
             ("the login may not see a group", "its positions at Kafka cannot be read", ("DESCRIBE", "GROUP", GROUP, "DENY"))):

@@ -53,7 +53,7 @@ REFUSED = [
     ({"external": {"enabled": True, "hosts": ["a", "b"]}}, "3 pods need 3 hosts"),
     ({"external": OUTSIDE, "security": {"enabled": False}}, "set security.enabled=true"),
     ({"external": OUTSIDE, "settings": {"security.mode": "permissive"}}, "a permissive node lets everybody in"),
-    ({"serviceMonitor": {"enabled": True}}, "Prometheus needs a login"),
+    ({"serviceMonitor": {"enabled": True}}, "Prometheus needs credentials"),
     ({"serviceMonitor": {"enabled": True, "secret": "login"}}, "the policy would block Prometheus"),
 ]
 

@@ -131,7 +131,7 @@ def test_the_login_and_the_ca_of_the_service_monitor_fit_each_pod(release):
         said = release.podman.execute("curl", "--silent", "--fail-with-body", "--user", login, "--cacert", secret[tls["ca"]["secret"]["key"]],
                                    "--resolve", f"{tls['serverName']}:{port}:{release.hosts.newest(name).address}",
                                    f"{endpoint['scheme']}://{tls['serverName']}:{port}{endpoint['path']}")
-        assert "\nouzel_cluster_well " in said, said[:500]
+        assert "\nouzel_cluster_healthy " in said, said[:500]
 
 
 def test_a_fourth_pod_gets_partitions_and_an_address_and_no_other_restarts(release):
@@ -148,7 +148,7 @@ def test_an_upgrade_to_too_few_nodes_fails_and_changes_nothing(release):
     before = release.pod_ids()
     release.apply(replicas=1, status=1)
     log = install.contents(release.hosts.newest("ouzel-shrink").log)
-    assert "has 3 copies" in log, log
+    assert "has 3 replicas" in log, log
     assert release.pod_ids() == before and not any(node["departure"] for node in release.nodes().values()), release.nodes()
 
 

@@ -66,7 +66,7 @@ def test_a_trusted_self_signed_certificate_logs_in_only_its_own_user(deployment)
     assert audit.lines(node, result="done", principal="User:CN=own", operation="TLS", credential="certificate ABCD")
     assert logs_in(node, marked.issue("issued"))
     for identity, words in [
-        (own.issue("forged"), "not from an authority"),
+        (own.issue("forged"), "not from a CA"),
         (deployment.write("identity", contents(marked.file) + contents(marked.key)), "basicConstraints=CA:FALSE"),
     ]:
         assert not logs_in(node, identity)

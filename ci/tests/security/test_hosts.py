@@ -207,7 +207,7 @@ def check_rotation(hosts):
     shutil.copy(first.path("token"), first.path("old-token"))
     old = logins.admin_of("ouzel", first.path("old-token"))
     first.run("ouzel token rotate token")
-    both = logins.write_secret(first.path("both.pem"), first.run("ouzel token authority token"))
+    both = logins.write_secret(first.path("both.pem"), first.run("ouzel token ca token"))
     user = logins.Login(both, USER, logins.text_of(first.path("password")))
     with Load("rotation", TOPIC, {"bootstrap.servers": ",".join(NAMES[:len(hosts)]), **user.librdkafka()}) as load:
         assert load.goes_on(), "a client with both CAs produces while one node has two tokens"

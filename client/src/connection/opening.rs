@@ -59,7 +59,7 @@ impl OpenStream {
         }
         let (hello, opening) = in_time(address, config, greet()).await?;
         if hello.features & FEATURE_LOGIN_REQUIRED != 0 {
-            return Err(opening.failed("the broker requires a login, and this client has none"));
+            return Err(opening.failed("the broker requires authentication, and this client has no credentials"));
         }
         Ok(OpenStream { stream: opening.stream, hello, replace_at: None, unread: opening.unread })
     }

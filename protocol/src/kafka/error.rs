@@ -72,7 +72,7 @@ numbers! {
     CLUSTER_AUTHORIZATION_FAILED = 31, false, "not allowed on this cluster";
     INVALID_TIMESTAMP = 32, false, "a record's timestamp is outside the range that the topic allows";
     UNSUPPORTED_SASL_MECHANISM = 33, false, "the broker does not offer this SASL mechanism";
-    ILLEGAL_SASL_STATE = 34, false, "the broker does not expect this step of a login";
+    ILLEGAL_SASL_STATE = 34, false, "the broker does not expect this step of authentication";
     UNSUPPORTED_VERSION = 35, false, "the broker does not support this version of the request";
     TOPIC_ALREADY_EXISTS = 36, false, "a topic of this name exists";
     INVALID_PARTITIONS = 37, false, "the partition count is not legal";
@@ -93,7 +93,7 @@ numbers! {
     SECURITY_DISABLED = 54, false, "security is disabled on the broker";
     OPERATION_NOT_ATTEMPTED = 55, false, "another part of the request was refused";
     KAFKA_STORAGE_ERROR = 56, true, "the broker cannot write to or read from its disk";
-    SASL_AUTHENTICATION_FAILED = 58, false, "the login has failed";
+    SASL_AUTHENTICATION_FAILED = 58, false, "authentication has failed";
     UNKNOWN_PRODUCER_ID = 59, false, "the broker has no state for the producer";
     REASSIGNMENT_IN_PROGRESS = 60, false, "the partition is being moved";
     NON_EMPTY_GROUP = 68, false, "the group has members";

@@ -91,7 +91,7 @@ impl TopicHealth {
             (self.damaged, "damaged"),
             (self.differing, "differing"),
             (self.under_replicated, "under-replicated"),
-            (self.with_one_replica(), "one copy"),
+            (self.with_one_replica(), "one replica"),
         ];
         states.into_iter().find(|(count, _)| *count > 0).map_or("in sync", |(_, state)| state)
     }

@@ -58,8 +58,8 @@ pub fn system_cas() -> Vec<CertificateDer<'static>> {
 pub fn explain_at_client(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
-            "the broker's certificate is from an authority that this client does not trust; give the client the \
-             cluster's authority or token, as `ouzel profile export` prints it"
+            "the broker's certificate is from a CA that this client does not trust; give the client the \
+             cluster's CA or token, as `ouzel profile export` prints it"
                 .to_owned()
         }
         Error::InvalidCertificate(
@@ -81,7 +81,7 @@ pub fn explain_at_client(error: &Error) -> String {
 pub fn explain_at_broker(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
-            "the client's certificate is not from an authority in tls.client.ca.file; add its CA, which needs \
+            "the client's certificate is not from a CA in tls.client.ca.file; add its CA, which needs \
              basicConstraints=CA:TRUE, or the certificate itself if it is self-signed"
                 .to_owned()
         }
@@ -91,7 +91,7 @@ pub fn explain_at_broker(error: &Error) -> String {
                 .to_owned()
         }
         Error::AlertReceived(alert) if is_about_certificate(*alert) => format!(
-            "the client refuses this node's certificate ({alert:?}); give it the authority that `ouzel profile export` \
+            "the client refuses this node's certificate ({alert:?}); give it the CA that `ouzel profile export` \
              prints, and add the name that it connects to to tls.names"
         ),
         Error::PeerIncompatible(reason) => format!("the client has no usable TLS 1.2 or 1.3 ({reason:?}); upgrade it"),

@@ -16,6 +16,6 @@ pub enum AuthenticationError {
     InvalidBearer(&'static str),
     #[error("the bearer token is signed with a key that the key set lacks")]
     UnknownKey,
-    #[error("the name is reserved for a login with a password, or is not legal")]
+    #[error("the name is reserved for authentication with a password, or is not legal")]
     IllegalName,
 }

@@ -113,7 +113,7 @@ pub const fn metadata_padded_bytes(payload_bytes: usize) -> usize {
 pub fn encode_metadata_entry(out: &mut [u8], header: &MetadataHeader, payload: &[u8]) -> u32 {
     assert!(payload.len() <= METADATA_PAYLOAD_BYTES_MAX);
     assert!(header.durable_index <= header.index, "{header:?}");
-    assert!(header.kind != MetadataKind::SyncMarker || payload.is_empty(), "a seal has no payload");
+    assert!(header.kind != MetadataKind::SyncMarker || payload.is_empty(), "a sync marker has no payload");
     let entry = &mut out[..metadata_padded_bytes(payload.len())];
     let mut raw = HeaderBytes {
         magic: METADATA_MAGIC,
@@ -177,7 +177,7 @@ pub fn parse_metadata_entry(bytes: &[u8]) -> Result<MetadataEntry<'_>, MetadataE
         other => return Err(FormatError::new("kind of metadata entry (at most)", 3u8, other).into()),
     };
     if kind == MetadataKind::SyncMarker {
-        FormatError::equal("payload of a seal", 0u8, raw.length.get())?;
+        FormatError::equal("payload of a sync marker", 0u8, raw.length.get())?;
     }
     let header = MetadataHeader {
         kind,

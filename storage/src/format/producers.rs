@@ -267,7 +267,11 @@ impl ProducerSnapshot {
         let mut firsts: Vec<_> = producers.iter().filter_map(|(_, one)| Some(one.open?.first_offset)).collect();
         firsts.sort_unstable();
         if let Some(pair) = firsts.windows(2).find(|pair| pair[0] == pair[1]) {
-            return Err(FormatError::new("first offset of an open range (at least)", pair[0].0 + 1, pair[1].0));
+            return Err(FormatError::new(
+                "first offset of an ongoing transaction (at least)",
+                pair[0].0 + 1,
+                pair[1].0,
+            ));
         }
         Ok(Self { end_offset, producers, transactions, awaited })
     }

@@ -110,8 +110,8 @@ pub(crate) enum Command {
     /// Show the status and the settings of a cluster, or try one on this host
     #[command(subcommand, after_help = "Examples:\n  ouzel cluster status\n  ouzel cluster try")]
     Cluster(ClusterCommand),
-    /// Create or rotate the cluster token, or print its certificate authority
-    #[command(subcommand, after_help = "Examples:\n  ouzel token create > token\n  ouzel token authority token")]
+    /// Create or rotate the cluster token, or print its CA certificate
+    #[command(subcommand, after_help = "Examples:\n  ouzel token create > token\n  ouzel token ca token")]
     Token(TokenCommand),
     /// Create, list and delete users, and change their passwords
     #[command(after_help = "Examples:\n  ouzel user create alice > alice.pass\n  ouzel user list")]
@@ -131,7 +131,7 @@ pub(crate) enum Command {
     Security(SecurityCommand),
     /// Exit with 0 if a node is ready: a health check that needs no shell
     Health(HealthArgs),
-    /// Prove that a switch from a Kafka cluster loses nothing
+    /// Prove that a cutover from a Kafka cluster loses nothing
     #[command(after_help = "Example:\n  ouzel migration check --source kafka.lan:9092 --bootstrap ouzel.lan:9092")]
     Migration(BrokerCommand<MigrationCommand>),
     /// Watch shards, topics, groups and connections, live
@@ -140,7 +140,7 @@ pub(crate) enum Command {
     Produce(ProduceArgs),
     /// Print records, one line each
     Consume(ConsumeArgs),
-    /// Keep the addresses and logins of clusters under names, or export them for other clients
+    /// Keep the addresses and credentials of clusters under names, or export them for other clients
     #[command(subcommand, after_help = "Examples:\n  ouzel profile set prod -b a.lan:9092\n  ouzel profile use prod")]
     Profile(ProfileCommand),
     /// Measure and verify a broker

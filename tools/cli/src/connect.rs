@@ -24,7 +24,7 @@ pub(crate) struct BrokerArgs {
     /// OUZEL_BOOTSTRAP] [default: the profile in use, or 127.0.0.1:9192]
     #[arg(short, long, global = true, value_name = "HOST:PORT")]
     pub(crate) bootstrap: Option<String>,
-    /// Take the brokers and the login from this profile [env: OUZEL_PROFILE]
+    /// Take the brokers and the credentials from this profile [env: OUZEL_PROFILE]
     #[arg(long, global = true, value_name = "PROFILE")]
     pub(crate) profile: Option<String>,
     #[command(flatten)]
@@ -43,7 +43,7 @@ pub(crate) struct AdminArgs {
     /// Admin port of the broker [env: OUZEL_ADMIN] [default: the profile in use, or 127.0.0.1:9191]
     #[arg(long, value_name = "HOST:PORT")]
     admin: Option<String>,
-    /// Take the admin port and the login from this profile [env: OUZEL_PROFILE]
+    /// Take the admin port and the credentials from this profile [env: OUZEL_PROFILE]
     #[arg(long, value_name = "PROFILE")]
     profile: Option<String>,
     #[command(flatten)]
@@ -127,10 +127,12 @@ pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
 fn login_remedy(login: &LoginArgs) -> String {
     let has_trust = login.tls || login.ca_file.is_some() || login.authority.is_some() || login.token_file.is_some();
     match login.summary() {
-        None if has_trust => "log in with --user and --password-file, or with --token-file".to_owned(),
+        None if has_trust => "authenticate with --user and --password-file, or with --token-file".to_owned(),
         None => LOGIN_FLAGS.to_owned(),
-        Some(summary) if has_trust => format!("the login was with {summary}; check --password-file or --token-file"),
-        Some(_) => "a broker with a token also needs --ca-file, or --tls for a public authority".to_owned(),
+        Some(summary) if has_trust => {
+            format!("authentication was with {summary}; check --password-file or --token-file")
+        }
+        Some(_) => "a broker with a token also needs --ca-file, or --tls for a public CA".to_owned(),
     }
 }
 

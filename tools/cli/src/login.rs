@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::environment::variable;
 
-const HEADING: &str = "Login";
+const HEADING: &str = "Authentication";
 /// The data directories in which a command looks for the token of a node: the default, and that of the packages.
 const DATA_DIRS: [&str; 2] = ["./ouzel-data", "/var/lib/ouzel"];
 
@@ -26,10 +26,11 @@ const DATA_DIRS: [&str; 2] = ["./ouzel-data", "/var/lib/ouzel"];
 #[group(skip)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct LoginArgs {
-    /// Log in as a superuser with this cluster token [env: OUZEL_TOKEN_FILE] [default: that of a node on this host]
+    /// Authenticate as a superuser with this cluster token [env: OUZEL_TOKEN_FILE] [default: that of a node on this
+    /// host]
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE")]
     pub(crate) token_file: Option<PathBuf>,
-    /// Log in as this user; the spelling --login-user works in every command [env: OUZEL_USER]
+    /// Authenticate as this user; the spelling --login-user works in every command [env: OUZEL_USER]
     #[arg(id = "login_user", long = "user", alias = "login-user", value_name = "USER")]
     #[arg(global = true, help_heading = HEADING)]
     pub(crate) user: Option<String>,
@@ -42,22 +43,22 @@ pub(crate) struct LoginArgs {
     /// SCRAM-SHA-256, SCRAM-SHA-512 or PLAIN [env: OUZEL_MECHANISM] [default: SCRAM-SHA-256]
     #[arg(long, global = true, help_heading = HEADING, value_name = "NAME", value_parser = parse_mechanism)]
     pub(crate) mechanism: Option<String>,
-    /// Log in with the JWT of an identity provider in this file [env: OUZEL_BEARER_FILE]
+    /// Authenticate with the JWT of an identity provider in this file [env: OUZEL_BEARER_FILE]
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE")]
     pub(crate) bearer_file: Option<PathBuf>,
-    /// Log in with this client certificate, in PEM [env: OUZEL_CERT_FILE]
+    /// Authenticate with this client certificate (mTLS), in PEM [env: OUZEL_CERT_FILE]
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE")]
     pub(crate) cert_file: Option<PathBuf>,
     /// Private key of that certificate, in PEM [env: OUZEL_KEY_FILE] [default: the file of the certificate]
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE")]
     pub(crate) key_file: Option<PathBuf>,
-    /// Use TLS, and trust the authorities in this PEM file [env: OUZEL_CA_FILE]
+    /// Use TLS, and trust the CAs in this PEM file [env: OUZEL_CA_FILE]
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE")]
     pub(crate) ca_file: Option<PathBuf>,
     /// The authorities themselves, in PEM.
     #[arg(skip)]
     pub(crate) authority: Option<String>,
-    /// Use TLS; without --ca-file, trust the authorities of this host [env: OUZEL_TLS=1]
+    /// Use TLS; without --ca-file, trust the CAs of this host [env: OUZEL_TLS=1]
     #[arg(long, global = true, help_heading = HEADING)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) tls: bool,
@@ -175,7 +176,7 @@ impl LoginArgs {
         }
         let parse = |text: &String| CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
         let parsed = self.authority.as_ref().map(parse).transpose();
-        parsed.map_err(|_| anyhow!("the authority in the profile is not PEM; import the profile again"))
+        parsed.map_err(|_| anyhow!("the CA in the profile is not PEM; import the profile again"))
     }
 
     pub(crate) fn password(&self) -> Result<Option<Secret>> {
@@ -209,7 +210,7 @@ impl LoginArgs {
 
     fn login(&self) -> Result<Option<Login>> {
         Ok(match (&self.user, self.bearer_file.clone()) {
-            (Some(_), Some(_)) => bail!("--user and --bearer-file are two logins; leave one out"),
+            (Some(_), Some(_)) => bail!("--user and --bearer-file are two ways to authenticate; leave one out"),
             (Some(user), None) => {
                 let password = self.password()?.with_context(|| {
                     format!("user {user} needs a password; add --password-file, or set OUZEL_PASSWORD")
@@ -242,7 +243,7 @@ fn parse_mechanism(text: &str) -> Result<String, &'static str> {
 
 /// Leaves the login only the flag `--login-user`, for commands in which `--user` names their subject.
 pub(crate) fn long_login_user(flag: Arg) -> Arg {
-    flag.long("login-user").alias(None::<&'static str>).help("Log in as this user [env: OUZEL_USER]")
+    flag.long("login-user").alias(None::<&'static str>).help("Authenticate as this user [env: OUZEL_USER]")
 }
 
 pub(crate) fn parse_user(text: &str) -> Result<String, &'static str> {

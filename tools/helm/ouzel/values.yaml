@@ -27,7 +27,7 @@ storage:
 settings: {}
 
 security:
-  # TLS, logins and ACLs. Without them, everybody who reaches a port may do everything.
+  # TLS, authentication and ACLs. Without them, everybody who reaches a port may do everything.
   enabled: true
   # A Secret with the cluster token under the key `token`. Without one, the first installation creates NAME-token.
   # Required with Argo CD and `helm template`, which cannot see that the Secret exists.

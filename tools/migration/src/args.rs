@@ -39,7 +39,7 @@ pub struct CheckArgs {
 /// The kinds of findings that an operator can accept.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum Acceptable {
-    /// ouzel has more records than Kafka, such as second copies
+    /// ouzel has more records than Kafka, such as duplicates
     ExtraRecords,
     /// ouzel has deleted records that are older than their retention at Kafka
     ExpiredRecords,

@@ -23,8 +23,8 @@ pub enum CheckError {
 pub(crate) fn worded(error: &RunError) -> String {
     match error {
         RunError::Opening(error @ ClientError::Connect { .. }) => error.to_string(),
-        RunError::Opening(error) => format!("{error}; check that this is a Kafka port, and its TLS and login"),
-        RunError::Rejected { address } => format!("{address} closed the connection; the port may need a login"),
+        RunError::Opening(error) => format!("{error}; check that this is a Kafka port, and its TLS and credentials"),
+        RunError::Rejected { address } => format!("{address} closed the connection; the port may need authentication"),
         RunError::Silent { address, seconds } => format!("{address} has not responded for {seconds} s"),
         RunError::Version { address, api } => format!("{address} offers no usable version of {api:?}"),
         RunError::Refused { api, code, message } if message.is_empty() => format!("{api:?} is refused: {code}"),

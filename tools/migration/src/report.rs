@@ -140,7 +140,7 @@ impl Kind {
     pub fn remedy(self) -> &'static str {
         match self {
             Kind::Unchecked => {
-                "the login needs to describe the cluster and all groups, and to read all topics and their settings"
+                "the user needs to describe the cluster and all groups, and to read all topics and their settings"
             }
             Kind::Activity => "stop all producers and consumers, then MirrorMaker, and check again",
             Kind::Topic => "let MirrorMaker copy the topic, or leave it behind with --skip-topic",

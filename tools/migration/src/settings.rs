@@ -22,7 +22,7 @@ const NOT_COMPARED: [&str; 4] = [
 pub(crate) fn compare(snapshot: &Snapshot, args: &CheckArgs, report: &mut Report) {
     for (name, kafka) in &snapshot.kafka {
         let Some(ouzel) = snapshot.ouzel.get(name) else {
-            report.add(Finding::new(Kind::Topic, "is missing at ouzel, or hidden from the login").of_topic(name));
+            report.add(Finding::new(Kind::Topic, "is missing at ouzel, or hidden from the user").of_topic(name));
             continue;
         };
         report.topics += 1;

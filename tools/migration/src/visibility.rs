@@ -32,7 +32,7 @@ pub(crate) async fn check(
         Ok(None) => return Ok(Vec::new()),
         Ok(Some(acls)) => acls,
         Err(reason) => {
-            let text = format!("Kafka may hide topics and groups, because the login cannot list its ACLs: {reason}");
+            let text = format!("Kafka may hide topics and groups, because the user cannot list its ACLs: {reason}");
             return Ok(vec![Finding::new(Kind::Unchecked, text)]);
         }
     };
@@ -57,7 +57,7 @@ pub(crate) async fn check(
         for topic in &response.decode::<MetadataResponse<'_>>()?.topics {
             if topic.error_code == KafkaError::TOPIC_AUTHORIZATION_FAILED {
                 let hidden = topic.name.and_then(|name| probes.get(name)).map_or("a topic", String::as_str);
-                findings.push(Finding::new(Kind::Unchecked, format!("the login at Kafka may not describe {hidden}")));
+                findings.push(Finding::new(Kind::Unchecked, format!("the user at Kafka may not describe {hidden}")));
             }
         }
     }

@@ -24,7 +24,7 @@ export function verdict({ health: { is_well, verdict: line, problems, warnings }
 
 /** Returns the state of a node or of a topic as a badge. */
 export function healthBadge(state) {
-  return badge(state, { up: "good", "in sync": "good", behind: "busy", "one copy": "" }[state] ?? "bad");
+  return badge(state, { up: "good", "in sync": "good", behind: "busy", "one replica": "" }[state] ?? "bad");
 }
 
 /** Returns the used part of the file system of a node's data directory, as a bar with its numbers. */
@@ -63,9 +63,9 @@ function moving({ count: moveCount, moves, seconds_left: secondsLeft }) {
   const progress = ({ copied_bytes: value, total_bytes: max }) =>
     (max === 0 ? "–" : [el("progress", { value, max }), ` ${bytes(value)} of ${bytes(max)}`]);
   return [
-    el("h2", {}, "Moves"),
+    el("h2", {}, "Reassignments"),
     el("p", {}, `${counted(moveCount, "move")}${left}.`),
-    table("Moves", [
+    table("Reassignments", [
       { name: "Topic", of: ({ topic }) => topic },
       { name: "Partition", kind: "number", of: ({ partition }) => String(partition) },
       { name: "From", of: ({ from }) => from.join(", ") },
@@ -107,7 +107,7 @@ function described(shown, moves, usage) {
       { name: "State", of: ({ state }) => (state ? healthBadge(state) : "–") },
       { name: "Disk in use", kind: "name", by: diskShare, of: diskUse },
       { name: "Free disk", kind: "number", by: ({ disk_free_bytes: free }) => free, of: ({ disk_free_bytes: free }) => (free === null ? "–" : bytes(free)) },
-      { name: "Copies", kind: "number", by: ({ id }) => share(id)?.copies, of: ({ id }) =>
+      { name: "Replicas", kind: "number", by: ({ id }) => share(id)?.copies, of: ({ id }) =>
         [share(id)?.departure ? [badge("leaves", "busy"), " "] : [], share(id) ? count(share(id).copies) : "–"] },
       { name: "Rack", of: ({ rack }) => rack ?? "–" },
       { name: "Kafka", of: (node) => address(node, "kafka") },

@@ -128,9 +128,9 @@ async function sayState() {
   if (!session?.cluster.includes("describe")) return fill(state);
   try {
     const { nodes: [node], health } = await get("cluster");
-    const word = node.phase !== "serving" ? node.phase : health.is_well ? "well" : "not well";
+    const word = node.phase !== "serving" ? node.phase : health.is_well ? "healthy" : "unhealthy";
     const warning = health.warnings.length > 0 && [" ", badge(counted(health.warnings.length, "warning"), "busy")];
-    fill(state, link("#/cluster", [badge(word, word === "well" ? "good" : "bad"), warning]), ` node ${node.node}, ${node.version}`);
+    fill(state, link("#/cluster", [badge(word, word === "healthy" ? "good" : "bad"), warning]), ` node ${node.node}, ${node.version}`);
   } catch ({ status }) {
     fill(state, session && badge(status === 0 ? "no response" : "state unknown", "bad"));
   }

@@ -54,7 +54,7 @@ metrics! {
     TOPICS = Gauge "ouzel_cluster_topics" [] "Topics of the cluster.";
     CLUSTER_PARTITIONS = Gauge "ouzel_cluster_partitions" [] "Partitions of all topics of the cluster.";
 
-    HEALTHY = Gauge "ouzel_cluster_well" [] "The verdict of `ouzel cluster status`: 1 if all is well, else 0.";
+    HEALTHY = Gauge "ouzel_cluster_healthy" [] "The verdict of `ouzel cluster status`: 1 if the cluster is healthy, else 0.";
     NODES = Gauge "ouzel_cluster_nodes" [] "Nodes of the cluster, running or not.";
     NODES_DOWN = Gauge "ouzel_cluster_nodes_down" [] "Nodes that this node does not reach, not even through a third one.";
     UNDER_REPLICATED = Gauge "ouzel_cluster_under_replicated_partitions" []
@@ -62,28 +62,28 @@ metrics! {
     LEADERLESS = Gauge "ouzel_cluster_leaderless_partitions" []
         "Partitions that can be neither written nor read, as this node sees the cluster.";
     CLUSTER_DAMAGED = Gauge "ouzel_cluster_damaged_partitions" []
-        "Partitions with a copy on any node whose damage is not repaired yet.";
-    ONE_REPLICA = Gauge "ouzel_cluster_single_copy_partitions" [] "Partitions of topics with replication factor 1.";
+        "Partitions with a replica on any node whose damage is not repaired yet.";
+    ONE_REPLICA = Gauge "ouzel_cluster_single_replica_partitions" [] "Partitions of topics with replication factor 1.";
     SETS_LEADERLESS = Gauge "ouzel_cluster_leaderless_replica_sets" []
         "Replica sets without a leader, including that of the metadata, as this node sees the cluster.";
-    MOVES = Gauge "ouzel_cluster_moves" [] "Partitions that move, or wait for that.";
-    MOVES_BLOCKED = Gauge "ouzel_cluster_moves_blocked" [] "Moves that cannot go on. Absent without moves.";
+    MOVES = Gauge "ouzel_cluster_moves" [] "Partitions whose reassignment runs or waits.";
+    MOVES_BLOCKED = Gauge "ouzel_cluster_moves_blocked" [] "Reassignments that cannot go on. Absent without reassignments.";
     MOVES_LACKING = Gauge "ouzel_cluster_moves_remaining_bytes" []
-        "Bytes that the moves which have begun must still copy. Absent without moves.";
+        "Bytes that the running reassignments must still copy. Absent without reassignments.";
     MOVES_LEFT = Gauge "ouzel_cluster_moves_remaining_seconds" []
-        "Estimated time until all moves have ended. Absent without progress in the last half minute.";
+        "Estimated time until all reassignments have ended. Absent without progress in the last half minute.";
     LEVEL = Gauge "ouzel_cluster_feature_level" [] "The feature level of the cluster.";
     SET_PARTITIONS = Gauge "ouzel_replica_set_partitions" ["set"]
         "Partitions of a replica set. Only the leader has the series of a set. Set 0 has the metadata.";
     SET_TERM = Gauge "ouzel_replica_set_term" ["set"] "Term of the set's leader; it rises with every election.";
-    SET_BEHIND = Gauge "ouzel_replica_set_replicas_out_of_sync" ["set"] "Replicas of the set that are down or behind.";
+    SET_BEHIND = Gauge "ouzel_replica_set_replicas_out_of_sync" ["set"] "Replicas of the set that are not among its in-sync replicas (ISR): down or behind.";
     SET_LAG = Gauge "ouzel_replica_set_lag_entries" ["set"]
         "Committed entries that the slowest replica of the set lacks. An entry has one batch or many.";
 
     DISK_FREE = Gauge "ouzel_disk_free_bytes" [] "Space that can still be written in the data directory's file system.";
     DISK_TOTAL = Gauge "ouzel_disk_size_bytes" [] "Size of the data directory's file system.";
 
-    FAILED_LOGINS = Counter "ouzel_failed_logins_total" [] "Logins and TLS handshakes that have failed, on all listeners.";
+    FAILED_LOGINS = Counter "ouzel_failed_authentications_total" [] "Authentications and TLS handshakes that have failed, on all listeners.";
     DENIALS = Counter "ouzel_access_denials_total" [] "Operations that no ACL allows. A permissive node lets them pass.";
     THROTTLED = Counter "ouzel_quota_throttled_seconds_total" [] "Sum of the pauses that quotas have imposed on clients.";
     CERTIFICATE_EXPIRY = Gauge "ouzel_certificate_expiry_time_seconds" []
@@ -149,7 +149,7 @@ metrics! {
     JOURNAL_WRAPS = Counter "ouzel_journal_wraps_total" ["shard"] "Times the journal wrapped around.";
     CARRIES = Counter "ouzel_journal_carries_total" ["shard"] "Small remainders that were carried forward in the journal.";
     CARRY_BYTES = Counter "ouzel_journal_carried_bytes_total" ["shard"] "Bytes that were carried forward in the journal.";
-    PADDING = Counter "ouzel_segment_fillers_total" ["shard"] "Blocks of segments that were written before they were full, because very many partitions have records.";
+    PADDING = Counter "ouzel_segment_padded_blocks_total" ["shard"] "Blocks of segments that were written before they were full, because very many partitions have records.";
     CHECKPOINTS = Counter "ouzel_checkpoints_total" ["shard"] "Checkpoints written.";
     SEGMENT_BYTES = Counter "ouzel_segment_written_bytes_total" ["shard"] "Bytes written into segment files.";
     SEGMENT_SYNCS = Counter "ouzel_segment_syncs_total" ["shard"] "fdatasyncs of segments and their side files.";
@@ -187,7 +187,7 @@ metrics! {
     GROUP_STATE = Gauge "ouzel_consumergroup_state" ["consumergroup", "state"] "Always 1; Kafka's name of the state that the group is in.";
     GROUP_MEMBERS = Gauge "ouzel_consumergroup_members" ["consumergroup"] "Members of the group.";
     GROUP_OFFSET = Gauge "ouzel_consumergroup_current_offset" ["consumergroup", "topic", "partition"] "Offset that the group has committed.";
-    GROUP_LAG = Gauge "ouzel_consumergroup_lag" ["consumergroup", "topic", "partition"] "Records between the group's committed offset and the high watermark; missing if this node has no copy of the partition.";
+    GROUP_LAG = Gauge "ouzel_consumergroup_lag" ["consumergroup", "topic", "partition"] "Records between the group's committed offset and the high watermark; missing if this node has no replica of the partition.";
     GROUP_LAG_SUM = Gauge "ouzel_consumergroup_lag_sum" ["consumergroup"] "Sum of the lag over all partitions of the group that are shown.";
 
     LAST_STABLE_AGE = Gauge "ouzel_last_stable_offset_age_seconds" ["shard"]
@@ -205,7 +205,7 @@ metrics! {
     TRANSACTIONS_TIMED_OUT = Counter "ouzel_transactions_timed_out_total" ["shard"]
         "Transactions that the coordinator aborted at their timeout.";
     TRANSACTION_ORPHANS = Counter "ouzel_transaction_orphans_total" ["shard"]
-        "Open ranges of partitions that were aborted because no transaction claimed them.";
+        "Ongoing transactions in partitions that were aborted because no coordinator claimed them.";
     ABORTED_SCAN = Counter "ouzel_aborted_scan_bytes_total" ["shard"]
         "Bytes of the log that were read to find aborted transactions that are not listed in memory any more.";
 

@@ -31,11 +31,11 @@ pub(super) fn judge(survey: Survey<'_>, findings: &mut Findings) {
         let what = match image.traits(*node).departure {
             None => continue,
             Some(Decommission::Drain) if copy_count == 0 => format!("node {node} is drained, and takes no partitions"),
-            Some(Decommission::Drain) => format!("node {node} is being drained, and has copies of {copies}"),
+            Some(Decommission::Drain) => format!("node {node} is being drained, and has replicas of {copies}"),
             Some(Decommission::Removal) if image.is_vacated(*node) => format!(
                 "node {node} is being removed, and keeps its vote on the metadata until the voters that stay are in sync"
             ),
-            Some(Decommission::Removal) => format!("node {node} is being removed, and has copies of {copies}"),
+            Some(Decommission::Removal) => format!("node {node} is being removed, and has replicas of {copies}"),
         };
         findings.warning(what, "to keep the node, run `ouzel cluster drain --cancel` with its id");
     }

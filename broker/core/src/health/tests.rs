@@ -113,8 +113,8 @@ fn one_replica_little_space_and_a_differing_setting_are_named_but_leave_the_clus
         let count = health.nodes.len();
         assert_eq!(health.verdict, format!("{count} of {count} nodes are up, and {HEALTHY}"));
         assert_eq!(health.warnings.len(), 3);
-        assert_eq!(health.warnings[2].what, "topics with one copy: one");
-        assert_eq!(health.topics.iter().map(|topic| topic.state()).collect::<Vec<_>>(), ["one copy", "in sync"]);
+        assert_eq!(health.warnings[2].what, "topics with one replica: one");
+        assert_eq!(health.topics.iter().map(|topic| topic.state()).collect::<Vec<_>>(), ["one replica", "in sync"]);
     });
 }
 
@@ -128,7 +128,7 @@ fn a_nearly_full_table_of_the_metadata_is_named_once_and_leaves_the_cluster_heal
     }
     let health = cluster.asked_at(NodeId(1));
     let warnings: Vec<_> = health.warnings.iter().map(|warning| &warning.what).collect();
-    assert_eq!(warnings, ["topics with one copy: one", "the cluster uses 70 % of its limit for quotas"]);
+    assert_eq!(warnings, ["topics with one replica: one", "the cluster uses 70 % of its limit for quotas"]);
     assert!(health.is_healthy());
 }
 
@@ -198,7 +198,7 @@ fn the_leader_of_the_newest_term_describes_a_set() {
 #[test]
 fn a_node_that_is_down_is_one_problem_and_the_topics_are_named() {
     let health = Cluster::whole(3).without(NodeId(2)).asked_at(NodeId(0));
-    assert_eq!(health.verdict, "not well: 2 of 3 nodes are up; partitions: 6 under-replicated, 4 leaderless");
+    assert_eq!(health.verdict, "unhealthy: 2 of 3 nodes are up; partitions: 6 under-replicated, 4 leaderless");
     let problems: Vec<_> = health.problems.iter().map(|problem| &problem.what).take(3).collect();
     let under = "under-replicated partitions: three (6 of 6)";
     assert_eq!(problems, ["node 2 is down", under, "leaderless partitions: one (2 of 6), three (2 of 6)"]);

@@ -32,7 +32,7 @@ pub(super) const STATES: [State; 4] = [
     State {
         word: "damaged",
         count: |topic| topic.damaged,
-        advice: "a node repairs its copy if another node has a sound one; otherwise a warning names the remedy",
+        advice: "a node repairs its replica if another node has an intact one; otherwise a warning names the remedy",
     },
     State { word: "differing", count: |topic| topic.differing, advice: "`ouzel cluster verify` shows the difference" },
 ];
@@ -53,7 +53,7 @@ pub(super) fn judge(survey: Survey<'_>, sets: &Sets, findings: &mut Findings) ->
     let single = topics.iter().filter(|topic| topic.with_one_replica() > 0 && survey.image.members().len() > 1);
     if let Some(names) = named(single.map(|topic| &topic.name)) {
         let advice = "their partitions stop with their node, and are lost with its disk";
-        findings.warning(format!("topics with one copy: {names}"), advice);
+        findings.warning(format!("topics with one replica: {names}"), advice);
     }
     topics
 }

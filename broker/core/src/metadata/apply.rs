@@ -75,11 +75,13 @@ impl MetadataImage {
                 Some(known) => return Err(self.does_not_fit(format!("the cluster already has the id {known}"))),
             },
             Record::ClusterConfigured { settings } if !settings.numbers.keys().all(|key| self.is_changeable(*key)) => {
-                return Err(self.does_not_fit("a setting of the cluster changes before its founder's".to_owned()));
+                return Err(
+                    self.does_not_fit("a setting of the cluster changes before its bootstrap node's".to_owned())
+                );
             }
             Record::ClusterConfigured { settings } => self.change_settings(|known| known.changed = settings.clone()),
             Record::SettingsBootstrapped { .. } if self.members.is_empty() => {
-                return Err(self.does_not_fit("a single node has no founder".to_owned()));
+                return Err(self.does_not_fit("a single node has no bootstrap node".to_owned()));
             }
             Record::SettingsBootstrapped { settings } => {
                 self.change_settings(|known| known.bootstrapped = Some(settings.clone()));

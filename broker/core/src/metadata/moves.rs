@@ -153,7 +153,7 @@ impl fmt::Display for MoveRecord {
             Self::Queued { cause, .. } => write!(f, "{moves} queued; cause: {cause}"),
             Self::Cancelled { .. } => write!(f, "{moves} cancelled"),
             Self::Begun { .. } => write!(f, "{moves} begun"),
-            Self::Frozen { .. } => write!(f, "{moves} sealed"),
+            Self::Frozen { .. } => write!(f, "{moves} frozen"),
             Self::Reopened { .. } => write!(f, "{moves} reopened"),
             Self::Ended { .. } => write!(f, "{moves} ended"),
             Self::SetsRetired { sets, .. } => write!(f, "{} retired", counted(sets.len(), "replica set")),

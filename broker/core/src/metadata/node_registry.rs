@@ -128,8 +128,8 @@ impl MetadataImage {
         let detail = match wanted.max_by_key(|(copies, _)| *copies) {
             _ if others == 0 => "no other node would stay".to_owned(),
             Some((copies, topic)) if copies > others => format!(
-                "topic {} has {copies} copies, and only {others} other nodes would stay; add a node first, or lower the \
-                 factor with `ouzel topic alter`",
+                "topic {} has {copies} replicas, and only {others} other nodes would stay; add a node first, or lower \
+                 the factor with `ouzel topic alter`",
                 topic.name
             ),
             _ => return Ok(()),

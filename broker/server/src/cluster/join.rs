@@ -106,7 +106,7 @@ impl JoiningNode<'_> {
             };
             empty_in_a_row = if is_empty { empty_in_a_row + 1 } else { 0 };
             if may_bootstrap && empty_in_a_row == seeds.len() {
-                tracing::info!("all other nodes of --join are empty: founding a cluster");
+                tracing::info!("all other nodes of --join are empty: bootstrapping a cluster");
                 return Ok(None);
             }
             let reason = match response {
@@ -146,7 +146,7 @@ impl JoiningNode<'_> {
             return "a new member needs a majority of the other nodes in sync, so start them".to_owned();
         }
         format!(
-            "the first node of --join founds it once all others run empty, so a node with data must be first; give \
+            "the first node of --join bootstraps it once all others run empty, so a node with data must be first; give \
              every node the same --join, in which this node is spelt {host}:{port}"
         )
     }

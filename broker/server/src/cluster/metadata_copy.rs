@@ -40,7 +40,7 @@ pub(crate) async fn receive(port: PeerPort<'_>, cluster_id: ClusterId, version_m
             tracing::warn!(
                 version_min = version_min.0,
                 reason,
-                "waiting for the metadata of another node: start the other nodes; if none has a sound metadata log, \
+                "waiting for the metadata of another node: start the other nodes; if none has an intact metadata log, \
                  restore the directory `metadata`"
             );
         }

@@ -150,7 +150,7 @@ async fn repair(
             let topic = &topic.name;
             let partition = index.0;
             for (Offset(from), Offset(end)) in lost {
-                tracing::error!(shard, %topic, partition, from, end, "records are given up: no replica had a sound copy");
+                tracing::error!(shard, %topic, partition, from, end, "records are given up: no intact replica exists");
             }
             let from = damage.offsets.start.0;
             let end = damage.offsets.end.0;
@@ -211,11 +211,11 @@ impl StopReason {
         let partition = damaged.index.0;
         match self {
             Self::NoResponse(Range { start: Offset(from), end: Offset(end) }) => {
-                tracing::warn!(shard, %topic, partition, from, end, "a repair waits for a replica with a sound copy");
+                tracing::warn!(shard, %topic, partition, from, end, "a repair waits for an intact replica");
             }
             Self::NoCopy(Range { start: Offset(from), end: Offset(end) }) => {
                 tracing::error!(shard, %topic, partition, from, end, remedy = %remedy(topic),
-                    "no replica has a sound copy of these records: the repair keeps trying until they are given up");
+                    "no node has an intact replica of these records: the repair keeps trying until they are given up");
             }
             Self::Disk(error) => {
                 tracing::error!(shard, %topic, partition, %error, "a repair has failed, and will be tried again");
@@ -233,7 +233,7 @@ impl StopReason {
                 "start the nodes that are down, or run `ouzel cluster remove` for those that are lost".to_owned(),
             ),
             Self::NoCopy(offsets) | Self::OnlyReplica(offsets) => (
-                format!("no node has a sound copy of offset {}", offsets.start),
+                format!("no node has an intact replica of offset {}", offsets.start),
                 format!("to give the damaged batches up, run `{}`", remedy(&topic.name)),
             ),
             Self::DiskFull => ("its disk is full".to_owned(), "a repair needs the space of one segment".to_owned()),

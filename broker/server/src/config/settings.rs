@@ -165,7 +165,8 @@ const OF_BROKERS: &[Setting] = &[
         .why("auto is 3 if the cluster has three nodes or `join` promises them, and otherwise 1"),
     Setting::of_cluster("balance.enable", Kind::Switch, "true")
         .explain(
-            "Whether partitions move by themselves when nodes have unequal shares; drains and new copies always do",
+            "Whether partitions are reassigned automatically when nodes have unequal shares; drains and new replicas \
+             always reassign them",
         )
         .why("A node that joins should take its share without a command"),
     Setting::of_cluster("balance.bytes.per.second", number("bytes", 1_024, i64::MAX as u64), "104857600")
@@ -251,7 +252,7 @@ const OF_BROKERS: &[Setting] = &[
         .why("auto is none, so a single node opens no such port; with `join` it is port 9492 on the native address"),
     Setting::of_node("join", Kind::Peers, "none")
         .explain(
-            "Peer addresses of all nodes, the same list on each; the first one founds the cluster if all are empty",
+            "Peer addresses of all nodes, the same list on each; the first one bootstraps the cluster if all are empty",
         )
         .why("a single node has no other node to ask"),
     Setting::of_node("rack", Kind::Name, "none")
@@ -303,8 +304,8 @@ const OF_BROKERS: &[Setting] = &[
 const OF_SECURITY: &[Setting] = &[
     Setting::of_node("token.file", text("path", "a file of `ouzel token create`, generated, or none"), "none")
         .explain(
-            "File of the cluster token, which turns on TLS, logins and ACLs; with generated, a single node creates \
-             one in its data directory",
+            "File of the cluster token, which turns on TLS, authentication and ACLs; with generated, a single node \
+             creates one in its data directory",
         )
         .why("a first try on this host needs no secret"),
     Setting::of_node("security.mode", Kind::Choice(&["permissive", "insecure"]), "auto")
@@ -315,7 +316,7 @@ const OF_SECURITY: &[Setting] = &[
         .why("auto enforces security with a token, and keeps a node without one on the loopback interface"),
     Setting::of_node("tls.cert.file", Kind::File, "none")
         .explain("Certificate chain in PEM that clients see; a changed file is in use within a second")
-        .why("the node issues its own certificate, with the authority that follows from the token"),
+        .why("the node issues its own certificate, with the CA that follows from the token"),
     Setting::of_node("tls.key.file", Kind::File, "auto")
         .explain("Private key of `tls.cert.file` in PEM, without a password")
         .why("auto is the file of the certificate, which then holds both"),
@@ -323,7 +324,7 @@ const OF_SECURITY: &[Setting] = &[
         .explain("Further names in the certificate that the node issues, such as that of a load balancer")
         .why("the certificate has the advertised hosts, the name and address of this host, and localhost anyway"),
     Setting::of_node("tls.client.ca.file", Kind::File, "none")
-        .explain("Authorities in PEM whose certificates log clients in")
+        .explain("CAs in PEM whose certificates authenticate clients (mTLS)")
         .why("only the operator knows whose certificates to trust"),
     Setting::of_node(
         "ssl.principal.mapping.rules",
@@ -340,15 +341,15 @@ const OF_SECURITY: &[Setting] = &[
         text("URL", "https://..., http://... on the loopback interface, or none"),
         "none",
     )
-    .explain("Public keys of the identity provider whose tokens log clients in")
+    .explain("Public keys of the identity provider whose tokens authenticate clients")
     .why("the broker contacts no other server unless the operator names one"),
     Setting::of_node("sasl.oauthbearer.expected.issuer", text("text", "the issuer of the provider, or none"), "none")
         .explain("Claim `iss` that the provider's tokens must have")
         .why("only the operator knows the provider; required with its URL"),
     Setting::of_node("sasl.oauthbearer.expected.audience", text("names, separated by commas", "any, or none"), "none")
         .explain("Audiences of which the provider's tokens must name one")
-        .why("required with the provider's URL: otherwise its tokens for other services would log clients in"),
+        .why("required with the provider's URL: otherwise its tokens for other services would authenticate clients"),
     Setting::of_node("connections.max.reauth.ms", number("ms", 0, KAFKA_INT_MAX), "0")
-        .explain("Time after which a client must log in again; 0 for never")
+        .explain("Time after which a client must re-authenticate; 0 for never")
         .why("Kafka's default; a changed or deleted password closes the user's connections anyway"),
 ];

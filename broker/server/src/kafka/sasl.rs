@@ -116,7 +116,7 @@ async fn step(
     };
     let was_refused = exchange.refusal().is_some();
     let stepped = connection.unless_closed(state.security.step(peer.ip(), *exchange, message)).await?;
-    let (exchange, progress) = stepped.ok_or(ConnectionError::Slow("too many clients wait for their logins"))?;
+    let (exchange, progress) = stepped.ok_or(ConnectionError::Slow("too many clients wait for authentication"))?;
     let fail =
         |reason: &dyn Display| record_failure(connection, exchange.mechanism.name(), exchange.user.as_deref(), reason);
     let is_renewal_as_another =

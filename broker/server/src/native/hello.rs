@@ -33,7 +33,8 @@ pub(crate) fn handle(connection: &Rc<NativeConnection>, request: Request) -> Res
     connection.gate.set_client_id(name);
     if connection.gate.lacks_tls() {
         state.security.login_failed(connection.peer, name, "none", None, &ConnectionError::NoTls);
-        let message = "this broker requires TLS and a login; `ouzel profile export` on its host prints the settings";
+        let message =
+            "this broker requires TLS and authentication; `ouzel profile export` on its host prints the settings";
         connection.refuse(&request.header, ErrorCode::TlsRequired, message, request.resources);
         return Ok(false);
     }

@@ -30,9 +30,9 @@ pub(crate) enum ConnectionError {
     UnexpectedTls,
     #[error("the client speaks no TLS: give it the settings that `ouzel profile export` prints")]
     NoTls,
-    #[error("the client has not logged in: give it the settings that `ouzel profile export` prints")]
+    #[error("the client has not authenticated: give it the settings that `ouzel profile export` prints")]
     NoLogin,
-    #[error("the client has not logged in again before its session expired")]
+    #[error("the client has not re-authenticated before its session expired")]
     SessionExpired,
     #[error("the client's certificate has expired: give the client a new one")]
     CertificateExpired,

@@ -168,7 +168,8 @@ async fn install(setup: &ShardSetup, controller: &mut Controller, image: Metadat
     for topic in image.topics_only_on(setup.node).into_iter().filter(|_| setup.accept_loss) {
         tracing::error!(
             topic,
-            "this node had the only copy: the offsets that its data directory lacks are used again, so reset the groups"
+            "this node had the only replica: the offsets that its data directory lacks are used again, so reset the \
+             groups"
         );
     }
     controller.install(image, &[]).await.map_err(StartError::MetadataLog)

@@ -357,10 +357,10 @@ impl Lifecycle {
         self.spawn_vital(&state, "watch of files set aside", set_aside::watch(Rc::clone(&state)));
         self.spawn_vital(&state, "scrub", scrubbing::scrubber(Rc::clone(&state)));
         self.spawn_vital(&state, "queue of markers", calls::serve(Rc::clone(&state), markers));
-        self.spawn_vital(&state, "queue of enrolments", calls::serve(Rc::clone(&state), verify_calls));
+        self.spawn_vital(&state, "queue of verifications", calls::serve(Rc::clone(&state), verify_calls));
         self.spawn_vital(
             &state,
-            "watch of open ranges",
+            "watch of ongoing transactions",
             transactions::watch_ongoing_transactions(Rc::clone(&coordinators)),
         );
         let parts = ShardParts {

@@ -395,7 +395,7 @@ pub(crate) async fn retire(
         tracing::warn!(%error, "files of earlier starts were not removed; the next start tries again");
     }
     if let Err(error) = unused_replicas.clear(shard, store, incarnation).await {
-        tracing::warn!(%error, "unused copies of partitions were not set aside; the next start tries again");
+        tracing::warn!(%error, "unused replicas of partitions were not set aside; the next start tries again");
     }
 }
 

@@ -43,7 +43,7 @@ pub(super) fn start(config: &BrokerConfig, addresses: &Addresses) -> Result<Arc<
     let advertised = for_clients.filter_map(|listener| listener.endpoint.host.clone()).collect();
     let sources = KeySources { config: config.security.clone(), token_file, advertised, aliases: aliases(addresses) };
     let keys = sources.load(sources.read_certificates()?)?;
-    tracing::info!(tokens = ?keys.keyring.tokens(), "TLS, logins and ACLs are on");
+    tracing::info!(tokens = ?keys.keyring.tokens(), "TLS, authentication and ACLs are on");
     maintenance::start(sources, keys, &config.data_dir).map_err(StartError::SecurityThread)
 }
 

@@ -283,7 +283,7 @@ impl LocalReplica {
                 Role::Damaged => "the replica has failed",
                 Role::Following if term > self.leading_term.get() => "another replica has begun an election",
                 Role::Following => "no majority has responded",
-                Role::Elected | Role::Leading => "a handover has begun",
+                Role::Elected | Role::Leading => "a leadership transfer has begun",
             };
             tracing::info!(set, term, reason, "no longer the leader of a replica set");
             self.proposals.borrow_mut().abandon();

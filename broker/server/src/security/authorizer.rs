@@ -219,7 +219,7 @@ impl Authorizer {
             _ => ErrorCode::ClusterAuthorizationFailed,
         };
         let remedy =
-            if self.identity.is_some() { "see `ouzel acl add --help`" } else { "log in, or give --token-file" };
+            if self.identity.is_some() { "see `ouzel acl add --help`" } else { "authenticate, or give --token-file" };
         Denial { code, message: format!("{} lacks {operation} on {resource}; {remedy}", self.principal) }
     }
 

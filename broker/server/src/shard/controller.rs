@@ -376,10 +376,10 @@ fn record_in_words(record: &Record) -> String {
             format!("node {} registered with directory {}", member.id.node(), member.registration.directory_id)
         }
         Record::BatchLimitsSet { node, limits } => format!("node {node} takes {limits}"),
-        Record::SetsCreated { sets } => format!("{} replica sets founded", sets.len()),
+        Record::SetsCreated { sets } => format!("{} replica sets created", sets.len()),
         Record::ClusterNamed { cluster_id } => format!("the cluster id is {cluster_id}"),
         Record::ClusterConfigured { settings } => format!("settings of the cluster changed; all changes: {settings}"),
-        Record::SettingsBootstrapped { settings } => format!("settings of the founder recorded: {settings}"),
+        Record::SettingsBootstrapped { settings } => format!("settings of the bootstrap node recorded: {settings}"),
         Record::TopicAltered { topic_id, added, .. } => {
             format!("topic {topic_id} altered, {} added", counted(added.len(), "partition"))
         }

@@ -91,7 +91,7 @@ impl SetAside {
         for some in ids.chunks(limits::DROP_COUNT_MAX) {
             // The reserve covers these writes (rule J13), unless another program has taken its space.
             while store.prepare_shard_transfer(some).await.is_err_and(|error| error.needs_space()) {
-                tracing::warn!("disk full: the node waits for space to set a copy aside; free some space");
+                tracing::warn!("disk full: the node waits for space to set a replica aside; free some space");
                 shard.sleep(FULL_DISK_PAUSE).await;
             }
             let paths = store.close_whole(some).await.map_err(io::Error::other)?;

@@ -219,7 +219,7 @@ impl TopicTable {
             }
         }
         if let Some(error) = join_all(arrivals).await.into_iter().find_map(Result::err) {
-            tracing::warn!(shard = self.shard.0, %error, "new copies take no records until the next start");
+            tracing::warn!(shard = self.shard.0, %error, "new replicas take no records until the next start");
         }
         for (partition_id, config) in plan.configured {
             store.set_config(partition_id, config).expect("a partition that this shard owns is open");
@@ -288,7 +288,7 @@ impl TopicTable {
             match prefix.take_open(shard, store, &ids).await {
                 Ok(paths) => paths.into_iter().for_each(|path| self.set_aside.add(path, Some(old))),
                 Err(error) => {
-                    tracing::error!(shard = self.shard.0, %error, "copies were not set aside; restart the node")
+                    tracing::error!(shard = self.shard.0, %error, "replicas were not set aside; restart the node")
                 }
             }
         }
@@ -304,13 +304,13 @@ impl TopicTable {
         (shard, store): (&Shard, &Store),
     ) {
         if let Err(error) = remains::apply_stored(store, &store.stored_sets(), old, |id| ids.contains(&id)).await {
-            tracing::error!(shard = self.shard.0, %error, "rescued partitions may lack their last records");
+            tracing::error!(shard = self.shard.0, %error, "unclean election: partitions may lack their last records");
         }
         let is_new =
             |id: &PartitionId| old.locate(*id).is_some_and(|(.., one)| !old.replicas(one).contains(&self.node));
         let new = ids.iter().copied().filter(is_new);
         if let Err(error) = remains::remove_group_snapshots(&shard.fs(), store, old, new).await {
-            tracing::error!(shard = self.shard.0, %error, "rescued partitions may show the groups of an earlier time");
+            tracing::error!(shard = self.shard.0, %error, "unclean election: partitions may show outdated groups");
         }
     }
 }

@@ -97,7 +97,7 @@ pub enum StartError {
     ShardEnded { shard: u16 },
     #[error("{0}")]
     Security(#[from] SecurityError),
-    #[error("cannot start the threads for logins: {0}")]
+    #[error("cannot start the threads for authentication: {0}")]
     SecurityThread(#[source] io::Error),
     #[error(
         "this data directory belongs to a cluster that requires a token: give --token-file, or --secure if the first \

@@ -87,10 +87,10 @@ impl Opening<'_> {
         match response.error_code {
             KafkaError::NONE => Ok(()),
             _ if offered.is_empty() && self.framing != Framing::Native => {
-                Err(self.failed("this port has no SASL; connect without a login, or to another port"))
+                Err(self.failed("this port has no SASL; connect without credentials, or to another port"))
             }
             _ if offered.is_empty() => {
-                Err(self.failed("the broker has no token, and so no users; connect without a login"))
+                Err(self.failed("the broker has no token, and so no users; connect without credentials"))
             }
             _ => Err(self.failed(format!("the broker does not offer {mechanism}, but {offered}"))),
         }

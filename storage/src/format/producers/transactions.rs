@@ -56,8 +56,8 @@ impl OpenTransaction {
     }
 
     pub(super) fn decode(rest: &mut &[u8], end: Offset) -> Result<Self, FormatError> {
-        let first_offset = offset_below("first offset of an open range", rest, end)?;
-        Ok(Self { first_offset, opened_ms: take::<I64>("time of an open range", rest)?.get() })
+        let first_offset = offset_below("first offset of an ongoing transaction", rest, end)?;
+        Ok(Self { first_offset, opened_ms: take::<I64>("time of an ongoing transaction", rest)?.get() })
     }
 }
 
@@ -91,7 +91,7 @@ impl TransactionSnapshot {
 
     pub(super) fn decode(rest: &mut &[u8], end: Offset) -> Result<Self, FormatError> {
         let beyond = Offset(end.0.saturating_add(1));
-        let listed_from = offset_below("start of the aborted list", rest, beyond)?;
+        let listed_from = offset_below("start of the aborted index", rest, beyond)?;
         // Binaries of feature level 6 store an offset here.
         take::<U64>("unused field of transactions", rest)?;
         let count = take::<U64>("number of aborted transactions", rest)?.get();

@@ -19,7 +19,7 @@ const ASK_EVERY: Duration = Duration::from_millis(200);
 #[derive(Debug, Args)]
 #[command(after_help = "\
 A node is ready when it serves clients, has caught up with its cluster, and has created its declared topics.
-Only --cluster needs a login.
+Only --cluster needs authentication.
 
 Examples:
   ouzel health

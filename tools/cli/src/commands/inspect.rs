@@ -47,7 +47,7 @@ pub(crate) struct InspectArgs {
     /// Check every checksum; exits 1 on damage and names file and offset
     #[arg(long)]
     pub(crate) verify: bool,
-    /// Print the sound records of a segment, or of the directory of a partition or a journal, as lines of JSON
+    /// Print the intact records of a segment, or of the directory of a partition or a journal, as lines of JSON
     #[arg(long, conflicts_with = "verify")]
     pub(crate) records: bool,
 }

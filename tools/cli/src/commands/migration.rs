@@ -28,7 +28,7 @@ const TICK: Duration = Duration::from_millis(200);
 /// `ouzel migration ...`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MigrationCommand {
-    /// Compare a Kafka cluster with its copy in ouzel; exit code 0 means that the switch loses nothing
+    /// Compare a Kafka cluster with its copy in ouzel; exit code 0 means that the cutover loses nothing
     #[command(after_help = "\
 Compares topics, partition counts, effective settings, every record, the positions of groups, ACLs, users and quotas.
 Changes nothing. --bootstrap must name Kafka ports of ouzel; its default is 127.0.0.1:9092 here.
@@ -48,7 +48,7 @@ pub(crate) struct MigrationCheckArgs {
     /// Brokers of Kafka, separated by commas
     #[arg(long, value_name = "HOST:PORT")]
     source: Option<String>,
-    /// Take the brokers, TLS and login of Kafka from this profile; the other login flags are for ouzel
+    /// Take the brokers, TLS and credentials of Kafka from this profile; the other authentication flags are for ouzel
     #[arg(long, value_name = "PROFILE")]
     source_profile: Option<String>,
     #[command(flatten)]
@@ -82,7 +82,7 @@ fn kafka(args: &MigrationCheckArgs) -> Result<Target> {
     let (stored, login) = args.source_profile.as_deref().map(profile::stored).transpose()?.unwrap_or_default();
     let named = args.source.clone().or(stored).context("the profile of Kafka has no address; add --source")?;
     let bootstrap = Port::BOOTSTRAP.completed(&named);
-    let security = login.security().context("the profile of Kafka has no usable login")?;
+    let security = login.security().context("the profile of Kafka has no usable credentials")?;
     Ok(Target { name: "Kafka (--source or --source-profile)".to_owned(), bootstrap, security })
 }
 

@@ -24,7 +24,7 @@ pub(crate) enum ProfileCommand {
     /// List the profiles, and mark the one in use
     #[command(after_help = "Example:\n  ouzel profile list")]
     List,
-    /// Create a profile, or change its addresses or its login
+    /// Create a profile, or change its addresses or its credentials
     #[command(after_help = "Examples:\n  \
                             ouzel profile set prod --bootstrap a.lan:9092,b.lan:9092 --admin a.lan:9191\n  \
                             ouzel profile set prod --user alice --password-file alice.pass --ca-file ca.pem\n  \
@@ -43,7 +43,7 @@ pub(crate) enum ProfileCommand {
         /// Replace the profile by the output of `ouzel profile export --for cli`; - is stdin
         #[arg(long, value_name = "FILE")]
         import: Option<PathBuf>,
-        /// Forget the login and the settings of TLS
+        /// Forget the credentials and the settings of TLS
         #[arg(long)]
         no_login: bool,
         #[command(flatten)]

@@ -30,13 +30,13 @@ pub(crate) enum SecurityCommand {
     #[command(after_help = "Examples:\n  ouzel security status\n  \
                             ouzel security status --admin a.lan:9191 --token-file token --json")]
     Status(AdminArgs),
-    /// Require TLS, logins and ACLs on all nodes, for good
+    /// Require TLS, authentication and ACLs on all nodes, for good
     #[command(after_help = "Examples:\n  ouzel security enforce --token-file token\n  ouzel security enforce --force")]
     Enforce {
         /// Enforce even though some clients will fail
         #[arg(long)]
         force: bool,
-        /// Trust the passwords that were set before all nodes had the token, when a stranger could set them too
+        /// Trust the passwords that were set before all nodes had the token, when an intruder could set them too
         #[arg(long)]
         keep_passwords: bool,
         #[command(flatten)]
@@ -52,7 +52,7 @@ pub(crate) enum SecurityCommand {
 /// `ouzel security replace-ca`.
 #[derive(Debug, Args)]
 pub(crate) struct ReplaceCaArgs {
-    /// The token file; also the login, unless another one is given
+    /// The token file; it also authenticates, unless other credentials are given
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
     /// Duration of the test, in which each client must connect
@@ -97,7 +97,7 @@ async fn enforce(http: &mut Http, force: bool, keep_passwords: bool, json: bool)
     if json {
         return print_json(&json!({ "is_enforced": true }));
     }
-    print_line("security is enforced, for good: every client needs TLS, a login and its ACLs")
+    print_line("security is enforced, for good: every client needs TLS, authentication and its ACLs")
 }
 
 async fn replace_ca(args: &ReplaceCaArgs, json: bool) -> Result<()> {
@@ -120,7 +120,7 @@ async fn replace_ca(args: &ReplaceCaArgs, json: bool) -> Result<()> {
         let steps = [
             format!("{} Clients without the new CA then fail.", copy_step(&args.file)),
             format!("Check that `ouzel security status` shows CA {} for every node.", keyring.newest().fingerprint()),
-            format!("Give the clients only the new CA, which `ouzel token authority {path}` prints, and restart them."),
+            format!("Give the clients only the new CA, which `ouzel token ca {path}` prints, and restart them."),
             "If the old token was stolen, replace all passwords once more, and store a new one for admin.".to_owned(),
         ];
         print_steps(&format!("dropped the CA of token {} from {path}", keyring.ca().fingerprint()), &steps)?;
@@ -131,7 +131,7 @@ async fn replace_ca(args: &ReplaceCaArgs, json: bool) -> Result<()> {
     }
     ensure!(
         unready.is_empty(),
-        "the old CA stays: give these clients the CAs that `ouzel token authority {path}` prints and restart them, \
+        "the old CA stays: give these clients the CAs that `ouzel token ca {path}` prints and restart them, \
          give idle ones a longer --wait, or lock them out with --force"
     );
     Ok(())
@@ -181,7 +181,7 @@ fn verdict(status: &SecurityStatus) -> String {
         let silent = format!("; the mode of {} is unknown, see `ouzel cluster status`", counted(unknown, "node"));
         let is_rotating = status.has_old_ca || status.nodes.iter().any(|node| node.tokens.len() > 1);
         let state = if is_rotating { "secure, except against the old token" } else { "secure" };
-        return format!("{state}: every client needs TLS and a login{}", if unknown > 0 { &silent } else { "" });
+        return format!("{state}: every client needs TLS and authentication{}", if unknown > 0 { &silent } else { "" });
     }
     let state = if count("enforcing") == status.nodes.len() { "secure, but not for good" } else { "not secure" };
     let next = if open > 0 {
@@ -266,7 +266,7 @@ mod tests {
             ("permissive", false, client, "10.0.0.9"),
             ("permissive", false, vec![], "not secure: no client would fail"),
             ("enforcing", false, vec![], "secure, but not for good"),
-            ("unknown", true, vec![], "secure: every client needs TLS and a login; the mode of 1 node"),
+            ("unknown", true, vec![], "secure: every client needs TLS and authentication; the mode of 1 node"),
         ] {
             let nodes = vec![NodeSecurity { mode: mode.to_owned(), ..NodeSecurity::default() }];
             let text = text(&SecurityStatus { is_enforced, nodes, violations, ..SecurityStatus::default() });

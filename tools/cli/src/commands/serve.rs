@@ -38,7 +38,7 @@ Kafka's images, then the file, then defaults.
 Examples:
   ouzel serve --data-dir /var/lib/ouzel --shards 4
   ouzel serve --set journal.bytes.max=1GiB
-  ouzel serve --advertise broker.example --secure         clients on other hosts, with TLS and logins
+  ouzel serve --advertise broker.example --secure         clients on other hosts, with TLS and authentication
   ouzel serve --advertise broker.example --insecure       without them: only on a trusted network
   ouzel serve --advertise b --node-id 1 --join a,b,c --token-file token
                                                           a cluster node; one list and token for all

@@ -29,11 +29,12 @@ pub(crate) enum TokenCommand {
         #[arg(long)]
         finish: bool,
     },
-    /// Print the certificate authority that clients must trust, in PEM; it is no secret
+    /// Print the CA certificate that clients must trust, in PEM; it is no secret
     #[command(
         after_help = "This CA can sign for any name, so keep it out of browsers and of a system's trust store.\n\n\
                             Example:\n  ouzel token authority token > ca.pem"
     )]
+    #[command(visible_alias = "ca")]
     Authority {
         /// The token file
         #[arg(value_name = "FILE")]
@@ -88,7 +89,7 @@ fn rotate(file: &Path, finish: bool, json: bool) -> Result<()> {
             "If the old token was stolen, check the nodes, the users and the ACLs, replace all stored passwords, and \
              read the audit log."
                 .to_owned(),
-            format!("Give the clients both CAs, which `ouzel token authority {path}` prints, and restart them."),
+            format!("Give the clients both CAs, which `ouzel token ca {path}` prints, and restart them."),
             format!("Keep a copy of {path}, and run `ouzel security replace-ca {path}`."),
         ];
         let done = format!(

@@ -44,10 +44,11 @@ pub(crate) struct SettingArgs {
     /// Executor of a shard: own (io_uring if allowed, else epoll), io_uring, epoll, glommio [default: own]
     #[arg(long, value_name = "NAME")]
     pub(crate) executor: Option<String>,
-    /// File of the cluster token, the same on all nodes: turns on TLS, logins and ACLs [env: OUZEL_TOKEN_FILE]
+    /// File of the cluster token, the same on all nodes: turns on TLS, authentication and ACLs [env: OUZEL_TOKEN_FILE]
     #[arg(long, value_name = "FILE")]
     pub(crate) token_file: Option<String>,
-    /// Turn on TLS, logins and ACLs on a single node, with a token that the first start writes into the data directory
+    /// Turn on TLS, authentication and ACLs on a single node, with a token that the first start writes into the data
+    /// directory
     #[arg(long)]
     pub(crate) secure: bool,
     /// Listen to other hosts without a token: everybody who reaches the node may do everything [env: OUZEL_INSECURE=1]

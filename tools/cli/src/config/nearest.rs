@@ -29,7 +29,7 @@ const OF_KAFKA: &[(&str, &str, &str)] = &[
     ("log.roll.jitter.hours", "log.roll.jitter.ms", ", with a value like 2h"),
     ("max.connections", "connections.max", ""),
     ("max.connections.per.ip", "connections.per.source.max", ""),
-    ("ssl.client.auth", "tls.client.ca.file", ": with it, clients may log in with a certificate"),
+    ("ssl.client.auth", "tls.client.ca.file", ": with it, clients may authenticate with a certificate"),
     ("ssl.keystore.certificate.chain", "tls.cert.file", ", with a file in PEM"),
     ("ssl.keystore.key", "tls.key.file", ", with a file in PEM"),
     ("ssl.keystore.location", "tls.cert.file", ", with a file in PEM"),
@@ -54,7 +54,7 @@ const NOT_NEEDED: &[(&[&str], &str)] = &[
     (&["allow.everyone."], "a request without an ACL is denied; `security.mode=permissive` only lists denials"),
     (
         &["ssl.", "sasl.", "security.protocol", "authorizer.", "principal.builder."],
-        "`token.file` turns on TLS, logins and ACLs on all listeners",
+        "`token.file` turns on TLS, authentication and ACLs on all listeners",
     ),
     (&["socket."], "the kernel sizes the buffers of sockets, and `memory.bytes.max` limits requests"),
 ];

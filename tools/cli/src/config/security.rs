@@ -49,7 +49,7 @@ impl EffectiveSettings {
             exposed.join(", ")
         );
         let with_token = if config.cluster.join.is_empty() {
-            "add --secure for TLS and logins (or --token-file FILE)"
+            "add --secure for TLS and authentication (or --token-file FILE)"
         } else {
             "write one with `ouzel token create` and give it to every node with --token-file FILE"
         };
@@ -108,7 +108,7 @@ impl EffectiveSettings {
         };
         let client_ca_file = self.given("tls.client.ca.file").map(PathBuf::from);
         if client_ca_file.is_none() && self.given(MAPPING_RULES).is_some() {
-            let reason = "no client logs in with a certificate; name the clients' authorities in `tls.client.ca.file`";
+            let reason = "no client authenticates with a certificate; name the clients' CAs in `tls.client.ca.file`";
             return Err(self.refusal(MAPPING_RULES, reason));
         }
         let mapping_rules = self.value(MAPPING_RULES).text.parse();
@@ -132,7 +132,7 @@ impl EffectiveSettings {
         if self.value(MODE).text == INSECURE {
             let reason = format!(
                 "`insecure` is for a node without a token, but {} gives one; leave out one of the two, or use \
-                 security.mode=permissive while clients get their logins",
+                 security.mode=permissive while clients get their credentials",
                 self.value(TOKEN_FILE).source
             );
             return Err(self.refusal(MODE, reason));
@@ -188,7 +188,8 @@ impl EffectiveSettings {
             return given.first().map_or(Ok(None), |key| Err(self.refusal(key, reason)));
         };
         if !is_protected(url) {
-            let reason = "anybody who can replace the keys on their way can log in as any user; use an https:// URL";
+            let reason =
+                "anybody who can replace the keys on their way can authenticate as any user; use an https:// URL";
             return Err(self.refusal(KEY_SET_URL, reason));
         }
         let claims = ExpectedClaims { issuer: issuer.to_owned(), audiences: split(Some(audience), ',') };

@@ -40,7 +40,7 @@ pub(super) const INSECURE_VARIABLE: &str = "OUZEL_INSECURE";
 pub(crate) fn heading(scope: Scope) -> &'static str {
     match scope {
         Scope::Cluster => {
-            "Cluster settings: a cluster takes its founder's values, and `ouzel cluster config` changes them"
+            "Cluster settings: a cluster takes its bootstrap node's values, and `ouzel cluster config` changes them"
         }
         Scope::Topics => "Topic defaults: shared in the same way, and changeable on a single node too",
         Scope::Node => "Node settings: addresses, paths and resources of this host",

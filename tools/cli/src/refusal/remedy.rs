@@ -4,7 +4,7 @@ use ouzel_client::{ClientError, ErrorCode};
 
 /// The remedy for a command that has no login.
 pub(crate) const LOGIN_FLAGS: &str =
-    "log in with --token-file, with --profile, or with --user, --password-file and --ca-file";
+    "authenticate with --token-file, with --profile, or with --user, --password-file and --ca-file";
 /// The command that a denial names. The broker's own message often has it already.
 const ACL_COMMAND: &str = "ouzel acl add";
 
@@ -48,9 +48,9 @@ fn remedy(error: &ClientError) -> Option<&'static str> {
             | ErrorCode::ClusterAuthorizationFailed
             | ErrorCode::TransactionalIdAuthorizationFailed => {
                 if error.to_string().contains(ACL_COMMAND) {
-                    "or log in as another user with --login-user"
+                    "or authenticate as another user with --login-user"
                 } else {
-                    "allow it with `ouzel acl add`, or log in as another user with --login-user"
+                    "allow it with `ouzel acl add`, or authenticate as another user with --login-user"
                 }
             }
             ErrorCode::SecurityDisabled => "start the broker with --secure or --token-file",

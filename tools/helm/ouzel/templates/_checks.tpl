@@ -32,7 +32,7 @@
 {{- end -}}
 {{- if .Values.serviceMonitor.enabled -}}
   {{- if and .Values.security.enabled (not .Values.serviceMonitor.secret) -}}
-    {{- fail "serviceMonitor.secret: Prometheus needs a login; see \"Metrics\" in docs/guides/kubernetes.md" -}}
+    {{- fail "serviceMonitor.secret: Prometheus needs credentials; see \"Metrics\" in docs/guides/kubernetes.md" -}}
   {{- else if and .Values.networkPolicy.enabled (not .Values.networkPolicy.admins) -}}
     {{- fail "networkPolicy.admins: the policy would block Prometheus; name its namespace or its pods there" -}}
   {{- end -}}

@@ -14,13 +14,13 @@ pub(super) type Counts = BTreeMap<String, u64>;
 
 /// Parts of the errors that a full disk, an empty one or a crash causes.
 const EXPLAINED: [&str; 4] =
-    ["metadata log repaired from its copy", "disk full", "No space left", "this node had the only copy"];
+    ["metadata log repaired from its copy", "disk full", "No space left", "this node had the only replica"];
 /// The event of damage to a segment, and parts of the errors that it causes.
 pub(super) const ROT: &str = "segment damaged";
 const EXPLAINED_BY_ROT: [&str; 4] = ["damaged records", "damaged segment", "damaged side file", "corrupt segment"];
 /// The event of damage to all copies of a record, and a part of the errors that it causes.
 pub(super) const LOSS: &str = "all copies damaged";
-const EXPLAINED_BY_LOSS: &str = "a sound copy";
+const EXPLAINED_BY_LOSS: &str = "intact replica";
 /// Parts of the errors that damaged files cause.
 const EXPLAINED_BY_DAMAGE: [&str; 5] =
     ["damaged journal", "the metadata log", "acknowledged records are", "records may be lost", "may have lost writes"];

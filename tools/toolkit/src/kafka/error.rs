@@ -16,7 +16,7 @@ pub enum RunError {
     #[error("connection to {address} lost: {reason}")]
     Lost { address: Address, reason: String },
     #[error(
-        "{address} closed the connection at the first request; if the port needs a login, add --user and \
+        "{address} closed the connection at the first request; if the port needs authentication, add --user and \
          --password-file"
     )]
     Rejected { address: Address },

@@ -262,7 +262,7 @@ async fn arrive(state: &ShardState, freeze: MetadataVersion, extents: &[Extent])
     };
     frozen(state, freeze, ids())?;
     match extents.iter().find(|extent| !is_whole(extent)) {
-        Some(extent) => Err(failed(format!("its copy of partition {} is damaged or short", extent.partition))),
+        Some(extent) => Err(failed(format!("its replica of partition {} is damaged or short", extent.partition))),
         None => Ok(()),
     }
 }
@@ -289,7 +289,7 @@ fn stopped() -> (ErrorCode, String) {
 }
 
 fn unfrozen() -> (ErrorCode, String) {
-    (ErrorCode::NotLeader, "the seal is lifted".to_owned())
+    (ErrorCode::NotLeader, "the freeze is lifted".to_owned())
 }
 
 fn failed(error: impl std::fmt::Display) -> (ErrorCode, String) {

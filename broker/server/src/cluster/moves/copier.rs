@@ -132,7 +132,7 @@ async fn round(
     let store = &state.store;
     let begun = state.shard.now();
     let sources = sources(member, image, arriving(state, image, ids[0]).expect("the batch is up to date"));
-    let source = sources.first().ok_or("no node with a copy can be reached")?;
+    let source = sources.first().ok_or("no node with a replica can be reached")?;
     let request = GetExtents(MoveRequest { version: image.version(), partitions: ids.to_vec() });
     let mut sized = source.link.call(&state.shard, &request).await.map_err(|(_, text)| text)?;
     sized.retain(|one| ids.binary_search(&one.extent.partition).is_ok());
@@ -213,6 +213,6 @@ async fn check_space(state: &ShardState, bytes: u64) -> Result<(), String> {
     };
     match space::missing_bytes(DiskSpace { free_bytes, total_bytes }, bytes) {
         0 => Ok(()),
-        missing => Err(format!("the disk of node {} lacks {missing} bytes for the copy", state.node)),
+        missing => Err(format!("the disk of node {} lacks {missing} bytes for the replica", state.node)),
     }
 }

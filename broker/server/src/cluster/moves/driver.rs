@@ -321,7 +321,7 @@ async fn arrive(
     let image = &known.image;
     let failed = |node: NodeId, (_, text): (_, String)| format!("node {node}: {text}");
     let leader = image.locate(ids[0]).and_then(|(.., partition)| known.situation().leader(partition));
-    let leader = leader.ok_or("their home has no leader")?;
+    let leader = leader.ok_or("their replica set has no leader")?;
     let request = GetFinalOffsets(MoveRequest { version: freeze, partitions: ids.to_vec() });
     let ends = calls::call(state, leader, &request).await.map_err(|error| failed(leader, error))?;
 

@@ -91,7 +91,8 @@ async fn plan(
     for (node, response) in live.iter().zip(responses.await) {
         // That node may have the longest replica.
         let remedy = "give it this node's binary if it has an older one, and try again";
-        let silent = |(code, why)| (code, format!("node {node} runs, but has not listed its copies: {why}; {remedy}"));
+        let silent =
+            |(code, why)| (code, format!("node {node} runs, but has not listed its replicas: {why}; {remedy}"));
         let (extents, copies) = response.map_err(silent)?;
         surviving.extend(extents.iter().map(|extent| (extent.partition, *node)).zip(copies));
     }

@@ -11,7 +11,7 @@ use crate::logging::parse_level;
 /// `ouzel cluster ...`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Say whether all is well, and show problems, nodes and replica sets; exits with 0 only if all is well
+    /// Say whether the cluster is healthy, and show problems, nodes and replica sets; exits with 0 only if it is
     #[command(after_help = "Examples:\n  ouzel cluster status\n  ouzel cluster status --wait 60\n  \
                             ouzel cluster status --admin 10.0.0.7:9191 --json")]
     Status(StatusArgs),
@@ -38,22 +38,23 @@ pub(crate) enum ClusterCommand {
     /// Move all partitions off a node, and wait until it has none; it stays a member, and gets no new ones
     #[command(after_help = "Examples:\n  ouzel cluster drain 2\n  ouzel cluster drain 2 --cancel")]
     Drain(DepartureArgs),
-    /// Drain a node, running or dead, and take it out of the cluster; its process then ends
+    /// Decommission a node, running or dead: drain it, and take it out of the cluster; its process then ends
     #[command(after_help = "Examples:\n  ouzel cluster remove 2\n  ouzel cluster remove 2 --no-wait")]
+    #[command(visible_alias = "decommission")]
     Remove(DepartureArgs),
     /// Remove all nodes from an id upwards, and wait until they have left; succeeds if there are none
     #[command(after_help = "Example:\n  ouzel cluster shrink --from-id 3")]
     Shrink(ShrinkArgs),
-    /// Even out copies, leaders, cores and disks now, and wait until the partitions have moved
+    /// Even out replicas, leaders, cores and disks now, and wait until the partitions have moved
     #[command(after_help = "Examples:\n  ouzel cluster balance --dry-run\n  ouzel cluster balance")]
     Balance(BalanceArgs),
-    /// Show the share of each node, and the partitions that move
+    /// Show the share of each node, and the reassignments of partitions
     #[command(after_help = "Examples:\n  ouzel cluster moves\n  ouzel cluster moves --json")]
     Moves(AdminArgs),
     /// Raise the feature level once all nodes have the new binary; older binaries cannot return afterwards
     #[command(after_help = "Example:\n  ouzel cluster upgrade")]
     Upgrade(AdminArgs),
-    /// Continue the partitions of lost nodes at their longest copies; first shows what may be lost
+    /// Run an unclean election: partitions of lost nodes continue at their longest replicas; first shows the loss
     #[command(after_help = "Examples:\n  ouzel cluster rescue 4 5\n  \
                             ouzel cluster rescue 4 5 --accept-loss --plan 1a2b3c4d")]
     Rescue(RescueArgs),
@@ -71,7 +72,7 @@ pub(crate) struct RescueArgs {
     /// Ids of the nodes that are lost for good; none for partitions whose nodes all run, but have damaged disks
     #[arg(value_name = "LOST_NODE", value_delimiter = ',')]
     pub(crate) lost: Vec<u32>,
-    /// Rescue, and give up the records that no running node has; without --plan, the command only shows them
+    /// Run the unclean election, and give up the records that no running node has; without --plan, only show them
     #[arg(long)]
     pub(crate) accept_loss: bool,
     /// Id of the plan that the command has shown; no other plan is run
@@ -90,7 +91,7 @@ pub(crate) struct RecoverArgs {
     /// Address at which the other survivors will reach this one, if it has changed; once for each --data-dir
     #[arg(long, value_name = "HOST:PORT", value_parser = peer_address, conflicts_with = "inventories")]
     pub(crate) peer: Vec<(String, u16)>,
-    /// Only write a small file into this directory, which tells survivors on other hosts of the copies here
+    /// Only write a small file into this directory, which tells survivors on other hosts of the replicas here
     #[arg(long, value_name = "DIR", conflicts_with_all = ["inventories", "accept_loss"])]
     pub(crate) save_inventory: Option<PathBuf>,
     /// Directory with these files of all survivors; it must have the same files on each host
@@ -112,7 +113,7 @@ fn peer_address(text: &str) -> Result<(String, u16), &'static str> {
 pub(crate) struct StatusArgs {
     #[command(flatten)]
     pub(crate) port: AdminArgs,
-    /// Wait up to this long until all is well, also for a node that does not listen yet
+    /// Wait up to this long until the cluster is healthy, also for a node that does not listen yet
     #[arg(long, default_value_t = 0, value_name = "SECONDS")]
     pub(crate) wait: u32,
 }
@@ -200,7 +201,7 @@ pub(crate) struct ShrinkArgs {
 /// `ouzel cluster balance`.
 #[derive(Debug, Args)]
 pub(crate) struct BalanceArgs {
-    /// Only show the moves
+    /// Only show the reassignments
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Return at once; the cluster goes on by itself
@@ -222,7 +223,7 @@ pub(crate) struct TryArgs {
     /// Time after which a killed node is started again
     #[arg(long, default_value_t = 10, value_name = "S")]
     pub(crate) restart_seconds: u32,
-    /// Give the nodes a token, so that clients need TLS and a login; a kept cluster stays secure
+    /// Give the nodes a token, so that clients need TLS and authentication; a kept cluster stays secure
     #[arg(long)]
     pub(crate) secure: bool,
 }

@@ -54,7 +54,11 @@ pub(crate) fn shrink(args: &ShrinkArgs, json: bool) -> Result<()> {
         let left = |now: &Moves| {
             let mut copies = None;
             for node in now.nodes.iter().filter(|node| ids.contains(&node.id)) {
-                ensure!(node.departure.is_some(), "somebody has cancelled the departure of node {}", node.id);
+                ensure!(
+                    node.departure.is_some(),
+                    "somebody has cancelled the drain or decommission of node {}",
+                    node.id
+                );
                 *copies.get_or_insert(0) += node.copies;
             }
             Ok(copies)
@@ -120,7 +124,7 @@ pub(crate) fn list(port: &AdminArgs, json: bool) -> Result<()> {
         [node.id.to_string(), state.to_owned()].into_iter().chain(numbers).collect()
     };
     let nodes =
-        table(&["node", "state", "weight", "copies", "preferred leaders"], &[0, 2, 3, 4], now.nodes.iter().map(row));
+        table(&["node", "state", "weight", "replicas", "preferred leaders"], &[0, 2, 3, 4], now.nodes.iter().map(row));
     print_line(&format!("{nodes}\n\n{}", if now.count == 0 { "no partition moves".to_owned() } else { summary(&now) }))
 }
 
@@ -150,7 +154,7 @@ async fn depart(args: &DepartureArgs, way: Decommission, json: bool) -> Result<(
         let mut http = other.map(|other| http.at(other)).unwrap_or(http);
         let left = |now: &Moves| {
             let Some(node) = now.nodes.iter().find(|node| node.id == id) else { return Ok(None) };
-            ensure!(node.departure.is_some(), "somebody has cancelled the departure of node {id}");
+            ensure!(node.departure.is_some(), "somebody has cancelled the drain or decommission of node {id}");
             Ok((node.copies > 0 || way == Decommission::Removal).then_some(node.copies))
         };
         follow(&mut http, json, left).await?;

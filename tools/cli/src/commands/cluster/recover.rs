@@ -81,7 +81,7 @@ fn in_words(plan: &Recovery, args: &RecoverArgs) -> String {
         let lost = if lost.is_empty() { "-".to_owned() } else { listed(&lost) };
         vec![topic.name.clone(), topic.partitions.len().to_string(), sum.to_string(), lost]
     });
-    let header = ["topic", "partitions", "sum of end offsets", "partitions without a copy"];
+    let header = ["topic", "partitions", "sum of end offsets", "partitions without a replica"];
     let mut lines = vec![table(&header, &[1, 2], rows).to_string(), String::new()];
 
     for (node, member) in plan.image.members() {

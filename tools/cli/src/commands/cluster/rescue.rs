@@ -66,7 +66,7 @@ fn in_words(rescue: &UncleanElection) -> String {
     }
     if !rescue.replica_sets.is_empty() {
         lines.push(format!(
-            "dissolved by a rescue: {} without a leader",
+            "dissolved by an unclean election: {} without a leader",
             counted(rescue.replica_sets.len(), "replica set")
         ));
     }
@@ -81,7 +81,7 @@ fn in_words(rescue: &UncleanElection) -> String {
         lines.push(format!("\nrescued; {next}"));
     }
     if lines.is_empty() {
-        lines.push("all partitions have leaders: nothing needs a rescue".to_owned());
+        lines.push("all partitions have leaders: nothing needs an unclean election".to_owned());
     }
     lines.join("\n")
 }

@@ -262,7 +262,7 @@ A browser warns of the certificate: add an exception for this site, and do not i
             );
         }
         format!(
-            "The topic {TOPIC} has three copies. In another shell:
+            "The topic {TOPIC} has three replicas. In another shell:
 
   export BROKERS={kafka}
   seq 1000 | kcat{kcat} -b $BROKERS -P -t {TOPIC}

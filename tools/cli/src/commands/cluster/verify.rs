@@ -71,7 +71,7 @@ fn text(report: &Verification, repairs: bool) -> String {
         lines.push(format!("topic {topic}, partition {}: not compared, because {reason}", listed(partitions)));
     }
     if !not_compared.is_empty() {
-        lines.push("  see `ouzel cluster status`, and verify again when the cluster is well".to_owned());
+        lines.push("  see `ouzel cluster status`, and verify again when the cluster is healthy".to_owned());
     }
     if report.left_out > 0 {
         lines.push(format!("{} further partitions are not listed", report.left_out));
@@ -88,7 +88,7 @@ fn summary(report: &Verification) -> String {
         (true, _) => "all replicas agree; ",
         (false, _) => "",
     };
-    format!("{verdict}partitions: {counts}, {single_copy} with one copy; {} read", human_bytes(report.read_bytes))
+    format!("{verdict}partitions: {counts}, {single_copy} with one replica; {} read", human_bytes(report.read_bytes))
 }
 
 fn finding_lines(finding: &PartitionFinding, repairs: bool) -> Vec<String> {
@@ -113,8 +113,8 @@ fn finding_lines(finding: &PartitionFinding, repairs: bool) -> Vec<String> {
             format!("to replace them from another replica, run `ouzel cluster verify {topic} --repair`")
         }
         PartitionFinding { can_repair: false, .. } => format!(
-            "no replica is beyond doubt. Read /api/v1/topics/{topic}/partitions/{partition}/records?offset={} at the \
-             admin port of each node, and give the nodes that are wrong an empty data directory, one at a time",
+            "no replica is known to be right. Read /api/v1/topics/{topic}/partitions/{partition}/records?offset={} at \
+             the admin port of each node, and give the nodes that are wrong an empty data directory, one at a time",
             first.first_offset
         ),
     };

@@ -68,11 +68,11 @@ fn with_token(config: &BrokerConfig, source: &TokenSource, is_enforced: bool) ->
     if config.security.is_permissive && !is_enforced {
         return Finding::wanting(
             CHECK,
-            "permissive: clients without TLS, login or permission are still served",
+            "permissive: clients without TLS, authentication or permission are still served",
             "when `ouzel security status` lists no more violations, run `ouzel security enforce`",
         );
     }
-    Finding::good(CHECK, format!("TLS, logins and ACLs on all listeners, with the token in {}", file.display()))
+    Finding::good(CHECK, format!("TLS, authentication and ACLs on all listeners, with the token in {}", file.display()))
 }
 
 fn read_certificates(security: &SecurityConfig) -> Result<(), SecurityError> {

@@ -172,7 +172,7 @@ fn describe(record: &Record) -> String {
             format!("node {} registered: directory {}", member.id.node(), member.registration.directory_id)
         }
         Record::BatchLimitsSet { node, limits } => format!("node {node} takes {limits}"),
-        Record::SetsCreated { sets } => format!("{} replica sets founded", sets.len()),
+        Record::SetsCreated { sets } => format!("{} replica sets created", sets.len()),
         Record::NodeStarted { node, incarnation, shards, moves } => {
             format!(
                 "node {node} started: start {incarnation}, {}, {} moved",
@@ -187,7 +187,7 @@ fn describe(record: &Record) -> String {
         Record::ProducerIdBlock { first, count } => format!("{count} producer ids allocated, starting at {first}"),
         Record::ClusterNamed { cluster_id } => format!("cluster named {cluster_id}"),
         Record::ClusterConfigured { settings } => format!("settings of the cluster changed: {settings}"),
-        Record::SettingsBootstrapped { settings } => format!("settings of the founder recorded: {settings}"),
+        Record::SettingsBootstrapped { settings } => format!("settings of the bootstrap node recorded: {settings}"),
         Record::TopicAltered { topic_id, added, .. } => {
             format!("topic {topic_id} altered: {} added", counted(added.len(), "partition"))
         }

@@ -41,13 +41,13 @@ pub(crate) struct ExportArgs {
     /// Kind of the client
     #[arg(long = "for", value_enum, value_name = "CLIENT")]
     format: Format,
-    /// User of the client [default: the user that this command logs in as; admin with a token]
+    /// User of the client [default: the user that this command authenticates as; admin with a token]
     #[arg(long = "as", value_name = "USER")]
     as_user: Option<String>,
     /// File with the password of the client's user [default for admin: the password that follows from the token]
     #[arg(long, value_name = "FILE")]
     as_password_file: Option<PathBuf>,
-    /// File to which the authority is written for librdkafka, whose settings name it by its path
+    /// File to which the CA is written for librdkafka, whose settings name it by its path
     #[arg(long, value_name = "FILE", default_value = "ouzel-ca.pem")]
     authority_file: PathBuf,
     /// Admin port, to find the Kafka ports if --bootstrap is a native port [env: OUZEL_ADMIN]
@@ -90,7 +90,7 @@ pub(super) fn run(args: &ExportArgs, json: bool) -> Result<()> {
     }
     print(&text)?;
     if let Some(path) = authority_file {
-        print_note(&format!("wrote the authority to {}; a client on another host needs a copy", path.display()));
+        print_note(&format!("wrote the CA to {}; a client on another host needs a copy", path.display()));
     }
     if !settings.is_tls {
         print_note("these settings have no TLS, so they fail once security is enforced; --token-file adds it");
@@ -163,12 +163,15 @@ async fn checked_settings(args: &ExportArgs, mut target: Target) -> Result<Clien
     }
     // A refused login means that TLS has worked.
     if let Some(error) = failures.iter().find(|error| matches!(error, ClientError::Login { .. })) {
-        bail!("the exported login would fail: {error}; name a user and its password with --as and --as-password-file");
+        bail!(
+            "the exported credentials would fail: {error}; name a user and its password with --as and \
+             --as-password-file"
+        );
     }
     Err(match failures.swap_remove(0) {
         error @ ClientError::Tls { .. } => anyhow!(
             "the exported settings would fail: {error}; if the nodes have certificates of your own, name their \
-             authority with --ca-file"
+             CA with --ca-file"
         ),
         error => anyhow!(error).context("the exported settings would fail"),
     })
@@ -180,7 +183,10 @@ fn credentials(args: &ExportArgs, login: &LoginArgs) -> Result<(Option<String>, 
     let given = args.as_password_file.as_deref().map(Secret::read).transpose()?;
     let admin = (keyring.is_some() || given.is_some()).then(|| ADMIN_USER.to_owned());
     let Some(user) = args.as_user.clone().or(login.user.clone()).or(admin) else {
-        ensure!(login.summary().is_none(), "only a login with a password is exported; add --as and --as-password-file");
+        ensure!(
+            login.summary().is_none(),
+            "only credentials with a password are exported; add --as and --as-password-file"
+        );
         return Ok((None, Vec::new()));
     };
     let own = if login.user.as_ref() == Some(&user) { login.password()? } else { None };

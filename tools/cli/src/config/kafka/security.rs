@@ -36,8 +36,8 @@ const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 const ALLOW_PLAINTEXT: &str = "allow.plaintext.listener";
 const CLIENT_AUTH: &str = "ssl.client.auth";
 
-const NO_TOKEN: &str = "security is asked for, but this node would let everybody in; turn on TLS, logins and ACLs with \
-                        OUZEL_TOKEN_FILE (or --secure on a single node), or remove the request";
+const NO_TOKEN: &str = "security is asked for, but this node would let everybody in; turn on TLS, authentication and \
+                        ACLs with OUZEL_TOKEN_FILE (or --secure on a single node), or remove the request";
 const PERMISSIVE: &str = "security is asked for, but security.mode=permissive lets everybody in; remove one of the two";
 
 impl Translation<'_> {
@@ -74,9 +74,11 @@ impl Translation<'_> {
             (_, Some(lack)) => (Verdict::Refused, lack),
             // The token protects the links between nodes.
             _ if *is_of_controller => return,
-            (PLAINTEXT, None) => (Verdict::NotObeyed, "with a token, every listener needs TLS and a login"),
-            ("SSL", None) => (Verdict::NotObeyed, "every client must log in, with a certificate or with SASL"),
-            ("SASL_PLAINTEXT", None) => (Verdict::Refused, "logins need TLS; use SASL_SSL here and in the clients"),
+            (PLAINTEXT, None) => (Verdict::NotObeyed, "with a token, every listener needs TLS and authentication"),
+            ("SSL", None) => (Verdict::NotObeyed, "every client must authenticate, with a certificate or with SASL"),
+            ("SASL_PLAINTEXT", None) => {
+                (Verdict::Refused, "authentication needs TLS; use SASL_SSL here and in the clients")
+            }
             _ => return,
         };
         self.remarks.add(verdict, given, reason);
@@ -162,8 +164,8 @@ fn with_token(key: &str, text: &str) -> (Verdict, &'static str) {
             (Verdict::NotNeeded, "nodes prove the token to each other, inside TLS")
         }
         _ if has(&["client.auth"]) => refused(
-            "every client must log in, but a password serves as well as a certificate; set ssl.client.auth=requested, \
-             with a truststore in PEM",
+            "every client must authenticate, but a password serves as well as a certificate; set \
+             ssl.client.auth=requested, with a truststore in PEM",
         ),
         _ if has(&["keystore", "truststore", "ssl.key.", "certificate.", "tls.type"]) => refused(
             "ouzel reads only files in PEM without a password; name them in OUZEL_TLS_CERT_FILE and \

@@ -48,17 +48,17 @@ fn every_node_shows_its_replicas_and_the_loss_of_another_node() {
 
     let well = stdout_of(&run(&["cluster", "status", "--wait", "30", "--admin", admins[1]]));
     assert!(well.starts_with("3 of 3 nodes are up, and all replicas are in sync\n"), "{well}");
-    assert!(well.contains("warning: topics with one copy: single\n") && well.contains("free disk"), "{well}");
-    until(|| has_metrics(admins[0], &["ouzel_cluster_well 1", "ouzel_cluster_single_copy_partitions 3"]));
+    assert!(well.contains("warning: topics with one replica: single\n") && well.contains("free disk"), "{well}");
+    until(|| has_metrics(admins[0], &["ouzel_cluster_healthy 1", "ouzel_cluster_single_replica_partitions 3"]));
     let listed = || parsed(&ask(&["topic", "list", "--json"]))["topics"].clone();
     let states =
         |topics: Value| [0, 1].map(|row| format!("{} {}", topics[row]["replicas"], text(&topics[row]["health"])));
-    until(|| states(listed()) == ["3 in sync", "1 one copy"]);
+    until(|| states(listed()) == ["3 in sync", "1 one replica"]);
     let verified = stdout_of(&run(&["cluster", "verify", "--admin", admins[2]]));
     assert!(verified.starts_with("all replicas agree; partitions: 6 equal, 0 different"), "{verified}");
 
     send(first["nodes"][0]["pid"].clone(), Signal::KILL);
-    let summary = "not well: 2 of 3 nodes are up; partitions: 6 under-replicated, 1 leaderless";
+    let summary = "unhealthy: 2 of 3 nodes are up; partitions: 6 under-replicated, 1 leaderless";
     until(|| {
         let status = run(&["cluster", "status", "--admin", admins[1]]);
         let shown = String::from_utf8_lossy(&status.stdout);
@@ -67,7 +67,7 @@ fn every_node_shows_its_replicas_and_the_loss_of_another_node() {
     });
     until(|| states(listed()) == ["3 under-replicated", "1 leaderless"]);
     assert_eq!(parsed(&get_at(admins[2], "/api/v1/topics"))["topics"][0]["health"], "under-replicated");
-    assert!(has_metrics(admins[2], &["ouzel_cluster_well 0"]));
+    assert!(has_metrics(admins[2], &["ouzel_cluster_healthy 0"]));
     let unverified = run(&["cluster", "verify", "demo", "--json", "--admin", admins[1]]);
     assert_eq!(unverified.status.code(), Some(1));
     assert_eq!(parsed(&String::from_utf8_lossy(&unverified.stdout))["not_compared"], 6);

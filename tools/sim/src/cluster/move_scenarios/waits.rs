@@ -30,7 +30,7 @@ fn a_reassignment_waits_until_its_source_and_its_target_run() {
 
 #[test]
 fn a_move_waits_until_the_peer_ports_of_its_nodes_are_open() {
-    for (cut, words) in [(3, "because no node with a copy can be reached"), (1, "because node 1 is not in sync")] {
+    for (cut, words) in [(3, "because no node with a replica can be reached"), (1, "because node 1 is not in sync")] {
         play(|| {
             let mut fixture = Fixture::new(4, &[0, 1, 2]);
             fixture.cut_records(cut);
@@ -173,7 +173,7 @@ fn a_removal_waits_until_enough_nodes_run_for_its_replicas() {
         fixture.run_ms(1_000);
         depart(&mut fixture, 3, Decommission::Removal);
         fixture.run_ms(2_000);
-        await_finding(&mut fixture.cluster, "node 3 is being removed, and has copies");
+        await_finding(&mut fixture.cluster, "node 3 is being removed, and has replicas");
 
         fixture.cluster.start(2);
         until_removed(&mut fixture, 3);

@@ -114,7 +114,7 @@ fn a_damaged_only_replica_moves_once_its_loss_is_accepted() {
         cluster.world.run_for(Duration::from_secs(10));
         assert!(is_moving(cluster), "no record is given up without the operator");
         await_finding(cluster, "1 cannot go on");
-        await_finding(cluster, "node 0 cannot repair partition 0 of Plain: no node has a sound copy");
+        await_finding(cluster, "node 0 cannot repair partition 0 of Plain: no node has an intact replica");
         let damage = cluster.nodes.of(0).shards()[0].store().damaged_ranges().remove(0);
 
         ledger.borrow_mut().is_void = true;
@@ -135,7 +135,7 @@ fn a_new_disk_names_the_records_that_no_source_has_and_catches_up_once_their_los
         cluster.world.replace_disk(cluster.machines[2]);
         cluster.start(2);
         await_finding(cluster, "node 2 cannot catch up in replica set");
-        await_finding(cluster, "no node has a sound copy");
+        await_finding(cluster, "no node has an intact replica");
 
         ledger.borrow_mut().is_void = true;
         accept_loss(cluster);
