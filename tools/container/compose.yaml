@@ -1,6 +1,6 @@
 # One node. Kafka clients use localhost:9092 on this host, and ouzel:9092 in other services. See
 # docs/getting-started/docker.md.
-# Insecure: this host and the other services may do everything. For TLS, authentication and ACLs, add --secure to the command.
+# Insecure: this host and the other services may do everything. For TLS, authentication and ACLs, add --secure.
 name: ouzel
 services:
   ouzel:
