@@ -1,7 +1,7 @@
 //! Connects with TLS and a password, produces one record, and reads it back.
 //!
 //! `cargo run --example secure -- AUTHORITY_FILE USER PASSWORD_FILE [HOST:PORT] [TOPIC]`, by default 127.0.0.1:9192 and
-//! `example`. `ouzel token authority` prints the CA. The topic must exist. The user needs Write and Read on it.
+//! `example`. `ouzel token ca` prints the CA. The topic must exist. The user needs Write and Read on it.
 
 use std::path::Path;
 

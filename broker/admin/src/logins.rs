@@ -93,7 +93,9 @@ impl Logins {
         }
 
         match self.security.check_password(client, user.clone(), password).await {
-            None => Err(HttpError::unavailable("too many clients authenticate", "try again").into_response()),
+            None => {
+                Err(HttpError::unavailable("too many clients wait for authentication", "try again").into_response())
+            }
             Some((_, None)) => {
                 failed(Some(&user), &TOO_MANY_FAILURES);
                 Err(HttpError::unavailable(TOO_MANY_FAILURES, "try again in some seconds").into_response())
