@@ -181,7 +181,8 @@ def test_only_the_probes_work_without_tls(node):
     assert routes.status_without_tls(node, "/api/v1/topics", basic(ADMIN, node.deployment.admin_password)) >= 400, "a password without TLS is refused"
 
 
-def test_http_shows_only_the_permitted_topics_and_groups(node):
+def test_http_shows_only_the_permitted_topics_and_groups(node, resources):
+    resources.transaction()
     reads = [route for route in routes.ROUTES if route.method == "GET" and route.path not in routes.NAMING_ALL]
     rows = [("Describe Group", [TOPIC]), ("Describe Topic", [GROUP, RECORD.decode(), "retention.ms"]), ("Describe Cluster", [TOPIC, GROUP]),
             ("Describe TransactionalId", [TOPIC, GROUP])]
