@@ -81,7 +81,7 @@ pub(super) async fn balance(
     let image = &view.image;
     if let Some(node) = image.staying().find(|node| !view.leaders.is_live(*node)) {
         return Err(HttpError::unavailable(
-            format!("node {node} is down, so its share is open"),
+            format!("node {node} is down, so its share of the partitions is unknown"),
             "start it, or remove it",
         ));
     }

@@ -1,5 +1,5 @@
-//! Every limit of the broker, and the relations between them. Owns constants only. `memory/connection_budget.rs` computes the sizes
-//! that follow from the configuration.
+//! Every limit of the broker, and the relations between them. Owns constants only. `memory/connection_budget.rs`
+//! computes the sizes that follow from the configuration.
 
 use std::time::Duration;
 

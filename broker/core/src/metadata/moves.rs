@@ -52,7 +52,6 @@ pub enum Phase {
     /// The new nodes copy the records.
     Copying,
     /// Nobody serves the partition, so that its end is final.
-    #[strum(serialize = "sealed")]
     Frozen,
 }
 

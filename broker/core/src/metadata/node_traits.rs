@@ -30,6 +30,28 @@ pub struct NodeTraits {
     pub receiving_rate: Option<u64>,
 }
 
+impl std::fmt::Display for NodeTraits {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self.departure {
+            None => "active",
+            Some(Decommission::Drain) => "draining",
+            Some(Decommission::Removal) => "decommissioning",
+        })?;
+
+        let figures = [
+            (self.disk_bytes, "bytes of disk"),
+            (self.sending_rate, "bytes/s for outgoing reassignments"),
+            (self.receiving_rate, "bytes/s for incoming reassignments"),
+        ];
+        for (figure, unit) in figures {
+            if let Some(figure) = figure {
+                write!(f, ", {figure} {unit}")?;
+            }
+        }
+        Ok(())
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct NodeRegistry {
     pub(super) traits: BTreeMap<NodeId, NodeTraits>,

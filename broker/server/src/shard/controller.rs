@@ -385,7 +385,7 @@ fn record_in_words(record: &Record) -> String {
         }
         Record::LevelRaised { level } => format!("the feature level is {level}"),
         Record::FactorSet { topic_id, factor } => format!("topic {topic_id} has the replication factor {factor}"),
-        Record::NodeAltered { node, traits } => format!("node {node} altered: {traits:?}"),
+        Record::NodeAltered { node, traits } => format!("node {node} altered: {traits}"),
         Record::NodeRemoved { node } => format!("node {node} removed"),
         Record::Moved(step) => step.to_string(),
         Record::AccessAltered { change } => change.to_string(),

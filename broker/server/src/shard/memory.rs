@@ -1,7 +1,7 @@
 //! The memory of one shard's connections, each part with its permits: request bodies, records in responses, other
-//! responses, fetch sessions. Owns the permits and reports a shortage. `memory/connection_budget.rs` has the sizes of the parts. A
-//! request that cannot have memory waits, in order. Nothing is allocated before its permit is taken. Lives on the
-//! connections' shard.
+//! responses, fetch sessions. Owns the permits and reports a shortage. `memory/connection_budget.rs` has the sizes of
+//! the parts. A request that cannot have memory waits, in order. Nothing is allocated before its permit is taken. Lives
+//! on the connections' shard.
 //!
 //! **Principals.** Each part has a reserve, which the principal that fills the part cannot use (`fair_semaphore.rs`).
 //!

@@ -444,7 +444,7 @@ fn commits_section<'a>(commits: impl Iterator<Item = &'a FoundCommit>) -> Sectio
             fields.sequence.to_string(),
             fields.durable_sequence.to_string(),
             fields.incarnation.to_string(),
-            if commit.header.sync_marker { "seal".to_string() } else { commit.header.entry_count.to_string() },
+            if commit.header.sync_marker { "sync marker".to_string() } else { commit.header.entry_count.to_string() },
             human_bytes(commit.data_bytes),
         ]
     });

@@ -127,7 +127,7 @@ fn read_file(path: &Path) -> Result<Log> {
 
 fn apply(log: &mut Log, path: &Path, position: u64, kind: MetadataKind, index: u64, payload: &[u8]) {
     let (kind, what) = match kind {
-        MetadataKind::SyncMarker => ("seal", String::new()),
+        MetadataKind::SyncMarker => ("sync marker", String::new()),
         MetadataKind::Snapshot if payload.is_empty() => {
             log.image = Some(MetadataImage::new());
             ("snapshot", "empty".to_string())
