@@ -228,7 +228,8 @@ fn a_waiting_batch_is_dropped_when_its_password_is_revoked() {
     let entries = [QuotaAlteration { entity, ops: [limit].into() }].into();
     node.admin().ask(1, &AlterClientQuotasRequest { entries, validate_only: false });
     let small = batch(Codec::None, &["x"]);
-    let request = produce_request("orders", 0, &small, -1);
+    let mut request = produce_request("orders", 0, &small, -1);
+    request.timeout_ms = 60_000;
 
     // Each further batch waits until this debt is paid.
     let mut revoked = node.alice();
