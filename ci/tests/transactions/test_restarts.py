@@ -23,7 +23,7 @@ MOVED_WITHIN_S = 120
 
 class Scenario:
     """A transaction with records in several partitions and an offset. It begins before a disruption, and is checked
-    after it. Stories of one kind and protocol share a topic and a group, so each checks its predecessors too.
+    after it. Scenarios of one kind and protocol share a topic and a group, so each checks its predecessors too.
     """
 
     def __init__(self, producer, kind):

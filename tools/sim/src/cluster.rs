@@ -72,11 +72,11 @@ pub(crate) struct Options {
     /// Let a follower catch up while producers keep this many partitions as busy as they can, instead of random faults.
     #[arg(long, value_name = "PARTITIONS", conflicts_with_all = ["catch_up", "deadlines"])]
     busy: Option<u32>,
-    /// Move partitions all the time, and aim the faults at their seals.
+    /// Move partitions all the time, and aim the faults at their freezes.
     #[arg(long, conflicts_with_all = ["catch_up", "deadlines", "busy"])]
     moves: bool,
     /// Let transactional clients write and read, instead of idempotent ones. With --mutations --only, look for that
-    /// fault in such seeds, instead of its story or its test.
+    /// fault in such seeds, instead of its scenario or its test.
     #[arg(long, conflicts_with_all = ["catch_up", "deadlines", "busy"])]
     transactions: bool,
     /// End each seed with a mistake of an operator, and search the files for the records.
@@ -149,9 +149,9 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<bool> {
 fn is_caught(fault: Mutation, options: &Options) -> bool {
     let wants_seeds = (options.transactions || options.mistakes) && !options.only.is_empty();
     if let Some(scenario) = move_scenarios::of(fault).filter(|_| !wants_seeds) {
-        let is_caught = on_thread("its story".to_owned(), Some(fault), scenario).is_none()
-            && on_thread(format!("the story of {fault}"), None, scenario).is_some();
-        println!("{fault}: {}", if is_caught { "caught by its story" } else { "NOT CAUGHT" });
+        let is_caught = on_thread("its scenario".to_owned(), Some(fault), scenario).is_none()
+            && on_thread(format!("the scenario of {fault}"), None, scenario).is_some();
+        println!("{fault}: {}", if is_caught { "caught by its scenario" } else { "NOT CAUGHT" });
         return is_caught;
     }
     // Random seeds have too little load for a throttle.

@@ -53,12 +53,12 @@ impl Fixture {
         let size = ShardSize { store, ..ShardSize::smallest() };
         let cluster = Cluster::found_unequal(1, vec![2; node_count], vec![size; node_count]);
         let topic_id = TopicId(1);
-        let actor = |index| {
+        let partition = |index| {
             let ledger = Rc::new(RefCell::new(Ledger::new(kind, topic_id, PartitionIndex(index), 1)));
             cluster.clients.ledgers.borrow_mut().push(Rc::clone(&ledger));
             TestPartition { id: PartitionId(index.into()), ledger }
         };
-        let mut fixture = Self { first: actor(1), second: actor(3), cluster };
+        let mut fixture = Self { first: partition(1), second: partition(3), cluster };
         fixture.cluster.settle();
         // The slots of these partitions alternate, from slot 0.
         fixture.change(Command::CreateAssigned {
@@ -95,7 +95,7 @@ impl Fixture {
     /// Runs until the very turn in which a condition holds.
     pub(super) fn until(&mut self, what: &str, holds: impl Fn(&Processes) -> bool) {
         let nodes = Rc::clone(&self.cluster.nodes);
-        assert!(self.cluster.world.run_until(PATIENCE, || holds(&nodes)), "the story has not come to {what}");
+        assert!(self.cluster.world.run_until(PATIENCE, || holds(&nodes)), "the scenario has not come to {what}");
     }
 
     /// Runs until a condition holds for the metadata of every shard.
@@ -106,7 +106,7 @@ impl Fixture {
     /// Runs until the leader of the metadata has ended the move of the first partition.
     pub(super) fn until_cut_over(&mut self) {
         let id = self.first.id;
-        self.until("the switch", |nodes| shard(nodes, 0, SLOT).image().move_of(id).is_none());
+        self.until("the cutover", |nodes| shard(nodes, 0, SLOT).image().move_of(id).is_none());
     }
 
     /// Runs until one of these nodes leads a set.
@@ -115,9 +115,9 @@ impl Fixture {
     }
 
     /// Runs until a node has all acknowledged records of a partition.
-    pub(super) fn until_copied(&mut self, actor: &TestPartition, node: usize) {
-        let end = actor.ledger.borrow().floor.end;
-        let has_all = |store: Store| store.offsets(actor.id).is_ok_and(|own| own.high_watermark.0 >= end);
+    pub(super) fn until_copied(&mut self, partition: &TestPartition, node: usize) {
+        let end = partition.ledger.borrow().floor.end;
+        let has_all = |store: Store| store.offsets(partition.id).is_ok_and(|own| own.high_watermark.0 >= end);
         self.until("the copy", |nodes| has_all(shard(nodes, node, SLOT).store()));
     }
 
@@ -140,7 +140,7 @@ impl Fixture {
 
     /// Gives partitions targets, and returns as soon as the leader of the metadata has them.
     pub(super) fn queue(&mut self, cause: Cause, moves: &[(&TestPartition, &[usize])]) {
-        let targets = moves.iter().map(|(actor, nodes)| (actor.id, ids(nodes))).collect();
+        let targets = moves.iter().map(|(partition, nodes)| (partition.id, ids(nodes))).collect();
         drop(shard(&self.cluster.nodes, 0, 0).propose(Command::QueueMoves { cause, targets }));
         self.until("a move", |nodes| shard(nodes, 0, SLOT).image().move_of(moves[0].0.id).is_some());
     }
@@ -161,11 +161,13 @@ impl Fixture {
     pub(super) fn copy_without_freeze(&mut self, moves: &[(&TestPartition, &[usize])]) {
         moves.iter().for_each(|(_, nodes)| self.cut_records(nodes[nodes.len() - 1]));
         self.queue(Cause::Reassignment, moves);
-        self.until_everywhere("the copy", |image| moves.iter().all(|(actor, _)| image.begun_move(actor.id).is_some()));
+        self.until_everywhere("the copy", |image| {
+            moves.iter().all(|(partition, _)| image.begun_move(partition.id).is_some())
+        });
         self.cluster.world.freeze(self.cluster.machines[0]);
         self.cluster.world.heal_links();
-        for (actor, nodes) in moves {
-            nodes.iter().for_each(|node| self.until_copied(actor, *node));
+        for (partition, nodes) in moves {
+            nodes.iter().for_each(|node| self.until_copied(partition, *node));
         }
         // A copy is ready after one more round, which finds nothing.
         self.run_ms(120);
@@ -182,7 +184,9 @@ impl Fixture {
         self.cut_records(laggard);
         meanwhile(self);
         self.cluster.world.thaw(self.cluster.machines[0]);
-        self.until_everywhere("the seal", |image| moves.iter().all(|(actor, _)| image.freeze(actor.id).is_some()));
+        self.until_everywhere("the freeze", |image| {
+            moves.iter().all(|(partition, _)| image.freeze(partition.id).is_some())
+        });
     }
 
     /// Cuts a node off from the metadata, just before the next step of the first partition's move.
@@ -196,10 +200,13 @@ impl Fixture {
     /// Lets the first partition cut over, while one node knows only the freeze.
     pub(super) fn cutover_without(&mut self, node: usize) {
         let id = self.first.id;
-        self.until("the seal", |nodes| shard(nodes, 0, 0).image().freeze(id).is_some());
+        self.until("the freeze", |nodes| shard(nodes, 0, 0).image().freeze(id).is_some());
         self.withhold_next_step(node);
         self.until_cut_over();
-        assert!(shard(&self.cluster.nodes, node, SLOT).image().freeze(id).is_some(), "node {node} knows of the switch");
+        assert!(
+            shard(&self.cluster.nodes, node, SLOT).image().freeze(id).is_some(),
+            "node {node} knows of the cutover"
+        );
     }
 
     pub(super) fn cut_metadata(&mut self, node: usize) {
@@ -215,8 +222,8 @@ impl Fixture {
     }
 
     /// Starts a client that sends one batch to a node, and then to the others until it is acknowledged.
-    pub(super) fn send(&self, actor: &TestPartition, producer: u32, node: usize) {
-        let ledger = Rc::clone(&actor.ledger);
+    pub(super) fn send(&self, partition: &TestPartition, producer: u32, node: usize) {
+        let ledger = Rc::clone(&partition.ledger);
         self.cluster.clients.spawn(async move |clients| {
             let mut connection = Connection::to(&clients.shard, clients.node_count, node);
             clients.produce_one(&mut connection, &ledger, producer, 100).await;
@@ -224,8 +231,8 @@ impl Fixture {
     }
 
     /// Sends one batch, and waits for its acknowledgement.
-    pub(super) fn write(&mut self, actor: &TestPartition, producer: u32, node: usize) {
-        self.send(actor, producer, node);
+    pub(super) fn write(&mut self, partition: &TestPartition, producer: u32, node: usize) {
+        self.send(partition, producer, node);
         self.until_clients_end();
     }
 

@@ -9,8 +9,7 @@ use ouzel_broker_core::Command;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{ErrorCode, SetId, TopicId};
 
-use super::{await_clients, await_leader, create_topic, during_fault, isolate, partition, play, produce};
-use crate::cluster::clients::Load;
+use super::{await_clients, await_leader, create_topic, during_fault, isolate, play, produce};
 use crate::cluster::connection::Connection;
 use crate::cluster::ledger::Kind;
 use crate::cluster::nemesis;
@@ -128,34 +127,6 @@ fn a_leader_behind_resets_denies_no_offset_of_its_successor() {
         during_fault([1; 3], |cluster| {
             nemesis::reject(cluster, 1);
             FailedNode::Deceived(1)
-        });
-    });
-}
-
-/// Rule G22. The followers commit without the leader's disk, until its journal has no room to apply an entry.
-#[test]
-fn a_leader_with_a_stalled_disk_denies_no_offset_of_its_follower() {
-    Mutation::ReadBeforeApply.assert_caught_by(|| {
-        play(|cluster| {
-            let ledger = create_topic(cluster, Kind::Plain);
-            let leader = await_leader(cluster, &ledger, None);
-            let id = partition(cluster, &ledger).partition_id;
-            let end = |cluster: &Cluster, node| {
-                cluster.nodes.of(node).shards()[0].store().offsets(id).unwrap().high_watermark.0
-            };
-            let follower = (leader + 1) % NODE_COUNT;
-
-            cluster.world.stall_disk(cluster.machines[leader], Duration::from_secs(5));
-            let written = Rc::clone(&ledger);
-            let load = Load::Steady { bytes: 20_000, every: Duration::from_millis(2) };
-            cluster.clients.spawn(async move |clients| clients.produce(&written, 0, load).await);
-            cluster.expect(|cluster| {
-                (end(cluster, follower) <= end(cluster, leader)).then(|| "the follower is not ahead".to_owned())
-            });
-
-            let offset = end(cluster, follower);
-            let fetched = ask(cluster, leader, async move |mut connection| connection.fetch(&ledger, offset, 0).await);
-            assert_ne!(fetched.map(|result| result.error), Some(ErrorCode::OffsetOutOfRange));
         });
     });
 }

@@ -121,7 +121,7 @@ impl Fixture {
         let slot = Rc::clone(&self.producer);
         let mut producer = slot.take().expect("the producer is idle");
         self.cluster.clients.spawn(async move |_| {
-            steps(&mut producer).await.expect("the story has no refusal");
+            steps(&mut producer).await.expect("the scenario has no refusal");
             slot.replace(Some(producer));
         });
     }
