@@ -2,6 +2,7 @@
 
 Podman runs in namespaces of its own, so it touches neither the ports, the firewall nor the containers of the host.
 """
+import glob
 import json
 import os
 import re
@@ -45,6 +46,13 @@ def prepare():
     if subprocess.run([*UNSHARE, "true"], stderr=subprocess.DEVNULL).returncode:
         excuse("containers need root and namespaces")
     assert command.prepared("install_programs", *PROGRAMS), "Podman cannot be installed"
+
+
+def build_image(binary, directory):
+    """Builds the default image with this binary. Returns the path of its archive."""
+    execute("tools/release", "--binary", binary, "--only", "image", "--output", directory)
+    [archive] = glob.glob(f"{directory}/*-image.tar")
+    return archive
 
 
 def tool(name):

@@ -9,7 +9,7 @@ from unittest import mock
 
 import pytest
 
-from harness import command
+from harness import command, containers
 from harness.testbed import Testbed
 
 # Set on a test that has failed, and on its module.
@@ -68,6 +68,27 @@ def cluster(testbed):
 def client(request, testbed, broker):
     """A stock client of `broker`. An indirect parameter names another library than confluent-kafka."""
     return testbed.client(getattr(request, "param", "confluent-kafka"), broker)
+
+
+@pytest.fixture(scope="session")
+def image_archive(request, binary):
+    """The path of the default image with the ouzel to test."""
+    containers.prepare()
+    with testbed_of(request) as made:
+        yield containers.build_image(binary, made.directory)
+
+
+@pytest.fixture(scope="module")
+def module_podman(module_testbed, image_archive):
+    """A running `containers.Host` that has loaded the image. Its attribute `image` is the name."""
+    return module_testbed.start(containers.Host(module_testbed, image_archive))
+
+
+@pytest.fixture
+def podman(module_podman):
+    """The Podman of the module, without containers and volumes."""
+    yield module_podman
+    module_podman.clear()
 
 
 @pytest.fixture(autouse=True)
