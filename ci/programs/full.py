@@ -92,7 +92,7 @@ WAITING = [
     on_glommio("cluster", 25, f"ci/pytest ci/tests/cluster --short {UNTIMED}"),
     on_glommio("clients", 120, "ci/pytest ci/tests/clients -k '(confluent-kafka or kafka-python or native or largest) and not shards'"),
     on_glommio("groups", 100, "ci/pytest ci/tests/groups -n 4 --short"),
-    on_release("kafka-images", 40, "ci/pytest ci/tests/kafka_images"),
+    on_release("kafka-images", 240, "ci/pytest ci/tests/kafka_images"),
     on_release("console", 250, "ci/pytest ci/tests/console"),
     on_release("runbooks", 190, "ci/pytest ci/tests/runbooks"),
     on_release("moves", 60, "ci/pytest ci/tests/test_moves.py -s"),

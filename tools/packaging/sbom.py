@@ -1,4 +1,5 @@
-"""Prints the SBOM of a binary in CycloneDX's JSON. Arguments: target triple, binary, version of glibc.
+"""Prints the SBOM of a binary in CycloneDX's JSON. Arguments: target triple, binary, version of glibc, and the
+Debian packages of the default image.
 
 The crates are those that cargo links for this target, without the dependencies of tests, macros and build scripts.
 """
@@ -11,9 +12,10 @@ from pathlib import Path
 from urllib.parse import quote
 
 LOCKED = re.compile(r'name = "(.+)"\nversion = "(.+)"\nsource = .*\nchecksum = "(.+)"')
+PACKAGE_LICENCES = {"bash-static": "GPL-3.0-or-later", "busybox-static": "GPL-2.0-only", "tini": "MIT"}
 
 
-def main(triple, binary, glibc):
+def main(triple, binary, glibc, *packages):
     checksums = {(name, version): checksum for name, version, checksum in LOCKED.findall(Path("Cargo.lock").read_text())}
     tree = subprocess.check_output(["cargo", "tree", "--quiet", "--locked", "--package", "ouzel", "--target", triple, "--edges",
                                     "normal,no-proc-macro", "--prefix", "depth", "--format", " {p}|{l}|"], text=True)
@@ -34,10 +36,20 @@ def main(triple, binary, glibc):
                    library("rust-std", rust, "MIT OR Apache-2.0")):
         components[linked["bom-ref"]] = linked
         uses[parents[0]].add(linked["bom-ref"])
+    components |= {program["bom-ref"]: program for program in map(program_of_image, packages)}
     ouzel = components.pop(parents[0]) | {"type": "application", "hashes": hashes(hashlib.sha256(Path(binary).read_bytes()).hexdigest())}
     print(json.dumps({"bomFormat": "CycloneDX", "specVersion": "1.5", "version": 1, "metadata": {"component": ouzel},
                       "components": [components[reference] for reference in sorted(components)],
                       "dependencies": [{"ref": reference, "dependsOn": sorted(uses[reference])} for reference in sorted(uses)]}, indent=1))
+
+
+def program_of_image(package):
+    fields = "${Package}|${Version}|${Architecture}|${Built-Using}"
+    name, version, architecture, linked = subprocess.check_output(["dpkg-deb", "--show", "--showformat", fields, package], text=True).split("|")
+    return library(name, version, PACKAGE_LICENCES[name]) | {
+        "type": "application", "scope": "optional", "description": f"Only in the default image. Contains {linked or 'glibc'}.",
+        "purl": f"pkg:deb/debian/{name}@{quote(version, safe=':')}?arch={architecture}",
+        "hashes": hashes(hashlib.sha256(Path(package).read_bytes()).hexdigest())}
 
 
 def library(name, version, licence):

@@ -10,7 +10,6 @@ import pytest
 from harness import containers, install
 from harness.containers import Client
 from harness.fixtures import FAILED
-from harness.program import execute
 from harness.results import until
 
 from .control_plane import CHART, NAMESPACE, Refused, path_of
@@ -82,12 +81,8 @@ class Release:
 
 
 @pytest.fixture(scope="module")
-def shared_release(module_testbed, plane, binary):
-    containers.prepare()
-    execute("tools/release", "--binary", binary, "--only", "image", "--output", module_testbed.directory)
-    [archive] = Path(module_testbed.directory).glob("*-image.tar")
-
-    podman = module_testbed.start(containers.Host(plane.testbed, archive))
+def shared_release(module_testbed, plane, image_archive):
+    podman = module_testbed.start(containers.Host(plane.testbed, image_archive))
     return Release(module_testbed.start(Hosts(plane, podman)), "ouzel", VALUES)
 
 

@@ -13,6 +13,7 @@ PATTERNS = {"tar": "*-{0}-linux.tar.gz", "deb": "*_{1}.deb", "rpm": "*.{0}.rpm",
 # Each script unpacks the file $0 into the current directory.
 UNPACK = {"tar": 'mkdir usr; tar -xf "$0" -C usr --strip-components 1', "deb": 'dpkg-deb --extract "$0" .',
           "rpm": 'rpm2archive - <"$0" | tar -xz', "image": 'tar -xf "$0"; for layer in *.tar; do tar -xf "$layer"; done'}
+PATTERNS["minimal"], UNPACK["minimal"] = "*-{0}-minimal.tar", UNPACK["image"]
 
 
 class Artefacts:

@@ -48,11 +48,20 @@ def test_the_sbom_is_valid_and_describes_the_binaries(artefacts, architecture):
     path = artefacts.file("sbom", architecture)
     sbom = json.loads(install.contents(path))
     names = {component["name"] for component in sbom["components"]}
-    assert {"glibc", "aws-lc-sys", "zstd-sys", "ouzel-storage"} <= names and "proptest" not in names, names
+    assert {"glibc", "aws-lc-sys", "zstd-sys", "ouzel-storage", "bash-static", "busybox-static"} <= names and "proptest" not in names, names
 
     for binary in [artefacts.binary(kind, architecture) for kind in UNPACK if find(artefacts.directory, kind, architecture)]:
         assert hashlib.sha256(Path(binary).read_bytes()).hexdigest() == sbom["metadata"]["component"]["hashes"][0]["content"], binary
     execute(containers.tool("python"), "-c", VALIDATE, path)
+
+
+@pytest.mark.parametrize("architecture", [pytest.param(name, marks=only_with("image", name)) for name in ARCHITECTURES])
+def test_the_programs_of_the_image_run_and_have_their_licences(artefacts, architecture):
+    emulator = [] if architecture == HOST else [f"qemu-{architecture}"]
+    usr = Path(artefacts.binary("image", architecture)).parents[1]
+    for program, package, option in (("bash", "bash-static", "--version"), ("busybox", "busybox-static", "true"), ("tini", "tini", "--version")):
+        execute(*emulator, usr / "bin" / program, option)
+        assert (usr / "share/doc" / package / "copyright").exists()
 
 
 @only_with("deb")

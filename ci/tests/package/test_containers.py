@@ -56,6 +56,18 @@ def test_the_image_runs_on_io_uring_with_the_shipped_profile_and_on_epoll_withou
     assert host.podman("wait", "ouzel") == "0\n", "SIGTERM does not stop it in good order"
 
 
+@only_with("minimal")
+def test_the_minimal_image_keeps_records_and_has_no_other_program(host, artefacts):
+    image = host.podman("load", "--quiet", "--input", artefacts.file("minimal")).split()[-1]
+    assert image == f"{host.image}-minimal"
+    assert os.listdir(os.path.dirname(artefacts.binary("minimal"))) == ["ouzel"]
+
+    host.podman("run", "--detach", "--name=ouzel", "--env=OUZEL_SHARDS=1", image)
+    client = Client(host.words("podman", "exec", "--interactive", "ouzel", "ouzel"))
+    client.execute("health", "--wait", 60)
+    client.begin()
+
+
 def test_a_secure_container_refuses_a_plain_client_and_its_own_commands_log_in(host, binary):
     host.podman("run", "--detach", "--name=ouzel", "--security-opt=seccomp=tools/container/seccomp.json", "--publish=127.0.0.1:9191-9194:9191-9194",
                 host.image, "serve", "--advertise=127.0.0.1", "--shards=2", "--secure")

@@ -2,7 +2,7 @@
 {{- include "ouzel.check" . }}
 {{- $external := .Values.external }}
 {{- $indexes := until (int .Values.replicas) }}
-# One file for each pod. All pods have the same arguments, and the image has no shell that could compute an address.
+# One file for each pod. All pods have the same arguments, and the minimal image has no shell to compute an address.
 apiVersion: v1
 kind: ConfigMap
 metadata:
