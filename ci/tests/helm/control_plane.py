@@ -12,7 +12,6 @@ from harness.brokers import free_ports
 from harness.program import Program, execute
 from harness.results import until
 
-HELM = ("helm", ("kubernetes-helm=4.2.0",))
 KUBERNETES = ("kubernetes", ("kubernetes-server=1.34.3", "etcd=3.4.16"))
 CONTROLLERS = "statefulset,job,disruption,garbagecollector,pvc-protection,serviceaccount"
 CHART = "tools/helm/ouzel"
@@ -99,7 +98,7 @@ class ControlPlane:
         """Returns the objects of a kind by their names."""
         return {one["metadata"]["name"]: one for one in self.ask("GET", path_of(kind, version=version))["items"]}
 
-    def helm(self, *words, values=None, program=HELM, **options):
+    def helm(self, *words, values=None, program=install.HELM, **options):
         """Runs Helm, and returns its output."""
         if values is not None:
             Path(self.testbed.path("values.json")).write_text(json.dumps(values))

@@ -9,7 +9,7 @@ from harness import command, install
 from harness.containers import tool
 from harness.program import execute
 
-from .control_plane import CHART, HELM, path_of
+from .control_plane import CHART, path_of
 
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("helm")]
 
@@ -65,7 +65,7 @@ def test_the_chart_names_the_image_of_this_version():
 
 @pytest.mark.parametrize(("values", "texts"), [pytest.param(values, texts, id=name) for name, values, texts in ACCEPTED])
 def test_helm_3_and_4_render_the_chart_and_kubernetes_accepts_the_objects(plane, values, texts):
-    for program in (HELM_3, HELM):
+    for program in (HELM_3, install.HELM):
         plane.helm("lint", "--strict", CHART, values=values, program=program)
         rendered = plane.helm("template", "events", CHART, "--is-upgrade", values=values, program=program)
         missing = [text for text in texts if text not in rendered]

@@ -9,9 +9,11 @@ from harness.program import execute
 HOST = platform.machine()
 # The name of each architecture in Debian.
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
-PATTERNS = {"tar": "*-{0}-linux.tar.gz", "deb": "*_{1}.deb", "rpm": "*.{0}.rpm", "image": "*-{0}-image.tar", "sbom": "*-{0}.cdx.json"}
+PATTERNS = {"tar": "*-{0}-linux.tar.gz", "deb": "*_{1}.deb", "rpm": "*.{0}.rpm", "image": "*-{0}-image.tar", "sbom": "*-{0}.cdx.json",
+            "wheel": "*_{0}.whl", "chart": "*.tgz", "site": "*-site.tar.gz", "client": "*-client-*.crate", "protocol": "*-protocol-*.crate"}
 # Each script unpacks the file $0 into the current directory.
 UNPACK = {"tar": 'mkdir usr; tar -xf "$0" -C usr --strip-components 1', "deb": 'dpkg-deb --extract "$0" .',
+          "wheel": 'python3 -m zipfile --extract "$0" .; install -D -t usr/bin *.data/scripts/ouzel',
           "rpm": 'rpm2archive - <"$0" | tar -xz', "image": 'tar -xf "$0"; for layer in *.tar; do tar -xf "$layer"; done'}
 PATTERNS["minimal"], UNPACK["minimal"] = "*-{0}-minimal.tar", UNPACK["image"]
 

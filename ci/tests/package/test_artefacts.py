@@ -16,6 +16,7 @@ from .service import expect_records, produce
 
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("package")]
 
+CONTENTS = [("site", "index.html"), ("site", "docs/reference/releases.html"), ("client", "GUIDE.md"), ("protocol", "src/lib.rs")]
 VALIDATE = """import sys
 from cyclonedx.schema import SchemaVersion
 from cyclonedx.validation.json import JsonStrictValidator
@@ -91,3 +92,15 @@ def test_the_rpm_is_installed_twice_and_erased_and_keeps_the_records(artefacts, 
     rpm("--erase", "ouzel")
     assert systemd.property("ActiveState") == "inactive"
     assert "orders" in execute(binary, "inspect", f"{systemd.place}/data")
+
+
+@only_with("chart")
+def test_the_packed_chart_names_the_image_of_its_version(artefacts):
+    chart = Path(artefacts.file("chart"))
+    rendered = execute(Path(install.Installed().conda(*install.HELM), "helm"), "template", chart)
+    assert set(re.findall(r'image: ".*:(.*)"', rendered)) == {chart.stem.removeprefix("ouzel-")}
+
+
+@pytest.mark.parametrize(("kind", "name"), [pytest.param(kind, name, marks=only_with(kind)) for kind, name in CONTENTS])
+def test_an_archive_has_its_files(artefacts, kind, name):
+    assert name in [path.partition("/")[2] for path in execute("tar", "-tf", artefacts.file(kind)).splitlines()]
