@@ -4,7 +4,9 @@ Each pod has a host of its own, whose number is the pod's index. A container get
 policies, limits of resources and the periods of probes are not obeyed.
 """
 import base64
+import ipaddress
 import itertools
+import json
 import os
 import re
 import shutil
@@ -28,18 +30,20 @@ def selects(selector, labels):
     return selector.items() <= labels.items()
 
 
-def create_network(podman):
-    """Creates the network of the pods, on a bridge with a fixed MAC address.
+def create_network(podman, subnet):
+    """Creates a network for pods, on a bridge with a fixed MAC address. Returns its name.
 
     The bridge of an older netavark takes the lowest address of its ports. After a pod has come or gone, the others may
     then not reach the DNS until their ARP entries expire.
     """
-    podman.podman("network", "create", "--subnet=10.99.0.0/24", "pods")
-    bridge = podman.podman("network", "inspect", "--format={{.NetworkInterface}}", "pods").split()[-1]
+    name = f"pods{subnet.version}"
+    podman.podman("network", "create", f"--subnet={subnet}", name)
+    bridge = podman.podman("network", "inspect", "--format={{.NetworkInterface}}", name).split()[-1]
     podman.execute("ip", "link", "add", bridge, "address", "02:00:0a:63:00:01", "up", "type", "bridge")
-    podman.execute("ip", "address", "add", "10.99.0.1/24", "dev", bridge)
+    podman.execute("ip", "address", "add", f"{subnet[1]}/{subnet.prefixlen}", "dev", bridge, "nodad")
     # netavark removes a bridge with its last port.
-    podman.execute("ip", "link", "add", "unused", "master", bridge, "type", "veth")
+    podman.execute("ip", "link", "add", f"unused-{name}", "master", bridge, "type", "veth")
+    return name
 
 
 class Hosts(threading.Thread):
@@ -53,10 +57,15 @@ class Hosts(threading.Thread):
         # The numbers of the hosts that are down, and the names of the pods that were stopped and are not ready again.
         self.down, self.absent = set(), set()
         self.absent_count_max, self.has_zones, self.is_ending = 0, True, False
-        self.addresses = (f"10.99.0.{last}" for last in itertools.count(2))
-        create_network(podman)
+        self.use_network("10.99.0.0/24")
         for address in (NODE_PORTS, *(f"192.0.2.{last}" for last in range(10, 14))):
             podman.execute("ip", "address", "add", address, "dev", "lo")
+
+    def use_network(self, subnet):
+        """Gives all further containers an address in this subnet only."""
+        subnet = ipaddress.ip_network(subnet)
+        self.network = create_network(self.podman, subnet)
+        self.addresses = (str(subnet[last]) for last in itertools.count(2))
 
     def run(self):
         while not self.is_ending:
@@ -126,8 +135,9 @@ class Pod(threading.Thread):
         """Returns whether the probes succeed. The first success counts for the life of the container."""
         probes = [self.container[name]["httpGet"] for name in ("startupProbe", "readinessProbe", "livenessProbe") if name in self.container]
         ports = {port["name"]: port["containerPort"] for port in self.container.get("ports", [])}
+        host = f"[{self.address}]" if ":" in self.address else self.address
         status = lambda get: self.podman.execute("curl", "--silent", "--max-time", 5, "--output", "/dev/null", "--write-out", "%{http_code}",
-                                              f"{self.address}:{ports[get['port']]}{get['path']}", status=None)
+                                              f"{host}:{ports[get['port']]}{get['path']}", status=None)
         return self.reported == ("Running", True) or all(status(get) == "200" for get in probes)
 
     def report(self, phase, is_ready):
@@ -145,12 +155,15 @@ class Pod(threading.Thread):
             label = "valueFrom" in one and re.fullmatch(r"metadata\.labels\['(.*)'\]", one["valueFrom"]["fieldRef"]["fieldPath"])[1]
             variables[one["name"]] = self.labels.get(label, "") if label else expand(one["value"])
         self.address, context = next(self.hosts.addresses), self.spec["securityContext"]
-        flags = [f"--name={self.uid}", "--network=pods", f"--ip={self.address}", f"--hostname={self.name}", *self.services(), *self.volumes(),
+        flags = [f"--name={self.uid}", f"--network={self.hosts.network}", f"--ip={self.address}", f"--hostname={self.name}",
+                 *self.services(), *self.volumes(),
                  "--read-only", "--read-only-tmpfs=false", "--cap-drop=ALL", "--security-opt=no-new-privileges", "--no-healthcheck",
                  f"--group-add={context['fsGroup']}", *(f"--env={name}={value}" for name, value in variables.items())]
         if profile := context["seccompProfile"].get("localhostProfile"):
             flags.append(f"--security-opt=seccomp={PROFILES[profile]}")
-        self.program = Program(self.podman.words("podman", "run", *flags, self.container["image"], *map(expand, self.container["args"])), self.log)
+        if command := self.container.get("command"):
+            flags.append(f"--entrypoint={json.dumps(list(map(expand, command)))}")
+        self.program = Program(self.podman.words("podman", "run", *flags, self.container["image"], *map(expand, self.container.get("args", []))), self.log)
         self.program.start()
 
     def services(self):

@@ -3,6 +3,7 @@ import json
 import re
 import shlex
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -147,6 +148,31 @@ def test_an_upgrade_to_too_few_nodes_fails_and_changes_nothing(release):
     assert release.pod_ids() == before and not any(node["departure"] for node in release.nodes().values()), release.nodes()
 
 
+def test_a_removal_begins_while_the_first_pod_is_down_and_a_cancel_ends_the_upgrade(release):
+    hosts, before = release.hosts, release.pod_ids()
+    jobs = lambda: [pod for pod in list(hosts.pods.values()) if pod.name.startswith("ouzel-shrink")]
+    job_count = len(jobs())
+    release.inside().execute("cluster", "balance")
+    # The removal cannot end, because some replicas must move to the node that is down.
+    hosts.down = {0}
+    assert not until(False, lambda: release.nodes()[0]["live"]), release.nodes()
+
+    with ThreadPoolExecutor() as pool:
+        upgrade = pool.submit(release.apply, "--timeout=2m", replicas=3, status=1)
+        assert until(True, lambda: bool(release.nodes()[3]["departure"])), install.contents(jobs()[-1].log)
+        release.inside().execute("cluster", "remove", 3, "--cancel")
+        upgrade.result()
+    [job] = jobs()[job_count:]
+    assert "has cancelled" in install.contents(job.log), install.contents(job.log)
+    assert release.pod_ids() == before and not release.nodes()[3]["departure"], release.nodes()
+
+    release.plane.helm("test", release.name, status=1)
+    log = install.contents(hosts.newest("ouzel-whole").log)
+    assert "node 0 is down" in log, log
+    hosts.down = set()
+    release.settle(4)
+
+
 def test_the_fourth_node_leaves_before_its_pod(release):
     before = release.pod_ids()
     notes = release.apply("--wait", replicas=3)
@@ -246,3 +272,12 @@ def test_a_single_node_without_security_and_without_a_zone_grows_to_three(releas
     small.settle(3)
     small.inside().go_on()
     assert all(node["copies"] >= 6 for node in small.nodes().values()), small.nodes()
+
+
+def test_pods_with_only_ipv6_form_a_secure_cluster_and_their_hooks_run(release):
+    release.hosts.use_network("fd99::/64")
+    six = Release(release.hosts, "six-ouzel", {"shards": 1, "settings": VALUES["settings"]})
+    six.apply("--wait")
+    six.inside().begin()
+    six.apply("--wait")
+    six.settle(3)

@@ -4,9 +4,9 @@
 replicas: 3
 
 image:
-  # No registry has the image yet. Push it to yours, and name it here.
+  # If you have built the image yourself, push it to your registry, and name it here.
   repository: localhost/ouzel
-  # The default is the chart's appVersion.
+  # The default is the chart's appVersion. With VERSION-minimal, the hooks still use VERSION, because they need a shell.
   tag: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
@@ -96,6 +96,9 @@ podSecurityContext:
   runAsNonRoot: true
   fsGroup: 65532
   fsGroupChangePolicy: OnRootMismatch
+
+# The nodes listen on IPv4 and IPv6. Turn this off only for hosts whose kernel has no IPv6 (ipv6.disable=1).
+ipv6: true
 
 # The DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local

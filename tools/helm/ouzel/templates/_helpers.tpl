@@ -46,7 +46,8 @@ labels:
 {{- define "ouzel.externalAddress" -}}
 {{- $external := (first .).Values.external -}}
 {{- $port := ternary (add $external.firstNodePort (last .)) (int $external.port) (eq $external.type "NodePort") -}}
-{{ include "ouzel.externalHost" . }}:{{ $port }}
+{{- $host := include "ouzel.externalHost" . -}}
+{{ contains ":" $host | ternary (print "[" $host "]") $host }}:{{ $port }}
 {{- end }}
 
 {{- define "ouzel.tokenSecret" -}}
@@ -68,10 +69,13 @@ nodeSelector: {{ toJson $values.nodeSelector }}
 tolerations: {{ toJson $values.tolerations }}
 {{- end }}
 
+{{- define "ouzel.image" -}}
+{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{- end }}
+
 {{/* The fields that all containers share. */}}
 {{- define "ouzel.container" -}}
 name: ouzel
-image: {{ print .Values.image.repository ":" (.Values.image.tag | default .Chart.AppVersion) | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
 securityContext:

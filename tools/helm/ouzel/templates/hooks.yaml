@@ -1,9 +1,15 @@
 {{- /* Argo CD renders each version as an installation, and would run pre-upgrade before a cluster exists. */}}
 {{- $upgrade := .Release.IsUpgrade | ternary "pre-upgrade," "" }}
-{{- $shrink := dict "name" "shrink" "events" (print $upgrade "pre-rollback") "retries" 1 }}
-{{- $_ := set $shrink "command" (list "cluster" "shrink" (print "--from-id=" (int .Values.replicas))) }}
-{{- $whole := dict "name" "whole" "events" (print $upgrade "test") "retries" 0 }}
-{{- $_ := set $whole "command" (list "cluster" "status" (print "--wait=" (int .Values.updates.beginWaitSeconds))) }}
+{{- $shrink := dict "name" "shrink" "events" (print $upgrade "pre-rollback") }}
+{{- /* The Service could choose a node that leaves. */}}
+{{- $command := list "sh" "-c" (.Files.Get "files/shrink.sh") "shrink" (int .Values.replicas | toString) }}
+{{- range until (int .Values.replicas) }}
+{{- $command = append $command (print (include "ouzel.host" (list $ .)) ":9191") }}
+{{- end }}
+{{- $_ := set $shrink "command" $command }}
+{{- $whole := dict "name" "whole" "events" (print $upgrade "test") }}
+{{- $service := print "--admin=" (include "ouzel.name" .) "." .Release.Namespace ".svc:9191" }}
+{{- $_ := set $whole "command" (list "ouzel" "cluster" "status" $service (print "--wait=" (int .Values.updates.beginWaitSeconds))) }}
 {{- /* The removal comes first, because the last node may be a dead one. */}}
 {{- range $weight, $hook := list $shrink $whole }}
 ---
@@ -18,7 +24,8 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed
 spec:
-  backoffLimit: {{ $hook.retries }}
+  # A second pod would begin a cancelled removal again.
+  backoffLimit: 0
   template:
     metadata:
       labels:
@@ -29,8 +36,9 @@ spec:
       restartPolicy: Never
       containers:
         - {{- include "ouzel.container" $ | nindent 10 }}
-          # Node 0 stays at every size.
-          args: {{ append $hook.command (print "--admin=" (include "ouzel.host" (list $ 0)) ":9191") | toJson }}
+          # The minimal image has no shell.
+          image: {{ include "ouzel.image" $ | trimSuffix "-minimal" | quote }}
+          command: {{ toJson $hook.command }}
           resources:
             requests: { cpu: 50m, memory: 128Mi }
             limits: { memory: 128Mi }

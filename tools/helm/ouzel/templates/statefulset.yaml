@@ -2,6 +2,7 @@
 {{- $name := include "ouzel.name" . -}}
 {{- $service := print $name "." .Release.Namespace -}}
 {{- $stopWait := int .Values.updates.stopWaitSeconds -}}
+{{- $all := .Values.ipv6 | ternary "[::]" "0.0.0.0" -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -54,6 +55,7 @@ spec:
           {{- end }}
       containers:
         - {{- include "ouzel.container" . | nindent 10 }}
+          image: {{ include "ouzel.image" . | quote }}
           env:
             - name: INDEX
               valueFrom:
@@ -80,13 +82,13 @@ spec:
             - --join={{ join "," $founders }}
             - --data-dir=/var/lib/ouzel
             - --shards={{ int .Values.shards }}
-            - --admin=0.0.0.0:9191
-            - --native=0.0.0.0:9192
+            - --admin={{ $all }}:9191
+            - --native={{ $all }}:9192
             {{- if .Values.external.enabled }}
-            - --kafka=0.0.0.0:9092,external=0.0.0.0:9094
+            - --kafka={{ $all }}:9092,external={{ $all }}:9094
             - --config=/etc/ouzel-addresses/$(INDEX).toml
             {{- else }}
-            - --kafka=0.0.0.0:9092
+            - --kafka={{ $all }}:9092
             - --advertise={{ include "ouzel.host" (list . "$(INDEX)") }}
             {{- end }}
             {{- $names := list $name $service (print $service ".svc") (print $service ".svc." .Values.clusterDomain) }}
