@@ -155,16 +155,16 @@ class Installed:
         return self.compiled("java-client", os.path.join(HOSTS, "JavaClient.java"), parts=[os.path.join(HOSTS, "JavaTransactions.java")])
 
     @once
-    def node(self):
-        """Returns the directory that contains kafkajs."""
+    def node(self, kind="node", packages=NPM):
+        """Returns the directory that contains these packages from npm."""
         def fill(directory):
             with open(os.path.join(directory, "package.json"), "w") as package:
                 package.write('{"private": true}\n')
             self.run([need("npm"), "install", "--no-audit", "--no-fund", "--save-exact", "--ignore-scripts", "--fetch-retries=0",
-                      f"--fetch-timeout={REACH_S_MAX * 1000}", *NPM], cwd=directory)
+                      f"--fetch-timeout={REACH_S_MAX * 1000}", *packages], cwd=directory)
 
         need("node")
-        return os.path.join(cache.entry("node", NPM, fill), "node_modules")
+        return os.path.join(cache.entry(kind, packages, fill), "node_modules")
 
     @once
     def go(self, name="go"):

@@ -93,6 +93,8 @@ WAITING = [
     on_glommio("clients", 120, "ci/pytest ci/tests/clients -k '(confluent-kafka or kafka-python or native or largest) and not shards'"),
     on_glommio("groups", 100, "ci/pytest ci/tests/groups -n 4 --short"),
     on_release("kafka-images", 240, "ci/pytest ci/tests/kafka_images"),
+    # With an empty cache, the recipe for Rust compiles for up to 15 minutes.
+    dataclasses.replace(on_release("testcontainers", 180, "ci/pytest ci/tests/testcontainers"), limit_s=3600),
     on_release("console", 250, "ci/pytest ci/tests/console"),
     on_release("runbooks", 190, "ci/pytest ci/tests/runbooks"),
     on_release("moves", 60, "ci/pytest ci/tests/test_moves.py -s"),
