@@ -36,7 +36,7 @@ impl ClientSecurity {
         if (mechanism == Mechanism::OauthBearer) != login.passwords().is_none() {
             return Err(invalid("login", "a bearer token needs the mechanism OAUTHBEARER, and a password another one"));
         }
-        if mechanism.needs_tls() && self.tls.is_none() {
+        if mechanism.needs_tls() && self.tls.is_none() && !login.allows_plaintext {
             return Err(invalid("login", format!("{mechanism} sends the secret itself, so it needs TLS")));
         }
         Ok(())
@@ -115,6 +115,7 @@ pub(crate) fn explained(error: io::Error) -> io::Error {
 pub struct Login {
     pub(crate) mechanism: Mechanism,
     credential: Credential,
+    allows_plaintext: bool,
     /// Index of the password that a broker has accepted last. Clones share it, so only one of them tries a stale one.
     accepted: Arc<AtomicUsize>,
 }
@@ -130,7 +131,7 @@ impl Login {
     #[must_use]
     pub fn password(user: impl Into<String>, password: Secret) -> Login {
         let credential = Credential::Passwords { user: user.into(), passwords: vec![password] };
-        Login { mechanism: Mechanism::default(), credential, accepted: Arc::default() }
+        Login { mechanism: Mechanism::default(), credential, allows_plaintext: false, accepted: Arc::default() }
     }
 
     /// Logs in with a JWT of an identity provider (OAUTHBEARER). Needs TLS. The client calls `token` on its runtime for
@@ -138,13 +139,20 @@ impl Login {
     #[must_use]
     pub fn bearer(token: impl Fn() -> Result<Secret, String> + Send + Sync + 'static) -> Login {
         let credential = Credential::Bearer(Arc::new(token));
-        Login { mechanism: Mechanism::OauthBearer, credential, accepted: Arc::default() }
+        Login { mechanism: Mechanism::OauthBearer, credential, allows_plaintext: false, accepted: Arc::default() }
     }
 
     /// Chooses another mechanism for a password. PLAIN needs TLS.
     #[must_use]
     pub fn with_mechanism(self, mechanism: Mechanism) -> Login {
         Login { mechanism, ..self }
+    }
+
+    /// Allows PLAIN without TLS, as Kafka's `SASL_PLAINTEXT` does. The network can then read the password.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn allow_plaintext(self) -> Login {
+        Login { allows_plaintext: true, ..self }
     }
 
     /// Adds a password for brokers that refuse the earlier ones, as during a rotation. A bearer login ignores it.
@@ -209,6 +217,7 @@ mod tests {
         for (tls, login, is_valid) in [
             (None, password(), true),
             (None, password().with_mechanism(Mechanism::Plain), false),
+            (None, password().with_mechanism(Mechanism::Plain).allow_plaintext(), true),
             (tls(), password().with_mechanism(Mechanism::Plain), true),
             (tls(), password().with_mechanism(Mechanism::OauthBearer), false),
             (None, Login::bearer(|| Ok("jwt".into())), false),

@@ -62,6 +62,10 @@ pub(crate) struct LoginArgs {
     #[arg(long, global = true, help_heading = HEADING)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) tls: bool,
+    /// Whether the properties of a Kafka client ask for `SASL_PLAINTEXT`: no TLS, with any mechanism.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub(crate) is_plaintext: bool,
 }
 
 /// A password in a profile or in a variable.
@@ -94,6 +98,7 @@ impl LoginArgs {
             key_file: path("OUZEL_KEY_FILE"),
             ca_file: path("OUZEL_CA_FILE"),
             authority: None,
+            is_plaintext: false,
             tls: variable("OUZEL_TLS").is_some_and(|text| text != "0" && text != "false"),
         }
     }
@@ -161,6 +166,9 @@ impl LoginArgs {
             if let Some(keyring) = self.keyring()? {
                 return Ok(ouzel_admin::token_security(&keyring));
             }
+        }
+        if self.is_plaintext {
+            return Ok(ClientSecurity::default().login(self.login()?.map(Login::allow_plaintext)));
         }
         Ok(ClientSecurity::default().tls(self.tls()?).login(self.login()?))
     }

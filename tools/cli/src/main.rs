@@ -42,8 +42,8 @@ use crate::args::{Cli, Command};
 use crate::commands::cluster::args::ClusterCommand;
 use crate::commands::debug::args::DebugCommand;
 use crate::commands::{
-    acl, bench, cluster, completions, consume, debug, doctor, group, health, inspect, man, migration, produce, quota,
-    security, serve, token, top, topic, transaction, user, version,
+    acl, bench, cluster, completions, consume, debug, doctor, group, health, inspect, kafka_tool, man, migration,
+    produce, quota, security, serve, token, top, topic, transaction, user, version,
 };
 use crate::logging::LogFormat;
 
@@ -60,6 +60,10 @@ fn main() -> ExitCode {
     }
     if words.get(1).is_some_and(|word| word == ouzel_admin::SCHEMA_DECODER_COMMAND) {
         return ouzel_admin::run_schema_decoder();
+    }
+    if words.get(1).is_some_and(|word| word == kafka_tool::COMMAND) {
+        return kafka_tool::run(&words[1..])
+            .map_or_else(|error| refusal::report(&error, false), |()| ExitCode::SUCCESS);
     }
     let cli = match Cli::from_words(&words) {
         Ok(cli) => cli,

@@ -7,6 +7,7 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 
 use crate::args::Cli;
+use crate::commands::kafka_tool::{self, Tool};
 
 /// Paths with commands in backticks, from the root of the repository. Decisions are excluded: they record history, and
 /// commands change.
@@ -103,7 +104,9 @@ fn judge(source: &str, line: &str) -> Option<String> {
     if words.get(1).is_some_and(|word| word == "ready") {
         return None;
     }
-    match Cli::try_parse_from(&words).err().map(|error| error.kind()) {
+    let is_tool = words.get(1).is_some_and(|word| word == kafka_tool::COMMAND);
+    let error = if is_tool { Tool::try_parse_from(&words[1..]).err() } else { Cli::try_parse_from(&words).err() };
+    match error.map(|error| error.kind()) {
         None
         | Some(
             ErrorKind::DisplayHelp

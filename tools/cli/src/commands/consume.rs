@@ -43,6 +43,11 @@ enum End {
 
 /// Prints records until `--count` or `--until` is reached, none comes within `--timeout-ms`, or Ctrl-C is pressed.
 pub(crate) fn run(args: &ConsumeArgs, json: bool) -> Result<()> {
+    print(args, json, true).map(drop)
+}
+
+/// Prints records, and returns their number. With `needs_count`, a timeout before `--count` is an error.
+pub(crate) fn print(args: &ConsumeArgs, json: bool, needs_count: bool) -> Result<u64> {
     let selection = Selection::parse(args.names.iter().chain(&args.topics))?;
     check_group(args)?;
     let format = Format::new(args, json, std::io::stdout().is_terminal())?;
@@ -78,7 +83,7 @@ pub(crate) fn run(args: &ConsumeArgs, json: bool) -> Result<()> {
         }
         end
     })?;
-    if let (End::TimedOut, Some(count), Some(timeout_ms)) = (end, args.count, args.timeout_ms) {
+    if needs_count && let (End::TimedOut, Some(count), Some(timeout_ms)) = (end, args.count, args.timeout_ms) {
         bail!(
             "{} of {} came from {}, then none for {timeout_ms} ms; check --from, or raise --timeout-ms",
             progress.printed.get(),
@@ -86,7 +91,8 @@ pub(crate) fn run(args: &ConsumeArgs, json: bool) -> Result<()> {
             [&args.names[..], &args.topics].concat().join(", ")
         );
     }
-    printer.schemas.as_ref().map_or(Ok(()), Schemas::check)
+    printer.schemas.as_ref().map_or(Ok(()), Schemas::check)?;
+    Ok(progress.printed.get())
 }
 
 /// Refuses positions that a member of a group cannot keep to.

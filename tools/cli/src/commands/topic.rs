@@ -86,7 +86,7 @@ fn check_name(topic: &str) -> Result<()> {
 }
 
 /// Refuses to delete one of the broker's own topics without `--force`.
-fn check_delete(topic: &str, force: bool) -> Result<()> {
+pub(crate) fn check_delete(topic: &str, force: bool) -> Result<()> {
     check_name(topic)?;
     if is_internal(topic) && !force {
         let lost =
@@ -175,7 +175,7 @@ async fn create(admin: &Admin, name: &str, args: &TopicCreateArgs, json: bool) -
 }
 
 /// Drops the brackets around a list, as Kafka's tools do. `[]` is the empty list.
-fn without_brackets(value: &str) -> &str {
+pub(crate) fn without_brackets(value: &str) -> &str {
     value.strip_prefix('[').and_then(|list| list.strip_suffix(']')).unwrap_or(value)
 }
 

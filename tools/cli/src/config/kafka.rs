@@ -23,6 +23,7 @@ use ouzel_broker::{Kind, Scope, Setting};
 use self::given::{KafkaSetting, first_directory, items};
 use self::listeners::Listeners;
 pub(super) use self::properties::is_properties;
+pub(crate) use self::properties::read_properties;
 pub(crate) use self::remarks::Remarks;
 use self::remarks::Verdict;
 pub(crate) use self::sources::is_variable_of_kafka;

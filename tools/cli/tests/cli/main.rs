@@ -12,6 +12,7 @@ mod groups;
 mod health;
 mod inspect;
 mod json;
+mod kafka_tools;
 mod logs;
 mod migration;
 mod notify;

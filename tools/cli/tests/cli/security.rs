@@ -270,3 +270,22 @@ fn a_secure_trial_admits_only_clients_that_log_in() {
     let settings = std::fs::read_to_string(directory.path().join("kcat.conf")).expect("the settings of kcat");
     assert!(settings.contains(text("kafka")), "{settings}");
 }
+
+#[test]
+fn kafka_tools_authenticate_with_the_properties_of_a_java_client() {
+    let secured = Secured::start();
+    secured.save("alice.pass", "user create alice");
+    secured.save("client.properties", "profile export --for java --as alice --as-password-file alice.pass");
+    let list = "kafka-tool kafka-topics --list --command-config client.properties";
+    stdout_of(&secured.run(list));
+    stdout_of(&secured.run(&format!("{list} --command-property sasl.mechanism=PLAIN")));
+
+    for (property, named) in [
+        ("sasl.jaas.config=Module required username='alice' password=wrong;", "another password"),
+        ("sasl.mechanism=GSSAPI", "SCRAM-SHA-256"),
+        ("ssl.keystore.location=client.jks", "ssl.keystore.type=PEM"),
+    ] {
+        let output = secured.command(list).args(["--command-property", property]).output().expect("the binary runs");
+        assert_refused(&output, &[named]);
+    }
+}

@@ -95,6 +95,9 @@ pub(crate) struct ConsumeArgs {
     /// Do not say why the command waits for records
     #[arg(short, long)]
     pub(crate) quiet: bool,
+    /// Whether headers are printed in the form of `kafka-console-consumer`.
+    #[arg(skip)]
+    pub(crate) has_kafka_headers: bool,
     #[command(flatten)]
     pub(crate) broker: BrokerArgs,
 }

@@ -17,6 +17,7 @@ pub(super) struct Format {
     pieces: Vec<Piece>,
     null_key: String,
     null_value: String,
+    has_kafka_headers: bool,
 }
 
 enum Piece {
@@ -41,7 +42,12 @@ impl Format {
         };
         let tombstone = if is_terminal || !args.print.is_empty() { "(tombstone)" } else { "" };
         let null = |default: &str| args.null.as_deref().unwrap_or(default).to_owned();
-        Ok(Format { pieces, null_key: null(""), null_value: null(tombstone) })
+        Ok(Format {
+            pieces,
+            null_key: null(""),
+            null_value: null(tombstone),
+            has_kafka_headers: args.has_kafka_headers,
+        })
     }
 
     /// Appends a record to `line`.
@@ -84,8 +90,12 @@ impl Format {
             }
             Field::KeyBytes => write!(line, "{}", length(&record.key)),
             Field::ValueBytes => write!(line, "{}", length(&record.value)),
+            Field::Headers if self.has_kafka_headers && record.headers.is_empty() => line.write_all(b"NO_HEADERS"),
             Field::Headers => {
                 let headers = record.headers.iter().map(|header| match &header.value {
+                    value if self.has_kafka_headers => {
+                        [&header.key[..], b":", value.as_deref().unwrap_or(self.null_value.as_bytes())].concat()
+                    }
                     Some(value) => [&header.key[..], b"=", value].concat(),
                     None => header.key.to_vec(),
                 });

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 
 use crate::config::file::{Entry, cannot_read};
 
@@ -15,6 +15,12 @@ pub(in crate::config) fn is_properties(path: &Path) -> bool {
 pub(super) fn read(path: &Path) -> Result<Vec<Entry>> {
     let bytes = std::fs::read(path).with_context(|| cannot_read(path))?;
     Ok(parse(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}')))
+}
+
+/// Reads the keys and values of a client's file.
+pub(crate) fn read_properties(path: &Path) -> Result<Vec<(String, String)>> {
+    let entries = read(path).map_err(|error| anyhow!("cannot read {}: {}", path.display(), error.root_cause()))?;
+    Ok(entries.into_iter().map(|entry| (entry.key, entry.text)).collect())
 }
 
 fn parse(text: &str) -> Vec<Entry> {

@@ -1,0 +1,90 @@
+//! `ouzel kafka-tool`: the hidden command behind `kafka-topics` and the other tools of Kafka in the image. It has their
+//! options, output and exit codes, as far as health checks and scripts need them. Runs on the CLI's main thread.
+
+mod bootstrap;
+mod cluster;
+mod consumer;
+mod producer;
+mod properties;
+mod topics;
+mod translation;
+
+use std::ffi::OsString;
+
+use anyhow::{Result, bail};
+use clap::Parser;
+use clap::error::ErrorKind;
+
+use crate::connect::block_on;
+use crate::logging::{self, LogFormat};
+use crate::output::print_line;
+
+/// The name of the command.
+pub(crate) const COMMAND: &str = "kafka-tool";
+
+/// Kafka's tools, translated to the commands of ouzel
+#[derive(Parser)]
+#[command(version, propagate_version = true, infer_long_args = true, args_override_self = true)]
+pub(crate) enum Tool {
+    /// List, create, describe and delete topics
+    KafkaTopics(topics::TopicsArgs),
+    /// Print the brokers and the versions of their APIs
+    KafkaBrokerApiVersions(bootstrap::BootstrapArgs),
+    /// Print the id of the cluster
+    #[command(subcommand)]
+    KafkaCluster(cluster::ClusterCommand),
+    /// Send lines from stdin, one record each
+    KafkaConsoleProducer(producer::ProducerArgs),
+    /// Print records, one line each
+    KafkaConsoleConsumer(consumer::ConsumerArgs),
+    /// Wait for brokers
+    #[command(subcommand)]
+    Cub(cluster::CubCommand),
+}
+
+/// Runs a tool. The words start with [`COMMAND`].
+pub(crate) fn run(words: &[OsString]) -> Result<()> {
+    let tool = match Tool::try_parse_from(words) {
+        Ok(tool) => tool,
+        Err(error) => return explain_usage(words.get(1).and_then(|name| name.to_str()).unwrap_or(COMMAND), &error),
+    };
+    logging::install(None, LogFormat::Text, false)?;
+    match tool {
+        Tool::KafkaTopics(args) => block_on(topics::run(&args)),
+        Tool::KafkaBrokerApiVersions(args) => block_on(cluster::print_api_versions(&args)),
+        Tool::KafkaCluster(cluster::ClusterCommand::ClusterId(args)) => block_on(cluster::print_id(&args)),
+        Tool::KafkaConsoleProducer(args) => producer::run(&args),
+        Tool::KafkaConsoleConsumer(args) => consumer::run(&args),
+        Tool::Cub(cluster::CubCommand::KafkaReady(args)) => block_on(cluster::wait_for_brokers(&args)),
+    }
+}
+
+/// Prints the help or the version. For an invalid command line, fails with the name of ouzel's own command.
+fn explain_usage(tool: &str, error: &clap::Error) -> Result<()> {
+    let text = error.to_string();
+    let problem = match error.kind() {
+        ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => return print_line(text.trim_end()),
+        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => "a subcommand is missing",
+        _ => text.trim_start_matches("error: ").split("\n\n").next().unwrap_or_default(),
+    };
+    let problem = problem.split_whitespace().collect::<Vec<_>>().join(" ");
+    let command = match tool {
+        "kafka-topics" => "`ouzel topic`",
+        "kafka-broker-api-versions" | "cub" => "`ouzel health`",
+        "kafka-cluster" => "`ouzel cluster`",
+        "kafka-console-producer" => "`ouzel produce`",
+        "kafka-console-consumer" => "`ouzel consume`",
+        _ => bail!("{problem}; see `ouzel kafka-tool --help` and `ouzel --help`"),
+    };
+    bail!("{problem}; ouzel's {tool} has only the options in `{tool} --help`, so use {command} for more")
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    #[test]
+    fn the_options_of_the_tools_are_consistent() {
+        super::Tool::command().debug_assert();
+    }
+}
