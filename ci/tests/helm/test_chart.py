@@ -26,7 +26,6 @@ ACCEPTED = [
      [".svc.cluster.local,ouzel.example.com\n"]),
     ("an IPv6 address outside", {"replicas": 1, "external": {"enabled": True, "hosts": ["2001:db8::7"]}}, ["external=[2001:db8::7]:9094"]),
     ("the minimal image", {"image": {"tag": "1-minimal"}}, ['ouzel:1-minimal"\n          env:', 'ouzel:1"\n          command:']),
-    ("a kernel without IPv6", {"ipv6": False}, ["--admin=0.0.0.0:9191"]),
     ("further arguments", {"extraArgs": ["--accept-loss"]}, ['- "--accept-loss"']),
     ("twelve nodes on node ports", {"replicas": 12, "external": {"enabled": True, "type": "NodePort", "host": "example.com"}},
      ["external=example.com:30105", "nodePort: 30105"]),

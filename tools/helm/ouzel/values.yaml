@@ -97,9 +97,6 @@ podSecurityContext:
   fsGroup: 65532
   fsGroupChangePolicy: OnRootMismatch
 
-# The nodes listen on IPv4 and IPv6. Turn this off only for hosts whose kernel has no IPv6 (ipv6.disable=1).
-ipv6: true
-
 # The DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local
 

@@ -2,7 +2,6 @@
 {{- $name := include "ouzel.name" . -}}
 {{- $service := print $name "." .Release.Namespace -}}
 {{- $stopWait := int .Values.updates.stopWaitSeconds -}}
-{{- $all := .Values.ipv6 | ternary "[::]" "0.0.0.0" -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -82,13 +81,13 @@ spec:
             - --join={{ join "," $founders }}
             - --data-dir=/var/lib/ouzel
             - --shards={{ int .Values.shards }}
-            - --admin={{ $all }}:9191
-            - --native={{ $all }}:9192
+            - --admin=[::]:9191
+            - --native=[::]:9192
             {{- if .Values.external.enabled }}
-            - --kafka={{ $all }}:9092,external={{ $all }}:9094
+            - --kafka=[::]:9092,external=[::]:9094
             - --config=/etc/ouzel-addresses/$(INDEX).toml
             {{- else }}
-            - --kafka={{ $all }}:9092
+            - --kafka=[::]:9092
             - --advertise={{ include "ouzel.host" (list . "$(INDEX)") }}
             {{- end }}
             {{- $names := list $name $service (print $service ".svc") (print $service ".svc." .Values.clusterDomain) }}
