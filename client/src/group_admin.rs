@@ -96,7 +96,11 @@ impl Admin {
         response.check(listed.error_code, None)?;
         let groups = listed.groups.iter().map(|group| ListedGroup {
             group_id: group.group_id.to_owned(),
-            kind: group.group_type.to_owned(),
+            kind: String::from(match group.group_type {
+                "classic" => "Classic",
+                "consumer" => "Consumer",
+                other => other,
+            }),
             protocol_type: group.protocol_type.to_owned(),
             state: group.group_state.to_owned(),
         });

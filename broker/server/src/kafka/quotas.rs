@@ -26,14 +26,11 @@ pub(super) async fn describe(
     mut permit: ResponsePermit,
 ) -> HandlerResult {
     let body: DescribeClientQuotasRequest<'_> = request.message_paced().await?;
-    let is_legal =
-        |component: QuotaComponent<'_>| (quota_match::EXACT..=quota_match::ANY).contains(&component.match_type);
-    if !body.components.iter().all(is_legal) || !repeated(body.components.iter().map(|one| one.entity_type)).is_empty()
-    {
+    if let Err(ApiError { error: error_code, message }) = check_filter(&body) {
         let response = DescribeClientQuotasResponse {
             throttle_time_ms: 0,
-            error_code: KafkaError::INVALID_REQUEST,
-            error_message: Some("A filter must name each entity type once, with a known match type."),
+            error_code,
+            error_message: Some(&message),
             entries: None,
         };
         return permit.respond(connection, &response);
@@ -60,6 +57,28 @@ pub(super) async fn describe(
         ..Default::default()
     };
     permit.respond(connection, &response)
+}
+
+/// Refuses a mistaken filter, whose empty result would look as if there were no quotas.
+fn check_filter(filter: &DescribeClientQuotasRequest<'_>) -> Result<(), ApiError> {
+    let mut kinds = Vec::new();
+    for component in &filter.components {
+        let kind = component.entity_type;
+        if kind.is_empty() || kinds.contains(&kind) {
+            return Err(invalid("A filter must name each entity type once."));
+        }
+        if !["user", "client-id", "ip"].contains(&kind) {
+            return Err(ApiError::new(KafkaError::UNSUPPORTED_VERSION, "The entity types are user, client-id and ip."));
+        }
+        match (component.match_type, component.name) {
+            (quota_match::EXACT, Some(_)) | (quota_match::DEFAULT | quota_match::ANY, None) => kinds.push(kind),
+            _ => return Err(invalid("A filter needs a known match type, and a name only for an exact match.")),
+        }
+    }
+    if kinds.len() > 1 && kinds.contains(&"ip") {
+        return Err(invalid("A filter for ip cannot name a user or a client-id."));
+    }
+    Ok(())
 }
 
 fn matches(filter: &DescribeClientQuotasRequest<'_>, entity: &QuotaEntity) -> bool {
@@ -120,10 +139,10 @@ fn rate(
 ) -> Result<(QuotaKey, Option<u64>), ApiError> {
     let key =
         key.parse().map_err(|_| invalid("This broker has the quotas producer_byte_rate and consumer_byte_rate."))?;
-    if remove || (value >= 1.0 && value.fract() == 0.0) {
+    if remove || ((1.0..=i64::MAX as f64).contains(&value) && value.fract() == 0.0) {
         return Ok((key, (!remove).then_some(value as u64)));
     }
-    Err(invalid("A quota must be a whole number above 0."))
+    Err(invalid("A quota must be a whole number from 1 to 2^63."))
 }
 
 fn invalid(message: &str) -> ApiError {

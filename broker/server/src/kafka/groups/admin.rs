@@ -1,6 +1,8 @@
 //! DescribeGroups, ListGroups and DeleteGroups: groups as operators see them. Each group is handled by its own
 //! coordinator, a list by every shard.
 
+use std::collections::BTreeSet;
+
 use ouzel_broker_core::MetadataImage;
 use ouzel_broker_core::access::Resource;
 use ouzel_groups::limits::GROUP_ID_BYTES_MAX;
@@ -149,7 +151,8 @@ pub(in crate::kafka) async fn list(
         group_id: group.group_id.as_str(),
         protocol_type: &group.protocol_type,
         group_state: group.state,
-        group_type: group.kind,
+        // Kafka writes the type in lower case, unlike the state.
+        group_type: if group.kind == "Consumer" { "consumer" } else { "classic" },
     });
     permit
         .respond_paced(connection, groups, |groups| ListGroupsResponse { groups, error_code, ..Default::default() })
@@ -163,8 +166,13 @@ pub(in crate::kafka) async fn delete(
 ) -> HandlerResult {
     let body: DeleteGroupsRequest<'_> = request.message_paced().await?;
     let mut results = Vec::with_capacity(body.groups_names.len());
+    let mut seen = BTreeSet::new();
     for group_id in &body.groups_names {
         pace().await;
+        // A second row would report that the deleted group was not found.
+        if !seen.insert(group_id) {
+            continue;
+        }
         connection.gate.check_login()?;
         if connection.gate.authorizer().check(Operation::Delete, Resource::group(group_id)).is_err() {
             results.push(DeletedGroup {

@@ -277,9 +277,9 @@ fn delete_response(
             partition_index: partition.partition_index,
             error_code: match is_allowed.then(|| results.next()) {
                 None => KafkaError::TOPIC_AUTHORIZATION_FAILED,
+                _ if !(0..count).contains(&partition.partition_index) => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
                 Some(Some(Err(error))) => errors::of_group(error),
-                _ if (0..count).contains(&partition.partition_index) => KafkaError::NONE,
-                _ => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
+                _ => KafkaError::NONE,
             },
         });
         OffsetDeleteTopicResponse { name: topic.name, partitions: partitions.collect() }

@@ -180,7 +180,8 @@ pub(in crate::kafka) async fn describe(
 }
 
 fn sees_all_topics(connection: &KafkaConnection, image: &MetadataImage, group: &ConsumerGroupDescription) -> bool {
-    let sets = group.members.iter().flat_map(|member| [&member.current.assigned, &member.target]);
+    let sets =
+        group.members.iter().flat_map(|member| [&member.current.assigned, &member.current.revoking, &member.target]);
     let mut topics = sets.flat_map(PartitionSet::topics).filter_map(|(topic_id, _)| image.topic(topic_id));
     topics.all(|topic| connection.gate.authorizer().sees_topic(&topic.name))
 }
@@ -199,7 +200,11 @@ fn work_bytes(image: &MetadataImage, group: &ConsumerGroupDescription) -> usize 
         let names = [member.member_id.as_str(), &asks.client_id, &asks.client_host].into_iter();
         let names = names.chain(optional.into_iter().flatten()).chain(asks.topics.iter().map(TopicName::as_str));
         let of_names: usize = names.map(|name| RESPONSE_COPY_COUNT * (size_of::<&str>() + name.len())).sum();
-        MEMBER_BYTES + of_names + of_set(&member.current.assigned) + of_set(&member.target)
+        MEMBER_BYTES
+            + of_names
+            + of_set(&member.current.assigned)
+            + of_set(&member.current.revoking)
+            + of_set(&member.target)
     });
     members.sum()
 }
@@ -231,7 +236,8 @@ fn member_response<'a>(image: &'a MetadataImage, member: &'a ConsumerMemberDescr
         client_host: &asks.client_host,
         subscribed_topic_names: asks.topics.iter().map(TopicName::as_str).collect(),
         subscribed_topic_regex: asks.pattern.as_deref(),
-        assignment: named(image, &member.current.assigned),
+        // The member reads a partition until it has revoked it.
+        assignment: named(image, &member.current.assigned.or(&member.current.revoking)),
         target_assignment: named(image, &member.target),
         member_type: if asks.classic.is_some() { 0 } else { MEMBER_OF_CONSUMER },
     }
