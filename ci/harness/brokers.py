@@ -164,7 +164,7 @@ class Kafka(Broker):
 
     name = "Apache Kafka"
 
-    def __init__(self, jars, directory, heap="1G", settings=None, **rest):
+    def __init__(self, jars, directory, heap="1G", settings=None, node_id=1, **rest):
         super().__init__(directory, **rest)
         self.jars, self.heap, self.controller = jars, heap, free_ports()
         self.config = os.path.join(directory, "server.properties")
@@ -172,8 +172,8 @@ class Kafka(Broker):
             return
         with open(self.config, "w") as config:
             config.write(f"""process.roles=broker,controller
-node.id=1
-controller.quorum.voters=1@127.0.0.1:{self.controller}
+node.id={node_id}
+controller.quorum.voters={node_id}@127.0.0.1:{self.controller}
 listeners=PLAINTEXT://127.0.0.1:{self.port},CONTROLLER://127.0.0.1:{self.controller}
 advertised.listeners=PLAINTEXT://127.0.0.1:{self.port}
 controller.listener.names=CONTROLLER

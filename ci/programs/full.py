@@ -95,6 +95,7 @@ WAITING = [
     on_release("kafka-images", 240, "ci/pytest ci/tests/kafka_images"),
     # With an empty cache, the recipe for Rust compiles for up to 15 minutes.
     dataclasses.replace(on_release("testcontainers", 180, "ci/pytest ci/tests/testcontainers"), limit_s=3600),
+    on_release("differential", 150, "ci/pytest ci/tests/differential"),
     on_release("console", 250, "ci/pytest ci/tests/console"),
     on_release("runbooks", 190, "ci/pytest ci/tests/runbooks"),
     on_release("moves", 60, "ci/pytest ci/tests/test_moves.py -s"),

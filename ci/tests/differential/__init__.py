@@ -1,0 +1,1 @@
+"""Sends the same requests to ouzel and to Apache Kafka, and compares the responses."""

@@ -1,0 +1,84 @@
+"""Compares one ouzel with one Apache Kafka. The seed is fixed, so that each known difference must occur. With --seed,
+other sequences run, and only new differences count.
+"""
+import functools
+import pathlib
+
+import pytest
+
+from harness import command, schemas
+from harness.options import only_if
+from tests.differential import areas, known, sequence, sides
+
+pytestmark = [pytest.mark.full, pytest.mark.xdist_group("differential")]
+
+SEED = 1
+PAGE = pathlib.Path(command.ROOT, "docs/getting-started/differences.md")
+
+
+@pytest.fixture(scope="module")
+def kafka(module_testbed):
+    return sides.start_kafka(module_testbed)
+
+
+@pytest.fixture(scope="module")
+def differences(module_testbed, kafka, options):
+    """A function from an area to its differences. Each area gets a new ouzel, whose leader epochs begin at 0."""
+    seed = SEED if options.seed is None else options.seed
+    return functools.cache(lambda area: sequence.run(area, kafka, sides.start_ouzel(module_testbed), seed))
+
+
+def unlisted(found):
+    return {line: circumstances for line, circumstances in found.items() if not known.matching(line)}
+
+
+@pytest.mark.parametrize("area", areas.AREAS)
+def test_each_difference_is_listed(differences, area):
+    if new := unlisted(differences(area)):
+        pytest.fail("mend these differences, or list them in known.py:\n" + "\n\n".join(map("\n".join, new.items())), pytrace=False)
+
+
+@only_if(lambda options: options.seed is None)
+def test_each_listed_difference_occurs(differences):
+    lines = [line for area in areas.AREAS for line in differences(area)]
+    stale = [pattern for entry in known.KNOWN for pattern in entry.patterns if not any(known.matches(pattern, line) for line in lines)]
+    assert not stale, f"remove these patterns from known.py: {stale}"
+
+
+def test_the_page_shows_the_list():
+    if f"\n\n{known.table()}\n\n" not in PAGE.read_text() + "\n":
+        pytest.fail(f"{PAGE} must have this table:\n{known.table()}", pytrace=False)
+
+
+def test_a_limit_that_is_off_by_one_is_found(testbed, kafka):
+    class Timeouts(areas.ClassicGroups):
+        boundaries = {"JoinGroup": areas.ClassicGroups.boundaries["JoinGroup"]}
+        scripts = []
+
+    ouzel = sides.start_ouzel(testbed, {"group.max.session.timeout.ms": 1_799_999})
+    [line] = unlisted(sequence.run(Timeouts, kafka, ouzel, SEED))
+    assert "SessionTimeoutMs=1800000: ErrorCode is 26" in line
+
+
+def test_a_wrong_state_behind_a_right_response_is_found(testbed, kafka):
+    class Commits(areas.Offsets):
+        boundaries = {"OffsetCommit": {"CommittedOffset": [7]}}
+        scripts = []
+
+    ouzel = sides.start_ouzel(testbed)
+    send = ouzel.send
+
+    def commit_one_more(api, version, fields):
+        if api == "OffsetCommit":
+            fields["Topics"][0]["Partitions"][0]["CommittedOffset"] += 1
+        return send(api, version, fields)
+
+    ouzel.send = commit_one_more
+    assert any(line.endswith("CommittedOffset is 8, not 7") for line in unlisted(sequence.run(Commits, kafka, ouzel, SEED)))
+
+
+def test_kafka_has_the_defaults_that_the_page_implies(kafka):
+    expected = {"log.flush.interval.messages": str(areas.LONG_MAX), "log.flush.interval.ms": None, "min.insync.replicas": "1",
+                "unclean.leader.election.enable": "false", "replica.selector.class": None, "connections.max.reauth.ms": "0"}
+    response = kafka.request("DescribeConfigs", 4, {"Resources": [{"ResourceType": 4, "ResourceName": "0", "ConfigurationKeys": list(expected)}]})
+    assert dict(zip(schemas.values(response, "Name"), schemas.values(response, "Value"))) == expected
