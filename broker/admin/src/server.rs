@@ -68,7 +68,7 @@ pub(super) async fn serve(listener: TcpListener, admin: Arc<Admin>, mut ended: o
             accepted = listener.accept() => accepted,
         };
         match accepted {
-            Ok((stream, address)) => open.admit(address.ip(), |active_requests| {
+            Ok((stream, address)) => open.admit(address.ip().to_canonical(), |active_requests| {
                 let age = Duration::from_millis(limits::ADMIN_CONNECTION_MS_MAX);
                 server.clone().connection(stream, active_requests, sleep(age))
             }),
@@ -109,7 +109,7 @@ impl Server {
     /// Handles the requests of one connection. Once `aged` completes, accepts no new request and ends after the current
     /// one.
     async fn connection(self, stream: TcpStream, active_requests: ActiveRequests, aged: impl Future<Output = ()>) {
-        let Ok(address) = stream.peer_addr() else { return };
+        let Ok(address) = stream.peer_addr().map(ouzel_broker::unmapped) else { return };
         let Some((stream, has_tls)) = opening::open(stream, address, &self.logins.security).await else { return };
         let origin = Origin { address, has_tls };
         let (socket, handing) = Socket::new(stream, self.part);

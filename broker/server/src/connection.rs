@@ -43,7 +43,7 @@ use crate::connection::throttle::Throttle;
 use crate::connection::transactional_ids::TransactionalIds;
 use crate::connection::watch::{ReceiveState, Watch};
 use crate::limits;
-use crate::net::addresses::BoundListener;
+use crate::net::addresses::{BoundListener, unmapped};
 use crate::net::connection_error::ConnectionError;
 use crate::net::transport::Transport;
 use crate::requests::paced::pace_bytes;
@@ -103,7 +103,7 @@ impl Connection {
     ) -> Rc<Self> {
         Rc::new(Self {
             state: Rc::clone(state),
-            peer: transport.socket.peer(),
+            peer: unmapped(transport.socket.peer()),
             came_by,
             protocol,
             opened: state.shard.now(),

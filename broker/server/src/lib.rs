@@ -64,7 +64,7 @@ pub use config::settings::{Kind, SETTINGS, Scope, Setting};
 pub use config::setup::{ClientLimits, ClusterConfig, TopicDefaults};
 pub use log_limit::LogLimit;
 pub use memory::size_limits::SizeLimits;
-pub use net::addresses::{Addresses, BoundListener};
+pub use net::addresses::{Addresses, BoundListener, unmapped};
 pub use net::loopback::is_loopback;
 pub use node::liveness::{LivenessError, LivenessProbe};
 pub use node::older_data::refuse_older_data;

@@ -16,6 +16,7 @@ use ouzel_security::tls::{NODE_NAME, explain_at_broker};
 
 use crate::connection::admission::Admission;
 use crate::connection::gate::Gate;
+use crate::net::addresses::unmapped;
 use crate::net::tls_stream::{TlsStream, tls_error};
 use crate::net::transport::{Transport, first_bytes};
 use crate::requests::wire_protocol::WireProtocol;
@@ -66,7 +67,7 @@ pub(crate) async fn open(
     handshake_permit: Option<Admission>,
     protocol: WireProtocol,
 ) -> Option<Opening> {
-    let peer = socket.peer();
+    let peer = unmapped(socket.peer());
     let accepted = state.shard.now();
     let Negotiated { transport, first, certificate, shown_ca } = if handshake_permit.is_none() {
         Negotiated::plain(socket, None)
@@ -99,7 +100,7 @@ async fn negotiate(security: &Arc<Security>, socket: Socket) -> io::Result<Negot
     };
     let received = first.to_vec();
     drop(first);
-    let (config, mut shown_ca) = ShownCa::choose(security, &keys, socket.peer().ip());
+    let (config, mut shown_ca) = ShownCa::choose(security, &keys, unmapped(socket.peer()).ip());
     let session = ServerConnection::new(config).map_err(io::Error::other)?;
     let handshake = TlsStream::handshake(socket, session.into(), received, Some(security)).await;
     if handshake.as_ref().is_err_and(|error| tls_error(error).is_some()) {
@@ -126,7 +127,9 @@ fn certificate_of(security: &Security, stream: &TlsStream) -> Option<ClientCerti
         None => Err("no rule of ssl.principal.mapping.rules matches the subject".to_owned()),
     };
     let identity = identity
-        .inspect_err(|reason| security.login_failed(stream.socket.peer(), "", MECHANISM, Some(&subject), reason))
+        .inspect_err(|reason| {
+            security.login_failed(unmapped(stream.socket.peer()), "", MECHANISM, Some(&subject), reason)
+        })
         .ok()?;
 
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed();

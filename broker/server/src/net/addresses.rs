@@ -68,3 +68,9 @@ impl ShardListener {
         listeners.extract_if(.., |listener| listener.protocol.is_none()).next().map(|peer| peer.socket)
     }
 }
+
+/// Returns an IPv4 address in its own form. A socket for both families reports it as `::ffff:a.b.c.d`.
+pub fn unmapped(mut address: SocketAddr) -> SocketAddr {
+    address.set_ip(address.ip().to_canonical());
+    address
+}

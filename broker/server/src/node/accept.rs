@@ -73,7 +73,7 @@ async fn accept(
     while !state.stopping.is_set() {
         pace().await;
         match listener.accept().await {
-            Ok((socket, peer)) => match connections.open(peer.ip(), protocol) {
+            Ok((socket, peer)) => match connections.open(peer.ip().to_canonical(), protocol) {
                 Some(open) => {
                     let handshake_permit = open.handshake_permit(&socket);
                     let state = Rc::clone(&state);

@@ -12,6 +12,7 @@ use ouzel_security::Token;
 use ouzel_security::rustls::ServerConnection;
 use ouzel_security::server::link::{ChannelBinding, OFFER_BYTES, PROOF_BYTES};
 
+use crate::net::addresses::unmapped;
 use crate::net::tls_stream::TlsStream;
 use crate::net::transport::{Transport, first_bytes};
 use crate::security::keys::Keys;
@@ -57,7 +58,7 @@ pub(crate) async fn connect(shard: &Shard, host: &str, port: u16) -> io::Result<
 /// no token, until the cluster requires one.
 pub(crate) async fn as_dialer(shard: &Shard, security: &Security, socket: Socket) -> io::Result<Proven> {
     let Some(keys) = security.keys() else { return Ok(Proven::plain(socket, &[])) };
-    let peer = socket.peer();
+    let peer = unmapped(socket.peer());
     let stream = match TlsStream::handshake(socket, keys.links.dial(), Vec::new(), None).await {
         Ok(stream) => stream,
         Err(_) if security.admits_link(None) => {
@@ -76,7 +77,7 @@ pub(crate) async fn as_dialer(shard: &Shard, security: &Security, socket: Socket
 /// Checks the proof of the dialer, and proves the token to it. Records the outcome in the audit log.
 pub(crate) async fn as_listener(security: &Security, socket: Socket) -> io::Result<Proven> {
     let Some(keys) = security.keys() else { return Ok(Proven::plain(socket, &[])) };
-    let peer = socket.peer();
+    let peer = unmapped(socket.peer());
     let failed = |error: io::Error| {
         security.login_failed(peer, "", "cluster token", None, &error);
         error

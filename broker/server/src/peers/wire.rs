@@ -11,6 +11,7 @@ use ouzel_protocol::peer::{Message, PEER_HEADER_BYTES, PeerHeader, decode_frame,
 use ouzel_runtime::Outgoing;
 use ouzel_security::Token;
 
+use crate::net::addresses::unmapped;
 use crate::net::transport::Transport;
 use crate::peers::buffers::{Buffers, REUSED_BYTES};
 use crate::peers::proof::Proven;
@@ -40,7 +41,7 @@ impl Wire {
 
     /// Returns the address of the peer.
     pub(crate) fn peer(&self) -> SocketAddr {
-        self.transport.socket.peer()
+        unmapped(self.transport.socket.peer())
     }
 
     /// Sends one message. Not cancel-safe.

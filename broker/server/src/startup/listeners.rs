@@ -100,7 +100,7 @@ impl Binding {
             let port = if wanted.port() == 0 { 0 } else { wanted.port() + 1 + shard };
             let address = SocketAddr::new(wanted.ip(), port);
             let socket = listen(&what, address, false)?;
-            own.push(local(&what, &socket, address)?);
+            own.push(local(&what, socket.local_addr(), address)?);
             sockets.push(socket);
         }
         self.hand_out(sockets, WireProtocol::Native);
@@ -137,7 +137,7 @@ impl Binding {
         for above in offsets.clone() {
             let address = SocketAddr::new(wanted.ip(), if wanted.port() == 0 { 0 } else { wanted.port() + above });
             let socket = listen(&planned.name, address, false)?;
-            bound.push(local(&planned.name, &socket, address)?);
+            bound.push(local(&planned.name, socket.local_addr(), address)?);
             sockets.push(socket);
         }
         self.hand_out(sockets, None);
@@ -153,11 +153,7 @@ impl Binding {
 
     fn admin(&mut self, planned: ListenerPlan) -> Result<(), StartError> {
         let socket = listen(&planned.name, planned.bind, false)?;
-        let bound = socket.local_addr().map_err(|source| StartError::Bind {
-            what: planned.name.clone(),
-            address: planned.bind,
-            source,
-        })?;
+        let bound = local(&planned.name, socket.local_addr(), planned.bind)?;
         self.admin = Some(socket);
         self.add(planned, bound, Vec::new());
         Ok(())
@@ -181,10 +177,10 @@ impl Binding {
     }
 }
 
-/// Returns the loopback address of the other family, on the same port. `None` for `[::]`, which accepts both families.
+/// Returns the loopback address of the other family, on the same port. A wildcard accepts both families itself.
 fn other_loopback(address: SocketAddr) -> Option<SocketAddr> {
     let other = match address.ip() {
-        IpAddr::V4(Ipv4Addr::LOCALHOST | Ipv4Addr::UNSPECIFIED) => IpAddr::V6(Ipv6Addr::LOCALHOST),
+        IpAddr::V4(Ipv4Addr::LOCALHOST) => IpAddr::V6(Ipv6Addr::LOCALHOST),
         IpAddr::V6(Ipv6Addr::LOCALHOST) => IpAddr::V4(Ipv4Addr::LOCALHOST),
         _ => return None,
     };
@@ -207,14 +203,16 @@ fn shared(
     let mut listeners = Vec::with_capacity(shards);
     for _ in 0..shards {
         let listener = listen(what, address, true)?;
-        address = local(what, &listener, address)?;
+        address = local(what, listener.local_addr(), address)?;
         listeners.push(listener);
     }
     Ok((address, listeners))
 }
 
-fn local(what: &str, listener: &Listening, address: SocketAddr) -> Result<SocketAddr, StartError> {
-    listener.local_addr().map_err(|source| StartError::Bind { what: what.to_owned(), address, source })
+/// Returns the wanted `address` with the port that was bound. A wildcard keeps the family in which it was given.
+fn local(what: &str, bound: io::Result<SocketAddr>, address: SocketAddr) -> Result<SocketAddr, StartError> {
+    let bound = bound.map_err(|source| StartError::Bind { what: what.to_owned(), address, source })?;
+    Ok(if bound.ip().is_unspecified() { SocketAddr::new(address.ip(), bound.port()) } else { bound })
 }
 
 fn listen(what: &str, address: SocketAddr, reuse_port: bool) -> Result<TcpListener, StartError> {
@@ -225,7 +223,7 @@ fn listen(what: &str, address: SocketAddr, reuse_port: bool) -> Result<TcpListen
 }
 
 fn try_listen(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM.cloexec(), Some(Protocol::TCP))?;
+    let (socket, address) = socket_for(address)?;
     socket.set_reuse_address(true)?;
     socket.set_reuse_port(reuse_port)?;
     // Accepted sockets inherit this option. The broker gathers responses before it sends them, so the kernel's delay
@@ -243,6 +241,21 @@ fn try_listen(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> 
     socket.bind(&address.into())?;
     socket.listen(LISTEN_BACKLOG)?;
     Ok(socket.into())
+}
+
+/// Returns a socket and the address to bind. Each wildcard stands for IPv4 and IPv6, if the kernel has both.
+fn socket_for(address: SocketAddr) -> io::Result<(Socket, SocketAddr)> {
+    let open = |address| {
+        let socket = Socket::new(Domain::for_address(address), Type::STREAM.cloexec(), Some(Protocol::TCP));
+        socket.map(|socket| (socket, address))
+    };
+    if !address.ip().is_unspecified() {
+        return open(address);
+    }
+    match open(SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port()))) {
+        Ok((socket, address)) => socket.set_only_v6(false).map(|()| (socket, address)),
+        Err(_) => open(SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port()))),
+    }
 }
 
 #[cfg(test)]
