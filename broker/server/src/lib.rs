@@ -78,6 +78,7 @@ pub use ouzel_broker_core::{Endpoint, ListenerProtocol};
 pub use ouzel_storage::RecoveryProgress;
 pub use ouzel_transactions::TransactionConfig;
 pub use security::audit::AUDIT_TARGET;
+pub use security::concessions::{Concessions, ListenerRules, WithoutTls};
 pub use security::config::{BearerConfig, SecurityConfig, TokenSource, token_link};
 pub use security::keys::write_token_file;
 pub use shard::set_aside::is_set_aside;

@@ -9,6 +9,7 @@ pub(crate) mod authorizer;
 pub(crate) mod bucket;
 pub(crate) mod buckets;
 pub(crate) mod ca_test;
+pub(crate) mod concessions;
 pub(crate) mod config;
 pub(crate) mod keys;
 pub(crate) mod logins;

@@ -19,6 +19,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
 use anyhow::{Result, anyhow, bail};
+use ouzel_broker::Concessions;
 pub(crate) use ouzel_broker::{SETTINGS, Scope, Setting};
 
 use self::args::SettingArgs;
@@ -38,7 +39,11 @@ impl EffectiveSettings {
         arguments: &SettingArgs,
         environment: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<EffectiveSettings> {
-        let mut effective = EffectiveSettings { values: BTreeMap::new(), remarks: Remarks::default() };
+        let mut effective = EffectiveSettings {
+            values: BTreeMap::new(),
+            remarks: Remarks::default(),
+            concessions: Concessions::default(),
+        };
         for setting in SETTINGS.iter() {
             let value = Value { text: setting.default.to_string(), source: DEFAULT.to_owned(), layer: Layer::Default };
             effective.values.insert(setting.key, value);
@@ -84,6 +89,7 @@ impl EffectiveSettings {
                 Some(setting) => {
                     self.set(setting.key, text.to_owned(), Layer::Environment, format!("environment {name}"))?
                 }
+                None if setting::is_of_a_service(name, text) => {}
                 None => bail!(
                     "environment variable {name} is not a setting{}; unset it, or see `ouzel config --explain`",
                     nearest::suggestion(&name[setting::ENVIRONMENT_PREFIX.len()..], keys())

@@ -97,6 +97,11 @@ impl Acls {
         put(&mut self.by_principal, &acl.principal, (!by_pattern.is_empty()).then_some(by_pattern));
     }
 
+    /// Returns each principal that has rules, on an arbitrary host.
+    fn subjects(&self) -> impl Iterator<Item = Subject<'_>> {
+        self.by_principal.keys().map(|principal| Subject { principal, host: IpAddr::from([0; 4]) })
+    }
+
     /// Returns the rules of one resource type and pattern type that may apply to a client.
     fn of(&self, subject: Subject<'_>, kind: ResourceType, pattern: PatternType) -> [Option<&ByName>; 2] {
         [subject.principal, EVERYBODY].map(|principal| self.by_principal.get(principal)?.get(&(kind, pattern)))
@@ -157,6 +162,17 @@ impl Access {
     pub fn allows(&self, subject: Subject<'_>, operation: Operation, resource: Resource<'_>) -> bool {
         let effects = self.acls.covering(subject, resource).filter_map(|acl| effect(acl, subject, operation));
         effects.min() == Some(Permission::Allow)
+    }
+
+    /// Returns whether an ACL of any principal covers a resource. The time grows with the number of principals.
+    pub fn has_acl_on(&self, resource: Resource<'_>) -> bool {
+        self.acls.subjects().any(|subject| self.acls.covering(subject, resource).next().is_some())
+    }
+
+    /// Returns whether an ACL of any principal covers a possible resource whose name begins with `prefix`.
+    pub fn has_acl_below(&self, prefix: Resource<'_>) -> bool {
+        self.has_acl_on(prefix)
+            || self.acls.subjects().any(|subject| self.acls.inside(subject, prefix).next().is_some())
     }
 
     /// Returns whether the ACLs allow an operation on at least one possible resource of a type.

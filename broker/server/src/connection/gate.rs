@@ -40,6 +40,8 @@ pub(crate) struct Gate {
     state: Rc<ShardState>,
     peer: SocketAddr,
     pub(crate) has_tls: bool,
+    /// Set if the listener serves clients without TLS, also under enforcement.
+    pub(crate) is_tls_optional: bool,
     /// `None` unless the client relies on the CA that the cluster shows to clients.
     pub(crate) shown_ca: Option<Box<ShownCa>>,
     /// `None` on a node without a token.
@@ -93,6 +95,7 @@ impl Gate {
             state: Rc::clone(state),
             peer,
             has_tls,
+            is_tls_optional: false,
             shown_ca: None,
             admission,
             login_deadline: accepted + Duration::from_millis(state.limits.hello_ms),
@@ -144,7 +147,7 @@ impl Gate {
 
     /// Returns whether the node refuses the connection because it has no TLS.
     pub(crate) fn lacks_tls(&self) -> bool {
-        !self.has_tls && self.is_enforcing()
+        !self.has_tls && !self.is_tls_optional && self.is_enforcing()
     }
 
     /// Returns the account that pays for the connection's time: its user, or its address if it has not authenticated.

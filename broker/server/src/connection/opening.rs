@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::{Either, select};
+use ouzel_protocol::access::ANONYMOUS_USER;
 use ouzel_runtime::{PoolBuf, Socket, timeout_at};
 use ouzel_security::rustls::{Connection, ServerConnection};
 use ouzel_security::server::certificate;
@@ -20,6 +21,7 @@ use crate::net::addresses::unmapped;
 use crate::net::tls_stream::{TlsStream, tls_error};
 use crate::net::transport::{Transport, first_bytes};
 use crate::requests::wire_protocol::WireProtocol;
+use crate::security::concessions::WithoutTls;
 use crate::security::logins::AuthenticationOrigin;
 use crate::security::node_security::Security;
 use crate::security::shown_ca::ShownCa;
@@ -65,6 +67,7 @@ pub(crate) async fn open(
     state: &Rc<ShardState>,
     socket: Socket,
     handshake_permit: Option<Admission>,
+    came_by: usize,
     protocol: WireProtocol,
 ) -> Option<Opening> {
     let peer = unmapped(socket.peer());
@@ -85,6 +88,12 @@ pub(crate) async fn open(
     };
     let mut gate = Gate::new(state, peer, transport.has_tls(), handshake_permit, accepted);
     gate.shown_ca = shown_ca;
+
+    let rules = state.security.config.concessions.of_listener(&state.addresses.listeners[came_by].endpoint.listener);
+    gate.is_tls_optional = rules.without_tls != WithoutTls::Refused;
+    if rules.without_tls == WithoutTls::Anonymous && !gate.has_tls {
+        gate.log_in(Identity { user: ANONYMOUS_USER.to_owned(), credential: None, expiry: None }, None);
+    }
     if let Some(ClientCertificate { identity, serial, lifetime }) = certificate {
         let origin = AuthenticationOrigin { address: peer, client_id: "", mechanism: MECHANISM, port: protocol.into() };
         state.security.logged_in_with(origin, &identity.user, &format!("certificate {serial}"));

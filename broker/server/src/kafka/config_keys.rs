@@ -17,6 +17,7 @@ use crate::config::settings::Setting;
 use crate::config::setup::ClientLimits;
 use crate::connection::advertised_host::address_of;
 use crate::net::addresses::BoundListener;
+use crate::security::concessions::WithoutTls;
 use crate::shard::state::ShardState;
 
 /// A setting with its value, as DescribeConfigs returns it.
@@ -159,8 +160,8 @@ fn setting(name: &'static str, kind: i8, value: impl ToString, is_default: bool)
 /// Returns every setting of this broker, for a client at `peer`.
 pub(super) fn broker_entries(state: &ShardState, peer: SocketAddr) -> Vec<ConfigEntry> {
     let idle_ms = state.limits.idle_ms;
-    let protocol = if state.security.keys().is_some() { "SASL_SSL" } else { PLAINTEXT };
-    let protocols: Vec<_> = kafka_listeners(state).map(|(name, _)| format!("{name}:{protocol}")).collect();
+    let protocols: Vec<_> =
+        kafka_listeners(state).map(|(name, listener)| format!("{name}:{}", protocol_of(state, listener))).collect();
     let advertised = listeners(state, |listener| address_of(listener, peer));
     let bound = listeners(state, |listener| listener.bound.to_string());
     let request_bytes = state.budget.frame_bytes_max;
@@ -218,6 +219,14 @@ fn kafka_listeners(state: &ShardState) -> impl Iterator<Item = (String, &BoundLi
         let is_first = name == ListenerProtocol::Kafka.name();
         (if is_first { PLAINTEXT.to_owned() } else { name.to_ascii_uppercase() }, listener)
     })
+}
+
+fn protocol_of(state: &ShardState, listener: &BoundListener) -> &'static str {
+    match state.security.config.concessions.of_listener(&listener.endpoint.listener).without_tls {
+        WithoutTls::Refused if state.security.keys().is_some() => "SASL_SSL",
+        WithoutTls::Sasl(_) => "SASL_PLAINTEXT",
+        WithoutTls::Refused | WithoutTls::Anonymous => PLAINTEXT,
+    }
 }
 
 /// Lists the Kafka listeners as `NAME://HOST:PORT`.

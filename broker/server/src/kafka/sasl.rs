@@ -21,6 +21,7 @@ use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::limits::{FAILED_LOGIN_LINGER, FAILED_LOGIN_PAUSE, LOGIN_FRAME_BYTES_MAX};
 use crate::net::connection_error::ConnectionError;
+use crate::security::concessions::{ListenerRules, WithoutTls};
 use crate::security::logins::{AuthenticationOrigin, TOO_MANY_FAILURES};
 
 /// Longest session that a client is told, in milliseconds. A token may name any expiry.
@@ -29,7 +30,7 @@ const LIFETIME_MS_MAX: u64 = 365 * 24 * 3600 * 1000;
 pub(super) fn handshake(connection: &KafkaConnection, request: &KafkaRequest, permit: ResponsePermit) -> HandlerResult {
     let body: SaslHandshakeRequest<'_> = request.message()?;
     let login = &connection.login;
-    let offered: Vec<Mechanism> = connection.state.security.mechanisms(connection.gate.has_tls).collect();
+    let offered = offered_mechanisms(connection);
     let chosen = offered.iter().copied().find(|mechanism| mechanism.name() == body.mechanism);
     let is_renewal_with_another = login.mechanism.get().is_some_and(|first| chosen != Some(first));
     let (error_code, stage) = match (chosen, login.stage.take()) {
@@ -117,6 +118,11 @@ async fn step(
     let was_refused = exchange.refusal().is_some();
     let stepped = connection.unless_closed(state.security.step(peer.ip(), *exchange, message)).await?;
     let (exchange, progress) = stepped.ok_or(ConnectionError::Slow("too many clients wait for authentication"))?;
+    let is_barred = |identity: &Identity| rules_of(connection).barred_users.contains(&identity.user);
+    let progress = match progress {
+        Ok(Progress::Success(identity, _)) if is_barred(&identity) => Err(AuthenticationError::UnknownUser),
+        progress => progress,
+    };
     let fail =
         |reason: &dyn Display| record_failure(connection, exchange.mechanism.name(), exchange.user.as_deref(), reason);
     let is_renewal_as_another =
@@ -150,6 +156,19 @@ async fn step(
     }
     connection.unless_closed(state.shard.sleep(pause.max(FAILED_LOGIN_PAUSE))).await?;
     Ok(Err(KafkaError::SASL_AUTHENTICATION_FAILED))
+}
+
+fn offered_mechanisms(connection: &Connection) -> Vec<Mechanism> {
+    let security = &connection.state.security;
+    match (&rules_of(connection).without_tls, connection.gate.has_tls) {
+        (WithoutTls::Anonymous, false) => Vec::new(),
+        (WithoutTls::Sasl(enabled), false) => security.mechanisms(true).filter(|one| enabled.contains(one)).collect(),
+        (_, has_tls) => security.mechanisms(has_tls).collect(),
+    }
+}
+
+fn rules_of(connection: &Connection) -> &ListenerRules {
+    connection.state.security.config.concessions.of_listener(&connection.listener().endpoint.listener)
 }
 
 /// Returns the pause before the client may learn the result of a step; `None` if it must not learn it.

@@ -81,7 +81,7 @@ async fn accept(
                     let scratch = Rc::clone(&scratch);
                     drop(state.shard.clone().spawn(async move {
                         let Some(Opening { transport, first, gate }) =
-                            opening::open(&state, socket, handshake_permit, protocol).await
+                            opening::open(&state, socket, handshake_permit, came_by, protocol).await
                         else {
                             return;
                         };

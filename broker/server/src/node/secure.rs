@@ -43,7 +43,10 @@ pub(super) fn start(config: &BrokerConfig, addresses: &Addresses) -> Result<Arc<
     let advertised = for_clients.filter_map(|listener| listener.endpoint.host.clone()).collect();
     let sources = KeySources { config: config.security.clone(), token_file, advertised, aliases: aliases(addresses) };
     let keys = sources.load(sources.read_certificates()?)?;
-    tracing::info!(tokens = ?keys.keyring.tokens(), "TLS, authentication and ACLs are on");
+    match config.security.concessions.warning() {
+        Some(warning) => tracing::warn!(tokens = ?keys.keyring.tokens(), "{warning}"),
+        None => tracing::info!(tokens = ?keys.keyring.tokens(), "TLS, authentication and ACLs are on"),
+    }
     maintenance::start(sources, keys, &config.data_dir).map_err(StartError::SecurityThread)
 }
 

@@ -52,7 +52,10 @@ impl Authorizer {
     ) -> Self {
         let user = identity.as_ref().map_or(ANONYMOUS_USER, |identity| &identity.user);
         let principal = format!("{USER_PREFIX}{user}");
-        let is_super = [ADMIN_USER, TOKEN_USER].contains(&user) || security.config.super_users.contains(&principal);
+        // In Kafka's settings, `admin` is a name like any other.
+        let is_built_in =
+            [ADMIN_USER, TOKEN_USER].contains(&user) && security.config.concessions.credentials(user).is_empty();
+        let is_super = is_built_in || security.config.super_users.contains(&principal);
         Self {
             security: Arc::clone(security),
             access,
@@ -101,7 +104,8 @@ impl Authorizer {
         let Some(Identity { user, credential: Some(credential), .. }) = &self.identity else { return false };
         let is_valid =
             |keys: Arc<Keys>| keys.built_in.or_stored(user, self.access.credentials(user)).contains(credential);
-        !self.security.keys().is_some_and(is_valid)
+        let is_declared = self.security.config.concessions.credentials(user).contains(credential);
+        !is_declared && !self.security.keys().is_some_and(is_valid)
     }
 
     /// Checks an operation that the client has asked for, and records a denial.
@@ -109,11 +113,7 @@ impl Authorizer {
     /// # Errors
     /// No ACL allows the operation, and the node enforces security.
     pub fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Denial> {
-        if self.has_acl(|access, subject| access.allows(subject, operation, resource)) {
-            Ok(())
-        } else {
-            self.deny(operation, resource)
-        }
+        if self.is_permitted(operation, resource) { Ok(()) } else { self.deny(operation, resource) }
     }
 
     /// Checks an operation on a topic that the same operation on the cluster allows too.
@@ -121,7 +121,7 @@ impl Authorizer {
     /// # Errors
     /// As for [`check`](Self::check).
     pub fn check_cluster_or_topic(&self, operation: Operation, topic: &str) -> Result<(), Denial> {
-        let on_cluster = self.has_acl(|access, subject| access.allows(subject, operation, Resource::CLUSTER));
+        let on_cluster = self.is_permitted(operation, Resource::CLUSTER);
         if on_cluster { Ok(()) } else { self.check(operation, Resource::topic(topic)) }
     }
 
@@ -132,29 +132,29 @@ impl Authorizer {
     /// No ACL allows Alter on the cluster.
     pub fn check_grant(&self) -> Result<(), Denial> {
         let (operation, resource) = (Operation::Alter, Resource::CLUSTER);
-        if self.has_acl(|access, subject| access.allows(subject, operation, resource)) {
-            Ok(())
-        } else {
-            Err(self.denial(operation, resource))
-        }
+        if self.is_permitted(operation, resource) { Ok(()) } else { Err(self.denial(operation, resource)) }
     }
 
     /// Checks that the client may get an id for an idempotent producer.
     pub(crate) fn check_idempotence(&self) -> Result<(), Denial> {
-        let writes = self.has_acl(|access, subject| access.allows_any(subject, Operation::Write, ResourceType::Topic));
+        let writes = self.has_acl(|access, subject| {
+            self.allows_without_acl() || access.allows_any(subject, Operation::Write, ResourceType::Topic)
+        });
         if writes { Ok(()) } else { self.check(Operation::IdempotentWrite, Resource::CLUSTER) }
     }
 
     /// Checks an operation on all present and future topics whose names begin with `prefix`.
     pub(crate) fn check_prefix(&self, operation: Operation, prefix: &str) -> Result<(), Denial> {
-        let on_all = self.has_acl(|access, subject| access.allows_all(subject, operation, Resource::topic(prefix)));
+        let on_all = self.has_acl(|access, subject| {
+            access.allows_all(subject, operation, Resource::topic(prefix))
+                || (self.allows_without_acl() && !access.has_acl_below(Resource::topic(prefix)))
+        });
         if on_all { Ok(()) } else { self.deny(operation, Resource::topic(&format!("{prefix}*"))) }
     }
 
     /// Returns whether [`check`](Self::check) would pass, and records nothing. Lists are filtered with it.
     pub fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.security.mode() != SecurityMode::Enforcing
-            || self.has_acl(|access, subject| access.allows(subject, operation, resource))
+        self.security.mode() != SecurityMode::Enforcing || self.is_permitted(operation, resource)
     }
 
     /// Returns whether the client may know of a topic.
@@ -187,6 +187,16 @@ impl Authorizer {
             self.audit_line("write", result, &Operation::Write.to_string(), &Resource::topic(topic).to_string())
                 .write();
         }
+    }
+
+    fn is_permitted(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.has_acl(|access, subject| {
+            access.allows(subject, operation, resource) || (self.allows_without_acl() && !access.has_acl_on(resource))
+        })
+    }
+
+    fn allows_without_acl(&self) -> bool {
+        self.security.config.concessions.allows_without_acl
     }
 
     fn has_acl(&self, allows: impl FnOnce(&Access, Subject<'_>) -> bool) -> bool {

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use ouzel_security::server::bearer::ExpectedClaims;
 use ouzel_security::server::mapping::MappingRules;
 
+use crate::security::concessions::Concessions;
+
 /// The settings of security. The default has none: everybody may do everything.
 #[derive(Clone, Debug, Default)]
 pub struct SecurityConfig {
@@ -26,6 +28,8 @@ pub struct SecurityConfig {
     pub bearer: Option<BearerConfig>,
     /// Time after which a client must authenticate again, in milliseconds; 0 for never.
     pub reauth_ms_max: u64,
+    /// The exceptions that Kafka's settings ask for.
+    pub concessions: Concessions,
 }
 
 /// The place of the cluster token.

@@ -93,7 +93,9 @@ impl Security {
         reason: &dyn Display,
     ) {
         let is_stored = |user: &str| self.access().is_some_and(|access| !access.credentials(user).is_empty());
-        let is_user = user.is_some_and(|user| [ADMIN_USER, TOKEN_USER].contains(&user) || is_stored(user));
+        let is_declared = |user: &str| !self.config.concessions.credentials(user).is_empty();
+        let is_user =
+            user.is_some_and(|user| [ADMIN_USER, TOKEN_USER].contains(&user) || is_stored(user) || is_declared(user));
         let name = user.map(|user| &user[..user.floor_char_boundary(ACCESS_NAME_BYTES_MAX)]);
         let principal = name.map(|name| format!("{USER_PREFIX}{name}")).unwrap_or_default();
         let line = AuditLine {

@@ -266,7 +266,7 @@ impl Security {
         let key_set = Arc::clone(&self.key_set.read());
         work(&Directory {
             built_in: &keys.built_in,
-            stored: &|user| access.credentials(user).to_vec(),
+            stored: &|user| [access.credentials(user), self.config.concessions.credentials(user)].concat(),
             bearer: self.config.bearer.as_ref().map(|bearer| (&*key_set, &bearer.claims)),
         })
     }
@@ -309,11 +309,12 @@ impl Security {
     pub(crate) fn report(&self) -> SecurityReport {
         let Some(keys) = self.keys() else { return SecurityReport::default() };
         let is_enforcing = self.mode() == SecurityMode::Enforcing;
+        let conceded = self.config.concessions.warning();
         SecurityReport {
             tokens: keys.keyring.tokens().iter().map(Token::fingerprint).collect(),
             is_enforcing,
             certificate_seconds_left: Some(seconds_until(keys.expiry)),
-            warnings: self.faults.lock().values().cloned().chain(keys.warning.clone()).collect(),
+            warnings: self.faults.lock().values().cloned().chain(keys.warning.clone()).chain(conceded).collect(),
             violations: if is_enforcing {
                 Vec::new()
             } else {

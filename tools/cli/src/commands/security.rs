@@ -177,6 +177,10 @@ fn or_dash(text: String) -> String {
 fn verdict(status: &SecurityStatus) -> String {
     let count = |mode: &str| status.nodes.iter().filter(|node| node.mode == mode).count();
     let (open, unknown) = (count("open"), count("unknown"));
+    let mut warnings = status.nodes.iter().flat_map(|node| &node.warnings);
+    if let Some(conceded) = warnings.find(|warning| warning.starts_with(ouzel_broker::Concessions::NOT_SECURE)) {
+        return conceded.clone();
+    }
     if status.is_enforced {
         let silent = format!("; the mode of {} is unknown, see `ouzel cluster status`", counted(unknown, "node"));
         let is_rotating = status.has_old_ca || status.nodes.iter().any(|node| node.tokens.len() > 1);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::Result;
-use ouzel_broker::Setting;
+use ouzel_broker::{Concessions, Setting};
 use ouzel_security::SecurityError;
 
 use super::kafka::Remarks;
@@ -50,6 +50,8 @@ pub(crate) struct EffectiveSettings {
     pub(super) values: BTreeMap<&'static str, Value>,
     /// The remarks on Kafka's settings.
     pub(crate) remarks: Remarks,
+    /// The exceptions from security that Kafka's settings ask for.
+    pub(super) concessions: Concessions,
 }
 
 impl EffectiveSettings {

@@ -2,9 +2,13 @@
 //! is obeyed, gets a remark, or stops the start. Only obeyed values are ever printed, because others may be secrets.
 //! Runs on the CLI's main thread before a broker starts.
 
+mod concessions;
 mod given;
+mod jaas;
 mod listeners;
+mod mounts;
 mod properties;
+mod protection;
 mod quorum;
 mod remarks;
 mod security;
@@ -12,6 +16,7 @@ mod sources;
 mod translation;
 mod unused;
 mod volume;
+mod zookeeper;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -22,13 +27,14 @@ use ouzel_broker::{Kind, Scope, Setting};
 
 use self::given::{KafkaSetting, first_directory, items};
 use self::listeners::Listeners;
+pub(crate) use self::mounts::is_in_container;
 pub(super) use self::properties::is_properties;
 pub(crate) use self::properties::read_properties;
 pub(crate) use self::remarks::Remarks;
 use self::remarks::Verdict;
 pub(crate) use self::sources::is_variable_of_kafka;
 pub(super) use self::translation::Translation;
-pub(crate) use self::volume::{check_remains_of_kafka, data_dir_of_kafka, is_in_container};
+pub(crate) use self::volume::{check_remains_of_kafka, data_dir_of_kafka};
 use super::effective::{EffectiveSettings, Layer};
 
 const MINUTE_MS: i64 = 60_000;
@@ -64,7 +70,7 @@ impl<'a> Translation<'a> {
         secure: impl FnOnce(&mut EffectiveSettings) -> Result<()>,
     ) -> Result<Remarks> {
         let mut remarks = Remarks::default();
-        let given = sources::collect(file, environment, &mut remarks)?;
+        let given = sources::collect(&volume::properties_files(file)?, environment, &mut remarks)?;
         let mut translation = Self { settings, given, remarks };
         let node = translation.node_id();
         translation.data_dir();

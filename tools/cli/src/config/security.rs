@@ -124,6 +124,7 @@ impl EffectiveSettings {
             super_users: self.super_users()?,
             bearer: self.bearer()?,
             reauth_ms_max: self.number("connections.max.reauth.ms").expect("never auto"),
+            concessions: self.concessions.clone(),
         })
     }
 

@@ -51,6 +51,13 @@ pub(crate) fn variable(setting: &Setting) -> String {
     format!("{ENVIRONMENT_PREFIX}{}", setting.key.to_ascii_uppercase().replace('.', "_"))
 }
 
+/// Returns whether a variable is one of those by which Kubernetes or Docker describes a service to a container.
+pub(super) fn is_of_a_service(name: &str, text: &str) -> bool {
+    let has_port = name.split("_PORT_").skip(1).any(|rest| rest.starts_with(|letter: char| letter.is_ascii_digit()));
+    let is_address = name.ends_with("_PORT") && ["tcp://", "udp://", "sctp://"].iter().any(|at| text.starts_with(at));
+    has_port || is_address || name.ends_with("_SERVICE_HOST") || name.contains("_SERVICE_PORT")
+}
+
 /// Returns the unit or the form of a setting's values.
 pub(crate) fn unit(setting: &Setting) -> &'static str {
     match setting.kind {

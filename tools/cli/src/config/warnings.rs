@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use ouzel_broker::{BrokerConfig, HostSize, SETTINGS};
 
-use super::setting::{ENVIRONMENT_OTHERS, ENVIRONMENT_PREFIX, variable};
+use super::setting::{ENVIRONMENT_OTHERS, ENVIRONMENT_PREFIX, is_of_a_service, variable};
 use super::{host, nearest};
 use crate::units::human_bytes;
 
@@ -39,7 +39,10 @@ fn of_memory(config: &BrokerConfig, host: HostSize) -> Option<String> {
 
 /// Returns a warning for each `OUZEL_*` variable that no command reads.
 pub(crate) fn unknown_variables(environment: impl IntoIterator<Item = (OsString, OsString)>) -> Vec<String> {
-    let names = environment.into_iter().map(|(name, _)| name.to_string_lossy().into_owned());
+    let own = environment
+        .into_iter()
+        .filter(|(name, text)| !is_of_a_service(&name.to_string_lossy(), &text.to_string_lossy()));
+    let names = own.map(|(name, _)| name.to_string_lossy().into_owned());
     let unknown = |name: String| {
         let others = ENVIRONMENT_OTHERS.iter().map(|other| (*other).to_owned());
         let known: Vec<String> = SETTINGS.iter().map(variable).chain(others).collect();

@@ -65,6 +65,9 @@ fn with_token(config: &BrokerConfig, source: &TokenSource, is_enforced: bool) ->
             format!("chmod o-rwx {}", shell_word(&file.to_string_lossy())),
         );
     }
+    if let Some(warning) = config.security.concessions.warning() {
+        return Finding::wanting(CHECK, warning, "outside of tests, follow docs/guides/security.md");
+    }
     if config.security.is_permissive && !is_enforced {
         return Finding::wanting(
             CHECK,

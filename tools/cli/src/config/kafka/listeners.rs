@@ -12,7 +12,8 @@ use crate::config::addresses;
 use crate::config::effective::Layer;
 
 pub(super) const PLAINTEXT: &str = "PLAINTEXT";
-const PROTOCOLS: [&str; 4] = [PLAINTEXT, "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
+pub(super) const SASL_PLAINTEXT: &str = "SASL_PLAINTEXT";
+const PROTOCOLS: [&str; 4] = [PLAINTEXT, "SSL", SASL_PLAINTEXT, "SASL_SSL"];
 /// The names that ouzel's own listeners have or show.
 const TAKEN: [&str; 5] = ["kafka", "native", "admin", "peer", "plaintext"];
 pub(super) const ANY: &str = "0.0.0.0";
@@ -37,6 +38,8 @@ struct List {
 /// A listener's security protocol, and the setting that chooses it.
 pub(super) struct Protocol {
     pub(super) name: String,
+    /// Kafka's name of the listener.
+    pub(super) listener: String,
     pub(super) is_of_controller: bool,
     pub(super) given: KafkaSetting,
 }
@@ -84,6 +87,16 @@ impl Listeners {
         named.into_iter().map(|listener| &*listener.host).collect()
     }
 
+    /// Returns ouzel's name and the protocol of each listener for clients; none if the settings list no listeners.
+    pub(super) fn of_clients(&self, translation: &Translation<'_>) -> Vec<(String, &Protocol)> {
+        let Some(list) = self.bound.as_ref().or(self.advertised.as_ref()) else { return Vec::new() };
+        let each = self.for_clients(list, translation).into_iter().enumerate().filter_map(|(index, listener)| {
+            let protocol = self.protocols.iter().find(|protocol| protocol.listener == listener.name)?;
+            Some((name_here(index, &listener), protocol))
+        });
+        each.collect()
+    }
+
     /// Sets `kafka` and `advertise`. `of_cluster` has the entries of `advertise` that a node of a cluster needs.
     pub(super) fn apply(&self, translation: &mut Translation<'_>, of_cluster: Option<(Vec<String>, KafkaSetting)>) {
         let (mut entries, mut source) = of_cluster.map_or((Vec::new(), None), |(all, given)| (all, Some(given)));
@@ -105,6 +118,9 @@ impl Listeners {
             // Advertised listeners are obeyed also if a flag has chosen the addresses to bind.
             if self.bound.is_some() || !translation.is_overridden("kafka") {
                 translation.offer("kafka", bound.collect::<Vec<_>>().join(","), &list.given);
+            }
+            if !translation.is_overridden("kafka") && clients.iter().all(|listener| is_loopback(&listener.host)) {
+                keep_on_loopback(translation, &list.given);
             }
             let own = self.advertised_entries(&clients, translation);
             if self.advertised.is_some() || !own.is_empty() {
@@ -200,7 +216,12 @@ impl Listeners {
                 _ => (name, list),
             };
             if PROTOCOLS.contains(&protocol) {
-                protocols.push(Protocol { name: protocol.to_owned(), is_of_controller, given: given.clone() });
+                protocols.push(Protocol {
+                    name: protocol.to_owned(),
+                    listener: name.to_owned(),
+                    is_of_controller,
+                    given: given.clone(),
+                });
             } else {
                 let reason = format!(
                     "the listener {name} needs a protocol in listener.security.protocol.map, like {name}:PLAINTEXT"
@@ -259,6 +280,20 @@ pub(super) fn address(host: &str, port: u16) -> String {
 /// Returns the name of this host, which Kafka advertises for an empty host.
 pub(super) fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
+/// Moves the native and admin ports from all addresses to loopback, because they would open a node that Kafka hides.
+fn keep_on_loopback(translation: &mut Translation<'_>, given: &KafkaSetting) {
+    for key in ["native", "admin"] {
+        let text = translation.settings.value(key).text.replace("[::]", ANY);
+        let each = addresses::named(&text).map(|(name, address)| {
+            let address = address.strip_prefix(ANY).map_or(address.to_owned(), |port| format!("127.0.0.1{port}"));
+            name.map(|name| format!("{name}={address}")).unwrap_or(address)
+        });
+        if !translation.is_overridden(key) {
+            translation.offer(key, each.collect::<Vec<_>>().join(","), given);
+        }
+    }
 }
 
 /// Parses `NAME://HOST:PORT`.

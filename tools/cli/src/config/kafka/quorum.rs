@@ -24,7 +24,7 @@ impl Translation<'_> {
     pub(super) fn quorum(&mut self, node: Option<u64>, listeners: &Listeners) -> Option<(Vec<String>, KafkaSetting)> {
         let is_controller = self.roles();
         let quorum = self.take_first([VOTERS, "controller.quorum.bootstrap.servers"]);
-        self.zookeeper(quorum.is_some());
+        self.zookeeper(quorum.is_some(), node, listeners);
         let (key, given) = quorum?;
         if self.is_overridden("join") {
             self.remarks.overridden(&given, &self.settings.value("join").source);
@@ -79,16 +79,6 @@ impl Translation<'_> {
             self.remarks.add(Verdict::Refused, &given, reason);
         }
         has("controller")
-    }
-
-    fn zookeeper(&mut self, has_quorum: bool) {
-        let Some(given) = self.take("zookeeper.connect") else { return };
-        if has_quorum || self.settings.value("join").text != "none" {
-            self.remarks.add(Verdict::NotNeeded, &given, "ouzel uses no ZooKeeper");
-        } else {
-            let reason = format!("ouzel uses no ZooKeeper, so this node runs alone; a cluster needs {VOTERS}");
-            self.remarks.add(Verdict::NotObeyed, &given, reason);
-        }
     }
 }
 

@@ -1,8 +1,9 @@
-//! Judges Kafka's settings that ask for security. Each is obeyed or stops the start, so that a node is never more open
-//! than its operator believes.
+//! Judges Kafka's settings that ask for security. Each one that protects something is obeyed or stops the start, so
+//! that a node is never more open than its operator believes.
 
 use super::given::{KafkaSetting, items};
-use super::listeners::{Listeners, PLAINTEXT, Protocol};
+use super::listeners::{Listeners, PLAINTEXT, Protocol, SASL_PLAINTEXT};
+use super::protection::{ALLOW_EVERYONE, ALLOW_PLAINTEXT, AUTHORIZER, Protection, asks_for_security, is_outgoing};
 use super::remarks::Verdict;
 use super::translation::Translation;
 
@@ -16,48 +17,70 @@ pub(super) const SAME_KEYS: [&str; 6] = [
     "super.users",
 ];
 
-/// Parts of a key that make it one of security.
-const WORDS: &str = "acl acls auth authentication authorization authorizer certificate credentials delegation \
-                     encryption jaas kerberos keystore oauth oauthbearer password passwords principal reauth sasl \
-                     secret security ssl tls truststore user username users";
-/// Beginnings of the keys for the JVM and for ZooKeeper. ouzel has neither, so there is nothing to protect.
-const OF_ABSENT_PARTS: [&str; 4] = ["zookeeper.", "jmx.", "log4j", "daemon."];
-/// Ends of the keys whose values become a part of Kafka's command line.
-const COMMAND_LINES: [&str; 3] = ["opts", "extra.args", "extra.flags"];
-/// Options of the JVM that configure logins or TLS.
-const JVM_OPTIONS: [&str; 3] = ["java.security.auth.login.config", "java.security.krb5", "javax.net.ssl"];
 const AUTHORIZERS: [&str; 3] = [
     "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "kafka.security.authorizer.AclAuthorizer",
     "kafka.security.auth.SimpleAclAuthorizer",
 ];
 const MECHANISMS: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
-const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
-const ALLOW_PLAINTEXT: &str = "allow.plaintext.listener";
 const CLIENT_AUTH: &str = "ssl.client.auth";
 
 const NO_TOKEN: &str = "security is asked for, but this node would let everybody in; turn on TLS, authentication and \
                         ACLs with OUZEL_TOKEN_FILE (or --secure on a single node), or remove the request";
+const NO_SHARED_TOKEN: &str = "security is asked for, so the nodes of this cluster need one token; write it with `ouzel \
+                               token create`, and name its file in OUZEL_TOKEN_FILE on every node";
 const PERMISSIVE: &str = "security is asked for, but security.mode=permissive lets everybody in; remove one of the two";
 
 impl Translation<'_> {
-    /// Takes all settings that ask for security. Call it when the token and the mode are final.
+    /// Takes all settings that ask for security. Call it after all other sources of the token and the mode.
     pub(super) fn security(&mut self, listeners: &Listeners) {
+        let clients = listeners.of_clients(self);
+        self.token_for_sasl(&clients);
         let lack = match (&*self.settings.value("token.file").text, &*self.settings.value("security.mode").text) {
+            ("none", _) if !self.is_alone() => Some(NO_SHARED_TOKEN),
             ("none", _) => Some(NO_TOKEN),
             (_, "permissive") => Some(PERMISSIVE),
             _ => None,
         };
-        listeners.protocols.iter().for_each(|protocol| self.protocol(protocol, lack));
+        let conceded = if lack.is_none() { self.concessions(&clients) } else { Vec::new() };
+        for protocol in listeners.protocols.iter().filter(|protocol| !conceded.contains(&protocol.listener)) {
+            self.protocol(protocol, lack);
+        }
         if lack.is_none() {
             self.certificates();
         }
+        let has_open_acls = lack.is_some() && self.open_authorizer();
+        // With a token and no concession, all listeners have TLS and SASL.
+        let follows_listeners = !clients.is_empty() && (lack.is_some() || conceded.len() == clients.len());
+        let is_off =
+            |word: &str| follows_listeners && !clients.iter().any(|(_, protocol)| protocol.name.contains(word));
+        let is_idle = |key: &str, text: &str| match Protection::of(key, text) {
+            Some(Protection::Tls) => is_off("SSL"),
+            Some(Protection::Sasl) => is_off("SASL"),
+            Some(Protection::Acls) => has_open_acls,
+            None => false,
+        };
+
         let is_asking = |key: &String, given: &mut KafkaSetting| {
             asks_for_security(key, &given.text) || (key == ALLOW_EVERYONE && lack.is_none())
         };
         let asking: Vec<_> = self.given.extract_if(.., is_asking).collect();
         for (key, given) in asking {
             match lack {
+                _ if is_outgoing(&key) => {
+                    self.remarks.add(
+                        Verdict::NotObeyed,
+                        &given,
+                        "ouzel does not make the connections that this is for",
+                    );
+                }
+                _ if is_idle(&key, &given.text) => {
+                    self.remarks.add(
+                        Verdict::NotObeyed,
+                        &given,
+                        "no listener or ACL uses this, so it protects nothing",
+                    );
+                }
                 Some(lack) => self.remarks.add(Verdict::Refused, &given, lack),
                 None if SAME_KEYS.contains(&&*key) => self.offer(&key, given.text.clone(), &given),
                 None => {
@@ -68,17 +91,32 @@ impl Translation<'_> {
         }
     }
 
-    fn protocol(&mut self, Protocol { name, is_of_controller, given }: &Protocol, lack: Option<&str>) {
+    /// Takes an authorizer that denies nothing while there are no ACLs. Returns whether no authorizer is left.
+    fn open_authorizer(&mut self) -> bool {
+        let text = |key: &str| self.given.get(key).map_or("", |given| &given.text);
+        let is_open = text(ALLOW_EVERYONE).eq_ignore_ascii_case("true")
+            || text("super.users").split(';').any(|principal| principal.trim() == "User:ANONYMOUS");
+        if is_open && AUTHORIZERS.contains(&text(AUTHORIZER)) {
+            let reason = "everybody may do everything, and ACLs need a token or a listener with SASL_PLAINTEXT";
+            for given in [self.take(AUTHORIZER), self.take(ALLOW_EVERYONE)].into_iter().flatten() {
+                self.remarks.add(Verdict::NotObeyed, &given, reason);
+            }
+        }
+        !self.given.contains_key(AUTHORIZER)
+    }
+
+    fn protocol(&mut self, Protocol { name, is_of_controller, given, .. }: &Protocol, lack: Option<&str>) {
         let (verdict, reason) = match (&**name, lack) {
             (PLAINTEXT, Some(_)) => return,
+            (_, Some(_)) if *is_of_controller && self.is_alone() => {
+                (Verdict::NotObeyed, "a single node has no port for controllers to protect")
+            }
             (_, Some(lack)) => (Verdict::Refused, lack),
             // The token protects the links between nodes.
             _ if *is_of_controller => return,
             (PLAINTEXT, None) => (Verdict::NotObeyed, "with a token, every listener needs TLS and authentication"),
             ("SSL", None) => (Verdict::NotObeyed, "every client must authenticate, with a certificate or with SASL"),
-            ("SASL_PLAINTEXT", None) => {
-                (Verdict::Refused, "authentication needs TLS; use SASL_SSL here and in the clients")
-            }
+            (SASL_PLAINTEXT, None) => (Verdict::Refused, "SASL_PLAINTEXT needs its listener; add that to `listeners`"),
             _ => return,
         };
         self.remarks.add(verdict, given, reason);
@@ -117,45 +155,18 @@ impl Translation<'_> {
     }
 }
 
-fn asks_for_security(key: &str, text: &str) -> bool {
-    if OF_ABSENT_PARTS.iter().any(|part| key.starts_with(part)) {
-        return false;
-    }
-    if COMMAND_LINES.iter().any(|end| key.ends_with(end)) {
-        let mut overrides = text.split("--override").skip(1).filter_map(|rest| {
-            rest.trim_start_matches([' ', '=', '"', '\'']).split_whitespace().next()?.split_once('=')
-        });
-        return JVM_OPTIONS.iter().any(|option| text.contains(option))
-            || overrides.any(|(key, text)| asks_for_security(key, text));
-    }
-    if key == ALLOW_PLAINTEXT {
-        return ["no", "false", "0"].contains(&&*text.to_ascii_lowercase());
-    }
-    // Confluent has internal topics with words of security in their names.
-    if key.ends_with(".replicas") || key.ends_with(".replication.factor") {
-        return false;
-    }
-    let key = key.to_ascii_lowercase();
-    let asks_nothing = match &*text.to_ascii_lowercase() {
-        "plaintext" => key.ends_with("protocol"),
-        "none" => key.ends_with("client.auth"),
-        "true" => key == ALLOW_EVERYONE,
-        "0" => key.ends_with("reauth.ms"),
-        "default" => key.ends_with("mapping.rules"),
-        _ => false,
-    };
-    !asks_nothing && key.split(['.', '_', '-']).any(|part| WORDS.split(' ').any(|word| word == part))
-}
-
 /// Returns the verdict on a setting that asks a node with a token for security.
 fn with_token(key: &str, text: &str) -> (Verdict, &'static str) {
     let has = |parts: &[&str]| parts.iter().any(|part| key.contains(part));
     let refused = |reason| (Verdict::Refused, reason);
     match key {
-        "authorizer.class.name" if AUTHORIZERS.contains(&text) => (Verdict::Obeyed, ""),
+        AUTHORIZER if AUTHORIZERS.contains(&text) => (Verdict::Obeyed, ""),
+        "sasl.mechanism" | "security.protocol" if MECHANISMS.contains(&text) || text == SASL_PLAINTEXT => {
+            (Verdict::NotNeeded, "only clients have this setting")
+        }
         ALLOW_PLAINTEXT => (Verdict::Obeyed, ""),
         ALLOW_EVERYONE if text.eq_ignore_ascii_case("false") => (Verdict::Obeyed, ""),
-        ALLOW_EVERYONE => refused("a request without an ACL is denied; remove the setting, and add ACLs"),
+        ALLOW_EVERYONE => refused("the value must be true or false"),
         "sasl.enabled.mechanisms" if items(text).all(|name| MECHANISMS.contains(&name)) => {
             (Verdict::NotObeyed, "clients may use PLAIN and both kinds of SCRAM, always inside TLS")
         }
@@ -171,9 +182,9 @@ fn with_token(key: &str, text: &str) -> (Verdict, &'static str) {
             "ouzel reads only files in PEM without a password; name them in OUZEL_TLS_CERT_FILE and \
              OUZEL_TLS_CLIENT_CA_FILE, or remove the setting and let the node issue its certificate",
         ),
-        _ if has(&["jaas", "opts", "user", "password"]) => refused(
-            "ouzel takes no users from its configuration; remove the setting, and see `ouzel user create --help`",
-        ),
+        _ if has(&["jaas", "opts", "user", "password"]) => {
+            refused("ouzel cannot take users from this setting; remove it, and see `ouzel user create --help`")
+        }
         _ => {
             refused("ouzel cannot obey this setting of security; remove it if docs/guides/security.md meets your needs")
         }

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use ouzel_broker::Setting;
 
 use super::given::KafkaSetting;
 use super::properties;
+use super::protection::asks_for_security;
 use super::remarks::{Remarks, Verdict};
+use crate::config::setting::is_of_a_service;
 
 const PREFIX: &str = "KAFKA_";
 /// The prefix of Bitnami's image. Its variables override those with the plain prefix.
@@ -24,21 +26,28 @@ pub(crate) fn is_variable_of_kafka(name: &OsStr) -> bool {
 
 /// Returns the settings by key. Those that are empty, overridden or no settings get a remark instead.
 pub(super) fn collect(
-    file: Option<&Path>,
+    files: &[PathBuf],
     environment: &BTreeMap<OsString, OsString>,
     remarks: &mut Remarks,
 ) -> Result<BTreeMap<String, KafkaSetting>> {
-    let mut all = file.map(of_file).transpose()?.unwrap_or_default();
+    let mut all = files.iter().map(|file| of_file(file)).collect::<Result<Vec<_>>>()?.concat();
     all.extend(of_variables(environment));
     let mut by_key = BTreeMap::new();
     for (key, given) in all {
-        if given.is_variable && is_of_a_service(&given) {
+        if given.is_variable && is_of_a_service(&given.name, &given.text) {
             remarks.add(Verdict::NotNeeded, &given, "Kubernetes or Docker describes a service with these variables");
         // An empty cleanup policy keeps all records.
         } else if given.text.is_empty() && key != "log.cleanup.policy" {
             remarks.add(Verdict::NotNeeded, &given, "the value is empty");
-        } else if let Some(weaker) = by_key.insert(key, given.clone()) {
-            remarks.overridden(&weaker, &given.source);
+        } else if let Some(weaker) = by_key.insert(key.clone(), given.clone()) {
+            // Bitnami's image ignores the variables beside a mounted file, so the file's protection was in force.
+            let was_in_force = given.is_variable && weaker.source.contains("/bitnami/") && weaker.text != given.text;
+            if was_in_force && asks_for_security(&key, &weaker.text) {
+                let reason = format!("{} would replace this setting of security; remove one of the two", given.name);
+                remarks.add(Verdict::Refused, &weaker, reason);
+            } else {
+                remarks.overridden(&weaker, &given.source);
+            }
         }
     }
     Ok(by_key)
@@ -78,11 +87,4 @@ fn of_variables(environment: &BTreeMap<OsString, OsString>) -> Vec<(String, Kafk
 fn key_of(name: &str) -> String {
     let rest = name.strip_prefix(BITNAMI_PREFIX).or(name.strip_prefix(PREFIX)).unwrap_or(name);
     rest.to_ascii_lowercase().replace('_', ".").replace("...", "-").replace("..", "_")
-}
-
-/// Returns whether a variable is one of those that a container gets for each service whose name begins with `kafka`.
-fn is_of_a_service(KafkaSetting { name, text, .. }: &KafkaSetting) -> bool {
-    let has_port = name.split("_PORT_").skip(1).any(|rest| rest.starts_with(|letter: char| letter.is_ascii_digit()));
-    let is_address = name.ends_with("_PORT") && ["tcp://", "udp://", "sctp://"].iter().any(|at| text.starts_with(at));
-    has_port || is_address || name.ends_with("_SERVICE_HOST") || name.contains("_SERVICE_PORT")
 }

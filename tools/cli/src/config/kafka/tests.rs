@@ -53,6 +53,12 @@ fn variables_become_settings() {
         ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:PLAINTEXT,SSL:SSL", "token.file", "none"),
         ("KAFKA_CONFLUENT_SECURITY_EVENT_LOGGER_EXPORTER_KAFKA_TOPIC_REPLICAS=1", "token.file", "none"),
         ("ALLOW_PLAINTEXT_LISTENER=yes KAFKA_EXTRA_FLAGS=--override=num.io.threads=1", "token.file", "none"),
+        ("OUZEL_PORT=tcp://10.0.0.1:9 OUZEL_SERVICE_HOST=a OUZEL_ADMIN_PORT_9_TCP=a", "admin", "0.0.0.0:9191"),
+        ("KAFKA_LISTENERS=PLAINTEXT://localhost:7,CONTROLLER://:8", "native", "127.0.0.1:9192"),
+        ("KAFKA_LISTENERS=PLAINTEXT://[::1]:7", "admin", "127.0.0.1:9191"),
+        ("KAFKA_LISTENERS=PLAINTEXT://[::1]:7 OUZEL_ADMIN=0.0.0.0:1", "admin", "0.0.0.0:1"),
+        ("KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:7", "admin", "0.0.0.0:9191"),
+        ("KAFKA_LISTENERS=SASL_PLAINTEXT://:9092 OUZEL_INSECURE=1", "token.file", "generated"),
         (two, "kafka", "0.0.0.0:2,admin-listener=0.0.0.0:1"),
         (two, "advertise", "kafka=a:2,admin-listener=localhost:1"),
         (&format!("{two} OUZEL_KAFKA=0.0.0.0:3"), "advertise", "kafka=a:2"),
@@ -72,7 +78,7 @@ fn variables_become_settings() {
 #[test]
 fn a_request_for_security_that_is_not_met_stops_the_start_and_shows_no_value() {
     let unmet = [
-        "KAFKA_LISTENERS=SASL_PLAINTEXT://:9092",
+        "KAFKA_EXTRA_FLAGS=--override=listeners=SASL_SSL://:9092",
         "KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=CLIENT:SASL_PLAINTEXT",
         "KAFKA_SSL_KEYSTORE_PASSWORD=hunter2",
         "KAFKA_SSL_CLIENT_AUTH=required",
@@ -106,6 +112,57 @@ fn a_request_for_security_that_is_not_met_stops_the_start_and_shows_no_value() {
                 );
             }
         }
+    }
+}
+
+#[test]
+fn sasl_plaintext_stops_the_start_if_its_protection_would_have_a_gap() {
+    for (more, words) in [
+        ("OUZEL_TOKEN_FILE=t OUZEL_SECURITY_MODE=permissive", "lets everybody in"),
+        ("KAFKA_NODE_ID=1 KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:1,2@b:1", "OUZEL_TOKEN_FILE"),
+        ("KAFKA_CLIENT_USERS=ouzel-node KAFKA_CLIENT_PASSWORDS=hunter2", "reserved"),
+        ("KAFKA_CLIENT_USERS=a,b KAFKA_CLIENT_PASSWORDS=hunter2", "one password"),
+        ("KAFKA_CLIENT_USERS=a,a KAFKA_CLIENT_PASSWORDS=hunter2,b", "two passwords"),
+        ("KAFKA_LISTENER_NAME_SSL_PLAIN_SASL_SERVER_CALLBACK_HANDLER_CLASS=a", "cannot obey"),
+        ("KAFKA_AUTHORIZER_CLASS_NAME=a KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND=true", "cannot obey"),
+    ] {
+        let error = load(&format!("KAFKA_LISTENERS=SASL_PLAINTEXT://:9092 {more}"), None).expect_err(more).to_string();
+        assert!(error.contains(words) && !error.contains(SECRET), "{error}");
+    }
+}
+
+#[test]
+fn a_setting_that_protects_nothing_gets_a_warning() {
+    let authorizer = "KAFKA_AUTHORIZER_CLASS_NAME=kafka.security.authorizer.AclAuthorizer";
+    for variables in [
+        &*format!("{authorizer} KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND=true KAFKA_SUPER_USERS=User:a"),
+        &format!("{authorizer} KAFKA_SUPER_USERS=User:a;User:ANONYMOUS"),
+        "KAFKA_CONFLUENT_TELEMETRY_API_SECRET=hunter2",
+        "KAFKA_LISTENERS=PLAINTEXT://:1 KAFKA_SSL_KEY_PASSWORD=hunter2 KAFKA_SASL_ENABLED_MECHANISMS=GSSAPI",
+        "KAFKA_LISTENERS=PLAINTEXT://:1 KAFKA_OPTS=-Djava.security.auth.login.config=hunter2",
+        "KAFKA_LISTENERS=SASL_PLAINTEXT://:1 KAFKA_SSL_KEYSTORE_LOCATION=hunter2",
+    ] {
+        let said = remarks(&load(variables, None).expect(variables));
+        assert!(said.contains("not obeyed as written") && !said.contains(SECRET), "{said}");
+    }
+}
+
+#[test]
+fn a_broker_with_a_zookeeper_and_signs_of_siblings_stops_with_the_line_to_add() {
+    for (more, starts) in [
+        ("KAFKA_ADVERTISED_HOST_NAME=10.0.0.2", true),
+        ("KAFKA_BROKER_ID=1 KAFKA_ADVERTISED_HOST_NAME=kafka0", true),
+        ("KAFKA_BROKER_ID=2 OUZEL_JOIN=none", true),
+        ("KAFKA_BROKER_ID=2 KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:9492,2@b:9492", true),
+        ("KAFKA_BROKER_ID=2", false),
+        ("KAFKA_BROKER_ID=0 KAFKA_ADVERTISED_HOST_NAME=kafka-0", false),
+        ("KAFKA_ADVERTISED_HOST_NAME=kafka2.lan", false),
+        ("KAFKA_BROKER_ID=1 KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=3", false),
+        ("KAFKA_DEFAULT_REPLICATION_FACTOR=3", false),
+    ] {
+        let error = load(&format!("KAFKA_ZOOKEEPER_CONNECT=z:2181 {more}"), None).err().map(|error| error.to_string());
+        assert_eq!(error.is_none(), starts, "{more}: {error:?}");
+        assert!(error.is_none_or(|error| error.contains("add KAFKA_CONTROLLER_QUORUM_VOTERS=1@")));
     }
 }
 

@@ -35,6 +35,11 @@ impl Translation<'_> {
         self.settings.value(key).layer > Layer::Kafka
     }
 
+    /// Returns whether the node opens no port for peers.
+    pub(super) fn is_alone(&self) -> bool {
+        self.settings.value("join").text == "none" && self.settings.value("peer").text == "auto"
+    }
+
     /// Sets one of ouzel's settings, unless a stronger source has set it.
     pub(super) fn offer(&mut self, key: &str, text: String, given: &KafkaSetting) {
         if self.is_overridden(key) {

@@ -1,0 +1,146 @@
+"""Tests of mounts, addresses and logins. A node runs in a root directory of its own, with the settings of the image."""
+import functools
+import os
+import shutil
+import socket
+import tempfile
+from pathlib import Path
+
+import confluent_kafka
+import pytest
+
+from harness import command, namespaces, network
+from harness.program import Program, execute
+
+pytestmark = pytest.mark.full
+
+MODULE = "org.apache.kafka.common.security.plain.PlainLoginModule required"
+SASL = f"""
+listeners=PLAINTEXT://:9092,OUT_SIDE://:9093,INSIDE://:9094
+listener.security.protocol.map=PLAINTEXT:PLAINTEXT,OUT_SIDE:SASL_PLAINTEXT,INSIDE:SASL_PLAINTEXT
+sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512
+listener.name.out_side.plain.sasl.jaas.config={MODULE} user_alice="alice-secret" user_admin="admin-secret";
+listener.name.inside.plain.sasl.jaas.config={MODULE} user_bob="bob-secret";
+log.dirs=/records
+"""
+AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+DENIED, NO_LOGIN = "TOPIC_AUTHORIZATION_FAILED", "_AUTHENTICATION"
+
+
+def isolated(test):
+    @functools.wraps(test)
+    def inside(**fixtures):
+        namespaces.isolated(lambda: (network.run("ip", "link", "set", "lo", "up"), test(**fixtures)))
+    return inside
+
+
+@pytest.mark.parametrize(("point", "inside"), [("/bitnami/kafka/data", "."), ("/kafka", "data"), ("/tmp/kafka-logs", "."), ("/data", None)])
+@isolated
+def test_a_volume_gets_the_records_or_a_warning(testbed, binary, point, inside):
+    volume = directory(testbed)
+    log = Node(testbed, binary, {point: volume, "/other": directory(testbed)}).ready().output()
+    assert inside is None or (volume / inside / "node-state").exists()
+    assert [f"the volume at {path} gets no records" in log for path in (point, "/other")] == [inside is None] * 2
+
+
+@pytest.mark.parametrize("point", ["/mnt/shared/config", "/bitnami/kafka/config"])
+@isolated
+def test_each_listener_of_a_mounted_file_admits_its_clients(testbed, binary, point):
+    node = Node(testbed, binary, {point: directory(testbed, SASL)}).ready()
+    assert [produce(9092), produce(9093, "alice"), produce(9093, "alice", "SCRAM-SHA-512"), produce(9094, "bob")] == [None] * 4
+    assert [produce(9093, "alice", password="wrong"), produce(9093, "bob"), produce(9093, "alice", "SCRAM-SHA-256")] == [NO_LOGIN] * 3
+
+    assert "orders" in execute(binary, "topic", "list", "-b", "127.0.0.1:9092")
+    for port in (9093, 9192):
+        assert "authentication" in execute(binary, "topic", "list", "-b", f"127.0.0.1:{port}", status=1)
+    assert node.run("security", "status").splitlines()[-1].startswith("not secure")
+    assert "not secure" in node.output() and "-secret" not in node.output()
+
+
+@pytest.mark.parametrize("allows", [True, False])
+@isolated
+def test_the_first_acl_closes_a_resource_that_was_open_to_everyone(testbed, binary, allows):
+    file = f"{SASL}authorizer.class.name={AUTHORIZER}\nallow.everyone.if.no.acl.found={allows}"
+    node = Node(testbed, binary, {"/mnt/shared/config": directory(testbed, file)}).ready()
+    assert [produce(9093, "alice"), produce(9093, "admin"), produce(9092)] == [None if allows else DENIED] * 3
+    node.run("acl", "add", "--user", "alice", "--operation", "write", "--topic-prefix", "ord")
+    assert [produce(9093, "alice"), produce(9093, "admin"), produce(9092)] == [None, DENIED, DENIED]
+
+
+@pytest.mark.parametrize("users", [{"KAFKA_OPTS": "-Xmx1g -Djava.security.auth.login.config=/secrets/jaas.conf"},
+                                   {"KAFKA_CLIENT_USERS": "bob,alice", "KAFKA_CLIENT_PASSWORDS": "bob-secret,alice-secret"}], ids=["JAAS", "lists"])
+@isolated
+def test_variables_declare_users(testbed, binary, users):
+    secrets = directory(testbed, f'KafkaServer {{ {MODULE} user_alice="alice-secret"; }};', "jaas.conf")
+    Node(testbed, binary, {"/secrets": secrets}, KAFKA_LISTENERS="SASL_PLAINTEXT://:9092", **users).ready()
+    assert [produce(9092, "alice"), produce(9092, "alice", password="bob-secret")] == [None, NO_LOGIN]
+
+
+@isolated
+def test_a_mounted_file_never_loses_its_protection(testbed, binary):
+    file = {"/bitnami/kafka/config": directory(testbed, "listeners=SASL_SSL://:9092")}
+    assert "security is asked for" in Node(testbed, binary, file).run("config", status=1)
+    assert "would replace" in Node(testbed, binary, file, KAFKA_CFG_LISTENERS="PLAINTEXT://:9092").run("config", status=1)
+    assert "only one" in Node(testbed, binary, {**file, "/mnt/shared/config": directory(testbed, SASL)}).run("config", status=1)
+
+
+@pytest.mark.parametrize("host", ["", "localhost"])
+@isolated
+def test_all_ports_are_as_reachable_as_the_listeners(testbed, binary, host):
+    network.run("ip", "address", "add", "fd77::1/128", "dev", "lo", "nodad")
+    network.run("ip", "address", "add", "10.77.0.1/32", "dev", "lo")
+    node = Node(testbed, binary, {}, KAFKA_LISTENERS=f"PLAINTEXT://{host}:9092").ready()
+    for family, address in (socket.AF_INET, "10.77.0.1"), (socket.AF_INET6, "fd77::1"):
+        for port in 9092, 9191, 9192, 9193:
+            with socket.socket(family) as client:
+                assert (client.connect_ex((address, port)) == 0) == (not host), f"{address}, {port}"
+    node.run("topic", "create", "logged")
+    assert "::ffff:" not in node.output()
+
+
+class Node(Program):
+    """A container. `mounts` maps its paths to directories of the host."""
+
+    def __init__(self, testbed, binary, mounts, **variables):
+        self.testbed, root = testbed, directory(testbed, "", ".dockerenv")
+        (root / "etc/ouzel").mkdir(parents=True)
+        (root / "etc/hosts").write_text("127.0.0.1 localhost\n")
+        shutil.copy(Path(command.ROOT, "tools/container/ouzel.toml"), root / "etc/ouzel")
+        system = {path: path for path in ("/lib", "/lib64", "/dev", "/proc") if os.path.exists(path)}
+        script = ["set -e", f"mount --bind {root} {root}", f"touch {root}/ouzel", f"mount --bind {binary} {root}/ouzel"]
+        script += [f"mkdir -p {root}{point}; mount --bind {source} {root}{point}" for point, source in {**system, **mounts}.items()]
+        variables |= {"OUZEL_CONFIG": "/etc/ouzel/ouzel.toml", "OUZEL_SHARDS": 1, "OUZEL_JOURNAL_BYTES_MAX": "32MiB", "OUZEL_TOPICS": "orders"}
+        self.ouzel = ["unshare", "--mount", "sh", "-c", "; ".join([*script, 'exec "$@"']), "sh", "setpriv", "--pdeathsig", "KILL",
+                      "env", "-i", *(f"{name}={value}" for name, value in variables.items()), shutil.which("chroot"), root, "/ouzel"]
+        super().__init__([*self.ouzel, "serve"], root / "log")
+
+    def ready(self):
+        self.testbed.start(self)
+        assert self.run("health", "--wait", "30", status=None).strip() == "ready", self.output()
+        return self
+
+    def run(self, *words, status=0):
+        return execute(*self.ouzel, *words, status=status)
+
+    def output(self):
+        return self.log.read_text()
+
+
+def directory(testbed, text=None, name="server.properties"):
+    path = Path(tempfile.mkdtemp(dir=testbed.directory))
+    if text is not None:
+        (path / name).write_text(text)
+    return path
+
+
+def produce(port, user=None, mechanism="PLAIN", password=None):
+    """Writes a record. Returns the name of the first error, or None."""
+    outcomes = []
+    login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": mechanism, "sasl.username": user,
+             "sasl.password": password or f"{user}-secret"} if user else {}
+    producer = confluent_kafka.Producer({"bootstrap.servers": f"127.0.0.1:{port}", "message.timeout.ms": 20000, "error_cb": outcomes.append, **login})
+    producer.produce("orders", b"record", on_delivery=lambda error, _: outcomes.append(error))
+    while not outcomes:
+        producer.poll(0.1)
+    producer.purge()
+    return None if outcomes[0] is None else outcomes[0].name()
