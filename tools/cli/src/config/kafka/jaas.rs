@@ -90,7 +90,8 @@ mod tests {
     #[test]
     fn only_the_sections_for_brokers_declare_users() {
         let text = format!(
-            "KafkaServer {{ {PLAIN} required username=x password=y // user_c=c\n /* user_d=d */ user_a=\"}};\\\"//\"; }};\n\
+            "KafkaServer {{ {PLAIN} required username=x password=y // user_c=c\n\
+             /* user_d=d */ user_a=\"}};\\\"//\"; }};\n\
              Client {{ Other required user_e=e; }}; in.KafkaServer {{ {PLAIN} required \\\n user_b = 'b'; }};"
         );
         let one = |listener: &str, user: &str, password: &str| {

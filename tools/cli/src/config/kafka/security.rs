@@ -27,8 +27,8 @@ const CLIENT_AUTH: &str = "ssl.client.auth";
 
 const NO_TOKEN: &str = "security is asked for, but this node would let everybody in; turn on TLS, authentication and \
                         ACLs with OUZEL_TOKEN_FILE (or --secure on a single node), or remove the request";
-const NO_SHARED_TOKEN: &str = "security is asked for, so the nodes of this cluster need one token; write it with `ouzel \
-                               token create`, and name its file in OUZEL_TOKEN_FILE on every node";
+const NO_SHARED_TOKEN: &str = "security is asked for, so the nodes of this cluster need one token; write it with \
+                               `ouzel token create`, and name its file in OUZEL_TOKEN_FILE on every node";
 const PERMISSIVE: &str = "security is asked for, but security.mode=permissive lets everybody in; remove one of the two";
 
 impl Translation<'_> {
