@@ -65,7 +65,8 @@ def test_any_user_can_write_to_the_directories_that_volumes_copy(podman):
     f"echo {AUTHORIZER} >>/etc/kafka/kafka.properties; /etc/confluent/docker/launch",
     f"echo {AUTHORIZER} >>/opt/bitnami/kafka/config/server.properties; /run.sh",
     f"kafka-server-start /etc/kafka/server.properties --override {AUTHORIZER}",
-], ids=["confluent", "bitnami", "override"])
+    f"cd /etc/kafka; echo {AUTHORIZER} >authorizer.properties; echo node.id=1 >kafka.properties; OUZEL_CONFIG=authorizer.properties /run.sh",
+], ids=["confluent", "bitnami", "override", "two files"])
 def test_protection_that_a_command_asks_for_is_not_dropped(podman, script):
     said = podman.podman("run", *SMALL, podman.image, "sh", "-c", script, status=1)
     assert "authorizer" in said.lower() and READY_LINES[0] not in said, said
