@@ -87,6 +87,7 @@ class Settings(Sequence):
         "AlterConfigs": {**RESOURCES, "ValidateOnly": [True], "Twice": ["Configs"], "Configs": [[]], "Value": [None, "x"], "Name": ["unknown"]},
         "DescribeConfigs": {**RESOURCES, "ConfigurationKeys": [None, [], ["unknown"]], "IncludeSynonyms": [True], "Twice": ["Resources"]},
     }
+    scripts = [[("IncrementalAlterConfigs", "Value", {"Name": f"{end}.compaction.lag.ms", "Value": value}) for end, value in [("min", "2"), ("max", "1")]]]
 
     def advance(self):
         if self.chance.random() < 0.1:
@@ -155,7 +156,8 @@ class ClassicGroups(Sequence):
         "DeleteGroups": {"GroupsNames": [[], ["$-absent"], ["$", "$"]]},
         "ConsumerGroupDescribe": {"GroupIds": [["$"]]},
     }
-    scripts = [["JoinGroup", "SyncGroup", ("OffsetDelete", "PartitionIndex", 2), "JoinGroup", "LeaveGroup", ("DeleteGroups", "GroupsNames", ["$", "$"])]]
+    scripts = [["JoinGroup", "SyncGroup", ("OffsetDelete", "PartitionIndex", 2), "JoinGroup", "LeaveGroup", ("DeleteGroups", "GroupsNames", ["$", "$"])],
+               ["OffsetCommit", "OffsetDelete"]]
 
     def advance(self):
         if not self.common.get("MemberId") and self.chance.random() < 0.8:

@@ -41,6 +41,8 @@ KNOWN = [
           [code(f"IncrementalAlterConfigs Name={name} Value={value}", 0, 40) for name, value in [
               ("compression.gzip.level", 0), ("message.format.version", 3.0), ("remote.storage.enable", "true"),
               ("leader.replication.throttled.replicas", 0)]]),
+    Known("`max.compaction.lag.ms` below the minimum", "`INVALID_CONFIG`", "is accepted, with a warning", "compaction waits for the longer time",
+          [code(r"IncrementalAlterConfigs Name=(min|max).compaction.lag.ms Value=[1-9]\d*", 0, 40)]),
     Known("a resource twice in DescribeConfigs", "is described twice", "`INVALID_REQUEST`", "a short request could ask for a huge response",
           [code("DescribeConfigs Twice=Resources", 42, 0)]),
     Known("the topic `a_b` beside `a.b`", "`INVALID_TOPIC_EXCEPTION`", "is created", "the names collide only in Kafka's metrics",
@@ -65,7 +67,7 @@ KNOWN = [
     Known("the metadata of an offset", "at most 4,096 characters", "at most 4,096 bytes", "the memory of groups is counted in bytes",
           [code("OffsetCommit CommittedMetadata=<8192 bytes>", 12, 0)]),
     Known("a group that never had members, without offsets", "stays until a periodic cleanup", "is gone at once", "it has no state",
-          [code("OffsetDelete~", 69, 0)]),
+          [code("OffsetDelete~", 69, 0), "OffsetDelete~, then DescribeGroups: Groups.GroupState is Dead, not Empty"], diverges=True),
     Known("the partition of `__consumer_offsets` for a group", "`abs(hash) % 50`", "`(hash & 0x7fffffff) % 50`",
           "clients ask for the coordinator, and stored groups must keep their partitions",
           ["DescribeTransactions~: TransactionStates.Topics.Partitions is (" + "|".join(f"{one}, not {(2**31 - one) % 50}" for one in range(50)) + ")"]),
