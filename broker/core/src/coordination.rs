@@ -3,8 +3,8 @@
 
 use ouzel_protocol::PartitionIndex;
 
-/// Returns the partition whose coordinator has a key, such as the id of a group. It is the same as in Kafka: Java's
-/// string hash over UTF-16, without its sign, modulo `partition_count`.
+/// Returns the partition whose coordinator has a key, such as the id of a group. It is Java's string hash over
+/// UTF-16, without its sign bit, modulo `partition_count`. Kafka takes the absolute value of a negative hash instead.
 pub fn partition_for(key: &str, partition_count: u32) -> PartitionIndex {
     assert!(partition_count > 0, "a topic has partitions");
     let hash = key.encode_utf16().fold(0u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(u32::from(unit)));

@@ -140,7 +140,7 @@ fn groups_are_listed_described_and_deleted() {
 }
 
 #[test]
-fn a_group_belongs_to_the_same_partition_as_in_kafka() {
+fn the_partition_of_a_group_follows_from_its_java_hash() {
     // Hashes of Java's `String.hashCode`, with the sign bit cleared. The last one is -2^31 in Java, so it becomes 0.
     let cases = [("", 0), ("test", 3_556_498), ("hello", 99_162_322), ("😀", 1_772_899), ("polygenelubricants", 0)];
     for (group_id, hash) in cases {
