@@ -27,7 +27,8 @@ use self::effective::{DEFAULT, Layer};
 pub(crate) use self::effective::{EffectiveSettings, Value};
 use self::kafka::{Remarks, Translation, is_properties};
 pub(crate) use self::kafka::{
-    check_remains_of_kafka, data_dir_of_kafka, is_in_container, is_variable_of_kafka, read_properties,
+    check_remains_of_kafka, client_option, client_section, data_dir_of_kafka, is_in_container, is_variable_of_kafka,
+    read_properties,
 };
 pub(crate) use self::security::ExposedListeners;
 use self::setting::ENVIRONMENT_OTHERS;

@@ -26,6 +26,7 @@ use anyhow::Result;
 use ouzel_broker::{Kind, Scope, Setting};
 
 use self::given::{KafkaSetting, first_directory, items};
+pub(crate) use self::jaas::{client_option, client_section};
 use self::listeners::Listeners;
 pub(crate) use self::mounts::is_in_container;
 pub(super) use self::properties::is_properties;

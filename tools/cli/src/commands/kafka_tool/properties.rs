@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use regex_automata::meta::Regex;
 
-use crate::config::read_properties;
+use crate::config::{client_option, client_section, read_properties};
 use crate::environment::variable;
 use crate::login::{InlinePassword, LoginArgs};
 
@@ -78,8 +77,9 @@ impl Properties {
             "set sasl.mechanism to PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512"
         );
         let jaas = self.get("sasl.jaas.config").map_or_else(read_client_section, |line| Ok(line.to_owned()))?;
-        let option =
-            |name| jaas_option(&jaas, name).with_context(|| format!("SASL needs a {name}; add it to sasl.jaas.config"));
+        let option = |name| {
+            client_option(&jaas, name).with_context(|| format!("SASL needs a {name}; add it to sasl.jaas.config"))
+        };
         let user = Some(option("username")?);
         Ok(LoginArgs { user, password: Some(InlinePassword(option("password")?)), mechanism: Some(mechanism), ..login })
     }
@@ -96,12 +96,5 @@ fn read_client_section() -> Result<String> {
     let path = options.split_whitespace().find_map(|word| word.strip_prefix("-Djava.security.auth.login.config="));
     let Some(path) = path else { return Ok(String::new()) };
     let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {path}, which KAFKA_OPTS names"))?;
-    Ok(text.split("KafkaClient").nth(1).and_then(|rest| rest.split("};").next()).unwrap_or_default().to_owned())
-}
-
-fn jaas_option(text: &str, name: &str) -> Option<String> {
-    let pattern = format!(r#"[[:space:]]{name} *= *(?:"((?:[^"\\]|\\.)*)"|'([^']*)'|([^[:space:];]+))"#);
-    let regex = Regex::new(&pattern).expect("a valid pattern");
-    let value = regex.captures_iter(text).next()?.iter().flatten().last()?;
-    Some(text[value.range()].replace("\\\"", "\"").replace("\\\\", "\\"))
+    Ok(client_section(&text))
 }

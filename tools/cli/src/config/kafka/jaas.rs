@@ -4,7 +4,7 @@ use ouzel_security::Secret;
 use regex_automata::meta::Regex;
 
 /// Comments, quoted texts, words, and single signs.
-const TOKEN: &str = r#"(?s)//[^\n]*|/\*.*?\*/|"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|[^[:space:]=;{}"']+|[^[:space:]]"#;
+const TOKEN: &str = r#"(?s)//[^\n]*|/\*.*?\*/|"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|[^[:space:]=;{}"'/]+|[^[:space:]]"#;
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 /// The modules whose options declare no users.
 const WITHOUT_USERS: [&str; 2] = [
@@ -47,6 +47,18 @@ pub(super) fn of_file(text: &str) -> Result<Vec<(String, Users)>, JaasError> {
     Ok(sections)
 }
 
+/// Returns the section `KafkaClient` of a JAAS file as a line; an empty text if there is none.
+pub(crate) fn client_section(text: &str) -> String {
+    let section = tokens(text).into_iter().skip_while(|token| *token != "KafkaClient").skip(2);
+    section.take_while(|token| *token != "}").collect::<Vec<_>>().join(" ")
+}
+
+/// Returns the value of an option in a client's JAAS line.
+pub(crate) fn client_option(line: &str, name: &str) -> Option<String> {
+    let value = tokens(line).windows(3).find(|option| option[0] == name && option[1] == "=")?[2];
+    Some(unquoted_parts(value)?.join("\\"))
+}
+
 fn of_modules(tokens: &[&str]) -> Result<Users, JaasError> {
     let mut users = Vec::new();
     for entry in tokens.split(|token| *token == ";").filter(|entry| !entry.is_empty()) {
@@ -65,15 +77,20 @@ fn of_modules(tokens: &[&str]) -> Result<Users, JaasError> {
 }
 
 fn password(token: &str) -> Result<Secret, JaasError> {
-    let text = match token.strip_prefix(['"', '\'']) {
-        Some(rest) => rest.strip_suffix(['"', '\'']).ok_or(JaasError::Syntax)?,
-        None => token,
-    };
-    let parts: Vec<_> = text.split(r"\\").map(|part| part.replace("\\\"", "\"").replace("\\'", "'")).collect();
-    if text.contains("${") || parts.iter().any(|part| part.contains('\\')) {
+    let parts = unquoted_parts(token).ok_or(JaasError::Syntax)?;
+    if token.contains("${") || parts.iter().any(|part| part.contains('\\')) {
         return Err(JaasError::Unexpanded);
     }
     Ok(parts.join("\\").into())
+}
+
+/// Returns the parts of a value between its escaped backslashes; `None` if a quote is not closed.
+fn unquoted_parts(token: &str) -> Option<Vec<String>> {
+    let text = match token.strip_prefix(['"', '\'']) {
+        Some(rest) => rest.strip_suffix(['"', '\''])?,
+        None => token,
+    };
+    Some(text.split(r"\\").map(|part| part.replace("\\\"", "\"").replace("\\'", "'")).collect())
 }
 
 fn tokens(text: &str) -> Vec<&str> {
@@ -90,7 +107,7 @@ mod tests {
     #[test]
     fn only_the_sections_for_brokers_declare_users() {
         let text = format!(
-            "KafkaServer {{ {PLAIN} required username=x password=y // user_c=c\n\
+            "KafkaServer {{ {PLAIN} required username=x password=y// user_c=c\n\
              /* user_d=d */ user_a=\"}};\\\"//\"; }};\n\
              Client {{ Other required user_e=e; }}; in.KafkaServer {{ {PLAIN} required \\\n user_b = 'b'; }};"
         );
@@ -98,6 +115,13 @@ mod tests {
             (listener.to_owned(), vec![(user.to_owned(), Secret::from(password))])
         };
         assert_eq!(of_file(&text).expect("valid"), [one("", "a", "};\"//"), one("in", "b", "b")]);
+    }
+
+    #[test]
+    fn a_client_takes_its_password_from_its_own_section() {
+        let text =
+            "KafkaServer { M required password=a; }; KafkaClient { M required /* password=b */ password='};'; };";
+        assert_eq!(client_option(&client_section(text), "password").as_deref(), Some("};"));
     }
 
     #[test]

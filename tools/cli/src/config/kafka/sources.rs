@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use ouzel_broker::Setting;
 
-use super::given::KafkaSetting;
+use super::given::{KafkaSetting, items};
 use super::properties;
-use super::protection::asks_for_security;
+use super::protection::{ALLOW_EVERYONE, AUTHORIZER, asks_for_security};
 use super::remarks::{Remarks, Verdict};
 use crate::config::setting::is_of_a_service;
 
@@ -18,6 +18,7 @@ const PREFIX: &str = "KAFKA_";
 pub(super) const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
 /// Variables of the images that have no prefix. They count only beside others.
 const WITHOUT_PREFIX: [&str; 2] = ["CLUSTER_ID", "ALLOW_PLAINTEXT_LISTENER"];
+const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 
 /// Returns whether `ouzel serve` reads this variable as one of Kafka's.
 pub(crate) fn is_variable_of_kafka(name: &OsStr) -> bool {
@@ -32,6 +33,7 @@ pub(super) fn collect(
 ) -> Result<BTreeMap<String, KafkaSetting>> {
     let mut all = files.iter().map(|file| of_file(file)).collect::<Result<Vec<_>>>()?.concat();
     all.extend(of_variables(environment));
+    guard_file_of_bitnami(&all, remarks);
     let mut by_key = BTreeMap::new();
     for (key, given) in all {
         if given.is_variable && is_of_a_service(&given.name, &given.text) {
@@ -51,6 +53,29 @@ pub(super) fn collect(
         }
     }
     Ok(by_key)
+}
+
+/// Refuses the variables that could undo the protection in a file of Bitnami's image by another key.
+fn guard_file_of_bitnami(all: &[(String, KafkaSetting)], remarks: &mut Remarks) {
+    let in_file = all.iter().filter(|(_, given)| given.source.contains("/bitnami/"));
+    let file: BTreeMap<&str, &str> = in_file.map(|(key, given)| (key.as_str(), given.text.as_str())).collect();
+    let text = |key: &str| file.get(key).copied().unwrap_or_default();
+    let protects_listener = asks_for_security("listeners", text("listeners"))
+        || items(text(PROTOCOL_MAP))
+            .filter_map(|item| item.split_once(':'))
+            .any(|(name, protocol)| name != protocol && asks_for_security("listeners", protocol));
+
+    for (key, given) in all {
+        let is_guarded = match key.as_str() {
+            "listeners" | PROTOCOL_MAP => protects_listener,
+            "super.users" | ALLOW_EVERYONE => !text(AUTHORIZER).is_empty(),
+            _ => false,
+        };
+        if is_guarded && given.is_variable && !given.text.is_empty() && given.text != text(key) {
+            let reason = "this would change the security of server.properties; remove it, or move it into that file";
+            remarks.add(Verdict::Refused, given, reason);
+        }
+    }
 }
 
 fn of_file(path: &Path) -> Result<Vec<(String, KafkaSetting)>> {

@@ -200,6 +200,25 @@ fn a_properties_file_is_between_the_toml_file_and_the_variables() {
 }
 
 #[test]
+fn a_variable_cannot_undo_the_protection_in_a_file_of_bitnami() {
+    let directory = tempfile::tempdir().expect("a directory");
+    std::fs::create_dir(directory.path().join("bitnami")).expect("a directory");
+    let files = [directory.path().join("bitnami/server.properties")];
+    let mapped = "listeners=IN://:1\nlistener.security.protocol.map=IN:SASL_PLAINTEXT";
+    for (file, name, text, starts) in [
+        (mapped, "KAFKA_CFG_LISTENERS", "PLAINTEXT://:1", false),
+        (mapped, "KAFKA_CFG_LISTENERS", "IN://:1", true),
+        ("listener.security.protocol.map=SSL:SSL", "KAFKA_CFG_LISTENERS", "PLAINTEXT://:1", true),
+        ("authorizer.class.name=a", "KAFKA_CFG_ALLOW_EVERYONE_IF_NO_ACL_FOUND", "true", false),
+    ] {
+        std::fs::write(&files[0], file).expect("a file");
+        let mut said = Remarks::default();
+        sources::collect(&files, &BTreeMap::from([(name.into(), text.into())]), &mut said).expect("readable");
+        assert_eq!(said.or_refusal().is_ok(), starts, "{file} with {name}={text}");
+    }
+}
+
+#[test]
 fn all_refusals_come_at_once() {
     let file = "num.partitions=many\nlog.roll.hours=x\nlisteners=9092\nprocess.roles=controller\nssl.key.password=p\n\
                 controller.quorum.voters=a\nnode.id=1\nbroker.id=2\ncreate.topics=a/b";
