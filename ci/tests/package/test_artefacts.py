@@ -33,8 +33,8 @@ def test_the_binary_is_stripped_and_its_broker_keeps_records(testbed, artefacts,
     ouzel = [*emulator, artefacts.binary(kind, architecture)]
     assert ".symtab" not in execute("readelf", "--sections", ouzel[-1])
 
-    broker = Program([*ouzel, "serve", "--data-dir", f"{ouzel[-1]}-data", "--shards=2", "--set=journal.bytes.max=16MiB",
-                      *(f"--{name}=127.0.0.1:0" for name in ("kafka", "native", "admin"))], f"{ouzel[-1]}.log", responds=True)
+    broker = Program([*ouzel, "serve", "--data-dir", testbed.path(f"{architecture}-{kind}-data"), "--shards=2", "--set=journal.bytes.max=16MiB",
+                      *(f"--{name}=127.0.0.1:0" for name in ("kafka", "native", "admin"))], testbed.path(f"{architecture}-{kind}.log"), responds=True)
     testbed.start(broker)
     ready = re.search(r" native=\S+:(\d+)", broker.process.stdout.readline())
     assert ready, install.contents(broker.log)[-2000:]
