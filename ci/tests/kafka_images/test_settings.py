@@ -57,6 +57,19 @@ def test_each_listener_of_a_mounted_file_admits_its_clients(testbed, binary, poi
     assert "not secure" in node.output() and "-secret" not in node.output()
 
 
+@isolated
+def test_a_user_of_a_listener_on_loopback_is_unknown_on_the_open_ports(testbed, binary):
+    node = Node(testbed, binary, {"/mnt/shared/config": directory(testbed, SASL.replace("INSIDE://", "INSIDE://localhost"))}).ready()
+    assert produce(9094, "bob") is None
+
+    files = directory(testbed, node.run("token", "authority", "/records/token"), "ca.pem")
+    for user, status in ("alice", 0), ("bob", 1):
+        (files / user).write_text(f"{user}-secret")
+        login = ("--ca-file", files / "ca.pem", "--user", user, "--password-file", files / user)
+        execute(binary, "topic", "list", "-b", "localhost:9192", *login, status=status)
+        execute(binary, "cluster", "usage", "--admin", "localhost:9191", *login, status=status)
+
+
 @pytest.mark.parametrize("allows", [True, False])
 @isolated
 def test_the_first_acl_closes_a_resource_that_was_open_to_everyone(testbed, binary, allows):

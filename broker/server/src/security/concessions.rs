@@ -7,14 +7,13 @@ use ouzel_security::Secret;
 use ouzel_security::sasl::Mechanism;
 use ouzel_security::scram::SaltedPassword;
 
-/// The rules of a listener for which nothing is conceded.
-static STRICT: ListenerRules = ListenerRules { without_tls: WithoutTls::Refused, barred_users: BTreeSet::new() };
-
 /// The exceptions from TLS, stored passwords and denial by default. The default has none.
 #[derive(Clone, Debug, Default)]
 pub struct Concessions {
     /// The rules of Kafka listeners, by their names.
     pub listeners: BTreeMap<String, ListenerRules>,
+    /// The rules of all other listeners, and of the admin port.
+    pub other_listeners: ListenerRules,
     /// Whether every admitted client may use a resource that no ACL covers.
     pub allows_without_acl: bool,
     /// The credentials of the users whose passwords are in the settings.
@@ -22,7 +21,7 @@ pub struct Concessions {
 }
 
 /// The clients that one listener admits.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct ListenerRules {
     /// The treatment of a client without TLS.
     pub without_tls: WithoutTls,
@@ -31,9 +30,10 @@ pub struct ListenerRules {
 }
 
 /// The treatment of a client without TLS on a node that enforces security.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum WithoutTls {
     /// The connection is closed.
+    #[default]
     Refused,
     /// The client must authenticate with one of these mechanisms: Kafka's `SASL_PLAINTEXT`.
     Sasl(Vec<Mechanism>),
@@ -65,7 +65,7 @@ impl Concessions {
     }
 
     pub(crate) fn of_listener(&self, name: &str) -> &ListenerRules {
-        self.listeners.get(name).unwrap_or(&STRICT)
+        self.listeners.get(name).unwrap_or(&self.other_listeners)
     }
 
     pub(super) fn credentials(&self, user: &str) -> &[ScramCredential] {

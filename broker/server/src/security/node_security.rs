@@ -253,7 +253,10 @@ impl Security {
     ) -> Option<(Result<Identity, AuthenticationError>, Option<Duration>)> {
         let security = Arc::clone(self);
         self.on_authentication_thread(client, move || {
-            let verdict = security.with_directory(|directory| directory.check_password(&user, &password));
+            let mut verdict = security.with_directory(|directory| directory.check_password(&user, &password));
+            if security.config.concessions.other_listeners.barred_users.contains(&user) {
+                verdict = Err(AuthenticationError::UnknownUser);
+            }
             let pause = security.verdict_pause(client, &user, verdict.is_ok());
             (verdict, pause)
         })

@@ -1,7 +1,7 @@
 //! Translates the settings by which Kafka has less security than a token gives: `SASL_PLAINTEXT`, users in the
 //! settings, and `allow.everyone.if.no.acl.found` (decision 75).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use ouzel_broker::{ListenerRules, WithoutTls};
@@ -57,6 +57,10 @@ impl Translation<'_> {
         let in_force: Vec<_> = clients.iter().map(|(_, protocol)| declaration_of(&declarations, protocol)).collect();
         let users = self.declare_users(&declarations, &in_force);
 
+        // The native and admin ports must not expose a user that Kafka admits only on loopback.
+        let is_hidden = clients.iter().all(|(_, protocol)| protocol.is_on_loopback);
+        let mut local_users: BTreeSet<_> = users.iter().cloned().collect();
+
         let mut conceded = Vec::new();
         for ((name, protocol), declaration) in clients.iter().zip(in_force) {
             let enabled = mechanisms.get(&dotted(&protocol.listener)).or(mechanisms.get(""));
@@ -69,7 +73,11 @@ impl Translation<'_> {
             let is_own = |user: &String| declaration.is_some_and(|own| own.users.iter().any(|(name, _)| name == user));
             let barred_users = users.iter().filter(|user| !is_own(user)).cloned().collect();
             self.settings.concessions.listeners.insert(name.clone(), ListenerRules { without_tls, barred_users });
+            if is_hidden || !protocol.is_on_loopback {
+                local_users.retain(|user| !is_own(user));
+            }
         }
+        self.settings.concessions.other_listeners.barred_users = local_users;
         conceded
     }
 

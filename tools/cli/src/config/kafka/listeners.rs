@@ -41,6 +41,7 @@ pub(super) struct Protocol {
     /// Kafka's name of the listener.
     pub(super) listener: String,
     pub(super) is_of_controller: bool,
+    pub(super) is_on_loopback: bool,
     pub(super) given: KafkaSetting,
 }
 
@@ -216,10 +217,12 @@ impl Listeners {
                 _ => (name, list),
             };
             if PROTOCOLS.contains(&protocol) {
+                let bound = self.bound.as_ref().and_then(|list| list.find(name));
                 protocols.push(Protocol {
                     name: protocol.to_owned(),
                     listener: name.to_owned(),
                     is_of_controller,
+                    is_on_loopback: bound.is_some_and(|listener| is_loopback(&listener.host)),
                     given: given.clone(),
                 });
             } else {
