@@ -21,6 +21,7 @@ SCRIPTS = [
     r"printf '#!/usr/bin/env sh\nnc -z localhost 9092' >/tmp/probe; chmod +x /tmp/probe; /tmp/probe",
     "kafka-storage random-uuid | grep -Ex '[[:alnum:]_]{22}'", "! kafka-storage format --add-scram 'SCRAM-SHA-256=[name=a,password=b]'",
     "test $(stat -c %a /var/lib/ouzel) = 700",
+    "! kafka-acls --list", "kafka-configs.sh --alter 2>&1 | grep 'ouzel user'",
     # A program with the name of a command would hide that command from the entrypoint.
     r"names=$(ouzel --help | sed -nE 's/^  ([a-z]+)  .*/\1/p'); [[ $names == *top* && -z $(type -P $names) ]]",
 ]
@@ -70,6 +71,24 @@ def test_any_user_can_write_to_the_directories_that_volumes_copy(podman):
 def test_protection_that_a_command_asks_for_is_not_dropped(podman, script):
     said = podman.podman("run", *SMALL, podman.image, "sh", "-c", script, status=1)
     assert "authorizer" in said.lower() and READY_LINES[0] not in said, said
+
+
+@pytest.mark.parametrize("root", ["--read-only", "--tmpfs=/run"])
+@pytest.mark.parametrize(("point", "text"), [
+    ("/mnt/shared/config/server.properties", AUTHORIZER),
+    ("/etc/kafka/docker/server.properties", AUTHORIZER),
+    ("/docker-entrypoint-initdb.d/secure.sh", "export KAFKA_CFG_AUTHORIZER_CLASS_NAME=com.example.Authorizer"),
+], ids=["shared", "default", "script"])
+def test_protection_that_a_mount_asks_for_is_not_dropped(podman, tmp_path, root, point, text):
+    (tmp_path / "file").write_text(text)
+    said = podman.podman("run", "--timeout=15", root, f"--volume={tmp_path}/file:{point}:ro", *SMALL, podman.image, status=1)
+    assert "authorizer" in said.lower() and READY_LINES[0] not in said, said
+
+
+@pytest.mark.parametrize("option", ["--read-only", "--env=KAFKA_LOG_DIR=/tmp/logs", "--env=KAFKA_LOG_DIRS=/tmp/kafka-logs"])
+def test_the_volume_for_kafka_gets_the_records(podman, option):
+    start(podman, option, "--volume=records:/bitnami/kafka", podman.image)
+    shell(podman, "test -e /bitnami/kafka/data/node-state")
 
 
 def test_a_new_container_acknowledges_a_record(podman, image_archive):

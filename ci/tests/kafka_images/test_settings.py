@@ -24,6 +24,8 @@ listener.name.inside.plain.sasl.jaas.config={MODULE} user_bob="bob-secret";
 log.dirs=/records
 """
 AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+JAAS_OPTION = "-Djava.security.auth.login.config="
+USER_LISTS = {"KAFKA_CLIENT_USERS": "bob,alice", "KAFKA_CLIENT_PASSWORDS": "bob-secret,alice-secret"}
 DENIED, NO_LOGIN = "TOPIC_AUTHORIZATION_FAILED", "_AUTHENTICATION"
 
 
@@ -80,8 +82,11 @@ def test_the_first_acl_closes_a_resource_that_was_open_to_everyone(testbed, bina
     assert [produce(9093, "alice"), produce(9093, "admin"), produce(9092)] == [None, DENIED, DENIED]
 
 
-@pytest.mark.parametrize("users", [{"KAFKA_OPTS": "-Xmx1g -Djava.security.auth.login.config=/secrets/jaas.conf"},
-                                   {"KAFKA_CLIENT_USERS": "bob,alice", "KAFKA_CLIENT_PASSWORDS": "bob-secret,alice-secret"}], ids=["JAAS", "lists"])
+@pytest.mark.parametrize("users", [
+    {"KAFKA_OPTS": f"-Xmx1g {JAAS_OPTION}/secrets/jaas.conf"},
+    USER_LISTS,
+    {**USER_LISTS, "KAFKA_OPTS": f"{JAAS_OPTION}/opt/bitnami/kafka/config/kafka_jaas.conf", "KAFKA_CLIENT_SASL_MECHANISMS": "PLAIN"},
+], ids=["JAAS", "lists", "generated JAAS"])
 @isolated
 def test_variables_declare_users(testbed, binary, users):
     secrets = directory(testbed, f'KafkaServer {{ {MODULE} user_alice="alice-secret"; }};', "jaas.conf")

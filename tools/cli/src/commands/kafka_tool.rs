@@ -22,6 +22,14 @@ use crate::output::print_line;
 /// The name of the command.
 pub(crate) const COMMAND: &str = "kafka-tool";
 
+/// Tools that have no translation, and the commands that replace them.
+const UNTRANSLATED: [(&str, &str); 4] = [
+    ("kafka-acls", "`ouzel acl`"),
+    ("kafka-configs", "`ouzel topic alter`, `ouzel user` or `ouzel quota`"),
+    ("kafka-consumer-groups", "`ouzel group`"),
+    ("kafka-metadata-quorum", "`ouzel health`"),
+];
+
 /// Kafka's tools, translated to the commands of ouzel
 #[derive(Parser)]
 #[command(version, propagate_version = true, infer_long_args = true, args_override_self = true)]
@@ -61,6 +69,10 @@ pub(crate) fn run(words: &[OsString]) -> Result<()> {
 
 /// Prints the help or the version. For an invalid command line, fails with the name of ouzel's own command.
 fn explain_usage(tool: &str, error: &clap::Error) -> Result<()> {
+    if let Some((_, command)) = UNTRANSLATED.iter().find(|(name, _)| *name == tool) {
+        bail!("this image has no {tool}; run it from an image of Kafka, or use {command}");
+    }
+
     let text = error.to_string();
     let problem = match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => return print_line(text.trim_end()),

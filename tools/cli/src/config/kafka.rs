@@ -108,6 +108,12 @@ impl<'a> Translation<'a> {
     fn data_dir(&mut self) {
         let Some((_, given)) = self.take_first(["log.dirs", "log.dir"]) else { return self.volume() };
         let first = first_directory(&given.text);
+        if self.has_data_dir_of_image() && volume::misses_volume(&given.name, Path::new(first)) {
+            let reason = format!("{first} is in no volume, so the records go to the volume for Kafka's data");
+            self.remarks.add(Verdict::NotObeyed, &given, reason);
+            return self.volume();
+        }
+
         if items(&given.text).count() > 1 && !self.is_overridden("data_dir") {
             let reason = format!("a node has one data directory, so all records are in {first}");
             self.remarks.add(Verdict::NotObeyed, &given, reason);
@@ -117,14 +123,18 @@ impl<'a> Translation<'a> {
 
     /// Moves the data directory of the image into the volume that was mounted for Kafka's image.
     fn volume(&mut self) {
-        let value = self.settings.value("data_dir");
-        if (value.layer, &*value.text) == (Layer::File, volume::IMAGE_DATA_DIR)
+        if self.has_data_dir_of_image()
             && let Some((volume, data_dir)) = volume::volume_to_use()
         {
             let name = format!("the volume at {volume}");
             let given = KafkaSetting { source: name.clone(), name, text: data_dir.to_owned(), is_variable: false };
             self.offer("data_dir", given.text.clone(), &given);
         }
+    }
+
+    fn has_data_dir_of_image(&self) -> bool {
+        let value = self.settings.value("data_dir");
+        (value.layer, &*value.text) == (Layer::File, volume::IMAGE_DATA_DIR)
     }
 
     fn times(&mut self) {

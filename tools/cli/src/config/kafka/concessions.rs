@@ -158,6 +158,12 @@ impl Translation<'_> {
             (path.unwrap_or_default().trim_matches(['"', '\'', '=']).to_owned(), given)
         });
         let mut files: Vec<_> = named.collect();
+        let is_generated = |path: &str| JAAS_FILES.contains(&path) && matches!(Path::new(path).try_exists(), Ok(false));
+        for (_, given) in files.extract_if(.., |(path, _)| is_generated(path)) {
+            let reason = "its JAAS file is not mounted; Bitnami's image writes that file from KAFKA_CLIENT_USERS";
+            self.remarks.add(Verdict::NotObeyed, &given, reason);
+        }
+
         if files.is_empty()
             && let Some(path) = JAAS_FILES.into_iter().find(|path| Path::new(path).exists())
         {

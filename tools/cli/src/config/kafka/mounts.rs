@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-/// Files that Docker and Podman create in their containers.
-const IN_CONTAINER: [&str; 2] = ["/.dockerenv", "/run/.containerenv"];
+/// The mark of ouzel's images, and those of Docker and Podman. A container with a read-only root may lack the latter.
+const IN_CONTAINER: [&str; 3] = ["/.ouzel-image", "/.dockerenv", "/run/.containerenv"];
 /// The variable that Kubernetes gives to every container.
 const IN_POD: &str = "KUBERNETES_SERVICE_HOST";
 /// The directories below which an engine mounts things by itself.

@@ -164,6 +164,7 @@ fn with_token(key: &str, text: &str) -> (Verdict, &'static str) {
         "sasl.mechanism" | "security.protocol" if MECHANISMS.contains(&text) || text == SASL_PLAINTEXT => {
             (Verdict::NotNeeded, "only clients have this setting")
         }
+        "client.sasl.mechanism" | "client.sasl.mechanisms" => (Verdict::NotNeeded, "only clients have this setting"),
         ALLOW_PLAINTEXT => (Verdict::Obeyed, ""),
         ALLOW_EVERYONE if text.eq_ignore_ascii_case("false") => (Verdict::Obeyed, ""),
         ALLOW_EVERYONE => refused("the value must be true or false"),

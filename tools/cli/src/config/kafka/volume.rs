@@ -31,7 +31,8 @@ const VOLUMES: [(&str, &str); 9] = [
 /// The files that Kafka's images read if their user adds them.
 const ADDED_FILES: [&str; 2] = ["/mnt/shared/config/server.properties", "/bitnami/kafka/config/server.properties"];
 /// The files that Kafka's images have themselves. They count only if they are mounted.
-const REPLACED_FILES: [&str; 3] = [
+const REPLACED_FILES: [&str; 4] = [
+    "/etc/kafka/docker/server.properties",
     "/opt/bitnami/kafka/config/server.properties",
     "/opt/kafka/config/server.properties",
     "/kafka/config/server.properties",
@@ -59,8 +60,8 @@ pub(crate) fn data_dir_of_kafka() -> Option<PathBuf> {
     let list =
         ["KAFKA_CFG_LOG_DIRS", "KAFKA_LOG_DIRS", "KAFKA_CFG_LOG_DIR", "KAFKA_LOG_DIR"].into_iter().find_map(variable);
     let named = list.or_else(log_dirs_of_file).map(|list| PathBuf::from(first_directory(&list)));
-    let chosen = named.or_else(|| volume_to_use().map(|(_, data_dir)| data_dir.into()));
-    chosen.filter(|data_dir| data_dir.join(FILE_NAME).exists())
+    let in_volume = volume_to_use().map(|(_, data_dir)| data_dir.into());
+    named.into_iter().chain(in_volume).find(|data_dir| data_dir.join(FILE_NAME).exists())
 }
 
 /// Refuses a first start in a data directory of Kafka, because all its records would seem to be lost. Warns if the
@@ -91,6 +92,14 @@ pub(super) fn volume_to_use() -> Option<(&'static str, &'static str)> {
     });
     let best = mounted.min_by_key(|(mount, (_, data_dir))| (!has_data(data_dir), mount.is_anonymous));
     best.map(|(_, paths)| paths).filter(|_| !has_data(IMAGE_DATA_DIR))
+}
+
+/// Returns whether a variable would keep new records out of the volume, although Kafka's image ignores the variable.
+pub(super) fn misses_volume(variable: &str, data_dir: &Path) -> bool {
+    let Some((volume, _)) = volume_to_use() else { return false };
+    let is_ignored = variable == "KAFKA_LOG_DIR" || (variable == "KAFKA_LOG_DIRS" && volume.starts_with("/bitnami"));
+    let is_mounted = mounts::of_container().iter().any(|mount| data_dir.starts_with(&mount.point));
+    is_ignored && !is_mounted && !data_dir.join(FILE_NAME).exists()
 }
 
 /// Returns the volumes for Kafka's data that lack the records. If the next container would not get the records, returns
