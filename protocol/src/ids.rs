@@ -71,8 +71,10 @@ impl FeatureLevel {
     pub const PADDING: FeatureLevel = FeatureLevel(6);
     /// The stays of partitions and the starts of nodes have names that never return.
     pub const HISTORY: FeatureLevel = FeatureLevel(7);
+    /// A node can be in maintenance.
+    pub const MAINTENANCE: FeatureLevel = FeatureLevel(8);
     /// The highest level that this binary supports.
-    pub const NEWEST: FeatureLevel = Self::HISTORY;
+    pub const NEWEST: FeatureLevel = Self::MAINTENANCE;
 }
 
 impl SetId {
