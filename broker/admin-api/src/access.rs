@@ -129,6 +129,18 @@ pub struct Session {
     pub mode: String,
     pub user: Option<String>,
     pub cluster: Vec<String>,
+    /// Whether the user may create a topic of some name.
+    #[serde(default)]
+    pub may_create_topics: bool,
+    /// Whether the user may change users and ACLs.
+    #[serde(default)]
+    pub may_grant: bool,
+}
+
+/// The user's operations on a topic or a group, which need not exist.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct Permissions {
+    pub operations: Vec<String>,
 }
 
 /// The response to a logout.

@@ -124,6 +124,27 @@ pub struct Sample {
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct Configuration {
     pub settings: Vec<Setting>,
+    /// The keys that can be changed for the whole cluster while it runs.
+    pub changeable: Vec<&'static str>,
+    /// The keys that were changed in this way.
+    pub changed: Vec<&'static str>,
+}
+
+/// A change of the cluster's settings. Null removes an earlier change.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ConfigurationChange {
+    pub configs: BTreeMap<String, Option<String>>,
+    /// Allows a change after which the cluster deletes data sooner.
+    #[serde(default)]
+    pub accept_loss: bool,
+}
+
+/// The response to a change of the cluster's settings.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct ConfigurationChanged {
+    pub changed: bool,
+    pub shortfall: String,
 }
 
 /// A setting of a node.

@@ -121,3 +121,11 @@ pub struct TopicDeleted {
     pub deleted: bool,
     pub shortfall: String,
 }
+
+/// The response to the deletion of all records of a topic.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct TopicEmptied {
+    pub topic: String,
+    /// The new first offset of each partition.
+    pub log_start_offsets: Vec<u64>,
+}

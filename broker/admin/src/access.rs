@@ -131,7 +131,7 @@ async fn store_password(
 }
 
 /// Makes changes one after the other. Makes none if one is illegal.
-async fn propose(
+pub(super) async fn propose(
     admin: &Admin,
     client: &HttpClient,
     changes: Vec<AccessChange>,
@@ -150,7 +150,7 @@ fn parse_secret<T: serde::de::DeserializeOwned>(body: &JsonBody<T>, purpose: &st
     body.parse(purpose).map_err(|_| invalid(format!("to {purpose}, send {form}")))
 }
 
-fn invalid(why: impl Into<String>) -> HttpError {
+pub(super) fn invalid(why: impl Into<String>) -> HttpError {
     HttpError::of(StatusCode::BAD_REQUEST, "the request is invalid", why)
 }
 

@@ -11,7 +11,7 @@ use ouzel_broker_core::Command;
 use ouzel_broker_core::access::Resource;
 use ouzel_client::{Client, ClientError, OffsetReset, ProducerConfig, Record, ResetTo, TopicPartition};
 use ouzel_protocol::access::Operation;
-use ouzel_protocol::{Offset, PartitionIndex, ShardIndex, TopicId};
+use ouzel_protocol::{ErrorCode, Offset, OffsetSpec, PartitionIndex, ShardIndex, TopicId};
 
 use super::Admin;
 use super::gate::HttpClient;
@@ -83,6 +83,42 @@ pub(super) async fn produce(
     drop(write);
     let (partition, offset) = produced.map_err(|failure| failed("the record", "produced", failure))?;
     Ok(Created(api::RecordProduced { topic, partition: partition.0, offset: offset.0 }))
+}
+
+/// Deletes all records of a topic. Deletes none unless each partition has a leader that tells its end.
+pub(super) async fn empty(
+    State(admin): State<Arc<Admin>>,
+    client: HttpClient,
+    PathParams(topic): PathParams<String>,
+) -> HandlerResult<api::TopicEmptied> {
+    let subject = format!("topic {topic}");
+    let refused =
+        |code, message: &str| failed(&subject, "emptied", Failure { code: Some(code), message: message.into() });
+
+    let view = admin.calls().view().await?;
+    let found = view.image.topic_named(&topic).ok_or_else(|| HttpError::no_topic(&topic))?;
+    if found.partitions.iter().any(|partition| view.resolve(partition).leader.is_none()) {
+        return Err(refused(ErrorCode::NotLeader, "a partition has no leader; start the nodes that are down"));
+    }
+
+    let remote = RemoteClient::new(&admin, limits::ADMIN_TASK_MS_MAX).on_behalf_of(&client);
+    let latest = Vec::from_iter(found.indexed().map(|(index, _)| (index, OffsetSpec::Latest)));
+    let ends = remote.ask(|client| async { client.admin().list_offsets(&topic, &latest).await }).await;
+    let ends = ends.map_err(|failure| refused(failure.code.unwrap_or(ErrorCode::Unknown), &failure.message))?;
+
+    let ends = Vec::from_iter((0..).map(PartitionIndex).zip(ends));
+    let starts = remote.ask(|client| async { client.admin().delete_records(&topic, &ends).await }).await;
+    let starts = starts.map_err(|failure| match failure.code {
+        Some(code @ ErrorCode::PolicyViolation) => {
+            refused(code, "it is compacted; first set retention.ms=-1, and then cleanup.policy=compact,delete")
+        }
+        Some(code @ ErrorCode::InvalidTopic) => refused(code, "only the broker deletes records of an internal topic"),
+        // Other partitions may have lost their records.
+        _ => failed(&subject, "emptied", Failure { code: None, ..failure }),
+    })?;
+
+    audit(&client, format_args!("delete all records of topic {topic}"));
+    Ok(Json(api::TopicEmptied { topic, log_start_offsets: starts.iter().map(|start| start.0).collect() }))
 }
 
 pub(super) async fn reset_group(

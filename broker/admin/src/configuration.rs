@@ -1,22 +1,59 @@
-//! The settings of the broker as JSON: their values at its start, or those of the cluster that hide them.
+//! The settings of the broker as JSON: their values at its start, or those of the cluster that hide them. Changes
+//! the settings of the cluster.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::State;
 use ouzel_admin_api as api;
 use ouzel_broker::ShownSetting;
-use ouzel_broker_core::MetadataImage;
+use ouzel_broker_core::{ClusterKey, ClusterSettings, Command, MetadataImage};
 
 use super::Admin;
-use super::responses::Json;
+use super::changes::propose_about;
+use super::gate::HttpClient;
+use super::responses::{HandlerResult, HttpError, Json, JsonBody};
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Json<api::Configuration> {
-    // Before the broker serves, there is no image, and the response has the settings of the start.
     let mut settings = admin.settings.clone();
+    let mut changeable = Vec::new();
+    let mut changed = Vec::new();
+
+    // Before the broker serves, there is no image, and the response has the settings of the start.
     if let Some(image) = admin.calls().view().await.ok().map(|view| view.image) {
         show_cluster(&mut settings, &image);
+        let names = ClusterSettings::defaults().map(|(name, _)| name);
+        changeable.extend(names.filter(|name| ClusterKey::named(name).is_none_or(|key| image.is_changeable(key))));
+        changed.extend(image.changed_settings().entries().into_keys());
     }
-    Json(api::Configuration { settings: settings.into_iter().map(row).collect() })
+    Json(api::Configuration { settings: settings.into_iter().map(row).collect(), changeable, changed })
+}
+
+pub(super) async fn change(
+    State(admin): State<Arc<Admin>>,
+    client: HttpClient,
+    body: JsonBody<api::ConfigurationChange>,
+) -> HandlerResult<api::ConfigurationChanged> {
+    let api::ConfigurationChange { configs, accept_loss } = body.parse("change settings")?;
+    let image = admin.calls().view().await?.image;
+    let losses = losses(&image, &configs);
+    if !losses.is_empty() && !accept_loss {
+        return Err(HttpError::conflict("this change needs accept_loss", losses));
+    }
+
+    let command = Command::AlterCluster { configs: configs.into_iter().collect() };
+    let shortfall = propose_about(&admin, &client, command, "the configuration", "changed").await?;
+    Ok(Json(api::ConfigurationChanged { changed: true, shortfall }))
+}
+
+/// Returns a sentence for each change that shortens a retention. A removal counts with the value that it uncovers.
+fn losses(image: &MetadataImage, configs: &BTreeMap<String, Option<String>>) -> Vec<String> {
+    let configured = image.configured_settings().entries();
+    let losses = ClusterSettings::defaults().filter_map(|(key, default)| {
+        let value = configs.get(key)?.as_ref().or(configured.get(key)).unwrap_or(&default);
+        image.shortens_retention(key, value).then(|| format!("with {key}={value}, the cluster deletes data sooner"))
+    });
+    losses.collect()
 }
 
 /// Replaces the values that the cluster hides.

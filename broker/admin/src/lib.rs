@@ -30,6 +30,7 @@ mod open_connections;
 mod openapi;
 pub mod presets;
 mod process;
+mod quotas;
 mod records;
 mod remote;
 mod responses;

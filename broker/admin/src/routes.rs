@@ -7,7 +7,7 @@ use axum::Router;
 use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::{from_fn, from_fn_with_state, map_response};
 use axum::response::Response;
-use ouzel_protocol::access::Operation::{Alter, Delete, Describe, DescribeConfigs, Read, Write};
+use ouzel_protocol::access::Operation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
 use serde_json::Value;
 
 use super::gate::RequiredPermission::{Cluster, Filtered, Grant, Group, InBody, Nothing, Session, Status, Topic};
@@ -15,8 +15,8 @@ use super::gate::Routes;
 use super::responses::{HttpError, Json};
 use super::{
     Admin, access, api_thread, changes, cluster, configuration, connections, console, group_summaries, groups, guard,
-    health, history, log_level, metrics, moves, openapi, records, security, session, topics, transactions, usage,
-    verifications,
+    health, history, log_level, metrics, moves, openapi, quotas, records, security, session, topics, transactions,
+    usage, verifications,
 };
 
 const GET: Method = Method::GET;
@@ -71,6 +71,7 @@ fn api() -> Routes {
         .add(GET, "/topics/{topic}/settings", Topic(DescribeConfigs), topics::settings)
         .add(GET, "/topics/{topic}/groups", Topic(Describe), group_summaries::of_topic)
         .add(POST, "/topics/{topic}/records", Topic(Write), changes::produce)
+        .add(DELETE, "/topics/{topic}/records", Topic(Delete), changes::empty)
         .add(GET, "/topics/{topic}/partitions/{partition}/records", Topic(Read), records::list)
         .add(GET, "/groups", Filtered, groups::list)
         .add(GET, "/groups/{group}", Group(Describe), groups::describe)
@@ -82,6 +83,9 @@ fn api() -> Routes {
         .add(GET, "/verifications/{id}", Cluster(Alter), verifications::report)
         .add(GET, "/connections", Cluster(Describe), connections::list)
         .add(GET, "/configuration", Cluster(DescribeConfigs), configuration::list)
+        .add(PATCH, "/configuration", Cluster(AlterConfigs), configuration::change)
+        .add(GET, "/quotas", Cluster(DescribeConfigs), quotas::list)
+        .add(POST, "/quotas", Cluster(AlterConfigs), quotas::set)
         .add(GET, "/log", Cluster(Describe), log_level::describe)
         .add(POST, "/log", Grant, log_level::change)
         .add(GET, "/security", Status, security::status)
@@ -95,6 +99,8 @@ fn api() -> Routes {
         .add(POST, "/acls", Grant, access::create_acls)
         .add(DELETE, "/acls", Grant, access::delete_acls)
         .add(GET, "/session", Session, session::describe)
+        .add(GET, "/session/topics/{topic}", Session, session::of_topic)
+        .add(GET, "/session/groups/{group}", Session, session::of_group)
         .add(POST, "/session", Session, session::begin)
         .add(DELETE, "/session", Nothing, session::end)
         .add(GET, "/openapi.json", Filtered, async || Json(document()))
@@ -114,7 +120,7 @@ async fn unknown(uri: Uri) -> HttpError {
     HttpError::not_found(
         format!("nothing is served at {}", uri.path()),
         "valid paths are the console at /, /metrics, /health, /ready and, under /api/v1, cluster, shards, topics, \
-         groups, transactions, history, connections, configuration, log, security, users and acls",
+         groups, transactions, history, connections, configuration, quotas, log, security, users and acls",
     )
 }
 

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use ouzel_admin_api as api;
+use ouzel_broker::handle::Authorizer;
 use ouzel_broker_core::access::Resource;
-use ouzel_protocol::access::ResourceType;
 
 use super::Admin;
 use super::gate::HttpClient;
-use super::responses::{HttpError, Json};
+use super::responses::{HttpError, Json, PathParams};
 
 type WithCookie<T> = ([(HeaderName, String); 1], Json<T>);
 
@@ -19,13 +19,21 @@ pub(super) async fn describe(
     State(admin): State<Arc<Admin>>,
     HttpClient { authorizer, .. }: HttpClient,
 ) -> Json<api::Session> {
-    let operations = ResourceType::Cluster.operations().iter();
-    let allowed = operations.filter(|operation| authorizer.allows(**operation, Resource::CLUSTER));
     Json(api::Session {
         mode: admin.broker.security().mode().to_string(),
         user: authorizer.identity().map(|identity| identity.user.to_string()),
-        cluster: Vec::from_iter(allowed.map(ToString::to_string)),
+        cluster: operations(&authorizer, Resource::CLUSTER),
+        may_create_topics: authorizer.may_create_topics(),
+        may_grant: authorizer.may_grant(),
     })
+}
+
+pub(super) async fn of_topic(client: HttpClient, PathParams(topic): PathParams<String>) -> Json<api::Permissions> {
+    Json(api::Permissions { operations: operations(&client.authorizer, Resource::topic(&topic)) })
+}
+
+pub(super) async fn of_group(client: HttpClient, PathParams(group): PathParams<String>) -> Json<api::Permissions> {
+    Json(api::Permissions { operations: operations(&client.authorizer, Resource::group(&group)) })
 }
 
 pub(super) async fn begin(
@@ -44,4 +52,9 @@ pub(super) async fn begin(
 
 pub(super) async fn end(State(admin): State<Arc<Admin>>, headers: HeaderMap) -> WithCookie<api::SessionEnded> {
     ([(header::SET_COOKIE, admin.logins.end_session(&headers))], Json(api::SessionEnded { user: () }))
+}
+
+fn operations(authorizer: &Authorizer, resource: Resource<'_>) -> Vec<String> {
+    let allowed = resource.0.operations().iter().filter(|operation| authorizer.allows(**operation, resource));
+    allowed.map(ToString::to_string).collect()
 }

@@ -131,15 +131,12 @@ impl Authorizer {
     /// # Errors
     /// No ACL allows Alter on the cluster.
     pub fn check_grant(&self) -> Result<(), Denial> {
-        let (operation, resource) = (Operation::Alter, Resource::CLUSTER);
-        if self.is_permitted(operation, resource) { Ok(()) } else { Err(self.denial(operation, resource)) }
+        if self.may_grant() { Ok(()) } else { Err(self.denial(Operation::Alter, Resource::CLUSTER)) }
     }
 
     /// Checks that the client may get an id for an idempotent producer.
     pub(crate) fn check_idempotence(&self) -> Result<(), Denial> {
-        let writes = self.has_acl(|access, subject| {
-            self.allows_without_acl() || access.allows_any(subject, Operation::Write, ResourceType::Topic)
-        });
+        let writes = self.is_permitted_on_some_topic(Operation::Write);
         if writes { Ok(()) } else { self.check(Operation::IdempotentWrite, Resource::CLUSTER) }
     }
 
@@ -155,6 +152,16 @@ impl Authorizer {
     /// Returns whether [`check`](Self::check) would pass, and records nothing. Lists are filtered with it.
     pub fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.security.mode() != SecurityMode::Enforcing || self.is_permitted(operation, resource)
+    }
+
+    /// Returns whether [`check_grant`](Self::check_grant) would pass, and records nothing.
+    pub fn may_grant(&self) -> bool {
+        self.is_permitted(Operation::Alter, Resource::CLUSTER)
+    }
+
+    /// Returns whether the client may create a topic of some name.
+    pub fn may_create_topics(&self) -> bool {
+        self.allows(Operation::Create, Resource::CLUSTER) || self.is_permitted_on_some_topic(Operation::Create)
     }
 
     /// Returns whether the client may know of a topic.
@@ -192,6 +199,12 @@ impl Authorizer {
     fn is_permitted(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.has_acl(|access, subject| {
             access.allows(subject, operation, resource) || (self.allows_without_acl() && !access.has_acl_on(resource))
+        })
+    }
+
+    fn is_permitted_on_some_topic(&self, operation: Operation) -> bool {
+        self.has_acl(|access, subject| {
+            self.allows_without_acl() || access.allows_any(subject, operation, ResourceType::Topic)
         })
     }
 

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 use clap::{ArgGroup, Args, Subcommand};
+use ouzel_admin_api::ListedQuota;
 use ouzel_protocol::access::{QuotaEntity, QuotaKey, QuotaName};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::connect::{BrokerArgs, block_on, connect};
 use crate::login::parse_user;
@@ -113,18 +114,7 @@ fn entity(clients: &QuotaClients) -> QuotaEntity {
 
 fn print(quotas: &BTreeMap<QuotaEntity, BTreeMap<QuotaKey, u64>>, json: bool) -> Result<()> {
     if json {
-        let objects = quotas.iter().map(|(entity, rates)| {
-            json!({
-                "entity": entity.to_string(),
-                "user": entity.user.as_ref().and_then(QuotaName::as_option),
-                "each_user": entity.user == Some(QuotaName::Default),
-                "client_id": entity.client_id.as_ref().and_then(QuotaName::as_option),
-                "each_client_id": entity.client_id == Some(QuotaName::Default),
-                "producer_byte_rate": rates.get(&QuotaKey::ProducerByteRate),
-                "consumer_byte_rate": rates.get(&QuotaKey::ConsumerByteRate),
-            })
-        });
-        return print_json(&json!({ "quotas": objects.collect::<Value>() }));
+        return print_json(&json!({ "quotas": Vec::from_iter(quotas.iter().map(ListedQuota::from)) }));
     }
     let rows = quotas.iter().map(|(entity, rates)| {
         let rate = |key| rates.get(&key).map_or("-".to_owned(), |rate| format!("{}/s", human_bytes(*rate)));
