@@ -363,7 +363,8 @@ impl Admin {
 
     async fn ask_to_purge(&self, request: &PurgeRequest) -> Result<PurgeResponse, ClientError> {
         let mut all = PurgeResponse { groups: HeldEntries::none(), transactional_ids: HeldEntries::none() };
-        for connection in self.cluster.connections_to_all_nodes().await? {
+        for (_, connection) in self.cluster.connections_to_all_nodes().await? {
+            let connection = connection?;
             let call = connection.call_with(Api::Purge, self.cluster.config.request_timeout, |out| request.encode(out));
             let body = self.cluster.unless_down(&connection, call).await?;
             let of_node = connection.decoded(PurgeResponse::decode(&body))?;

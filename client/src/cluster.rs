@@ -7,8 +7,9 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use ouzel_protocol::kafka::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic};
-use ouzel_protocol::{ErrorCode, IsolationLevel, Offset, OffsetSpec, PartitionIndex, check_topic_name};
+use ouzel_protocol::{ErrorCode, IsolationLevel, NodeId, Offset, OffsetSpec, PartitionIndex, check_topic_name};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -137,18 +138,21 @@ impl Cluster {
         self.unless_outdated(Duration::ZERO, self.connection(address), |image| !image.is_live(address)).await
     }
 
-    /// Returns a connection to each node that runs.
-    pub(crate) async fn connections_to_all_nodes(&self) -> Result<Vec<Connection>, ClientError> {
+    /// Returns each node that runs, with a connection or the reason why there is none.
+    pub(crate) async fn connections_to_all_nodes(
+        &self,
+    ) -> Result<Vec<(NodeId, Result<Connection, ClientError>)>, ClientError> {
         let image = self.refresh(self.image().generation).await?;
         if !image.has_several_nodes() {
-            return Ok(vec![self.any_connection().await?]);
+            let connection = self.any_connection().await?;
+            return Ok(vec![(connection.hello().node, Ok(connection))]);
         }
-        let nodes: Vec<_> = image.live_nodes().collect();
-        let mut connections = Vec::new();
-        for (_, address) in nodes {
-            connections.push(self.connection_to_node(address).await?);
+
+        let mut attempts = Vec::new();
+        for (node, address) in image.live_nodes() {
+            attempts.push(async move { (node, self.connection_to_node(address).await) });
         }
-        Ok(connections)
+        Ok(join_all(attempts).await)
     }
 
     /// Drops connections to addresses that no longer belong to the cluster.

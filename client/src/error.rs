@@ -8,6 +8,7 @@ use ouzel_protocol::units::counted;
 use ouzel_protocol::{Codec, ErrorCode, Offset, PartitionIndex, TopicNameError};
 
 use crate::address::Address;
+use crate::missing_part::MissingPart;
 
 /// An error of the client, with its place and its cause. Every record of a failed batch gets a clone. `code` is the
 /// broker's reason for programs, and `message` the one for people, which may be empty.
@@ -33,6 +34,9 @@ pub enum ClientError {
     /// A request was given up, because other nodes have taken over from its node. It may or may not have been executed.
     #[error("a node does not respond, and other nodes have taken over from it")]
     Abandoned,
+    /// A list of groups or of transactional ids lacks a part, because nodes are down.
+    #[error("{missing}")]
+    Incomplete { missing: MissingPart },
     /// The peer sent bytes that are not a frame of the native protocol.
     #[error("{address} is neither the native nor the Kafka port of an ouzel broker; check the port")]
     Frame { address: Address, source: Cause },
@@ -168,7 +172,7 @@ impl ClientError {
     pub fn is_retriable(&self) -> bool {
         match self {
             ClientError::Connect { .. } | ClientError::ConnectionLost { .. } | ClientError::Timeout { .. } => true,
-            ClientError::Abandoned => true,
+            ClientError::Abandoned | ClientError::Incomplete { .. } => true,
             ClientError::Refused { code, .. }
             | ClientError::Topic { code, .. }
             | ClientError::Group { code, .. }
@@ -238,6 +242,7 @@ impl ClientError {
             ClientError::UnknownTopic { .. } | ClientError::UnknownPartition { .. } => {
                 Some(ErrorCode::UnknownTopicOrPartition)
             }
+            ClientError::Incomplete { .. } => Some(ErrorCode::CoordinatorNotAvailable),
             ClientError::OffsetOutOfRange { .. } => Some(ErrorCode::OffsetOutOfRange),
             ClientError::BatchTooLarge { .. } => Some(ErrorCode::MessageTooLarge),
             ClientError::Damaged { .. } => Some(ErrorCode::CorruptMessage),

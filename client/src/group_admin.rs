@@ -20,6 +20,7 @@ use crate::connection::Connection;
 use crate::control::{code_of, index_of, version};
 use crate::error::ClientError;
 use crate::group_calls::{check_group, check_group_id};
+use crate::listing::{Listing, NodeList};
 use crate::topic_partition::TopicPartition;
 
 /// A group in a list.
@@ -68,32 +69,34 @@ impl Admin {
     /// or lower case. An empty filter selects all groups. Cancel-safe.
     ///
     /// # Errors
-    /// If no broker responded within the operation timeout.
+    /// If no broker responded within the operation timeout, or a part of the list was missing for that long.
     pub async fn list_groups(&self, states: &[&str], kinds: &[&str]) -> Result<Vec<ListedGroup>, ClientError> {
-        let request = ListGroupsRequest { states_filter: states.into(), types_filter: kinds.into() };
-        let mut groups = self.cluster().retried(|| self.ask_for_groups(&request)).await?;
-        groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
-        // A group that has just moved may be in two lists.
-        groups.dedup_by(|a, b| a.group_id == b.group_id);
-        Ok(groups)
+        self.cluster().retried(|| async { self.available_groups(states, kinds).await?.complete() }).await
     }
 
-    async fn ask_for_groups(&self, request: &ListGroupsRequest<'_>) -> Result<Vec<ListedGroup>, ClientError> {
-        let mut groups = Vec::new();
-        for connection in self.cluster().connections_to_all_nodes().await? {
-            groups.extend(self.groups_of_node(&connection, request).await?);
-        }
-        Ok(groups)
+    /// Does the same as [`list_groups`](Self::list_groups). During an outage, returns the groups that still have a
+    /// coordinator, and names the missing part. Cancel-safe.
+    ///
+    /// # Errors
+    /// If no broker responded within the operation timeout.
+    pub async fn available_groups(&self, states: &[&str], kinds: &[&str]) -> Result<Listing<ListedGroup>, ClientError> {
+        let request = ListGroupsRequest { states_filter: states.into(), types_filter: kinds.into() };
+        let ask = |connection| self.groups_of_node(connection, &request);
+        let mut listing = self.list_at_all_nodes("__consumer_offsets", ask).await?;
+
+        listing.items.sort_by(|a, b| a.group_id.cmp(&b.group_id));
+        // A group that has just moved may be in two lists.
+        listing.items.dedup_by(|a, b| a.group_id == b.group_id);
+        Ok(listing)
     }
 
     async fn groups_of_node(
         &self,
-        connection: &Connection,
+        connection: Connection,
         request: &ListGroupsRequest<'_>,
-    ) -> Result<Vec<ListedGroup>, ClientError> {
-        let response = self.cluster().ask_at(connection, version::LIST_GROUPS, request).await?;
+    ) -> Result<NodeList<ListedGroup>, ClientError> {
+        let response = self.cluster().ask_at(&connection, version::LIST_GROUPS, request).await?;
         let listed: ListGroupsResponse<'_> = response.decode()?;
-        response.check(listed.error_code, None)?;
         let groups = listed.groups.iter().map(|group| ListedGroup {
             group_id: group.group_id.to_owned(),
             kind: String::from(match group.group_type {
@@ -104,7 +107,7 @@ impl Admin {
             protocol_type: group.protocol_type.to_owned(),
             state: group.group_state.to_owned(),
         });
-        Ok(groups.collect())
+        Ok(NodeList { items: groups.collect(), outcome: response.check(listed.error_code, None) })
     }
 
     /// Returns the state of a group and its members with their partitions. Cancel-safe.

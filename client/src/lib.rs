@@ -30,7 +30,9 @@ mod group_consumer;
 mod inbound;
 #[cfg(feature = "json")]
 mod json;
+mod listing;
 mod metadata;
+mod missing_part;
 mod partitioner;
 mod payload;
 mod producer;
@@ -77,6 +79,8 @@ pub use error::{Cause, ClientError};
 pub use group_admin::{ListedGroup, OffsetReset, ResetTo};
 pub use group_config::{Done, GroupConsumerConfig, Subscription};
 pub use group_consumer::{GroupConsumer, ListenerFuture, OffsetCommitter, RebalanceListener};
+pub use listing::Listing;
+pub use missing_part::MissingPart;
 pub use partitioner::{CustomPartitioner, Partitioner};
 pub use payload::Payload;
 pub use producer::Producer;

@@ -11,9 +11,11 @@ use ouzel_protocol::{NodeId, PartitionIndex, ProducerEpoch, ProducerId, Producer
 
 use crate::admin::Admin;
 use crate::cluster::Cluster;
+use crate::connection::Connection;
 use crate::control::{ControlResponse, index_of, version};
 use crate::error::ClientError;
 use crate::group_calls::partition_at;
+use crate::listing::{Listing, NodeList};
 use crate::transaction::{check_transaction, check_transactional_id, name_denial};
 
 /// A transactional id in a list.
@@ -52,7 +54,7 @@ impl Admin {
     /// Returns the transactional ids of all nodes, sorted. Cancel-safe.
     ///
     /// # Errors
-    /// If a node did not respond within the operation timeout.
+    /// If no broker responded within the operation timeout, or a part of the list was missing for that long.
     pub async fn transactions(&self) -> Result<Vec<TransactionListing>, ClientError> {
         self.transactions_in(&[]).await
     }
@@ -63,31 +65,47 @@ impl Admin {
     /// # Errors
     /// As for [`transactions`](Self::transactions).
     pub async fn transactions_in(&self, phases: &[TransactionPhase]) -> Result<Vec<TransactionListing>, ClientError> {
-        let mut listings = self.cluster().retried(|| self.ask_for_transactions(phases)).await?;
-        listings.sort_by(|a, b| a.id.cmp(&b.id));
-        // An id whose coordinator has just moved may be in two lists.
-        listings.dedup_by(|a, b| a.id == b.id);
-        Ok(listings)
+        self.cluster().retried(|| async { self.available_transactions(phases).await?.complete() }).await
     }
 
-    async fn ask_for_transactions(&self, phases: &[TransactionPhase]) -> Result<Vec<TransactionListing>, ClientError> {
+    /// Does the same as [`transactions_in`](Self::transactions_in). During an outage, returns the ids that still have a
+    /// coordinator, and names the missing part. Cancel-safe.
+    ///
+    /// # Errors
+    /// If no broker responded within the operation timeout.
+    pub async fn available_transactions(
+        &self,
+        phases: &[TransactionPhase],
+    ) -> Result<Listing<TransactionListing>, ClientError> {
+        let ask = |connection| self.transactions_of_node(connection, phases);
+        let mut listing = self.list_at_all_nodes("__transaction_state", ask).await?;
+
+        listing.items.sort_by(|a, b| a.id.cmp(&b.id));
+        // An id whose coordinator has just moved may be in two lists.
+        listing.items.dedup_by(|a, b| a.id == b.id);
+        Ok(listing)
+    }
+
+    async fn transactions_of_node(
+        &self,
+        connection: Connection,
+        phases: &[TransactionPhase],
+    ) -> Result<NodeList<TransactionListing>, ClientError> {
         let state_filters = phases.iter().map(|phase| <&str>::from(*phase)).collect();
         let request = ListTransactionsRequest { state_filters, ..ListTransactionsRequest::default() };
-        let mut listings = Vec::new();
-        for connection in self.cluster().connections_to_all_nodes().await? {
-            let response = self.cluster().ask_at(&connection, version::LIST_TRANSACTIONS, &request).await?;
-            let listed: ListTransactionsResponse<'_> = response.decode()?;
-            response.check(listed.error_code, None)?;
-            for transaction in &listed.transactions {
-                listings.push(TransactionListing {
-                    id: transaction.transactional_id.to_owned(),
-                    producer_id: ProducerId(transaction.producer_id.cast_unsigned()),
-                    phase: phase_of(&response, transaction.state)?,
-                    node: connection.hello().node,
-                });
-            }
+        let response = self.cluster().ask_at(&connection, version::LIST_TRANSACTIONS, &request).await?;
+        let listed: ListTransactionsResponse<'_> = response.decode()?;
+
+        let mut items = Vec::new();
+        for transaction in &listed.transactions {
+            items.push(TransactionListing {
+                id: transaction.transactional_id.to_owned(),
+                producer_id: ProducerId(transaction.producer_id.cast_unsigned()),
+                phase: phase_of(&response, transaction.state)?,
+                node: connection.hello().node,
+            });
         }
-        Ok(listings)
+        Ok(NodeList { items, outcome: response.check(listed.error_code, None) })
     }
 
     /// Returns the state of a transactional id. Cancel-safe.

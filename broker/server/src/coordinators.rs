@@ -22,8 +22,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ouzel_broker_core::Topic;
 use ouzel_broker_core::coordination::{MonotonicMs, partition_for};
+use ouzel_broker_core::{Partition, Topic};
 use ouzel_protocol::{ErrorCode, MetadataVersion, Offset, PartitionIndex, ShardIndex};
 use ouzel_runtime::sync::{Notify, Semaphore};
 use ouzel_runtime::{Mailbox, Shard};
@@ -149,6 +149,18 @@ impl<M: StateMachine> Coordinators<M> {
             serving.push(coordinator.loaded(deadline).await?);
         }
         Ok(serving)
+    }
+
+    /// Returns whether a partition has no leader, so that no node knows its entries. First waits for elections.
+    pub(crate) async fn has_leaderless_partition(&self) -> bool {
+        let Some(topic) = self.topic() else { return false };
+        let leader_wait = LeaderWait::begin(&self.state);
+        for (partition, _) in topic.indexed() {
+            leader_wait.until_elected(&self.state, PartitionRef { topic_id: topic.topic_id, partition }).await;
+        }
+
+        let is_leaderless = |partition: &Partition| self.state.topics.resolve(partition).leader.is_none();
+        self.topic().is_some_and(|topic| topic.partitions.iter().any(is_leaderless))
     }
 
     /// Returns a coordinator for each partition that this shard owns, in order. New ones begin to read their logs.

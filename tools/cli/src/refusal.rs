@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use clap::Command;
 use clap::error::{Error as ClapError, ErrorKind as ClapErrorKind};
 use ouzel_admin_api::client::HttpError;
-use ouzel_client::ClientError;
+use ouzel_client::{ClientError, MissingPart};
 use serde_json::json;
 
 use crate::output::{StdoutClosed, print_note};
@@ -33,6 +33,11 @@ pub(crate) fn report(error: &anyhow::Error, json: bool) -> ExitCode {
         print_error(&said_once(error), json);
     }
     ExitCode::from(EXIT_FAILURE)
+}
+
+/// Fails if a list that the command has printed lacks a part.
+pub(crate) fn check_complete(missing: Option<MissingPart>) -> anyhow::Result<()> {
+    missing.map_or(Ok(()), |missing| Err(ClientError::Incomplete { missing }.into()))
 }
 
 /// A failure that the output of the command describes already. Only the exit code is left to set.

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 
 use ouzel_protocol::kafka::{
-    ApiKey, DescribeGroupsRequest, DescribeGroupsResponse, FindCoordinatorRequest, FindCoordinatorResponse,
-    ListGroupsRequest, ListGroupsResponse, OffsetFetchRequest, OffsetFetchResponse, coordinator_type,
+    ApiKey, DescribeGroupsRequest, DescribeGroupsResponse, FindCoordinatorRequest, FindCoordinatorResponse, KafkaError,
+    ListGroupsRequest, ListGroupsResponse, MetadataRequest, MetadataRequestTopic, MetadataResponse, OffsetFetchRequest,
+    OffsetFetchResponse, coordinator_type,
 };
 use ouzel_protocol::{NodeId, Offset, PartitionIndex};
 use ouzel_toolkit::kafka::{RunError, node_id};
 
 use crate::error::settled;
 use crate::side::{Side, offset};
-use crate::topics::Place;
+use crate::topics::{OFFSETS_TOPIC, Place};
 
 /// The protocol type of a share group (KIP-932).
 const SHARE: &str = "share";
@@ -43,7 +44,27 @@ pub(crate) async fn list(side: &mut Side) -> Result<BTreeMap<String, Listing>, R
             groups.insert(group.group_id.to_owned(), listing);
         }
     }
+
+    check_coordinators(side).await?;
     Ok(groups)
+}
+
+/// Fails while a partition of the offsets has no leader, because the nodes omit its groups without an error.
+async fn check_coordinators(side: &mut Side) -> Result<(), RunError> {
+    let topics = Some([MetadataRequestTopic { name: Some(OFFSETS_TOPIC), ..Default::default() }].into());
+    let request = MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
+    let response = side.cluster.call(&request).await?;
+    let metadata: MetadataResponse<'_> = response.decode()?;
+
+    if metadata.topics.iter().any(|topic| topic.partitions.iter().any(|partition| partition.leader_id < 0)) {
+        let message = format!("a partition of {OFFSETS_TOPIC} has no leader");
+        return Err(RunError::Refused {
+            api: ApiKey::ListGroups,
+            code: KafkaError::COORDINATOR_NOT_AVAILABLE,
+            message,
+        });
+    }
+    Ok(())
 }
 
 /// Asks the coordinator of a group for its committed offsets. An unknown group has none.

@@ -14,7 +14,7 @@ use crate::error::settled;
 use crate::side::{Side, offset};
 
 /// If a partition of this topic has no leader, no node lists the groups in that partition.
-const OFFSETS_TOPIC: &str = "__consumer_offsets";
+pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// Topics in one request.
 const TOPICS_MAX: usize = 100;
 

@@ -18,8 +18,7 @@ impl<M: StateMachine> Coordinators<M> {
     /// because no node would report its entries.
     pub(crate) async fn purge(self: &Rc<Self>, request: &PurgeRequest) -> Result<HeldEntries, CoordinatorError> {
         let mut found = HeldEntries::none();
-        let Some(topic) = self.topic() else { return Ok(found) };
-        if topic.partitions.iter().any(|partition| self.state.topics.resolve(partition).leader.is_none()) {
+        if self.has_leaderless_partition().await {
             return Err(CoordinatorError::Failed);
         }
 

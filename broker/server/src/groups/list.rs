@@ -8,7 +8,7 @@ use ouzel_groups::GroupListing;
 use ouzel_protocol::ShardIndex;
 use ouzel_runtime::pace;
 
-use super::{Groups, offsets_topic};
+use super::Groups;
 use crate::coordinators::CoordinatorError;
 use crate::limits::RESPONSE_COPY_COUNT;
 use crate::shard::work_memory::{Fitted, fitted};
@@ -17,7 +17,7 @@ use crate::shard::work_memory::{Fitted, fitted};
 const LISTING_BYTES: usize = 288;
 
 /// Lists the groups in one of `states` and of one of `kinds`, in no order. An empty filter matches all groups. Also
-/// returns an error if groups may be missing. The list and its response may take `room` bytes.
+/// returns an error if groups of this node may be missing. The list and its response may take `room` bytes.
 pub(crate) async fn list(
     groups: &Rc<Groups>,
     states: &Arc<[String]>,
@@ -26,11 +26,7 @@ pub(crate) async fn list(
 ) -> Fitted<(Vec<GroupListing>, Option<CoordinatorError>)> {
     let mut listed = Vec::new();
     let mut bytes = 0;
-    let topics = &groups.state.topics;
-    let topic = offsets_topic(&groups.state);
-    let is_partial =
-        topic.is_some_and(|topic| topic.partitions.iter().any(|partition| topics.resolve(partition).leader.is_none()));
-    let mut failed = is_partial.then_some(CoordinatorError::Failed);
+    let mut failed = None;
     for shard in 0..groups.state.links.len() {
         let shard = ShardIndex(u16::try_from(shard).unwrap_or(u16::MAX));
         let states = Arc::clone(states);

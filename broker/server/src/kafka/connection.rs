@@ -6,6 +6,8 @@ use std::cell::RefCell;
 use std::ops::Deref;
 use std::rc::Rc;
 
+use ouzel_protocol::kafka::KafkaError;
+
 use crate::connection::Connection;
 use crate::connection::work_queue::WorkQueue;
 use crate::groups::Groups;
@@ -15,6 +17,7 @@ use crate::kafka::produce::{ProduceContext, Topics};
 use crate::kafka::response_order::ResponseOrder;
 use crate::partitions::Scratch;
 use crate::partitions::produce_queues::ProduceQueues;
+use crate::requests::wire_protocol::WireProtocol;
 use crate::transactions::{ShardCoordinators, Transactions};
 
 /// A connection, as the handlers of Kafka requests use it.
@@ -59,6 +62,13 @@ impl KafkaConnection {
             login: Login::default(),
             reset_groups: RefCell::default(),
         })
+    }
+
+    /// Returns the code of a list that has all entries of this node. Kafka's clients drop a list with an error, so only
+    /// native clients learn that the entries of a leaderless partition are in no node's list.
+    pub(super) fn list_code(&self, has_leaderless_partition: bool) -> KafkaError {
+        let is_told = has_leaderless_partition && self.protocol == WireProtocol::Native;
+        if is_told { KafkaError::LEADER_NOT_AVAILABLE } else { KafkaError::NONE }
     }
 
     /// Drops the responses that are ready or awaited when the connection ends.

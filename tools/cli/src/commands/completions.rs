@@ -126,6 +126,6 @@ async fn ask(broker: &BrokerArgs, kind: &str) -> Result<Vec<String>> {
     let admin = connect(broker).await?.admin();
     Ok(match kind {
         "TOPIC" => admin.list_topics().await?.into_iter().map(|(name, ..)| name).collect(),
-        _ => admin.list_groups(&[], &[]).await?.into_iter().map(|group| group.group_id).collect(),
+        _ => admin.available_groups(&[], &[]).await?.items.into_iter().map(|group| group.group_id).collect(),
     })
 }

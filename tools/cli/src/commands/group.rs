@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, Result, ensure};
 use ouzel_admin_api::GroupMember;
 use ouzel_client::{
-    Admin, AssignedTopic, ClientError, ErrorCode, GroupDescription, MemberDescription, Offset, OffsetReset, OffsetSpec,
-    PartitionIndex, ResetTo, TopicPartition,
+    Admin, AssignedTopic, ClientError, ErrorCode, GroupDescription, ListedGroup, Listing, MemberDescription, Offset,
+    OffsetReset, OffsetSpec, PartitionIndex, ResetTo, TopicPartition,
 };
 use ouzel_protocol::MemberEpoch;
 use ouzel_protocol::units::counted;
@@ -21,7 +21,7 @@ use crate::confirm::confirm_matches;
 use crate::connect::{BrokerArgs, block_on, connect};
 use crate::output::{print_json, print_line, table};
 use crate::printable::printable;
-use crate::refusal::{explained, is_broken_pipe};
+use crate::refusal::{check_complete, explained, is_broken_pipe};
 use crate::selection::parse_pattern;
 
 pub(crate) fn run(command: GroupCommand, broker: &BrokerArgs, json: bool) -> Result<()> {
@@ -39,7 +39,12 @@ pub(crate) fn run(command: GroupCommand, broker: &BrokerArgs, json: bool) -> Res
 async fn list(admin: &Admin, args: &GroupListArgs, json: bool) -> Result<()> {
     let states: Vec<&str> = args.states.iter().map(String::as_str).collect();
     let kinds: Vec<&str> = args.kinds.iter().map(String::as_str).collect();
-    let groups = admin.list_groups(&states, &kinds).await?;
+    let Listing { items, missing } = admin.available_groups(&states, &kinds).await?;
+    print_list(items, json)?;
+    check_complete(missing)
+}
+
+fn print_list(groups: Vec<ListedGroup>, json: bool) -> Result<()> {
     if json {
         let groups: Vec<Value> = groups
             .iter()
@@ -83,7 +88,10 @@ async fn selected(admin: &Admin, args: &GroupNameArgs) -> Result<BTreeSet<String
     if !args.regex {
         return Ok(args.groups.iter().cloned().collect());
     }
-    let all = admin.list_groups(&[], &[]).await?;
+    matching(&admin.list_groups(&[], &[]).await?, args)
+}
+
+fn matching(all: &[ListedGroup], args: &GroupNameArgs) -> Result<BTreeSet<String>> {
     let mut groups = BTreeSet::new();
     for word in &args.groups {
         let pattern = parse_pattern(word)?;
@@ -95,7 +103,17 @@ async fn selected(admin: &Admin, args: &GroupNameArgs) -> Result<BTreeSet<String
 }
 
 async fn describe_all(admin: &Admin, args: &GroupNameArgs, json: bool) -> Result<()> {
-    for (index, group) in selected(admin, args).await?.iter().enumerate() {
+    if !args.regex {
+        return describe_each(admin, selected(admin, args).await?, json).await;
+    }
+
+    let Listing { items, missing } = admin.available_groups(&[], &[]).await?;
+    let described = async { describe_each(admin, matching(&items, args)?, json).await }.await;
+    check_complete(missing).and(described)
+}
+
+async fn describe_each(admin: &Admin, groups: BTreeSet<String>, json: bool) -> Result<()> {
+    for (index, group) in groups.iter().enumerate() {
         if index > 0 && !json {
             print_line("")?;
         }

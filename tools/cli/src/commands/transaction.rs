@@ -14,6 +14,7 @@ use self::args::{TransactionCommand, TransactionListArgs};
 use crate::connect::{BrokerArgs, block_on, connect};
 use crate::output::{listed, print_json, print_line, table};
 use crate::printable::printable;
+use crate::refusal::check_complete;
 use crate::units::{human_age, rfc_3339};
 
 pub(crate) fn run(command: TransactionCommand, broker: &BrokerArgs, json: bool) -> Result<()> {
@@ -30,12 +31,20 @@ pub(crate) fn run(command: TransactionCommand, broker: &BrokerArgs, json: bool) 
 async fn list(admin: &Admin, args: &TransactionListArgs, json: bool) -> Result<()> {
     let mut found = Vec::new();
     let phases = if args.phases.is_empty() && args.age_ms_min.is_some() { UNFINISHED_PHASES } else { &args.phases };
-    for listing in admin.transactions_in(phases).await.map_err(incomplete)? {
+    let available = admin.available_transactions(phases).await.map_err(incomplete)?;
+    for listing in available.items {
         let started_ms = started_ms(admin, &listing).await?;
         if started_ms.map(age_ms) >= args.age_ms_min {
             found.push((listing, started_ms));
         }
     }
+
+    print_list(found, json)?;
+    check_complete(available.missing)
+}
+
+/// Prints each id with the start of its transaction.
+fn print_list(found: Vec<(TransactionListing, Option<i64>)>, json: bool) -> Result<()> {
     if json {
         let rows = found.iter().map(|(listing, started_ms)| {
             json!({

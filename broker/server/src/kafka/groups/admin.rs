@@ -137,6 +137,7 @@ pub(in crate::kafka) async fn list(
     let body: ListGroupsRequest<'_> = request.message_paced().await?;
     let states = body.states_filter.iter().map(str::to_owned).collect_paced().await.into();
     let kinds = body.types_filter.iter().map(str::to_owned).collect_paced().await.into();
+    let code = connection.list_code(connection.groups.has_leaderless_partition().await);
     let ask = |room| list_groups(&connection.groups, &states, &kinds, room);
     let (mut listed, failed) = match connection.state.work.fit(&mut permit.resources.work, ask).await {
         Ok(found) => found,
@@ -146,7 +147,7 @@ pub(in crate::kafka) async fn list(
         let sees = |id: &str| connection.gate.authorizer().allows(Operation::Describe, Resource::group(id));
         listed = listed.into_iter().filter_paced(|group| sees(group.group_id.as_str())).await;
     }
-    let error_code = failed.map_or(KafkaError::NONE, errors::of_unavailable);
+    let error_code = failed.map_or(code, errors::of_unavailable);
     let groups = listed.iter().map(|group| ListedGroup {
         group_id: group.group_id.as_str(),
         protocol_type: &group.protocol_type,

@@ -5,8 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use ouzel_broker_core::access::Resource;
-use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
-use ouzel_broker_core::{Topic, heap_bytes};
+use ouzel_broker_core::heap_bytes;
 use ouzel_groups::limits::{PATTERN_CACHE_BYTES, PATTERN_PROGRAM_BYTES_MAX};
 use ouzel_groups::{GroupError, PatternMatcher, SubscriptionPattern};
 use ouzel_protocol::access::{Operation, ResourceType};
@@ -176,6 +175,7 @@ pub(in crate::kafka) async fn list(
         started_before_ms: (body.duration_filter >= 0)
             .then(|| state.shard.wall_ms().saturating_sub(body.duration_filter)),
     });
+    let error_code = connection.list_code(connection.transactions.has_leaderless_partition().await);
     let slices = match collect(connection, &mut permit, &filter, pattern).await {
         Ok(slices) => slices,
         Err(ListError::Pattern) => return permit.respond(connection, &refused(KafkaError::INVALID_REGULAR_EXPRESSION)),
@@ -187,6 +187,7 @@ pub(in crate::kafka) async fn list(
     };
 
     let response = |transactions| ListTransactionsResponse {
+        error_code,
         unknown_state_filters: unknown_phases.into(),
         transactions,
         ..ListTransactionsResponse::default()
@@ -253,13 +254,6 @@ fn matching(matcher: &mut PatternMatcher, slice: Vec<Listed>) -> Result<Vec<List
 
 /// Returns the partitions of this shard's coordinators, once these are loaded.
 async fn partitions_here(transactions: &Rc<Transactions>) -> Result<Vec<PartitionRef>, CoordinatorError> {
-    let topics = &transactions.state.topics;
-    let is_leaderless =
-        |topic: &Topic| topic.indexed().any(|(_, partition)| topics.resolve(partition).leader.is_none());
-    // No node would list the ids of such a partition, so the list of the cluster would seem complete without them.
-    if topics.image().topic_named(TRANSACTIONS_TOPIC).is_some_and(|topic| is_leaderless(topic)) {
-        return Err(CoordinatorError::Loading);
-    }
     Ok(transactions.serving().await?.iter().map(CoordinatorRef::partition).collect())
 }
 
