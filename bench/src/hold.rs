@@ -35,6 +35,8 @@ const PROBE_EVERY: Duration = Duration::from_millis(200);
 const PROBE_BYTES: usize = 200 * 1024;
 /// Time for buffers to be freed before memory is measured.
 const SETTLE: Duration = Duration::from_millis(500);
+/// Time after which the next bootstrap address is tried.
+const NODE_WAIT: Duration = Duration::from_secs(2);
 /// Fetches that a slow reader sends at once.
 const SLOW_FETCHES: u64 = 4;
 /// Longest wait of a long poll. The broker may use a shorter one.
@@ -87,14 +89,15 @@ async fn hold(args: &HoldArgs) -> Result<HoldReport> {
     let before = usage();
     let (end, ended) = watch::channel(false);
     let mut holders = JoinSet::new();
-    let address = session.embedded.as_ref().map_or_else(|| args.load.bootstrap(), |own| own.bootstrap().to_string());
+    let bootstrap = session.embedded.as_ref().map_or_else(|| args.load.bootstrap(), |own| own.bootstrap().to_string());
+    let address = first_responding(&bootstrap, &args.load.security).await;
     let ends = session.topic.offsets(&session.admin, OffsetSpec::Latest).await?;
     let end_offset = session.topic.partitions.first().and_then(|(first, _)| ends.get(first)).copied();
     let begin = Rc::new(opening_bytes(args, &session.topic, end_offset.unwrap_or(Offset(0)))?);
     let connections = args.load.connections(session.topic.shards);
     let mut opened = 0;
     for _ in 0..connections {
-        let Ok(stream) = open(&address, args.kind, &args.load.security).await else { continue };
+        let Ok(stream) = open(address, args.kind, &args.load.security).await else { continue };
         opened += 1;
         holders.spawn_local(keep(args.kind, stream, Rc::clone(&begin), ended.clone()));
     }
@@ -130,6 +133,17 @@ async fn hold(args: &HoldArgs) -> Result<HoldReport> {
     }
     session.close().await?;
     Ok(report)
+}
+
+/// Returns the first address of a list at which a broker responds, or else the last one.
+async fn first_responding<'a>(mut list: &'a str, security: &ClientSecurity) -> &'a str {
+    while let Some((address, rest)) = list.split_once(',') {
+        if matches!(tokio::time::timeout(NODE_WAIT, open_stream(address, security)).await, Ok(Ok(_))) {
+            return address;
+        }
+        list = rest;
+    }
+    list
 }
 
 /// Returns whether the connections leave the broker idle.

@@ -1,5 +1,7 @@
 //! Reads the admin port of a broker: requests over one connection that is kept open, and the status of the node.
 //! This module limits the time and the size of a response. `ouzel top` and `ouzel cluster status` use it too. On tokio.
+//!
+//! Of several addresses, the client stays with one until it fails. It repeats a read at another one, but never a change.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,12 +17,15 @@ use ouzel_client::wire::Stream;
 use ouzel_client::{ClientSecurity, Login, Secret};
 use serde::Serialize;
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
 
 use crate::cluster::{ClusterStatus, NodeStatus};
 use crate::error::ErrorBody;
 
 /// Timeout of one request, in milliseconds. The broker itself gives up after ten seconds, but a person does so sooner.
 const RESPONSE_MS_MAX: u64 = 5_000;
+/// Time without a response after which one more address is probed.
+const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(500);
 /// Largest response, in bytes: several times the limits of the admin server.
 const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
@@ -45,15 +50,37 @@ pub enum HttpError {
     /// The broker refuses the request, or the server is no broker. `said` is the reason in the response.
     #[error("{address} refuses {path} ({status}): {said}")]
     Refused { address: String, path: String, status: StatusCode, said: String },
+    /// None of several addresses responds.
+    #[error("no admin port responds: {}", .reasons.join("; "))]
+    NoneResponds { reasons: Vec<String> },
+    /// A change has got no response.
+    #[error("{source}; the change may have been made, so check that before you repeat it")]
+    Unconfirmed { source: Box<HttpError> },
+}
+
+impl HttpError {
+    /// Returns whether the node has given no response.
+    fn is_silence(&self) -> bool {
+        matches!(self, Self::Connect { .. } | Self::Late { .. } | Self::Broken { .. })
+    }
+
+    /// Returns whether the node may be down, starting or stopping.
+    fn is_outage(&self) -> bool {
+        self.is_silence()
+            || matches!(self, Self::Tls { .. } | Self::Refused { status: StatusCode::SERVICE_UNAVAILABLE, .. })
+    }
 }
 
 /// The path of the status of the cluster.
 pub const CLUSTER_PATH: &str = "/api/v1/cluster";
 
-/// A client of one admin port.
+/// A client of the admin port of one node at a time.
 #[derive(Debug)]
 pub struct Http {
+    /// The address in use.
     address: String,
+    /// The addresses of other nodes.
+    spares: Vec<String>,
     security: ClientSecurity,
     connection: Option<Connection>,
 }
@@ -67,9 +94,16 @@ struct Connection {
 }
 
 impl Http {
-    /// Returns a client that connects with its first request.
-    pub fn new(address: &str) -> Http {
-        Http { address: address.to_string(), security: ClientSecurity::default(), connection: None }
+    /// Returns a client that connects with its first request. `addresses` are separated by commas.
+    pub fn new(addresses: &str) -> Http {
+        let mut addresses = addresses.split(',').map(str::to_owned);
+        let address = addresses.next().unwrap_or_default();
+        Http { address, spares: addresses.collect(), security: ClientSecurity::default(), connection: None }
+    }
+
+    /// Returns the address to which the last request went.
+    pub fn address(&self) -> &str {
+        &self.address
     }
 
     /// Uses TLS and a login. Without TLS, the login is not sent, because HTTP would reveal its secret.
@@ -86,15 +120,67 @@ impl Http {
 
     /// Returns the response body for `path`. After an error, the next call opens a new connection.
     pub async fn get(&mut self, path: &str) -> Result<Bytes, HttpError> {
-        self.send(path, None).await
+        if self.connection.is_none() {
+            self.choose_address().await?;
+        }
+
+        let mut outcome = self.send(path, None).await;
+        for _ in 0..self.spares.len() {
+            if !outcome.as_ref().is_err_and(HttpError::is_outage) || !self.choose_address().await? {
+                break;
+            }
+            outcome = self.send(path, None).await;
+        }
+        outcome
     }
 
-    /// Posts JSON to `path`, and returns the response body.
+    /// Posts JSON to `path` at one address, and returns the response body.
     pub async fn post(&mut self, path: &str, request: &impl Serialize) -> Result<Bytes, HttpError> {
         // A request on a kept connection may be sent twice.
         self.connection = None;
+        self.choose_address().await?;
+
         let json = serde_json::to_vec(request).expect("all keys are strings");
-        self.send(path, Some(json.into())).await
+        self.send(path, Some(json.into())).await.map_err(|error| match error {
+            HttpError::Late { .. } | HttpError::Broken { .. } => HttpError::Unconfirmed { source: Box::new(error) },
+            other => other,
+        })
+    }
+
+    /// Changes to the best address. Returns whether that is another one than before.
+    async fn choose_address(&mut self) -> Result<bool, HttpError> {
+        if self.spares.is_empty() {
+            return Ok(false);
+        }
+
+        let best = self.best_address().await?;
+        let Some(spare) = self.spares.iter_mut().find(|spare| **spare == best) else { return Ok(false) };
+        std::mem::swap(spare, &mut self.address);
+        self.connection = None;
+        Ok(true)
+    }
+
+    /// Returns the first address whose node is ready, or else the first that responds. Does not wait for a frozen node.
+    async fn best_address(&self) -> Result<String, HttpError> {
+        let without_login = self.security.clone().login(None);
+        let mut untried = std::iter::once(&self.address).chain(&self.spares);
+        let mut probes = JoinSet::new();
+        let mut unready = None;
+        let mut reasons = Vec::new();
+        loop {
+            if let Some(address) = untried.next() {
+                let mut port = Http::new(address).with_security(&without_login);
+                probes.spawn(async move { (port.send("/ready", None).await, port.address) });
+            }
+
+            let Ok(ended) = tokio::time::timeout(NEXT_ADDRESS_AFTER, probes.join_next()).await else { continue };
+            match ended.map(|probe| probe.expect("a probe does not panic")) {
+                Some((Ok(_), address)) => return Ok(address),
+                Some((Err(error), _)) if error.is_silence() => reasons.push(error.to_string()),
+                Some((Err(_), address)) => unready = unready.or(Some(address)),
+                None => return unready.ok_or(HttpError::NoneResponds { reasons }),
+            }
+        }
     }
 
     /// Sends a request with each secret of the login, until the broker accepts one.
@@ -252,18 +338,48 @@ mod tests {
 
     /// Starts a server that sends `response` to one request on each connection, and then closes the connection.
     async fn server(response: &'static str) -> String {
+        server_with(response, response).await
+    }
+
+    /// Starts such a server with another response for the probe.
+    async fn server_with(to_probe: &'static str, response: &'static str) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address").to_string();
         tokio::spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
                 let mut request = [0; 1024];
                 if stream.read(&mut request).await.is_ok() {
+                    let response = if request.starts_with(b"GET /ready") { to_probe } else { response };
                     // The client may have given up.
                     let _ = stream.write_all(response.as_bytes()).await;
                 }
             }
         });
         address
+    }
+
+    const HI: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nhi";
+
+    #[tokio::test]
+    async fn requests_pass_over_nodes_that_are_dead_or_frozen_or_not_ready() {
+        let frozen = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let starting = server("HTTP/1.1 503 No\r\nContent-Length: 0\r\n\r\n").await;
+        let ready = server(HI).await;
+        let all = format!("127.0.0.1:1,{},{starting},{ready}", frozen.local_addr().expect("an address"));
+        assert_eq!(Http::new(&all).get("/metrics").await.expect("a response"), "hi");
+        assert_eq!(Http::new(&all).post("/change", &1).await.expect("a response"), "hi");
+
+        let refusal = Http::new(&format!("127.0.0.1:1,{starting}")).get("/metrics").await;
+        assert!(matches!(refusal, Err(HttpError::Refused { .. })), "{refusal:?}");
+        let error = Http::new("127.0.0.1:1,127.0.0.1:2").get("/metrics").await.expect_err("nobody").to_string();
+        assert!(error.contains("127.0.0.1:1") && error.contains("127.0.0.1:2"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_change_without_a_response_is_not_sent_to_the_next_node() {
+        let mut http = Http::new(&format!("{},{}", server_with(HI, "").await, server(HI).await));
+        let outcome = http.post("/change", &1).await;
+        assert!(matches!(outcome, Err(HttpError::Unconfirmed { .. })), "{outcome:?}");
     }
 
     #[tokio::test]

@@ -40,7 +40,8 @@ impl BrokerArgs {
 /// The admin port that a command reads.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AdminArgs {
-    /// Admin port of the broker [env: OUZEL_ADMIN] [default: the profile in use, or 127.0.0.1:9191]
+    /// Admin ports, separated by commas; the first node that is ready responds [env: OUZEL_ADMIN] [default: the profile
+    /// in use, or 127.0.0.1:9191]
     #[arg(long, value_name = "HOST:PORT")]
     admin: Option<String>,
     /// Take the admin port and the credentials from this profile [env: OUZEL_PROFILE]

@@ -60,7 +60,7 @@ impl Port {
         variable: "OUZEL_ADMIN",
         default: "127.0.0.1:9191",
         number: 9191,
-        of_profile: |p| p.admin,
+        of_profile: Profile::admin_ports,
     };
 
     /// Returns the address and the login. The order is: the flags, `--profile`, the variables, `OUZEL_PROFILE`, the
@@ -145,6 +145,21 @@ pub(crate) struct Profile {
     pub(crate) login: LoginArgs,
 }
 
+impl Profile {
+    /// Returns the admin ports. If the brokers differ only in their hosts, the admin port of one stands for all.
+    fn admin_ports(self) -> Option<String> {
+        let admin = self.admin?;
+        let brokers = self.bootstrap.iter().flat_map(|list| list.split(','));
+        let brokers: Vec<_> = brokers.filter_map(|address| address.rsplit_once(':')).collect();
+        let is_uniform = brokers.iter().all(|(_, port)| *port == brokers[0].1);
+        let of_broker = admin.rsplit_once(':').filter(|(host, _)| brokers.iter().any(|(other, _)| other == host));
+        let Some((host, port)) = of_broker.filter(|_| is_uniform) else { return Some(admin) };
+
+        let others = brokers.iter().filter(|(other, _)| *other != host).map(|(other, _)| format!("{other}:{port}"));
+        Some([admin.clone()].into_iter().chain(others).collect::<Vec<_>>().join(","))
+    }
+}
+
 impl Profiles {
     pub(crate) fn read() -> Result<Profiles> {
         // A service may have no home directory, or one that it cannot enter.
@@ -184,4 +199,23 @@ pub(crate) fn read_toml<T: DeserializeOwned>(path: &Path) -> Result<T> {
 fn path() -> Option<PathBuf> {
     let config = variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")? + "/.config"))?;
     Some(PathBuf::from(config).join("ouzel/profiles.toml"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_admin_port_stands_for_all_only_if_the_brokers_differ_in_their_hosts_alone() {
+        for (bootstrap, admin, expected) in [
+            ("a:1,b:1,[::2]:1", "b:9", "b:9,a:9,[::2]:9"),
+            ("a:1,b:2", "a:9", "a:9"),
+            ("a:1,b:1", "tunnel:9", "tunnel:9"),
+            ("a:1,b:1,c:1", "a:9,b:8", "a:9,b:8"),
+        ] {
+            let profile =
+                Profile { bootstrap: Some(bootstrap.into()), admin: Some(admin.into()), ..Profile::default() };
+            assert_eq!(profile.admin_ports().as_deref(), Some(expected));
+        }
+    }
 }

@@ -18,13 +18,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use ouzel_admin_api::client::{CLUSTER_PATH, Http, HttpError};
+use ouzel_admin_api::client::{CLUSTER_PATH, HttpError};
 use ouzel_admin_api::{ClusterStatus, NodeStatus, ShardStatus};
 use ouzel_protocol::counters;
 use serde_json::Value;
 
 use self::args::StatusArgs;
-use crate::connect::{block_on, parse};
+use crate::connect::{AdminArgs, block_on, parse};
 use crate::output::{print_json, print_line, table};
 use crate::refusal::Reported;
 use crate::units::human_bytes;
@@ -34,11 +34,13 @@ const ASK_EVERY: Duration = Duration::from_millis(200);
 
 /// Runs `ouzel cluster status`. Fails unless the cluster is healthy.
 pub(crate) fn status(args: &StatusArgs, json: bool) -> Result<()> {
-    let mut port = args.port.http()?;
+    // No wait helps against an unknown profile.
+    args.port.target()?;
+
     let deadline = Instant::now() + Duration::from_secs(args.wait.into());
     let (body, cluster) = block_on(async {
         loop {
-            let status = ask(&mut port).await;
+            let status = ask(&args.port).await;
             if status.as_ref().is_ok_and(|(_, seen)| seen.health.is_well) || Instant::now() >= deadline {
                 return status;
             }
@@ -55,7 +57,9 @@ pub(crate) fn status(args: &StatusArgs, json: bool) -> Result<()> {
     printed
 }
 
-async fn ask(port: &mut Http) -> Result<(Bytes, ClusterStatus)> {
+async fn ask(args: &AdminArgs) -> Result<(Bytes, ClusterStatus)> {
+    // The login is chosen each time, because the token appears only with the first secure start of a node.
+    let mut port = args.http()?;
     let body = match port.get(CLUSTER_PATH).await {
         // A node that starts or stops explains itself better there.
         Err(error @ HttpError::Refused { .. }) => Err(port.get("/ready").await.err().unwrap_or(error)),

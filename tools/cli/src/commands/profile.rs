@@ -37,7 +37,7 @@ pub(crate) enum ProfileCommand {
         /// Brokers with their Kafka or native ports, separated by commas
         #[arg(short, long, value_name = "HOST:PORT", value_parser = parse_addresses)]
         bootstrap: Option<String>,
-        /// Admin port of one node
+        /// Admin ports of the nodes, separated by commas
         #[arg(long, value_name = "HOST:PORT", value_parser = parse_admin)]
         admin: Option<String>,
         /// Replace the profile by the output of `ouzel profile export --for cli`; - is stdin
@@ -115,11 +115,15 @@ pub(crate) fn run(command: ProfileCommand, json: bool) -> Result<()> {
 }
 
 fn parse_addresses(text: &str) -> Result<String, &'static str> {
-    Ok(Port::BOOTSTRAP.completed(text).split(',').map(parse_address).collect::<Result<Vec<_>, _>>()?.join(","))
+    parse_list(&Port::BOOTSTRAP.completed(text))
 }
 
 fn parse_admin(text: &str) -> Result<String, &'static str> {
-    parse_address(&Port::ADMIN.completed(text))
+    parse_list(&Port::ADMIN.completed(text))
+}
+
+fn parse_list(text: &str) -> Result<String, &'static str> {
+    Ok(text.split(',').map(parse_address).collect::<Result<Vec<_>, _>>()?.join(","))
 }
 
 fn parse_address(text: &str) -> Result<String, &'static str> {

@@ -8,17 +8,16 @@ use serde_json::json;
 
 use super::args::LogLevelArgs;
 use super::nodes::{LOG_PATH, Node};
-use crate::connect::{admin_port, block_on, parse};
+use crate::connect::{block_on, parse};
 use crate::output::{print_json, print_line, table};
 
 /// Prints the level of each selected node after the change. A node that fails does not keep the others from changing.
 pub(crate) fn run(args: &LogLevelArgs, json: bool) -> Result<()> {
-    let (address, security) = args.port.choose()?;
-    let mut port = admin_port(&address, &security);
+    let mut port = args.port.http()?;
     let mut levels = Vec::new();
     let mut failures = Vec::new();
     block_on(async {
-        let mut nodes = Node::all(&mut port, &address).await?;
+        let mut nodes = Node::all(&mut port).await?;
         if let Some(missing) = args.nodes.iter().find(|id| nodes.iter().all(|node| node.id != **id)) {
             bail!("the cluster has no node {missing}; see `ouzel cluster status`");
         }

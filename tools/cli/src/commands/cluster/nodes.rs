@@ -17,12 +17,12 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Returns the members, beginning with the node at `address`. That node keeps this address, because a tunnel may
+    /// Returns the members, beginning with the node that responds. That node keeps its address, because a tunnel may
     /// lead to it.
-    pub(crate) async fn all(port: &mut Http, address: &str) -> Result<Vec<Node>> {
+    pub(crate) async fn all(port: &mut Http) -> Result<Vec<Node>> {
         let cluster: ClusterStatus = parse(&port.get(CLUSTER_PATH).await?)?;
         let mut nodes: Vec<_> = cluster.nodes.into_iter().map(|node| Node { id: node.id, admin: node.admin }).collect();
-        nodes.first_mut().context("the broker reports no node")?.admin = Some(address.to_owned());
+        nodes.first_mut().context("the broker reports no node")?.admin = Some(port.address().to_owned());
         Ok(nodes)
     }
 

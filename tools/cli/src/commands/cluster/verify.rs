@@ -37,6 +37,9 @@ pub(crate) fn run(args: &VerifyArgs, json: bool) -> Result<()> {
 async fn final_report(args: &VerifyArgs, json: bool) -> Result<(Verification, Value)> {
     let mut http = args.port.http()?;
     let mut body = http.post(PATH, &NewVerification { topic: args.topic.clone(), repair: args.repair }).await?;
+    // Only this node knows the verification.
+    http = http.at(http.address());
+
     let begun = Instant::now();
     let mut shown = begun;
     loop {

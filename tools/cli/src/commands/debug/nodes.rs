@@ -33,7 +33,7 @@ const OF_CLUSTER: [(&str, &str); 4] = [
 /// Reads the node at `address`, and all nodes that it lists.
 pub(super) async fn collect(address: &str, security: &ClientSecurity) -> Result<Parts> {
     let mut port = admin_port(address, security);
-    let nodes = match Node::all(&mut port, address).await {
+    let nodes = match Node::all(&mut port).await {
         Ok(nodes) => nodes,
         Err(error) => {
             // A node that starts or stops lists no members, but responds to some requests.

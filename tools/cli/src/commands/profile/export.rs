@@ -236,7 +236,7 @@ async fn check(settings: &ClientSettings, tls: Option<Tls>, reached: &str, host:
     Ok(())
 }
 
-/// Returns the advertised Kafka addresses of the nodes, of which there is at least one, and an admin address.
+/// Returns the advertised Kafka addresses of the nodes, of which there is at least one, and the admin addresses.
 async fn addresses(args: &ExportArgs, target: &Target) -> Result<(Vec<Address>, Option<String>)> {
     let admin = connect_to(target, None).await?.admin();
     let nodes = admin.metadata(Some(Vec::new())).await?.nodes;
@@ -265,7 +265,7 @@ async fn addresses(args: &ExportArgs, target: &Target) -> Result<(Vec<Address>, 
     })
 }
 
-/// Returns the Kafka addresses of all nodes, and the admin address of the responding node if clients can reach it.
+/// Returns the Kafka addresses of all nodes, and their admin addresses if clients can reach them.
 fn of_status(status: &ClusterStatus, advertised: &[NodeInfo]) -> Option<(Vec<Address>, Option<String>)> {
     let own = status.own()?;
     let parsed = |address: &Option<String>| Address::parse(address.as_deref()?).ok();
@@ -274,6 +274,12 @@ fn of_status(status: &ClusterStatus, advertised: &[NodeInfo]) -> Option<(Vec<Add
     let mut kafka = vec![Address::new(listener.host.as_deref().unwrap_or(host), listener.port)];
     kafka.extend(status.nodes.iter().skip(1).filter_map(|node| parsed(&node.kafka)));
     let is_loopback = |host: &str| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    let admin = parsed(&own.addresses.admin).filter(|admin| !is_loopback(&admin.host) || is_loopback(host));
-    Some((kafka, admin.map(|admin| Address::new(host, admin.port).to_string())))
+    let is_reachable = |admin: &Address| !is_loopback(&admin.host) || is_loopback(host);
+
+    let admin = parsed(&own.addresses.admin).filter(is_reachable).map(|own| {
+        let others = status.nodes.iter().skip(1).filter_map(|node| parsed(&node.admin)).filter(is_reachable);
+        let all = [Address::new(host, own.port)].into_iter().chain(others);
+        all.map(|address| address.to_string()).collect::<Vec<_>>().join(",")
+    });
+    Some((kafka, admin))
 }
