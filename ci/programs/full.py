@@ -85,6 +85,7 @@ WAITING = [
     on_release("transactions-cluster", 300, f"ci/pytest ci/tests/transactions --nodes 3 {UNTIMED}"),
     on_release("cluster", 150, f"ci/pytest ci/tests/cluster {NODE_FAULTS} {UNTIMED}"),
     on_release("log-life", 60, f"ci/pytest ci/tests/test_log_life.py {UNTIMED}"),
+    on_release("outage", 120, "ci/pytest ci/tests/outage -n 2"),
     on_release("shortage", 250, "ci/pytest ci/tests/shortage"),
     on_release("crash-secure", 25, "ci/pytest ci/tests/test_crash.py --secure --rounds 6"),
     on_release("compaction", 40, "ci/pytest ci/tests/compaction --rounds 5"),

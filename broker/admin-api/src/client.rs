@@ -1,7 +1,7 @@
 //! Reads the admin port of a broker: requests over one connection that is kept open, and the status of the node.
 //! This module limits the time and the size of a response. `ouzel top` and `ouzel cluster status` use it too. On tokio.
 //!
-//! Of several addresses, the client stays with one until it fails. It repeats a read at another one, but never a change.
+//! Of several addresses, the client stays with one until it fails. It repeats a read elsewhere, but never a change.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -60,6 +60,8 @@ pub struct AffectedTopics {
 pub struct Node {
     pub id: u32,
     pub live: bool,
+    #[serde(default)]
+    pub maintenance: bool,
     pub copies: usize,
     pub rack: Option<String>,
     pub kafka: Option<String>,

@@ -80,6 +80,7 @@ fn member(view: &View, health: &Health, node: NodeId) -> api::Node {
     api::Node {
         id: node.0,
         live: view.leaders.is_live(node),
+        maintenance: view.image.is_in_maintenance(node),
         copies: view.image.copy_count(node),
         rack: view.image.members().get(&node).and_then(|member| member.registration.rack.clone()),
         kafka: view.address(node, ListenerProtocol::Kafka),

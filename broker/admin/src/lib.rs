@@ -24,6 +24,7 @@ mod history;
 mod limits;
 mod log_level;
 mod logins;
+mod maintenance;
 mod metrics;
 mod moves;
 mod open_connections;

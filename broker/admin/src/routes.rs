@@ -15,8 +15,8 @@ use super::gate::Routes;
 use super::responses::{HttpError, Json};
 use super::{
     Admin, access, api_thread, changes, cluster, configuration, connections, console, group_summaries, groups, guard,
-    health, history, log_level, metrics, moves, openapi, quotas, records, security, session, topics, transactions,
-    usage, verifications,
+    health, history, log_level, maintenance, metrics, moves, openapi, quotas, records, security, session, topics,
+    transactions, usage, verifications,
 };
 
 const GET: Method = Method::GET;
@@ -61,6 +61,8 @@ fn api() -> Routes {
         .add(POST, "/cluster/rescue", Cluster(Alter), moves::unclean_election)
         .add(POST, "/cluster/upgrade", Cluster(Alter), moves::upgrade)
         .add(POST, "/cluster/nodes/{node}/departure", Cluster(Alter), moves::depart)
+        .add(GET, "/cluster/nodes/{node}/maintenance", Cluster(Describe), maintenance::describe)
+        .add(POST, "/cluster/nodes/{node}/maintenance", Cluster(Alter), maintenance::change)
         .add(GET, "/history", Cluster(Describe), history::list)
         .add(GET, "/shards", Cluster(Describe), cluster::shards)
         .add(GET, "/topics", Filtered, topics::list)

@@ -98,6 +98,8 @@ pub struct Replica {
     leadership: Option<Leadership>,
     /// The members that the metadata wants. The first voter is the preferred leader.
     plan: Members,
+    /// The number of voters at the end of the plan whose nodes are in maintenance.
+    maintenance_count: usize,
     /// The crate may be told of applied entries up to this index: they are committed and flushed.
     settled: u64,
     /// Every replica has the entries up to this index.
@@ -161,6 +163,7 @@ impl Replica {
             inquiries: RecoveryQueries::default(),
             leadership: None,
             plan,
+            maintenance_count: 0,
             settled: applied,
             everywhere: 0,
             stamp: (0, 0),
@@ -279,8 +282,10 @@ impl Replica {
         self.plan.voters.len()
     }
 
-    /// Sets the members that the metadata wants.
-    pub fn set_plan(&mut self, plan: Members) {
+    /// Sets the members that the metadata wants. Voters in maintenance get the last ranks.
+    pub fn set_plan(&mut self, mut plan: Members, is_in_maintenance: impl Fn(NodeId) -> bool) {
+        plan.voters.sort_by_key(|id| is_in_maintenance(id.node()));
+        self.maintenance_count = plan.voters.iter().filter(|id| is_in_maintenance(id.node())).count();
         self.plan = plan;
     }
 
@@ -462,7 +467,17 @@ impl Replica {
         let is_metadata = self.config.set == SetId::METADATA;
         let is_dismissed = is_metadata && self.plan.learners.contains(&self.config.id);
         let must_leave = self.elections.is_retired || !self.elections.wants_to_lead() || is_dismissed;
-        leadership.consider_leadership_transfer(&mut self.node, &self.plan, must_leave, self.now_ms);
+        let voters = &self.plan.voters[..];
+        let (in_service, in_maintenance) = voters.split_at(voters.len() - self.maintenance_count);
+        let successors = if must_leave {
+            voters
+        } else if in_maintenance.contains(&self.config.id) {
+            in_service
+        } else {
+            voters.get(..1).unwrap_or_default()
+        };
+        leadership.consider_leadership_transfer(&mut self.node, successors, must_leave, self.now_ms);
+
         let is_in_sync = |id| leadership.is_in_sync(id, self.now_ms);
         if !self.node.raft.has_pending_conf()
             && let Some(change) = membership::next(

@@ -155,7 +155,7 @@ async fn follow_metadata(member: Rc<ShardPeers>, mut metadata: Option<Rc<dyn Mac
                 start_replica(&member, &image, (id, set), stored.remove(&id), machine);
             }
             let replica = state.replica(id).expect("it was started");
-            replica.event(|replica| replica.set_plan(image.plan(id)));
+            replica.event(|replica| replica.set_plan(image.plan(id), |node| image.is_in_maintenance(node)));
             for node in set.nodes.iter().copied().filter(|node| *node != state.node) {
                 let peer = (node, set.shard(image.members()[&node].registration.shards()));
                 replica.links.borrow_mut().insert(node, connect::kept_link(&member, peer));

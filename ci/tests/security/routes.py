@@ -31,6 +31,8 @@ ROUTES = [
     *(Route(method, path, "") for method, path in [("GET", "/topics"), ("GET", "/groups"), ("GET", "/cluster/groups"), ("GET", "/session"),
                                                    ("POST", "/session"), ("GET", "/transactions"), ("GET", "/openapi.json")]),
     Route("POST", "/transactions/{id}/abort", "Alter Cluster", {}),
+    Route("GET", "/cluster/nodes/{node}/maintenance", "Describe Cluster"),
+    Route("POST", "/cluster/nodes/{node}/maintenance", "Alter Cluster", {"maintenance": False}),
     Route("GET", "/configuration", "DescribeConfigs Cluster"),
     Route("PATCH", "/configuration", "AlterConfigs Cluster", {"configs": {"num.partitions": None}}),
     Route("GET", "/quotas", "DescribeConfigs Cluster"),

@@ -27,6 +27,7 @@ mod printable;
 #[cfg(test)]
 mod printed_commands;
 mod profile;
+mod progress;
 mod record_json;
 mod refusal;
 mod selection;
@@ -95,6 +96,7 @@ fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Group(asking) => group::run(asking.command, &asking.broker, cli.global.json),
         Command::Transaction(asking) => transaction::run(asking.command, &asking.broker, cli.global.json),
         Command::Cluster(ClusterCommand::Status(args)) => cluster::status(&args, cli.global.json),
+        Command::Cluster(ClusterCommand::Maintenance(args)) => cluster::maintenance::run(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Drain(args)) => cluster::moves::drain(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Remove(args)) => cluster::moves::remove(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Shrink(args)) => cluster::moves::shrink(&args, cli.global.json),

@@ -10,6 +10,7 @@ pub(super) fn write(text: &mut Text, view: &View) {
     let members = view.image.members();
     text.family(&table::NODES).sample(&[], members.len().max(1));
     text.family(&table::NODES_DOWN).sample(&[], members.keys().filter(|node| !view.leaders.is_live(**node)).count());
+    text.family(&table::MAINTENANCE).sample(&[], u8::from(view.image.is_in_maintenance(view.node)));
     text.family(&table::SETS_LEADERLESS).sample(&[], view.sets().filter(|set| set.leader.is_none()).count());
     text.family(&table::MOVES).sample(&[], view.image.move_count());
     text.family(&table::LEVEL).sample(&[], usize::from(view.image.level().0));

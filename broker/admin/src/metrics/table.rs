@@ -57,6 +57,8 @@ metrics! {
     HEALTHY = Gauge "ouzel_cluster_healthy" [] "The verdict of `ouzel cluster status`: 1 if the cluster is healthy, else 0.";
     NODES = Gauge "ouzel_cluster_nodes" [] "Nodes of the cluster, running or not.";
     NODES_DOWN = Gauge "ouzel_cluster_nodes_down" [] "Nodes that this node does not reach, not even through a third one.";
+    MAINTENANCE = Gauge "ouzel_node_maintenance" []
+        "1 while this node is in maintenance, and leads only where no other node can.";
     UNDER_REPLICATED = Gauge "ouzel_cluster_under_replicated_partitions" []
         "Partitions with a replica that is down, behind, unable to write or not made yet, as this node sees them.";
     LEADERLESS = Gauge "ouzel_cluster_leaderless_partitions" []

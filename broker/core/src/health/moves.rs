@@ -1,5 +1,5 @@
-//! The findings about moves, decommissions and the feature level. None is a problem: every partition keeps its
-//! replicas.
+//! The findings about moves, decommissions, maintenance and the feature level. None is a problem: every partition
+//! keeps its replicas.
 
 use ouzel_protocol::FeatureLevel;
 use ouzel_protocol::peer::MoveEstimate;
@@ -24,6 +24,10 @@ pub(super) fn judge(survey: Survey<'_>, findings: &mut Findings) {
         let throttles = named(throttled).map(|nodes| format!("; nodes with a throttle: {nodes}")).unwrap_or_default();
         let what = format!("{} under way{progress}{throttles}", counted(image.move_count(), "move"));
         findings.warning(what, "`ouzel cluster moves` shows their progress and their obstacles");
+    }
+    for node in image.members().keys().filter(|node| image.is_in_maintenance(**node)) {
+        let what = format!("node {node} is in maintenance, and leads only where no other node can");
+        findings.warning(what, &format!("after the work, run `ouzel cluster maintenance {node} --end`"));
     }
     for node in image.members().keys() {
         let copy_count = image.copy_count(*node);

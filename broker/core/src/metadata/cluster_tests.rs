@@ -58,9 +58,9 @@ fn cluster(nodes: u32) -> MetadataImage {
     image
 }
 
-fn encode(command: &Command) -> Vec<u8> {
+fn encode(field: &impl Field) -> Vec<u8> {
     let mut bytes = Vec::new();
-    command.write(&mut bytes);
+    field.write(&mut bytes);
     bytes
 }
 
@@ -209,4 +209,21 @@ fn all_nodes_lead_equally_many_partitions() {
             assert_eq!(led.count(), 10, "node {node} of {nodes}");
         }
     }
+}
+
+#[test]
+fn maintenance_needs_its_level_and_survives_a_start_beside_a_drain() {
+    let node = NodeId(1);
+    let begin = Command::SetMaintenance { node, is_on: true };
+    let mut image = cluster(3);
+    let refusal = image.propose_without(begin.clone(), &BTreeSet::new());
+    assert!(matches!(refusal, Err(MetadataError::LevelTooLow { .. })), "{refusal:?}");
+
+    run(&mut image, Command::SetDecommission { node, departure: Some(Decommission::Drain) });
+    assert_eq!(encode(&image.traits(node)), [1, 1, 0, 0, 0]);
+
+    run(&mut image, Command::RaiseLevel { level: FeatureLevel::MAINTENANCE });
+    run(&mut image, begin);
+    run(&mut image, Command::NodeStarted { node, incarnation: Incarnation(2), shards: 2 });
+    assert_eq!(encode(&image.traits(node)), [3, 1, 0, 0, 0]);
 }

@@ -64,6 +64,8 @@ pub enum Command {
     SetFactor { name: String, factor: u16 },
     /// Begins the decommission of a node, or ends it with `None`.
     SetDecommission { node: NodeId, departure: Option<Decommission> },
+    /// Begins or ends the maintenance of a node.
+    SetMaintenance { node: NodeId, is_on: bool },
     /// Reports the size of a member's disk.
     SetDiskSize { node: NodeId, bytes: u64 },
     /// Limits the moves from a node and to it, in bytes per second.
@@ -146,6 +148,7 @@ impl Command {
             }
             Self::ChargedTo { .. } => FeatureLevel::HISTORY,
             Self::AlterAccess { change: AccessChange::RequireToken { .. } } => FeatureLevel::HISTORY,
+            Self::SetMaintenance { .. } => FeatureLevel::MAINTENANCE,
             _ => FeatureLevel::OLDEST,
         }
     }
@@ -271,6 +274,7 @@ encodings! {
     27 RetireSets: sets, term_max;
     28 UncleanElection: from, assignments, term_max;
     29 AlterAccess: change;
+    30 SetMaintenance: node, is_on;
 }
 
 #[cfg(test)]

@@ -21,6 +21,11 @@ impl MetadataImage {
         self.node_registry.traits.get(&node).copied().unwrap_or_default()
     }
 
+    /// Returns whether a node leads only where no other one can.
+    pub fn is_in_maintenance(&self, node: NodeId) -> bool {
+        self.traits(node).is_in_maintenance
+    }
+
     /// Returns the id that a node had when it was last removed.
     pub fn removed(&self, node: NodeId) -> Option<ReplicaId> {
         self.node_registry.removed.get(&node).copied()

@@ -112,6 +112,7 @@ impl MetadataImage {
                 let topic_id = self.existing(&name)?.topic_id;
                 Ok(Record::FactorSet { topic_id, factor: self.replication_factor(&name, factor)? })
             }
+            Command::SetMaintenance { node, is_on } => self.propose_traits(node, |to| to.is_in_maintenance = is_on),
             Command::SetDecommission { node, departure } => self.propose_traits(node, |to| to.departure = departure),
             Command::SetDiskSize { node, bytes } => self.propose_traits(node, |to| to.disk_bytes = Some(bytes)),
             Command::SetThrottle { node, sending, receiving } => {

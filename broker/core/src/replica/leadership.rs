@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::Members;
 use ouzel_protocol::{NodeId, ReplicaId};
 use raft::{ProgressState, RawNode, SnapshotStatus};
 
@@ -310,12 +309,12 @@ impl Leadership {
         }
     }
 
-    /// Begins a leadership transfer to the preferred leader, or to any follower if this one `must_leave`. Gives up a
-    /// late one.
+    /// Begins a leadership transfer to the first of `successors` that is ready. Unless this leader `must_leave`, the
+    /// successor must have been in sync for a while. Gives up a late transfer.
     pub(super) fn consider_leadership_transfer(
         &mut self,
         node: &mut RawNode<Log>,
-        plan: &Members,
+        successors: &[ReplicaId],
         must_leave: bool,
         now_ms: u64,
     ) {
@@ -328,7 +327,7 @@ impl Leadership {
         if self.leadership_transfer.is_some() || now_ms < self.retry.0 + pause_ms {
             return;
         }
-        let (count, steady_ms) = if must_leave { (usize::MAX, 0) } else { (1, RETURN_MS) };
+        let steady_ms = if must_leave { 0 } else { RETURN_MS };
         let is_ready = |follower: &Follower| {
             !follower.is_busy
                 && !follower.differs
@@ -336,7 +335,7 @@ impl Leadership {
                 && follower.is_heard(now_ms)
                 && now_ms >= follower.in_sync_since_ms + steady_ms
         };
-        let mut candidates = plan.voters.iter().take(count).filter(|id| node.store().state.members.voters.contains(id));
+        let mut candidates = successors.iter().filter(|id| node.store().state.members.voters.contains(id));
         let successor = candidates.find(|id| self.followers.get(id).is_some_and(is_ready));
         self.leadership_transfer = successor.map(|id| (*id, now_ms + LEADERSHIP_TRANSFER_MS));
     }

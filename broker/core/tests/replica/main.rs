@@ -6,6 +6,7 @@ mod differing;
 mod fail_over;
 mod forgeries;
 mod links;
+mod maintenance;
 mod recovery;
 mod rules;
 mod set;

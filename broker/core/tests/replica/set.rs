@@ -96,7 +96,7 @@ impl Set {
     /// Starts a replica in place of its node's last one, and makes it the planned voter of that node.
     pub(crate) fn start(&mut self, id: ReplicaId, disk: Disk) {
         self.plan.voters[id.node().0 as usize] = id;
-        self.nodes.values_mut().for_each(|node| node.replica.set_plan(self.plan.clone()));
+        self.set_maintenance(&[]);
         let config = ReplicaConfig {
             set: SetId(1),
             id,
@@ -142,6 +142,11 @@ impl Set {
 
     pub(crate) fn set_differs(&mut self, node: NodeId, differs: bool) {
         self.node(node).replica.set_differs(differs);
+    }
+
+    /// Gives all replicas the plan, with these nodes in maintenance.
+    pub(crate) fn set_maintenance(&mut self, nodes: &[NodeId]) {
+        self.nodes.values_mut().for_each(|node| node.replica.set_plan(self.plan.clone(), |id| nodes.contains(&id)));
     }
 
     pub(crate) fn retire(&mut self, node: NodeId) {

@@ -96,7 +96,7 @@ pub(super) async fn handle(
 fn judge(image: &MetadataImage, leaders: &Leaders, partition: &Partition, election_type: i8) -> KafkaError {
     let has_leader = leaders.resolve(image, partition).leader.is_some();
     let is_frozen = image.freeze(partition.partition_id).is_some();
-    let preferred = image.assigned(partition).next();
+    let preferred = image.assigned(partition).next().filter(|node| !image.is_in_maintenance(*node));
     match election_type {
         UNCLEAN if has_leader => KafkaError::ELECTION_NOT_NEEDED,
         UNCLEAN => KafkaError::ELIGIBLE_LEADERS_NOT_AVAILABLE,

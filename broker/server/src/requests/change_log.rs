@@ -120,6 +120,8 @@ pub(crate) fn in_words(command: &Command, image: &MetadataImage) -> String {
         Command::SetDecommission { node, departure: Some(Decommission::Drain) } => format!("drain node {node}"),
         Command::SetDecommission { node, departure: Some(Decommission::Removal) } => format!("remove node {node}"),
         Command::SetDecommission { node, departure: None } => format!("keep node {node}"),
+        Command::SetMaintenance { node, is_on: true } => format!("begin the maintenance of node {node}"),
+        Command::SetMaintenance { node, is_on: false } => format!("end the maintenance of node {node}"),
         Command::SetThrottle { node, sending, receiving } => {
             let rate = |rate: &Option<u64>| rate.map_or("no limit".to_owned(), |rate| format!("{rate} B/s"));
             format!("throttle moves from node {node} to {}, and to it to {}", rate(sending), rate(receiving))

@@ -4,6 +4,7 @@
 pub(crate) mod args;
 mod child;
 pub(crate) mod log_level;
+pub(crate) mod maintenance;
 pub(crate) mod moves;
 pub(crate) mod nodes;
 pub(crate) mod recover;

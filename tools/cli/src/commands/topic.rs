@@ -3,6 +3,7 @@
 
 pub(crate) mod args;
 mod delete_records;
+mod reassign;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -40,6 +41,7 @@ pub(crate) fn run(command: TopicCommand, broker: &BrokerArgs, json: bool) -> Res
         TopicCommand::List => {}
         TopicCommand::Create(args) => args.topics.iter().try_for_each(|topic| check_name(topic))?,
         TopicCommand::Alter(args) => check_topic_name(&args.topic)?,
+        TopicCommand::Reassign(args) => check_topic_name(&args.topic)?,
         TopicCommand::Describe(args) => drop(Selection::parse(args.topics.iter())?),
         TopicCommand::DeleteRecords(args) => check_topic_name(&args.topic)?,
         TopicCommand::Delete(args) => {
@@ -54,6 +56,7 @@ pub(crate) fn run(command: TopicCommand, broker: &BrokerArgs, json: bool) -> Res
             TopicCommand::Create(args) => for_each(&args.topics, |name| create(&admin, name, &args, json)).await,
             TopicCommand::Describe(args) => describe_all(&admin, &args.topics, json).await,
             TopicCommand::Alter(args) => alter(&admin, args, json).await,
+            TopicCommand::Reassign(args) => reassign::run(&admin, &args, json).await,
             TopicCommand::Delete(args) => delete_all(&admin, &args, json).await,
             TopicCommand::DeleteRecords(args) => delete_records::run(&admin, &args, json).await,
         }

@@ -93,6 +93,8 @@ fn run_every_command(target: &Target<'_>, flags: &[&str]) -> Vec<(&'static str, 
         "profile use",
         "profile delete",
         "cluster drain",
+        "cluster maintenance",
+        "topic reassign",
         "cluster remove",
         "cluster shrink",
         "cluster recover",
@@ -159,6 +161,11 @@ fn the_commands_that_take_nodes_away_print_objects() {
     let ready = object(&trial.line());
     let admin = ready["nodes"][0]["admin"].as_str().expect("an address");
     let bootstrap = ready["native"].as_str().expect("addresses");
+    let reassign = ["topic", "reassign", "demo", "-p", "0", "--nodes", "1,0,2", "-b", bootstrap, "--json"];
+    assert_eq!(object(&stdout_of(&run(&reassign)))["replicas"], Value::from([1, 0, 2]));
+    let maintenance = ["cluster", "maintenance", "2", "--no-wait", "--admin", admin, "--json"];
+    assert_eq!(object(&stdout_of(&run(&maintenance)))["maintenance"], true);
+
     stdout_of(&run(&["topic", "alter", "demo", "--replication-factor", "1", "--bootstrap", bootstrap]));
     for command in ["drain", "remove"] {
         object(&stdout_of(&run(&["cluster", command, "2", "--admin", admin, "--json"])));

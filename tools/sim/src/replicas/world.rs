@@ -253,7 +253,7 @@ impl World {
             }
             Event::LearnPlan => {
                 *plan = self.membership.plan();
-                process.replica.set_plan(plan.clone());
+                process.replica.set_plan(plan.clone(), |_| false);
             }
         }
         self.advance(node);

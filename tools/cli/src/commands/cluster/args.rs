@@ -35,6 +35,9 @@ pub(crate) enum ClusterCommand {
     #[command(after_help = "Examples:\n  ouzel cluster verify\n  ouzel cluster verify orders --admin 10.0.0.7:9191 \
                             --json\n  ouzel cluster verify orders --repair")]
     Verify(VerifyArgs),
+    /// Move only the leaders off a node, and wait until it can stop; lasts until --end, and copies no data
+    #[command(after_help = "Examples:\n  ouzel cluster maintenance 2\n  ouzel cluster maintenance 2 --end")]
+    Maintenance(MaintenanceArgs),
     /// Move all partitions off a node, and wait until it has none; it stays a member, and gets no new ones
     #[command(after_help = "Examples:\n  ouzel cluster drain 2\n  ouzel cluster drain 2 --cancel")]
     Drain(DepartureArgs),
@@ -168,6 +171,25 @@ pub(crate) struct VerifyArgs {
     /// Replace the records that differ by those of a replica that agrees with the majority
     #[arg(long)]
     pub(crate) repair: bool,
+    #[command(flatten)]
+    pub(crate) port: AdminArgs,
+}
+
+/// `ouzel cluster maintenance`.
+#[derive(Debug, Args)]
+pub(crate) struct MaintenanceArgs {
+    /// Id of the node
+    #[arg(value_name = "NODE")]
+    pub(crate) node: u32,
+    /// End the maintenance, so that the node leads again
+    #[arg(long, alias = "cancel")]
+    pub(crate) end: bool,
+    /// Return at once; the cluster goes on by itself
+    #[arg(long)]
+    pub(crate) no_wait: bool,
+    /// Fail if the node cannot stop after this time; it stays in maintenance
+    #[arg(long, default_value_t = 60, value_name = "SECONDS", conflicts_with_all = ["end", "no_wait"])]
+    pub(crate) timeout: u32,
     #[command(flatten)]
     pub(crate) port: AdminArgs,
 }

@@ -1,8 +1,6 @@
 //! `ouzel cluster drain`, `remove`, `shrink`, `balance`, `moves` and `upgrade`. This module only asks and formats; the
 //! cluster moves the partitions, and goes on if the command is interrupted. Runs on the CLI's main thread.
 
-use std::time::{Duration, Instant};
-
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use ouzel_admin_api::client::Http;
@@ -16,15 +14,13 @@ use super::args::{BalanceArgs, DepartureArgs, ShrinkArgs};
 use crate::connect::{AdminArgs, block_on, parse};
 use crate::output::{listed, print_json, print_line, print_note, table};
 use crate::printable::printable;
+use crate::progress::Progress;
 use crate::units::{human_age, human_bytes};
 
 const MOVES: &str = "/api/v1/cluster/moves";
 const BALANCE: &str = "/api/v1/cluster/balance";
 const ROTATION_ADVICE: &str = "the host of a removed node still has the cluster token, and with it all rights; unless \
     you trust that host and its disks, run `ouzel token rotate FILE`";
-const POLL: Duration = Duration::from_millis(250);
-/// Time between two lines about the progress.
-const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 const BAR_WIDTH: usize = 20;
 /// Moves that a table shows.
 pub(super) const ROW_COUNT_MAX: usize = 50;
@@ -199,18 +195,13 @@ async fn set_decommission(http: &mut Http, node: u32, departure: Option<Decommis
 
 /// Shows the progress until `left` returns no number of partitions any more.
 async fn follow(http: &mut Http, json: bool, left: impl Fn(&Moves) -> Result<Option<usize>>) -> Result<()> {
-    let mut shown = Instant::now();
+    let mut lines = Progress::new(json);
     let mut total = 0;
     loop {
         let now: Moves = parse(&http.get(MOVES).await.context("the cluster goes on; repeat the command to wait")?)?;
         let Some(left) = left(&now)? else { return Ok(()) };
         total = total.max(left);
-        if shown.elapsed() >= PROGRESS_EVERY {
-            shown = Instant::now();
-            let progress = progress(&now, left, total);
-            print_note(&if json { json!({ "progress": progress }).to_string() } else { progress });
-        }
-        tokio::time::sleep(POLL).await;
+        lines.pause(progress(&now, left, total)).await;
     }
 }
 

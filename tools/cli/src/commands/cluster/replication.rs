@@ -28,7 +28,8 @@ fn nodes_table(cluster: &ClusterStatus) -> String {
     let rows = nodes.iter().map(|node| {
         let disk = node.disk_free_bytes.zip(node.disk_total_bytes);
         let disk = disk.map(|(free, total)| format!("{} of {}", human_bytes(free), human_bytes(total)));
-        let cells = [&node.state, &disk, &node.rack, &node.kafka, &node.admin];
+        let state = node.state.clone().map(|state| if node.maintenance { state + ", maintenance" } else { state });
+        let cells = [&state, &disk, &node.rack, &node.kafka, &node.admin];
         let cells = cells.map(|cell| cell.clone().unwrap_or_else(|| "-".to_owned()));
         [node.id.to_string()].into_iter().chain(cells).collect()
     });

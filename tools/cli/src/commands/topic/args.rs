@@ -26,6 +26,10 @@ pub(crate) enum TopicCommand {
                             ouzel topic alter orders --config ouzel.durability=written\n  \
                             ouzel topic alter orders --config ouzel.durability=      back to the default")]
     Alter(TopicAlterArgs),
+    /// Move one partition to the given nodes, and wait for that; balancing then leaves it there
+    #[command(after_help = "Examples:\n  ouzel topic reassign orders --partition 2 --nodes 3,1,4\n  \
+                            ouzel topic reassign orders --partition 2 --cancel")]
+    Reassign(ReassignArgs),
     /// Delete topics and all their records; asks first on a terminal
     #[command(after_help = "Examples:\n  ouzel topic delete orders\n  ouzel topic delete 'test-.*' --yes")]
     Delete(TopicDeleteArgs),
@@ -45,6 +49,27 @@ pub(crate) struct TopicDescribeArgs {
     /// Names of topics, or regular expressions that match whole names
     #[arg(value_name = "TOPIC", required = true)]
     pub(crate) topics: Vec<String>,
+}
+
+/// `ouzel topic reassign`.
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("change").required(true).args(["nodes", "cancel"]))]
+pub(crate) struct ReassignArgs {
+    /// Name of the topic
+    #[arg(value_name = "TOPIC")]
+    pub(crate) topic: String,
+    /// Number of the partition
+    #[arg(short, long, value_name = "P")]
+    pub(crate) partition: u32,
+    /// Ids of 1, 3 or 5 nodes, separated by commas, the preferred leader first; 2 and 4 get one more
+    #[arg(long, alias = "replicas", value_name = "NODE", value_delimiter = ',')]
+    pub(crate) nodes: Vec<u32>,
+    /// Cancel the reassignment that is under way
+    #[arg(long)]
+    pub(crate) cancel: bool,
+    /// Return at once; the cluster goes on by itself
+    #[arg(long)]
+    pub(crate) no_wait: bool,
 }
 
 /// `ouzel topic delete-records`.

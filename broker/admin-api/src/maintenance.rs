@@ -1,0 +1,32 @@
+//! The maintenance of a node.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A request to begin or end the maintenance of a node.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct MaintenanceChange {
+    pub maintenance: bool,
+}
+
+/// The progress of a node's maintenance.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct Maintenance {
+    pub node: u32,
+    pub maintenance: bool,
+    pub live: bool,
+    /// Set if the node is in maintenance, and all that is replicated has a leader and a majority without it.
+    pub done: bool,
+    /// The replicated partitions that the node leads.
+    pub leaders: usize,
+    pub leads_metadata: bool,
+    /// Set if no other node can lead the metadata, as in a cluster of two.
+    pub only_metadata_voter: bool,
+    /// The reason why the other nodes could not go on without this one.
+    pub obstacle: Option<String>,
+    /// The partitions whose only replica is on the node.
+    pub one_replica_partitions: usize,
+    /// The first of their topics.
+    pub one_replica_topics: Vec<String>,
+}

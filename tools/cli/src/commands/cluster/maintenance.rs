@@ -1,0 +1,74 @@
+//! `ouzel cluster maintenance`: begins or ends the maintenance of a node, and waits until other nodes lead. Runs on the
+//! CLI's main thread.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use ouzel_admin_api::{Maintenance, MaintenanceChange};
+use ouzel_protocol::units::counted;
+
+use super::args::MaintenanceArgs;
+use crate::connect::{block_on, parse};
+use crate::output::{print_json, print_line, print_note};
+use crate::printable::printable;
+use crate::progress::Progress;
+
+pub(crate) fn run(args: &MaintenanceArgs, json: bool) -> Result<()> {
+    let now = block_on(change(args, json))?;
+    let node = args.node;
+    if json {
+        return print_json(&now);
+    }
+    if args.end {
+        return print_line(&format!("node {node} is out of maintenance; it leads again once it is in sync"));
+    }
+
+    warn_of_unreplicated(&now);
+    let state = if now.done { "it leads no replicated partition".to_owned() } else { remainder(&now) };
+    print_line(&format!("node {node} is in maintenance; {state}"))
+}
+
+async fn change(args: &MaintenanceArgs, json: bool) -> Result<Maintenance> {
+    let node = args.node;
+    let path = format!("/api/v1/cluster/nodes/{node}/maintenance");
+    let mut http = args.port.http()?;
+    let mut now: Maintenance = parse(&http.post(&path, &MaintenanceChange { maintenance: !args.end }).await?)?;
+
+    let deadline = Instant::now() + Duration::from_secs(args.timeout.into());
+    let mut progress = Progress::new(json);
+    while !(now.done || args.end || args.no_wait) {
+        ensure!(now.maintenance, "somebody has ended the maintenance of node {node}");
+        ensure!(
+            Instant::now() < deadline,
+            "do not stop node {node} yet: {}; repeat the command, or run `ouzel cluster maintenance {node} --end`",
+            remainder(&now)
+        );
+
+        progress.pause(format!("waiting for node {node}: {}", remainder(&now))).await;
+        now = parse(&http.get(&path).await.context("the maintenance goes on; repeat the command to wait")?)?;
+    }
+    Ok(now)
+}
+
+/// Returns the leaderships that the node still has, and the obstacle.
+fn remainder(now: &Maintenance) -> String {
+    let metadata = if now.leads_metadata { " and the metadata" } else { "" };
+    let obstacle = now.obstacle.as_deref().map(|obstacle| format!("; {}", printable(obstacle)));
+    format!("it leads {}{metadata}{}", counted(now.leaders, "replicated partition"), obstacle.unwrap_or_default())
+}
+
+fn warn_of_unreplicated(now: &Maintenance) {
+    if now.only_metadata_voter {
+        print_note("warning: no other node can lead the metadata, so it cannot change while this node is down");
+    }
+
+    if now.one_replica_partitions > 0 {
+        let names = now.one_replica_topics.join(", ");
+        let topics = if names.is_empty() { names } else { format!(" (of topics such as {})", printable(&names)) };
+        print_note(&format!(
+            "warning: {} with one replica{topics} will be offline while this node is down; add replicas with \
+             `ouzel topic alter TOPIC --replication-factor 3`",
+            counted(now.one_replica_partitions, "partition")
+        ));
+    }
+}
