@@ -1,6 +1,6 @@
 # Alerts for Prometheus (`rule_files`). See docs/reference/metrics.md for the metrics and docs/guides/troubleshooting.md
 # for the remedies.
-# A test parses every expression here and checks that its series and labels exist.
+# The name of the job must contain `ouzel`; docs/guides/monitoring.md has its configuration.
 groups:
   - name: ouzel
     rules:
@@ -10,7 +10,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: The broker {{ $labels.instance }} is down
-          description: Prometheus has had no response from its admin port for a minute.
+          description: Prometheus has not scraped it for a minute. If it runs, check the password and the CA of Prometheus.
       - alert: OuzelNotReady
         expr: ouzel_ready == 0
         for: 10m
@@ -93,7 +93,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: Shard {{ $labels.shard }} of {{ $labels.instance }} acknowledges nothing after a failed write or fsync
-          description: Check the disk, then restart the broker. Reads continue until then.
+          description: Check the disk, then restart the broker; see docs/guides/disk-failures.md.
       - alert: OuzelDiskFull
         expr: ouzel_log_state{state="disk-full"} == 1
         labels: { severity: critical }
@@ -101,7 +101,8 @@ groups:
           summary: Shard {{ $labels.shard }} of {{ $labels.instance }} refuses appends because the disk is full
           description: Delete topics or add space; appends are accepted again without a restart.
       - alert: OuzelJournalNearlyFull
-        expr: ouzel_journal_occupancy_ratio > 0.9
+        # The journal is released in large steps, so even that of an overloaded disk is full only for moments.
+        expr: avg_over_time(ouzel_journal_occupancy_ratio[5m]) > 0.6
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -189,13 +190,14 @@ groups:
           summary: '{{ $value | humanize }} authentications a second fail on {{ $labels.instance }}'
           description: A client has an old password, or somebody guesses. The audit log has the addresses and the reasons.
       - alert: OuzelGroupFallsBehind
+        # The instance is the group's coordinator. Neither a new one nor a gap during an election begins the wait again.
         expr: >-
-          ouzel_consumergroup_lag_sum > 10000
-          and deriv(ouzel_consumergroup_lag_sum[15m]) > 0
+          max by (job, consumergroup) (max_over_time(ouzel_consumergroup_lag_sum[5m])) > 10000
+          and deriv(max by (job, consumergroup) (ouzel_consumergroup_lag_sum)[15m:1m]) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: The group {{ $labels.consumergroup }} falls behind on {{ $labels.instance }}
+          summary: The group {{ $labels.consumergroup }} falls behind
           description: It is {{ $value | humanize }} records behind, and the lag has grown for 15 minutes.
       - alert: OuzelGroupsUnreadable
         expr: ouzel_consumergroup_logs_unread > 0
@@ -205,7 +207,7 @@ groups:
           summary: Groups of {{ $value }} partitions of __consumer_offsets are not served by {{ $labels.instance }}
           description: Their logs cannot be read; the log of the broker says why.
       - alert: OuzelTransactionHoldsBackConsumers
-        expr: max by (job, instance) (ouzel_last_stable_offset_age_seconds) > 300
+        expr: max by (job, instance) (ouzel_last_stable_offset_age_seconds) > 5 * 60
         for: 1m
         labels: { severity: warning }
         annotations:
