@@ -1,4 +1,5 @@
 """The commands of a page in docs/, so that a suite runs them as they are written."""
+import contextlib
 import os
 import re
 import shlex
@@ -15,28 +16,83 @@ class Section:
     """The lines in the `sh` blocks below a heading. Leaving the `with` block fails if one has not been run."""
 
     def __init__(self, page, heading):
-        with open(os.path.join(command.ROOT, "docs", page)) as file:
-            text = file.read().split(f"\n## {heading}\n")[1].split("\n## ")[0]
-        blocks = re.findall(r"```sh\n(.*?)```", text, re.DOTALL)
         self.name = f"{page}, {heading}"
-        self.lines = [words for block in blocks for line in block.splitlines() if (words := shlex.split(line, True))]
+        self.text = sections_of(page)[heading]
+        self.lines = list(commands_of(self.blocks("sh")))
+        # The earlier lines that change the shell.
+        self.prelude = []
 
     def __enter__(self):
         return self
 
     def __exit__(self, error, *_):
         if self.lines and not error:
-            raise RuntimeError(f"{self.name}: nothing has run `{shlex.join(self.lines[0])}`")
+            raise RuntimeError(f"{self.name}: nothing has run `{self.lines[0]}`")
 
-    def run(self, node, status=0, backup=BACKUP, replaced=None):
-        """Runs the next line on the host of a node, and expects this exit code. `replaced` has the real values of further
-        words. Returns the output.
+    def blocks(self, language):
+        return "".join(re.findall(rf"```{language}\n(.*?) *```", self.text, re.DOTALL))
+
+    def quote(self, words):
+        """Returns a flag, a message or a command, which the section must have in backticks."""
+        if f"`{words}`" not in " ".join(self.text.split()):
+            raise RuntimeError(f"{self.name} does not say `{words}`")
+        return words
+
+    def run(self, node, **options):
+        """Runs the next line. Returns its output."""
+        return self.execute(node, self.lines.pop(0), **options)
+
+    def run_rest(self, node, **options):
+        """Runs the remaining lines. Returns their outputs."""
+        return [self.run(node, **options) for _ in range(len(self.lines))]
+
+    def run_quoted(self, node, line, *more, **options):
+        """Runs a command from the prose, with `more` arguments. Returns its output."""
+        return self.execute(node, " ".join([self.quote(line), *more]), **options)
+
+    def serve(self, node, members):
+        """Gives a node the flags of the next line, which is `ouzel serve`, with its own values."""
+        _, _, *words = shlex.split(self.lines.pop(0), comments=True)
+        real = {"--advertise": "127.0.0.1", "--node-id": node.id, "--join": ",".join(one.peer for one in members),
+                "--token-file": os.path.join(os.path.dirname(node.directory), "token")}
+
+        node.extra = ["--peer", node.peer]
+        for flag in words[::2]:
+            if flag != "--data-dir":
+                node.extra += [flag, real[flag]]
+
+    def execute(self, node, line, status=0, replaced=None):
+        """Runs a line against a node, in the directory above the node's. It must end with `status`, unless that is
+        None. `replaced` has the real values of the page's examples.
         """
-        words, real = self.lines.pop(0), {"ouzel": node.binary, DATA: node.data, BACKUP: backup, **(replaced or {})}
-        print(f"  $ {shlex.join(words)}")
-        done = subprocess.run([real.get(word, word) for word in words], text=True, timeout=COMMAND_WITHIN_S,
-                              env={**os.environ, "OUZEL_ADMIN": node.admin, "OUZEL_BOOTSTRAP": node.native},
-                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
-        if done.returncode != status:
-            raise RuntimeError(f"{self.name}: `{shlex.join(words)}` ended with {done.returncode}: {done.stdout[-1000:]}")
+        print(f"  $ {line}")
+        real = {DATA: node.data, **(replaced or {})}
+        line = re.sub("|".join(map(re.escape, real)), lambda found: str(real[found[0]]), line)
+        script = [f'ouzel() {{ {shlex.quote(node.binary)} "$@"; }}', *self.prelude, line]
+        if line.startswith(("export ", "umask ")):
+            self.prelude.append(line)
+
+        home = os.path.dirname(node.directory)
+        environment = {**os.environ, "OUZEL_ADMIN": node.admin, "OUZEL_BOOTSTRAP": node.native, "XDG_CONFIG_HOME": home}
+        done = subprocess.run(["bash", "-eo", "pipefail", "-c", "\n".join(script)], text=True, timeout=COMMAND_WITHIN_S, cwd=home,
+                              env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+        if status not in (None, done.returncode):
+            raise RuntimeError(f"{self.name}: `{line}` ended with {done.returncode}: {done.stdout[:2000]}")
         return done.stdout
+
+
+def sections_of(page):
+    """Returns heading -> text. The page's title is the heading of the text before the first section."""
+    with open(os.path.join(command.ROOT, "docs", page)) as file:
+        return dict(part.split("\n", 1) for part in file.read().removeprefix("# ").split("\n## "))
+
+
+def commands_of(script):
+    """Yields the commands of a script. A command goes on in the next line while a quote is open."""
+    pending = ""
+    for line in script.splitlines():
+        pending = f"{pending}\n{line}".strip()
+        with contextlib.suppress(ValueError):
+            if shlex.split(pending, comments=True):
+                yield pending
+            pending = ""

@@ -98,7 +98,6 @@ WAITING = [
     dataclasses.replace(on_release("testcontainers", 180, "ci/pytest ci/tests/testcontainers"), limit_s=3600),
     on_release("differential", 150, "ci/pytest ci/tests/differential"),
     on_release("console", 250, "ci/pytest ci/tests/console"),
-    on_release("runbooks", 190, "ci/pytest ci/tests/runbooks"),
     on_release("moves", 60, "ci/pytest ci/tests/test_moves.py -s"),
     on_release("security-tests", 120, "ci/pytest ci/tests/security -m 'not timed and not full' -k 'not test_turns'"),
     on_release("security-turns", 200, "ci/pytest ci/tests/security/test_turns.py"),
@@ -109,6 +108,7 @@ WAITING = [
 STALLING = [
     # A pod waits 15 s for a healthy cluster, in which each name must resolve within a second.
     on_release("helm", 400, "ci/pytest ci/tests/helm", Load.STALLS),
+    on_release("runbooks", 600, f"ci/pytest ci/tests/runbooks -n 3 {UNTIMED}", Load.STALLS, [BUILD_OLDER.name]),
     nemesis("transactions", 260, "--seed 1 --minutes 3 --transactions"),
     nemesis("faults-3", 210, "--seed 1 --minutes 3 --serial --nodes 3"),
     nemesis("planted", 70, "--planted"),
@@ -126,6 +126,7 @@ TIMED = [
     on_release("nemesis-aged", 200, "ci/nemesis --seed 7 --minutes 2 --aged", Load.TIMED),
     on_release("nemesis-mistakes", 200, "ci/nemesis --seed 3 --minutes 2 --mistakes", Load.TIMED),
     on_release("security-timed", 150, "ci/pytest ci/tests/security -m 'timed and not full'", Load.TIMED),
+    on_release("runbooks-timed", 60, "ci/pytest ci/tests/runbooks -m timed", Load.TIMED),
     on_release("catch-up", 70, "ci/pytest ci/tests/test_catch_up.py", Load.TIMED),
     on_release("disk-faults", 40, "ci/pytest ci/tests/power_cut --long -m timed -k ext4 --rounds 10", Load.TIMED),
     on_release("power-cut-xfs", 80, "ci/pytest ci/tests/power_cut --long -m timed -k xfs --rounds 50", Load.TIMED),

@@ -1,1 +1,4 @@
-"""Follows the pages for operators with real nodes. The commands of a disaster are read from its page."""
+"""Follows the pages for operators on five secure nodes, under an application, and fires their alerts in Prometheus.
+
+Installs Prometheus and jq (apt-get) when they are missing. The faults of disks need root.
+"""

@@ -1,7 +1,7 @@
 """A transactional id of librdkafka, whose coordinator loses records while its topic stays healthy."""
 import confluent_kafka
 
-from harness import kafka
+from harness import kafka, logins
 from harness.results import until
 
 TOPIC = "billing"
@@ -28,7 +28,7 @@ class Billing:
 
     def producer(self, name):
         producer = confluent_kafka.Producer({"bootstrap.servers": self.cluster.bootstrap, "transactional.id": name,
-                                             "transaction.timeout.ms": 900_000, "log_level": 0})
+                                             "transaction.timeout.ms": 900_000, "log_level": 0, **logins.librdkafka()})
         producer.list_topics(TOPIC, WITHIN_S)
         producer.init_transactions(WITHIN_S)
         return producer

@@ -1,16 +1,25 @@
-"""The fixture of the runbooks."""
+"""The fixtures of the runbooks."""
 import pytest
 
-from harness import nodes
+pytest.register_assert_rewrite(*(f"tests.runbooks.{name}" for name in ("application", "billing", "cluster", "faults", "prometheus")))
 
-pytest.register_assert_rewrite("tests.runbooks.billing")
-
-SETTINGS = {"journal.bytes.max": "32MiB", "group.initial.rebalance.delay.ms": 0}
+from harness import fixtures  # noqa: E402
+from tests.runbooks.cluster import SecureCluster  # noqa: E402
 
 
 @pytest.fixture
-def cluster(request, testbed):
-    """Three nodes that have not started yet. An indirect parameter gives another number."""
-    cluster = nodes.Cluster(testbed.binary, testbed.directory, getattr(request, "param", 3), shards=4, settings=SETTINGS)
+def new_cluster(request, testbed):
+    """Five secure nodes that the test must `open`. In the end, they must be healthy and have the application's records."""
+    cluster = SecureCluster(testbed)
     testbed.callback(cluster.kill)
-    return cluster
+    yield cluster
+
+    if fixtures.FAILED not in request.node.stash:
+        cluster.wait_until_healthy()
+        cluster.application.finish()
+
+
+@pytest.fixture
+def cluster(new_cluster):
+    """Five secure nodes under a running application."""
+    return new_cluster.open()

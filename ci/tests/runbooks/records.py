@@ -18,15 +18,20 @@ class Topic:
         client.settings["log_level"] = 0
         return client
 
-    def write(self, count=25, size=0):
+    def write(self, count=25, size=0, is_idempotent=True):
         """Appends records to each partition."""
         sent = [{"value": (b"%d" % (len(old) + number)).ljust(size), "partition": index}
                 for index, old in self.written.items() for number in range(count)]
-        outcomes = self.client().send(self.name, sent, **{"enable.idempotence": True})
+        outcomes = self.client().send(self.name, sent, **{"enable.idempotence": is_idempotent})
         if errors := [one for one in outcomes if isinstance(one, str)] or ["timeout"] * (len(sent) - len(outcomes)):
             raise RuntimeError(f"{self.name} refuses records: {some(errors)}")
         for record in sent:
             self.written[record["partition"]].append((None, record["value"]))
+
+    def records_on(self, survivors):
+        """Returns the records that are left if only these nodes survive."""
+        return {index: self.written[index].copy() if any(node.id in ids for node in survivors) else []
+                for index, ids in enumerate(self.cluster.replicas_of(self.name))}
 
     def expect_whole(self):
         """Checks the records, and again after a further write."""

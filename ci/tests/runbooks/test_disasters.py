@@ -1,62 +1,87 @@
 """The procedures of docs/guides/disaster-recovery.md."""
-import copy
-import glob
 import os
 import shutil
 
 import pytest
 
 from harness.results import until
-from harness.runbook import Section
+from harness.runbook import BACKUP, Section
+from tests.runbooks import faults
 from tests.runbooks.billing import Billing
-from tests.runbooks.records import Topic
+from tests.runbooks.records import PARTITIONS, Topic
 
 pytestmark = pytest.mark.full
 
-PAGE, GROUP = "guides/disaster-recovery.md", "readers"
+PAGE = "guides/disaster-recovery.md"
+GROUP = "readers"
 # The page removes these nodes.
 LOST_IDS = (4, 5)
 # The page has these words as examples.
 PLAN, INVENTORIES = "1a2b3c4d", "/tmp/survivors"
-BLOCK_BYTES = 4096
+
+
+def test_the_backups_of_all_nodes_restore_the_cluster(cluster):
+    orders = Topic(cluster, "orders")
+    kept = cluster.application.counts_on(cluster.nodes)
+    for node in cluster.nodes:
+        back_up(cluster, node)
+
+    restore(cluster, cluster.nodes)
+    cluster.start()
+    cluster.application.start_after_loss(kept)
+    orders.expect_whole()
 
 
 def test_the_backup_of_one_node_becomes_a_cluster(cluster):
-    cluster.start()
-    orders, node = Topic(cluster, "orders"), cluster.nodes[1]
+    orders = Topic(cluster, "orders")
     orders.client().commit(GROUP, "orders", 3, 17, "")
-    backup = os.path.join(cluster.directory, "backup")
-    with Section(PAGE, "Back up") as steps:
-        steps.run(node)
-        node.end(is_clean=True)
-        steps.run(node, backup=backup)
-        cluster.start()
+    node = cluster.coordinator(GROUP)
+    kept = cluster.application.counts_on([node])
+    back_up(cluster, node)
 
-    saved, committed = copy.deepcopy(orders.written), orders.client().committed(GROUP)
+    saved = orders.records_on([node])
+    committed = orders.client().committed(GROUP)
     orders.write()
-    for lost in cluster.nodes:
-        lost.end()
-        shutil.rmtree(lost.data)
-
-    with Section(PAGE, "Restore a backup") as steps:
-        steps.run(node, backup=backup)
+    restore(cluster, [node])
     recover(cluster, node)
+    cluster.application.start_after_loss(kept)
     orders.written = saved
     orders.expect_whole()
     assert orders.client().committed(GROUP) == committed, "the group has its offsets"
 
 
-def test_one_survivor_becomes_a_cluster_and_refuses_an_old_member(cluster):
-    cluster.start()
-    orders, (first, second, survivor) = Topic(cluster, "orders"), cluster.nodes
-    cluster.wait_until_whole()
-    # A record is acknowledged by two nodes. Only this makes sure that the survivor has all.
-    cluster.order("verify")
+def back_up(cluster, node):
+    with Section(PAGE, "Back up") as steps:
+        steps.run(node)
+        node.end(is_clean=True)
+        steps.run(node, replaced={BACKUP: f"{node.data}.backup"})
+        cluster.start()
+
+
+def restore(cluster, saved_nodes):
+    cluster.application.finish()
     for node in cluster.nodes:
         node.end()
-    shutil.rmtree(second.data)
+        shutil.rmtree(node.data)
+
+    for node in saved_nodes:
+        with Section(PAGE, "Restore a backup") as steps:
+            steps.run(node, replaced={BACKUP: f"{node.data}.backup"})
+
+
+def test_one_survivor_becomes_a_cluster_and_refuses_an_old_member(cluster):
+    orders = Topic(cluster, "orders")
+    first, *lost, survivor = cluster.nodes
+    cluster.application.finish()
+    kept = cluster.application.counts_on([survivor])
+    orders.written = orders.records_on([survivor])
+    for node in cluster.nodes:
+        node.end()
+    for node in lost:
+        shutil.rmtree(node.data)
     os.rename(first.data, aside := f"{first.data}.old")
     recover(cluster, survivor)
+    cluster.application.start_after_loss(kept)
     orders.expect_whole()
 
     first.end(is_clean=True)
@@ -66,6 +91,7 @@ def test_one_survivor_becomes_a_cluster_and_refuses_an_old_member(cluster):
     cluster.let_leave(first)
     orders.expect_whole()
     assert survivor.complaint(10), "the old directory of a member does not count as that member"
+    cluster.order("remove", first.id)
 
 
 def recover(cluster, survivor):
@@ -79,14 +105,13 @@ def recover(cluster, survivor):
     assert set(map(len, cluster.replicas_of("orders"))) == {3}, "numbers of copies after the wait"
 
 
-@pytest.mark.parametrize("cluster", [5], indirect=True)
 def test_two_survivors_keep_every_partition_that_either_has(cluster):
-    cluster.start()
     orders = Topic(cluster, "orders")
     billing = Billing(cluster, LOST_IDS)
     survivors = [billing.behind, billing.healthy]
-    gone = [index for index, ids in enumerate(cluster.replicas_of("orders")) if all(node.id not in ids for node in survivors)]
-    cluster.order("verify")
+    orders.written = orders.records_on(survivors)
+    cluster.application.finish()
+    kept = cluster.application.counts_on(survivors)
     billing.go_ahead()
     for node in cluster.nodes:
         node.end()
@@ -94,37 +119,35 @@ def test_two_survivors_keep_every_partition_that_either_has(cluster):
             shutil.rmtree(node.data)
         node.join(cluster.nodes)
 
-    for node in survivors:
-        steps = Section(PAGE, "Recover from several nodes")
-        steps.run(node, replaced=(shared := {INVENTORIES: os.path.join(cluster.directory, "survivors")}))
-    later_lines = steps.lines
-    for node in survivors:
-        steps.lines = later_lines.copy()
-        steps.run(node, status=1, replaced=shared)
-        steps.run(node, replaced=shared)
-    cluster.start()
-    with steps:
-        steps.run(survivors[0])
-
-    orders.written.update({index: [] for index in gone})
+    recover_from_several(cluster, survivors)
+    cluster.application.start_after_loss(kept)
     orders.expect_whole()
     assert set(map(len, cluster.replicas_of("orders"))) == {3}, "numbers of copies"
     billing.expect_working()
 
 
-@pytest.mark.parametrize("cluster", [5], indirect=True)
+def recover_from_several(cluster, survivors):
+    with Section(PAGE, "Recover from several nodes") as steps:
+        for status in 0, 1, 0:
+            line = steps.lines.pop(0)
+            for node in survivors:
+                steps.execute(node, line, status, {INVENTORIES: os.path.join(cluster.directory, "survivors")})
+        cluster.start()
+        steps.run(survivors[0])
+
+
 def test_partitions_that_have_lost_their_majority_are_rescued(cluster):
-    cluster.start()
     orders, single = Topic(cluster, "orders"), Topic(cluster, "single", 1)
     billing = Billing(cluster, LOST_IDS)
-    cluster.order("verify")
     gone = [index for index, [node] in enumerate(cluster.replicas_of("single")) if node in LOST_IDS]
     stranded = [ids for ids in cluster.replicas_of("orders") if set(LOST_IDS) <= set(ids)]
     assert gone and stranded, f"{len(stranded)} partitions lose their majority, {len(gone)} their only copy"
-    billing.go_ahead()
-    for node in map(cluster.node, LOST_IDS):
-        node.end()
-        cluster.let_leave(node)
+    with cluster.application.paused():
+        cluster.order("verify")
+        billing.go_ahead()
+        for node in map(cluster.node, LOST_IDS):
+            node.end()
+            cluster.let_leave(node)
     billing.behind.spawn()
     until(True, lambda: "--plan" in billing.behind.ask("rescue", "4", "5", within_s=30)[1], 60)
     asked = cluster.nodes[0]
@@ -140,8 +163,7 @@ def test_partitions_that_have_lost_their_majority_are_rescued(cluster):
         # Each lost node also has a partition of `billing`.
         assert f"all records of {len(gone) + len(LOST_IDS)} partition" in shown, "the command first tells what is lost"
         steps.run(asked, replaced={PLAN: shown.partition("--plan ")[2][:len(PLAN)]})
-        while steps.lines:
-            steps.run(asked)
+        steps.run_rest(asked)
 
     single.written.update({index: [] for index in gone})
     orders.expect_whole()
@@ -152,20 +174,20 @@ def test_partitions_that_have_lost_their_majority_are_rescued(cluster):
 
 
 def test_a_rescue_keeps_the_records_before_damage_in_all_journals(cluster):
-    cluster.start()
     orders = Topic(cluster, "orders")
     sound_count = len(orders.written[0])
-    orders.write(size=100)
-    # Later commits prove that the damaged ones were durable.
-    orders.write()
+    with cluster.application.paused():
+        # A new producer id may change the metadata, and a rescue needs a whole log of that.
+        orders.write(size=100, is_idempotent=False)
+        # Later commits prove that the damaged ones were durable.
+        orders.write(is_idempotent=False)
+        cluster.crash()
     for node in cluster.nodes:
-        node.end()
-    for node in cluster.nodes:
-        for path in glob.glob(os.path.join(node.data, "journals", "*", "*.journal")):
-            erase_block(path, orders.written[0][sound_count][1])
+        faults.erase_in_journals(node, orders.written[0][sound_count][1])
         node.spawn()
     until(True, lambda: cluster.nodes[0].ask("rescue", within_s=30)[1].count("\n orders ") == len(orders.written))
-    cluster.rescue()
+    with Section("guides/repair.md", "Damage that is not repaired"):
+        cluster.rescue()
     cluster.order("status", "--wait", 60)
 
     # Each node has another order of commits, so some partitions keep more.
@@ -175,8 +197,26 @@ def test_a_rescue_keeps_the_records_before_damage_in_all_journals(cluster):
     orders.expect_whole()
 
 
-def erase_block(path, content):
-    """Overwrites the first block of a file that has this content with zeroes."""
-    with open(path, "r+b") as file:
-        if (position := file.read().find(content)) >= 0:
-            os.pwrite(file.fileno(), bytes(BLOCK_BYTES), position - position % BLOCK_BYTES)
+def test_a_recovery_from_all_directories_ends_damage_in_all_journals(cluster):
+    orders = Topic(cluster, "orders")
+    Topic(cluster, "later")
+    cluster.application.finish()
+    kept = cluster.application.counts_on(cluster.nodes)
+    cluster.run("user", "create", "last-change")
+    client = cluster.client()
+    for _ in range(10):
+        client.produce("later", [{"value": b"tea", "partition": index} for index in range(PARTITIONS)])
+    cluster.crash()
+
+    # The metadata may keep its leader. The recovery does not depend on that.
+    for node in cluster.nodes:
+        faults.erase_behind(node, b"last-change", 4)
+        node.spawn()
+    for node in cluster.nodes:
+        node.wait_until_ready()
+
+    with Section("guides/repair.md", "Damage that is not repaired"):
+        assert cluster.stop()
+        recover_from_several(cluster, cluster.nodes)
+    cluster.application.start_after_loss(kept)
+    orders.expect_whole()

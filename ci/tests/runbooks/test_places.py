@@ -9,8 +9,9 @@ import subprocess
 import confluent_kafka
 import pytest
 
-from harness import install, kafka
+from harness import install, kafka, nodes
 from harness.results import until
+from tests.runbooks.cluster import SETTINGS
 from tests.runbooks.records import PARTITIONS, Topic
 
 pytestmark = pytest.mark.full
@@ -19,6 +20,14 @@ TOPIC, RECORD_BYTES = "orders", 1000
 # Without a rack, a node sends a third of the bytes.
 NEAR_SHARE_MIN = 0.95
 SHARDS = 4
+
+
+@pytest.fixture
+def cluster(request, testbed):
+    """Three nodes without a token that have not started yet. An indirect parameter gives another number."""
+    cluster = nodes.Cluster(testbed.binary, testbed.directory, getattr(request, "param", 3), shards=SHARDS, settings=SETTINGS)
+    testbed.callback(cluster.kill)
+    return cluster
 
 
 def test_clients_read_in_their_rack_and_go_on_when_its_node_ends(cluster):

@@ -1,0 +1,47 @@
+# The alerts that no test can fire with a real fault, each with the reason. `promtool test rules` runs this file.
+rule_files: [../../../docs/grafana/alerts.yml]
+tests:
+  # A shard gets over 95 % of a core only if it has that core for itself. Five nodes and their clients may share two.
+  - interval: 1m
+    input_series:
+      - { series: 'ouzel_thread_cpu_seconds_total{instance="a", thread="shard-0"}', values: 0+59x30 }
+      - { series: 'ouzel_thread_cpu_seconds_total{instance="a", thread="shard-1"}', values: 0+54x30 }
+      - { series: 'ouzel_thread_cpu_seconds_total{instance="a", thread="admin"}', values: 0+60x30 }
+    alert_rule_test:
+      - { alertname: OuzelShardSaturated, eval_time: 14m }
+      - alertname: OuzelShardSaturated
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: { instance: a, thread: shard-0, severity: warning }
+            exp_annotations:
+              summary: The thread shard-0 of a uses its whole core
+              description: Add shards, or spread the partitions more evenly over the existing shards.
+  # Regular stalls are a bug of the broker. The known ones are barely above 10 ms, and a faster CPU has none.
+  - interval: 1m
+    input_series:
+      - { series: 'ouzel_shard_stall_seconds_total{instance="a", shard="0"}', values: 0+0.9x30 }
+      # The stalls of a start.
+      - { series: 'ouzel_shard_stall_seconds_total{instance="a", shard="1"}', values: 0 5+0x29 }
+    alert_rule_test:
+      - { alertname: OuzelShardStalls, eval_time: 9m }
+      - alertname: OuzelShardStalls
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { instance: a, shard: "0", severity: warning }
+            exp_annotations:
+              summary: Shard 0 of a is stalled for over 1% of the time
+              description: The log line "a task stalled its shard" names the task and the request. Report it as a bug.
+  # A real fault fires this alert too. Here the group gets a new coordinator at an exact moment of the wait.
+  - interval: 1m
+    input_series:
+      - { series: 'ouzel_consumergroup_lag_sum{instance="a", consumergroup="billing"}', values: 20000+1000x9 stale }
+      - { series: 'ouzel_consumergroup_lag_sum{instance="b", consumergroup="billing"}', values: _x12 32000+1000x8 }
+      - { series: 'ouzel_consumergroup_lag_sum{instance="b", consumergroup="catches-up"}', values: 90000-1000x20 }
+    alert_rule_test:
+      - alertname: OuzelGroupFallsBehind
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: { consumergroup: billing, severity: warning }
+            exp_annotations:
+              summary: The group billing falls behind
+              description: It is 38k records behind, and the lag has grown for 15 minutes.
