@@ -185,12 +185,3 @@ pub struct PartitionSegments {
     /// Bytes written since the last compaction; all bytes if there was none.
     pub uncompacted_bytes: u64,
 }
-
-/// Counts of the batches appended to one partition since the start, without repeated batches of idempotent producers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct PartitionTraffic {
-    /// Bytes of batches, headers included.
-    pub bytes: u64,
-    /// Number of records, by their offsets.
-    pub records: u64,
-}

@@ -31,7 +31,7 @@ use crate::format::producers::Producer;
 use crate::lifecycle::Stage;
 use crate::log_offsets::LogOffsets;
 use crate::memory_scale::MemoryScale;
-use crate::metrics::{PartitionSegments, PartitionTraffic, StoreMeasures, StoreStats};
+use crate::metrics::{PartitionSegments, StoreMeasures, StoreStats};
 use crate::read::epochs;
 use crate::read::fetch;
 use crate::read::timestamps;
@@ -278,14 +278,6 @@ impl Store {
     /// [`StorageError::UnknownPartition`].
     pub fn segments(&self, id: PartitionId) -> Result<PartitionSegments, StorageError> {
         Ok(self.0.partitions.find(id)?.borrow().segments_status())
-    }
-
-    /// Returns how much was appended to the partition since the start.
-    ///
-    /// # Errors
-    /// [`StorageError::UnknownPartition`].
-    pub fn traffic(&self, id: PartitionId) -> Result<PartitionTraffic, StorageError> {
-        Ok(self.0.partitions.find(id)?.borrow().traffic)
     }
 
     /// Returns whether the partition is open on this shard.

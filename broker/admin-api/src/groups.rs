@@ -4,6 +4,8 @@ use ouzel_protocol::{AssignedTopic, MemberDescription};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::missing::Missing;
+
 /// The groups that one node coordinates.
 #[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
 pub struct Groups {
@@ -23,22 +25,47 @@ pub struct ListedGroup {
 }
 
 /// The groups of all nodes.
-#[derive(Debug, Serialize, JsonSchema)]
+#[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
 pub struct GroupSummaries {
     pub groups: Vec<GroupSummary>,
-    /// The groups whose details were not read in time.
-    pub unexamined: Vec<String>,
+    #[serde(default)]
+    pub left_out: usize,
+    pub missing: Option<Missing>,
+    /// Whether every group is listed.
     pub complete: bool,
 }
 
 /// A group with its topics. The lag is null unless all end offsets are known.
-#[derive(Debug, Serialize, JsonSchema)]
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct GroupSummary {
     #[serde(flatten)]
     pub listed: ListedGroup,
     pub topics: Vec<String>,
     pub topics_left_out: usize,
     pub lag: Option<u64>,
+    /// The age of the oldest unread batch.
+    pub lag_seconds: Option<f64>,
+    /// Partitions whose end is unknown.
+    #[serde(default)]
+    pub unknown_partitions: u64,
+    /// Partitions that `lag_seconds` does not cover. With any of them, it is a lower bound.
+    #[serde(default)]
+    pub untimed_partitions: u64,
+}
+
+/// The last hour of a group's lag, the oldest sample first.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct LagHistory {
+    pub every_ms: u64,
+    pub samples: Vec<LagSample>,
+}
+
+/// The lag at one time. Null is unknown.
+#[derive(Clone, Copy, Debug, Default, Serialize, JsonSchema)]
+pub struct LagSample {
+    pub at_ms: u64,
+    pub lag: Option<u64>,
+    pub lag_seconds: Option<f64>,
 }
 
 /// A group with its members and offsets.
@@ -54,6 +81,7 @@ pub struct Group {
     pub members: Vec<GroupMember>,
     pub members_left_out: usize,
     pub offsets: Vec<GroupOffset>,
+    pub missing: Option<Missing>,
     pub left_out: usize,
 }
 
@@ -106,6 +134,8 @@ pub struct GroupOffset {
     pub committed_offset: Option<u64>,
     pub end_offset: Option<u64>,
     pub lag: Option<u64>,
+    /// The age of the first unread batch.
+    pub lag_seconds: Option<f64>,
     pub member: Option<String>,
 }
 

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::ShardStatus;
 use crate::error::ErrorBody;
+use crate::missing::Missing;
 
 /// The result of a probe of all shards.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -118,6 +119,40 @@ pub struct Sample {
     pub connections: u64,
     pub p50_us: Option<u64>,
     pub p99_us: Option<u64>,
+}
+
+/// The last hour of the cluster's traffic and lag, the oldest sample first.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct ClusterHistory {
+    pub every_ms: u64,
+    pub samples: Vec<ClusterSample>,
+}
+
+/// The traffic of all nodes but `missing_nodes`, the sum of all groups' lag, and their largest lag in seconds.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct ClusterSample {
+    #[serde(flatten)]
+    pub traffic: Sample,
+    pub missing_nodes: Vec<u32>,
+    pub lag: Option<u64>,
+    pub lag_seconds: Option<f64>,
+}
+
+/// The busiest clients of the cluster, the busiest first.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct Clients {
+    pub clients: Vec<ClientSummary>,
+    pub missing: Option<Missing>,
+}
+
+/// The open connections with one client id from one host. `in` counts requests, and `out` responses.
+#[derive(Debug, Default, Serialize, JsonSchema)]
+pub struct ClientSummary {
+    pub client: String,
+    pub host: String,
+    pub connections: u64,
+    pub bytes_in_per_s: f64,
+    pub bytes_out_per_s: f64,
 }
 
 /// The settings of a node.

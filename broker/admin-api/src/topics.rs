@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::missing::Missing;
+
 /// The topics that the user may describe.
 #[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
 pub struct Topics {
@@ -22,6 +24,30 @@ pub struct ListedTopic {
     pub health: String,
 }
 
+/// The sizes and rates of the topics that the user may describe.
+#[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
+pub struct TopicSummaries {
+    pub topics: Vec<TopicSummary>,
+    pub left_out: usize,
+    pub missing: Option<Missing>,
+}
+
+/// A topic in the whole cluster. Sizes and rates are null unless the leaders of all partitions have reported.
+#[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
+pub struct TopicSummary {
+    pub topic: String,
+    pub internal: bool,
+    pub partitions: u64,
+    pub unknown_partitions: u64,
+    /// Offsets from the log starts to the ends. Compacted records and transaction markers count too.
+    pub records: Option<u64>,
+    /// The size of one copy.
+    pub bytes: Option<u64>,
+    pub bytes_in_per_s: Option<f64>,
+    pub records_in_per_s: Option<f64>,
+    pub bytes_out_per_s: Option<f64>,
+}
+
 /// A topic with its partitions.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct Topic {
@@ -31,9 +57,10 @@ pub struct Topic {
     /// A sentence for each setting that is not obeyed as written.
     pub warnings: BTreeMap<String, String>,
     pub partitions: Vec<Partition>,
+    pub missing: Option<Missing>,
 }
 
-/// A partition with its replicas and its log.
+/// A partition with its replicas and its log. In the states `offline` and `unknown`, the log has no numbers.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct Partition {
     pub partition: u32,
@@ -42,16 +69,16 @@ pub struct Partition {
     pub leader_epoch: u32,
     pub replicas: Vec<u32>,
     pub in_sync: Vec<u32>,
-    pub log_start_offset: u64,
-    pub end_offset: u64,
+    pub log_start_offset: Option<u64>,
+    pub end_offset: Option<u64>,
     pub last_stable_offset: Option<u64>,
-    pub bytes: u64,
-    pub segments: u64,
+    pub bytes: Option<u64>,
+    pub segments: Option<u64>,
     pub oldest_ms: Option<i64>,
     pub newest_ms: Option<i64>,
-    pub uncompacted_bytes: u64,
+    pub uncompacted_bytes: Option<u64>,
     pub state: String,
-    /// The age of the open transaction in this node's replica.
+    /// The age of the oldest open transaction.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub open_for_ms: Option<u64>,
 }

@@ -1,23 +1,50 @@
-//! The groups of all nodes as JSON, each with its topics and its total lag. Asks for one group after the other, for a
-//! limited time. Groups without details are still named.
+//! The groups of all nodes as JSON, each with its topics and its total lag. Their coordinators compute the lag.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use axum::extract::State;
 use ouzel_admin_api as api;
-use ouzel_broker::handle::GroupDetail;
+use ouzel_broker::handle::{GroupLag, GroupsReport, NoResponse, Scope, View};
+use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
+use ouzel_protocol::{NodeId, TopicId};
 
-use super::Admin;
 use super::gate::HttpClient;
-use super::groups::{Sources, lag, of_node};
-use super::remote::LOOK_MS_MAX;
-use super::responses::{HandlerResult, HttpError, Json, PathParams, json_bytes};
-use crate::limits::{ADMIN_LIST_BYTES_MAX, ADMIN_ROW_COUNT_MAX};
+use super::responses::{HandlerResult, HttpError, Json, PathParams, first_rows};
+use super::{Admin, missing};
+use crate::limits::ADMIN_ROW_COUNT_MAX;
 
 /// Topics that the summary of one group names.
 const TOPIC_COUNT_MAX: usize = 8;
+
+/// The groups that the coordinators have reported, by id.
+#[derive(Debug, Default)]
+pub(super) struct ReportedGroups {
+    pub(super) groups: BTreeMap<String, GroupLag>,
+    left_out: usize,
+    silent: BTreeSet<NodeId>,
+    /// The partitions of `__consumer_offsets` that no report covers.
+    absent: BTreeSet<u32>,
+}
+
+impl ReportedGroups {
+    pub(super) async fn gather(admin: &Admin, view: &View, scope: Scope) -> Result<Self, NoResponse> {
+        let Some(topic) = view.image.topic_named(OFFSETS_TOPIC) else { return Ok(Self::default()) };
+        let responses = admin.calls().reports::<GroupsReport>(view, scope).await?;
+
+        let mut found = Self { absent: topic.indexed().map(|(index, _)| index.0).collect(), ..Self::default() };
+        found.silent = responses.read(|_, report| {
+            report.coordinators.iter().for_each(|index| _ = found.absent.remove(&index.0));
+            found.left_out = found.left_out.saturating_add(report.left_out as usize);
+            found.groups.extend(report.groups.into_iter().map(|group| (group.group_id.clone(), group)));
+        });
+        Ok(found)
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.absent.is_empty() && self.left_out == 0
+    }
+}
 
 pub(super) async fn all(State(admin): State<Arc<Admin>>, client: HttpClient) -> HandlerResult<api::GroupSummaries> {
     list(&admin, &client, None).await
@@ -33,77 +60,47 @@ pub(super) async fn of_topic(
 }
 
 async fn list(admin: &Admin, client: &HttpClient, topic: Option<&str>) -> HandlerResult<api::GroupSummaries> {
-    let mut sources = Sources::new(admin, client).await?;
-    if let Some(name) = topic {
-        sources.view.image.topic_named(name).ok_or_else(|| HttpError::no_topic(name))?;
-    }
-    let own = of_node(admin, client).await?;
-    let mut is_complete = own.unread_count == 0 && own.group_count == own.groups.len();
-    let mut names: BTreeSet<String> = own.groups.into_iter().map(|group| group.group_id).collect();
-    if sources.view.image.members().len() > 1 {
-        let listed = sources.remote.ask(|client| async { client.admin().list_groups(&[], &[]).await }).await;
-        is_complete &= listed.is_ok() && sources.view.sets().all(|set| set.leader.is_some());
-        names.extend(listed.into_iter().flatten().map(|group| group.group_id).filter(|name| client.sees_group(name)));
-    }
-    is_complete &= names.len() <= ADMIN_ROW_COUNT_MAX;
-    let mut groups = Vec::new();
-    let mut unexamined = Vec::new();
-    let ends = Instant::now() + Duration::from_millis(LOOK_MS_MAX);
-    let mut bytes = 0;
-    for name in names.into_iter().take(ADMIN_ROW_COUNT_MAX) {
-        if bytes > ADMIN_LIST_BYTES_MAX {
-            is_complete = false;
-            break;
-        }
-        let detail = if Instant::now() < ends { sources.group(&name).await.ok() } else { None };
-        match detail {
-            Some(detail) => {
-                let row = summary(admin, &mut sources, &name, detail, topic).await;
-                bytes += row.as_ref().map_or(0, json_bytes);
-                groups.extend(row);
-            }
-            None => {
-                bytes += name.len();
-                unexamined.push(name);
-            }
-        }
-    }
-    Ok(Json(api::GroupSummaries { groups, unexamined, complete: is_complete }))
+    let view = admin.calls().view().await?;
+    let find = |name| view.image.topic_named(name).map(|topic| topic.topic_id).ok_or_else(|| HttpError::no_topic(name));
+    let topic = topic.map(find).transpose()?;
+    let ReportedGroups { groups, left_out, silent, absent } =
+        ReportedGroups::gather(admin, &view, Scope::Cluster).await?;
+
+    let reads = |group: &GroupLag| topic.is_none_or(|id| group.topics.iter().any(|read| read.topic_id == id));
+    let listed: Vec<_> = groups.values().filter(|group| client.sees_group(&group.group_id) && reads(group)).collect();
+    let groups = first_rows(listed.iter().take(ADMIN_ROW_COUNT_MAX).map(|group| summary(&view, client, group, topic)));
+    let left_out = left_out.saturating_add(listed.len() - groups.len());
+
+    let complete = left_out == 0 && absent.is_empty();
+    let unknown_count = groups.iter().map(|group| group.unknown_partitions).fold(0, u64::saturating_add);
+    let missing = (unknown_count > 0 || !absent.is_empty())
+        .then(|| missing::describe(&silent, unknown_count, Vec::from_iter(absent)));
+    Ok(Json(api::GroupSummaries { groups, left_out, missing, complete }))
 }
 
-/// Returns `None` if the group does not read `topic`. The lag is null unless all end offsets are known.
-async fn summary(
-    admin: &Admin,
-    sources: &mut Sources<'_>,
-    name: &str,
-    detail: GroupDetail,
-    topic: Option<&str>,
-) -> Option<api::GroupSummary> {
-    let GroupDetail { describe, committed, committed_count } = detail;
-    let (described, _) = describe(&sources.view.image, ADMIN_ROW_COUNT_MAX);
-    let mut topics: BTreeSet<&str> = committed.iter().map(|commit| commit.topic.as_str()).collect();
-    topics.extend(described.members.iter().flat_map(|member| &member.assignment).map(|assigned| &*assigned.name));
-    if topic.is_some_and(|topic| !topics.contains(topic)) {
-        return None;
-    }
-    let mut calls = admin.calls();
-    let mut lags = Vec::new();
-    for commit in &committed {
-        if topic.is_none_or(|topic| topic == commit.topic.as_str()) {
-            lags.push(sources.end(&mut calls, commit.at()).await.map(|end| lag(commit.offset, end)));
-        }
-    }
-    let total = lags.into_iter().reduce(|sum, lag| Some(sum?.saturating_add(lag?))).flatten();
-    Some(api::GroupSummary {
+/// Returns the name of a topic, if it exists and the client may describe it.
+pub(super) fn visible_name<'v>(view: &'v View, client: &HttpClient, topic_id: TopicId) -> Option<&'v str> {
+    view.image.topic(topic_id).map(|topic| &*topic.name).filter(|name| client.authorizer.sees_topic(name))
+}
+
+fn summary(view: &View, client: &HttpClient, group: &GroupLag, only: Option<TopicId>) -> api::GroupSummary {
+    let topics: BTreeSet<_> =
+        group.topics.iter().filter_map(|topic| visible_name(view, client, topic.topic_id)).collect();
+    let lag = group.lag(|id| only.is_none_or(|only| only == id) && visible_name(view, client, id).is_some());
+
+    api::GroupSummary {
         listed: api::ListedGroup {
-            group: name.to_owned(),
-            kind: described.kind,
-            state: described.state,
-            protocol_type: described.protocol_type,
-            members: described.members.len(),
+            group: group.group_id.clone(),
+            kind: group.kind.clone(),
+            state: group.state.clone(),
+            protocol_type: group.protocol_type.clone(),
+            members: group.members,
         },
         topics: topics.iter().take(TOPIC_COUNT_MAX).map(ToString::to_string).collect(),
         topics_left_out: topics.len().saturating_sub(TOPIC_COUNT_MAX),
-        lag: total.filter(|_| committed_count == committed.len()),
-    })
+        lag: lag.records(),
+        lag_seconds: lag.seconds(),
+        unknown_partitions: lag.unknown_count,
+        untimed_partitions: lag.untimed_count,
+    }
 }

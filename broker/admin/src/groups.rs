@@ -1,6 +1,6 @@
-//! Groups as JSON, in the formats of `ouzel group list --json` and `ouzel group describe --json`, with their lag. Owns
-//! the computation of lag. The coordinators supply the committed offsets, and the owners of the partitions supply the
-//! end offsets. The list has only the groups that this node coordinates; `group_summaries.rs` lists all.
+//! Groups as JSON, in the formats of `ouzel group list --json` and `ouzel group describe --json`, with their lag.
+//! The coordinators supply the committed offsets, and the leaders of the partitions supply the end offsets.
+//! The list has only the groups that this node coordinates; `group_summaries.rs` lists all.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,19 +8,17 @@ use std::sync::Arc;
 use axum::extract::State;
 use ouzel_admin_api as api;
 use ouzel_broker::handle::{
-    CoordinatorError, GroupDetail, GroupsSnapshot, PartitionCommit, PartitionRef, View, partition_of,
+    CoordinatorError, GroupDetail, GroupsSnapshot, Lag, LogQuery, LogSource, PartitionCommit, View, partition_of,
 };
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_broker_core::{MetadataImage, Partition};
 use ouzel_groups::TopicName;
 use ouzel_protocol::{MemberDescription, Offset, PartitionIndex, ShardIndex};
 
-use super::Admin;
 use super::gate::HttpClient;
 use super::remote::{LOOK_MS_MAX, RemoteClient};
 use super::responses::{HandlerResult, HttpError, Json, PathParams, first_rows};
-use super::shards::ShardCalls;
-use super::topics::{of_topic, statuses};
+use super::{Admin, missing};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>, client: HttpClient) -> HandlerResult<api::Groups> {
@@ -37,7 +35,7 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>, client: HttpClient) ->
 }
 
 /// Returns the groups that this node coordinates and that the client may describe, sorted by id and without offsets.
-pub(super) async fn of_node(admin: &Admin, client: &HttpClient) -> Result<GroupsSnapshot, HttpError> {
+async fn of_node(admin: &Admin, client: &HttpClient) -> Result<GroupsSnapshot, HttpError> {
     let responses = admin.calls().all(|shard| shard.groups(ADMIN_ROW_COUNT_MAX, 0)).await;
     let mut groups = Vec::new();
     let mut group_count = 0;
@@ -51,27 +49,25 @@ pub(super) async fn of_node(admin: &Admin, client: &HttpClient) -> Result<Groups
     group_count -= groups.extract_if(.., |group| !client.sees_group(&group.group_id)).count();
     groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
     groups.truncate(ADMIN_ROW_COUNT_MAX);
-    Ok(GroupsSnapshot { groups, group_count, unread_count, offsets_left_out: 0 })
+    Ok(GroupsSnapshot { groups, group_count, unread_count, ..GroupsSnapshot::default() })
 }
 
 /// The sources of one response about groups: the shards of this node, and the other nodes.
-pub(super) struct Sources<'a> {
+struct Sources<'a> {
     admin: &'a Admin,
     client: &'a HttpClient,
-    pub(super) view: View,
-    pub(super) remote: RemoteClient<'a>,
-    /// The high watermarks of the topics that were looked up.
-    ends: BTreeMap<String, Vec<Option<Offset>>>,
+    view: View,
+    remote: RemoteClient<'a>,
 }
 
 impl<'a> Sources<'a> {
-    pub(super) async fn new(admin: &'a Admin, client: &'a HttpClient) -> Result<Self, HttpError> {
+    async fn new(admin: &'a Admin, client: &'a HttpClient) -> Result<Self, HttpError> {
         let view = admin.calls().view().await?;
-        Ok(Self { admin, client, view, remote: RemoteClient::new(admin, LOOK_MS_MAX), ends: BTreeMap::new() })
+        Ok(Self { admin, client, view, remote: RemoteClient::new(admin, LOOK_MS_MAX) })
     }
 
     /// Asks the coordinator of a group. Leaves out the topics that the client may not describe.
-    pub(super) async fn group(&self, group_id: &str) -> Result<GroupDetail, HttpError> {
+    async fn group(&self, group_id: &str) -> Result<GroupDetail, HttpError> {
         let GroupDetail { describe, mut committed, mut committed_count } = self.whole_group(group_id).await?;
         let authorizer = self.client.authorizer.clone();
         committed_count -= committed.extract_if(.., |commit| !authorizer.sees_topic(commit.topic.as_str())).count();
@@ -119,20 +115,6 @@ impl<'a> Sources<'a> {
         });
         Ok(GroupDetail { describe: Box::new(|_, _| (described, 0)), committed: committed.collect(), committed_count })
     }
-
-    /// Returns the high watermark of a partition; `None` if the partition is missing or offline.
-    pub(super) async fn end(
-        &mut self,
-        calls: &mut ShardCalls<'_>,
-        (name, partition): (&str, PartitionIndex),
-    ) -> Option<Offset> {
-        if !self.ends.contains_key(name) {
-            let statuses = of_topic(calls, &self.remote, &self.view, self.view.image.topic_named(name)?).await;
-            let ends = statuses.iter().map(|status| status.is_known().then_some(status.end_offset));
-            self.ends.insert(name.to_owned(), ends.collect());
-        }
-        *self.ends.get(name)?.get(partition.0 as usize)?
-    }
 }
 
 pub(super) async fn describe(
@@ -140,22 +122,25 @@ pub(super) async fn describe(
     client: HttpClient,
     PathParams(group_id): PathParams<String>,
 ) -> HandlerResult<api::Group> {
-    let mut sources = Sources::new(&admin, &client).await?;
+    let sources = Sources::new(&admin, &client).await?;
     let GroupDetail { describe, committed, committed_count } = sources.group(&group_id).await?;
     let (described, members_left_out) = describe(&sources.view.image, ADMIN_ROW_COUNT_MAX);
     let (rows, left_out) = rows(&described.members, &committed, committed_count);
-    let mut calls = admin.calls();
-    let mut ends = Vec::new();
-    for at in rows.keys() {
-        ends.push(sources.end(&mut calls, *at).await);
-    }
-    let offsets = rows.iter().zip(ends).map(|((&(topic, partition), &GroupPartition { committed, member }), end)| {
+
+    let view = &sources.view;
+    let queries: Vec<_> = rows.iter().map(|(at, row)| LogQuery::named(&view.image, *at, row.committed)).collect();
+    let logs = admin.calls().logs(view, LogSource::Leader, queries.clone()).await?;
+    let missing = missing::of_logs(view, &queries, &logs);
+
+    let offsets = rows.iter().zip(logs).map(|((&(topic, partition), &GroupPartition { committed, member }), log)| {
+        let lag = committed.map(|offset| Lag::of(offset, log.as_ref())).unwrap_or_default();
         api::GroupOffset {
             topic: topic.to_owned(),
             partition: partition.0,
             committed_offset: committed.map(|offset| offset.0),
-            end_offset: end.map(|end| end.0),
-            lag: committed.zip(end).map(|(committed, end)| lag(committed, end)),
+            end_offset: log.map(|log| log.high_watermark.0),
+            lag: lag.records(),
+            lag_seconds: lag.seconds(),
             member: member.map(String::from),
         }
     });
@@ -173,6 +158,7 @@ pub(super) async fn describe(
         members,
         left_out: left_out + rows.len() - offsets.len(),
         offsets,
+        missing,
     }))
 }
 
@@ -208,28 +194,6 @@ fn rows<'a>(
     let unknown_count = committed_count - committed.len();
     let behind = rows.keys().nth(ADMIN_ROW_COUNT_MAX).copied().map(|first| rows.split_off(&first));
     (rows, unknown_count + behind.map_or(0, |behind| behind.len()))
-}
-
-/// Returns the number of offsets from the committed offset to the end of the partition.
-pub(super) fn lag(committed: Offset, end: Offset) -> u64 {
-    end.0.saturating_sub(committed.0)
-}
-
-/// Returns the high watermark of each row's partition, from this node's replica; `None` if it has none.
-pub(super) async fn ends(
-    calls: &mut ShardCalls<'_>,
-    view: &View,
-    rows: impl Iterator<Item = (&str, PartitionIndex)>,
-) -> Vec<Option<Offset>> {
-    let placed = rows.map(|(topic, partition)| {
-        let topic = view.image.topic_named(topic);
-        let shard = topic.and_then(|topic| topic.partition(partition)).and_then(|partition| view.shard_here(partition));
-        let topic_id = topic.map(|topic| topic.topic_id).unwrap_or_default();
-        (PartitionRef { topic_id, partition }, shard)
-    });
-    let placed: Vec<_> = placed.collect();
-    let statuses = statuses(calls, placed.into_iter()).await;
-    statuses.into_iter().map(|status| status.is_known().then_some(status.end_offset)).collect()
 }
 
 #[cfg(test)]

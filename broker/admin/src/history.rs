@@ -1,100 +1,157 @@
-//! The last hour of this node's traffic, for the plots of the console. Owns a ring of samples in memory. A sample costs
-//! each shard one copy of its request counters, however many partitions it has.
+//! The last hour of the traffic of this node and of the cluster, for the plots of the console. Owns rings of samples in
+//! memory. A sample costs each shard one copy of its request counters, however many partitions it has.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use axum::extract::State;
-use ouzel_admin_api::{self as api, Sample};
-use ouzel_broker::handle::ShardHandle;
-use ouzel_runtime::HistogramCounts;
+use ouzel_admin_api::{self as api, ClusterSample, Sample};
+use ouzel_broker::handle::{Scope, TrafficReport};
+use ouzel_protocol::NodeId;
 
 use super::Admin;
 use super::responses::Json;
 
 const EVERY_MS: u64 = 5_000;
-const SAMPLE_COUNT_MAX: usize = (3_600_000 / EVERY_MS) as usize;
+const KEPT_MS: u64 = 3_600_000;
 
-/// The samples, the oldest first. Only the admin thread locks them.
+/// The samples, the oldest first.
 #[derive(Debug, Default)]
-pub(super) struct History(Mutex<VecDeque<Sample>>);
-
-/// The sums over all shards since their start.
-#[derive(Default)]
-struct Totals {
-    received: u64,
-    sent: u64,
-    requests: u64,
-    connections: u64,
-    produce: HistogramCounts,
+pub(super) struct History {
+    node: Mutex<VecDeque<Sample>>,
+    cluster: Mutex<VecDeque<ClusterSample>>,
 }
+
+/// The counters of each node by shard. A node with a silent shard has none.
+type Counters = BTreeMap<NodeId, Vec<TrafficReport>>;
+/// The counters of one shard at the start and at the end of a sample.
+type Interval<'a> = (&'a TrafficReport, &'a TrafficReport);
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Json<api::History> {
-    let samples = admin.history.0.lock().unwrap_or_else(PoisonError::into_inner);
-    Json(api::History { every_ms: EVERY_MS, samples: samples.iter().cloned().collect() })
+    let samples = admin.history.node.lock().unwrap_or_else(PoisonError::into_inner);
+    Json(api::History { every_ms: EVERY_MS, samples: samples.clone().into() })
 }
 
-/// Takes samples until the admin thread ends. Skips a sample unless all shards respond.
+pub(super) async fn of_cluster(State(admin): State<Arc<Admin>>) -> Json<api::ClusterHistory> {
+    let samples = admin.history.cluster.lock().unwrap_or_else(PoisonError::into_inner);
+    Json(api::ClusterHistory { every_ms: EVERY_MS, samples: samples.clone().into() })
+}
+
+/// Takes samples until the admin thread ends.
 pub(super) async fn record(admin: Arc<Admin>) {
-    let mut before = Totals::default();
-    let mut before_at = Instant::now();
+    let mut before = Counters::new();
     loop {
-        tokio::time::sleep(Duration::from_millis(EVERY_MS)).await;
-        let Some(now) = totals(&admin).await else { continue };
-        let seconds = before_at.elapsed().as_secs_f64();
-        let rate = |now: u64, before: u64| (now.saturating_sub(before) as f64 / seconds * 10.0).round() / 10.0;
-        admin.history.push(Sample {
-            at_ms: SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64,
-            received: rate(now.received, before.received),
-            sent: rate(now.sent, before.sent),
-            requests: rate(now.requests, before.requests),
-            connections: now.connections,
-            p50_us: percentile(&before.produce, &now.produce, 0.5),
-            p99_us: percentile(&before.produce, &now.produce, 0.99),
+        let at_ms = next_tick(EVERY_MS).await;
+        let now = counters(&admin).await.unwrap_or_default();
+        let of_node = |node: &NodeId| intervals(before.get(node).map_or(&[], Vec::as_slice), now.get(node)?);
+
+        if let Some(own) = of_node(&admin.node) {
+            push(&mut admin.history.node.lock().unwrap_or_else(PoisonError::into_inner), EVERY_MS, sum(at_ms, &own));
+        }
+
+        let all: Vec<_> = now.keys().filter_map(of_node).flatten().collect();
+        if !all.is_empty() {
+            let lag = admin.lag_history.total();
+            let sample = ClusterSample {
+                traffic: sum(at_ms, &all),
+                missing_nodes: now.keys().filter(|node| of_node(node).is_none()).map(|node| node.0).collect(),
+                lag: lag.records(),
+                lag_seconds: lag.seconds(),
+            };
+            push(&mut admin.history.cluster.lock().unwrap_or_else(PoisonError::into_inner), EVERY_MS, sample);
+        }
+        before = now;
+    }
+}
+
+/// Waits for the next multiple of `every_ms` since 1970, and returns it. All nodes then ask at the same time, so they
+/// show the same samples, and share the cached responses.
+pub(super) async fn next_tick(every_ms: u64) -> u64 {
+    let now_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+    // The last wait may have ended early by this clock.
+    let at_ms = (now_ms + every_ms / 10).next_multiple_of(every_ms);
+    tokio::time::sleep(Duration::from_millis(at_ms - now_ms)).await;
+    at_ms
+}
+
+/// Adds a sample to a ring of one hour.
+pub(super) fn push<T>(samples: &mut VecDeque<T>, every_ms: u64, sample: T) {
+    if samples.len() as u64 == KEPT_MS / every_ms {
+        samples.pop_front();
+    }
+    samples.push_back(sample);
+}
+
+async fn counters(admin: &Admin) -> Option<Counters> {
+    let mut calls = admin.calls();
+    let view = calls.view().await.ok()?;
+    let responses = calls.reports(&view, Scope::Cluster).await.ok()?;
+
+    let mut counters = Counters::new();
+    let silent = responses.read(|node, report| counters.entry(node).or_default().push(report));
+    counters.extend(silent.into_iter().map(|node| (node, Vec::new())));
+    Some(counters)
+}
+
+/// Returns the interval of each shard of a node; `None` if a start or an end is unknown.
+fn intervals<'a>(before: &'a [TrafficReport], now: &'a [TrafficReport]) -> Option<Vec<Interval<'a>>> {
+    static AT_START: TrafficReport = TrafficReport {
+        uptime_ms: 0,
+        received_bytes: 0,
+        sent_bytes: 0,
+        requests: 0,
+        connections: 0,
+        produce_buckets: Vec::new(),
+        produce_count: 0,
+    };
+
+    let of_shard = |(shard, now): (usize, &'a TrafficReport)| {
+        let before = before.get(shard).filter(|before| before.uptime_ms < now.uptime_ms);
+        Some((before.or((now.uptime_ms < 2 * EVERY_MS).then_some(&AT_START))?, now))
+    };
+    now.first()?;
+    now.iter().enumerate().map(of_shard).collect()
+}
+
+fn sum(at_ms: u64, intervals: &[Interval<'_>]) -> Sample {
+    let rate = |of: fn(&TrafficReport) -> u64| {
+        let rates = intervals.iter().map(|(before, now)| {
+            of(now).saturating_sub(of(before)) as f64 * 1e3 / (now.uptime_ms - before.uptime_ms).max(1) as f64
         });
-        (before, before_at) = (now, Instant::now());
+        (rates.sum::<f64>() * 10.0).round() / 10.0
+    };
+
+    Sample {
+        at_ms,
+        received: rate(|shard| shard.received_bytes),
+        sent: rate(|shard| shard.sent_bytes),
+        requests: rate(|shard| shard.requests),
+        connections: intervals.iter().map(|(_, now)| now.connections).fold(0, u64::saturating_add),
+        p50_us: percentile(intervals, 0.5),
+        p99_us: percentile(intervals, 0.99),
     }
 }
 
-impl History {
-    fn push(&self, sample: Sample) {
-        let mut samples = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if samples.len() == SAMPLE_COUNT_MAX {
-            samples.pop_front();
-        }
-        samples.push_back(sample);
-    }
-}
-
-async fn totals(admin: &Admin) -> Option<Totals> {
-    let shards = admin.calls().all(ShardHandle::metrics).await;
-    let mut totals = Totals::default();
-    for metrics in &shards {
-        let metrics = metrics.as_ref().ok()?;
-        for protocol in &metrics.protocols {
-            totals.received += protocol.received_bytes;
-            totals.sent += protocol.sent_bytes;
-            totals.connections += protocol.open;
-        }
-        for (kind, count, times) in &metrics.apis {
-            totals.requests += count;
-            if kind.name().eq_ignore_ascii_case("produce") {
-                totals.produce.merge(times);
-            }
+/// Returns the time that this share of the produce requests did not exceed, interpolated within its bucket; `None` if
+/// there were no requests.
+fn percentile(intervals: &[Interval<'_>], share: f64) -> Option<u64> {
+    let mut buckets: BTreeMap<u64, f64> = BTreeMap::new();
+    let mut rank = 0.0;
+    for (before, now) in intervals {
+        rank += share * now.produce_count.saturating_sub(before.produce_count) as f64;
+        for (index, (end, count)) in now.produce_buckets.iter().enumerate() {
+            let earlier = before.produce_buckets.get(index).map_or(0, |(_, count)| *count);
+            *buckets.entry(*end).or_default() += count.saturating_sub(earlier) as f64;
         }
     }
-    (!shards.is_empty()).then_some(totals)
-}
+    if rank == 0.0 {
+        return None;
+    }
 
-/// Returns the value that this share of the new values did not exceed, interpolated within its bucket; `None` if there
-/// are no new values.
-fn percentile(before: &HistogramCounts, now: &HistogramCounts, share: f64) -> Option<u64> {
-    let rank = share * now.count().checked_sub(before.count()).filter(|count| *count > 0)? as f64;
     let mut start = 0;
     let mut below = 0.0;
-    for ((end, now), (_, before)) in now.cumulative().zip(before.cumulative()) {
-        let up_to = now.saturating_sub(before) as f64;
+    for (end, up_to) in buckets {
         if up_to >= rank {
             return Some(start + ((end - start) as f64 * (rank - below) / (up_to - below)) as u64);
         }
@@ -109,21 +166,43 @@ mod tests {
 
     use super::*;
 
+    fn report(uptime_ms: u64, requests: u64, produce: &Histogram) -> TrafficReport {
+        TrafficReport {
+            uptime_ms,
+            received_bytes: 0,
+            sent_bytes: 0,
+            requests,
+            connections: 0,
+            produce_buckets: produce.counts().cumulative().collect(),
+            produce_count: produce.counts().count(),
+        }
+    }
+
     #[test]
     fn the_ring_keeps_the_last_hour() {
-        let history = History::default();
-        (0..7_200_000).step_by(EVERY_MS as usize).for_each(|at_ms| history.push(Sample { at_ms, ..Sample::default() }));
-        assert_eq!(history.0.lock().expect("no panic")[0].at_ms, 3_600_000);
+        let mut samples = VecDeque::new();
+        (0..7_200_000).step_by(EVERY_MS as usize).for_each(|at_ms| push(&mut samples, EVERY_MS, at_ms));
+        assert_eq!(samples[0], 3_600_000);
+    }
+
+    #[test]
+    fn a_node_that_restarts_or_returns_causes_no_peak() {
+        let at = |uptime_ms, requests| [report(uptime_ms, requests, &Histogram::default())];
+        let rate = |before: &[_], now: &[_]| intervals(before, now).map(|all| sum(0, &all).requests);
+        assert_eq!(rate(&at(60_000, 900), &at(65_000, 950)), Some(10.0));
+        assert_eq!(rate(&at(60_000, 900), &at(2_000, 20)), Some(10.0));
+        assert_eq!((rate(&[], &at(60_000, 900)), rate(&at(60_000, 900), &[])), (None, None));
     }
 
     #[test]
     fn percentiles_count_only_the_values_since_the_last_sample() {
         let histogram = Histogram::default();
         (0..1000).for_each(|_| histogram.count(10));
-        let before = histogram.counts();
-        assert_eq!(percentile(&before, &before, 0.5), None);
+        let before = report(0, 0, &histogram);
+        assert_eq!(percentile(&[(&before, &before)], 0.5), None);
         [1000, 1000, 1000, 50_000].into_iter().for_each(|value| histogram.count(value));
-        let [p50, p99] = [0.5, 0.99].map(|share| percentile(&before, &histogram.counts(), share).expect("values"));
+        let now = report(0, 0, &histogram);
+        let [p50, p99] = [0.5, 0.99].map(|share| percentile(&[(&before, &now)], share).expect("values"));
         assert!((500..2000).contains(&p50) && (25_000..100_000).contains(&p99), "{p50} {p99}");
     }
 }

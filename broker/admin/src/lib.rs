@@ -1,7 +1,7 @@
 //! The admin server: metrics, health, JSON and the web console over HTTP, on a port and a thread of its own. Owns that
 //! thread and its tokio runtime, which never run the work of a shard. The server reaches the shards of its node through
 //! a [`BrokerHandle`] and waits for them for a limited time (`shards.rs`). It can hold up no shard. It reaches other
-//! nodes as a client (`remote.rs`), and decodes records with schemas in a child process (`schemas.rs`).
+//! nodes through those shards, or as a client (`remote.rs`). A child process decodes records (`schemas.rs`).
 //!
 //! The server listens before recovery begins, so that monitoring sees a broker that starts and not one that is missing.
 //! It ends after the shards. A new endpoint is a new row in `routes.rs`, which names its permission.
@@ -21,11 +21,13 @@ mod groups;
 mod guard;
 mod health;
 mod history;
+mod lag_history;
 mod limits;
 mod log_level;
 mod logins;
 mod maintenance;
 mod metrics;
+mod missing;
 mod moves;
 mod open_connections;
 mod openapi;
@@ -42,6 +44,7 @@ mod server;
 mod session;
 mod shards;
 mod topics;
+mod traffic;
 mod transactions;
 mod usage;
 mod verifications;
@@ -82,6 +85,7 @@ struct Admin {
     snapshot_cache: metrics::SnapshotCache,
     settings: Vec<ShownSetting>,
     history: history::History,
+    lag_history: lag_history::LagHistory,
     registry: Option<schemas::Registry>,
 }
 
@@ -128,11 +132,13 @@ impl AdminServer {
             snapshot_cache: metrics::SnapshotCache::default(),
             settings: config.settings.clone(),
             history: history::History::default(),
+            lag_history: lag_history::LagHistory::default(),
             registry: config.schema_registry.as_deref().map(schemas::Registry::new),
         });
         let (end, ended) = oneshot::channel();
         let thread = std::thread::Builder::new().name("admin".to_owned()).spawn(move || {
             runtime.spawn(history::record(Arc::clone(&admin)));
+            api_thread.runtime.spawn(lag_history::record(Arc::clone(&admin)));
             api_thread.runtime.spawn(Arc::clone(&admin).end_idle_decoder());
             runtime.block_on(server::serve(listener, admin, ended));
             drop(api_thread);

@@ -29,7 +29,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use futures_util::future::join;
+use futures_util::future::join3;
 use ouzel_broker::handle::{KeptTopics, NoResponse, ShardHandle, ShardSnapshot, StateUsage, TopicsSnapshot, View};
 use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::holders::Holdings;
@@ -64,7 +64,13 @@ pub(super) async fn respond(State(admin): State<Arc<Admin>>, client: HttpClient)
     let mut calls = admin.calls();
     let view = calls.view().await.ok();
     let reports = async { admin.calls().one_slow(view.as_ref()?.shard, |shard| shard.survey(false)).await.ok() };
-    let (mut text, reports) = join(of_node(&admin, &client, calls, view.as_ref()), reports).await;
+    let lags = async { Some(groups::ask(&admin, view.as_ref()?).await) };
+    let (mut text, reports, lags) = join3(of_node(&admin, &client, calls, view.as_ref()), reports, lags).await;
+
+    if let Some((view, lags)) = view.zip(lags) {
+        groups::write(&mut text, &client, &view, &lags);
+        left_out(&mut text, &view.image, &lags);
+    }
     health::write(&mut text, admin.node, reports.as_ref());
     text.family(&table::READY).sample(&[], u8::from(unready(&admin).await.is_none()));
     ([(header::CONTENT_TYPE, text::CONTENT_TYPE)], text.finish()).into_response()
@@ -91,9 +97,6 @@ async fn of_node(admin: &Admin, client: &HttpClient, mut calls: ShardCalls<'_>, 
         let responses = calls.all(|shard| shard.topics(Arc::clone(&kept))).await;
         let responses: Vec<_> = responses.into_iter().map(|response| response.map(Arc::new)).collect();
         topics::write(&mut text, client, &kept, &noted(&admin.snapshot_cache.topics, &responses));
-        let lags = groups::ask(&mut calls, view).await;
-        groups::write(&mut text, client, &lags);
-        left_out(&mut text, &view.image, &lags);
     }
     text
 }

@@ -15,8 +15,8 @@ use super::gate::Routes;
 use super::responses::{HttpError, Json};
 use super::{
     Admin, access, api_thread, changes, cluster, configuration, connections, console, group_summaries, groups, guard,
-    health, history, log_level, maintenance, metrics, moves, openapi, quotas, records, security, session, topics,
-    transactions, usage, verifications,
+    health, history, lag_history, log_level, maintenance, metrics, moves, openapi, quotas, records, security, session,
+    topics, traffic, transactions, usage, verifications,
 };
 
 const GET: Method = Method::GET;
@@ -54,6 +54,9 @@ fn api() -> Routes {
     Routes::default()
         .add(GET, "/cluster", Cluster(Describe), cluster::cluster)
         .add(GET, "/cluster/groups", Filtered, group_summaries::all)
+        .add(GET, "/cluster/topics", Filtered, traffic::topics)
+        .add(GET, "/cluster/clients", Cluster(Describe), traffic::clients)
+        .add(GET, "/cluster/history", Cluster(Describe), history::of_cluster)
         .add(GET, "/cluster/moves", Cluster(Describe), moves::list)
         .add(GET, "/cluster/usage", Cluster(Describe), usage::list)
         .add(GET, "/cluster/usage/topics", Cluster(Describe), usage::topics)
@@ -77,6 +80,7 @@ fn api() -> Routes {
         .add(GET, "/topics/{topic}/partitions/{partition}/records", Topic(Read), records::list)
         .add(GET, "/groups", Filtered, groups::list)
         .add(GET, "/groups/{group}", Group(Describe), groups::describe)
+        .add(GET, "/groups/{group}/history", Group(Describe), lag_history::of_group)
         .add(DELETE, "/groups/{group}", Group(Delete), changes::delete_group)
         .add(POST, "/groups/{group}/reset", Group(Read), changes::reset_group)
         .add(GET, "/transactions", Filtered, transactions::list)

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::select_ok;
-use ouzel_broker::handle::{NoResponse, PendingResponse, ShardHandle, View};
+use ouzel_broker::handle::{
+    LogQuery, LogSource, NoResponse, PartitionLog, PendingResponse, Report, Responses, Scope, ShardHandle, View,
+};
 use ouzel_protocol::ShardIndex;
 use ouzel_protocol::native::Health;
 use tokio::time::{Instant, timeout_at};
@@ -36,6 +38,21 @@ impl ShardCalls<'_> {
     /// Returns the health of the cluster. The shard of `view` has just responded, so that one makes the survey.
     pub(crate) async fn health(&self, view: &View, is_thorough: bool) -> Result<Health, NoResponse> {
         Ok(self.one_slow(view.shard, |shard| shard.survey(is_thorough)).await?.judge())
+    }
+
+    /// Returns the reports of all shards of a scope.
+    pub(crate) async fn reports<R: Report>(&self, view: &View, scope: Scope) -> Result<Responses<R>, NoResponse> {
+        self.one_slow(view.shard, |shard| shard.reports(scope)).await
+    }
+
+    /// Returns the log of each row, if it is known.
+    pub(crate) async fn logs(
+        &self,
+        view: &View,
+        source: LogSource,
+        rows: Vec<LogQuery>,
+    ) -> Result<Vec<Option<PartitionLog>>, NoResponse> {
+        self.one_slow(view.shard, |shard| shard.logs(source, rows)).await
     }
 }
 
@@ -71,17 +88,6 @@ impl<'a, S> ShardCalls<'a, S> {
     /// Calls all shards at once. The responses are in the order of the shards.
     pub(crate) async fn all<R: Send>(&mut self, call: impl Fn(&S) -> PendingResponse<R>) -> Vec<Result<R, NoResponse>> {
         let pending = self.indices().map(|shard| (shard, self.shard(shard).and_then(&call))).collect();
-        self.responses(pending).await
-    }
-
-    /// Calls these shards at once, each with its own argument. The responses are in the order of the arguments.
-    pub(crate) async fn each<A, R: Send>(
-        &mut self,
-        arguments: Vec<(ShardIndex, A)>,
-        call: impl Fn(&S, A) -> PendingResponse<R>,
-    ) -> Vec<Result<R, NoResponse>> {
-        let send = |(index, argument)| (index, self.shard(index).and_then(|shard| call(shard, argument)));
-        let pending = arguments.into_iter().map(send).collect();
         self.responses(pending).await
     }
 
@@ -203,14 +209,13 @@ mod tests {
     async fn shards_are_called_at_once() {
         let shards = [ManualShard::default(), ManualShard::default()];
         // The first shard responds only after the second was called.
-        let call = |shard: &ManualShard, is_last: bool| {
+        let call = |shard: &ManualShard| {
             let pending = shard.call();
-            if is_last {
+            if std::ptr::eq(shard, &raw const shards[1]) {
                 shards.iter().for_each(ManualShard::respond);
             }
             pending
         };
-        let arguments = vec![(ShardIndex(0), false), (ShardIndex(1), true)];
-        assert_eq!(ShardCalls::new(&shards).each(arguments, call).await, [Ok(()); 2]);
+        assert_eq!(ShardCalls::new(&shards).all(call).await, [Ok(()); 2]);
     }
 }

@@ -49,6 +49,7 @@ use crate::net::transport::Transport;
 use crate::requests::paced::pace_bytes;
 use crate::requests::wire_protocol::WireProtocol;
 use crate::shard::memory::BodyGrant;
+use crate::shard::meter::Meter;
 use crate::shard::state::ShardState;
 use crate::shard::work_memory::{OverBudget, WorkGrant};
 
@@ -66,6 +67,8 @@ pub(crate) struct Connection {
     pub(crate) opened: Instant,
     /// Name that a native client gave in its Hello. Empty before that.
     pub(crate) client: OnceCell<String>,
+    /// Bytes of requests.
+    pub(crate) received: Cell<Meter>,
     pub(crate) responses: ResponseQueue,
     /// Set when no client waits for responses any more. Long polls end then.
     pub(crate) ended: Event,
@@ -108,6 +111,7 @@ impl Connection {
             protocol,
             opened: state.shard.now(),
             client: OnceCell::new(),
+            received: Cell::default(),
             responses: ResponseQueue::default(),
             ended: Event::new(),
             closed: Event::new(),
@@ -130,6 +134,12 @@ impl Connection {
     /// Returns the state for a native client on the same socket. Call it before the first request is read.
     pub(crate) fn to_native(&self) -> Rc<Self> {
         Self::new(&self.state, &self.transport, Rc::clone(&self.gate), self.came_by, WireProtocol::Native)
+    }
+
+    /// Counts the bytes of a request.
+    pub(crate) fn count_received(&self, bytes: usize, now: Instant) {
+        self.state.metrics.received(self.protocol, bytes);
+        self.received.update(|meter| meter.plus(bytes as u64, now));
     }
 
     /// Starts the task that sends responses. [`Connection::finish`] waits for its end.

@@ -1,6 +1,7 @@
 //! The broker as another thread sees it: its phase, and a handle to each shard. The admin server has no other way to
 //! the shards. It sends them fixed kinds of calls and gets copies of their state, so none of its code runs on a shard.
 
+pub(crate) mod queries;
 pub(crate) mod reading;
 pub(crate) mod shard_handle;
 pub(crate) mod snapshots;
@@ -11,6 +12,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 pub use crate::transactions::TransactionStats;
+pub use queries::logs::LogSource;
+pub use queries::reports::{
+    ClientTraffic, ClientsReport, GroupLag, GroupsReport, Lag, LogQuery, PartitionLog, Report, TopicLag, TopicPart,
+    TopicsReport, TrafficReport,
+};
+pub use queries::{Responses, Scope};
 pub use reading::{ReadPart, ReadStart};
 pub use shard_handle::{NoResponse, PendingResponse, ShardHandle};
 pub use snapshots::{
@@ -36,6 +43,7 @@ pub use crate::security::logins::{AuthenticationOrigin, TOO_MANY_FAILURES};
 pub use crate::security::node_security::{Security, SecurityMetrics, SecurityMode};
 pub use crate::security::violations::MissingSecurity;
 pub use crate::shard::leaders::Leaders;
+pub use crate::shard::meter::RATE_WINDOW_S;
 pub use crate::shard::metrics::{MetricsSnapshot, ProtocolMetrics, Stage};
 pub use crate::shard::status::ShardStatus;
 

@@ -65,7 +65,7 @@ use crate::kafka::request::{Header, KafkaRequest, ResponsePermit};
 use crate::limits::LOGIN_FRAME_BYTES_MAX;
 use crate::net::connection_error::ConnectionError;
 use crate::requests::api_table;
-use crate::requests::wire_protocol::{RequestKind, WireProtocol};
+use crate::requests::wire_protocol::RequestKind;
 
 /// Handles requests until the client ends the connection.
 pub(crate) async fn read_requests(
@@ -93,8 +93,8 @@ pub(crate) async fn read_requests(
             produce_quota::pay(connection, frames, bytes).await?;
         }
 
-        state.metrics.received(WireProtocol::Kafka, FRAME_LENGTH_BYTES + bytes);
         let started = state.shard.now();
+        connection.count_received(FRAME_LENGTH_BYTES + bytes, started);
         let incoming =
             ReceivedRequest { header: None, received: started, resources: RequestResources::new(slot, state, started) };
         if bytes > state.budget.frame_bytes_max {

@@ -34,7 +34,7 @@ use crate::limits;
 use crate::native::connection::NativeConnection;
 use crate::net::connection_error::ConnectionError;
 use crate::requests::api_table::{self, RequiredPermission};
-use crate::requests::wire_protocol::{RequestKind, WireProtocol};
+use crate::requests::wire_protocol::RequestKind;
 
 /// Handles or dispatches a request if that takes no waiting. Its body is read in the receive buffer. Otherwise returns
 /// the request, and nothing has happened.
@@ -242,6 +242,6 @@ async fn read_header(
         // A Control request is counted as the request of Kafka that it carries.
         resources.asks(RequestKind::Native(header.api));
     }
-    connection.state.metrics.received(WireProtocol::Native, header.frame_bytes());
+    connection.count_received(header.frame_bytes(), started);
     Ok(Some((ReceivedRequest { header, received: started, resources }, header.body_bytes())))
 }

@@ -20,7 +20,7 @@ NEW_ACLS = {"preset": {"role": "producer", "principal": "User:absent", "topics":
 
 ROUTES = [
     *(Route("GET", path, "Describe Cluster") for path in ("/metrics", "/cluster", "/cluster/moves", "/cluster/usage", "/cluster/usage/topics",
-                                                         "/history", "/shards",
+                                                         "/history", "/shards", "/cluster/history", "/cluster/clients",
                                                           "/connections", "/security", "/users", "/acls", "/log")),
     *(Route(method, path, "Alter Cluster", body) for method, path, body in [
         ("POST", "/cluster/balance", {"dry_run": True}), ("POST", "/cluster/rescue", {"accept_loss": False}), ("POST", "/cluster/upgrade", {}),
@@ -52,6 +52,8 @@ ROUTES = [
     Route("POST", "/topics/{topic}/records", "Write Topic", {"value": "by HTTP"}),
     Route("GET", "/topics/{topic}/partitions/{partition}/records", "Read Topic"),
     Route("GET", "/groups/{group}", "Describe Group"),
+    Route("GET", "/groups/{group}/history", "Describe Group"),
+    Route("GET", "/cluster/topics", ""),
     Route("POST", "/groups/{group}/reset", "Read Group, Read Topic", {"topic": TOPIC, "to": "earliest", "dry_run": False}),
     Route("DELETE", "/groups/{group}", "Delete Group", names={"group": f"{GROUP}-absent"}),
 ]

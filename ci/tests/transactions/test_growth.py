@@ -143,7 +143,7 @@ def sample(broker, load):
     """Measures the first node, which never restarts, so that a leak of memory adds up."""
     first = nodes_of(broker)[0]
     disk_mib = int(subprocess.run(["du", "-sk", first.data], capture_output=True, text=True).stdout.split()[0]) / 1024
-    offsets = json.loads(first.get("/api/v1/topics/__consumer_offsets")[1])["partitions"]
+    offsets = json.loads(first.get("/api/v1/topics/__consumer_offsets?replica=local")[1])["partitions"]
     offsets_mib = sum(partition["bytes"] for partition in offsets) / MIB
     memory_mib, batches = first.memory_bytes() / MIB, load.batches()
     start_s = start_of_a_copy(first) if first is broker else start_of_the_last_node(broker, load)

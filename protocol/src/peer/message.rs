@@ -124,6 +124,7 @@ choices! {
         30: GetRecords;
         31: GetProducers;
         32: GetDigests;
+        40: QueryShard;
     }
 }
 

@@ -42,7 +42,7 @@ use crate::format::check::SegmentId;
 use crate::format::padding;
 use crate::format::segment_times::SegmentTimes;
 use crate::log_offsets::LogOffsets;
-use crate::metrics::{PartitionSegments, PartitionTraffic};
+use crate::metrics::PartitionSegments;
 use crate::state::block_checksums::BlockChecksums;
 use crate::state::producers::ProducerState;
 use crate::state::ranks::PartitionRanks;
@@ -181,8 +181,6 @@ pub(crate) struct Partition {
     pub(crate) producers: ProducerState,
     /// The offset of the last state that a copy has saved since the partition was opened, or 0 (rule G30).
     pub(crate) copied_state_end: Offset,
-    /// Counts of the batches appended since the start.
-    pub(crate) traffic: PartitionTraffic,
     /// Signals that `durable_end` or the phase has changed.
     pub(crate) moved: Rc<Notify>,
 }
@@ -227,7 +225,6 @@ impl Partition {
             direct_write_at: None,
             producers: ProducerState::default(),
             copied_state_end: Offset::ZERO,
-            traffic: PartitionTraffic::default(),
             moved: Rc::new(Notify::new()),
         }
     }
@@ -346,8 +343,6 @@ impl Partition {
         self.push_bytes(&header.to_bytes());
         self.push_bytes(&batch[BATCH_HEADER_BYTES..]);
         self.leader_epoch = epoch;
-        self.traffic.bytes += batch.len() as u64;
-        self.traffic.records += header.end_offset().0 - base_offset.0;
         self.note_batch(BatchRef::of(&header, start), now_ms);
         self.assert_positions();
         let segment = self.segments.back().expect("roll_if_needed opened a segment");

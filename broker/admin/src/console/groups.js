@@ -34,10 +34,9 @@ function links(names, hash) {
   return names.map((name, index) => [index > 0 && ", ", link(hash(name), name)]);
 }
 
-function listOf({ groups: all, unexamined, complete }, none, example) {
+function listOf({ groups: all, complete }, none, example) {
   const notes = [
     !complete && notice("", "Some groups may be missing.", "A coordinator is loading or does not respond, or there are too many groups."),
-    unexamined.length > 0 && el("p", { class: "quiet" }, "The details of these groups did not arrive in time: ", links(unexamined, groupHash)),
   ];
   if (all.length === 0) {
     return notes.some(Boolean) ? notes : empty(none, "Consume in a group: ", command(`ouzel consume ${example} --group readers`));

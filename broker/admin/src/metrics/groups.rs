@@ -1,23 +1,32 @@
 //! Metrics of each group: its state, its members, and its lag in each partition.
 
-use std::collections::BTreeMap;
+use futures_util::future::join;
+use ouzel_broker::handle::{GroupSnapshot, Lag, LogQuery, LogSource, PartitionLog, Scope, View};
 
-use ouzel_broker::handle::{GroupSnapshot, PartitionCommit, View};
-use ouzel_protocol::Offset;
-
-use super::super::groups::{ends, lag};
-use super::super::shards::ShardCalls;
 use super::table;
 use super::text::Text;
+use crate::Admin;
 use crate::gate::HttpClient;
+use crate::group_summaries::{ReportedGroups, visible_name};
 use crate::limits::{METRIC_GROUP_COUNT_MAX, METRIC_GROUP_PARTITION_COUNT_MAX};
+
+type Value = fn(&Lag) -> Option<f64>;
+
+static SUMS: &[(&table::Metric, Value)] = &[
+    (&table::GROUP_LAG_SUM, |lag| lag.records().map(|records| records as f64)),
+    (&table::GROUP_LAG_SECONDS, Lag::seconds),
+    (&table::GROUP_UNKNOWN, |lag| Some(lag.unknown_count as f64)),
+    (&table::GROUP_UNTIMED, |lag| Some(lag.untimed_count as f64)),
+];
 
 /// Groups, and the end offsets of the partitions that they have committed.
 #[derive(Debug, Default)]
 pub(super) struct GroupLags {
     groups: Vec<GroupSnapshot>,
-    /// The end offset for each committed offset of each group above, in their order.
-    ends: Vec<Option<Offset>>,
+    /// The log for each committed offset of each group above, in their order.
+    logs: Vec<Option<PartitionLog>>,
+    /// The sums, which also cover the offsets without series of their own.
+    sums: ReportedGroups,
     group_count: usize,
     pub(super) offsets_left_out: usize,
     unread_count: usize,
@@ -29,9 +38,15 @@ impl GroupLags {
     }
 }
 
-/// Asks the coordinators, then the owners of the partitions. Each shard has an equal share of the limits, so that
+pub(super) async fn ask(admin: &Admin, view: &View) -> GroupLags {
+    let (lags, sums) = join(by_partition(admin, view), ReportedGroups::gather(admin, view, Scope::ThisNode)).await;
+    GroupLags { sums: sums.unwrap_or_default(), ..lags }
+}
+
+/// Asks the coordinators, then the leaders of the partitions. Each shard has an equal share of the limits, so that
 /// groups of other shards cannot displace its own.
-pub(super) async fn ask(calls: &mut ShardCalls<'_>, view: &View) -> GroupLags {
+async fn by_partition(admin: &Admin, view: &View) -> GroupLags {
+    let mut calls = admin.calls();
     let shard_count = calls.shard_count().max(1);
     let count_max = METRIC_GROUP_COUNT_MAX.div_ceil(shard_count);
     let offset_count_max = METRIC_GROUP_PARTITION_COUNT_MAX.div_ceil(shard_count);
@@ -43,12 +58,14 @@ pub(super) async fn ask(calls: &mut ShardCalls<'_>, view: &View) -> GroupLags {
         lagging.unread_count += of_shard.unread_count;
     }
     lagging.groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
-    lagging.ends =
-        ends(calls, view, lagging.groups.iter().flat_map(|group| &group.committed).map(PartitionCommit::at)).await;
+
+    let commits = lagging.groups.iter().flat_map(|group| &group.committed);
+    let rows = commits.map(|commit| LogQuery::named(&view.image, commit.at(), None)).collect();
+    lagging.logs = calls.logs(view, LogSource::Leader, rows).await.unwrap_or_default();
     lagging
 }
 
-pub(super) fn write(text: &mut Text, client: &HttpClient, lagging: &GroupLags) {
+pub(super) fn write(text: &mut Text, client: &HttpClient, view: &View, lagging: &GroupLags) {
     text.family(&table::GROUPS).sample(&[], lagging.group_count);
     text.family(&table::GROUP_LOGS_UNREAD).sample(&[], lagging.unread_count);
     let groups = || lagging.groups.iter().filter(|group| client.sees_group(&group.group_id));
@@ -65,14 +82,20 @@ pub(super) fn write(text: &mut Text, client: &HttpClient, lagging: &GroupLags) {
     for (_, (group, commit)) in commits.clone() {
         offsets.sample(&[group, commit.topic.as_str(), &commit.partition.to_string()], commit.offset.0);
     }
-    let mut sums: BTreeMap<&str, u64> = BTreeMap::new();
+
     let mut lags = text.family(&table::GROUP_LAG);
     for (index, (group, commit)) in commits {
-        let Some(Some(end)) = lagging.ends.get(index) else { continue };
-        let lag = lag(commit.offset, *end);
-        lags.sample(&[group, commit.topic.as_str(), &commit.partition.to_string()], lag);
-        *sums.entry(group).or_default() += lag;
+        if let Some(lag) = Lag::of(commit.offset, lagging.logs.get(index).and_then(Option::as_ref)).records() {
+            lags.sample(&[group, commit.topic.as_str(), &commit.partition.to_string()], lag);
+        }
     }
-    let mut family = text.family(&table::GROUP_LAG_SUM);
-    sums.into_iter().for_each(|(group, lag)| family.sample(&[group], lag));
+
+    let sums = groups().filter_map(|group| lagging.sums.groups.get(&group.group_id));
+    let sums: Vec<_> =
+        sums.map(|group| (&*group.group_id, group.lag(|id| visible_name(view, client, id).is_some()))).collect();
+    for (metric, value) in SUMS {
+        let mut family = text.family(metric);
+        let known = sums.iter().filter_map(|(group, lag)| Some((group, value(lag)?)));
+        known.for_each(|(group, value)| family.sample(&[group], value));
+    }
 }

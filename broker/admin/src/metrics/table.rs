@@ -175,11 +175,13 @@ metrics! {
          batch, the batch is stored twice.";
     RESERVE_BYTES = Gauge "ouzel_reserve_bytes" ["shard"] "Disk space reserved so that the shard can finish its work on a full disk.";
 
-    TOPIC_PARTITIONS = Gauge "ouzel_topic_partitions" ["topic"] "Partitions of the topic on shards that responded.";
-    TOPIC_BYTES_IN = Counter "ouzel_topic_bytes_in_total" ["topic"] "Bytes of batches appended, on every replica.";
-    TOPIC_RECORDS_IN = Counter "ouzel_topic_records_in_total" ["topic"] "Records appended, on every replica.";
+    TOPIC_PARTITIONS = Gauge "ouzel_topic_partitions" ["topic"] "Partitions of the topic that this node leads.";
+    TOPIC_RECORDS = Gauge "ouzel_topic_records" ["topic"] "Offsets from the log start to the high watermark, in the partitions that this node leads.";
+    TOPIC_SIZE = Gauge "ouzel_topic_size_bytes" ["topic"] "Bytes of the partitions that this node leads. The sum over the nodes is one copy of the topic.";
+    TOPIC_BYTES_IN = Counter "ouzel_topic_bytes_in_total" ["topic"] "Bytes of batches that this node has accepted as the leader. A batch that is sent again counts again.";
+    TOPIC_RECORDS_IN = Counter "ouzel_topic_records_in_total" ["topic"] "Records that this node has accepted as the leader.";
     TOPIC_BYTES_OUT = Counter "ouzel_topic_bytes_out_total" ["topic"] "Bytes of records in responses to fetches, as they are stored.";
-    TOPIC_STORED = Gauge "ouzel_topic_stored_bytes" ["topic"] "Bytes stored.";
+    TOPIC_STORED = Gauge "ouzel_topic_stored_bytes" ["topic"] "Bytes stored on this node, as leader or follower.";
     TOPIC_SEGMENTS = Gauge "ouzel_topic_segments" ["topic"] "Segments of the topic's partitions.";
     TOPIC_UNCOMPACTED = Gauge "ouzel_topic_uncompacted_bytes" ["topic"] "Bytes appended since the last compaction of their partition; all bytes if there was none.";
 
@@ -189,8 +191,11 @@ metrics! {
     GROUP_STATE = Gauge "ouzel_consumergroup_state" ["consumergroup", "state"] "Always 1; Kafka's name of the state that the group is in.";
     GROUP_MEMBERS = Gauge "ouzel_consumergroup_members" ["consumergroup"] "Members of the group.";
     GROUP_OFFSET = Gauge "ouzel_consumergroup_current_offset" ["consumergroup", "topic", "partition"] "Offset that the group has committed.";
-    GROUP_LAG = Gauge "ouzel_consumergroup_lag" ["consumergroup", "topic", "partition"] "Records between the group's committed offset and the high watermark; missing if this node has no replica of the partition.";
-    GROUP_LAG_SUM = Gauge "ouzel_consumergroup_lag_sum" ["consumergroup"] "Sum of the lag over all partitions of the group that are shown.";
+    GROUP_LAG = Gauge "ouzel_consumergroup_lag" ["consumergroup", "topic", "partition"] "Records between the group's committed offset and the high watermark; absent if the leader does not respond. Only the coordinator has the series of a group.";
+    GROUP_LAG_SUM = Gauge "ouzel_consumergroup_lag_sum" ["consumergroup"] "Sum of the lag over all partitions of the group; absent if the lag of one is unknown.";
+    GROUP_LAG_SECONDS = Gauge "ouzel_consumergroup_lag_seconds" ["consumergroup"] "Age of the oldest batch that the group has not committed, by its timestamp; 0 without one, absent if unknown.";
+    GROUP_UNKNOWN = Gauge "ouzel_consumergroup_unknown_partitions" ["consumergroup"] "Partitions in which the lag of the group is unknown.";
+    GROUP_UNTIMED = Gauge "ouzel_consumergroup_untimed_partitions" ["consumergroup"] "Partitions that ouzel_consumergroup_lag_seconds does not cover. With any of them, it is a lower bound.";
 
     LAST_STABLE_AGE = Gauge "ouzel_last_stable_offset_age_seconds" ["shard"]
         "Time for which the oldest open transaction in a partition of the shard has held back consumers; 0 without one.";

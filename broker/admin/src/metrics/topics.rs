@@ -16,7 +16,9 @@ const OTHERS: &str = "(other)";
 type Value = fn(&TopicTotals) -> u64;
 
 static VALUES: &[(&Metric, Value)] = &[
-    (&table::TOPIC_PARTITIONS, |totals| totals.partitions),
+    (&table::TOPIC_PARTITIONS, |totals| totals.led_partitions),
+    (&table::TOPIC_RECORDS, |totals| totals.led_records),
+    (&table::TOPIC_SIZE, |totals| totals.led_bytes),
     (&table::TOPIC_BYTES_IN, |totals| totals.bytes_in),
     (&table::TOPIC_RECORDS_IN, |totals| totals.records_in),
     (&table::TOPIC_BYTES_OUT, |totals| totals.bytes_out),
@@ -34,7 +36,7 @@ pub(super) fn write(text: &mut Text, client: &HttpClient, kept: &KeptTopics, sha
     }
     let mut others = TopicTotals::default();
     shards.iter().for_each(|shard| others.add(&shard.others));
-    if others.partitions > 0 {
+    if others != TopicTotals::default() {
         rows.push((OTHERS, others));
     }
     for (metric, value) in VALUES {

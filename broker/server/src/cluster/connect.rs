@@ -28,8 +28,8 @@ use crate::peers::link::{Link, response};
 use crate::peers::proof;
 use crate::peers::session::Session;
 use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
-use crate::shard::owner_calls;
 use crate::shard::state::ShardState;
+use crate::shard::{owner_calls, queries};
 
 /// Longest time from a connect to the end of both hellos.
 const HELLO_WAIT: Duration = Duration::from_secs(1);
@@ -298,6 +298,7 @@ async fn open(member: &ShardPeers, peer: Peer, lane: Lane, is_probe: bool) -> io
 async fn serve(member: &Rc<ShardPeers>, peer: Peer, lane: Lane, wire: Wire) {
     let state = &member.state;
     let link = member.link(peer);
+    link.level.set(member.levels.borrow().get(&peer.0).copied());
     let session = link.attach(lane, &wire);
     let is_first = (state.index, peer.1) == (ShardIndex(0), ShardIndex(0));
     if is_first && link.is_up() {
@@ -383,6 +384,7 @@ async fn handle_call(
         Call::GetLegacyRecords | Call::GetRecords => copy::source::handle(member, sender, call, body).await?,
         Call::GetManifest => member.changes.handle(state, sender, body)?,
         Call::GetReport => health::node::handle(state, body).await?,
+        Call::QueryShard => queries::handle(state, body).await?,
         Call::CallOwner => owner_calls::handle(state, body).await?,
         Call::GetSecurityReport => health::security::handle(state, body).await,
         Call::GetLogStarts => log_starts::handle(&state.store, body)?,

@@ -16,6 +16,7 @@ use crate::limits::{MESSAGE_BYTES_MAX, MESSAGE_PART_COUNT_MAX, MESSAGE_SPARE_BYT
 use crate::net::connection_error::ConnectionError;
 use crate::net::transport::Transport;
 use crate::requests::wire_protocol::WireProtocol;
+use crate::shard::meter::Meter;
 use crate::shard::state::ShardState;
 
 /// Responses that are sent together.
@@ -42,6 +43,8 @@ pub(crate) struct ResponseQueue {
     changed: Notify,
     /// Messages that the kernel has accepted completely.
     sent_count: Cell<u32>,
+    /// Bytes of those messages.
+    pub(crate) sent: Cell<Meter>,
     is_closed: Cell<bool>,
 }
 
@@ -108,6 +111,7 @@ impl ResponseQueue {
             metrics.sent(protocol, bytes);
 
             let now = shard.now();
+            self.sent.update(|meter| meter.plus(bytes as u64, now));
             resources.iter().for_each(|resources| resources.responded(now));
 
             resources.clear();

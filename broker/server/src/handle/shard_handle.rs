@@ -16,6 +16,9 @@ use ouzel_runtime::{Mailbox, SendError};
 use crate::cluster::moves;
 use crate::coordinators::CoordinatorError;
 use crate::groups::Groups;
+use crate::handle::queries::logs::{self, LogSource};
+use crate::handle::queries::reports::{LogQuery, PartitionLog, Report};
+use crate::handle::queries::{self, Responses, Scope};
 use crate::handle::reading::{self, ReadPart, ReadStart};
 use crate::handle::snapshots::{
     self, ConnectionsSnapshot, GroupDetail, GroupsSnapshot, KeptTopics, ShardParts, ShardSnapshot, TopicsSnapshot,
@@ -27,10 +30,9 @@ use crate::health::shard::backlog;
 use crate::health::survey::{Reports, estimate, survey};
 use crate::limits;
 use crate::requests::change_log::Requester;
-use crate::requests::partition_requests::{PartitionRef, PartitionStatus};
+use crate::requests::partition_requests::PartitionRef;
 use crate::shard::calls::{Call, PreparedCall};
 use crate::shard::metadata_changes;
-use crate::shard::metrics::MetricsSnapshot;
 use crate::shard::queues::ShardAddress;
 use crate::shard::status::ShardStatus;
 use crate::transactions::Transactions;
@@ -107,9 +109,9 @@ impl ShardHandle {
         self.send(Call::in_turn(snapshots::shard))
     }
 
-    /// Requests the counters of requests alone. Their cost does not depend on the number of partitions.
-    pub fn metrics(&self) -> PendingResponse<MetricsSnapshot> {
-        self.send(Call::<ShardParts>::in_turn(async |here| here.state.metrics.snapshot()))
+    /// Requests a report from each shard of a scope. Takes up to two seconds.
+    pub fn reports<R: Report>(&self, scope: Scope) -> PendingResponse<Responses<R>> {
+        self.send(Call::<ShardParts>::in_task(async move |here| queries::gather(&here.state, scope).await))
     }
 
     /// Requests traffic and size for each topic of `kept`, and one sum for all other topics.
@@ -117,14 +119,18 @@ impl ShardHandle {
         self.send(Call::in_turn(|here| snapshots::topics(here, kept)))
     }
 
-    /// Requests the status of each partition, in the same order.
-    pub fn partitions(&self, partitions: Vec<PartitionRef>) -> PendingResponse<Vec<PartitionStatus>> {
-        self.send(Call::in_turn(|here| snapshots::partitions(here, partitions)))
+    /// Requests the log of each partition, in the same order. Waits up to a second for other shards and nodes.
+    pub fn logs(&self, source: LogSource, rows: Vec<LogQuery>) -> PendingResponse<Vec<Option<PartitionLog>>> {
+        self.send(Call::<ShardParts>::in_task(async move |here| {
+            logs::gather(&here.state, source, &rows, &mut BTreeSet::new()).await
+        }))
     }
 
     /// Requests the shard's groups and their committed offsets, up to these numbers.
     pub fn groups(&self, count_max: usize, offset_count_max: usize) -> PendingResponse<GroupsSnapshot> {
-        self.send(Call::in_turn(move |here| snapshots::all_groups(here, count_max, offset_count_max)))
+        self.send(Call::<ShardParts>::in_turn(async move |here| {
+            snapshots::all_groups(&here.groups, count_max, offset_count_max).await
+        }))
     }
 
     /// Requests one group from the shard that coordinates it. The result is `None` if no group has this name.

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ouzel_broker_core::tables::TableUsage;
-use ouzel_broker_core::{MetadataImage, StateKind};
+use ouzel_broker_core::{MetadataImage, StateKind, Topic};
 use ouzel_groups::{GroupCoordinator, GroupId, GroupKind, GroupListing, TopicName};
 use ouzel_protocol::holders::Holdings;
 use ouzel_protocol::{GroupDescription, MetadataVersion, Offset, PartitionIndex, TopicId};
@@ -35,8 +35,7 @@ use crate::handle::verifications::Verifications;
 use crate::health::tables;
 use crate::limits;
 use crate::memory::state_memory::StateUsage;
-use crate::partitions::owner;
-use crate::requests::partition_requests::{PartitionRef, PartitionStatus};
+use crate::requests::query_service::QueryService;
 use crate::shard::calls::Callee;
 use crate::shard::leader_wait::LeaderWait;
 use crate::shard::metrics::MetricsSnapshot;
@@ -56,6 +55,8 @@ pub(crate) struct ShardParts {
     pub(crate) transactions: Rc<Transactions>,
     pub(crate) connections: Rc<Connections>,
     pub(crate) verifications: Rc<Verifications>,
+    /// Keeps the handler of queries alive.
+    pub(crate) _queries: Rc<dyn QueryService>,
 }
 
 impl fmt::Debug for ShardParts {
@@ -106,7 +107,9 @@ pub type KeptTopics = BTreeMap<TopicId, String>;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names of the fields suffice")]
 pub struct TopicTotals {
-    pub partitions: u64,
+    pub led_partitions: u64,
+    pub led_records: u64,
+    pub led_bytes: u64,
     pub bytes_in: u64,
     pub records_in: u64,
     pub bytes_out: u64,
@@ -118,7 +121,9 @@ pub struct TopicTotals {
 impl TopicTotals {
     /// Adds the sums of another shard or topic.
     pub fn add(&mut self, other: &Self) {
-        self.partitions += other.partitions;
+        self.led_partitions += other.led_partitions;
+        self.led_records += other.led_records;
+        self.led_bytes += other.led_bytes;
         self.bytes_in += other.bytes_in;
         self.records_in += other.records_in;
         self.bytes_out += other.bytes_out;
@@ -162,6 +167,7 @@ pub struct GroupSnapshot {
     pub protocol_type: String,
     pub state: &'static str,
     pub members: usize,
+    pub offsets_left_out: usize,
     pub committed: Vec<PartitionCommit>,
 }
 
@@ -176,6 +182,8 @@ pub struct GroupsSnapshot {
     pub offsets_left_out: usize,
     /// Coordinators that have not read their log yet, or cannot read it.
     pub unread_count: usize,
+    /// The partitions of the other coordinators.
+    pub coordinators: Vec<PartitionIndex>,
 }
 
 /// Describes a group, using the metadata, with up to this many entries of each kind. Also returns the number of entries
@@ -215,17 +223,17 @@ pub struct ConnectionsSnapshot {
 }
 
 /// A counter of steps that yields to other tasks after every [`limits::ADMIN_SLICE_COUNT`] steps.
-struct Steps<'a> {
+pub(super) struct Steps<'a> {
     shard: &'a Shard,
     left: Cell<usize>,
 }
 
 impl<'a> Steps<'a> {
-    fn new(state: &'a ShardState) -> Self {
+    pub(super) fn new(state: &'a ShardState) -> Self {
         Self { shard: &state.shard, left: Cell::new(limits::ADMIN_SLICE_COUNT) }
     }
 
-    async fn step(&self) {
+    pub(super) async fn step(&self) {
         let left = self.left.get();
         self.left.set(if left == 0 { limits::ADMIN_SLICE_COUNT } else { left - 1 });
         if left == 0 {
@@ -277,44 +285,16 @@ pub(crate) async fn shard(here: Rc<ShardParts>) -> Box<ShardSnapshot> {
     })
 }
 
-/// Returns traffic and size of the shard's partitions, summed by topic. The copies of followers count too.
+/// Returns traffic and size of the shard's partitions, summed by topic.
 pub(crate) async fn topics(here: Rc<ShardParts>, kept: Arc<KeptTopics>) -> TopicsSnapshot {
     let state = &*here.state;
     let image = state.topics.image();
     let steps = Steps::new(state);
     let mut found = TopicsSnapshot::default();
     for topic in image.topics() {
-        let mut totals = TopicTotals::default();
-        for partition in &topic.partitions {
-            steps.step().await;
-            if !state.topics.stores(partition) {
-                continue;
-            }
-            // The partition may have been dropped since the image was made.
-            let Ok(traffic) = state.store.traffic(partition.partition_id) else { continue };
-            let segments = state.store.segments(partition.partition_id).unwrap_or_default();
-            totals.add(&TopicTotals {
-                partitions: 1,
-                bytes_in: traffic.bytes,
-                records_in: traffic.records,
-                bytes_out: 0,
-                stored_bytes: state.store.stored_bytes(partition.partition_id).unwrap_or(0),
-                segments: segments.count,
-                uncompacted_bytes: segments.uncompacted_bytes,
-            });
-        }
-        if totals.partitions > 0 {
-            found.of(&kept, topic.topic_id).add(&totals);
-        }
+        found.of(&kept, topic.topic_id).add(&topic_totals(state, topic, &steps).await);
     }
-    let mut after = None;
-    loop {
-        let page = state.metrics.read_bytes(after, limits::ADMIN_SLICE_COUNT);
-        let Some((last, _)) = page.last() else { break };
-        after = Some(*last);
-        page.into_iter().for_each(|(topic_id, bytes_out)| found.of(&kept, topic_id).bytes_out += bytes_out);
-        state.shard.yield_now().await;
-    }
+
     let others = &mut found.others;
     [others.bytes_in, others.records_in, others.bytes_out] =
         state.metrics.others([others.bytes_in, others.records_in, others.bytes_out]);
@@ -327,23 +307,47 @@ impl TopicsSnapshot {
     }
 }
 
-pub(crate) async fn partitions(here: Rc<ShardParts>, partitions: Vec<PartitionRef>) -> Vec<PartitionStatus> {
-    let state = &*here.state;
-    let mut statuses = Vec::with_capacity(partitions.len());
-    for chunk in partitions.chunks(limits::ADMIN_SLICE_COUNT) {
-        statuses.extend(owner::status(state, chunk));
-        state.shard.yield_now().await;
+pub(super) async fn topic_totals(state: &ShardState, topic: &Topic, steps: &Steps<'_>) -> TopicTotals {
+    let traffic = state.metrics.traffic(topic.topic_id);
+    let mut totals = TopicTotals {
+        bytes_in: traffic.bytes_in.total,
+        records_in: traffic.records_in.total,
+        bytes_out: traffic.bytes_out.total,
+        ..TopicTotals::default()
+    };
+
+    for partition in &topic.partitions {
+        steps.step().await;
+        if !state.topics.stores(partition) {
+            continue;
+        }
+
+        // The partition may have been dropped since the image was made.
+        let Ok(offsets) = state.store.offsets(partition.partition_id) else { continue };
+        let segments = state.store.segments(partition.partition_id).unwrap_or_default();
+        let bytes = state.store.stored_bytes(partition.partition_id).unwrap_or(0);
+        totals.stored_bytes += bytes;
+        totals.segments += segments.count;
+        totals.uncompacted_bytes += segments.uncompacted_bytes;
+
+        let led = state.topics.resolve(partition);
+        if (led.leader, led.shard) == (Some(state.node), state.index) {
+            totals.led_partitions += 1;
+            totals.led_records += offsets.high_watermark.0.saturating_sub(offsets.log_start.0);
+            totals.led_bytes += bytes;
+        }
     }
-    statuses
+    totals
 }
 
 /// Returns the shard's groups and their offsets, up to these numbers. Leaves out those of the largest holders.
-pub(crate) async fn all_groups(here: Rc<ShardParts>, count_max: usize, offset_count_max: usize) -> GroupsSnapshot {
+pub(crate) async fn all_groups(here: &Rc<Groups>, count_max: usize, offset_count_max: usize) -> GroupsSnapshot {
     let mut found = GroupsSnapshot::default();
     let mut group_counts = Holdings::default();
     let mut offset_counts = Holdings::default();
-    for coordinator in here.groups.existing() {
+    for coordinator in here.existing() {
         let counted = coordinator.look(|groups| {
+            found.coordinators.push(coordinator.partition().partition);
             found.group_count += groups.group_count();
             groups.group_counts().iter().for_each(|(holder, count)| group_counts.add(holder, count));
             groups.offset_counts().iter().for_each(|(holder, count)| offset_counts.add(holder, count));
@@ -354,7 +358,7 @@ pub(crate) async fn all_groups(here: Rc<ShardParts>, count_max: usize, offset_co
 
     let mut groups_left = group_counts.cut_to(count_max as u64);
     let mut offsets_left = offset_counts.cut_to(offset_count_max as u64);
-    for coordinator in here.groups.existing() {
+    for coordinator in here.existing() {
         let mut last = None;
         loop {
             let page = coordinator.look(|groups| found.note_page(groups, last, &mut groups_left, &mut offsets_left));
@@ -392,7 +396,8 @@ impl GroupsSnapshot {
     fn note(&mut self, groups: &GroupCoordinator, listing: &GroupListing, offset_count: usize) {
         let Some(group) = groups.group(listing.group_id.as_str()) else { return };
         let committed = committed(groups, listing.group_id.as_str(), offset_count);
-        self.offsets_left_out += group.offsets().count() - offset_count;
+        let offsets_left_out = group.offsets().count() - offset_count;
+        self.offsets_left_out += offsets_left_out;
         self.groups.push(GroupSnapshot {
             group_id: listing.group_id.to_string(),
             kind: listing.kind,
@@ -402,6 +407,7 @@ impl GroupsSnapshot {
                 GroupKind::Classic(group) => group.member_count(),
                 GroupKind::Consumer(group) => group.member_count(),
             },
+            offsets_left_out,
             committed,
         });
     }

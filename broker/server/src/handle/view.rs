@@ -1,5 +1,4 @@
-//! The cluster as this node sees it: the metadata, with the leaders and running nodes that it has heard of. The admin
-//! server shows the local copy of a partition if there is one. Otherwise it asks the leader.
+//! The cluster as this node sees it: the metadata, with the leaders and running nodes that it has heard of.
 
 use std::sync::Arc;
 

@@ -23,6 +23,7 @@ use crate::config::setup::ShardSetup;
 use crate::connection::connections::{self, Connections};
 use crate::coordinators::{self, Coordinators, StateMachine};
 use crate::groups::{Groups, SharedByGroups};
+use crate::handle::queries::Queries;
 use crate::handle::shard_handle::ShardHandle;
 use crate::handle::snapshots::ShardParts;
 use crate::limits;
@@ -369,6 +370,7 @@ impl Lifecycle {
             transactions: Rc::clone(transactions),
             connections: Rc::clone(&connections),
             verifications: Rc::default(),
+            _queries: Queries::start(groups, &connections),
         };
         self.spawn_vital(&state, "admin queue", calls::serve(Rc::new(parts), inboxes.admin));
         self.spawn_vital(&state, "publish queue", serve_publish_queue(Rc::clone(&coordinators), publish));

@@ -104,7 +104,7 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
             }
 
             for (request, outcome) in requests.iter().zip(&outcomes) {
-                state.metrics.read(request.as_ref().at.topic_id, outcome.bytes());
+                state.metrics.read(request.as_ref().at.topic_id, outcome.bytes(), || state.shard.now());
             }
             return Ok((outcomes, permits));
         }

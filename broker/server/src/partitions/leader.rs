@@ -115,6 +115,7 @@ impl PartitionLeader {
             AppendReservation::Journal(reservation) => self.append_locally(state, reservation, &leader, batch)?,
             AppendReservation::Set(set) => self.propose(state, set, &leader, batch)?,
         };
+        state.metrics.appended(self.at.topic_id, batch.bytes.len(), batch.header.record_count, taken);
 
         if leader.refused.is_some()
             && let Some(stamp) = batch.header.producer()

@@ -133,7 +133,9 @@ pub(crate) fn gather<'s>(
     }
 
     connection.reads_disk.set(false);
-    gathered.results.iter().for_each(|result| state.metrics.read(result.at.topic_id, result.records_bytes));
+    for result in &gathered.results {
+        state.metrics.read(result.at.topic_id, result.records_bytes, || state.shard.now());
+    }
     Some((gathered, trim((of_connection, of_shard), used)))
 }
 

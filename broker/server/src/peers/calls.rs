@@ -14,7 +14,7 @@ use ouzel_protocol::peer::{
     OwnerCall, OwnerResponse, ProducersRequest, RepairRequest, RepairResponse, ReportRequest, SecurityDetails,
     SecurityReport, SizedExtent, Verdict,
 };
-use ouzel_protocol::{ErrorCode, MetadataVersion, NodeId};
+use ouzel_protocol::{ErrorCode, MetadataVersion, NodeId, ShardIndex};
 
 use crate::peers::lane::Lane;
 
@@ -87,6 +87,7 @@ macro_rules! calls {
                 $(Call::$name => Lane::$lane,)*
                 // The envelope of another call, with the response and the time limit of that call.
                 Call::RelayCall => Lane::Control,
+                Call::QueryShard => Lane::Bulk,
             }
         }
     };
@@ -160,6 +161,23 @@ impl PeerCall for GetFullReport {
     }
 }
 
+/// An encoded query for one shard of the receiver (`shard/queries.rs`).
+pub(crate) struct QueryShard(pub(crate) ShardIndex, pub(crate) Bytes);
+
+impl PeerCall for QueryShard {
+    type Response = Bytes;
+    const KIND: Call = Call::QueryShard;
+    const TIME_LIMIT: Duration = Duration::from_millis(1_800);
+
+    fn encode(&self) -> Vec<u8> {
+        [&encode(&self.0)[..], &self.1].concat()
+    }
+
+    fn decode_response(body: &Bytes) -> Result<Bytes, DecodeError> {
+        raw(body)
+    }
+}
+
 pub(crate) fn malformed(error: DecodeError) -> (ErrorCode, String) {
     (ErrorCode::InvalidRequest, error.to_string())
 }
@@ -187,7 +205,7 @@ fn empty(_: &[u8]) -> Result<(), DecodeError> {
     Ok(())
 }
 
-fn encode(value: &impl Field) -> Vec<u8> {
+pub(crate) fn encode(value: &impl Field) -> Vec<u8> {
     let mut bytes = Vec::new();
     value.write(&mut bytes);
     bytes

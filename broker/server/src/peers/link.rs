@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 use ouzel_protocol::native::{FRAME_BYTES_MAX, Field};
 use ouzel_protocol::peer::{Call, Message, Payload, RaftKind, Relay, Request, Response};
-use ouzel_protocol::{ErrorCode, NodeId, SetId};
+use ouzel_protocol::{ErrorCode, FeatureLevel, NodeId, SetId};
 use ouzel_runtime::sync::{Notify, oneshot};
 use ouzel_runtime::{Instant, Shard, timeout_at};
 
@@ -39,6 +39,8 @@ pub(crate) struct Link {
     pub(crate) ended: Notify,
     /// The way of gossip and of the metadata's messages while the link is down.
     pub(crate) relay_route: RefCell<Option<RelayRoute>>,
+    /// The highest feature level of the peer's binary, at the last connection.
+    pub(crate) level: Cell<Option<FeatureLevel>>,
     last_id: Cell<u64>,
 }
 

@@ -2,11 +2,10 @@
 //! hops, refusals. Owns plain cells that only this shard changes. The admin server gets copies.
 //!
 //! Durations are differences between times that the handling of a request reads anyway. Beyond those, the clock is read
-//! once for each message of responses that was sent, and once for each request of the Kafka protocol.
+//! once for each message of responses that was sent, for each Kafka request, and for each partition with fetched records.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::ops::Bound;
 
 use ouzel_protocol::kafka::ApiKey;
 use ouzel_protocol::native::Api;
@@ -16,6 +15,7 @@ use strum::{IntoStaticStr, VariantArray};
 
 use crate::requests::partition_requests::{AppendOutcome, AppendTimes};
 use crate::requests::wire_protocol::{RequestKind, WireProtocol};
+use crate::shard::meter::Meter;
 
 /// The stages of an acknowledgement, in order. Together they take as long as the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantArray)]
@@ -52,10 +52,18 @@ pub(crate) struct Metrics {
     connections_refused: Cell<u64>,
     /// Batches that were not acknowledged, by error code.
     refused: RefCell<BTreeMap<u16, u64>>,
-    /// Bytes of records in responses, by topic. When a topic is deleted, its entry is removed.
-    read: RefCell<BTreeMap<TopicId, u64>>,
+    /// The traffic of each topic. When a topic is deleted, its entry is removed.
+    topics: RefCell<BTreeMap<TopicId, TopicTraffic>>,
     /// Sums over the topics without metric series of their own: bytes of batches, records, and bytes read.
     others: [MonotonicSum; 3],
+}
+
+/// The batches of a topic that a shard has accepted as a leader, and the bytes of its records in responses.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct TopicTraffic {
+    pub(crate) bytes_in: Meter,
+    pub(crate) records_in: Meter,
+    pub(crate) bytes_out: Meter,
 }
 
 /// A counter for a sum of other counters, some of which end. It never falls. The sum is known only when it is read. If
@@ -87,7 +95,7 @@ impl Default for Metrics {
             hops: Cell::new(0),
             connections_refused: Cell::new(0),
             refused: RefCell::default(),
-            read: RefCell::default(),
+            topics: RefCell::default(),
             others: std::array::from_fn(|_| MonotonicSum::default()),
         }
     }
@@ -172,17 +180,24 @@ impl Metrics {
     }
 
     /// Counts the bytes of a topic's records in a response.
-    pub(crate) fn read(&self, topic_id: TopicId, bytes: usize) {
+    pub(crate) fn read(&self, topic_id: TopicId, bytes: usize, now: impl FnOnce() -> Instant) {
         if bytes > 0 {
-            *self.read.borrow_mut().entry(topic_id).or_default() += bytes as u64;
+            let mut topics = self.topics.borrow_mut();
+            let traffic = topics.entry(topic_id).or_default();
+            traffic.bytes_out = traffic.bytes_out.plus(bytes as u64, now());
         }
     }
 
-    /// Returns the bytes of records in responses, by topic: up to `count_max` topics after `after`, or the first ones.
-    pub(crate) fn read_bytes(&self, after: Option<TopicId>, count_max: usize) -> Vec<(TopicId, u64)> {
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let read = self.read.borrow();
-        read.range((from, Bound::Unbounded)).take(count_max).map(|(topic_id, bytes)| (*topic_id, *bytes)).collect()
+    /// Counts a batch that this shard has accepted as the leader.
+    pub(crate) fn appended(&self, topic_id: TopicId, bytes: usize, record_count: u32, now: Instant) {
+        let mut topics = self.topics.borrow_mut();
+        let traffic = topics.entry(topic_id).or_default();
+        traffic.bytes_in = traffic.bytes_in.plus(bytes as u64, now);
+        traffic.records_in = traffic.records_in.plus(record_count.into(), now);
+    }
+
+    pub(crate) fn traffic(&self, topic_id: TopicId) -> TopicTraffic {
+        self.topics.borrow().get(&topic_id).copied().unwrap_or_default()
     }
 
     /// Takes the current sums over the topics without metric series of their own, and returns the counters for them.
@@ -195,7 +210,7 @@ impl Metrics {
 
     /// Drops the counters of a deleted topic.
     pub(crate) fn forget_topic(&self, topic_id: TopicId) {
-        self.read.borrow_mut().remove(&topic_id);
+        self.topics.borrow_mut().remove(&topic_id);
     }
 
     pub(crate) fn connection_opened(&self, protocol: WireProtocol) {
@@ -304,13 +319,13 @@ mod tests {
     #[test]
     fn the_read_counter_of_a_deleted_topic_is_removed() {
         let metrics = Metrics::default();
-        metrics.read(TopicId(1), 10);
-        metrics.read(TopicId(2), 20);
-        metrics.read(TopicId(1), 5);
-        assert_eq!(metrics.read_bytes(None, 1), [(TopicId(1), 15)]);
-        assert_eq!(metrics.read_bytes(Some(TopicId(1)), 2), [(TopicId(2), 20)]);
+        for (topic, bytes) in [(1, 10), (2, 20), (1, 5)] {
+            metrics.read(TopicId(topic), bytes, || Instant::from_nanos(0));
+        }
+        let totals = || [1, 2].map(|topic| metrics.traffic(TopicId(topic)).bytes_out.total);
+        assert_eq!(totals(), [15, 20]);
         metrics.forget_topic(TopicId(2));
-        assert_eq!(metrics.read_bytes(None, 2), [(TopicId(1), 15)]);
+        assert_eq!(totals(), [15, 0]);
     }
 
     #[test]

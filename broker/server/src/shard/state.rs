@@ -36,6 +36,7 @@ use crate::net::join_list::JoinList;
 use crate::replication::local::LocalReplica;
 use crate::replication::pool::ReplicaPools;
 use crate::requests::partition_requests::{OwnerService, PartitionRef};
+use crate::requests::query_service::QueryService;
 use crate::security::node_security::{Security, SecurityMode};
 use crate::shard::calls::Callee;
 use crate::shard::comparisons::Comparisons;
@@ -93,6 +94,8 @@ pub(crate) struct ShardState {
     pub(crate) participants: Participants,
     /// The handler of calls to the owners on this shard. It needs the coordinators, which are created after this state.
     pub(crate) owner_service: OnceCell<Weak<dyn OwnerService>>,
+    /// The handler of queries for the admin server, which needs the coordinators too.
+    pub(crate) query_service: OnceCell<Weak<dyn QueryService>>,
     /// Limits after which connections are refused or closed.
     pub(crate) limits: ClientLimits,
     /// The client connections of all shards.
@@ -173,6 +176,7 @@ impl ShardState {
             refusals: RefCell::new(Refusals::new(setup.store.producers_max / 2)),
             participants: Participants::default(),
             owner_service: OnceCell::new(),
+            query_service: OnceCell::new(),
             limits: setup.limits,
             connection_table: Arc::clone(&setup.connections),
             evict_connection: OnceCell::new(),

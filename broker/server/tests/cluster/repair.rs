@@ -98,7 +98,7 @@ fn records_and_commits_survive_damage_on_all_nodes_and_only_an_operator_gives_a_
     for node in 0..3 {
         until("a replica has all commits", || {
             let admin = nodes.broker(node).addresses().admin.expect("an admin port");
-            let partitions = http::json(admin, "/api/v1/topics/__consumer_offsets")["partitions"].take();
+            let partitions = http::json(admin, "/api/v1/topics/__consumer_offsets?replica=local")["partitions"].take();
             let ends = partitions.as_array()?.iter().filter_map(|partition| partition["end_offset"].as_i64());
             (ends.sum::<i64>() >= i64::from(COUNT)).then_some(())
         });

@@ -4,6 +4,7 @@
 pub(crate) mod args;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use ouzel_admin_api::GroupMember;
@@ -14,15 +15,20 @@ use ouzel_client::{
 use ouzel_protocol::MemberEpoch;
 use ouzel_protocol::units::counted;
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use self::args::{GroupCommand, GroupDeleteArgs, GroupListArgs, GroupNameArgs, GroupResetArgs};
+use super::topic::is_online;
 use crate::bounds::check_partitions;
 use crate::confirm::confirm_matches;
 use crate::connect::{BrokerArgs, block_on, connect};
-use crate::output::{print_json, print_line, table};
+use crate::output::{print_json, print_line, print_note, table};
 use crate::printable::printable;
 use crate::refusal::{check_complete, explained, is_broken_pipe};
 use crate::selection::parse_pattern;
+
+/// Time that a description waits for the election of leaders.
+const LEADER_WAIT: Duration = Duration::from_secs(3);
 
 pub(crate) fn run(command: GroupCommand, broker: &BrokerArgs, json: bool) -> Result<()> {
     block_on(async {
@@ -71,7 +77,7 @@ struct Progress {
     topic: String,
     partition: PartitionIndex,
     committed: Option<Offset>,
-    /// End of the partition; `None` if the topic is gone.
+    /// End of the partition; `None` if the topic is gone, or the partition has no leader.
     end: Option<Offset>,
     member: Option<String>,
 }
@@ -125,10 +131,10 @@ async fn describe_each(admin: &Admin, groups: BTreeSet<String>, json: bool) -> R
 async fn describe(admin: &Admin, group: &str, json: bool) -> Result<()> {
     let described = admin.describe_group(group).await?;
     let mut progress = progress(&described.members, &admin.committed_offsets(group).await?);
+    let mut waits = true;
     for rows in progress.chunk_by_mut(|a, b| a.topic == b.topic) {
-        let wanted: Vec<_> = rows.iter().map(|row| (row.partition, OffsetSpec::Latest)).collect();
-        match admin.list_offsets(&rows[0].topic, &wanted).await {
-            Ok(ends) => rows.iter_mut().zip(ends).for_each(|(row, end)| row.end = Some(end)),
+        match find_ends(admin, rows, &mut waits).await {
+            Ok(()) => {}
             // For a moment, the offsets of a deleted topic still exist.
             Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
             Err(error) => return Err(error.into()),
@@ -138,6 +144,28 @@ async fn describe(admin: &Admin, group: &str, json: bool) -> Result<()> {
         return print_json(&as_json(group, &described, &progress));
     }
     print_line(&as_text(group, &described, &progress))
+}
+
+/// Sets the ends in the rows of one topic. Clears `waits` after a wait in vain, so that an outage delays only once.
+async fn find_ends(admin: &Admin, rows: &mut [Progress], waits: &mut bool) -> Result<(), ClientError> {
+    let wanted: Vec<_> = rows.iter().map(|row| (row.partition, OffsetSpec::Latest)).collect();
+    let topic = rows[0].topic.clone();
+    if *waits && let Ok(ends) = timeout(LEADER_WAIT, admin.list_offsets(&topic, &wanted)).await {
+        rows.iter_mut().zip(ends?).for_each(|(row, end)| row.end = Some(end));
+        return Ok(());
+    }
+    *waits = false;
+
+    let partitions = admin.describe_topic(&topic).await?.partitions;
+    for row in rows.iter_mut() {
+        row.end = partitions.get(row.partition.0 as usize).filter(|log| is_online(log)).map(|log| log.end_offset);
+    }
+    if rows.iter().any(|row| row.end.is_none()) {
+        print_note(&format!(
+            "warning: the lag in leaderless partitions of {topic} is unknown; see `ouzel cluster status`"
+        ));
+    }
+    Ok(())
 }
 
 /// Returns a row for each partition that has a committed offset or a member, sorted by topic and number.

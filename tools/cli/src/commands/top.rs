@@ -42,6 +42,7 @@ use crate::connect::{AdminArgs, admin_port};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Keys: 1-4 or Tab choose a list, arrows and PgUp/PgDn move, s sorts by the next column, / filters, p pauses, ? explains, q quits.
+Topics and groups are those of the whole cluster; shards and connections are those of the asked node.
 If stdout is not a terminal, or with --json, it prints once and exits. NO_COLOR turns colours off.
 
 Examples:

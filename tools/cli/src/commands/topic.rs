@@ -259,6 +259,9 @@ async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
             if is_compacted { share(partition) } else { age(partition.oldest_ms) },
             partition.state.clone(),
         ];
+        if !is_online(partition) {
+            row[3..8].fill("-".to_string());
+        }
         row.extend(nodes_of(&replicas, partition).iter().filter(|_| is_replicated).map(|nodes| listed(nodes)));
         if is_held_back {
             row.insert(4, stable.get(&partition.index).map_or_else(|| "-".to_string(), Offset::to_string));
@@ -295,9 +298,14 @@ async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
     Ok(())
 }
 
+/// Returns whether the numbers of a partition are known.
+pub(super) fn is_online(partition: &PartitionDescription) -> bool {
+    partition.leader.is_some() && partition.state != "offline"
+}
+
 /// Returns the last stable offset of each partition that is online; none if a leader does not respond in time.
 async fn stable_offsets(admin: &Admin, topic: &TopicDescription) -> BTreeMap<PartitionIndex, Offset> {
-    let online = topic.partitions.iter().filter(|partition| partition.leader.is_some() && partition.state != "offline");
+    let online = topic.partitions.iter().filter(|partition| is_online(partition));
     let wanted: Vec<_> = online.clone().map(|partition| (partition.index, OffsetSpec::Latest)).collect();
     let Ok(Ok(offsets)) = timeout(STABLE_WAIT_MAX, admin.stable_offsets(&topic.name, &wanted)).await else {
         return BTreeMap::new();
@@ -317,6 +325,7 @@ fn as_json(
         .iter()
         .map(|partition| {
             let [nodes, in_sync] = nodes_of(replicas, partition);
+            let log = Some(partition).filter(|partition| is_online(partition));
             json!({
                 "partition": partition.index.0,
                 "shard": partition.shard.0,
@@ -324,14 +333,14 @@ fn as_json(
                 "leader_epoch": partition.leader_epoch.0,
                 "replicas": nodes,
                 "in_sync": in_sync,
-                "log_start_offset": partition.log_start.0,
-                "end_offset": partition.end_offset.0,
+                "log_start_offset": log.map(|log| log.log_start.0),
+                "end_offset": log.map(|log| log.end_offset.0),
                 "last_stable_offset": stable.get(&partition.index).map(|offset| offset.0),
-                "bytes": partition.bytes,
-                "segments": partition.segments,
-                "oldest_ms": partition.oldest_ms,
-                "newest_ms": partition.newest_ms,
-                "uncompacted_bytes": partition.uncompacted_bytes,
+                "bytes": log.map(|log| log.bytes),
+                "segments": log.map(|log| log.segments),
+                "oldest_ms": log.and_then(|log| log.oldest_ms),
+                "newest_ms": log.and_then(|log| log.newest_ms),
+                "uncompacted_bytes": log.map(|log| log.uncompacted_bytes),
                 "state": partition.state,
             })
         })

@@ -36,12 +36,22 @@ fn the_json_of_the_admin_port_equals_that_of_the_commands() {
     let broker = Broker::start(directory.path(), &["--shards", "2"]);
     broker.let_billing_read_four_of_six_orders();
 
-    assert_eq!(json(&broker, "/api/v1/topics/orders"), broker.json(&["topic", "describe", "orders"]));
+    let mut orders = broker.json(&["topic", "describe", "orders"]);
+    orders["missing"] = Value::Null;
+    assert_eq!(json(&broker, "/api/v1/topics/orders"), orders);
     assert_eq!(json(&broker, "/api/v1/topics")["topics"], broker.json(&["topic", "list"])["topics"]);
     // A list over HTTP is bounded, and has the number of entries that are left out.
     let mut billing = broker.json(&["group", "describe", "billing"]);
     (billing["left_out"], billing["members_left_out"]) = (0.into(), 0.into());
-    assert_eq!(json(&broker, "/api/v1/groups/billing"), billing);
+    billing["missing"] = Value::Null;
+    let mut described = json(&broker, "/api/v1/groups/billing");
+    for row in described["offsets"].as_array_mut().expect("offsets") {
+        let seconds = row.as_object_mut().and_then(|row| row.remove("lag_seconds")?.as_f64()).expect("a time");
+        assert_eq!(seconds > 0.0, row["lag"] != 0, "{row}");
+    }
+    assert_eq!(described, billing);
+    let all = json(&broker, "/api/v1/cluster/groups");
+    assert!(all["groups"][0]["lag"] == 2 && all["complete"] == true, "{all}");
     let listed = &json(&broker, "/api/v1/groups")["groups"][0];
     let printed = broker.json(&["group", "list"])["groups"][0].clone();
     let fields = printed.as_object().expect("a group");

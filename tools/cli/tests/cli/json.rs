@@ -53,6 +53,7 @@ fn runs(Target { bootstrap, kafka, admin, data_dir }: &Target<'_>, scratch: &str
         of("debug bundle", &["--admin", admin, "--output", &format!("{scratch}.tar.gz")], &[]),
         of("version", &[], &[]),
         of("cluster usage", &["--admin", admin], &[]),
+        of("cluster lag", &["--admin", admin], &[]),
         of("cluster moves", &["--admin", admin], &[]),
         of("cluster balance", &["--admin", admin, "--dry-run"], &[]),
         of("cluster rescue", &["--admin", admin], &[]),

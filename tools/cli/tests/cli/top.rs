@@ -53,6 +53,7 @@ fn top_once_shows_the_activity_of_a_broker_under_load() {
         let shards = picture["shards"].as_array().expect("shards");
         rates.iter().all(|rate| grows(picture, rate))
             && grows(row(picture, "topics", "topic", "clicks"), "bytes_in_per_s")
+            && !grows(row(picture, "topics", "topic", "orders"), "bytes_in_per_s")
             && shards.iter().any(|shard| grows(shard, "payload_bytes_per_s") && grows(shard, "busy_ratio"))
     });
     assert_eq!((&picture["phase"], &picture["version"]), (&"serving".into(), &env!("CARGO_PKG_VERSION").into()));

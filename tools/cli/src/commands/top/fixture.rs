@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use ouzel_admin_api::{Cache, Connection, Journal, Memory, NodeStatus, ShardLoad, ShardStatus};
 
-use super::picture::TopSnapshot;
+use super::picture::{TopSnapshot, TopicRow};
 use super::rates;
-use super::sample::{Group, Sample, Shard, Topic};
+use super::sample::{Group, Sample, Shard};
 
 pub(super) fn sample(at: Instant) -> Sample {
     let shard = |shard| Shard {
@@ -28,14 +28,21 @@ pub(super) fn sample(at: Instant) -> Sample {
         },
         cpu_s: 0.0,
     };
-    let topic = |bytes_in, stored_bytes| Topic {
+    let topic = |name: &str, bytes_in_per_s, stored_bytes| TopicRow {
+        topic: name.to_string(),
         partitions: 3,
-        bytes_in: Some(bytes_in),
-        bytes_out: Some(0.0),
-        records_in: Some(10.0),
+        bytes_in_per_s: Some(bytes_in_per_s),
+        bytes_out_per_s: Some(0.0),
+        records_in_per_s: Some(0.0),
         stored_bytes: Some(stored_bytes),
     };
-    let group = Group { state: "Stable".to_string(), kind: "consumer".to_string(), members: 2, lag: Some(7.0) };
+    let group = Group {
+        state: "Stable".to_string(),
+        kind: "consumer".to_string(),
+        members: 2,
+        lag: Some(7.0),
+        lag_seconds: Some(9.0),
+    };
     Sample {
         at,
         node: NodeStatus {
@@ -57,10 +64,7 @@ pub(super) fn sample(at: Instant) -> Sample {
         connections: 2.0,
         produce_buckets: vec![(0.001, 10.0), (0.002, 10.0), (f64::INFINITY, 10.0)],
         shards: vec![shard(0), shard(1)],
-        topics: BTreeMap::from([
-            ("orders".to_string(), topic(2048.0, 4096.0)),
-            ("clicks".to_string(), topic(9000.0, f64::from(5 << 20))),
-        ]),
+        topics: vec![topic("clicks", f64::from(1 << 20), 5 << 20), topic("orders", 0.0, 4096)],
         groups: BTreeMap::from([("billing".to_string(), group)]),
         notes: Vec::new(),
     }
@@ -76,7 +80,6 @@ pub(super) fn picture() -> TopSnapshot {
     now.cpu_s += 0.5;
     now.produce_buckets = vec![(0.001, 10.0), (0.002, 110.0), (f64::INFINITY, 110.0)];
     now.shards[1].cpu_s += 0.42;
-    now.topics.get_mut("clicks").expect("a topic").bytes_in = Some(9000.0 + f64::from(1 << 20));
     now.groups.get_mut("billing").expect("a group").lag = Some(4.0);
     let connection = |port: u16| Connection {
         peer: format!("127.0.0.1:{port}"),

@@ -22,7 +22,7 @@ pub(super) struct TopSnapshot {
 pub(super) struct Overview {
     pub(super) cluster_id: Option<String>,
     pub(super) node: u64,
-    /// Nodes of the cluster. Traffic, groups and connections are those of this node alone.
+    /// Nodes of the cluster. Topics and groups are those of the cluster, and all else is of this node.
     pub(super) node_count: usize,
     pub(super) version: String,
     pub(super) phase: String,
@@ -79,6 +79,7 @@ pub(super) struct GroupRow {
     pub(super) state: String,
     pub(super) members: u64,
     pub(super) lag: Option<u64>,
+    pub(super) lag_seconds: Option<f64>,
     /// Change of the lag. It is negative if the group catches up.
     pub(super) lag_per_s: Option<f64>,
 }

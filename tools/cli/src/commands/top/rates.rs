@@ -1,8 +1,8 @@
 //! Computes a picture from two samples. This module owns every division by time, and detects a restart of the broker in
 //! between. Pure.
 
-use super::picture::{GroupRow, Overview, ShardRow, TopSnapshot, TopicRow};
-use super::sample::{Group, Sample, Shard, Topic};
+use super::picture::{GroupRow, Overview, ShardRow, TopSnapshot};
+use super::sample::{Group, Sample, Shard};
 
 /// The quantile of produce requests that is shown.
 const PRODUCE_QUANTILE: f64 = 0.99;
@@ -17,10 +17,6 @@ pub(super) fn picture(before: Option<&Sample>, now: &Sample) -> TopSnapshot {
             before.and_then(|before| before.shards.iter().find(|known| known.status.shard == shard.status.shard));
         shard_row(known, shard, seconds)
     });
-    let topics = now.topics.iter().map(|(name, topic)| {
-        let known = before.and_then(|before| before.topics.get(name));
-        topic_row(name, known, topic, seconds)
-    });
     let groups = now.groups.iter().map(|(name, group)| {
         let known = before.and_then(|before| before.groups.get(name));
         group_row(name, known, group, seconds)
@@ -28,7 +24,7 @@ pub(super) fn picture(before: Option<&Sample>, now: &Sample) -> TopSnapshot {
     TopSnapshot {
         overview: overview(before, now, seconds),
         shards: shards.collect(),
-        topics: topics.collect(),
+        topics: now.topics.clone(),
         groups: groups.collect(),
         connections: None,
         notes: now.notes.clone(),
@@ -90,18 +86,6 @@ fn shard_row(before: Option<&Shard>, now: &Shard, seconds: f64) -> ShardRow {
     }
 }
 
-fn topic_row(name: &str, before: Option<&Topic>, now: &Topic, seconds: f64) -> TopicRow {
-    let rate = |of: fn(&Topic) -> Option<f64>| rate(before.and_then(of), of(now), seconds);
-    TopicRow {
-        topic: name.to_string(),
-        partitions: now.partitions,
-        bytes_in_per_s: rate(|topic| topic.bytes_in),
-        records_in_per_s: rate(|topic| topic.records_in),
-        bytes_out_per_s: rate(|topic| topic.bytes_out),
-        stored_bytes: now.stored_bytes.map(|bytes| bytes as u64),
-    }
-}
-
 fn group_row(name: &str, before: Option<&Group>, now: &Group, seconds: f64) -> GroupRow {
     let change = now.lag.zip(before.and_then(|before| before.lag)).map(|(now, before)| now - before);
     GroupRow {
@@ -110,6 +94,7 @@ fn group_row(name: &str, before: Option<&Group>, now: &Group, seconds: f64) -> G
         state: now.state.clone(),
         members: now.members,
         lag: now.lag.map(|lag| lag as u64),
+        lag_seconds: now.lag_seconds,
         lag_per_s: change.filter(|_| seconds > 0.0).map(|change| change / seconds),
     }
 }
@@ -140,7 +125,6 @@ fn quantile(buckets: &[(f64, f64)], share: f64) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
     use std::time::{Duration, Instant};
 
     use super::super::fixture;
@@ -157,7 +141,6 @@ mod tests {
         *now.shards[0].status.counters.get_mut("payload_bytes").expect("a counter") += 100;
         now.shards[0].load.cache.hits += 3;
         now.shards[0].load.cache.misses += 1;
-        now.topics.get_mut("orders").expect("a topic").records_in = Some(60.0);
         now.groups.get_mut("billing").expect("a group").lag = Some(3.0);
         let shown = picture(Some(&before), &now);
         assert_eq!((shown.overview.bytes_in_per_s, shown.overview.bytes_out_per_s), (Some(2048.0), Some(0.0)));
@@ -165,7 +148,6 @@ mod tests {
         let shard = &shown.shards[0];
         assert_eq!((shard.payload_bytes_per_s, shard.cache_hit_ratio), (Some(200.0), Some(0.75)));
         assert!(shard.busy_ratio.is_some_and(|busy| (busy - 0.8).abs() < 1e-9), "{shard:?}");
-        assert_eq!(shown.topics[1].records_in_per_s, Some(100.0));
         assert_eq!((shown.groups[0].lag, shown.groups[0].lag_per_s), (Some(3), Some(-8.0)));
     }
 
@@ -180,17 +162,6 @@ mod tests {
             assert_eq!((shown.shards[0].busy_ratio, shown.groups[0].lag_per_s), (None, None));
             assert_eq!(shown.groups[0].lag, Some(7));
         }
-    }
-
-    #[test]
-    fn a_topic_that_is_new_or_was_created_again_has_no_rate_yet() {
-        let mut before = fixture::sample(Instant::now());
-        let mut now = before.clone();
-        now.at += Duration::from_secs(1);
-        now.topics.get_mut("orders").expect("a topic").bytes_in = Some(1.0);
-        assert_eq!(picture(Some(&before), &now).topics[1].bytes_in_per_s, None);
-        before.topics = BTreeMap::new();
-        assert_eq!(picture(Some(&before), &now).topics[1].bytes_in_per_s, None);
     }
 
     #[test]

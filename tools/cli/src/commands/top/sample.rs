@@ -6,6 +6,8 @@ use std::time::Instant;
 
 use ouzel_admin_api::{NodeStatus, ShardLoad, ShardStatus};
 
+use super::picture::TopicRow;
+
 /// The numbers of one moment. Counters start at the start of the broker.
 #[derive(Clone, Debug)]
 pub(super) struct Sample {
@@ -25,7 +27,7 @@ pub(super) struct Sample {
     /// Cumulative counts of produce requests by their duration: upper bound in seconds, and count.
     pub(super) produce_buckets: Vec<(f64, f64)>,
     pub(super) shards: Vec<Shard>,
-    pub(super) topics: BTreeMap<String, Topic>,
+    pub(super) topics: Vec<TopicRow>,
     pub(super) groups: BTreeMap<String, Group>,
     /// Notes about the health of the cluster and about lists that are incomplete, in sentences.
     pub(super) notes: Vec<String>,
@@ -41,20 +43,11 @@ pub(super) struct Shard {
     pub(super) cpu_s: f64,
 }
 
-/// One topic. The traffic is unknown for topics that share their metrics.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Topic {
-    pub(super) partitions: u64,
-    pub(super) bytes_in: Option<f64>,
-    pub(super) bytes_out: Option<f64>,
-    pub(super) records_in: Option<f64>,
-    pub(super) stored_bytes: Option<f64>,
-}
-
 #[derive(Clone, Debug, Default)]
 pub(super) struct Group {
     pub(super) state: String,
     pub(super) kind: String,
     pub(super) members: u64,
     pub(super) lag: Option<f64>,
+    pub(super) lag_seconds: Option<f64>,
 }

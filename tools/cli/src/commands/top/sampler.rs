@@ -1,16 +1,19 @@
 //! Asks a broker for its state. This module knows the paths and the metrics, and handles missing ones. Never compares
 //! two samples. Runs on the CLI's tokio runtime.
 
-use std::collections::BTreeMap;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use ouzel_admin_api::client::{CLUSTER_PATH, Http, HttpError};
-use ouzel_admin_api::{ClusterStatus, Connections, Groups, ListedGroup, ListedTopic, ShardDetails, Shards, Topics};
+use ouzel_admin_api::{
+    ClusterStatus, Connections, GroupSummaries, GroupSummary, ListedGroup, ShardDetails, Shards, TopicSummaries,
+    TopicSummary,
+};
 use serde::de::DeserializeOwned;
 
 use super::exposition::Metrics;
-use super::sample::{Group, Sample, Shard, Topic};
+use super::picture::TopicRow;
+use super::sample::{Group, Sample, Shard};
 
 /// Names of a produce request in the metrics: lower case in the native protocol, Kafka's own name in Kafka's.
 pub(super) const PRODUCE: &[&str] = &["produce", "Produce"];
@@ -36,17 +39,15 @@ impl Sampler {
         let node = cluster.own().with_context(|| cannot_parse(CLUSTER_PATH))?.clone();
         let mut notes = Vec::from_iter((!cluster.health.is_well).then_some(cluster.health.verdict));
         let Shards { shards } = self.json(SHARDS_PATH).await?;
-        let topics: Topics = self.json_or_note("/api/v1/topics", "topics", &mut notes).await?;
-        let groups: Groups = self.json_or_note("/api/v1/groups", "groups", &mut notes).await?;
+        let topics: TopicSummaries = self.json_or_note("/api/v1/cluster/topics", "topics", &mut notes).await?;
+        let groups: GroupSummaries = self.json_or_note("/api/v1/cluster/groups", "groups", &mut notes).await?;
         let text = self.http.get("/metrics").await?;
         let at = Instant::now();
         let metrics = Metrics::parse(std::str::from_utf8(&text).context("the metrics are not UTF-8")?)?;
         notes.extend(left_out("topics", topics.left_out));
         notes.extend(left_out("groups", groups.left_out));
-        if groups.coordinators_not_loaded > 0 {
-            let count = groups.coordinators_not_loaded;
-            notes.push(format!("{count} group logs are still loading or unreadable: their groups are not shown"));
-        }
+        notes.extend(topics.missing.map(|missing| format!("topics: {}", missing.message)));
+        notes.extend(groups.missing.map(|missing| format!("groups: {}", missing.message)));
         Ok(Sample {
             at,
             node,
@@ -62,8 +63,8 @@ impl Sampler {
             connections: metrics.total("ouzel_connections"),
             produce_buckets: metrics.buckets("ouzel_request_seconds_bucket", "api", PRODUCE),
             shards: with_cpu(shards, &metrics)?,
-            topics: with_traffic(topics, &metrics),
-            groups: with_lag(groups, &metrics),
+            topics: topics.topics.into_iter().map(topic_row).collect(),
+            groups: groups.groups.into_iter().map(named_group).collect(),
             notes,
         })
     }
@@ -129,31 +130,12 @@ fn with_cpu(shards: Vec<ShardDetails>, metrics: &Metrics) -> Result<Vec<Shard>> 
     shards.into_iter().map(with_cpu).collect()
 }
 
-fn with_traffic(listed: Topics, metrics: &Metrics) -> BTreeMap<String, Topic> {
-    let of = |metric| metrics.by(metric, "topic");
-    let bytes_in = of("ouzel_topic_bytes_in_total");
-    let bytes_out = of("ouzel_topic_bytes_out_total");
-    let records_in = of("ouzel_topic_records_in_total");
-    let stored_bytes = of("ouzel_topic_stored_bytes");
-    let with_traffic = |ListedTopic { topic, partitions, .. }| {
-        let at = |values: &BTreeMap<&str, f64>| values.get(topic.as_str()).copied();
-        let seen = Topic {
-            partitions: partitions.into(),
-            bytes_in: at(&bytes_in),
-            bytes_out: at(&bytes_out),
-            records_in: at(&records_in),
-            stored_bytes: at(&stored_bytes),
-        };
-        (topic, seen)
-    };
-    listed.topics.into_iter().map(with_traffic).collect()
+fn topic_row(summary: TopicSummary) -> TopicRow {
+    let TopicSummary { topic, partitions, bytes, bytes_in_per_s, records_in_per_s, bytes_out_per_s, .. } = summary;
+    TopicRow { topic, partitions, bytes_in_per_s, records_in_per_s, bytes_out_per_s, stored_bytes: bytes }
 }
 
-fn with_lag(listed: Groups, metrics: &Metrics) -> BTreeMap<String, Group> {
-    let lags = metrics.by("ouzel_consumergroup_lag_sum", "consumergroup");
-    let with_lag = |ListedGroup { group, kind, state, members, .. }| {
-        let lag = lags.get(group.as_str()).copied();
-        (group, Group { state, kind, members: members as u64, lag })
-    };
-    listed.groups.into_iter().map(with_lag).collect()
+fn named_group(GroupSummary { listed, lag, lag_seconds, .. }: GroupSummary) -> (String, Group) {
+    let ListedGroup { group, kind, state, members, .. } = listed;
+    (group, Group { state, kind, members: members as u64, lag: lag.map(|lag| lag as f64), lag_seconds })
 }

@@ -96,12 +96,13 @@ static TOPICS: [ColumnSpec<TopicRow>; 6] = [
     (number("size", 1), |row| bytes(row.stored_bytes)),
 ];
 
-static GROUPS: [ColumnSpec<GroupRow>; 6] = [
+static GROUPS: [ColumnSpec<GroupRow>; 7] = [
     (words("group", 0), |row| Cell::text(row.group.as_str())),
     (words("kind", 2), |row| Cell::text(row.kind.as_str())),
     (words("state", 1), |row| Cell::text(row.state.as_str())),
     (number("members", 1), |row| count(row.members)),
     (number("lag", 0), |row| Cell::number(row.lag, |lag| lag.to_string())),
+    (number("behind", 1), |row| Cell::number(row.lag_seconds, |seconds| human_age((seconds * 1e3) as u64))),
     (number("lag change/s", 0), |row| {
         Cell::number(row.lag_per_s, |change| match change {
             0.0 => "0".to_string(),

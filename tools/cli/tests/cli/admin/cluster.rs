@@ -36,14 +36,19 @@ fn every_node_shows_its_replicas_and_the_loss_of_another_node() {
     };
     ask(&["topic", "create", "single", "--partitions", "3", "--replication-factor", "1"]);
     ask(&["produce", "demo", "--partition", "0"]);
+    let counted = ["ouzel_topic_records_in_total{topic=\"demo\"} 2"];
+    assert_eq!(admins.iter().filter(|admin| has_metrics(admin, &counted)).count(), 1, "only the leader counts");
     for admin in admins {
-        until(|| has_metrics(admin, &["ouzel_topic_records_in_total{topic=\"demo\"} 2"]));
+        until(|| parsed(&get_at(admin, "/api/v1/topics/demo?replica=local"))["partitions"][0]["end_offset"] == 2);
+        until(|| parsed(&get_at(admin, "/api/v1/cluster/topics"))["topics"][0]["records"] == 2);
         let records = || parsed(&get_at(admin, "/api/v1/topics/demo/partitions/0/records?from=earliest"));
         until(|| records()["records"][1]["offset"] == 1);
         until(|| {
-            parsed(&get_at(admin, "/api/v1/topics/demo")) == parsed(&ask(&["topic", "describe", "demo", "--json"]))
+            let mut printed = parsed(&ask(&["topic", "describe", "demo", "--json"]));
+            printed["missing"] = Value::Null;
+            parsed(&get_at(admin, "/api/v1/topics/demo")) == printed
         });
-        assert_eq!(get_at(admin, "/api/v1/topics/single").matches("\"state\":\"remote\"").count(), 2);
+        until(|| get_at(admin, "/api/v1/topics/single").matches("\"state\":\"online\"").count() == 3);
     }
 
     let well = stdout_of(&run(&["cluster", "status", "--wait", "30", "--admin", admins[1]]));
@@ -68,6 +73,8 @@ fn every_node_shows_its_replicas_and_the_loss_of_another_node() {
     until(|| states(listed()) == ["3 under-replicated", "1 leaderless"]);
     assert_eq!(parsed(&get_at(admins[2], "/api/v1/topics"))["topics"][0]["health"], "under-replicated");
     assert!(has_metrics(admins[2], &["ouzel_cluster_healthy 0"]));
+    let sizes = parsed(&get_at(admins[2], "/api/v1/cluster/topics"));
+    assert_eq!((&sizes["topics"][1]["bytes"], &sizes["missing"]["nodes"]), (&Value::Null, &json!([0])));
     let unverified = run(&["cluster", "verify", "demo", "--json", "--admin", admins[1]]);
     assert_eq!(unverified.status.code(), Some(1));
     assert_eq!(parsed(&String::from_utf8_lossy(&unverified.stdout))["not_compared"], 6);

@@ -1,0 +1,16 @@
+//! The part of the cluster that a response lacks.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The part of the cluster that the asked node could not see. A complete response has null instead.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct Missing {
+    /// The nodes that are down, are late, or have an older binary.
+    pub nodes: Vec<u32>,
+    /// The number of partitions with unknown values. A list of groups counts a partition once for each group.
+    pub partitions: u64,
+    /// The partitions of the internal topic whose groups or transactions are absent.
+    pub coordinators: Vec<u32>,
+    pub message: String,
+}

@@ -1,0 +1,94 @@
+//! The last hour of the lag of the cluster's groups. Every node keeps it in memory, so it outlasts a coordinator.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use axum::extract::State;
+use ouzel_admin_api::{self as api, LagSample};
+use ouzel_broker::handle::{Lag, Scope};
+use ouzel_protocol::TopicId;
+
+use super::Admin;
+use super::gate::HttpClient;
+use super::group_summaries::{ReportedGroups, visible_name};
+use super::history::{next_tick, push};
+use super::responses::{HandlerResult, Json, PathParams};
+
+const EVERY_MS: u64 = 15_000;
+/// Groups with a history. Those with the least lag in the last hour have none.
+const GROUP_COUNT_MAX: usize = 1_000;
+
+#[derive(Debug, Default)]
+pub(super) struct LagHistory(Mutex<Samples>);
+
+#[derive(Debug, Default)]
+struct Samples {
+    groups: BTreeMap<String, GroupSamples>,
+    total: Lag,
+}
+
+#[derive(Debug, Default)]
+struct GroupSamples {
+    topics: Vec<TopicId>,
+    samples: VecDeque<LagSample>,
+}
+
+/// Returns no samples unless the client may describe all topics of the group, because a sample is their sum.
+pub(super) async fn of_group(
+    State(admin): State<Arc<Admin>>,
+    client: HttpClient,
+    PathParams(group_id): PathParams<String>,
+) -> HandlerResult<api::LagHistory> {
+    let view = admin.calls().view().await?;
+    let is_visible = |group: &&GroupSamples| group.topics.iter().all(|id| visible_name(&view, &client, *id).is_some());
+
+    let history = admin.lag_history.0.lock().unwrap_or_else(PoisonError::into_inner);
+    let samples = history.groups.get(&group_id).filter(is_visible).map(|group| group.samples.clone().into());
+    Ok(Json(api::LagHistory { every_ms: EVERY_MS, samples: samples.unwrap_or_default() }))
+}
+
+/// Takes samples until the thread ends.
+pub(super) async fn record(admin: Arc<Admin>) {
+    loop {
+        let at_ms = next_tick(EVERY_MS).await;
+        let reported = async { ReportedGroups::gather(&admin, &admin.calls().view().await?, Scope::Cluster).await };
+        let reported = reported.await;
+
+        let mut history = admin.lag_history.0.lock().unwrap_or_else(PoisonError::into_inner);
+        match reported {
+            Ok(reported) => history.add(at_ms, &reported),
+            Err(_) => history.total = Lag::default(),
+        }
+    }
+}
+
+impl LagHistory {
+    /// Returns the lag of all groups in the last sample.
+    pub(super) fn total(&self) -> Lag {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).total
+    }
+}
+
+impl Samples {
+    fn add(&mut self, at_ms: u64, reported: &ReportedGroups) {
+        self.total = Lag { unknown_count: (!reported.is_complete()).into(), ..Lag::default() };
+        // In an outage, an absent group may still exist.
+        self.groups.retain(|id, _| !reported.is_complete() || reported.groups.contains_key(id));
+        for (id, group) in &reported.groups {
+            self.groups.entry(id.clone()).or_default().topics = group.topics.iter().map(|lag| lag.topic_id).collect();
+        }
+
+        for (id, group) in &mut self.groups {
+            let lag = reported.groups.get(id).map(|group| group.lag(|_| true)).unwrap_or_default();
+            self.total = self.total.plus(lag);
+            push(&mut group.samples, EVERY_MS, LagSample { at_ms, lag: lag.records(), lag_seconds: lag.seconds() });
+        }
+
+        if self.groups.len() > GROUP_COUNT_MAX {
+            let mut groups = Vec::from_iter(std::mem::take(&mut self.groups));
+            groups.sort_by_cached_key(|(_, group)| Reverse(group.samples.iter().filter_map(|sample| sample.lag).max()));
+            self.groups = groups.into_iter().take(GROUP_COUNT_MAX).collect();
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! The groups of a shard with their lag. The coordinator asks the leaders and sums by topic, so the offsets of a group
+//! never travel to the node that shows it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use bytes::Bytes;
+use futures_util::future::join;
+use ouzel_protocol::{PartitionIndex, TopicId};
+use ouzel_runtime::{pace, timeout_at};
+
+use super::logs::{self, LEADER_WAIT, LogSource};
+use super::reports::{GroupLag, Lag, LogQuery, TopicLag};
+use crate::coordinators::partition_of;
+use crate::groups::{Groups, described, offsets_topic};
+use crate::handle::snapshots::{GroupSnapshot, all_groups};
+use crate::limits::ADMIN_ROW_COUNT_MAX;
+use crate::peers::calls::encode;
+use crate::requests::paced::Paced;
+use crate::requests::partition_requests::PartitionRef;
+use crate::shard::state::ShardState;
+
+/// Committed offsets of one shard whose lag is computed. Those of the largest holders are left out.
+const OFFSET_COUNT_MAX: usize = 200_000;
+/// Offsets whose leaders are asked at once.
+const PAGE_COUNT: usize = 8_192;
+/// Bytes of the groups in one report. The largest groups are left out.
+const REPORT_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// Returns the number of groups and offsets that a report reads.
+pub(super) fn row_count(groups: &Rc<Groups>) -> usize {
+    let counts = groups.existing().into_iter().flat_map(|coordinator| {
+        coordinator.look(|groups| groups.group_count() + groups.offset_counts().total() as usize)
+    });
+    counts.sum()
+}
+
+/// Returns a [`GroupsReport`](super::reports::GroupsReport).
+pub(super) async fn report(groups: &Rc<Groups>) -> Bytes {
+    let unused = unused_partitions(groups);
+    let found = all_groups(groups, ADMIN_ROW_COUNT_MAX, OFFSET_COUNT_MAX).await;
+    let (mut lags, assigned) = join(lags(&groups.state, &found.groups), assigned_topics(groups, &found.groups)).await;
+    assigned.into_iter().flatten().for_each_paced(|(group, topic)| _ = lags[group].entry(topic).or_default()).await;
+
+    let mut rows = Vec::new();
+    for (group, topics) in found.groups.into_iter().zip(lags) {
+        rows.push(encode(&GroupLag {
+            group_id: group.group_id,
+            kind: group.kind.to_owned(),
+            protocol_type: group.protocol_type,
+            state: group.state.to_owned(),
+            members: group.members,
+            offsets_left_out: group.offsets_left_out as u64,
+            topics: topics.into_iter().map(|(topic_id, lag)| TopicLag { topic_id, lag }).collect_paced().await,
+        }));
+        pace().await;
+    }
+
+    rows.sort_by_key(Vec::len);
+    let mut bytes = 0;
+    rows.retain(|row| {
+        bytes += row.len();
+        bytes <= REPORT_BYTES_MAX
+    });
+
+    let left_out = found.group_count.saturating_sub(rows.len()) as u64;
+    rows.insert(0, encode(&(([found.coordinators, unused].concat(), left_out), rows.len())));
+    rows.concat().into()
+}
+
+/// Returns the shard's partitions of `__consumer_offsets` that no group has used yet. Only a node without peers has
+/// such partitions: it starts the coordinators of a new topic on first use.
+fn unused_partitions(groups: &Rc<Groups>) -> Vec<PartitionIndex> {
+    let topics = &groups.state.topics;
+    let Some(topic) = offsets_topic(&groups.state).filter(|_| topics.image().members().is_empty()) else {
+        return Vec::new();
+    };
+
+    let used = groups.existing();
+    let is_unused = |at: &PartitionRef| topics.owned(*at).is_ok() && used.iter().all(|used| used.partition() != *at);
+    let all = topic.indexed().map(|(partition, _)| PartitionRef { topic_id: topic.topic_id, partition });
+    all.filter(is_unused).map(|at| at.partition).collect()
+}
+
+/// Returns the lag of each group by topic.
+async fn lags(state: &ShardState, groups: &[GroupSnapshot]) -> Vec<BTreeMap<TopicId, Lag>> {
+    let image = state.topics.image();
+    let mut commits =
+        groups.iter().enumerate().flat_map(|(index, group)| group.committed.iter().map(move |commit| (index, commit)));
+
+    let mut lags = vec![BTreeMap::<TopicId, Lag>::new(); groups.len()];
+    let mut silent = BTreeSet::new();
+    loop {
+        let page: Vec<_> = commits.by_ref().take(PAGE_COUNT).collect();
+        if page.is_empty() {
+            return lags;
+        }
+
+        let rows = page.iter().map(|(_, commit)| LogQuery::named(&image, commit.at(), Some(commit.offset)));
+        let rows = rows.collect_paced().await;
+        let logs = logs::gather(state, LogSource::Leader, &rows, &mut silent).await;
+
+        let results = page.into_iter().zip(rows).zip(logs);
+        let added = results.for_each_paced(|(((group, commit), row), log)| {
+            let lag = lags[group].entry(row.topic_id).or_default();
+            *lag = lag.plus(Lag::of(commit.offset, log.as_ref()));
+        });
+        added.await;
+    }
+}
+
+/// Returns the index of a group with each topic that its members are assigned. Clients choose the size of an
+/// assignment, so another thread decodes it.
+async fn assigned_topics(groups: &Rc<Groups>, listed: &[GroupSnapshot]) -> Option<Vec<(usize, TopicId)>> {
+    let shard = &groups.state.shard;
+    let deadline = shard.now() + LEADER_WAIT;
+    let offsets_topic = offsets_topic(&groups.state)?;
+    let coordinators = groups.existing();
+
+    let mut descriptions = Vec::new();
+    for (index, group) in listed.iter().enumerate().filter(|(_, group)| group.members > 0) {
+        let at = partition_of(&offsets_topic, &group.group_id);
+        let coordinator = coordinators.iter().find(|coordinator| coordinator.partition() == at);
+        let describe = coordinator.and_then(|found| found.look(|groups| described(groups, &group.group_id)).ok()?);
+        descriptions.extend(describe.map(|describe| (index, describe)));
+        pace().await;
+    }
+    if descriptions.is_empty() {
+        return None;
+    }
+
+    let image = groups.state.topics.image();
+    let decoded = shard.offload(async move {
+        let mut topics = BTreeSet::new();
+        for (index, describe) in descriptions {
+            let (group, _) = describe(&image, ADMIN_ROW_COUNT_MAX.min(OFFSET_COUNT_MAX - topics.len()));
+            let assigned = group.members.iter().flat_map(|member| &member.assignment);
+            topics.extend(assigned.filter_map(|topic| Some((index, image.topic_named(&topic.name)?.topic_id))));
+            pace().await;
+        }
+        Vec::from_iter(topics)
+    });
+    timeout_at(shard, deadline, decoded).await.ok()
+}

@@ -1,0 +1,134 @@
+//! The lag in time: the age of the first batch that a group has not read. The timestamp is that of the log, so it is
+//! the same after a restart and at a new leader. Reads from disk have a budget, and their results are kept, so a group
+//! that has stopped costs one read for each partition.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use ouzel_broker_core::Partition;
+use ouzel_protocol::{BatchHeader, LeaderEpoch, Offset, PartitionId};
+use ouzel_runtime::{Instant, timeout_at};
+
+use crate::shard::state::ShardState;
+
+/// Bytes that a shard may read from disk in one period.
+const BUDGET_BYTES: usize = 32 * 1024 * 1024;
+const BUDGET_PERIOD: Duration = Duration::from_secs(10);
+/// The least cost of a read.
+const READ_BYTES_MIN: usize = 64 * 1024;
+/// Batches in each of the two generations that are kept.
+const KEPT_COUNT_MAX: usize = 8_192;
+/// Batches in a row that are searched for one with records.
+const SEARCH_COUNT_MAX: usize = 16;
+
+/// A position in a log. After a rescue, an offset may have another record, but only in a new leader epoch.
+type Position = (PartitionId, LeaderEpoch, Offset);
+
+#[derive(Clone, Copy)]
+enum Batch {
+    Records {
+        timestamp_ms: i64,
+    },
+    /// A transaction marker or an empty batch, which no application reads.
+    Skipped {
+        end: Offset,
+    },
+}
+
+#[derive(Default)]
+pub(super) struct Timestamps {
+    newer: RefCell<BTreeMap<Position, Batch>>,
+    older: RefCell<BTreeMap<Position, Batch>>,
+    spent_bytes: Cell<usize>,
+    period_end: Cell<Option<Instant>>,
+}
+
+impl Timestamps {
+    /// Returns the age of the first unread batch, or 0 without one. Returns `None` if the batch has no timestamp, or
+    /// cannot be read within the budget and the deadline.
+    pub(super) async fn age_ms(
+        &self,
+        state: &ShardState,
+        partition: &Partition,
+        mut unread: Range<Offset>,
+        deadline: Instant,
+    ) -> Option<u64> {
+        for _ in 0..SEARCH_COUNT_MAX {
+            if unread.is_empty() {
+                return Some(0);
+            }
+
+            let at = (partition.partition_id, state.topics.resolve(partition).leader_epoch, unread.start);
+            match self.batch(state, at, deadline).await? {
+                Batch::Skipped { end } => unread.start = end,
+                Batch::Records { timestamp_ms } => {
+                    let now_ms = u64::try_from(state.shard.wall_ms()).ok()?;
+                    return Some(now_ms.saturating_sub(timestamp_ms.try_into().ok()?));
+                }
+            }
+        }
+        None
+    }
+
+    async fn batch(&self, state: &ShardState, at: Position, deadline: Instant) -> Option<Batch> {
+        let kept = self.newer.borrow().get(&at).copied().or_else(|| self.older.borrow_mut().remove(&at));
+        if let Some(batch) = kept {
+            return Some(self.keep(at, batch));
+        }
+
+        let (id, _, offset) = at;
+        if !state.store.plan_read(id, offset, 1, true).ok()?.needs_disk() {
+            return Some(Batch::of(&state.store.header_at(id, offset).await.ok()??));
+        }
+
+        let now = state.shard.now();
+        if now >= deadline || !self.admits_read(now) {
+            return None;
+        }
+        let header = timeout_at(&state.shard, deadline, state.store.header_at(id, offset)).await.ok()?.ok()??;
+        self.spent_bytes.update(|spent| spent + header.total_bytes().saturating_sub(READ_BYTES_MIN));
+        Some(self.keep(at, Batch::of(&header)))
+    }
+
+    /// Takes the least cost of a read from the budget, if any is left.
+    fn admits_read(&self, now: Instant) -> bool {
+        if self.period_end.get().is_none_or(|end| now >= end) {
+            self.period_end.set(Some(now + BUDGET_PERIOD));
+            self.spent_bytes.set(0);
+        }
+        self.spent_bytes.replace(self.spent_bytes.get() + READ_BYTES_MIN) < BUDGET_BYTES
+    }
+
+    fn keep(&self, at: Position, batch: Batch) -> Batch {
+        self.newer.borrow_mut().insert(at, batch);
+        if self.newer.borrow().len() >= KEPT_COUNT_MAX {
+            self.older.replace(self.newer.take());
+        }
+        batch
+    }
+}
+
+impl Batch {
+    fn of(header: &BatchHeader) -> Self {
+        if header.is_control() || header.record_count == 0 {
+            Self::Skipped { end: header.end_offset() }
+        } else {
+            Self::Records { timestamp_ms: header.max_timestamp }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_period_admits_a_limited_number_of_reads() {
+        let timestamps = Timestamps::default();
+        let admitted = |now| (0..1_000).filter(|_| timestamps.admits_read(now)).count();
+        let start = Instant::from_nanos(1);
+        assert_eq!([start, start + BUDGET_PERIOD / 2, start + BUDGET_PERIOD].map(admitted), [512, 0, 512]);
+    }
+}

@@ -1,0 +1,12 @@
+//! The way from the lower layers to the handler of queries, which is in `handle/queries.rs`.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
+use ouzel_protocol::native::DecodeError;
+
+/// The handler of the queries for one shard.
+pub(crate) trait QueryService {
+    fn handle(self: Rc<Self>, query: Bytes) -> LocalBoxFuture<'static, Result<Bytes, DecodeError>>;
+}
