@@ -4,11 +4,14 @@ use ouzel_client::TransactionDescription;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use crate::missing::Missing;
+
 /// The unfinished transactions of all nodes, the oldest first.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct Transactions {
     pub transactions: Vec<OpenTransaction>,
     pub left_out: usize,
+    pub missing: Option<Missing>,
 }
 
 /// A transaction with its age.

@@ -6,7 +6,7 @@ use axum::extract::State;
 use futures_util::{StreamExt, stream};
 use ouzel_admin_api as api;
 use ouzel_broker_core::access::Resource;
-use ouzel_client::{ErrorCode, TransactionPhase};
+use ouzel_client::{ErrorCode, Listing, TransactionPhase};
 use ouzel_protocol::access::{Operation, ResourceType};
 
 use super::Admin;
@@ -29,11 +29,11 @@ pub fn is_unfinished(phase: TransactionPhase) -> bool {
 /// Lists the unfinished transactions whose ids the client may describe, the oldest first.
 pub(super) async fn list(State(admin): State<Arc<Admin>>, client: HttpClient) -> HandlerResult<api::Transactions> {
     let remote = &RemoteClient::new(&admin, LOOK_MS_MAX);
-    let listings = remote
-        .look("the transactions", |client| async { client.admin().transactions_in(UNFINISHED_PHASES).await })
+    let Listing { items, missing } = remote
+        .look("the transactions", |client| async { client.admin().available_transactions(UNFINISHED_PHASES).await })
         .await?;
     let sees = |id: &str| client.authorizer.allows(Operation::Describe, Resource(ResourceType::TransactionalId, id));
-    let listings = listings.into_iter().filter(|listing| sees(&listing.id));
+    let listings = items.into_iter().filter(|listing| sees(&listing.id));
     let mut ids: Vec<String> = listings.map(|listing| listing.id).collect();
     let excess_count = ids.len().saturating_sub(TRANSACTION_COUNT_MAX);
     ids.truncate(TRANSACTION_COUNT_MAX);
@@ -58,7 +58,14 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>, client: HttpClient) ->
         described.partitions.sort();
         api::OpenTransaction { transaction: (&*described).into(), open_for_ms: described.started_ms.map(age_ms) }
     }));
-    Ok(Json(api::Transactions { left_out: excess_count + found.len() - rows.len(), transactions: rows }))
+
+    let missing = missing.map(|part| api::Missing {
+        nodes: part.nodes.iter().map(|node| node.0).collect(),
+        partitions: 0,
+        coordinators: part.partitions.iter().map(|index| index.0).collect(),
+        message: part.to_string(),
+    });
+    Ok(Json(api::Transactions { left_out: excess_count + found.len() - rows.len(), transactions: rows, missing }))
 }
 
 /// Aborts the open transaction of an id, and fences its producer.

@@ -39,9 +39,11 @@ def test_lists_have_the_served_entries_and_commands_name_the_missing_part(testbe
         assert served and {row[key] for response in responses for row in response[rows]} == served
 
         done = ouzel(f"{command} list --json", status=1)
+        shown = alive[0].api({"group": "cluster/groups", "transaction": "transactions"}[command])
         leaderless = ", ".join(str(index) for index, leader in sorted(alive[0].leaders(topic).items()) if leader < 0)
         assert {row[field] for row in json.loads(done.stdout)[f"{command}s"]} == served
         assert f"{topic} have no leader: {leaderless};" in done.stderr
+        assert ", ".join(map(str, shown["missing"]["coordinators"])) == leaderless
         assert f"some partitions of {topic}" in ouzel(f"{command} list --user alice --password-file alice", status=1).stderr
 
     assert "app-" in ouzel("group describe --regex app-.*", status=1).stdout

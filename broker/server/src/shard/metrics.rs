@@ -2,7 +2,7 @@
 //! hops, refusals. Owns plain cells that only this shard changes. The admin server gets copies.
 //!
 //! Durations are differences between times that the handling of a request reads anyway. Beyond those, the clock is read
-//! once for each message of responses that was sent, for each Kafka request, and for each partition with fetched records.
+//! once for each message of responses that was sent, for each Kafka request, and for each fetched partition.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
