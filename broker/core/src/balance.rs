@@ -3,6 +3,7 @@
 //!
 //! The measure is the sum of the squared loads: first of the replicas, then of the leaders, then of the shards. Each
 //! counts first within a topic, because its partitions are alike in size and traffic, and then over all topics.
+//! Internal topics count only within themselves, because most of their partitions are idle.
 
 mod load;
 mod placer;

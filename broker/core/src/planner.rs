@@ -115,6 +115,7 @@ struct Entry<'a> {
     replicas_wanted: usize,
     is_moving: bool,
     is_pinned: bool,
+    is_internal: bool,
     cause: Cause,
 }
 
@@ -163,6 +164,7 @@ impl<'a> Planner<'a> {
                 replicas_wanted: self.image.replicas_wanted(topic, partition),
                 is_moving: target.is_some(),
                 is_pinned: partition.is_pinned,
+                is_internal: topic.is_internal(),
                 cause: Cause::Balance,
             };
             self.assign(&mut plan.loads, &mut entry, present.to_vec());
@@ -173,7 +175,7 @@ impl<'a> Planner<'a> {
 
     fn assign(&mut self, of_topic: &mut [Load; 2], entry: &mut Entry<'_>, nodes: Vec<NodeId>) {
         for aspect in Aspect::ALL {
-            for loads in [&mut *of_topic, &mut self.loads] {
+            for loads in std::iter::once(&mut *of_topic).chain((!entry.is_internal).then_some(&mut self.loads)) {
                 loads[aspect as usize].shift(aspect.of(&entry.nodes), aspect.of(&nodes));
             }
         }
@@ -276,6 +278,10 @@ impl<'a> Planner<'a> {
     fn improve(&mut self, topic: &mut TopicPlan<'_>, at: usize, step: Step) -> bool {
         let TopicPlan { entries, loads } = topic;
         let entry = &mut entries[at];
+        if entry.is_internal && step.scope == Scope::Cluster {
+            return false;
+        }
+
         let from = step.aspect.of(&entry.nodes);
         let of_topic = &loads[step.aspect as usize];
         let of_cluster = &self.loads[step.aspect as usize];

@@ -113,6 +113,25 @@ fn topics_with_one_partition_follow_the_weights() {
 }
 
 #[test]
+fn internal_partitions_are_no_load_for_new_topics() {
+    for nodes in [4, 5, 7] {
+        let mut cluster = Cluster::of_equal_nodes(nodes, 2);
+        cluster.run(Command::create_internal_topic("__consumer_offsets", TopicId(100)));
+        cluster.run(Command::create_internal_topic("__transaction_state", TopicId(101)));
+        (1..=nodes).for_each(|id| cluster.run(create(id.into(), 1, 3)));
+
+        let image = &cluster.image;
+        let of_users = image.partitions().filter(|(topic, ..)| !topic.is_internal());
+        let assignments: Vec<_> = of_users.map(|(.., partition)| image.replicas(partition)).collect();
+        for node in image.staying() {
+            assert_eq!(assignments.iter().filter(|nodes| nodes.contains(&node)).count(), 3, "{assignments:?}");
+            assert_eq!(assignments.iter().filter(|nodes| nodes[0] == node).count(), 1, "{assignments:?}");
+        }
+        assert_eq!(cluster.moves(), []);
+    }
+}
+
+#[test]
 fn other_changes_than_creations_begin_balancing_once_the_cluster_is_calm() {
     let changes: [fn(&mut Cluster); 4] = [
         |cluster| cluster.join(2, 1, None),

@@ -44,6 +44,12 @@ impl<'a> Loads<'a> {
         self.shards.add(nodes, slot, count as i64);
     }
 
+    /// Takes one partition away.
+    pub(crate) fn remove(&mut self, nodes: &[NodeId], slot: u16) {
+        self.add_to_nodes(nodes, -1);
+        self.shards.add(nodes, slot, -1);
+    }
+
     fn add_to_nodes(&mut self, nodes: &[NodeId], count: i64) {
         for aspect in Aspect::ALL {
             self.nodes[aspect as usize].add(aspect.of(nodes), count);
@@ -57,13 +63,16 @@ impl<'a> Loads<'a> {
 impl Placer<'_> {
     /// Returns the nodes of `count` new partitions, each in one of `groups`. The preferred leader comes first.
     pub(crate) fn choose_nodes(&mut self, groups: &[Vec<NodeId>], count: usize) -> Vec<Vec<NodeId>> {
+        let nodes: BTreeSet<_> = groups.iter().flatten().copied().collect();
         let mut assignments = vec![Vec::new(); count];
         for assignment in &mut assignments {
             let rank = |to: &Candidate<'_>| {
                 let gains = (to.leaders.0, to.copies.0, to.leaders.1, to.copies.1);
                 // A node leads in all of its groups, so that several nodes share its load when it fails.
                 let led_count = self.of_cluster.leaders_by_group.get(to.group).map_or(0, |led| led.of(to.leader));
-                (Reverse(gains), led_count, to.leader)
+                // Each group of a ring begins with another node, so topics with one partition get different leaders.
+                let predecessor = nodes.range(..to.leader).next_back().or(nodes.last());
+                (Reverse(gains), led_count, predecessor.is_some_and(|node| to.group.contains(node)), to.leader)
             };
             let best = self.candidates(groups, assignment).into_iter().min_by_key(rank).expect("there is a group");
             self.assign(assignment, best.group.to_vec(), best.leader);

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ouzel_protocol::{NodeId, PartitionId, SetId, ShardIndex, TopicId};
 
+use super::internal::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use super::record::{Placement, ShardMove};
 use super::sets::Groups;
 use super::{MetadataImage, Topic};
@@ -83,6 +84,11 @@ fn placer<'a>(image: &MetadataImage, topic: Option<&Topic>, counts: &'a ShardCou
         for shard in 0..state.shards {
             of_cluster.add(&[node], shard, image.partition_count_on(node, ShardIndex(shard)));
         }
+    }
+
+    let internal = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].into_iter().filter_map(|name| image.topic_named(name));
+    for partition in internal.flat_map(|topic| &topic.partitions) {
+        of_cluster.remove(image.replicas(partition), image.slot(partition));
     }
     Placer { weights: image.staying_weights(), of_topic, of_cluster }
 }

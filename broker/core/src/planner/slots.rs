@@ -5,15 +5,16 @@ use ouzel_protocol::NodeId;
 
 use super::PlannedMove;
 use crate::balance::{Scope, ShardCounts, ShardLoads};
-use crate::{Cause, MetadataImage, Partition};
+use crate::{Cause, MetadataImage, Partition, Topic};
 
 /// Returns the moves to other slots. Each lowers the sum of the squared loads of the shards: within its topic, or over
 /// all topics without raising that of its topic.
 pub(super) fn plan(image: &MetadataImage) -> Vec<PlannedMove> {
-    let entry = |partition| Entry { partition, nodes: image.replicas(partition), slot: image.slot(partition) };
-    let mut topics: Vec<Vec<_>> = image.topics().map(|topic| topic.partitions.iter().map(entry).collect()).collect();
+    let mut topics: Vec<_> = image.topics().map(|topic| entries(image, topic)).collect();
     let counts = image.shard_counts();
-    let mut of_cluster = loads(&counts, topics.iter().flatten());
+    let of_kind = |is_internal| loads(&counts, topics.iter().flatten().filter(|one| one.is_internal == is_internal));
+    let mut of_cluster = of_kind(false);
+    let mut of_internal = of_kind(true);
     let is_uneven = |topic: &Vec<Entry<'_>>| topic.len() > 1 && loads(&counts, topic).has_drifted(Scope::Topic);
     if !of_cluster.has_drifted(Scope::Cluster) && !topics.iter().any(is_uneven) {
         return Vec::new();
@@ -23,12 +24,13 @@ pub(super) fn plan(image: &MetadataImage) -> Vec<PlannedMove> {
         for topic in &mut topics {
             let mut of_topic = loads(&counts, &*topic);
             for entry in topic {
-                has_moved |= of_topic.improve(&mut of_cluster, entry.nodes, &mut entry.slot);
+                let of_all = if entry.is_internal { &mut of_internal } else { &mut of_cluster };
+                has_moved |= of_topic.improve(of_all, entry.nodes, &mut entry.slot);
             }
         }
     }
     let changed = topics.into_iter().flatten().filter(|entry| entry.slot != image.slot(entry.partition));
-    let planned = |Entry { partition, nodes, slot }| PlannedMove {
+    let planned = |Entry { partition, nodes, slot, .. }| PlannedMove {
         partition: partition.partition_id,
         nodes: nodes.to_vec(),
         cause: Cause::Cores { slot },
@@ -41,6 +43,14 @@ struct Entry<'a> {
     partition: &'a Partition,
     nodes: &'a [NodeId],
     slot: u16,
+    is_internal: bool,
+}
+
+fn entries<'a>(image: &'a MetadataImage, topic: &'a Topic) -> Vec<Entry<'a>> {
+    let is_internal = topic.is_internal();
+    let entry =
+        |partition| Entry { partition, nodes: image.replicas(partition), slot: image.slot(partition), is_internal };
+    topic.partitions.iter().map(entry).collect()
 }
 
 fn loads<'a, 'c>(counts: &'c ShardCounts, entries: impl IntoIterator<Item = &'a Entry<'a>>) -> ShardLoads<'c> {
