@@ -117,6 +117,7 @@ STALLING = [
     nemesis("faults-5", 210, "--seed 1 --minutes 3 --serial --nodes 5"),
     nemesis("moves", 220, "--seed 1 --minutes 3 --moves --upgrade", [BUILD_OLDER.name]),
     on_release("cluster-growth", 150, "ci/pytest ci/tests/elastic/test_growth.py -s", Load.STALLS),
+    on_release("cluster-traffic", 80, "ci/pytest ci/tests/elastic/test_traffic.py"),
     on_release("cluster-upgrade", 100, "ci/pytest ci/tests/elastic/test_upgrade.py -s", Load.STALLS, [BUILD_OLDER.name]),
     nemesis("slow-links", 40, "--scenario slow-links"),
 ]

@@ -85,11 +85,35 @@ pub struct Balance {
 pub struct BalancePlan {
     pub dry_run: bool,
     pub count: usize,
-    pub moves: Vec<PlannedMove>,
+    pub moves: Vec<ExplainedMove>,
     /// The reassignments from before the plan.
     pub under_way: usize,
     /// The partitions that the plan may not move.
     pub pinned: usize,
+    /// Empty if the plan cannot use the traffic.
+    #[serde(default)]
+    pub traffic: Vec<PlannedTraffic>,
+    /// The reason why the plan cannot use the traffic.
+    pub traffic_obstacle: Option<String>,
+}
+
+/// A planned reassignment with its reason and its cost.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct ExplainedMove {
+    #[serde(flatten)]
+    pub planned: PlannedMove,
+    #[serde(default)]
+    pub reason: String,
+    /// Null if the size is unknown.
+    pub copy_bytes: Option<u64>,
+}
+
+/// The bytes that a node receives and sends for its partitions, before and after a plan.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct PlannedTraffic {
+    pub node: u32,
+    pub bytes_per_second: u64,
+    pub planned_bytes_per_second: u64,
 }
 
 /// A request for an unclean election in the partitions of lost nodes.

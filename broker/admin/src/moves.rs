@@ -8,7 +8,7 @@ use axum::extract::State;
 use ouzel_admin_api as api;
 use ouzel_broker::handle::{ShardHandle, View};
 use ouzel_broker_core::driver::DriverInput;
-use ouzel_broker_core::planner::{self, DRIFT, EVEN};
+use ouzel_broker_core::planner::{self, ExplainedMove, Usage, traffic};
 use ouzel_broker_core::unclean_election::ElectedPartition;
 use ouzel_broker_core::{Cause, Command, Decommission, ListenerProtocol, MetadataImage};
 use ouzel_protocol::{ErrorCode, FeatureLevel, NodeId, PartitionId, ShardIndex};
@@ -85,22 +85,12 @@ pub(super) async fn balance(
             "start it, or remove it",
         ));
     }
-    let mut plan =
-        if image.members().is_empty() { Vec::new() } else { planner::plan(image, &nodes_down(&view), Some(EVEN)) };
-    if plan.is_empty() && image.members().len() > 1 {
-        let uses = admin.calls().one_slow(ShardIndex(0), ShardHandle::disk_uses).await?;
-        plan = planner::disks::plan(image, &uses, DRIFT);
-    }
-    let rows: Vec<_> =
-        plan.iter().take(ADMIN_ROW_COUNT_MAX).map(|one| row(image, one.partition, &one.nodes, one.cause)).collect();
-    let response = api::BalancePlan {
-        dry_run,
-        count: plan.len(),
-        moves: rows,
-        under_way: image.move_count(),
-        pinned: image.partitions().filter(|(.., partition)| partition.is_pinned).count(),
-    };
-    for command in planner::commands(plan).into_iter().filter(|_| !dry_run) {
+
+    let usage = admin.calls().one_slow(ShardIndex(0), ShardHandle::usage_of_nodes).await?;
+    let planning = tokio::task::spawn_blocking(move || plan_balance(&view, &usage, dry_run));
+    let (response, commands) =
+        planning.await.map_err(|_| HttpError::unavailable("the node stops", "ask another node"))?;
+    for command in commands.into_iter().filter(|_| !dry_run) {
         propose_about(&admin, &client, command, "the cluster", "balanced").await?;
     }
     Ok(Json(response))
@@ -155,6 +145,37 @@ pub(super) async fn upgrade(State(admin): State<Arc<Admin>>, client: HttpClient)
     let level = FeatureLevel::NEWEST;
     propose_about(&admin, &client, Command::RaiseLevel { level }, "the cluster", "upgraded").await?;
     Ok(Json(api::Upgrade { level_before: before.0, level: level.0 }))
+}
+
+/// Returns a plan, and the commands that queue it.
+fn plan_balance(view: &View, usage: &Usage, dry_run: bool) -> (api::BalancePlan, Vec<Command>) {
+    let image = &view.image;
+    let plan =
+        if image.members().is_empty() { Vec::new() } else { planner::plan_on_request(image, &nodes_down(view), usage) };
+    let explained = |ExplainedMove { planned, reason, copy_bytes }: &ExplainedMove| api::ExplainedMove {
+        planned: row(image, planned.partition, &planned.nodes, planned.cause),
+        reason: reason.clone(),
+        copy_bytes: *copy_bytes,
+    };
+
+    let before = traffic::of_nodes(image, usage, &[]);
+    let after = traffic::of_nodes(image, usage, &plan).unwrap_or_default();
+    let of_node = |(node, rate): (&NodeId, &u64)| api::PlannedTraffic {
+        node: node.0,
+        bytes_per_second: *rate,
+        planned_bytes_per_second: after[node],
+    };
+
+    let response = api::BalancePlan {
+        dry_run,
+        count: plan.len(),
+        moves: plan.iter().take(ADMIN_ROW_COUNT_MAX).map(explained).collect(),
+        under_way: image.move_count(),
+        pinned: image.partitions().filter(|(.., partition)| partition.is_pinned).count(),
+        traffic: before.iter().flatten().map(of_node).collect(),
+        traffic_obstacle: before.err().map(|obstacle| obstacle.to_string()),
+    };
+    (response, planner::commands(plan.into_iter().map(|one| one.planned).collect()))
 }
 
 fn row(image: &MetadataImage, id: PartitionId, to: &[NodeId], cause: Cause) -> api::PlannedMove {

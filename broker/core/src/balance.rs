@@ -9,7 +9,7 @@ mod load;
 mod placer;
 mod shards;
 
-pub(crate) use load::{Aspect, Load, Scope, Weights};
+pub(crate) use load::{Aspect, Load, Scope, Weights, only_in};
 pub use load::{DRIFT, EVEN};
 pub(crate) use placer::{Loads, Placer};
 pub(crate) use shards::{ShardCounts, ShardLoads};

@@ -11,6 +11,7 @@
 //! | `replica` | Replicates the log of a replica set, elects its leader and changes its members. |
 //! | `history` | Tells an old image of a data directory from the true one, by the marks that peers have heard. |
 //! | `balance` | Measures the loads of nodes and shards, and places new partitions by that measure. |
+//! | `traffic` | Keeps the history of the bytes that clients produce to each partition and fetch from it. |
 //! | `planner` | Chooses the partitions that move, and their targets. |
 //! | `driver` | Chooses the next step of each move. |
 //! | `estimate` | Estimates the time that the moves still take. |
@@ -49,6 +50,7 @@ mod state_kind;
 pub mod tables;
 mod tagged;
 mod topic_config;
+pub mod traffic;
 pub mod unclean_election;
 
 pub use cluster_settings::{ClusterKey, ClusterSettings};

@@ -1,27 +1,34 @@
-//! Chooses the partitions that move, and their targets, as a pure function of the metadata.
+//! Chooses the partitions that move, and their targets, as a pure function of the metadata and of measurements.
 //!
 //! Missing replicas, drains and racks come first. Then the replicas are spread, and then the leaders. Each step of that
 //! lowers the measure of `balance.rs`, so no plan undoes an earlier one. Once the nodes are even, `slots.rs` spreads
 //! the partitions over their shards, and `disks.rs` evens out their bytes. Neither changes a count of the steps before.
-//! `space.rs` changes the target of a move that does not fit on a disk.
+//! `traffic.rs` comes last. `space.rs` changes the target of a move that does not fit on a disk.
 
-pub mod disks;
+mod disks;
+mod layout;
+mod reasons;
 mod slots;
 pub mod space;
 #[cfg(test)]
 mod tests;
+pub mod traffic;
+mod usage;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use ouzel_protocol::{NodeId, PartitionId};
+use ouzel_protocol::{NodeId, PartitionId, TopicId};
 
 use crate::balance::{Aspect, Load, Scope, Weights};
 use crate::limits::MOVE_COUNT_MAX;
 use crate::metadata::{Groups, rotation};
 use crate::{Cause, ClusterKey, Command, MetadataImage, Topic};
+use layout::Layout;
 
 pub use crate::balance::{DRIFT, EVEN};
+pub use reasons::ExplainedMove;
+pub use usage::Usage;
 
 /// A move that the planner wants.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,23 +66,27 @@ impl Balancer {
 /// Returns the moves that are due. They avoid the nodes in `down`. If no node is down, they also spread each load that
 /// deviates by more than `drift`. Partitions that move already count at their targets.
 pub fn plan(image: &MetadataImage, down: &BTreeSet<NodeId>, drift: Option<f64>) -> Vec<PlannedMove> {
-    let mut planner = Planner::new(image, down);
-    let mut topics: Vec<TopicPlan<'_>> = image.topics().map(|topic| planner.enter(topic)).collect();
-    topics.iter_mut().for_each(|topic| planner.mend(topic));
+    let layout = Layout::of(image);
     let drift = drift.filter(|_| image.staying().all(|node| !down.contains(&node)));
-    if let Some(drift) = drift {
-        for aspect in Aspect::ALL {
-            for topic in &mut topics {
-                planner.spread(std::slice::from_mut(topic), aspect, Scope::Topic, drift);
-            }
-            planner.spread(&mut topics, aspect, Scope::Cluster, drift);
-        }
-    }
-    let changed = topics.into_iter().flat_map(|topic| topic.entries).filter(|entry| entry.nodes != entry.present);
-    let moves: Vec<_> =
-        changed.map(|Entry { id, nodes, cause, .. }| PlannedMove { partition: id, nodes, cause }).collect();
+    let moves = plan_nodes(&layout, down, drift);
     let is_settled = moves.is_empty() && image.move_count() == 0;
-    if is_settled && drift.is_some() { slots::plan(image) } else { moves }
+    if is_settled && drift.is_some() { slots::plan(&layout) } else { moves }
+}
+
+/// Returns the moves that even out the disks, or else the traffic. Returns none while partitions move.
+pub fn plan_by_usage(image: &MetadataImage, usage: &Usage) -> Vec<ExplainedMove> {
+    if image.move_count() > 0 {
+        return Vec::new();
+    }
+
+    let swaps = disks::plan(image, &usage.disks, DRIFT);
+    if swaps.is_empty() { traffic::plan(image, usage) } else { reasons::explain(image, usage, swaps) }
+}
+
+/// Returns the next moves of `ouzel cluster balance`.
+pub fn plan_on_request(image: &MetadataImage, down: &BTreeSet<NodeId>, usage: &Usage) -> Vec<ExplainedMove> {
+    let by_count = plan(image, down, Some(EVEN));
+    if by_count.is_empty() { plan_by_usage(image, usage) } else { reasons::explain(image, usage, by_count) }
 }
 
 /// Returns the commands that queue planned moves.
@@ -89,11 +100,35 @@ pub fn commands(mut moves: Vec<PlannedMove>) -> Vec<Command> {
     chunks.map(command).collect()
 }
 
+/// Returns the moves of [`plan`] that change nodes or leaders.
+fn plan_nodes(layout: &Layout<'_>, down: &BTreeSet<NodeId>, drift: Option<f64>) -> Vec<PlannedMove> {
+    let mut planner = Planner::new(layout, down);
+    let mut topics: Vec<TopicPlan<'_>> = layout.image.topics().map(|topic| planner.enter(topic)).collect();
+    topics.iter_mut().for_each(|topic| planner.mend(topic));
+    if let Some(drift) = drift {
+        for aspect in Aspect::ALL {
+            for topic in &mut topics {
+                planner.spread(std::slice::from_mut(topic), aspect, Scope::Topic, drift);
+            }
+            planner.spread(&mut topics, aspect, Scope::Cluster, drift);
+        }
+    }
+    let changed = topics.into_iter().flat_map(|topic| topic.entries).filter(|entry| entry.nodes != entry.present);
+    changed.map(|Entry { id, nodes, cause, .. }| PlannedMove { partition: id, nodes, cause }).collect()
+}
+
+/// Returns the class of a topic's partitions. A swap within a class changes no count. Topics with one partition form
+/// one class, because they have no shares of their own.
+fn swap_class(topic: &Topic) -> Option<TopicId> {
+    (topic.partitions.len() > 1).then_some(topic.topic_id)
+}
+
 /// Returns whether new partitions are the only change of the nodes and their loads.
 fn has_only_grown(before: &MetadataImage, image: &MetadataImage) -> bool {
     let deleted_count = |image: &MetadataImage| image.next_partition_id().0 - image.partition_count() as u64;
     let none = BTreeSet::new();
-    let mut planner = Planner::new(image, &none);
+    let layout = Layout::of(image);
+    let mut planner = Planner::new(&layout, &none);
     before.members() == image.members()
         && before.nodes().eq(image.nodes())
         && before.staying().eq(image.staying())
@@ -102,7 +137,7 @@ fn has_only_grown(before: &MetadataImage, image: &MetadataImage) -> bool {
         && image.topics().all(|topic| match before.topic(topic.topic_id) {
             Some(old) => topic.partitions.starts_with(&old.partitions),
             // A client may have placed the topic, and then removed its pins.
-            None => planner.is_even(topic),
+            None => planner.is_even(topic, DRIFT),
         })
 }
 
@@ -127,6 +162,7 @@ struct TopicPlan<'a> {
 
 struct Planner<'a> {
     image: &'a MetadataImage,
+    layout: &'a Layout<'a>,
     down: &'a BTreeSet<NodeId>,
     weights: Weights,
     /// The groups of each size whose nodes are all up.
@@ -136,18 +172,19 @@ struct Planner<'a> {
 }
 
 impl<'a> Planner<'a> {
-    fn new(image: &'a MetadataImage, down: &'a BTreeSet<NodeId>) -> Self {
+    fn new(layout: &'a Layout<'a>, down: &'a BTreeSet<NodeId>) -> Self {
+        let image = layout.image;
         let is_up = |group: &Vec<NodeId>| group.iter().all(|node| !down.contains(node));
         let groups =
             [1, 3, 5].map(|size| (size, Groups::of(image, size, down).groups.into_iter().filter(is_up).collect()));
-        Self { image, down, weights: image.staying_weights(), groups: groups.into(), loads: Default::default() }
+        Self { image, layout, down, weights: image.staying_weights(), groups: groups.into(), loads: Default::default() }
     }
 
     /// Returns whether a topic needs no move for its own sake.
-    fn is_even(&mut self, topic: &'a Topic) -> bool {
+    fn is_even(&mut self, topic: &'a Topic, drift: f64) -> bool {
         let mut plan = self.enter(topic);
         for aspect in Aspect::ALL {
-            self.spread(std::slice::from_mut(&mut plan), aspect, Scope::Topic, DRIFT);
+            self.spread(std::slice::from_mut(&mut plan), aspect, Scope::Topic, drift);
         }
         plan.entries.iter().all(|entry| entry.nodes == entry.present)
     }
@@ -156,7 +193,7 @@ impl<'a> Planner<'a> {
         let mut plan = TopicPlan { entries: Vec::new(), loads: Default::default() };
         for partition in &topic.partitions {
             let target = self.image.move_of(partition.partition_id).map(|moving| &moving.nodes[..]);
-            let present = target.unwrap_or_else(|| self.image.replicas(partition));
+            let present = target.unwrap_or_else(|| self.layout.nodes(partition));
             let mut entry = Entry {
                 id: partition.partition_id,
                 present,

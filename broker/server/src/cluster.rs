@@ -64,6 +64,7 @@ pub(crate) fn start(
         member.spawn(batch_limits::report(Rc::clone(member)));
         member.spawn_in_background(plain_links::close(Rc::clone(member)));
         member.spawn(moves::report_disk(Rc::clone(member)));
+        member.spawn_in_background(moves::measuring::measure(Rc::clone(member)));
         member.spawn(moves::driver::drive(Rc::clone(member)));
         member
             .spawn(relay::keep_relay_routes(Rc::clone(member), |member| Message::Gossip(gossip::news(&member.state))));

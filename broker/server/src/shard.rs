@@ -29,4 +29,5 @@ pub(crate) mod spare_bodies;
 pub(crate) mod state;
 pub(crate) mod status;
 pub(crate) mod topic_table;
+pub(crate) mod traffic;
 pub(crate) mod work_memory;

@@ -109,7 +109,7 @@ impl Load {
         })
     }
 
-    pub(super) fn of(&self, node: NodeId) -> i64 {
+    pub(crate) fn of(&self, node: NodeId) -> i64 {
         self.of_nodes.get(&node).copied().unwrap_or(0)
     }
 
@@ -118,6 +118,7 @@ impl Load {
     }
 }
 
-fn only_in(nodes: &[NodeId], others: &[NodeId]) -> impl Iterator<Item = NodeId> {
+/// Returns the nodes that are not among `others`.
+pub(crate) fn only_in(nodes: &[NodeId], others: &[NodeId]) -> impl Iterator<Item = NodeId> {
     nodes.iter().copied().filter(|node| !others.contains(node))
 }

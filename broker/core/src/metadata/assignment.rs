@@ -89,7 +89,7 @@ impl MetadataImage {
     }
 
     /// Returns the shards of the largest of these members.
-    pub(super) fn slot_count(&self, nodes: &[NodeId]) -> u16 {
+    pub(crate) fn slot_count(&self, nodes: &[NodeId]) -> u16 {
         nodes.iter().map(|node| self.members[node].registration.shards()).max().unwrap_or(1)
     }
 

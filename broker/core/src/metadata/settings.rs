@@ -184,6 +184,7 @@ impl MetadataImage {
 pub(super) fn level_of_setting(name: &str) -> FeatureLevel {
     match ClusterKey::named(name) {
         Some(ClusterKey::TransactionalIdExpirationMs) => FeatureLevel::HISTORY,
+        Some(ClusterKey::BalanceWindowMs) => FeatureLevel::MAINTENANCE,
         _ => FeatureLevel::OLDEST,
     }
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ouzel_protocol::peer::DiskUse;
 use ouzel_protocol::{NodeId, PartitionId, TopicId};
 
-use super::{EVEN, PlannedMove};
+use super::{DRIFT, EVEN, PlannedMove, swap_class};
 use crate::{Cause, MetadataImage};
 
 /// Swaps in one plan. The next plan measures again.
@@ -14,13 +14,9 @@ const SWAP_COUNT_MAX: usize = 8;
 
 /// Returns the swaps that are due if two disks differ by more than `drift` of their size. `uses` must have all nodes
 /// that stay. Each swap lowers the sum of the squared stored bytes, each divided by the size of its disk.
-pub fn plan(image: &MetadataImage, uses: &BTreeMap<NodeId, DiskUse>, drift: f64) -> Vec<PlannedMove> {
-    let disk = |node| {
-        let size = image.traits(node).disk_bytes.filter(|bytes| *bytes > 0)?;
-        Some((node, Disk { stored: uses.get(&node)?.stored_bytes as f64, size: size as f64 }))
-    };
-    let Some(mut disks) = image.staying().map(disk).collect::<Option<_>>().map(Disks) else { return Vec::new() };
-    if disks.spread() <= drift || image.move_count() > 0 {
+pub(super) fn plan(image: &MetadataImage, uses: &BTreeMap<NodeId, DiskUse>, drift: f64) -> Vec<PlannedMove> {
+    let Some(mut disks) = Disks::of(image, uses) else { return Vec::new() };
+    if disks.spread() <= drift {
         return Vec::new();
     }
     let sizes: BTreeMap<_, _> = uses.values().flat_map(|used| used.largest.iter().copied()).collect();
@@ -29,7 +25,7 @@ pub fn plan(image: &MetadataImage, uses: &BTreeMap<NodeId, DiskUse>, drift: f64)
     while moves.len() < 2 * SWAP_COUNT_MAX && disks.spread() > EVEN {
         let swaps = classes.values().flat_map(|assignments| swaps(assignments)).map(|swap| (disks.gain(&swap), swap));
         let Some((_, swap)) = swaps.filter(|(gain, _)| *gain > 0.0).max_by(|a, b| a.0.total_cmp(&b.0)) else { break };
-        disks.shift(&swap);
+        disks.shift(swap.changes());
         for (partition, nodes) in [(swap.large, swap.to), (swap.small, swap.from)] {
             moves.push(PlannedMove { partition, nodes: nodes.to_vec(), cause: Cause::Disks });
         }
@@ -39,15 +35,28 @@ pub fn plan(image: &MetadataImage, uses: &BTreeMap<NodeId, DiskUse>, drift: f64)
     moves
 }
 
+/// Returns whether changes of the stored bytes leave the disks well below the threshold of swaps, or no less even.
+pub(super) fn tolerate(
+    image: &MetadataImage,
+    uses: &BTreeMap<NodeId, DiskUse>,
+    changes: impl Iterator<Item = (NodeId, f64)>,
+) -> bool {
+    let Some(mut disks) = Disks::of(image, uses) else { return true };
+    let spread = disks.spread();
+    let cost = disks.cost();
+
+    disks.shift(changes);
+    disks.spread() <= EVEN.midpoint(DRIFT) || (disks.spread() <= spread && disks.cost() <= cost)
+}
+
 /// Partitions that may swap, by their nodes, each with its bytes.
 type Class<'a> = BTreeMap<&'a [NodeId], BTreeSet<(u64, PartitionId)>>;
 
-/// Returns the partitions of each topic. Topics with one partition form one class, because they have no shares of their
-/// own. A partition that is not among the largest of a node counts as empty.
+/// Returns the partitions of each class. A partition that is not among the largest of a node counts as empty.
 fn classes<'a>(image: &'a MetadataImage, sizes: &BTreeMap<PartitionId, u64>) -> BTreeMap<Option<TopicId>, Class<'a>> {
     let mut classes = BTreeMap::<_, Class<'_>>::new();
     for (topic, _, partition) in image.partitions().filter(|(.., partition)| !partition.is_pinned) {
-        let class = classes.entry((topic.partitions.len() > 1).then_some(topic.topic_id)).or_default();
+        let class = classes.entry(swap_class(topic)).or_default();
         let id = partition.partition_id;
         class.entry(image.replicas(partition)).or_default().insert((sizes.get(&id).copied().unwrap_or(0), id));
     }
@@ -101,6 +110,18 @@ impl Swap<'_> {
 }
 
 impl Disks {
+    fn of(image: &MetadataImage, uses: &BTreeMap<NodeId, DiskUse>) -> Option<Self> {
+        let disk = |node| {
+            let size = image.traits(node).disk_bytes.filter(|bytes| *bytes > 0)?;
+            Some((node, Disk { stored: uses.get(&node)?.stored_bytes as f64, size: size as f64 }))
+        };
+        image.staying().map(disk).collect::<Option<_>>().map(Self)
+    }
+
+    fn cost(&self) -> f64 {
+        self.0.values().map(|disk| disk.stored * disk.stored / disk.size).sum()
+    }
+
     /// Returns the difference between the fullest and the emptiest disk, as a share of their sizes.
     fn spread(&self) -> f64 {
         let shares = || self.0.values().map(|disk| disk.stored / disk.size);
@@ -116,7 +137,7 @@ impl Disks {
         swap.changes().map(gain).sum()
     }
 
-    fn shift(&mut self, swap: &Swap<'_>) {
-        swap.changes().for_each(|(node, change)| _ = self.0.entry(node).and_modify(|disk| disk.stored += change));
+    fn shift(&mut self, changes: impl Iterator<Item = (NodeId, f64)>) {
+        changes.for_each(|(node, change)| _ = self.0.entry(node).and_modify(|disk| disk.stored += change));
     }
 }

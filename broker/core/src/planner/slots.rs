@@ -4,13 +4,15 @@
 use ouzel_protocol::NodeId;
 
 use super::PlannedMove;
+use super::layout::Layout;
 use crate::balance::{Scope, ShardCounts, ShardLoads};
-use crate::{Cause, MetadataImage, Partition, Topic};
+use crate::{Cause, Partition, Topic};
 
 /// Returns the moves to other slots. Each lowers the sum of the squared loads of the shards: within its topic, or over
 /// all topics without raising that of its topic.
-pub(super) fn plan(image: &MetadataImage) -> Vec<PlannedMove> {
-    let mut topics: Vec<_> = image.topics().map(|topic| entries(image, topic)).collect();
+pub(super) fn plan(layout: &Layout<'_>) -> Vec<PlannedMove> {
+    let image = layout.image;
+    let mut topics: Vec<_> = image.topics().map(|topic| entries(layout, topic)).collect();
     let counts = image.shard_counts();
     let of_kind = |is_internal| loads(&counts, topics.iter().flatten().filter(|one| one.is_internal == is_internal));
     let mut of_cluster = of_kind(false);
@@ -29,13 +31,18 @@ pub(super) fn plan(image: &MetadataImage) -> Vec<PlannedMove> {
             }
         }
     }
-    let changed = topics.into_iter().flatten().filter(|entry| entry.slot != image.slot(entry.partition));
+    let changed = topics.into_iter().flatten().filter(|entry| entry.slot != layout.slot(entry.partition));
     let planned = |Entry { partition, nodes, slot, .. }| PlannedMove {
         partition: partition.partition_id,
         nodes: nodes.to_vec(),
         cause: Cause::Cores { slot },
     };
     changed.map(planned).collect()
+}
+
+/// Returns whether a topic needs no move for its own sake.
+pub(super) fn is_even(layout: &Layout<'_>, topic: &Topic) -> bool {
+    !loads(&layout.image.shard_counts(), &entries(layout, topic)).has_drifted(Scope::Topic)
 }
 
 /// One partition in the plan.
@@ -46,10 +53,10 @@ struct Entry<'a> {
     is_internal: bool,
 }
 
-fn entries<'a>(image: &'a MetadataImage, topic: &'a Topic) -> Vec<Entry<'a>> {
+fn entries<'a>(layout: &'a Layout<'_>, topic: &'a Topic) -> Vec<Entry<'a>> {
     let is_internal = topic.is_internal();
     let entry =
-        |partition| Entry { partition, nodes: image.replicas(partition), slot: image.slot(partition), is_internal };
+        |partition| Entry { partition, nodes: layout.nodes(partition), slot: layout.slot(partition), is_internal };
     topic.partitions.iter().map(entry).collect()
 }
 

@@ -1,5 +1,5 @@
 //! Gives the moves that a drain or a factor needs other nodes, if their replicas do not fit on the planned ones. The
-//! planner itself knows neither sizes nor free space.
+//! plan by count knows neither sizes nor free space.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -52,7 +52,8 @@ pub fn redirect(image: &MetadataImage, copies: &CopyProgress, reports: &BTreeMap
     cancellation.into_iter().chain(super::commands(targets.into_values().collect())).collect()
 }
 
-fn room(report: &NodeReport) -> Option<u64> {
+/// Returns the bytes that moves may add to a node.
+pub(super) fn room(report: &NodeReport) -> Option<u64> {
     if report.faults.iter().any(|fault| matches!(fault, Fault::DiskFull | Fault::DiskFails(_))) {
         return Some(0);
     }

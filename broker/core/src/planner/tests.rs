@@ -1,6 +1,7 @@
 //! Plans on clusters that grow and shrink. Each plan is carried out with the real records.
 
 mod disasters;
+mod traffic;
 
 use ouzel_protocol::native::DiskSpace;
 use ouzel_protocol::peer::{DiskUse, MoveProgress, NodeReport};

@@ -21,6 +21,7 @@ pub(crate) fn of_node(
             ClusterKey::AutoCreate => defaults.auto_create.into(),
             ClusterKey::Balance => defaults.balances.into(),
             ClusterKey::BalanceRate => defaults.balance_rate,
+            ClusterKey::BalanceWindowMs => defaults.balance_window_ms,
             ClusterKey::ConsumerHeartbeatMs => groups.consumer.heartbeat_interval_ms.into(),
             ClusterKey::ConsumerSessionMs => groups.consumer.session_timeout_ms.into(),
             ClusterKey::GroupSizeMax => groups.member_count_max as u64,

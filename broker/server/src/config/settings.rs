@@ -172,6 +172,9 @@ const OF_BROKERS: &[Setting] = &[
     Setting::of_cluster("balance.bytes.per.second", number("bytes", 1_024, i64::MAX as u64), "104857600")
         .explain("Most bytes that balancing copies to one node in a second")
         .why("Balancing is never urgent, so it leaves most of a disk and of a fast link to clients"),
+    Setting::of_cluster("balance.window.ms", number("ms", 1_000, KAFKA_INT_MAX), "300000")
+        .explain("How long the traffic of nodes or cores must be uneven before partitions move")
+        .why("Five minutes outlast most bursts, and a consumer that catches up after a restart"),
     Setting::of_cluster("log.retention.check.interval.ms", number("ms", 1, KAFKA_INT_MAX), "300000")
         .explain("Longest pause between two runs of retention, and how long new records with old timestamps stay")
         .why("Kafka's default, five minutes; with up to 10,000 partitions, retention runs every second"),

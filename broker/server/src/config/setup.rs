@@ -112,6 +112,8 @@ pub struct TopicDefaults {
     pub balances: bool,
     /// The limit for these moves into one node (`balance.bytes.per.second`).
     pub balance_rate: u64,
+    /// The time for which traffic must be uneven before partitions move (`balance.window.ms`).
+    pub balance_window_ms: u64,
 }
 
 impl Default for TopicDefaults {
@@ -123,6 +125,7 @@ impl Default for TopicDefaults {
             retention_check_ms: 300_000,
             balances: true,
             balance_rate: 100 << 20,
+            balance_window_ms: 300_000,
         }
     }
 }

@@ -1,14 +1,15 @@
 //! The calls that another thread can send to one shard. Each goes into the shard's admin queue at once, or is refused.
 //! No call blocks. The caller sets its own time limit, and gives a call up by dropping the receiver.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::join;
 use ouzel_broker_core::Command;
 use ouzel_broker_core::estimate::CopyProgress;
+use ouzel_broker_core::planner::Usage;
 use ouzel_broker_core::unclean_election::{ElectionScope, UncleanElection};
-use ouzel_protocol::peer::{DiskUse, MoveEstimate};
+use ouzel_protocol::peer::MoveEstimate;
 use ouzel_protocol::{ErrorCode, IsolationLevel, NodeId};
 use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_runtime::{Mailbox, SendError};
@@ -186,9 +187,9 @@ impl ShardHandle {
         }))
     }
 
-    /// Requests the stored bytes of each node that stays. Only shard 0 has links to all nodes.
-    pub fn disk_uses(&self) -> PendingResponse<BTreeMap<NodeId, DiskUse>> {
-        self.send(Call::<ShardParts>::in_task(async |here| moves::calls::disk_uses(&here.state).await))
+    /// Requests the sizes and the traffic at each node. Only shard 0 has links to all nodes.
+    pub fn usage_of_nodes(&self) -> PendingResponse<Usage> {
+        self.send(Call::<ShardParts>::in_task(async |here| moves::calls::usage(&here.state).await))
     }
 
     /// Plans the unclean election from the `lost` nodes, which takes a few seconds. Carries the plan out if a requester

@@ -105,6 +105,7 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
 
             for (request, outcome) in requests.iter().zip(&outcomes) {
                 state.metrics.read(request.as_ref().at.topic_id, outcome.bytes(), || state.shard.now());
+                state.traffic.count_fetched(request.as_ref().at, outcome.bytes());
             }
             return Ok((outcomes, permits));
         }

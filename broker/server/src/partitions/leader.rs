@@ -116,6 +116,7 @@ impl PartitionLeader {
             AppendReservation::Set(set) => self.propose(state, set, &leader, batch)?,
         };
         state.metrics.appended(self.at.topic_id, batch.bytes.len(), batch.header.record_count, taken);
+        state.traffic.count_produced(self.at, batch.bytes.len());
 
         if leader.refused.is_some()
             && let Some(stamp) = batch.header.producer()

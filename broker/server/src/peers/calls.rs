@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ouzel_broker_core::tables::TableReport;
+use ouzel_broker_core::traffic::TrafficReport;
 use ouzel_broker_core::unclean_election::SurvivingReplica;
 use ouzel_broker_core::{BatchLimits, Command, Registration};
 use ouzel_protocol::native::{DecodeError, Field, Finding, Reader};
@@ -131,7 +132,8 @@ calls! {
     GetMoveProgress -> Vec<MoveProgress>, field, Control, MOVE_REPORT_WAIT;
     GetFinalOffsets(MoveRequest) -> Vec<FrozenEnd>, field, Control, FREEZE_TIME_MAX;
     AwaitRecords(ArriveRequest) -> (), empty, Control, FREEZE_TIME_MAX;
-    GetDiskUse -> DiskUse, field, Control, MOVE_REPORT_WAIT;
+    /// A request for sizes and traffic. An older binary sends only the sizes.
+    GetDiskUse -> (DiskUse, Option<TrafficReport>), with_optional_tail, Control, MOVE_REPORT_WAIT;
     /// A request for offsets that include the entries which the receiver has stored but not applied.
     GetSurvivingOffsets(MoveRequest) -> SurvivingOffsets, field, Control, MOVE_REPORT_WAIT;
 

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::select;
+use ouzel_broker_core::traffic::TrafficReport;
 use ouzel_broker_core::{MetadataImage, Partition};
 use ouzel_protocol::native::Finding;
 use ouzel_protocol::peer::{MoveEstimate, MoveProgress};
@@ -49,6 +50,7 @@ use crate::shard::queues::{ShardAddress, ShardLink};
 use crate::shard::refusals::Refusals;
 use crate::shard::spare_bodies::SpareBodies;
 use crate::shard::topic_table::TopicTable;
+use crate::shard::traffic::TrafficCounters;
 use crate::shard::work_memory::WorkMemory;
 
 /// The state that the tasks of a serving shard share.
@@ -73,6 +75,10 @@ pub(crate) struct ShardState {
     pub(crate) repair_waits: RefCell<BTreeMap<PartitionId, Finding>>,
     /// The progress of all moves. Only shard 0 of the leader of the metadata keeps it.
     pub(crate) estimate: RefCell<MoveEstimate>,
+    /// The bytes of each partition in the present period.
+    pub(crate) traffic: TrafficCounters,
+    /// The traffic of the whole node, once it has measured a window. Only shard 0 keeps it.
+    pub(crate) traffic_report: RefCell<Option<TrafficReport>>,
     /// As [`ShardSetup::throttled_until_ns`].
     pub(crate) throttled_until_ns: Arc<AtomicU64>,
     /// The version of the metadata that all shards have applied. Only shard 0 of a cluster keeps it.
@@ -160,6 +166,8 @@ impl ShardState {
             arrivals: RefCell::default(),
             repair_waits: RefCell::default(),
             estimate: RefCell::default(),
+            traffic: TrafficCounters::default(),
+            traffic_report: RefCell::default(),
             throttled_until_ns: Arc::clone(&setup.throttled_until_ns),
             published: Cell::new(image.version()),
             topics: TopicTable::new(setup, incarnation, image),

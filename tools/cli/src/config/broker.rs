@@ -46,6 +46,7 @@ impl EffectiveSettings {
         self.set_number("log.retention.check.interval.ms", &mut config.topic_defaults.retention_check_ms);
         config.topic_defaults.balances = self.switch("balance.enable");
         self.set_number("balance.bytes.per.second", &mut config.topic_defaults.balance_rate);
+        self.set_number("balance.window.ms", &mut config.topic_defaults.balance_window_ms);
         config.topic_config = self.topic_config();
         config.topics = DeclaredTopic::parse_list(&self.value("topics").text).expect("checked when it was read");
         let groups = &mut config.groups;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use ouzel_broker_core::estimate::CopyProgress;
+use ouzel_broker_core::planner::Usage;
 use ouzel_broker_core::unclean_election::SurvivingReplica;
 use ouzel_broker_core::{Cause, Partition};
 use ouzel_protocol::mutation::Mutation;
@@ -61,7 +62,10 @@ pub(crate) async fn handle(state: &ShardState, call: Call, body: &[u8]) -> PeerR
             Ok(GetSurvivingOffsets::encode_response(&own_remains(state, &partitions).await?))
         }
         Call::GetMoveEstimate => Ok(GetMoveEstimate::encode_response(&state.estimate.borrow())),
-        Call::GetDiskUse => Ok(GetDiskUse::encode_response(&own_sizes(state).await?)),
+        Call::GetDiskUse => {
+            let sizes = own_sizes(state).await?;
+            Ok(GetDiskUse::encode_response(&(sizes, state.traffic_report.borrow().clone())))
+        }
         _ => Ok(GetMoveProgress::encode_response(&own_progress(state).await)),
     }
 }
@@ -79,11 +83,19 @@ pub(crate) async fn progress(state: &ShardState) -> CopyProgress {
     join_all(nodes.into_iter().map(of_node)).await.into_iter().flatten().flatten().collect()
 }
 
-/// Returns the stored bytes of the members that respond in time. Runs on shard 0.
-pub(crate) async fn disk_uses(state: &ShardState) -> BTreeMap<NodeId, DiskUse> {
+/// Returns the measurements of the members that respond in time. A drained node still has the history of its former
+/// partitions. Runs on shard 0.
+pub(crate) async fn usage(state: &ShardState) -> Usage {
     let image = state.topics.image();
     let of_node = async |node| Some((node, ask(state, node, &GetDiskUse).await.ok()?));
-    join_all(image.staying().map(of_node)).await.into_iter().flatten().collect()
+    let responses = join_all(image.members().keys().copied().map(of_node)).await;
+
+    let mut usage = Usage { reports: reports(state).await, ..Usage::default() };
+    for (node, (sizes, traffic)) in responses.into_iter().flatten() {
+        usage.disks.insert(node, sizes);
+        usage.traffic.extend(traffic.map(|traffic| (node, traffic)));
+    }
+    usage
 }
 
 /// Returns the reports of the members that stay, and respond in time. Runs on shard 0.
@@ -161,7 +173,7 @@ async fn own_remains(state: &ShardState, ids: &[PartitionId]) -> PeerResponse<Su
 }
 
 /// Joins the lists of all shards.
-async fn of_all_shards<T: Send + 'static>(
+pub(super) async fn of_all_shards<T: Send + 'static>(
     state: &ShardState,
     list: impl Fn(&ShardState) -> Vec<T> + Clone + Send + 'static,
 ) -> PeerResponse<Vec<T>> {

@@ -11,14 +11,14 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryStreamExt};
 use ouzel_broker_core::driver::DriverInput;
 use ouzel_broker_core::estimate::{CopyProgress, Pace};
-use ouzel_broker_core::planner::{self, Balancer, DRIFT, space};
+use ouzel_broker_core::planner::{self, Balancer, ExplainedMove, space};
 use ouzel_broker_core::{ClusterKey, Command, MetadataImage};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{ArriveRequest, FrozenEnd, MoveEstimate, MoveRequest};
 use ouzel_protocol::{LeaderEpoch, MetadataVersion, NodeId, PartitionId, ReplicaId, SetId};
 use ouzel_runtime::{Instant, timeout_at};
 
-use super::calls;
+use super::{calls, measuring};
 use crate::cluster::member::ShardPeers;
 use crate::peers::calls::{AwaitRecords, FREEZE_TIME_MAX, GetFinalOffsets};
 use crate::requests::paced::offload_if;
@@ -37,8 +37,10 @@ const OFFLOAD_PARTITION_COUNT: usize = 8192;
 const CALM_TIME: Duration = Duration::from_secs(10);
 /// Time after which the planner's moves no longer wait for a node that is down.
 const LOST_TIME: Duration = Duration::from_secs(30);
-/// Time between two comparisons of the disks.
-const DISKS_PAUSE: Duration = Duration::from_secs(30);
+/// Longest time between two comparisons of the disks and of the traffic.
+const USAGE_PAUSE: Duration = Duration::from_secs(30);
+/// Moves of one such comparison whose reasons are logged.
+const LOGGED_COUNT_MAX: usize = 64;
 /// Time between two checks whether the new copies fit on their disks.
 const SPACE_PAUSE: Duration = Duration::from_secs(3);
 /// Time after a lifted freeze in which its partitions are not frozen again. It is longer after this many such freezes.
@@ -55,7 +57,7 @@ struct Driver {
     plans_at: Instant,
     planned: Option<(MetadataVersion, Instant, bool, bool)>,
     balancer: Balancer,
-    compares_disks_at: Instant,
+    measured_at: Instant,
     checks_space_at: Instant,
     /// The moves whose freeze was lifted.
     backoffs: BTreeMap<PartitionId, MoveBackoff>,
@@ -101,7 +103,7 @@ pub(in crate::cluster) async fn drive(member: Rc<ShardPeers>) {
             plans_at: now,
             planned: None,
             balancer: Balancer::default(),
-            compares_disks_at: now + DISKS_PAUSE,
+            measured_at: now,
             checks_space_at: now,
             backoffs: BTreeMap::new(),
             lifted: state.topics.version(),
@@ -151,10 +153,9 @@ impl Driver {
             commands.extend(known.situation().cancel(&lost));
             commands.extend(known.situation().retire());
             commands.extend(moves);
-        } else if may_balance && now >= self.compares_disks_at && known.image.staying().count() > 1 {
-            self.compares_disks_at = now + DISKS_PAUSE;
-            let uses = calls::disk_uses(state).await;
-            commands.extend(planner::commands(planner::disks::plan(&state.topics.image(), &uses, DRIFT)));
+        } else if may_balance && now >= self.measured_at + USAGE_PAUSE.min(measuring::period(state)) {
+            self.measured_at = now;
+            commands.extend(self.plan_by_usage(state).await);
         }
         for command in commands {
             if !carry_out(state, command).await {
@@ -177,6 +178,28 @@ impl Driver {
         let (balancer, commands) = offload_if(is_large, &state.shard, work).await;
         self.balancer = balancer;
         commands
+    }
+
+    /// Returns the commands that even out the disks or the traffic. Plans on a worker thread.
+    async fn plan_by_usage(&self, state: &ShardState) -> Vec<Command> {
+        let mut usage = calls::usage(state).await;
+        // A node that has left took its history along. The others must have measured its partitions for a whole period.
+        if state.shard.now() < self.nodes_changed_at + 2 * measuring::period(state) {
+            usage.traffic.clear();
+        }
+
+        let image = state.topics.image();
+        let moves = state.shard.offload(async move { planner::plan_by_usage(&image, &usage) }).await;
+        let image = state.topics.image();
+        if image.move_count() > 0 {
+            return Vec::new();
+        }
+
+        for ExplainedMove { planned, reason, copy_bytes } in moves.iter().take(LOGGED_COUNT_MAX) {
+            let Some((topic, index, _)) = image.locate(planned.partition) else { continue };
+            tracing::info!(topic = %topic.name, partition = index.0, copy_bytes, reason, "balancing moves a partition");
+        }
+        planner::commands(moves.into_iter().map(|one| one.planned).collect())
     }
 
     /// Takes the next step of each move that can take one.

@@ -51,7 +51,7 @@ pub(crate) enum ClusterCommand {
     /// Remove all nodes from an id upwards, and wait until they have left; succeeds if there are none
     #[command(after_help = "Example:\n  ouzel cluster shrink --from-id 3")]
     Shrink(ShrinkArgs),
-    /// Even out replicas, leaders, cores and disks now, and wait until the partitions have moved
+    /// Even out replicas, leaders, cores, disks and traffic now, and wait until the partitions have moved
     #[command(after_help = "Examples:\n  ouzel cluster balance --dry-run\n  ouzel cluster balance")]
     Balance(BalanceArgs),
     /// Show the share of each node, and the reassignments of partitions
@@ -226,7 +226,7 @@ pub(crate) struct ShrinkArgs {
 /// `ouzel cluster balance`.
 #[derive(Debug, Args)]
 pub(crate) struct BalanceArgs {
-    /// Only show the reassignments
+    /// Only show the reassignments, each with its reason and the bytes that it copies
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Return at once; the cluster goes on by itself

@@ -24,7 +24,7 @@ const ROTATION_ADVICE: &str = "the host of a removed node still has the cluster 
 const BAR_WIDTH: usize = 20;
 /// Moves that a table shows.
 pub(super) const ROW_COUNT_MAX: usize = 50;
-/// Plans that one `balance` carries out: for the nodes, for their shards, and for their disks.
+/// Plans that one `balance` carries out: for the nodes, for their shards, for their disks, and for the traffic.
 const PLAN_COUNT_MAX: usize = 16;
 
 /// Runs `ouzel cluster drain`.
@@ -78,6 +78,10 @@ pub(crate) fn balance(args: &BalanceArgs, json: bool) -> Result<()> {
         let request = Balance { dry_run: args.dry_run };
         let body = http.post(BALANCE, &request).await?;
         let plan: BalancePlan = parse(&body)?;
+        if let Some(obstacle) = plan.traffic_obstacle.as_deref().filter(|_| !json) {
+            print_note(&format!("the plan ignores the traffic, because {}", printable(obstacle)));
+        }
+
         let waits = !args.dry_run && !args.no_wait;
         let mut count = plan.count;
         for _ in (1..PLAN_COUNT_MAX).take_while(|_| waits) {
@@ -91,12 +95,9 @@ pub(crate) fn balance(args: &BalanceArgs, json: bool) -> Result<()> {
         let moves = counted(count, "move");
         match count {
             _ if json => print_json(&parse::<Value>(&body)?),
+            _ if args.dry_run => print_line(&explanation(&plan)),
             0 if waits => print_line(&nothing_planned(&BalancePlan { under_way: 0, ..plan })),
             0 => print_line(&nothing_planned(&plan)),
-            _ if args.dry_run => {
-                let rows = plan.moves.iter().map(|one| row(one, "-", "planned"));
-                print_line(&format!("{}\n\n{moves}; nothing was changed", moves_table(plan.count, rows)))
-            }
             _ => print_line(&format!("{moves} {}", if waits { "ended" } else { "queued" })),
         }
     })
@@ -231,7 +232,29 @@ fn estimate(now: &Moves) -> String {
 
 fn summary(now: &Moves) -> String {
     let rows = now.moves.iter().map(move_row);
-    format!("{}\n\n{}{}", moves_table(now.count, rows), counted(now.count, "move"), estimate(now))
+    format!("{}\n\n{}{}", moves_table(now.count, ["copied", "state"], rows), counted(now.count, "move"), estimate(now))
+}
+
+/// Returns the traffic of the nodes, and each move with its reason.
+fn explanation(plan: &BalancePlan) -> String {
+    let mut parts = Vec::new();
+    if !plan.traffic.is_empty() {
+        let rate = |bytes| format!("{}/s", human_bytes(bytes));
+        let nodes = plan.traffic.iter();
+        let rows =
+            nodes.map(|one| vec![one.node.to_string(), rate(one.bytes_per_second), rate(one.planned_bytes_per_second)]);
+        parts.push(table(&["node", "traffic", "after the moves"], &[0, 1, 2], rows));
+    }
+
+    if plan.count == 0 {
+        parts.push(nothing_planned(plan));
+    } else {
+        let size = |bytes: Option<u64>| bytes.map_or("unknown".to_owned(), human_bytes);
+        let rows = plan.moves.iter().map(|one| row(&one.planned, &size(one.copy_bytes), &one.reason));
+        parts.push(moves_table(plan.count, ["to copy", "reason"], rows));
+        parts.push(format!("{}; nothing was changed", counted(plan.count, "move")));
+    }
+    parts.join("\n\n")
 }
 
 /// Explains a plan without moves.
@@ -258,9 +281,9 @@ fn row(one: &PlannedMove, copied: &str, state: &str) -> Vec<String> {
     vec![topic.clone(), partition.to_string(), listed(from), listed(to), cause.clone(), copied.into(), state.into()]
 }
 
-fn moves_table(count: usize, rows: impl Iterator<Item = Vec<String>>) -> String {
+fn moves_table(count: usize, [bytes, remark]: [&str; 2], rows: impl Iterator<Item = Vec<String>>) -> String {
     let rows = rows.take(ROW_COUNT_MAX);
-    let shown = table(&["topic", "partition", "from", "to", "cause", "copied", "state"], &[1, 5], rows);
+    let shown = table(&["topic", "partition", "from", "to", "cause", bytes, remark], &[1, 5], rows);
     match count.saturating_sub(ROW_COUNT_MAX) {
         0 => shown,
         more => format!("{shown}\nand {more} more"),
