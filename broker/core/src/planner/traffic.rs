@@ -35,6 +35,8 @@ pub enum TrafficObstacle {
     Silent(NodeId),
     #[error("node {0} has not measured for a whole balance.window.ms yet, or has an older binary")]
     Unmeasured(NodeId),
+    #[error("node {0} is in maintenance")]
+    Maintenance(NodeId),
 }
 
 /// Returns the mean bytes per second of each node that stays, after these moves.
@@ -77,6 +79,9 @@ pub(super) fn plan(image: &MetadataImage, usage: &Usage) -> Vec<ExplainedMove> {
 
 fn histories(image: &MetadataImage, usage: &Usage) -> Result<Histories, TrafficObstacle> {
     for node in image.staying() {
+        if image.is_in_maintenance(node) {
+            return Err(TrafficObstacle::Maintenance(node));
+        }
         if !usage.disks.contains_key(&node) {
             return Err(TrafficObstacle::Silent(node));
         }

@@ -209,8 +209,9 @@ fn the_traffic_follows_the_weights_and_avoids_a_drained_node() {
 }
 
 #[test]
-fn pins_full_disks_uneven_disks_and_little_traffic_prevent_a_move() {
-    let obstacles: [fn(&mut Cluster, &mut Workload); 4] = [
+fn maintenance_pins_full_disks_uneven_disks_and_little_traffic_prevent_a_move() {
+    let obstacles: [fn(&mut Cluster, &mut Workload); 5] = [
+        |cluster, _| run(&mut cluster.image, Command::SetMaintenance { node: NodeId(1), is_on: true }),
         |cluster, hot| {
             let targets = hot.iter().map(|(id, _)| (*id, vec![NodeId(0)])).collect();
             run(&mut cluster.image, Command::QueueMoves { cause: Cause::Reassignment, targets });
