@@ -41,7 +41,10 @@ assets! {
     "/console/dom.js" = "dom.js" as SCRIPT;
     "/console/table.js" = "table.js" as SCRIPT;
     "/console/format.js" = "format.js" as SCRIPT;
-    "/console/metrics.js" = "metrics.js" as SCRIPT;
+    "/console/health.js" = "health.js" as SCRIPT;
+    "/console/permissions.js" = "permissions.js" as SCRIPT;
+    "/console/operations.js" = "operations.js" as SCRIPT;
+    "/console/quotas.js" = "quotas.js" as SCRIPT;
     "/console/plot.js" = "plot.js" as SCRIPT;
     "/console/overview.js" = "overview.js" as SCRIPT;
     "/console/cluster.js" = "cluster.js" as SCRIPT;

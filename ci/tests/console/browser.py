@@ -62,6 +62,12 @@ class Browser:
     def click(self, selector):
         self.find(selector).click()
 
+    def act(self, label):
+        """Clicks the button with this label. A refresh may replace it, so one script finds it and clicks it."""
+        self.until(f"“{label}” is offered", """const button = [...(document.querySelector("dialog") ?? document).querySelectorAll("button")]
+            .find((node) => (node.ariaLabel ?? node.textContent) === arguments[0] && !node.disabled && node.checkVisibility());
+            button?.click(); return Boolean(button)""", label)
+
     def type(self, selector, text):
         element = self.find(selector)
         element.clear()

@@ -25,6 +25,10 @@ class Console:
     def texts(self, selector):
         return self.browser.run("return [...document.querySelectorAll(arguments[0])].map((node) => node.textContent)", selector)
 
+    def cells(self, table, column, values):
+        """Waits until a column of a table has exactly these values."""
+        self.browser.wait(f"{column} of {table} has {values}", lambda: self.texts(f"[aria-label='{table}'] [data-name='{column}']") == values)
+
     def listed(self, values):
         """Waits until the list of records has exactly these values."""
         self.browser.see(f"Shown: {len(values)}.")

@@ -98,12 +98,29 @@ def test_an_export_has_the_original_bytes_of_all_matches_and_names_its_gaps(cons
     assert len(printed.stdout.splitlines()) == 5, f"{command} prints all records: {printed.stderr}"
 
 
+def test_a_stopped_export_sends_no_further_request_and_saves_no_file(console, browser, broker):
+    open_under(console, INGRESS, "topics/mixed", "Shown: 50.")
+    # Stops during the first request for records, however fast the export is.
+    browser.run("""const send = fetch; window.reads = 0;
+        window.fetch = (path, options) => {
+            if (path.includes("/records") && ++reads === 1) document.querySelector("#stop-export").click();
+            return send(path, options);
+        }""")
+    browser.click("#export")
+    browser.until("the export has ended", "return reads > 0 && !document.querySelector('#export').disabled")
+
+    browser.see("The export was stopped.")
+    assert browser.run("return reads") == 1
+    assert not os.path.exists(os.path.join(broker.directory, "mixed.jsonl"))
+    assert exported(console, "mixed", "Exported") == consumed(console, "mixed"), "the next export is whole"
+
+
 def test_columns_sort_in_both_directions_and_the_order_outlasts_a_refresh(console, browser, broker):
     broker.run("topic", "create", "wide", "--partitions", 10)
     broker.run("produce", "wide", lines="z" * 700)
     open_under(console, INGRESS, "topics", "wide")
-    browser.wait("the size of wide is shown", lambda: console.texts("[data-name=Stored]")[-1] not in ("–", "0 B"))
-    assert sorted_by(console, "Stored", "Topic") == ["traced", "mixed", "wide"], "sizes sort by their bytes"
+    browser.wait("the size of wide is shown", lambda: console.texts("[data-name=Size]")[-1] not in ("unknown", "0 B"))
+    assert sorted_by(console, "Size", "Topic") == ["traced", "mixed", "wide"], "sizes sort by their bytes"
     assert sorted_by(console, "Partitions", "Partitions") == ["10", "1", "1"], "the greatest number is the first"
     assert sorted_by(console, "Topic", "Topic") == ["mixed", "traced", "wide"], "names ascend"
     assert sorted_by(console, "Topic", "Topic") == ["wide", "traced", "mixed"], "a second click reverses the order"
@@ -140,13 +157,15 @@ def test_each_page_fits_a_laptop_and_reports_a_node_that_is_down(testbed, browse
         for partition in range(3):
             node.run("produce", topic, "--partition", partition, lines="one\n")
     node.run("consume", "single", "--group", "audit", "--from", "earliest", "--count", 3)
+    for partition in range(3):
+        node.run("produce", "single", "--partition", partition, lines="two\n")
     every_page(remote, "healthy")
     [lost] = [index for index, replicas in enumerate(cluster.replicas_of("single")) if replicas == [3]]
     cluster.nodes[2].kill()
     remote.page("topics/single/partitions", f"Partition {lost} is offline.")
     remote.page("topics/safe/partitions", "Partitions 0, 1 and 2 are under-replicated.")
     assert remote.texts("[data-name=State]") == ["under-replicated"] * 3, "no partition looks well"
-    remote.page("groups/audit", "The lag is not known for all partitions", "at least 0")
+    remote.page("groups/audit", "The lag is not known for all partitions", "at least 2")
     every_page(remote, "unhealthy")
 
 

@@ -62,6 +62,28 @@ def test_another_user_sees_only_its_own_topics_and_pages(console, browser):
     browser.see(f"User:{USER} lacks describe on topic salaries")
 
 
+def test_a_producer_is_offered_only_its_own_actions(console, browser):
+    assert offered(console, "topics", "orders") == ["Create a topic"]
+    assert offered(console, "topics/orders", "End offset") == ["Produce a message"]
+    assert "Messages" not in console.texts(".tabs a")
+    browser.screenshot("producer")
+
+
+def test_a_reader_is_offered_an_action_only_after_it_gets_the_acl(console, browser):
+    ouzel(console, "acl", "add", "--user", USER, "--preset", "reader", "--topic", "salaries", "--group", "*")
+    ouzel(console, "quota", "set", "--user", "batch", "--produce", "1MiB")
+    ouzel(console, "group", "reset-offsets", "payroll", "--topic", "salaries", "--to-earliest", "--execute")
+    browser.see("Quotas", "#nav")
+    for hash_, text in (("topics/salaries", "Shown"), ("topics/salaries/partitions", "End offset"), ("topics/salaries/settings", "retention.ms"),
+                        ("groups/payroll", "Assignor"), ("configuration", "num.partitions"), ("access", "SCRAM"), ("quotas", "user batch")):
+        assert offered(console, hash_, text) == [], hash_
+
+    ouzel(console, "acl", "add", "--user", USER, "--operation", "alter-configs", "--cluster")
+    browser.see("Add a quota")
+    ouzel(console, "acl", "add", "--user", USER, "--operation", "delete", "--topic", "salaries")
+    assert offered(console, "topics/salaries/partitions", "End offset") == ["Empty this topic", "Delete this topic"]
+
+
 def test_the_session_of_a_deleted_user_ends(console, browser):
     ouzel(console, "user", "delete", USER)
     browser.find("#login-user")
@@ -73,6 +95,13 @@ def ouzel(console, *words):
 
 def page(console, hash_):
     console.browser.driver.get(f"https://{console.broker.admin}/#/{hash_}")
+
+
+def offered(console, hash_, text):
+    """Returns the changes that a page offers, once it shows the text."""
+    page(console, hash_)
+    console.browser.see(text)
+    return console.texts(".panel:has(form) summary, td button, .heading button:not([hidden])")
 
 
 def log_in(console, user, password):

@@ -22,10 +22,10 @@ ODD, LONG_AGO, DEEP, TURNED = "odd", -9_000_000_000_000_000, "[" * 2048 + "]" * 
 
 def test_an_empty_broker_says_how_to_begin(console, browser):
     console.page("", "Throughput", "Produce latency", "Partitions")
-    for plot in range(1, 5):
-        browser.find(f".plot:nth-child({plot}) text")
-        labels = console.texts(f".plot:nth-child({plot}) text")
-        assert len(set(labels)) == len(labels), f"the labels of an idle plot differ: {labels}"
+    browser.find(".plot text")
+    for labels in browser.run("""return [...document.querySelectorAll(".plot")]
+            .map((plot) => [...plot.querySelectorAll("text")].map((text) => text.textContent))"""):
+        assert labels and len(set(labels)) == len(labels), f"the labels of an idle plot differ: {labels}"
     sizes = browser.run("return import('/console/format.js').then(({ bytes }) => [1023, 1023.6, 1048575].map(bytes))")
     assert sizes == ["1,023 B", "1.0 KiB", "1.0 MiB"], f"no size is rounded to 1,024: {sizes}"
     console.page("topics", "There are no topics yet", "ouzel topic create")
@@ -248,17 +248,17 @@ def test_the_plots_show_earlier_traffic_and_have_labels(console, browser):
     browser.driver.refresh()
     browser.find(".frame polyline")
     browser.choose("#field-period", "3600000")
-    assert "−60 min" in console.texts(".frame text"), "the plots span an hour"
-    browser.until("a latency was seen", "return document.querySelector('.plot:nth-child(3) .frame :is(polyline, circle)') !== null")
+    assert "−1 h" in console.texts(".frame text"), "the plots span an hour"
+    browser.until("a latency was seen", "return document.querySelector('svg[aria-label*=p99] :is(polyline, circle)') !== null")
     labels = browser.run("return [...document.querySelectorAll('.frame svg')].map((svg) => svg.getAttribute('aria-label'))")
-    assert len(labels) == 4 and all(label.startswith("now:") for label in labels), f"each plot has a text: {labels}"
+    assert len(labels) == 6 and all(label.startswith("now:") for label in labels), f"each plot has a text: {labels}"
 
 
 def test_each_page_fits_each_screen_and_each_control_has_a_label(console, browser):
     pages = {"overview": "overview", "topics": "topics", "topic": f"topics/{TOPIC}/partitions",
              "messages": f"topics/{TOPIC}/messages?partition=1", "groups": "groups", "group": f"groups/{GROUP}",
              "decoded": "topics/typed/messages?first=0", "readers": f"topics/{TOPIC}/groups", "settings": f"topics/{TOPIC}/settings",
-             "cluster": "cluster", "shards": "shards", "configuration": "configuration"}
+             "cluster": "cluster", "shards": "shards", "configuration": "configuration", "quotas": "quotas"}
     wide, unnamed = [], []
     for width, height in (SMALL_SCREEN, LARGE_SCREEN):
         browser.size(width, height)
@@ -287,9 +287,9 @@ def test_a_topic_is_deleted_only_after_its_name_is_typed(console, browser, broke
     console.page(f"topics/{TOPIC}/partitions", "End offset")
     browser.click("#delete summary")
     browser.type("#delete-name", "order")
-    assert browser.run("return document.querySelector('button.danger').disabled"), "half a name deletes nothing"
+    assert browser.run("return document.querySelector('#delete button').disabled"), "half a name deletes nothing"
     browser.type("#delete-name", TOPIC)
-    browser.click("button.danger")
+    browser.click("#delete button")
     browser.until("the list of topics is shown", "return location.hash === '#/topics'")
     assert TOPIC not in broker.run("topic", "list").split(), "the topic is gone"
 
@@ -317,7 +317,9 @@ def test_one_node_shows_and_changes_the_whole_cluster_on_a_dark_phone(testbed, c
     browser.size(*LARGE_SCREEN)
     browser.scheme("light")
     cluster.nodes[2].kill()
-    remote.page("cluster", "Node 3 is down", "Replica sets", "Nodes without a report: 3.", "Address:127.0.0.1")
+    remote.page("cluster", "2 of 3 nodes are up", "Replica sets", "Nodes without a report: 3.", "Address:127.0.0.1")
+    browser.click("#verdict summary")
+    browser.see("Node 3 is down")
     browser.screenshot("cluster-down")
     remote.page("topics/spread/messages", " is offline.", "Shown: 2.")
     console.page("overview")

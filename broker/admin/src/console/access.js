@@ -4,6 +4,7 @@ import { change, get } from "./api.js";
 import { badge, el, empty, failure, field, fill, notice, pending, select } from "./dom.js";
 import { count } from "./format.js";
 import { form, panel } from "./forms.js";
+import { permissions } from "./permissions.js";
 import { table } from "./table.js";
 
 const EVERY_MS = 5000;
@@ -15,9 +16,9 @@ const PRESETS = [
 const OPERATIONS = ["read", "write", "create", "delete", "alter", "describe", "describe-configs", "alter-configs", "idempotent-write", "all"];
 const NAMES_HINT = "separated by spaces; orders-* is a prefix, and * is all";
 
-export function access(session) {
+export function access() {
   const [users, acls, said] = [pending("the users"), pending("the ACLs"), el("div", { "aria-live": "polite" })];
-  const mayChange = session.cluster.includes("alter");
+  const mayChange = permissions.session.may_grant;
   const refresh = async () => {
     const known = await Promise.all([get("users"), get("acls")]);
     fill(users, usersOf(known[0], deleter));

@@ -1,6 +1,8 @@
 // Requests to the broker: JSON over HTTP, to the server of this page. Each returns the response, or throws a Refusal
 // with the failure and its reason.
 
+/** The time between two refreshes of a page. */
+export const EVERY_MS = 2000;
 const PATIENCE_MS = 12_000;
 
 export class Refusal extends Error {
@@ -40,6 +42,11 @@ export function get(...segments) {
   return json(`/api/v1/${segments.map(encodeURIComponent).join("/")}`);
 }
 
+/** Returns null instead of a refusal, for a part without which a page is still useful. */
+export function optional(...segments) {
+  return get(...segments).catch(() => null);
+}
+
 export function records(topic, partition, query) {
   const path = `/api/v1/topics/${encodeURIComponent(topic)}/partitions/${partition}/records`;
   return json(`${path}?${new URLSearchParams(query)}`);
@@ -50,12 +57,4 @@ export function change(method, segments, body = {}, more = {}) {
   const headers = { "Content-Type": "application/json", "X-Ouzel-Console": "1", ...more };
   const path = `/api/v1/${segments.map(encodeURIComponent).join("/")}`;
   return json(path, { method, headers, body: JSON.stringify(body) });
-}
-
-/** Returns the metrics as text. It is empty if the user may not read them. */
-export async function metrics() {
-  const { response, text } = await ask("/metrics", {});
-  if (response.status === 403) return "";
-  if (!response.ok) throw new Refusal(response.status, "The metrics cannot be read.", `The status is ${response.status}.`);
-  return text;
 }

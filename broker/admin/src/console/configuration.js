@@ -1,41 +1,70 @@
-// The settings of the broker: their values, sources and effects.
+// The settings of the cluster and of this node: their values, sources and effects, and a dialog to change one.
 
-import { get } from "./api.js";
-import { badge, el, empty, fill, pending, warningNotices } from "./dom.js";
-import { table } from "./table.js";
+import { EVERY_MS, change, get } from "./api.js";
+import { action, badge, el, empty, fill, notice, pending, warningNotices, withCode } from "./dom.js";
+import { mayOnCluster } from "./permissions.js";
+import { editSetting, withUnit } from "./settings.js";
+import { table, textFilter } from "./table.js";
 
 export function configuration() {
   const list = pending("the settings");
-  const changed = el("input", { type: "checkbox" });
-  let settings = null;
-  const draw = () => settings && fill(list, listOf(settings.filter(({ source }) => !changed.checked || source !== "default")));
-  changed.addEventListener("change", draw);
-  const node = el("div", {},
-    el("p", { class: "quiet" }, "Settings come from flags, the environment, a file or defaults, in this order, and are read at startup. ",
-      "Topics have settings of their own."),
-    el("label", { class: "check" }, changed, " Only settings that differ from the defaults"), list);
+  const said = el("div", { role: "status" });
+  let known = null;
+
+  const isShown = ({ key, source }) => filter.matches(key) && (!differing.checked || source !== "default");
+  const draw = () => known && fill(list, listsOf(known.settings.filter(isShown), known.changeable, edit));
+  const filter = textFilter("part of a key", draw);
+  const differing = el("input", { type: "checkbox", onchange: draw });
   const refresh = async () => {
-    ({ settings } = await get("configuration"));
+    known = await get("configuration");
     draw();
   };
-  return { title: "Configuration", node, refresh };
+
+  const edit = (setting) => editSetting(setting, known.changed.includes(setting.key) && "Use the configured value", async (configs) => {
+    const { shortfall } = await save(configs);
+    fill(said, notice("good", `${setting.key} was changed.`, shortfall));
+    await refresh();
+  });
+
+  const bar = el("div", { class: "bar" }, filter.node, el("label", { class: "check" }, differing, " Only settings that differ from the defaults"));
+  return { title: "Configuration", node: el("div", {}, bar, said, list), refresh, every_ms: EVERY_MS };
+}
+
+/** Changes settings. If the broker says that this deletes data, the reader must agree first. */
+async function save(configs) {
+  try {
+    return await change("PATCH", ["configuration"], { configs });
+  } catch (refusal) {
+    if (refusal.status !== 409) throw refusal;
+    if (!confirm(`${refusal.why} Deleted data does not return. Change the setting?`)) throw new Error("Nothing was changed.");
+    return change("PATCH", ["configuration"], { configs, accept_loss: true });
+  }
+}
+
+function listsOf(settings, changeable, edit) {
+  if (settings.length === 0) return empty("No setting matches.", "Change the filter.");
+
+  const section = (title, about, isChangeable) => {
+    const rows = settings.filter(({ key }) => changeable.includes(key) === isChangeable);
+    return rows.length > 0 && [el("h2", {}, title), el("p", { class: "quiet" }, about), listOf(title, rows, isChangeable && mayOnCluster("alter-configs") && edit)];
+  };
+  return [
+    warningNotices(settings.map(({ warning }) => warning)),
+    section("Cluster", "A change applies to all nodes without a restart. A topic's own setting overrides it.", true),
+    section("This node", "These come from flags, the environment, a file or defaults, in this order, and are read at startup.", false),
+  ];
+}
+
+function listOf(title, settings, edit) {
+  return table(title, [
+    { name: "Key", kind: "name", of: ({ key }) => el("code", {}, key) },
+    { name: "Value", kind: "setting", of: ({ key, value, effective }) => withUnit(key, value === effective ? value : `${value} (${effective})`) },
+    { name: "From", kind: "name", of: ({ source }) => (source === "default" ? "default" : badge(source.replace(/^flag --set .*/, "flag --set"), "busy")) },
+    { name: "Description", kind: "prose", of: described },
+    edit && { name: "Action", kind: "action", of: (setting) => action("Change", `Change ${setting.key}`, () => edit(setting)) },
+  ], settings.toSorted((a, b) => a.key.localeCompare(b.key)));
 }
 
 function described({ explain, range, default: unset, why }) {
-  return [withCode(`${explain}. `), el("span", { class: "quiet" }, withCode(`Possible: ${range}. Default ${unset}: ${why}.`))];
-}
-
-/** Returns a text whose parts between backticks are code. */
-function withCode(text) {
-  return text.split("`").map((part, index) => (index % 2 ? el("code", {}, part) : part));
-}
-
-function listOf(settings) {
-  if (settings.length === 0) return empty("Nothing to show.", "Every setting has its default.");
-  return [warningNotices(settings.map(({ warning }) => warning)), table("Settings", [
-    { name: "Key", kind: "name", of: ({ key }) => el("code", {}, key) },
-    { name: "Value", kind: "setting", of: ({ value, effective }) => el("code", {}, value === effective ? value : `${value} (${effective})`) },
-    { name: "From", kind: "name", of: ({ source }) => (source === "default" ? "default" : badge(source.replace(/^flag --set .*/, "flag --set"), "busy")) },
-    { name: "Description", kind: "prose", of: described },
-  ], settings)];
+  return [withCode(`${explain}. `), el("div", { class: "hint" }, withCode(`Possible: ${range}. Default ${unset}: ${why}.`))];
 }

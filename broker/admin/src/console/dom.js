@@ -42,7 +42,7 @@ export function pending(what) {
 
 /** Returns a sentence in a box: `kind` is empty, bad or good. */
 export function notice(kind, what, why = "") {
-  return el("p", { class: `notice ${kind}`, role: kind === "bad" ? "alert" : null }, el("strong", {}, what), why && ` ${why}`);
+  return el("p", { class: `notice ${kind}`, role: kind === "bad" ? "alert" : null }, el("strong", {}, what), why && withCode(` ${why}`));
 }
 
 /** Returns a notice for each setting that the broker does not obey as written. A null stands for no warning. */
@@ -92,4 +92,30 @@ export function badge(word, kind = "") {
 
 export function select(options, properties = {}) {
   return el("select", properties, options.map(([value, text = value]) => el("option", { value }, text)));
+}
+
+/** Returns a formatted value, or the word "unknown" if there is none. */
+export function known(value, format) {
+  return value === null || value === undefined ? el("span", { class: "unknown" }, "unknown") : format(value);
+}
+
+/** Returns the sum of the values that are known. If any is not, or with `isPartial`, the sum is a lower bound. */
+export function partialSum(values, isPartial, format) {
+  const sum = values.reduce((total, value) => total + (value ?? 0), 0);
+  return isPartial || values.includes(null) ? atLeast(sum, format) : format(sum);
+}
+
+/** Returns a lower bound. A bound of 0 says nothing, so it is shown as unknown. */
+export function atLeast(bound, format) {
+  return known(bound || null, (value) => `at least ${format(value)}`);
+}
+
+/** Returns the button of a row. `label` names the action with its subject. */
+export function action(text, label, onclick) {
+  return el("button", { type: "button", class: "small", "aria-label": label, "data-key": label, onclick }, text);
+}
+
+/** Returns a text whose parts between backticks are code. */
+export function withCode(text) {
+  return text.split("`").map((part, index) => (index % 2 ? el("code", {}, part) : part));
 }

@@ -34,19 +34,25 @@ export async function copyRecord(topic, row) {
 
 /**
  * Saves the first matches of a scan as a file, the oldest first. Calls `progress` with the number of records so far.
- * Returns notices about the file. `offline` has the partitions that the scan may lack.
+ * Returns notices about the file. `offline` has the partitions that the scan may lack. Once `signal` is aborted, it
+ * sends no further request, saves nothing, and throws.
  */
-export async function exportRecords(topic, scan, offline, progress) {
+export async function exportRecords(topic, scan, offline, progress, signal) {
+  signal.throwIfAborted();
+  signal.addEventListener("abort", () => scan.pause());
+
   const [rows, lines] = [[], []];
   await scan.next(FILE_RECORD_COUNT_MAX, (found) => progress(rows.push(...found)));
   let [characters, skipped] = [0, 0];
   for (const row of rows) {
-    if (characters > FILE_CHARACTERS_MAX) break;
+    if (signal.aborted || characters > FILE_CHARACTERS_MAX) break;
     const line = row.unreadable ? null : await lineOf(topic, row);
     if (line === null) skipped += row.unreadable ? row.last_offset - row.offset + 1 : 1;
     else lines.push(`${line}\n`);
     characters += line?.length ?? 0;
   }
+  signal.throwIfAborted();
+
   const name = `${topic}.jsonl`;
   if (lines.length > 0) save(name, scan.isNewestFirst ? lines.toReversed() : lines);
   const lacks = [

@@ -13,6 +13,21 @@ export function bytes(value) {
   return `${digits(value, unit === 0 ? 0 : 1)} ${UNITS[unit]}`;
 }
 
+/** Parses a size such as "10 MiB" or "10MiB/s". Throws unless it has at least one byte. */
+export function parseBytes(text) {
+  const [, number, unit] = /^(\d+(?:\.\d+)?) *([a-z]*)(?:\/s)?$/i.exec(text) ?? [];
+  const power = UNITS.findIndex((name) => name.toLowerCase() === (unit || "B").toLowerCase());
+  const value = Math.round(number * 1024 ** power);
+  if (power < 0 || value < 1 || !Number.isSafeInteger(value)) throw new Error(`“${text}” is not a size above 0, such as 500KiB or 10MiB.`);
+  return value;
+}
+
+/** Formats a size without rounding, for a field of a form. */
+export function exactBytes(value) {
+  const power = UNITS.findLastIndex((_, index) => value % 1024 ** index === 0);
+  return `${value / 1024 ** power}${UNITS[power]}`;
+}
+
 export function count(value) {
   return digits(value, 0);
 }
@@ -57,6 +72,11 @@ export function duration(ms) {
   if (days > 0) return `${days} d ${hours} h`;
   if (hours > 0) return `${hours} h ${minutes} min`;
   return minutes > 0 ? `${minutes} min ${seconds % 60} s` : `${seconds} s`;
+}
+
+/** Formats a duration in seconds, without a last part of zero. */
+export function seconds(value) {
+  return duration(value * 1000).replace(/ 0 \w+$/, "");
 }
 
 /**

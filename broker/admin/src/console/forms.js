@@ -23,16 +23,38 @@ export function panel(id, title, ...children) {
   return el("details", { class: "panel", id }, el("summary", {}, title), children);
 }
 
+/** Opens a form in a dialog. The dialog closes when `send` has returned nothing to show. */
+export function dialog(title, send, content, ...buttons) {
+  const cancel = el("button", { type: "button", onclick: () => node.close() }, buttons.some(Boolean) ? "Cancel" : "Close");
+  const node = el("dialog", { "aria-label": title, onclose: () => node.remove() },
+    form(async (button) => (await send(button)) ?? node.close(), el("h2", {}, title), content, el("div", { class: "buttons" }, buttons, cancel)));
+
+  document.getElementById("main").append(node);
+  node.showModal();
+  node.querySelector("input:focus")?.select();
+}
+
 /** Returns a panel that deletes a topic or a group once the reader has typed its name. */
 export function deletion(kind, name, effect) {
-  const button = el("button", { class: "danger", disabled: true }, `Delete ${kind}`);
-  const oninput = ({ target }) => { button.disabled = target.value !== name; };
-  const send = async () => {
+  return irreversible("Delete", kind, name, effect, async () => {
     await change("DELETE", [`${kind}s`, name]);
     location.hash = `#/${kind}s`;
+  });
+}
+
+/** Returns a panel that calls `send` once the reader has typed the name of a topic or a group. */
+export function irreversible(verb, kind, name, effect, send) {
+  const id = verb.toLowerCase();
+  const button = el("button", { class: "danger", disabled: true }, `${verb} ${kind}`);
+  const oninput = () => { button.disabled = typed.value !== name; };
+  const typed = el("input", { autocomplete: "off", spellcheck: false, id: `${id}-name`, oninput });
+  const sendOnce = () => {
+    typed.value = "";
+    oninput();
+    return send();
   };
-  return panel("delete", `Delete this ${kind}`, form(send, el("p", {}, `${effect} This cannot be undone.`),
-    field(`Type the ${kind}'s name`, el("input", { autocomplete: "off", spellcheck: false, id: "delete-name", oninput })), button));
+  return panel(id, `${verb} this ${kind}`,
+    form(sendOnce, el("p", {}, `${effect} This cannot be undone.`), field(`Type the ${kind}'s name`, typed), button));
 }
 
 /** Parses one key=value per line. */

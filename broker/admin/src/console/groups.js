@@ -1,13 +1,29 @@
 // Consumer groups of all nodes and their lag: all groups, the groups of one topic, and one group.
 
-import { get } from "./api.js";
-import { badge, command, el, empty, facts, fill, link, notice, pending } from "./dom.js";
-import { count } from "./format.js";
+import { EVERY_MS, get, optional } from "./api.js";
+import { atLeast, badge, command, el, empty, facts, fill, link, notice, partialSum, pending } from "./dom.js";
+import { count, seconds } from "./format.js";
 import { deletion } from "./forms.js";
-import { EVERY_MS } from "./metrics.js";
+import { missingPart } from "./health.js";
+import { mayHere } from "./permissions.js";
+import { Plot, fittingSpan } from "./plot.js";
 import { resetPanel } from "./reset.js";
-import { table } from "./table.js";
-import { topicHash, topicPage } from "./topics.js";
+import { measure, table, textFilter } from "./table.js";
+import { TOPIC_COLUMN, topicHash, topicPage } from "./topics.js";
+
+export const GROUP_COLUMN = { name: "Group", of: ({ group: name }) => link(groupHash(name), name) };
+export const LAG_COLUMNS = [
+  measure("Lag", "lag"),
+  measure("Behind by", "lag_seconds", (value, { untimed_partitions }) => (untimed_partitions > 0 ? atLeast(value, seconds) : seconds(value))),
+];
+
+/** Returns the plots of the lag in records and in time. */
+export function lagPlots() {
+  return [
+    new Plot("Lag in records", { lag: "sum" }, count),
+    new Plot("Lag in time", { lag_seconds: "longest" }, seconds, { base: 60 }),
+  ];
+}
 
 function groupHash(name) {
   return `#/groups/${encodeURIComponent(name)}`;
@@ -19,73 +35,96 @@ function stateBadge(state) {
 }
 
 export function groups() {
-  const node = pending("the groups");
-  const refresh = async () => fill(node, listOf(await get("cluster", "groups"), "There are no groups yet.", "orders"));
-  return { title: "Groups", node, refresh, every_ms: EVERY_MS };
+  return { title: "Groups", ...filteredList(["cluster", "groups"], "There are no groups yet.", "orders"), every_ms: EVERY_MS };
 }
 
 export function readers(topic) {
-  const node = pending("the groups");
-  const refresh = async () => fill(node, listOf(await get("topics", topic, "groups"), "No group reads this topic.", topic));
+  const { node, refresh } = filteredList(["topics", topic, "groups"], "No group reads this topic.", topic);
   return topicPage(topic, "Groups", refresh, node);
+}
+
+function filteredList(path, none, example) {
+  const banner = el("div");
+  const list = pending("the groups");
+  let known = null;
+
+  // A group whose lag is unknown may lag.
+  const isShown = ({ group: name, state, topics, lag }) => filter.matches(name, state, ...topics) && !(lagging.checked && lag === 0);
+  const draw = () => known && fill(list, listOf(known, known.groups.filter(isShown), none, example));
+  const filter = textFilter("group, topic or state", draw);
+  const lagging = el("input", { type: "checkbox", id: "lagging", onchange: draw });
+
+  const refresh = async () => {
+    known = await get(...path);
+    fill(banner, missingPart(known.missing) || (!known.complete && notice("", "Some groups may be missing.", "`ouzel group list` shows all.")));
+    draw();
+  };
+  return { node: el("div", {}, banner, el("div", { class: "bar" }, filter.node, el("label", { class: "check" }, lagging, " Only groups with lag")), list), refresh };
 }
 
 function links(names, hash) {
   return names.map((name, index) => [index > 0 && ", ", link(hash(name), name)]);
 }
 
-function listOf({ groups: all, complete }, none, example) {
-  const notes = [
-    !complete && notice("", "Some groups may be missing.", "A coordinator is loading or does not respond, or there are too many groups."),
-  ];
-  if (all.length === 0) {
-    return notes.some(Boolean) ? notes : empty(none, "Consume in a group: ", command(`ouzel consume ${example} --group readers`));
-  }
-  return [
-    table("Groups", [
-      { name: "Group", of: ({ group: name }) => link(groupHash(name), name) },
-      { name: "State", of: ({ state }) => stateBadge(state) },
-      { name: "Members", kind: "number", of: ({ members }) => count(members) },
-      { name: "Lag", kind: "number", of: ({ lag }) => (lag === null ? "–" : count(lag)) },
-      { name: "Topics", of: ({ topics, topics_left_out: more }) => [links(topics, topicHash), more > 0 && ` and ${count(more)} more`] },
-      { name: "Kind", of: ({ kind, protocol_type }) => (protocol_type && protocol_type !== "consumer" ? `${kind}, ${protocol_type}` : kind) },
-    ], all),
-    notes,
-  ];
+function listOf({ groups: all, complete }, rows, none, example) {
+  if (all.length === 0) return complete && empty(none, "Consume in a group: ", command(`ouzel consume ${example} --group readers`));
+  if (rows.length === 0) return empty("No group matches the filter.", `There are ${count(all.length)}.`);
+
+  return table("Groups", [
+    GROUP_COLUMN,
+    { name: "State", of: ({ state }) => stateBadge(state) },
+    { name: "Topics", of: ({ topics, topics_left_out: more }) => [links(topics, topicHash), more > 0 && ` and ${count(more)} more`] },
+    { name: "Kind", of: ({ kind, protocol_type }) => (protocol_type && protocol_type !== "consumer" ? `${kind}, ${protocol_type}` : kind) },
+    measure("Members", "members"),
+    ...LAG_COLUMNS,
+  ], rows);
 }
 
 export function group(name) {
-  const shown = pending(name);
-  const refresh = async () => fill(shown, described(await get("groups", name)));
-  const node = el("div", {}, shown, resetPanel(name, refresh),
-    deletion("group", name, "All committed offsets of the group are deleted. Stop its members first."));
+  const summary = pending(name);
+  const plots = lagPlots();
+  const tables = el("div");
+
+  const refresh = async () => {
+    const [shown, history] = await Promise.all([get("groups", name), optional("groups", name, "history")]);
+    fill(summary, summaryOf(shown));
+    fill(tables, tablesOf(shown));
+    plots.forEach((plot) => plot.show(history, fittingSpan(history)));
+  };
+
+  const node = el("div", {}, summary, el("div", { class: "plots" }, plots.map((plot) => plot.node)), tables,
+    mayHere("read") && resetPanel(name, refresh),
+    mayHere("delete") && deletion("group", name, "All committed offsets of the group are deleted. Stop its members first."));
   return { title: name, path: [link("#/groups", "Groups"), ` / ${name}`], node, refresh, every_ms: EVERY_MS };
 }
 
-function described(shown) {
-  const { state, kind, assignor, epoch, members, offsets } = shown;
-  const known = offsets.filter(({ lag }) => lag !== null);
-  const total = known.reduce((sum, { lag }) => sum + lag, 0);
+function summaryOf({ state, kind, assignor, epoch, members, offsets, left_out }) {
+  const lags = offsets.filter(({ committed_offset }) => committed_offset !== null).map(({ lag }) => lag);
   const isPartial = offsets.some(({ end_offset }) => end_offset === null);
-  const numbers = (assigned) => assigned.map(({ topic, partitions }) => `${topic} ${partitions.join(", ")}`).join("; ") || "none";
   return [
     isPartial && notice("bad", "The lag is not known for all partitions.", "A partition without an end offset is offline or deleted."),
     facts([
       ["State", stateBadge(state)],
-      ["Lag", el("span", { class: "total-lag" }, known.length > 0 ? `${isPartial ? "at least " : ""}${count(total)}` : "–")],
+      ["Lag", el("span", { class: "total-lag" }, lags.length > 0 ? partialSum(lags, isPartial || left_out > 0, count) : "–")],
       ["Members", count(members.length)],
       ["Kind", kind],
       ["Assignor", assignor || "–"],
       ["Epoch", String(epoch ?? "–")],
     ]),
-    el("h2", {}, "Lag"),
+  ];
+}
+
+function tablesOf({ members, offsets }) {
+  const numbers = (assigned) => assigned.map(({ topic, partitions }) => `${topic} ${partitions.join(", ")}`).join("; ") || "none";
+  return [
+    el("h2", {}, "Partitions"),
     offsets.length === 0 ? empty("Nothing is committed yet.", "A group's lag begins with its first commit.")
       : table("Lag", [
-        { name: "Topic", of: ({ topic }) => link(topicHash(topic), topic) },
+        TOPIC_COLUMN,
         { name: "Partition", kind: "number", of: ({ partition }) => String(partition) },
         { name: "Committed", kind: "number", of: ({ committed_offset }) => (committed_offset === null ? "–" : count(committed_offset)) },
-        { name: "End", kind: "number", of: ({ end_offset }) => (end_offset === null ? "–" : count(end_offset)) },
-        { name: "Lag", kind: "number", of: ({ lag }) => (lag === null ? "–" : count(lag)) },
+        measure("End", "end_offset"),
+        ...LAG_COLUMNS,
         { name: "Member", of: ({ member }) => (member === null ? "–" : el("code", {}, member)) },
       ], offsets),
     el("h2", {}, "Members"),

@@ -1,8 +1,8 @@
 // Shows the page that the URL names, and refreshes it. Owns the route, the polling, the message for a broker that does
 // not respond, the session, and the state of the broker at the top.
 
-import { get } from "./api.js";
-import { badge, el, failure, fill, link, notice } from "./dom.js";
+import { EVERY_MS, get, optional } from "./api.js";
+import { badge, el, failure, fill, link, notice, pending } from "./dom.js";
 import { counted } from "./format.js";
 import { overview } from "./overview.js";
 import { topics } from "./topics.js";
@@ -15,22 +15,26 @@ import { cluster } from "./cluster.js";
 import { shards } from "./shards.js";
 import { configuration } from "./configuration.js";
 import { access } from "./access.js";
+import { quotas } from "./quotas.js";
+import { mayHere, mayOnCluster, permissions } from "./permissions.js";
+import { rewindTables } from "./table.js";
 import { account, login } from "./session.js";
 
 const ROUTES = [
   [/^overview$/, overview],
   [/^topics$/, topics],
-  [/^topics\/([^/]+)(?:\/messages)?$/, messages],
+  [/^topics\/([^/]+)(?:\/messages)?$/, (name, query) => (mayHere("read") ? messages(name, query) : topic(name))],
   [/^topics\/([^/]+)\/partitions$/, topic],
   [/^topics\/([^/]+)\/groups$/, readers],
   [/^topics\/([^/]+)\/settings$/, settings],
   [/^groups$/, groups],
   [/^groups\/([^/]+)$/, group],
-  [/^transactions$/, () => transactions(session)],
+  [/^transactions$/, transactions],
   [/^cluster$/, cluster],
   [/^shards$/, shards],
   [/^configuration$/, configuration],
-  [/^access$/, () => access(session)],
+  [/^quotas$/, quotas],
+  [/^access$/, access],
   [/^login$/, login],
 ];
 const STATE_EVERY_MS = 5000;
@@ -38,8 +42,6 @@ const STATE_EVERY_MS = 5000;
 const main = document.getElementById("main");
 const state = document.getElementById("state");
 let end = () => {};
-/** The user and its operations on the cluster; null if it must log in. Until the broker responds, all pages are offered. */
-let session = { mode: "open", user: null, cluster: ["describe", "describe-configs"] };
 
 /** Returns the page for the part of the URL after the `#`: `{ title, path, node, refresh, every_ms, end }`. */
 function pageOf(hash) {
@@ -52,17 +54,39 @@ function pageOf(hash) {
 }
 
 function show() {
-  if (session && ["", "#/", "#main"].includes(location.hash)) {
-    location.replace(session.cluster.includes("describe") ? "#/overview" : "#/topics");
-    return;
-  }
+  if (!permissions.session) return display(login);
+  if (["", "#/", "#main"].includes(location.hash)) return location.replace(mayOnCluster("describe") ? "#/overview" : "#/topics");
+
+  const { hash } = location;
+  const [, kind, name] = /^#\/?(topics|groups)\/([^/?]+)/.exec(hash) ?? [];
+  display(() => (kind ? awaitingPermissions(kind, decodeURIComponent(name), hash) : pageOf(hash)));
+}
+
+/** Returns a page that asks for the operations on a topic or a group, and then gives way to the page of `hash`. */
+function awaitingPermissions(kind, name, hash) {
+  const node = pending(name);
+  const refresh = async () => {
+    const { operations } = await get("session", kind, name);
+    if (!node.isConnected) return;
+    permissions.here = operations;
+    display(() => pageOf(hash));
+  };
+  return { title: name, path: [link(`#/${kind}`, kind === "topics" ? "Topics" : "Groups"), ` / ${name}`], node, refresh, every_ms: EVERY_MS };
+}
+
+function display(createPage) {
   end();
+  rewindTables();
+  main.replaceChildren();
+
   let page = null;
   try {
-    page = session ? pageOf(location.hash) : login();
-  } catch {
-    // The hash has an illegal encoding, so it names no page.
+    page = createPage();
+  } catch (error) {
+    // A hash with an illegal encoding names no page.
+    if (!(error instanceof URIError)) throw error;
   }
+
   for (const anchor of document.querySelectorAll("#nav a")) {
     const isHere = location.hash === anchor.hash || location.hash.startsWith(`${anchor.hash}/`);
     if (isHere) anchor.setAttribute("aria-current", "page");
@@ -85,7 +109,7 @@ function refreshing(page, trouble) {
   const turn = async () => {
     try {
       // While a form is sent, a refresh could report a topic as missing that the form has just deleted.
-      if (!document.hidden && !page.node.querySelector("form.sending")) {
+      if (!document.hidden && !main.querySelector("form.sending")) {
         await page.refresh?.();
         fill(trouble);
         page.node.hidden = false;
@@ -110,29 +134,33 @@ function refreshing(page, trouble) {
 
 /** Shows the user, and the links to the pages that it may see. */
 function saySession() {
+  const { session } = permissions;
   fill(document.getElementById("account"), session && account(session));
   for (const anchor of document.querySelectorAll("#nav a")) {
     const { needs } = anchor.dataset;
-    anchor.hidden = !session || (needs && !session.cluster.includes(needs)) || (anchor.hash === "#/access" && session.mode === "open");
+    anchor.hidden = !session || (needs && !mayOnCluster(needs)) || (anchor.hash === "#/access" && session.mode === "open");
   }
 }
 
-/** Asks for the session. A failure keeps the last one: the pages report it. */
+/** Asks for the session, and returns whether it has changed. A failure keeps the last one: the pages report it. */
 async function askSession() {
-  const present = session && await get("session").catch(() => session);
-  if (session) session = present;
+  const before = permissions.session;
+  const present = before && await optional("session");
+  const hasChanged = present && permissions.session && JSON.stringify(present) !== JSON.stringify(before);
+  if (hasChanged) permissions.session = present;
   saySession();
+  return hasChanged;
 }
 
 async function sayState() {
-  if (!session?.cluster.includes("describe")) return fill(state);
+  if (!mayOnCluster("describe")) return fill(state);
   try {
     const { nodes: [node], health } = await get("cluster");
     const word = node.phase !== "serving" ? node.phase : health.is_well ? "healthy" : "unhealthy";
     const warning = health.warnings.length > 0 && [" ", badge(counted(health.warnings.length, "warning"), "busy")];
     fill(state, link("#/cluster", [badge(word, word === "healthy" ? "good" : "bad"), warning]), ` node ${node.node}, ${node.version}`);
   } catch ({ status }) {
-    fill(state, session && badge(status === 0 ? "no response" : "state unknown", "bad"));
+    fill(state, permissions.session && badge(status === 0 ? "no response" : "state unknown", "bad"));
   }
 }
 
@@ -143,13 +171,17 @@ addEventListener("hashchange", () => {
   scrollTo(0, 0);
 });
 addEventListener("unauthorized", () => {
-  if (!session || location.hash === "#/login") return;
-  session = null;
+  if (!permissions.session || location.hash === "#/login") return;
+  permissions.session = null;
   saySession();
   sayState();
   show();
 });
-setInterval(() => document.hidden || askSession().then(sayState), STATE_EVERY_MS);
+setInterval(async () => {
+  if (document.hidden) return;
+  if (await askSession()) show();
+  sayState();
+}, STATE_EVERY_MS);
 await askSession();
 sayState();
-if (session) show();
+if (permissions.session) show();

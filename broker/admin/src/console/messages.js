@@ -4,6 +4,7 @@ import { get } from "./api.js";
 import { command, el, empty, failure, field, fill, link, notice, pending, select } from "./dom.js";
 import { exportRecords } from "./export.js";
 import { count, counted } from "./format.js";
+import { mayHere } from "./permissions.js";
 import { producePanel } from "./produce.js";
 import { record } from "./record.js";
 import { Scan } from "./scan.js";
@@ -30,6 +31,10 @@ export function messages(name, query) {
     browser?.end();
   };
   return { ...topicPage(name, "Messages", refresh, node), every_ms: FOLLOW_EVERY_MS, end };
+}
+
+function mayProduce(topic) {
+  return mayHere("write") && !isInternal(topic);
 }
 
 /** Returns the form of the filter, with the values of `query`. */
@@ -67,6 +72,8 @@ class Browser {
   #list = el("ol", { class: "records" });
   #more = el("button", { id: "more", hidden: true, onclick: () => this.#readMore(this.#reading) });
   #rows = [];
+  /** The controller that stops the last export. */
+  #exporting = null;
   /** The state of the last filter that was sent. Results of earlier ones are dropped. */
   #reading = null;
   /** The place of a produced record that this node has not shown yet. */
@@ -81,12 +88,13 @@ class Browser {
     });
     this.#form.addEventListener("change", ({ target }) => target.matches("select[name]") && this.#form.requestSubmit());
     const columns = ["Time", "Partition", "Offset", "Key", "Value", "Copy"].map((name) => el("span", { class: name.toLowerCase() }, name));
-    this.node = el("div", {}, !isInternal(topic) && producePanel(topic, (place) => { this.#awaited = place; }), this.#form,
+    this.node = el("div", {}, mayProduce(topic) && producePanel(topic, (place) => { this.#awaited = place; }), this.#form,
       el("p", { class: "scanning quiet" }, this.#stop, this.#progress, this.#status, this.#export), this.#exported, this.#notes,
       el("div", { class: "columns", "aria-hidden": "true" }, columns), this.#list, this.#more);
   }
 
   end() {
+    this.#exporting?.abort();
     this.#reading?.scan?.pause();
     this.#reading?.newer?.pause();
     this.#reading = null;
@@ -136,13 +144,22 @@ class Browser {
   /** Saves the matches of the filter, also those that the list does not show yet. */
   async #exportMatches() {
     const reading = { asked: this.#reading.asked, ends: new Map() };
-    const progress = (found) => fill(this.#exported, notice("", "Exporting …", `Found ${counted(found, "record")}.`));
+    const exporting = (this.#exporting = new AbortController());
+    const onclick = () => {
+      exporting.abort();
+      fill(this.#exported, notice("", "The export was stopped.", "No file was saved."));
+    };
+    const found = el("span");
+    const progress = (number) => fill(found, `Found ${counted(number, "record")}.`);
+    this.#exported.replaceChildren(el("p", { class: "notice scanning" },
+      el("button", { class: "small", id: "stop-export", onclick }, "Stop"), el("strong", {}, "Exporting …"), found));
+
     this.#export.disabled = true;
     try {
       const scan = this.#scanOfNew(reading, (await get("topics", this.#topic)).partitions);
-      fill(this.#exported, await exportRecords(this.#topic, scan, reading.offline, progress));
+      fill(this.#exported, await exportRecords(this.#topic, scan, reading.offline, progress, exporting.signal));
     } catch (refusal) {
-      fill(this.#exported, failure(refusal));
+      if (!exporting.signal.aborted) fill(this.#exported, failure(refusal));
     }
     this.#export.disabled = false;
   }
@@ -151,7 +168,7 @@ class Browser {
   #scanOfNew(reading, partitions) {
     const { asked: { partition: only, search = "", since, until, first = 0, last = Infinity, order, isolation }, ends } = reading;
     const selected = partitions.filter(({ partition }) => only === undefined || partition === Number(only));
-    reading.offline = selected.filter(({ state }) => state === "offline").map(({ partition }) => partition);
+    reading.offline = selected.filter(({ state, end_offset }) => state === "offline" || end_offset === null).map(({ partition }) => partition);
     reading.isEmpty = selected.every(({ log_start_offset, end_offset }) => log_start_offset === end_offset);
     // Without a last stable offset, a reading that follows stays where it is, so that it passes no open transaction.
     const endOf = ({ partition, last_stable_offset, end_offset }) =>
@@ -202,7 +219,7 @@ class Browser {
     fill(this.#notes, offline.length > 0 && notice("bad", partitionsAre(offline, "offline"), "The list may lack records."),
       isHeldBack && el("p", { class: "notice" }, "An ", link("#/transactions", "open transaction"), " hides its records and all later ones of its partitions."),
       scan.failures.slice(0, 3).map(failure),
-      hasNone && (isEmpty ? empty("There is nothing to show yet.", !isInternal(this.#topic) && ["Produce a message above, or: ", command(hint)])
+      hasNone && (isEmpty ? empty("There is nothing to show yet.", mayProduce(this.#topic) && ["Produce a message above, or: ", command(hint)])
         : empty("No record matches.", "Change the search, the partition, the times or the offsets.")));
   }
 }

@@ -1,64 +1,99 @@
-// The node at a glance: throughput, requests, produce latency and connections.
+// The cluster at a glance: its traffic, latency and lag, and its busiest topics, clients and groups.
 
-import { get, metrics } from "./api.js";
-import { address, diskUse, verdict } from "./cluster.js";
-import { el, facts, field, fill, link, notice, pending, select } from "./dom.js";
-import { byteRate, bytes, count, duration, latency, rate } from "./format.js";
-import { EVERY_MS, parse, sum } from "./metrics.js";
-import { Plot } from "./plot.js";
+import { get, optional } from "./api.js";
+import { address, diskUse } from "./cluster.js";
+import { el, facts, fill, known, link, partialSum, pending, select } from "./dom.js";
+import { byteRate, bytes, count, duration, latency, numbered, rate, seconds } from "./format.js";
+import { GROUP_COLUMN, LAG_COLUMNS, lagPlots } from "./groups.js";
+import { verdictBanner } from "./health.js";
+import { Plot, SPANS_MS, fittingSpan } from "./plot.js";
+import { table } from "./table.js";
+import { TOPIC_COLUMN, TRAFFIC_COLUMNS } from "./topics.js";
 
-const SPANS_MS = [300_000, 900_000, 3_600_000];
+/** The broker takes a sample this often. */
+const EVERY_MS = 5000;
+const RANK_COUNT_MAX = 5;
+const CLIENT_COLUMN = { name: "Client", of: ({ client, host }) => el("span", { title: `${client} at ${host}` }, client, " ", el("span", { class: "hint" }, host)) };
 
 export function overview() {
+  const banner = verdictBanner();
   const summary = pending("the cluster");
+  const rankings = el("div", { class: "plots" });
+  const gaps = el("p", { class: "quiet" });
+  const own = el("div");
+
+  const [lag, lagTime] = lagPlots();
   const plots = [
-    [new Plot("Throughput", [{ name: "in", kind: "a" }, { name: "out", kind: "b" }], byteRate, { base: 1024 }), ["received", "sent"]],
-    [new Plot("Requests", [{ name: "requests", kind: "a" }], rate), ["requests"]],
-    [new Plot("Produce latency", [{ name: "p50", kind: "a" }, { name: "p99", kind: "b" }], (us) => latency(us / 1e6), { least: 100 }),
-      ["p50_us", "p99_us"]],
-    [new Plot("Connections", [{ name: "open", kind: "a" }], count), ["connections"]],
+    new Plot("Throughput", { received: "in", sent: "out" }, byteRate, { base: 1024 }),
+    new Plot("Produce latency", { p50_us: "p50", p99_us: "p99" }, (us) => latency(us / 1e6), { least: 100, absent: "–" }),
+    lag,
+    new Plot("Requests", { requests: "all" }, rate),
+    new Plot("Connections", { connections: "open" }, count),
+    lagTime,
   ];
-  let samples = [];
+  let history = null;
   const draw = () => {
-    const age = ({ at_ms }) => samples.at(-1).at_ms - at_ms;
-    const span_ms = Number(span.value) || (SPANS_MS.find((ms) => samples.every((sample) => age(sample) <= ms)) ?? SPANS_MS.at(-1));
-    const shown = samples.filter((sample) => age(sample) <= span_ms);
-    for (const [plot, names] of plots) {
-      plot.show(shown.map((sample) => ({ at: sample.at_ms, values: names.map((name) => sample[name]) })), span_ms);
-    }
+    plots.forEach((plot) => plot.show(history, Number(span.value) || fittingSpan(history)));
+    const missing = [...new Set(history?.samples.flatMap(({ missing_nodes }) => missing_nodes))].sort((a, b) => a - b);
+    fill(gaps, missing.length === 0 ? "The plots cover all nodes." : `Shaded times lack the numbers of ${numbered("node", missing)}.`);
   };
-  const span = select([["", "all, up to one hour"], ...SPANS_MS.map((ms) => [ms, `last ${ms / 60_000} minutes`])], { onchange: draw });
-  const node = el("div", {}, summary, el("div", { class: "bar" }, field("Period", span)),
-    el("div", { class: "plots" }, plots.map(([plot]) => plot.node)),
-    el("p", { class: "quiet" }, "The plots show this node, which keeps the last hour in memory. Latency is from the first ",
-      "byte of a produce request until its acknowledgement."));
+  const span = select([["", "all, up to 1 h"], ...SPANS_MS.map((ms) => [ms, `last ${seconds(ms / 1000)}`])], { id: "field-period", onchange: draw });
+
   const refresh = async () => {
-    const [cluster, history, text] = await Promise.all([get("cluster"), get("history"), metrics()]);
-    fill(summary, (!cluster.health.is_well || cluster.health.warnings.length > 0) && verdict(cluster), summaryOf(cluster, parse(text)));
-    ({ samples } = history);
+    const parts = ["history", "topics", "clients", "groups"].map((part) => optional("cluster", part));
+    const [cluster, sampled, topics, clients, groups] = await Promise.all([get("cluster"), ...parts]);
+    banner.show(cluster.health);
+    banner.node.hidden = cluster.health.is_well && cluster.health.warnings.length === 0;
+    fill(summary, summaryOf(cluster, topics, groups));
+    fill(rankings, rankingsOf(topics, clients, groups));
+    fill(own, ownNode(cluster));
+    history = sampled;
     draw();
   };
+
+  const row = (some) => el("div", { class: "plots" }, some.map((plot) => plot.node));
+  const node = el("div", {}, banner.node, summary, el("div", { class: "heading" }, gaps, el("label", { class: "quiet unit" }, "Period ", span)),
+    row(plots.slice(0, 3)), rankings, row(plots.slice(3)), own);
   return { title: "Overview", node, refresh, every_ms: EVERY_MS };
 }
 
-function summaryOf({ cluster_id, topics, partitions, nodes }, families) {
-  const [node] = nodes;
-  const stored = bytes(sum(families, "ouzel_topic_stored_bytes"));
-  const troubled = node.shards.filter((shard) => shard.state !== "online");
+function summaryOf({ nodes }, topics, groups) {
+  const total = (value, format) => known(topics, ({ topics: all, left_out }) =>
+    partialSum(all.filter(({ internal }) => !internal).map(value), left_out > 0, format));
+  return facts([
+    ["Nodes", link("#/cluster", `${nodes.filter(({ live }) => live).length} of ${nodes.length} up`)],
+    ["Topics", link("#/topics", total(() => 1, count))],
+    ["Partitions", total((topic) => topic.partitions, count)],
+    ["Records", total((topic) => topic.records, count)],
+    ["Size of one replica", total((topic) => topic.bytes, bytes)],
+    ["Groups", link("#/groups", known(groups, ({ groups: all, complete }) => partialSum([all.length], !complete, count)))],
+  ]);
+}
+
+function rankingsOf(topics, clients, groups) {
+  const traffic = (row) => (row.bytes_in_per_s === null ? null : row.bytes_in_per_s + row.bytes_out_per_s);
   return [
-    troubled.map((shard) => notice("bad", `Shard ${shard.shard} is ${shard.state}.`, shard.reason)),
-    facts([
-      ["Nodes", link("#/cluster", `${nodes.filter(({ live }) => live).length} of ${nodes.length} up`)],
-      ["Topics", link("#/topics", count(topics))],
-      ["Partitions", count(partitions)],
-      ["Stored on this node", stored],
-      ["Disk in use", diskUse(node)],
-      ["Shards", link("#/shards", count(node.shards.length))],
-      ["Memory", bytes(node.counters.rss_bytes ?? 0)],
-      ["Up for", duration(node.uptime_ms)],
-      ["Kafka", address(node, "kafka")],
-      ["Native", address(node, "native")],
-      ["Cluster", cluster_id ?? "–"],
-    ]),
+    ranking("Busiest topics", [TOPIC_COLUMN, ...TRAFFIC_COLUMNS], topics?.topics.filter(({ internal }) => !internal), traffic, "No topic has traffic."),
+    ranking("Busiest clients", [CLIENT_COLUMN, ...TRAFFIC_COLUMNS], clients?.clients, traffic, !clients?.missing && "No client has traffic."),
+    ranking("Groups with most lag", [GROUP_COLUMN, ...LAG_COLUMNS], groups?.groups, ({ lag }) => lag, groups?.complete && "No group lags."),
   ];
+}
+
+/** Returns the rows with the highest weights, then those with unknown ones. `none` is false if rows may be missing. */
+function ranking(title, columns, rows, weight, none) {
+  const first = rows?.filter((row) => weight(row) !== 0).sort((a, b) => weight(b) - weight(a)).slice(0, RANK_COUNT_MAX);
+  return el("section", { class: "ranking" }, el("h2", {}, title),
+    first?.length > 0 ? table(title, columns, first) : el("p", { class: "quiet" }, (rows && none) || "Unknown: a part of the cluster does not respond."));
+}
+
+function ownNode({ cluster_id, nodes: [node] }) {
+  return [el("h2", {}, "This node"), facts([
+    ["Disk in use", diskUse(node)],
+    ["Shards", link("#/shards", `${node.shards.filter(({ state }) => state === "online").length} of ${node.shards.length} online`)],
+    ["Memory", known(node.counters.rss_bytes, bytes)],
+    ["Up for", duration(node.uptime_ms)],
+    ["Kafka", address(node, "kafka")],
+    ["Native", address(node, "native")],
+    ["Cluster", cluster_id ?? "–"],
+  ])];
 }

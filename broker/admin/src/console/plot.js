@@ -1,10 +1,23 @@
 // A line plot of the last hour or a part of it, drawn as SVG. Knows values and times, but not their meaning.
 
 import { el } from "./dom.js";
+import { seconds, time } from "./format.js";
 
 const NAMESPACE = "http://www.w3.org/2000/svg";
 const HEIGHT = 150;
-const MARGIN = { top: 8, right: 10, bottom: 18, left: 68 };
+const MARGIN = { top: 8, right: 10, bottom: 18, left: 76 };
+/** The classes for the colours of the lines. */
+const KINDS = ["a", "b"];
+/** A line has a gap where this many samples are missing. */
+const GAP_SAMPLE_COUNT = 4;
+
+export const SPANS_MS = [60_000, 300_000, 900_000, 3_600_000];
+
+/** Returns the shortest period that has all samples of a history. */
+export function fittingSpan(history) {
+  const age_ms = history?.samples.length > 0 ? history.samples.at(-1).at_ms - history.samples[0].at_ms : 0;
+  return SPANS_MS.find((ms) => age_ms <= ms) ?? SPANS_MS.at(-1);
+}
 
 function svg(name, attributes = {}, text) {
   const node = document.createElementNS(NAMESPACE, name);
@@ -14,12 +27,12 @@ function svg(name, attributes = {}, text) {
 }
 
 /**
- * Returns the next round number whose half is round too. For bytes it is round in units of 1024. It is at least
+ * Returns the next round number whose half is round too. It is round in units of `base`. It is at least
  * `least`, whose half must have a label of its own.
  */
 function roundAbove(value, { base, least }) {
   value = Math.max(value, least);
-  const scale = base === 1024 ? 1024 ** Math.floor(Math.log(value) / Math.log(1024)) : 1;
+  const scale = base ** Math.floor(Math.log(value) / Math.log(base));
   const rest = value / scale;
   const power = 10 ** Math.floor(Math.log10(rest));
   return [1, 2, 4, 6, 10].find((step) => rest <= step * power * 1.0001) * power * scale;
@@ -32,38 +45,45 @@ export class Plot {
   #frame;
   #values = el("p", { class: "values" });
   #points = [];
+  #absent;
+  #cursor = svg("line", { class: "cursor", y1: MARGIN.top, y2: HEIGHT - MARGIN.bottom });
+  #moment = svg("text", { class: "moment", y: MARGIN.top + 12 });
+  /** The distance of the pointer from the left edge; null if it is elsewhere. */
+  #pointer = null;
   #span_ms = 3_600_000;
 
   /**
-   * Creates a plot of `lines` as `{ name, kind }`, where `kind` is the class for the colour. `format` turns a value
-   * into text.
+   * Creates a plot. `lines` maps fields of the samples to their names. `format` turns a value into text, and `absent` is
+   * the text for null.
    */
-  constructor(title, lines, format, { base = 10, least = 2 } = {}) {
-    this.#lines = lines;
+  constructor(title, lines, format, { base = 10, least = 2, absent = "unknown" } = {}) {
+    this.#lines = Object.entries(lines).map(([key, name], index) => ({ key, name, kind: KINDS[index] }));
+    this.#absent = absent;
     this.#format = format;
     this.#axis = { base, least };
     this.#frame = el("div", { class: "frame" });
     this.node = el("section", { class: "plot" }, el("h2", {}, title), this.#values, this.#frame);
     new ResizeObserver(() => this.#draw()).observe(this.#frame);
-    this.#frame.addEventListener("pointermove", (event) => this.#point(event));
-    this.#frame.addEventListener("pointerleave", () => this.#say(this.#points.at(-1)));
+    this.#frame.addEventListener("pointermove", ({ clientX }) => this.#point(clientX - this.#frame.getBoundingClientRect().left));
+    this.#frame.addEventListener("pointerleave", () => this.#point(null));
   }
 
-  /** Draws points `{ at, values }`, the oldest first. A value of null is a gap. */
-  show(points, span_ms) {
+  /** Draws the end of a history, which may be null. A value of null is a gap. Samples that lack nodes are shaded. */
+  show(history, span_ms) {
+    const samples = history?.samples.filter(({ at_ms }) => history.samples.at(-1).at_ms - at_ms <= span_ms) ?? [];
     this.#span_ms = span_ms;
-    this.#points = points;
+    this.#points = samples.map((sample, index) => ({
+      at: sample.at_ms,
+      values: this.#lines.map(({ key }) => sample[key] ?? null),
+      isPartial: sample.missing_nodes?.length > 0,
+      followsGap: sample.at_ms - samples[index - 1]?.at_ms > GAP_SAMPLE_COUNT * history.every_ms,
+    }));
     this.#draw();
-    this.#say(points.at(-1));
   }
 
-  #say(point) {
-    const parts = this.#lines.map(({ name, kind }, index) => {
-      const value = point?.values[index];
-      const said = value === null || value === undefined ? "–" : this.#format(value);
-      return el("span", { class: kind }, el("i", { "aria-hidden": "true" }), `${name} `, el("b", {}, said));
-    });
-    this.#values.replaceChildren(...parts);
+  #text(point, index) {
+    if (!point || (point.isPartial && point.values[index] === 0)) return "unknown";
+    return point.values[index] === null ? this.#absent : this.#format(point.values[index]);
   }
 
   #scale(width) {
@@ -83,49 +103,65 @@ export class Plot {
     const width = this.#frame.clientWidth;
     if (width === 0) return;
     const { x, y, top, newest } = this.#scale(width);
-    const said = this.#lines.map(({ name }, index) => {
-      const value = this.#points.at(-1)?.values[index];
-      return `${name} ${value === null || value === undefined ? "none" : this.#format(value)}`;
-    });
+    const said = this.#lines.map(({ name }, index) => `${name} ${this.#text(this.#points.at(-1), index)}`);
     const node = svg("svg", { width, height: HEIGHT, role: "img", "aria-label": `now: ${said.join(", ")}` });
+
+    for (const run of runs(this.#points, ({ isPartial }) => isPartial)) {
+      const left = x(run[0].at) - 2;
+      node.append(svg("rect", { class: "partial", x: left, y: y(top), width: x(run.at(-1).at) - left, height: y(0) - y(top) }));
+    }
+
     for (const value of [0, top / 2, top]) {
       node.append(svg("line", { class: "grid", x1: MARGIN.left, x2: width - MARGIN.right, y1: y(value), y2: y(value) }));
       const label = value === 0 ? "0" : this.#format(value);
       node.append(svg("text", { x: MARGIN.left - 6, y: y(value) + 4, "text-anchor": "end" }, label));
     }
-    const minutes = this.#span_ms / 60_000;
-    for (let minute = 0; minute <= minutes; minute += minutes > 5 ? minutes / 3 : width < 480 ? 2 : 1) {
-      const label = minute === 0 ? "now" : `−${minute} min`;
-      const anchor = minute === 0 ? "end" : minute === minutes ? "start" : "middle";
-      node.append(svg("text", { x: x(newest - minute * 60_000), y: HEIGHT - 3, "text-anchor": anchor }, label));
+
+    const steps = this.#span_ms === SPANS_MS[1] ? 5 : 3;
+    for (let step = 0; step <= steps; step += steps === 5 && width < 480 ? 2 : 1) {
+      const age_ms = (step * this.#span_ms) / steps;
+      const anchor = step === 0 ? "end" : step === steps ? "start" : "middle";
+      node.append(svg("text", { x: x(newest - age_ms), y: HEIGHT - 3, "text-anchor": anchor }, step === 0 ? "now" : `−${seconds(age_ms / 1000)}`));
     }
+
     this.#lines.forEach(({ kind }, index) => {
-      for (const run of runs(this.#points, index)) {
+      for (const run of runs(this.#points, ({ values }) => values[index] !== null)) {
         const at = run.map((point) => `${x(point.at).toFixed(1)},${y(point.values[index]).toFixed(1)}`);
+        node.append(svg("polygon", { class: kind, points: `${x(run[0].at)},${y(0)} ${at.join(" ")} ${x(run.at(-1).at)},${y(0)}` }));
         // A value between two gaps is a dot.
         if (run.length === 1) node.append(svg("circle", { class: kind, cx: x(run[0].at), cy: y(run[0].values[index]), r: 1.5 }));
         else node.append(svg("polyline", { class: kind, points: at.join(" ") }));
       }
     });
+
+    node.append(this.#cursor, this.#moment);
     this.#frame.replaceChildren(node);
+    this.#point(this.#pointer);
   }
 
-  /** Shows the values under the pointer instead of the newest. */
-  #point(event) {
-    if (this.#points.length === 0) return;
-    const { x } = this.#scale(this.#frame.clientWidth);
-    const at = event.clientX - this.#frame.getBoundingClientRect().left;
-    const distance = (point) => Math.abs(x(point.at) - at);
-    this.#say(this.#points.reduce((best, point) => (distance(point) < distance(best) ? point : best)));
+  /** Shows the values under the pointer with their time, or else the newest. */
+  #point(pointer) {
+    const width = this.#frame.clientWidth;
+    const { x } = this.#scale(width);
+    const distance = ({ at }) => Math.abs(x(at) - (pointer ?? width));
+    const point = this.#points.reduce((best, other) => (distance(other) < distance(best) ? other : best), this.#points[0]);
+    this.#values.replaceChildren(...this.#lines.map(({ name, kind }, index) =>
+      el("span", { class: kind }, el("i", { "aria-hidden": "true" }), `${name} `, el("b", {}, this.#text(point, index)))));
+
+    this.#pointer = pointer;
+    if (!this.#frame.classList.toggle("pointed", pointer !== null && point !== undefined)) return;
+    this.#cursor.setAttribute("transform", `translate(${x(point.at)})`);
+    this.#moment.setAttribute("x", x(point.at) + (pointer > width / 2 ? -56 : 6));
+    this.#moment.textContent = time(point.at).slice(11, 19);
   }
 }
 
-/** Returns the runs of points between gaps. */
-function runs(points, index) {
+/** Returns the runs of neighbouring points that fit. */
+function runs(points, fits) {
   const found = [[]];
   for (const point of points) {
-    if (point.values[index] === null) found.push([]);
-    else found.at(-1).push(point);
+    if (point.followsGap || !fits(point)) found.push([]);
+    if (fits(point)) found.at(-1).push(point);
   }
   return found.filter((run) => run.length > 0);
 }

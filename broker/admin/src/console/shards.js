@@ -1,9 +1,8 @@
 // The shards of the node: their state, partitions, queues, journal and memory.
 
-import { get } from "./api.js";
+import { EVERY_MS, get } from "./api.js";
 import { badge, el, fill, notice, pending } from "./dom.js";
 import { bytes, count } from "./format.js";
-import { EVERY_MS } from "./metrics.js";
 import { table } from "./table.js";
 
 export function shards() {

@@ -1,11 +1,14 @@
-// One topic: its partitions, and forms to add partitions and to delete the topic.
+// One topic: its partitions, and forms to add partitions, to empty the topic and to delete it.
 
 import { change, get } from "./api.js";
 import { REPLICA_COLUMNS } from "./cluster.js";
-import { badge, el, facts, field, fill, link, notice, pending, warningNotices } from "./dom.js";
+import { el, facts, field, fill, link, notice, partialSum, pending, warningNotices } from "./dom.js";
 import { bytes, count, duration } from "./format.js";
-import { deletion, form, panel } from "./forms.js";
-import { table } from "./table.js";
+import { deletion, form, irreversible, panel } from "./forms.js";
+import { healthBadge } from "./health.js";
+import { mayHere } from "./permissions.js";
+import { producePanel } from "./produce.js";
+import { measure, table } from "./table.js";
 import { isInternal, partitionsAre, topicHash, topicPage } from "./topics.js";
 
 /** The columns of a topic with an open transaction. Its age is known only where this node has a copy. */
@@ -28,50 +31,59 @@ export function topic(name) {
     await refresh();
     return notice("good", `The topic has ${total.value} partitions now.`, shortfall);
   };
+  const deleteRecords = async () => {
+    await change("DELETE", ["topics", name, "records"]);
+    return notice("good", "The topic was emptied.");
+  };
   return topicPage(name, "Partitions", refresh, shown, !isInternal(name) && [
-    panel("grow", "Add partitions", form(grow,
+    // This user has no page of messages.
+    mayHere("write") && !mayHere("read") && producePanel(name, () => {}),
+    mayHere("alter") && panel("grow", "Add partitions", form(grow,
       el("p", {}, "New records of a key may go to another partition than its old ones. Partitions cannot be removed."),
       field("Partitions in all", total), el("button", { class: "main" }, "Add partitions"))),
-    deletion("topic", name, "All records of all partitions are deleted."),
+    mayHere("delete") && [
+      irreversible("Empty", "topic", name, "All records are deleted. The topic and its settings stay, and offsets go on from their ends.", deleteRecords),
+      deletion("topic", name, "All records of all partitions are deleted."),
+    ],
   ]);
 }
 
 function described({ topic: name, topic_id, partitions, warnings }) {
-  const total = (value) => partitions.reduce((sum, partition) => sum + value(partition), 0);
+  const measured = partitions.filter(({ end_offset }) => end_offset !== null);
+  const total = (value, format) => partialSum(measured.map(value), measured.length < partitions.length, format);
   const at = (partition) => `${topicHash(name)}?partition=${partition}`;
-  const known = (name, say, unknown = "–") => (partition) => (partition.state === "offline" ? unknown : say(partition[name]));
   const isHeldBack = partitions.some(({ last_stable_offset, end_offset }) => (last_stable_offset ?? end_offset) < end_offset);
-  const troubled = (state, effect) => {
+  const troubled = (state) => {
     const numbers = partitions.filter((partition) => stateOf(partition) === state).map(({ partition }) => partition);
-    return numbers.length > 0 && notice("bad", partitionsAre(numbers, state), effect);
+    return numbers.length > 0 && partitionsAre(numbers, state);
   };
+  const troubles = ["offline", "unknown", "under-replicated"].map(troubled).filter(Boolean);
   return [
-    troubled("offline", "The sums lack these records."),
-    troubled("under-replicated", "A replica is down or behind."),
+    troubles.length > 0 && notice("bad", troubles.join(" "), measured.length < partitions.length ? "The sums lack records." : "A replica is down or behind."),
     warningNotices(Object.values(warnings)),
     facts([
-      ["Records", count(total(({ end_offset, log_start_offset }) => end_offset - log_start_offset))],
-      ["Stored", bytes(total((partition) => partition.bytes))],
+      ["Records", total(({ end_offset, log_start_offset }) => end_offset - log_start_offset, count)],
+      ["Size", total((partition) => partition.bytes, bytes)],
       ["Partitions", count(partitions.length)],
       ["Id", topic_id],
     ]),
     table("Partitions", [
-      { name: "Partition", kind: "number", of: ({ partition }) => link(at(partition), String(partition)) },
-      { name: "First offset", kind: "number", of: known("log_start_offset", count) },
+      { name: "Partition", kind: "number", of: ({ partition }) => (mayHere("read") ? link(at(partition), String(partition)) : String(partition)) },
+      measure("First offset", "log_start_offset"),
       ...(isHeldBack ? STABLE_COLUMNS : []),
-      { name: "End offset", kind: "number", of: known("end_offset", count) },
-      { name: "Size", kind: "number", by: known("bytes", Number, null), of: known("bytes", bytes) },
+      measure("End offset", "end_offset"),
+      measure("Size", "bytes", bytes),
       { name: "Shard", kind: "number", of: ({ shard }) => String(shard) },
       { name: "Leader", kind: "number", of: ({ leader }) => (leader === null ? "none" : String(leader)) },
       { name: "Epoch", kind: "number", of: ({ leader_epoch }) => String(leader_epoch) },
       ...(partitions.some(({ replicas, leader }) => replicas.length > 1 || leader === null) ? REPLICA_COLUMNS : []),
-      { name: "State", of: (partition) => badge(stateOf(partition), stateOf(partition) === "online" ? "good" : "bad") },
+      { name: "State", of: (partition) => healthBadge(stateOf(partition)) },
     ], partitions),
   ];
 }
 
-/** Returns the state for readers. A partition whose copies are on other nodes is online too. */
+/** Returns the state for readers. */
 function stateOf({ state, replicas, in_sync }) {
-  if (!["online", "remote"].includes(state)) return state;
+  if (state !== "online") return state;
   return in_sync.length < replicas.length ? "under-replicated" : "online";
 }

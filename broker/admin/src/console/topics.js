@@ -1,12 +1,19 @@
 // All topics, and a form to create one.
 
-import { change, get } from "./api.js";
-import { healthBadge } from "./cluster.js";
-import { badge, command, el, empty, field, fill, link, pending, select } from "./dom.js";
+import { EVERY_MS, change, get, optional } from "./api.js";
+import { command, el, empty, field, fill, link, pending, select } from "./dom.js";
 import { byteRate, bytes, count, numbered } from "./format.js";
 import { form, pairs, panel } from "./forms.js";
-import { EVERY_MS, topicSampler } from "./metrics.js";
-import { table } from "./table.js";
+import { healthBadge, missingPart } from "./health.js";
+import { mayHere, permissions } from "./permissions.js";
+import { measure, table, textFilter } from "./table.js";
+
+/** The pages of a topic, each with its path and the operation that it needs. */
+const TABS = [["Messages", "", "read"], ["Partitions", "/partitions", "describe"], ["Groups", "/groups", "describe"],
+  ["Settings", "/settings", "describe-configs"]];
+
+export const TOPIC_COLUMN = { name: "Topic", of: ({ topic }) => link(topicHash(topic), topic) };
+export const TRAFFIC_COLUMNS = [measure("In", "bytes_in_per_s", byteRate), measure("Out", "bytes_out_per_s", byteRate)];
 
 export function topicHash(name) {
   return `#/topics/${encodeURIComponent(name)}`;
@@ -14,7 +21,7 @@ export function topicHash(name) {
 
 /** Returns one page of a topic, with tabs that lead to the others. */
 export function topicPage(name, here, refresh, ...children) {
-  const tabs = Object.entries({ Messages: "", Partitions: "/partitions", Groups: "/groups", Settings: "/settings" })
+  const tabs = TABS.filter(([, , operation]) => mayHere(operation))
     .map(([tab, path]) => el("a", { href: topicHash(name) + path, "aria-current": tab === here ? "page" : null }, tab));
   const node = el("div", {}, el("nav", { class: "tabs", "aria-label": "Pages of the topic" }, tabs), children);
   return { title: `${here} of ${name}`, path: [link("#/topics", "Topics"), ` / ${name}`], node, refresh, every_ms: EVERY_MS };
@@ -27,47 +34,59 @@ export function partitionsAre(numbers, state) {
 
 /** Returns whether the broker created the topic for its own use. */
 export function isInternal(name) {
-  return name.startsWith("__");
+  return ["__consumer_offsets", "__transaction_state", "__share_group_state"].includes(name);
 }
 
 export function topics() {
+  const banner = el("div");
   const list = pending("the topics");
-  const filter = el("input", { type: "search", autocomplete: "off", placeholder: "part of a name" });
+  const internalList = el("div");
+  const internal = Object.assign(panel("internal", "Internal topics", internalList), { hidden: true });
   let known = null;
-  const draw = () => known && fill(list, listOf(...known, filter.value.trim().toLowerCase()));
-  filter.addEventListener("input", draw);
-  const sample = topicSampler();
-  const node = el("div", {}, createForm(), el("div", { class: "bar" }, field("Filter", filter)), list);
+
+  const isShown = ({ topic, health }) => filter.matches(topic) && !(troubled.checked && ["in sync", "one replica"].includes(health));
+  const draw = () => {
+    if (!known) return;
+    const internalRows = known.rows.filter((row) => isInternal(row.topic) && isShown(row));
+    internal.hidden = internalRows.length === 0;
+    fill(internalList, !internal.hidden && tableOf("Internal topics", internalRows));
+    fill(list, listOf(known.rows.filter(({ topic }) => !isInternal(topic)), isShown),
+      known.left_out > 0 && el("p", { class: "quiet" }, `${count(known.left_out)} more are not shown; ouzel topic list shows all.`));
+  };
+  const filter = textFilter("part of a name", draw);
+  const troubled = el("input", { type: "checkbox", id: "troubled", onchange: draw });
+
   const refresh = async () => {
-    known = await Promise.all([get("topics"), sample()]);
+    const [listed, measured] = await Promise.all([get("topics"), optional("cluster", "topics")]);
+    const numbers = new Map(measured?.topics.map((row) => [row.topic, row]));
+    known = { rows: listed.topics.map((row) => ({ ...numbers.get(row.topic), ...row })), left_out: listed.left_out };
+    fill(banner, missingPart(measured?.missing));
     draw();
   };
+
+  const node = el("div", {}, banner, permissions.session.may_create_topics && createForm(),
+    el("div", { class: "bar" }, filter.node, el("label", { class: "check" }, troubled, " Only unhealthy topics")), list, internal);
   return { title: "Topics", node, refresh, every_ms: EVERY_MS };
 }
 
-function listOf({ topics: all, left_out }, rates, wanted) {
-  if (all.length === 0) {
-    return empty("There are no topics yet.", "Create one above, or on a command line: ", command("ouzel topic create orders --partitions 6"));
-  }
-  const rows = all.filter(({ topic }) => topic.toLowerCase().includes(wanted));
-  if (rows.length === 0) return empty("No topic matches the filter.", `There are ${count(all.length)}.`);
-  const measured = (name, values, say) => {
-    const by = ({ topic }) => values.get(topic) ?? null;
-    return { name, kind: "number", by, of: (row) => (by(row) === null ? "–" : say(by(row))) };
-  };
-  return [
-    table("Topics", [
-      { name: "Topic", of: ({ topic }) => [link(topicHash(topic), topic), isInternal(topic) && [" ", badge("internal")]] },
-      { name: "Partitions", kind: "number", of: ({ partitions }) => count(partitions) },
-      { name: "Replicas", kind: "number", of: ({ replicas }) => count(replicas) },
-      { name: "Health", of: ({ health }) => healthBadge(health) },
-      measured("Stored", rates.stored, bytes),
-      measured("In", rates.written, byteRate),
-      measured("Out", rates.read, byteRate),
-    ], rows),
-    el("p", { class: "quiet" }, "Sizes and rates are those of this node."),
-    left_out > 0 && el("p", { class: "quiet" }, `${count(left_out)} more are not shown; ouzel topic list shows all.`),
-  ];
+function listOf(all, isShown) {
+  const rows = all.filter(isShown);
+  if (rows.length > 0) return tableOf("Topics", rows);
+  if (all.length > 0) return empty("No topic matches the filter.", `There are ${count(all.length)}.`);
+  if (!permissions.session?.may_create_topics) return empty("There are no topics that you may see.", "An administrator can add ACLs.");
+  return empty("There are no topics yet.", "Create one above, or on a command line: ", command("ouzel topic create orders --partitions 6"));
+}
+
+function tableOf(caption, rows) {
+  return table(caption, [
+    TOPIC_COLUMN,
+    { name: "Health", of: ({ health }) => healthBadge(health) },
+    measure("Partitions", "partitions"),
+    measure("Replicas", "replicas"),
+    measure("Records", "records"),
+    measure("Size", "bytes", bytes),
+    ...TRAFFIC_COLUMNS,
+  ], rows);
 }
 
 function createForm() {

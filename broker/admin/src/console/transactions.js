@@ -1,13 +1,14 @@
 // The open transactions of all nodes, the oldest first, and a button that aborts one.
 
-import { change, get } from "./api.js";
+import { EVERY_MS, change, get } from "./api.js";
 import { badge, el, empty, failure, fill, link, notice, pending } from "./dom.js";
 import { counted, duration } from "./format.js";
-import { EVERY_MS } from "./metrics.js";
+import { missingPart } from "./health.js";
+import { mayOnCluster } from "./permissions.js";
 import { table } from "./table.js";
 import { topicHash } from "./topics.js";
 
-export function transactions(session) {
+export function transactions() {
   const shown = pending("the transactions");
   const said = el("div", { "aria-live": "polite" });
   const refresh = async () => fill(shown, listOf(await get("transactions"), aborter));
@@ -24,19 +25,19 @@ export function transactions(session) {
       if (!confirm(`Abort the open transaction of ${id}? Its records and offsets are discarded, and its producer is fenced.`)) return;
       fill(said, await abort(id).catch(failure));
     };
-    const mayAbort = session.mode === "open" || session.cluster.includes("alter");
-    return mayAbort && el("button", { class: "small", "aria-label": `Abort ${id}`, "data-key": `abort ${id}`, onclick }, "Abort");
+    return mayOnCluster("alter") && el("button", { class: "small", "aria-label": `Abort ${id}`, "data-key": `abort ${id}`, onclick }, "Abort");
   };
   return { title: "Open transactions", node: el("div", {}, said, shown), refresh, every_ms: EVERY_MS };
 }
 
-function listOf({ transactions: all, left_out }, aborter) {
+function listOf({ transactions: all, left_out, missing }, aborter) {
   const note = left_out > 0
     && notice("", `The list lacks ${counted(left_out, "transaction")}.`, "There are too many.");
   if (all.length === 0) {
-    return note || empty("No transaction is open.", "An open transaction holds back the consumers of committed records in its partitions.");
+    return missingPart(missing) || note || empty("No transaction is open.", "An open transaction holds back the consumers of committed records in its partitions.");
   }
   return [
+    missingPart(missing),
     table("Open transactions", [
       { name: "Transactional id", kind: "name", of: ({ transactional_id }) => transactional_id },
       { name: "State", of: ({ state }) => badge(state, "busy") },

@@ -1,0 +1,36 @@
+// The health of the cluster and of its parts. However much has failed, a page has one banner for it.
+
+import { sentence } from "./api.js";
+import { badge, el, fill, notice, withCode } from "./dom.js";
+import { counted } from "./format.js";
+
+/** Returns the `node` of a banner with the verdict, and `show`, which fills it. Its findings stay unfolded meanwhile. */
+export function verdictBanner() {
+  const node = el("div");
+  const summary = el("summary");
+  const list = el("ul");
+  const details = el("details", { id: "verdict" }, summary, list);
+
+  const show = ({ is_well, verdict, problems, warnings }) => {
+    const findings = [...problems, ...warnings];
+    if (findings.length === 0) return fill(node, notice("good", sentence(verdict)));
+
+    const counts = [problems.length > 0 && counted(problems.length, "problem"), warnings.length > 0 && counted(warnings.length, "warning")];
+    details.className = `notice ${is_well ? "busy" : "bad"}`;
+    fill(summary, el("strong", { role: "status" }, sentence(is_well ? warnings[0].what : verdict)), " ",
+      el("span", { class: "more" }, `Advice for ${counts.filter(Boolean).join(" and ")}`));
+    fill(list, findings.map(({ what, advice }) => el("li", {}, el("strong", {}, sentence(what)), " ", withCode(sentence(advice)))));
+    fill(node, details);
+  };
+  return { node, show };
+}
+
+/** Returns the banner for the part of the cluster that a response lacks, if it lacks one. */
+export function missingPart(missing) {
+  return missing && notice("bad", "This page is incomplete.", sentence(missing.message));
+}
+
+/** Returns the state of a node or of a topic as a badge. */
+export function healthBadge(state) {
+  return badge(state, { up: "good", online: "good", "in sync": "good", behind: "busy", "under-replicated": "busy", "one replica": "" }[state] ?? "bad");
+}

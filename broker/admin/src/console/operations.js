@@ -1,0 +1,111 @@
+// Maintenance, drains and balancing: their dialogs and their progress. The cluster does the work, so it goes on when
+// the page is closed.
+
+import { change, sentence } from "./api.js";
+import { action, badge, el, failure, fill, notice, partialSum, withCode } from "./dom.js";
+import { byteRate, bytes, count, counted, seconds } from "./format.js";
+import { dialog } from "./forms.js";
+import { measure, table } from "./table.js";
+
+const MOVE_COUNT_MAX = 10;
+const MOVE_COLUMNS = [
+  { name: "Topic", of: ({ topic }) => topic },
+  { name: "Partition", kind: "number", of: ({ partition }) => String(partition) },
+  { name: "Nodes", of: ({ from, to }) => el("span", { class: "unit" }, `${from.join(", ")} → ${to.join(", ")}`) },
+];
+
+/** Returns the buttons of a node. Each explains its effect first, and calls `changed` afterwards. */
+export function nodeActions({ id, live, maintenance, departure, copies }, changed) {
+  const offer = (text, title, key, value, effect) => {
+    const send = () => change("POST", ["cluster", "nodes", id, key], { [key]: value }).then(() => changed());
+    return action(text, title, () => dialog(title, send, el("p", {}, effect), el("button", { class: "main" }, title)));
+  };
+  return [
+    maintenance ? offer("End maintenance", `End the maintenance of node ${id}`, "maintenance", false, "The node leads its partitions again.")
+      : live && offer("Maintenance", `Begin the maintenance of node ${id}`, "maintenance", true,
+        "Other nodes take over as leaders, so that this node can be stopped. Its replicas stay, and nothing is copied."),
+    " ",
+    departure ? offer(`End ${departure}`, `End the ${departure} of node ${id}`, "departure", null, "The node stays, and may get replicas again.")
+      : offer("Drain", `Drain node ${id}`, "departure", "drain",
+        `The node has ${counted(copies, "replica")}. A drain copies them to other nodes while clients go on. The node stays a member.`),
+  ];
+}
+
+/** Returns the button that shows the plan of a dry run, and offers to carry it out. Calls `changed` with a notice. */
+export function balanceButton(changed) {
+  const request = (dry_run) => change("POST", ["cluster", "balance"], { dry_run });
+  const start = async () => changed(notice("good", `${counted((await request(false)).count, "move")} queued.`));
+  const onclick = async () => {
+    button.disabled = true;
+    const [content, isUseful] = await request(true).then((plan) => [planOf(plan), plan.count > 0], (refusal) => [failure(refusal), false]);
+    button.disabled = false;
+    if (button.isConnected) dialog("Balance the cluster", start, content, isUseful && el("button", { class: "main" }, "Start the moves"));
+  };
+  const button = el("button", { id: "balance", hidden: true, onclick }, "Balance …");
+  return button;
+}
+
+function planOf({ count: planned, moves, under_way, pinned, traffic, traffic_obstacle }) {
+  const copied = partialSum(moves.map(({ copy_bytes }) => copy_bytes), moves.length < planned, bytes);
+  return [
+    el("p", {}, el("strong", {}, planned === 0 ? "No move is planned." : [`${counted(planned, "move")} planned. To copy: `, copied, "."]),
+      planned > 0 && " Nothing has changed yet. The start computes the plan again.",
+      under_way > 0 && ` Moves under way: ${count(under_way)}.`, pinned > 0 && ` Partitions that were assigned by hand and stay: ${count(pinned)}.`),
+    traffic_obstacle && notice("", "The plan ignores the traffic.", sentence(traffic_obstacle)),
+    traffic.length > 0 && table("Traffic", [
+      { name: "Node", of: ({ node }) => String(node) },
+      measure("Traffic now", "bytes_per_second", byteRate),
+      planned > 0 && measure("After the moves", "planned_bytes_per_second", byteRate),
+    ], traffic),
+    planned > 0 && table("Planned moves",
+      [...MOVE_COLUMNS, measure("To copy", "copy_bytes", bytes), { name: "Reason", kind: "prose", of: ({ reason }) => reason }], moves),
+  ];
+}
+
+/** Returns the `node` with the progress of all operations, and `show`, which fills it. */
+export function progressPart() {
+  const node = el("div", { id: "progress" });
+  // The cluster knows only the work that is left, so a bar begins at the most that this page has seen.
+  let peaks = new Map();
+
+  const show = (moves, maintained) => {
+    const tasks = [...maintained.map(maintenanceTask), ...(moves?.nodes ?? []).filter(({ departure }) => departure).map(drainTask)];
+    if (moves?.count > 0) tasks.push(movesTask(moves));
+    peaks = new Map(tasks.map(({ name, left }) => [name, Math.max(1, left, peaks.get(name) ?? 0)]));
+
+    const line = ({ name, left, text, obstacle }) => el("li", {}, el("strong", {}, name),
+      el("progress", { max: peaks.get(name), value: peaks.get(name) - left, "aria-label": name }),
+      el("span", {}, text, obstacle && [" ", badge("waits", "busy"), " ", withCode(sentence(obstacle))]));
+    fill(node, tasks.length > 0 && [el("h2", {}, "Progress"), el("ul", { class: "tasks" }, tasks.map(line))],
+      moves ? moves.count > 0 && movesOf(moves) : el("p", { class: "quiet" }, "It is not known whether partitions move."));
+  };
+  return { node, show };
+}
+
+function maintenanceTask({ node, done, leaders, obstacle, one_replica_partitions: single }) {
+  const state = done ? "Done: other nodes lead its replicated partitions." : `It still leads ${counted(leaders, "partition")}.`;
+  const text = [state, single > 0 && ` A stop takes ${counted(single, "partition")} with one replica offline.`];
+  return { name: `Maintenance of node ${node}`, left: done ? 0 : leaders + 1, text, obstacle };
+}
+
+function drainTask({ id, copies }) {
+  return { name: `Drain of node ${id}`, left: copies, text: copies === 0 ? "Done: the node has no replicas." : `${counted(copies, "replica")} left.` };
+}
+
+function movesTask({ count: left, seconds_left, obstacle }) {
+  return { name: "Moves", left, text: `${counted(left, "move")} left${seconds_left ? `, about ${seconds(seconds_left)}` : ""}.`, obstacle };
+}
+
+/** Returns the moves that have most to copy. */
+function movesOf({ count: total, moves }) {
+  const copied = ({ copied_bytes: value, total_bytes: max }) => (max === 0 ? "–" : [el("progress", { max, value }), ` ${bytes(value)} of ${bytes(max)}`]);
+  return [
+    table("Reassignments", [
+      ...MOVE_COLUMNS,
+      { name: "Cause", of: ({ cause }) => cause },
+      { name: "Copied", by: ({ copied_bytes }) => copied_bytes, of: copied },
+      { name: "State", of: ({ phase, obstacle }) => (obstacle ? [badge("waits", "busy"), ` ${obstacle}`] : badge(phase)) },
+    ], moves.toSorted((a, b) => b.total_bytes - a.total_bytes).slice(0, MOVE_COUNT_MAX)),
+    total > MOVE_COUNT_MAX && el("p", { class: "quiet" }, `${count(total - MOVE_COUNT_MAX)} more are not shown.`),
+  ];
+}
