@@ -147,7 +147,7 @@ def test_maintenance_a_drain_and_a_balance_show_their_progress(console, browser,
     reasons = console.texts("[data-name=Reason]")
     assert reasons and all(reasons) and not nodes.moving()
     browser.act("Start the moves")
-    browser.see("queued")
+    browser.until("the dialog is closed", "return !document.querySelector('dialog')")
     browser.wait("the moves have ended", lambda: not nodes.moving())
     assert any(5 in replicas for replicas in nodes.replicas_of("orders"))
 
@@ -180,6 +180,7 @@ def test_a_thousand_topics_come_in_parts_and_are_sorted_and_filtered_as_a_whole(
     single.run("produce", names[-1], lines="one\n")
 
     console.page("topics", "1 to 100 of 1,000")
+    browser.screenshot("many-topics")
     browser.act("Next")
     console.cells("Topics", "Topic", names[100:200])
     browser.act("Records")

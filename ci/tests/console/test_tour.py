@@ -165,7 +165,7 @@ def test_the_form_produces_a_record_and_a_tombstone(console):
 
 
 def test_a_setting_is_changed_and_restored_and_partitions_are_added(console, browser):
-    button = "[data-key='retention.ms']"
+    button = "[aria-label='Change retention.ms']"
     console.page("topics/merged/settings", "cleanup.policy")
     browser.type("#field-filter", "retention")
     assert "cleanup.policy" not in console.texts("td code"), "the filter hides other settings"

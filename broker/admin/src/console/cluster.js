@@ -18,7 +18,6 @@ export function cluster() {
   const nodeList = pending("the cluster");
   const setList = el("div");
   const usageList = el("div");
-  const said = el("div", { role: "status" });
 
   const refresh = async () => {
     const [shown, moves, usage] = await Promise.all([get("cluster"), optional("cluster", "moves"), optional("cluster", "usage")]);
@@ -33,14 +32,13 @@ export function cluster() {
     fill(setList, setsOf(shown.replica_sets));
     fill(usageList, known(usage, shared));
   };
-  const changed = (outcome) => {
-    fill(said, outcome);
+  const changed = () => {
     // The page repeats a refresh that fails.
     refresh().catch(() => {});
   };
   const balance = balanceButton(changed);
 
-  const node = el("div", {}, banner.node, el("div", { class: "heading" }, el("h2", {}, "Nodes"), balance), nodeList, said, progress.node,
+  const node = el("div", {}, banner.node, el("div", { class: "heading" }, el("h2", {}, "Nodes"), balance), nodeList, progress.node,
     el("h2", {}, "Usage"), usageList, panel("sets", "Replica sets", setList));
   return { title: "Cluster", node, refresh, every_ms: EVERY_MS };
 }

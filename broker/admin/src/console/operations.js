@@ -17,7 +17,7 @@ const MOVE_COLUMNS = [
 /** Returns the buttons of a node. Each explains its effect first, and calls `changed` afterwards. */
 export function nodeActions({ id, live, maintenance, departure, copies }, changed) {
   const offer = (text, title, key, value, effect) => {
-    const send = () => change("POST", ["cluster", "nodes", id, key], { [key]: value }).then(() => changed());
+    const send = () => change("POST", ["cluster", "nodes", id, key], { [key]: value }).then(changed);
     return action(text, title, () => dialog(title, send, el("p", {}, effect), el("button", { class: "main" }, title)));
   };
   return [
@@ -31,10 +31,10 @@ export function nodeActions({ id, live, maintenance, departure, copies }, change
   ];
 }
 
-/** Returns the button that shows the plan of a dry run, and offers to carry it out. Calls `changed` with a notice. */
+/** Returns the button that shows the plan of a dry run, and offers to carry it out. Calls `changed` afterwards. */
 export function balanceButton(changed) {
   const request = (dry_run) => change("POST", ["cluster", "balance"], { dry_run });
-  const start = async () => changed(notice("good", `${counted((await request(false)).count, "move")} queued.`));
+  const start = () => request(false).then(changed);
   const onclick = async () => {
     button.disabled = true;
     const [content, isUseful] = await request(true).then((plan) => [planOf(plan), plan.count > 0], (refusal) => [failure(refusal), false]);
@@ -58,7 +58,8 @@ function planOf({ count: planned, moves, under_way, pinned, traffic, traffic_obs
       planned > 0 && measure("After the moves", "planned_bytes_per_second", byteRate),
     ], traffic),
     planned > 0 && table("Planned moves",
-      [...MOVE_COLUMNS, measure("To copy", "copy_bytes", bytes), { name: "Reason", kind: "prose", of: ({ reason }) => reason }], moves),
+      [...MOVE_COLUMNS, measure("To copy", "copy_bytes", bytes), { name: "Reason", kind: "prose", of: ({ reason }) => reason }],
+      moves.toSorted((a, b) => b.copy_bytes - a.copy_bytes)),
   ];
 }
 
@@ -70,8 +71,8 @@ export function progressPart() {
 
   const show = (moves, maintained) => {
     const tasks = [...maintained.map(maintenanceTask), ...(moves?.nodes ?? []).filter(({ departure }) => departure).map(drainTask)];
-    if (moves?.count > 0) tasks.push(movesTask(moves));
-    peaks = new Map(tasks.map(({ name, left }) => [name, Math.max(1, left, peaks.get(name) ?? 0)]));
+    if (moves && (moves.count > 0 || peaks.has("Moves"))) tasks.push(movesTask(moves));
+    peaks = new Map(tasks.map(({ name, left }) => [name, left === 0 ? 1 : Math.max(left, peaks.get(name) ?? 0)]));
 
     const line = ({ name, left, text, obstacle }) => el("li", {}, el("strong", {}, name),
       el("progress", { max: peaks.get(name), value: peaks.get(name) - left, "aria-label": name }),
@@ -93,6 +94,7 @@ function drainTask({ id, copies }) {
 }
 
 function movesTask({ count: left, seconds_left, obstacle }) {
+  if (left === 0) return { name: "Moves", left, text: "Done: no partition moves." };
   return { name: "Moves", left, text: `${counted(left, "move")} left${seconds_left ? `, about ${seconds(seconds_left)}` : ""}.`, obstacle };
 }
 
