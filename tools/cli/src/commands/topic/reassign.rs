@@ -1,7 +1,7 @@
 //! `ouzel topic reassign`: moves one partition to other nodes. Runs on the CLI's main thread.
 
-use anyhow::{Context, Result, ensure};
-use ouzel_client::{Admin, Reassignment};
+use anyhow::{Context, Result, bail, ensure};
+use ouzel_client::{Admin, ClientError, ErrorCode, Reassignment};
 use ouzel_protocol::{NodeId, PartitionIndex};
 use serde_json::json;
 
@@ -15,6 +15,9 @@ pub(super) async fn run(admin: &Admin, args: &ReassignArgs, json: bool) -> Resul
     let ReassignArgs { topic, partition, .. } = args;
     let index = PartitionIndex(*partition);
     let subject = format!("topic {topic} partition {partition}");
+
+    // The broker has one code for an unknown topic and an unknown partition.
+    replicas(admin, topic, index).await?;
     if args.cancel {
         admin.cancel_reassignment(topic, index).await?;
     } else {
@@ -38,8 +41,16 @@ pub(super) async fn run(admin: &Admin, args: &ReassignArgs, json: bool) -> Resul
 }
 
 async fn replicas(admin: &Admin, topic: &str, partition: PartitionIndex) -> Result<Vec<u32>> {
-    let gone = || format!("topic {topic} was deleted");
     let topics = admin.metadata(Some(vec![topic.to_owned()])).await?.topics;
-    let mut all = admin.replicas(topics.first().with_context(gone)?.topic_id).await?;
-    Ok(all.remove(&partition).with_context(gone)?.nodes.iter().map(|node| node.0).collect())
+    let found = topics.first().context("the response lacks the topic")?;
+    let topic = topic.to_owned();
+    match found.error {
+        ErrorCode::None => {}
+        ErrorCode::UnknownTopicOrPartition => bail!(ClientError::UnknownTopic { topic }),
+        code => bail!(ClientError::Topic { topic, code, message: String::new() }),
+    }
+
+    let all = admin.replicas(found.topic_id).await?;
+    let unknown = ClientError::UnknownPartition { topic, partition, count: all.len() as u32 };
+    Ok(all.get(&partition).ok_or(unknown)?.nodes.iter().map(|node| node.0).collect())
 }
