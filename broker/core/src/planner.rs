@@ -226,7 +226,7 @@ impl<'a> Planner<'a> {
             let ring = self.groups.get(&entry.replicas_wanted).filter(|_| !entry.is_pinned).into_iter().flatten();
             let candidates = ring.map(|group| (group.clone(), false)).chain(self.replacements(entry));
             let rank = |(group, is_off_ring): &(Vec<NodeId>, bool)| {
-                let at = Aspect::CopyProgress as usize;
+                let at = Aspect::Replicas as usize;
                 let gains = self.weights.gains(&topic.loads[at], &self.loads[at], &entry.nodes, group);
                 (self.rack_repeats(group), new_count(entry, group), *is_off_ring, Reverse(gains))
             };
@@ -292,7 +292,7 @@ impl<'a> Planner<'a> {
         if is_within(self, topics, drift) {
             return;
         }
-        let counts = if aspect == Aspect::CopyProgress { 1..=5 } else { 0..=0 };
+        let counts = if aspect == Aspect::Replicas { 1..=5 } else { 0..=0 };
         for step in [true, false]
             .into_iter()
             .flat_map(|is_straight| counts.clone().map(move |new_max| Step { aspect, scope, is_straight, new_max }))
@@ -330,7 +330,7 @@ impl<'a> Planner<'a> {
         };
         let candidates: Vec<&[NodeId]> = match step.aspect {
             Aspect::Leaders => entry.nodes.chunks(1).collect(),
-            Aspect::CopyProgress => {
+            Aspect::Replicas => {
                 let groups = self.groups.get(&entry.nodes.len()).into_iter().flatten().map(Vec::as_slice);
                 groups.filter(|group| new_count(entry, group) <= step.new_max).collect()
             }
@@ -340,7 +340,7 @@ impl<'a> Planner<'a> {
         };
         let nodes = match step.aspect {
             Aspect::Leaders => self.ordered(loads, entry, &entry.nodes, Some(best[0])),
-            Aspect::CopyProgress => {
+            Aspect::Replicas => {
                 self.ordered(loads, entry, best, Some(entry.nodes[0]).filter(|node| best.contains(node)))
             }
         };

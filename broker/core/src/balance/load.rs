@@ -18,7 +18,7 @@ pub(crate) type Gains = (i64, i64);
 /// The kinds of load.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Aspect {
-    CopyProgress,
+    Replicas,
     Leaders,
 }
 
@@ -43,7 +43,7 @@ pub(crate) struct Load {
 }
 
 impl Aspect {
-    pub(crate) const ALL: [Self; 2] = [Self::CopyProgress, Self::Leaders];
+    pub(crate) const ALL: [Self; 2] = [Self::Replicas, Self::Leaders];
 
     /// Returns the nodes of an assignment that have this load.
     pub(crate) fn of(self, nodes: &[NodeId]) -> &[NodeId] {

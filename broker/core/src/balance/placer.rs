@@ -78,7 +78,7 @@ impl Placer<'_> {
             self.assign(assignment, best.group.to_vec(), best.leader);
         }
 
-        self.settle(groups, &mut assignments, Aspect::CopyProgress);
+        self.settle(groups, &mut assignments, Aspect::Replicas);
         while self.relay_leadership(&mut assignments) {}
         self.settle(groups, &mut assignments, Aspect::Leaders);
         assignments
@@ -125,7 +125,7 @@ impl Placer<'_> {
                 break;
             }
             let is_better = |to: &Candidate<'_>| match aspect {
-                Aspect::CopyProgress => scope.is_improved_by(to.copies),
+                Aspect::Replicas => scope.is_improved_by(to.copies),
                 Aspect::Leaders => {
                     scope.is_improved_by(to.leaders) && to.group.iter().all(|node| assignment.contains(node))
                 }
@@ -176,7 +176,7 @@ impl Placer<'_> {
     fn candidates<'g>(&self, groups: &'g [Vec<NodeId>], assignment: &[NodeId]) -> Vec<Candidate<'g>> {
         let mut candidates = Vec::new();
         for group in groups {
-            let copies = self.gains(Aspect::CopyProgress, assignment, group);
+            let copies = self.gains(Aspect::Replicas, assignment, group);
             for &leader in group {
                 let leaders = self.gains(Aspect::Leaders, assignment, &[leader]);
                 candidates.push(Candidate { group, leader, copies, leaders });

@@ -59,7 +59,7 @@ fn counts(image: &MetadataImage) -> Counts {
 
 fn of_counts(counts: &Counts, topic: &Topic, from: &[NodeId], to: &[NodeId]) -> String {
     let (aspect, noun, (giver, taker)) = match replaced(from, to) {
-        Some(nodes) => (Aspect::CopyProgress, "replica", nodes),
+        Some(nodes) => (Aspect::Replicas, "replica", nodes),
         None => (Aspect::Leaders, "leader", (from[0], to[0])),
     };
     let of_topic = &counts[&Some(topic.topic_id)][aspect as usize];

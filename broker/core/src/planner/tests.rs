@@ -69,7 +69,7 @@ fn carry_out(image: &mut MetadataImage, moves: Vec<PlannedMove>) -> usize {
 /// Returns replicas and leaderships of each node that stays, in one topic or in all.
 fn loads(image: &MetadataImage, name: Option<&str>) -> [Vec<usize>; 2] {
     let assignments = || image.partitions().filter(|(topic, ..)| name.is_none_or(|name| topic.name == name));
-    [Aspect::CopyProgress, Aspect::Leaders].map(|aspect| {
+    [Aspect::Replicas, Aspect::Leaders].map(|aspect| {
         let count =
             |node| assignments().filter(|(.., partition)| aspect.of(image.replicas(partition)).contains(&node)).count();
         image.staying().map(count).collect()
