@@ -73,7 +73,8 @@ class Side:
 class KafkaSide(Side):
     def request(self, api, version, fields):
         response = super().request(api, version, fields)
-        if api in CONTROLLER_APIS and 0 in schemas.values(response, "ErrorCode"):
+        # Kafka applies the first of two equal entries of a quota request, and responds with an error alone.
+        if api == "AlterClientQuotas" or (api in CONTROLLER_APIS and 0 in schemas.values(response, "ErrorCode")):
             # One thread applies the metadata, in batches. A change is visible before its batch is wholly applied, so
             # only a second change proves the end of the first batch. Settings and quotas only have to be visible.
             self.change_metadata()
