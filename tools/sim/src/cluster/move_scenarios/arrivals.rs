@@ -67,6 +67,8 @@ pub(super) fn restart_after_the_arrival() {
 fn arrive_before_a_laggard() -> Fixture {
     let mut fixture = Fixture::new(6, &[1]);
     let (first, second) = (fixture.first.clone(), fixture.second.clone());
+    // An empty partition would count as copied before its first round.
+    fixture.write(&second, 0, 1);
     fixture.freeze_with_laggard(&[(&first, &[5]), (&second, &[2])], 2, |fixture| fixture.write(&second, 0, 1));
     fixture.run_ms(100);
     fixture
