@@ -93,10 +93,14 @@ fn verify(nodes: &Nodes, node: usize, request: Value) -> Value {
 /// Changes a text in a segment of a stopped node, so that all checksums stay valid.
 fn change_silently(nodes: &Nodes, node: usize, text: &str) {
     let found = files::containing(&nodes.configs[node].data_dir.join("partitions"), text);
-    let [path] = &found[..] else { panic!("{text} is in {found:?}") };
-    let bytes = std::fs::read(path).expect("a segment");
-    let at = bytes.windows(text.len()).position(|window| window == text.as_bytes()).expect("it was found");
-    let changed: Vec<u8> = bytes[at..].iter().zip(POLYNOMIAL).map(|(byte, term)| byte ^ term).collect();
-    let file = std::fs::File::options().write(true).open(path).expect("a segment");
-    file.write_all_at(&changed, at as u64).expect("written");
+    assert!(!found.is_empty(), "no segment has {text}");
+
+    // A stop during compaction leaves the segment beside its replacement.
+    for path in &found {
+        let bytes = std::fs::read(path).expect("a segment");
+        let at = bytes.windows(text.len()).position(|window| window == text.as_bytes()).expect("it was found");
+        let changed: Vec<u8> = bytes[at..].iter().zip(POLYNOMIAL).map(|(byte, term)| byte ^ term).collect();
+        let file = std::fs::File::options().write(true).open(path).expect("a segment");
+        file.write_all_at(&changed, at as u64).expect("written");
+    }
 }
