@@ -119,8 +119,9 @@ fn judge(source: &str, line: &str) -> Option<String> {
     }
 }
 
-/// Replaces placeholders in braces by a name.
+/// Replaces placeholders in braces by a name, and that of a node by an id.
 fn filled_in(word: &str) -> String {
+    let word = word.replace("{node}", "1");
     let mut parts = word.split('{');
     let first = parts.next().unwrap_or_default().to_owned();
     parts.fold(first, |filled, part| filled + "name" + part.split_once('}').map_or("", |(_, rest)| rest))

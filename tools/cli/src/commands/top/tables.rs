@@ -168,6 +168,7 @@ mod tests {
         shards.arrange("", Sort::default());
         let first: Vec<&str> = shards.rows.iter().map(|row| row[0].text.as_str()).collect();
         assert_eq!(first, ["0", "1"]);
-        assert_eq!(Tab::Groups.grid(&picture).rows[0][5].text, "-3.0");
+        let groups = Tab::Groups.grid(&picture);
+        assert_eq!([&groups.rows[0][5].text, &groups.rows[0][6].text], ["9s", "-3.0"]);
     }
 }
