@@ -9,8 +9,8 @@ import confluent_kafka
 import pytest
 
 from harness import kafka
+from harness.group_command import GroupCommand
 from harness.results import until
-from tests.groups.group_command import GroupCommand
 
 pytestmark = pytest.mark.full
 

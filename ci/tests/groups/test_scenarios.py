@@ -4,10 +4,10 @@ import time
 import pytest
 
 from harness import group_ledger, nodes
+from harness.group_command import GroupCommand
 from harness.options import only_if
 
 from .clients import ALL, CONSUMER, EACH, MIXED, NATIVE, with_clients
-from .group_command import GroupCommand
 
 # Clients of one protocol behave alike in many scenarios, so only --long plays those with all of them.
 SECOND = ["kafka-clients+consumer"]
