@@ -9,15 +9,17 @@ use ouzel_protocol::{PartitionIndex, TopicId};
 
 use crate::requests::partition_requests::PartitionRef;
 
-/// Partitions that a shard counts in one period: the busiest of the period before, and then the first to be used.
+/// Partitions that a shard counts at one time. With one more, it forgets all but the busiest.
 const COUNTED_COUNT_MAX: usize = 8 * BUSIEST_COUNT_MAX;
+
+type Key = (TopicId, PartitionIndex);
 
 /// See the module.
 #[derive(Default)]
 pub(crate) struct TrafficCounters {
     /// Set from the first period on. A node without a cluster counts nothing.
     is_counting: Cell<bool>,
-    counts: RefCell<BTreeMap<(TopicId, PartitionIndex), ByteCounts>>,
+    counts: RefCell<BTreeMap<Key, ByteCounts>>,
 }
 
 impl TrafficCounters {
@@ -32,26 +34,32 @@ impl TrafficCounters {
     }
 
     /// Begins a period. Returns the busiest partitions of the one before.
-    pub(crate) fn begin_period(&self) -> Vec<((TopicId, PartitionIndex), ByteCounts)> {
-        let mut busiest = Vec::from_iter(self.counts.take());
-        busiest.retain(|(_, counts)| *counts != ByteCounts::default());
-        busiest.sort_unstable_by_key(|(_, counts)| Reverse(counts.produced + counts.fetched));
-        busiest.truncate(BUSIEST_COUNT_MAX);
-
-        self.counts.replace(busiest.iter().map(|(key, _)| (*key, ByteCounts::default())).collect());
+    pub(crate) fn begin_period(&self) -> Vec<(Key, ByteCounts)> {
         self.is_counting.set(true);
-        busiest
+        busiest(self.counts.take())
     }
 
     fn count(&self, at: PartitionRef, add: impl FnOnce(&mut ByteCounts)) {
-        let key = (at.topic_id, at.partition);
+        if !self.is_counting.get() {
+            return;
+        }
+
         let mut all = self.counts.borrow_mut();
-        if let Some(counts) = all.get_mut(&key) {
-            add(counts);
-        } else if self.is_counting.get() && all.len() < COUNTED_COUNT_MAX {
-            add(all.entry(key).or_default());
+        add(all.entry((at.topic_id, at.partition)).or_default());
+        if all.len() > COUNTED_COUNT_MAX {
+            *all = BTreeMap::from_iter(busiest(std::mem::take(&mut all)));
         }
     }
+}
+
+/// Returns the partitions with the most bytes, in no order.
+fn busiest(counts: BTreeMap<Key, ByteCounts>) -> Vec<(Key, ByteCounts)> {
+    let mut busiest = Vec::from_iter(counts);
+    if busiest.len() > BUSIEST_COUNT_MAX {
+        busiest.select_nth_unstable_by_key(BUSIEST_COUNT_MAX, |(_, counts)| Reverse(counts.produced + counts.fetched));
+        busiest.truncate(BUSIEST_COUNT_MAX);
+    }
+    busiest
 }
 
 #[cfg(test)]
@@ -59,16 +67,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn full_counters_still_count_a_partition_that_was_busy() {
+    fn a_client_that_uses_many_partitions_does_not_hide_a_busy_one() {
         let at = |index| PartitionRef { topic_id: TopicId(1), partition: PartitionIndex(index) };
         let counters = TrafficCounters::default();
         counters.begin_period();
-        counters.count_produced(at(0), 100);
-        counters.begin_period();
 
-        (1..20_000).for_each(|index| counters.count_fetched(at(index), 1));
-        counters.count_produced(at(0), 70);
-        assert_eq!(counters.counts.borrow().len(), COUNTED_COUNT_MAX);
-        assert_eq!(counters.begin_period()[0].1, ByteCounts { produced: 70, fetched: 0 });
+        for _ in 0..3 {
+            (1..20_000).for_each(|index| counters.count_fetched(at(index), 1));
+            counters.count_produced(at(0), 70);
+            assert!(counters.counts.borrow().len() <= COUNTED_COUNT_MAX);
+        }
+
+        let busy = ((TopicId(1), PartitionIndex(0)), ByteCounts { produced: 210, fetched: 0 });
+        assert!(counters.begin_period().contains(&busy));
     }
 }
