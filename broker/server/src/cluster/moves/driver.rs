@@ -188,10 +188,12 @@ impl Driver {
             usage.traffic.clear();
         }
 
+        let nodes = |image: &MetadataImage| Vec::from_iter(image.staying().map(|node| (node, image.traits(node))));
         let image = state.topics.image();
+        let planned_nodes = nodes(&image);
         let moves = state.shard.offload(async move { planner::plan_by_usage(&image, &usage) }).await;
         let image = state.topics.image();
-        if image.move_count() > 0 {
+        if image.move_count() > 0 || nodes(&image) != planned_nodes {
             return Vec::new();
         }
 
