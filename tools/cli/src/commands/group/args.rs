@@ -13,7 +13,8 @@ pub(crate) enum GroupCommand {
     List(GroupListArgs),
     /// Show members, assignment, committed offsets and lag of groups
     #[command(
-        after_help = "Examples:\n  ouzel group describe billing --json\n  ouzel group describe --regex 'shop-.*'"
+        after_help = "Examples:\n  ouzel group describe billing --json\n  ouzel group describe --regex 'shop-.*'\n\n\
+                      `ouzel cluster lag` shows the lag of all groups, also in time."
     )]
     Describe(GroupNameArgs),
     /// Move the committed offsets of a group without members; a dry run without --execute
