@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use axum::extract::State;
 use ouzel_admin_api::{self as api, ClusterSample, Sample};
-use ouzel_broker::handle::{Scope, TrafficReport};
+use ouzel_broker::handle::{RequestsReport, Scope};
 use ouzel_protocol::NodeId;
 
 use super::Admin;
@@ -24,9 +24,9 @@ pub(super) struct History {
 }
 
 /// The counters of each node by shard. A node with a silent shard has none.
-type Counters = BTreeMap<NodeId, Vec<TrafficReport>>;
+type Counters = BTreeMap<NodeId, Vec<RequestsReport>>;
 /// The counters of one shard at the start and at the end of a sample.
-type Interval<'a> = (&'a TrafficReport, &'a TrafficReport);
+type Interval<'a> = (&'a RequestsReport, &'a RequestsReport);
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Json<api::History> {
     let samples = admin.history.node.lock().unwrap_or_else(PoisonError::into_inner);
@@ -95,8 +95,8 @@ async fn counters(admin: &Admin) -> Option<Counters> {
 }
 
 /// Returns the interval of each shard of a node; `None` if a start or an end is unknown.
-fn intervals<'a>(before: &'a [TrafficReport], now: &'a [TrafficReport]) -> Option<Vec<Interval<'a>>> {
-    static AT_START: TrafficReport = TrafficReport {
+fn intervals<'a>(before: &'a [RequestsReport], now: &'a [RequestsReport]) -> Option<Vec<Interval<'a>>> {
+    static AT_START: RequestsReport = RequestsReport {
         uptime_ms: 0,
         received_bytes: 0,
         sent_bytes: 0,
@@ -106,7 +106,7 @@ fn intervals<'a>(before: &'a [TrafficReport], now: &'a [TrafficReport]) -> Optio
         produce_count: 0,
     };
 
-    let of_shard = |(shard, now): (usize, &'a TrafficReport)| {
+    let of_shard = |(shard, now): (usize, &'a RequestsReport)| {
         let before = before.get(shard).filter(|before| before.uptime_ms < now.uptime_ms);
         Some((before.or((now.uptime_ms < 2 * EVERY_MS).then_some(&AT_START))?, now))
     };
@@ -115,7 +115,7 @@ fn intervals<'a>(before: &'a [TrafficReport], now: &'a [TrafficReport]) -> Optio
 }
 
 fn sum(at_ms: u64, intervals: &[Interval<'_>]) -> Sample {
-    let rate = |of: fn(&TrafficReport) -> u64| {
+    let rate = |of: fn(&RequestsReport) -> u64| {
         let rates = intervals.iter().map(|(before, now)| {
             of(now).saturating_sub(of(before)) as f64 * 1e3 / (now.uptime_ms - before.uptime_ms).max(1) as f64
         });
@@ -166,8 +166,8 @@ mod tests {
 
     use super::*;
 
-    fn report(uptime_ms: u64, requests: u64, produce: &Histogram) -> TrafficReport {
-        TrafficReport {
+    fn report(uptime_ms: u64, requests: u64, produce: &Histogram) -> RequestsReport {
+        RequestsReport {
             uptime_ms,
             received_bytes: 0,
             sent_bytes: 0,

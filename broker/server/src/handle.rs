@@ -14,8 +14,8 @@ use std::sync::{Arc, OnceLock};
 pub use crate::transactions::TransactionStats;
 pub use queries::logs::LogSource;
 pub use queries::reports::{
-    ClientTraffic, ClientsReport, GroupLag, GroupsReport, Lag, LogQuery, PartitionLog, Report, TopicLag, TopicPart,
-    TopicsReport, TrafficReport,
+    ClientTraffic, ClientsReport, GroupLag, GroupsReport, Lag, LogQuery, PartitionLog, Report, RequestsReport,
+    TopicLag, TopicPart, TopicsReport,
 };
 pub use queries::{Responses, Scope};
 pub use reading::{ReadPart, ReadStart};

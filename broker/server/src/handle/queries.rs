@@ -20,7 +20,7 @@ use ouzel_protocol::native::{DecodeError, Reader};
 use ouzel_protocol::{NodeId, ShardIndex};
 
 use self::cache::ResponseCache;
-use self::reports::{ClientsReport, GroupsReport, LOGS_KIND, Report, TopicsReport, TrafficReport};
+use self::reports::{ClientsReport, GroupsReport, LOGS_KIND, Report, RequestsReport, TopicsReport};
 use self::timestamps::Timestamps;
 use crate::connection::connections::Connections;
 use crate::groups::Groups;
@@ -98,7 +98,7 @@ impl QueryService for Queries {
             let mut reader = Reader::new("query", &query);
             Ok(match reader.read::<u8>("kind")? {
                 LOGS_KIND => logs::handle(state, &self.timestamps, reader).await?,
-                TrafficReport::KIND => traffic::of_shard(state),
+                RequestsReport::KIND => traffic::of_shard(state),
                 ClientsReport::KIND => traffic::of_clients(state, &self.connections).await,
                 TopicsReport::KIND => {
                     let row_count = state.topics.image().partition_count();

@@ -208,20 +208,24 @@ async fn delete_records_of(
 /// Returns the status of partitions, for descriptions.
 pub(crate) fn status(state: &ShardState, partitions: &[PartitionRef]) -> Vec<PartitionStatus> {
     let (state_word, _) = status::log_state(&state.store.stats());
-    let of_partition = |at: &PartitionRef| {
-        let id = state.topics.image().partition(at.topic_id, at.partition)?.partition_id;
-        let offsets = state.store.offsets(id).ok()?;
-        Some(PartitionStatus {
-            log_start: offsets.log_start,
-            end_offset: offsets.high_watermark,
-            last_stable: offsets.last_stable,
-            open_since_ms: state.store.oldest_ongoing_transaction(id).map(|range| range.opened_ms),
-            bytes: state.store.stored_bytes(id).ok()?,
-            segments: state.store.segments(id).ok()?,
-            state: state_word,
-        })
-    };
+    let image = state.topics.image();
+    let of_partition =
+        |at: &PartitionRef| status_of(state, image.partition(at.topic_id, at.partition)?.partition_id, state_word);
     partitions.iter().map(|at| of_partition(at).unwrap_or(PartitionStatus::OFFLINE)).collect()
+}
+
+/// Returns the status of one partition; `None` if this shard has no replica of it.
+pub(crate) fn status_of(state: &ShardState, id: PartitionId, state_word: &'static str) -> Option<PartitionStatus> {
+    let offsets = state.store.offsets(id).ok()?;
+    Some(PartitionStatus {
+        log_start: offsets.log_start,
+        end_offset: offsets.high_watermark,
+        last_stable: offsets.last_stable,
+        open_since_ms: state.store.oldest_ongoing_transaction(id).map(|range| range.opened_ms),
+        bytes: state.store.stored_bytes(id).ok()?,
+        segments: state.store.segments(id).ok()?,
+        state: state_word,
+    })
 }
 
 /// Returns the idempotent producers that this shard's replicas remember. Only durable records count.

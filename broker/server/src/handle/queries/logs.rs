@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use ouzel_broker_core::{MetadataImage, Partition};
+use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::{Offset, PartitionIndex};
 use ouzel_runtime::pace;
@@ -13,8 +13,10 @@ use ouzel_runtime::pace;
 use super::reports::{LOGS_KIND, LogQuery, PartitionLog};
 use super::timestamps::Timestamps;
 use crate::handle::view::View;
+use crate::partitions::owner::status_of;
 use crate::peers::calls::{PeerCall, QueryShard};
 use crate::requests::paced::pace_at;
+use crate::requests::partition_requests::PartitionStatus;
 use crate::shard::queries::{NodeShard, ask};
 use crate::shard::state::ShardState;
 use crate::shard::status;
@@ -98,7 +100,7 @@ pub(super) async fn handle(
     for index in 0..query.read("count")? {
         let row: LogQuery = query.read("row")?;
         let partition = image.partition(row.topic_id, row.partition);
-        let mut log = partition.and_then(|partition| describe(state, partition, log_state));
+        let mut log = partition.and_then(|partition| status_of(state, partition.partition_id, log_state)).map(describe);
         if let (Some(partition), Some(log), Some(committed)) = (partition, &mut log, row.committed) {
             let unread = Offset(committed).max(log.log_start)..log.high_watermark;
             log.lag_ms = timestamps.age_ms(state, partition, unread, deadline).await;
@@ -120,21 +122,18 @@ fn locate(view: &View, source: LogSource, row: &LogQuery) -> Option<NodeShard> {
     }
 }
 
-fn describe(state: &ShardState, partition: &Partition, log_state: &str) -> Option<PartitionLog> {
-    let id = partition.partition_id;
-    let offsets = state.store.offsets(id).ok()?;
-    let segments = state.store.segments(id).ok()?;
-    Some(PartitionLog {
-        log_start: offsets.log_start,
-        high_watermark: offsets.high_watermark,
-        last_stable: offsets.last_stable,
-        open_since_ms: state.store.oldest_ongoing_transaction(id).map(|range| range.opened_ms),
-        bytes: state.store.stored_bytes(id).ok()?,
-        segments: segments.count,
-        oldest_ms: segments.oldest_ms,
-        newest_ms: segments.newest_ms,
-        uncompacted_bytes: segments.uncompacted_bytes,
-        state: log_state.to_owned(),
+fn describe(status: PartitionStatus) -> PartitionLog {
+    PartitionLog {
+        log_start: status.log_start,
+        high_watermark: status.end_offset,
+        last_stable: status.last_stable,
+        open_since_ms: status.open_since_ms,
+        bytes: status.bytes,
+        segments: status.segments.count,
+        oldest_ms: status.segments.oldest_ms,
+        newest_ms: status.segments.newest_ms,
+        uncompacted_bytes: status.segments.uncompacted_bytes,
+        state: status.state.to_owned(),
         lag_ms: None,
-    })
+    }
 }

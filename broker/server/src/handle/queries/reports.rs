@@ -66,7 +66,7 @@ structures! {
     }
 
     /// The counters of a shard since its start.
-    TrafficReport = 1 {
+    RequestsReport = 1 {
         uptime_ms: u64,
         received_bytes: u64,
         sent_bytes: u64,

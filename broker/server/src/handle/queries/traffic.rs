@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ouzel_protocol::native::Field;
 use ouzel_runtime::HistogramCounts;
 
-use super::reports::{ClientTraffic, ClientsReport, TopicPart, TrafficReport};
+use super::reports::{ClientTraffic, ClientsReport, RequestsReport, TopicPart};
 use crate::connection::connections::Connections;
 use crate::handle::snapshots::{Steps, topic_totals};
 use crate::peers::calls::encode;
@@ -22,7 +22,7 @@ pub(super) fn of_shard(state: &ShardState) -> Bytes {
     let produce_apis = metrics.apis.iter().filter(|(kind, ..)| kind.name().eq_ignore_ascii_case("produce"));
     produce_apis.for_each(|(.., times)| produce.merge(times));
 
-    let report = TrafficReport {
+    let report = RequestsReport {
         uptime_ms: status::uptime_ms(state),
         received_bytes: metrics.protocols.iter().map(|protocol| protocol.received_bytes).sum(),
         sent_bytes: metrics.protocols.iter().map(|protocol| protocol.sent_bytes).sum(),
