@@ -69,3 +69,12 @@ def test_maintenance_lasts_and_names_its_limits(cluster, ouzel):
     for place in ("single", "orders -p 0", "orders -p 1", "orders -p 2"):
         ouzel(f"produce {place}")
     assert "node 2 is down" in ouzel("cluster maintenance 1 --timeout 0", status=1).stderr
+
+
+def test_a_partition_loses_replicas_only_on_request_and_the_status_names_it(ouzel):
+    ouzel("topic create orders -p 3")
+    assert "--fewer-replicas" in ouzel("topic reassign orders -p 1 --nodes 2", status=1).stderr
+
+    ouzel("topic reassign orders -p 1 --nodes 2 --fewer-replicas")
+    assert "topics with one replica: orders" in ouzel("cluster status --wait 30").stdout
+    assert "one replica" in ouzel("topic list").stdout

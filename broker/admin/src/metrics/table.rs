@@ -65,7 +65,7 @@ metrics! {
         "Partitions that can be neither written nor read, as this node sees the cluster.";
     CLUSTER_DAMAGED = Gauge "ouzel_cluster_damaged_partitions" []
         "Partitions with a replica on any node whose damage is not repaired yet.";
-    ONE_REPLICA = Gauge "ouzel_cluster_single_replica_partitions" [] "Partitions of topics with replication factor 1.";
+    ONE_REPLICA = Gauge "ouzel_cluster_single_replica_partitions" [] "Partitions of the topics in which a partition has one replica.";
     SETS_LEADERLESS = Gauge "ouzel_cluster_leaderless_replica_sets" []
         "Replica sets without a leader, including that of the metadata, as this node sees the cluster.";
     MOVES = Gauge "ouzel_cluster_moves" [] "Partitions whose reassignment runs or waits.";

@@ -89,10 +89,15 @@ impl<'a> Facts<'a> {
     fn topic(&self, topic: &Topic) -> TopicHealth {
         let count =
             |holds: &dyn Fn(&Partition) -> bool| topic.partitions.iter().filter(|one| holds(one)).count() as u32;
+        // A reassignment can give one partition fewer replicas than its topic has. The weakest one counts.
+        let replicas = |partition: &Partition| match partition.is_pinned {
+            true => self.image.replicas_wanted(topic, partition) as u16,
+            false => topic.replication_factor,
+        };
         TopicHealth {
             name: topic.name.clone(),
             topic_id: topic.topic_id,
-            replicas: topic.replication_factor,
+            replicas: topic.partitions.iter().map(replicas).min().unwrap_or(topic.replication_factor),
             partitions: topic.partitions.len() as u32,
             leaderless: count(&|partition| !self.has_leader(partition)),
             damaged: count(&|partition| self.damaged.contains(&partition.partition_id)),

@@ -64,6 +64,9 @@ pub(crate) struct ReassignArgs {
     /// Ids of 1, 3 or 5 nodes, separated by commas, the preferred leader first; 2 and 4 get one more
     #[arg(long, alias = "replicas", value_name = "NODE", value_delimiter = ',')]
     pub(crate) nodes: Vec<u32>,
+    /// Allow fewer replicas than the partition has; the others are deleted
+    #[arg(long)]
+    pub(crate) fewer_replicas: bool,
     /// Cancel the reassignment that is under way
     #[arg(long)]
     pub(crate) cancel: bool,

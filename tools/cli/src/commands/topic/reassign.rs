@@ -9,7 +9,7 @@ use super::args::ReassignArgs;
 use crate::output::{listed, print_json, print_line};
 use crate::progress::Progress;
 
-const UNDER_WAY: &str = "moves; `ouzel cluster moves` shows the progress";
+const UNDER_WAY: &str = "moves; `ouzel cluster moves` shows the progress and any obstacle";
 
 pub(super) async fn run(admin: &Admin, args: &ReassignArgs, json: bool) -> Result<()> {
     let ReassignArgs { topic, partition, .. } = args;
@@ -17,15 +17,22 @@ pub(super) async fn run(admin: &Admin, args: &ReassignArgs, json: bool) -> Resul
     let subject = format!("topic {topic} partition {partition}");
 
     // The broker has one code for an unknown topic and an unknown partition.
-    replicas(admin, topic, index).await?;
+    let present = replicas(admin, topic, index).await?;
+    let is_own = |one: &Reassignment| one.topic == *topic && one.partition == index;
     if args.cancel {
         admin.cancel_reassignment(topic, index).await?;
     } else {
+        let adding = admin.reassignments().await?.into_iter().find(is_own).map_or(0, |own| own.adding.len());
+        // An even number of nodes gets one more.
+        ensure!(
+            args.fewer_replicas || (args.nodes.len() | 1) + adding >= present.len(),
+            "{subject} has the replicas {}, and would keep fewer; name all its nodes, or add --fewer-replicas",
+            listed(&present)
+        );
         admin.reassign(topic, index, &Vec::from_iter(args.nodes.iter().copied().map(NodeId))).await?;
     }
 
     let is_queued = args.no_wait && !args.cancel;
-    let is_own = |one: &Reassignment| one.topic == *topic && one.partition == index;
     let mut progress = Progress::new(json);
     while !args.no_wait && !args.cancel && admin.reassignments().await?.iter().any(is_own) {
         progress.pause(format!("{subject} {UNDER_WAY}")).await;
