@@ -43,6 +43,8 @@ def test_each_of_seven_nodes_agrees_with_the_tools_of_kafka(testbed):
     assert until(expected, lambda: [(last["lag"], last["missing_nodes"]) for last in first.api("cluster/history")["samples"][-1:]], 60) == expected
     assert first.api("groups/wide/history")["samples"][-1]["lag"] == lags["wide"]
 
+    assert sum("small-0" in summed([node], "topic_size_bytes") for node in cluster.nodes) == 1, "only the leader has a size"
+
     check_frozen_node(cluster, lags, sizes)
     check_lost_coordinator(cluster)
     cluster.start()

@@ -15,10 +15,11 @@ const OTHERS: &str = "(other)";
 
 type Value = fn(&TopicTotals) -> u64;
 
+/// Only a leader has these series. Otherwise a leaderless topic would seem empty.
+static LEADER_VALUES: &[(&Metric, Value)] =
+    &[(&table::TOPIC_RECORDS, |totals| totals.led_records), (&table::TOPIC_SIZE, |totals| totals.led_bytes)];
 static VALUES: &[(&Metric, Value)] = &[
     (&table::TOPIC_PARTITIONS, |totals| totals.led_partitions),
-    (&table::TOPIC_RECORDS, |totals| totals.led_records),
-    (&table::TOPIC_SIZE, |totals| totals.led_bytes),
     (&table::TOPIC_BYTES_IN, |totals| totals.bytes_in),
     (&table::TOPIC_RECORDS_IN, |totals| totals.records_in),
     (&table::TOPIC_BYTES_OUT, |totals| totals.bytes_out),
@@ -39,7 +40,14 @@ pub(super) fn write(text: &mut Text, client: &HttpClient, kept: &KeptTopics, sha
     if others != TopicTotals::default() {
         rows.push((OTHERS, others));
     }
-    for (metric, value) in VALUES {
+
+    write_values(text, VALUES, &rows);
+    rows.retain(|(_, totals)| totals.led_partitions > 0);
+    write_values(text, LEADER_VALUES, &rows);
+}
+
+fn write_values(text: &mut Text, values: &[(&'static Metric, Value)], rows: &[(&str, TopicTotals)]) {
+    for (metric, value) in values {
         let mut family = text.family(metric);
         rows.iter().for_each(|(topic, totals)| family.sample(&[topic], value(totals)));
     }
