@@ -73,6 +73,21 @@ def test_rates_name_the_busiest_client_and_a_marker_has_no_age(testbed):
     assert until([(1, 0)], lambda: [(row["lag"], row["lag_seconds"]) for row in node.api("cluster/groups")["groups"]]) == [(1, 0)]
 
 
+def test_the_lag_is_a_lower_bound_while_a_member_has_partitions_without_an_offset(testbed):
+    cluster = testbed.cluster()
+    cluster.run("topic", "create", "orders", "--partitions", 3)
+    kafka.Client(cluster.bootstrap).commit("billing", "orders", 0, 0, "")
+    consumer = confluent_kafka.Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "billing"})
+    consumer.subscribe(["orders"])
+
+    def uncommitted():
+        consumer.poll(0.1)
+        return [row["uncommitted_partitions"] for row in cluster.nodes[0].api("cluster/groups")["groups"]]
+    assert until([2], uncommitted, 30) == [2]
+    assert "at least 0" in cluster.nodes[0].ask("lag", within_s=30)[1]
+    consumer.close()
+
+
 def fill(cluster, written):
     """Writes records with the timestamp `written`, behind an older one that the groups commit. Returns their numbers."""
     for topic, (partitions, replicas) in TOPICS.items():

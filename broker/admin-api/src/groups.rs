@@ -51,6 +51,9 @@ pub struct GroupSummary {
     /// Partitions that `lag_seconds` does not cover. With any of them, it is a lower bound.
     #[serde(default)]
     pub untimed_partitions: u64,
+    /// Assigned partitions without a committed offset. The lag does not cover them.
+    #[serde(default)]
+    pub uncommitted_partitions: u64,
 }
 
 /// The last hour of a group's lag, the oldest sample first.

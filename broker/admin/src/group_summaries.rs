@@ -72,10 +72,23 @@ async fn list(admin: &Admin, client: &HttpClient, topic: Option<&str>) -> Handle
     let left_out = left_out.saturating_add(listed.len() - groups.len());
 
     let complete = left_out == 0 && absent.is_empty();
-    let unknown_count = groups.iter().map(|group| group.unknown_partitions).fold(0, u64::saturating_add);
+    let counts = |id| topic.is_none_or(|only| only == id) && visible_name(&view, client, id).is_some();
+    let unknown_count = unknown_count(&listed[..groups.len()], counts);
     let missing = (unknown_count > 0 || !absent.is_empty())
         .then(|| missing::describe(&silent, unknown_count, Vec::from_iter(absent)));
     Ok(Json(api::GroupSummaries { groups, left_out, missing, complete }))
+}
+
+/// Returns the partitions with an unknown lag in the topics that count. Groups that read one topic share its number.
+fn unknown_count(groups: &[&GroupLag], counts: impl Fn(TopicId) -> bool) -> u64 {
+    let mut of_topics = BTreeMap::new();
+    for topic in groups.iter().flat_map(|group| &group.topics).filter(|topic| counts(topic.topic_id)) {
+        let most = of_topics.entry(topic.topic_id).or_default();
+        *most = topic.lag.unknown_count.max(*most);
+    }
+
+    let left_out = groups.iter().map(|group| group.offsets_left_out);
+    of_topics.into_values().chain(left_out).fold(0, u64::saturating_add)
 }
 
 /// Returns the name of a topic, if it exists and the client may describe it.
@@ -102,5 +115,6 @@ fn summary(view: &View, client: &HttpClient, group: &GroupLag, only: Option<Topi
         lag_seconds: lag.seconds(),
         unknown_partitions: lag.unknown_count,
         untimed_partitions: lag.untimed_count,
+        uncommitted_partitions: lag.uncommitted_count,
     }
 }

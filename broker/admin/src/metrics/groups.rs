@@ -17,6 +17,7 @@ static SUMS: &[(&table::Metric, Value)] = &[
     (&table::GROUP_LAG_SECONDS, Lag::seconds),
     (&table::GROUP_UNKNOWN, |lag| Some(lag.unknown_count as f64)),
     (&table::GROUP_UNTIMED, |lag| Some(lag.untimed_count as f64)),
+    (&table::GROUP_UNCOMMITTED, |lag| Some(lag.uncommitted_count as f64)),
 ];
 
 /// Groups, and the end offsets of the partitions that they have committed.

@@ -196,6 +196,7 @@ metrics! {
     GROUP_LAG_SECONDS = Gauge "ouzel_consumergroup_lag_seconds" ["consumergroup"] "Age of the oldest batch that the group has not committed, by its timestamp; 0 without one, absent if unknown.";
     GROUP_UNKNOWN = Gauge "ouzel_consumergroup_unknown_partitions" ["consumergroup"] "Partitions in which the lag of the group is unknown.";
     GROUP_UNTIMED = Gauge "ouzel_consumergroup_untimed_partitions" ["consumergroup"] "Partitions that ouzel_consumergroup_lag_seconds does not cover. With any of them, it is a lower bound.";
+    GROUP_UNCOMMITTED = Gauge "ouzel_consumergroup_uncommitted_partitions" ["consumergroup"] "Assigned partitions without a committed offset. The lag does not cover them.";
 
     LAST_STABLE_AGE = Gauge "ouzel_last_stable_offset_age_seconds" ["shard"]
         "Time for which the oldest open transaction in a partition of the shard has held back consumers; 0 without one.";

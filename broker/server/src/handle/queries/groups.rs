@@ -40,7 +40,12 @@ pub(super) async fn report(groups: &Rc<Groups>) -> Bytes {
     let unused = unused_partitions(groups);
     let found = all_groups(groups, ADMIN_ROW_COUNT_MAX, OFFSET_COUNT_MAX).await;
     let (mut lags, assigned) = join(lags(&groups.state, &found.groups), assigned_topics(groups, &found.groups)).await;
-    assigned.into_iter().flatten().for_each_paced(|(group, topic)| _ = lags[group].entry(topic).or_default()).await;
+    let counted = assigned.into_iter().flatten().for_each_paced(|((group, topic), count)| {
+        let lag = lags[group].entry(topic).or_default();
+        let offsets_left_out = found.groups[group].offsets_left_out as u64;
+        lag.uncommitted_count = count.saturating_sub(lag.known_count + lag.unknown_count + offsets_left_out);
+    });
+    counted.await;
 
     let mut rows = Vec::new();
     for (group, topics) in found.groups.into_iter().zip(lags) {
@@ -109,9 +114,9 @@ async fn lags(state: &ShardState, groups: &[GroupSnapshot]) -> Vec<BTreeMap<Topi
     }
 }
 
-/// Returns the index of a group with each topic that its members are assigned. Clients choose the size of an
+/// Returns the number of assigned partitions by the index of a group and by topic. Clients choose the size of an
 /// assignment, so another thread decodes it.
-async fn assigned_topics(groups: &Rc<Groups>, listed: &[GroupSnapshot]) -> Option<Vec<(usize, TopicId)>> {
+async fn assigned_topics(groups: &Rc<Groups>, listed: &[GroupSnapshot]) -> Option<BTreeMap<(usize, TopicId), u64>> {
     let shard = &groups.state.shard;
     let deadline = shard.now() + LEADER_WAIT;
     let offsets_topic = offsets_topic(&groups.state)?;
@@ -131,14 +136,16 @@ async fn assigned_topics(groups: &Rc<Groups>, listed: &[GroupSnapshot]) -> Optio
 
     let image = groups.state.topics.image();
     let decoded = shard.offload(async move {
-        let mut topics = BTreeSet::new();
+        let mut topics = BTreeMap::new();
         for (index, describe) in descriptions {
             let (group, _) = describe(&image, ADMIN_ROW_COUNT_MAX.min(OFFSET_COUNT_MAX - topics.len()));
-            let assigned = group.members.iter().flat_map(|member| &member.assignment);
-            topics.extend(assigned.filter_map(|topic| Some((index, image.topic_named(&topic.name)?.topic_id))));
+            for assigned in group.members.iter().flat_map(|member| &member.assignment) {
+                let Some(topic) = image.topic_named(&assigned.name) else { continue };
+                *topics.entry((index, topic.topic_id)).or_default() += assigned.partitions.len() as u64;
+            }
             pace().await;
         }
-        Vec::from_iter(topics)
+        topics
     });
     timeout_at(shard, deadline, decoded).await.ok()
 }

@@ -142,6 +142,8 @@ structures! {
         unknown_count: u64,
         /// Partitions with a known end, but an unknown age of the first unread batch.
         untimed_count: u64,
+        /// Assigned partitions without a committed offset. As in Kafka's tools, they have no lag.
+        uncommitted_count: u64,
         known_records: u64,
         known_ms_max: u64,
     }
@@ -155,6 +157,7 @@ impl Lag {
             known_count: 1,
             unknown_count: 0,
             untimed_count: log.lag_ms.is_none().into(),
+            uncommitted_count: 0,
             known_records: log.high_watermark.0.saturating_sub(committed.0),
             known_ms_max: log.lag_ms.unwrap_or(0),
         }
@@ -167,6 +170,7 @@ impl Lag {
             known_count: self.known_count.saturating_add(other.known_count),
             unknown_count: self.unknown_count.saturating_add(other.unknown_count),
             untimed_count: self.untimed_count.saturating_add(other.untimed_count),
+            uncommitted_count: self.uncommitted_count.saturating_add(other.uncommitted_count),
             known_records: self.known_records.saturating_add(other.known_records),
             known_ms_max: self.known_ms_max.max(other.known_ms_max),
         }

@@ -30,12 +30,13 @@ pub(crate) fn run(args: &AdminArgs, json: bool) -> Result<()> {
 
 fn row(group: &GroupSummary) -> Vec<String> {
     let absent = || if group.unknown_partitions + group.untimed_partitions > 0 { "unknown" } else { "-" }.to_owned();
-    let bound = if group.untimed_partitions > 0 { "at least " } else { "" };
+    let at_least = |uncovered_count| if uncovered_count > 0 { "at least " } else { "" };
+    let bound = at_least(group.untimed_partitions + group.uncommitted_partitions);
     vec![
         group.listed.group.clone(),
         group.listed.state.clone(),
         group.listed.members.to_string(),
-        group.lag.map_or_else(absent, |lag| lag.to_string()),
+        group.lag.map_or_else(absent, |lag| format!("{}{lag}", at_least(group.uncommitted_partitions))),
         group.lag_seconds.map_or_else(absent, |seconds| format!("{bound}{}", human_age((seconds * 1e3) as u64))),
     ]
 }
