@@ -119,21 +119,21 @@ async fn describe_all(admin: &Admin, args: &GroupNameArgs, json: bool) -> Result
 }
 
 async fn describe_each(admin: &Admin, groups: BTreeSet<String>, json: bool) -> Result<()> {
+    let mut waits = true;
     for (index, group) in groups.iter().enumerate() {
         if index > 0 && !json {
             print_line("")?;
         }
-        describe(admin, group, json).await?;
+        describe(admin, group, &mut waits, json).await?;
     }
     Ok(())
 }
 
-async fn describe(admin: &Admin, group: &str, json: bool) -> Result<()> {
+async fn describe(admin: &Admin, group: &str, waits: &mut bool, json: bool) -> Result<()> {
     let described = admin.describe_group(group).await?;
     let mut progress = progress(&described.members, &admin.committed_offsets(group).await?);
-    let mut waits = true;
     for rows in progress.chunk_by_mut(|a, b| a.topic == b.topic) {
-        match find_ends(admin, rows, &mut waits).await {
+        match find_ends(admin, rows, waits).await {
             Ok(()) => {}
             // For a moment, the offsets of a deleted topic still exist.
             Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}

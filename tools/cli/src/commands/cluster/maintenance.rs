@@ -24,7 +24,7 @@ pub(crate) fn run(args: &MaintenanceArgs, json: bool) -> Result<()> {
     }
 
     warn_of_unreplicated(&now);
-    let state = if now.done { "it leads no replicated partition".to_owned() } else { remainder(&now) };
+    let state = if now.done { "it leads no replicated partition, and can stop".to_owned() } else { remainder(&now) };
     print_line(&format!("node {node} is in maintenance; {state}"))
 }
 
@@ -53,8 +53,12 @@ async fn change(args: &MaintenanceArgs, json: bool) -> Result<Maintenance> {
 /// Returns the leaderships that the node still has, and the obstacle.
 fn remainder(now: &Maintenance) -> String {
     let metadata = if now.leads_metadata { " and the metadata" } else { "" };
-    let obstacle = now.obstacle.as_deref().map(|obstacle| format!("; {}", printable(obstacle)));
-    format!("it leads {}{metadata}{}", counted(now.leaders, "replicated partition"), obstacle.unwrap_or_default())
+    let leads = format!("it leads {}{metadata}", counted(now.leaders, "replicated partition"));
+    match now.obstacle.as_deref().map(printable) {
+        None => leads,
+        Some(obstacle) if now.leaders == 0 && !now.leads_metadata => obstacle.to_string(),
+        Some(obstacle) => format!("{leads}; {obstacle}"),
+    }
 }
 
 fn warn_of_unreplicated(now: &Maintenance) {

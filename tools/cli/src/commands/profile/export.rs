@@ -100,6 +100,9 @@ pub(super) fn run(args: &ExportArgs, json: bool) -> Result<()> {
             "these settings are those of the superuser admin; for an application, see `ouzel user create` and --as",
         );
     }
+    if args.format == Format::Cli && settings.admin.is_none() {
+        print_note("these settings have no admin port, which `ouzel cluster` and `ouzel top` need; see --admin");
+    }
     if args.format == Format::Cli {
         print_note("store these settings with `ouzel profile set NAME --import FILE`");
     }
