@@ -1,7 +1,7 @@
 //! The last hour of the lag of the cluster's groups. Every node keeps it in memory, so it outlasts a coordinator.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::extract::State;
@@ -30,7 +30,7 @@ struct Samples {
 
 #[derive(Debug, Default)]
 struct GroupSamples {
-    topics: Vec<TopicId>,
+    topics: BTreeSet<TopicId>,
     samples: VecDeque<LagSample>,
 }
 
@@ -76,7 +76,13 @@ impl Samples {
         // In an outage, an absent group may still exist.
         self.groups.retain(|id, _| !reported.is_complete() || reported.groups.contains_key(id));
         for (id, group) in &reported.groups {
-            self.groups.entry(id.clone()).or_default().topics = group.topics.iter().map(|lag| lag.topic_id).collect();
+            let known = self.groups.entry(id.clone()).or_default();
+            let committed = group.topics.iter().filter(|topic| topic.lag.known_count + topic.lag.unknown_count > 0);
+            let before = std::mem::replace(&mut known.topics, committed.map(|topic| topic.topic_id).collect());
+            // Without the topic, no ACL would hide its part of the old samples.
+            if !before.is_subset(&known.topics) {
+                known.samples.clear();
+            }
         }
 
         for (id, group) in &mut self.groups {
