@@ -12,6 +12,7 @@ use crate::codecs::memory::CodecMemory;
 use crate::format::SEGMENT_BYTES_LIMIT;
 use crate::format::checkpoint::CHECKPOINT_BYTES_MAX;
 use crate::format::producers::{ABORTED_BYTES, PRODUCER_BYTES_MAX};
+use crate::throttling::DeviceThrottle;
 
 /// Block size of every file, in bytes: the alignment of O_DIRECT offsets, lengths and buffers.
 pub const BLOCK: usize = ouzel_runtime::ALIGN;
@@ -103,6 +104,8 @@ pub struct StoreConfig {
     pub compaction_bytes_max: usize,
     /// The memory for unpacking and compressing batches. The shards of a node must have clones of one value.
     pub codec_memory: Arc<CodecMemory>,
+    /// The limit of the device. The shards of a node must have clones of one value.
+    pub throttle: Arc<DeviceThrottle>,
     /// Budget of the disk operations that can wait (`background.rs`); `None` for no limit.
     pub background_bytes_per_second_max: Option<NonZeroU64>,
     /// Largest segment of any partition; at most [`SEGMENT_BYTES_LIMIT`].
@@ -174,6 +177,7 @@ impl StoreConfig {
             allows_padding: true,
             compaction_bytes_max: (memory_bytes_max / 4).min(COMPACTION_BYTES_MAX),
             codec_memory: CodecMemory::new(memory_bytes_max),
+            throttle: Arc::default(),
             background_bytes_per_second_max: None,
             segment_bytes_max: SEGMENT_BYTES_LIMIT,
             segments_open_max: SEGMENTS_OPEN_DEFAULT,

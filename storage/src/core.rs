@@ -41,6 +41,7 @@ use crate::state::producers::{ProducerHolders, ProducerState, Transactions};
 use crate::state::read_cache::ReadCache;
 use crate::state::scans::AbortScans;
 use crate::state::write_back_queue::WriteBackQueue;
+use crate::throttling::CommitPacer;
 
 /// Below this share of the dirty budget only full pieces are written back.
 const DIRTY_SHARE_RELAXED: f64 = 0.5;
@@ -64,6 +65,7 @@ pub(crate) struct Core {
     pub(crate) producer_holders: RefCell<ProducerHolders>,
     pub(crate) permits: Permits,
     pub(crate) journal: Journal,
+    pub(crate) pacer: CommitPacer,
     pub(crate) witness: WitnessState,
     pub(crate) sets: SetLogs,
     pub(crate) write_back: WriteBackQueue,
@@ -100,6 +102,7 @@ impl Core {
             producer_holders: RefCell::default(),
             permits: Permits::new(),
             journal,
+            pacer: CommitPacer::new(&config.throttle),
             witness: WitnessState::new(),
             sets: SetLogs::default(),
             write_back: WriteBackQueue::default(),

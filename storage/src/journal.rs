@@ -234,6 +234,11 @@ impl Journal {
         !self.state.borrow().queue.is_empty()
     }
 
+    /// Returns the size of the entries that wait for a commit.
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.state.borrow().queued_bytes
+    }
+
     /// Returns whether somebody waits for a queued entry.
     pub(crate) fn has_urgent(&self) -> bool {
         let state = self.state.borrow();

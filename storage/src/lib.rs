@@ -26,6 +26,7 @@
 //! | `state/` | Holds partitions, tails, producers and caches in memory. Does no I/O. |
 //! | `metadata_log/` | Stores the metadata log, without knowing its records. |
 //! | the other files | Settings, errors, metrics, the lifecycle, background I/O, the deletion of copies, helpers. |
+//! | `throttling/` | Finds the limit of a device that throttles, and paces the commits of all shards. |
 //! | `codecs/` | Inspects, unpacks and compresses records, in slices or on the worker threads of the runtime. |
 //! | `account_slots` | Shares slots for work between accounts. |
 //! | `format/` | Defines the files, one module for each format. |
@@ -58,6 +59,7 @@ mod shard_transfer;
 mod space;
 mod state;
 mod store;
+mod throttling;
 mod transactions;
 mod write;
 mod zeros;
@@ -96,6 +98,7 @@ pub use state::recovered::{
     RecoveredShard, RecoveryProgress, RecoveryReport, RecoveryResult,
 };
 pub use store::Store;
+pub use throttling::DeviceThrottle;
 pub use transactions::OngoingTransaction;
 pub use write::ack::{Ack, AppendResult};
 pub use write::append::PartitionHandle;

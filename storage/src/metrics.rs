@@ -74,13 +74,14 @@ impl Metrics {
         self.reads_disk.set(self.reads_disk.get() + 1);
     }
 
-    pub(crate) fn measures(&self) -> StoreMeasures {
+    pub(crate) fn measures(&self, commit_limit: Option<u32>) -> StoreMeasures {
         StoreMeasures {
             commit_batches: self.commit_batches.counts(),
             journal_write: self.journal_write.counts(),
             journal_sync: self.journal_sync.counts(),
             reads_memory: self.reads_memory.get(),
             reads_disk: self.reads_disk.get(),
+            commit_limit,
         }
     }
 }
@@ -171,6 +172,8 @@ pub struct StoreMeasures {
     pub reads_memory: u64,
     /// Reads of records that needed the disk.
     pub reads_disk: u64,
+    /// Commits a second at which the device throttles, for all its shards together.
+    pub commit_limit: Option<u32>,
 }
 
 /// The segments of one partition.

@@ -494,7 +494,7 @@ impl Store {
 
     /// Returns the measurements since the start.
     pub fn measures(&self) -> StoreMeasures {
-        self.0.metrics.measures()
+        self.0.metrics.measures(self.0.pacer.confirmed_limit(self.0.shard.now()))
     }
 
     /// Returns the memory of chunks that the cache has evicted and that responses in flight still hold, in bytes.

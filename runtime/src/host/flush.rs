@@ -2,6 +2,7 @@
 //! as a journal uses the device: direct I/O overwrites blocks that were written before, and an fdatasync follows each
 //! write. The measurement has bounds in time and space, and judges nothing. It blocks the calling thread.
 
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -15,13 +16,15 @@ use super::direct_io::nameless_file;
 const LARGE_BYTES: usize = 1024 * 1024;
 /// Limit of small commits. More would add no information, and use memory.
 const SMALL_COUNT_MAX: usize = 1_000_000;
+/// Writes in flight while their rate is measured.
+const WRITER_COUNT: u64 = 16;
 
 /// The size and length of the measurement.
 #[derive(Debug, Clone, Copy)]
 pub struct FlushPlan {
     /// Bytes of the file that is overwritten, rounded up to whole MiB.
     pub file_bytes: u64,
-    /// Time for commits of one block.
+    /// Time for commits of one block, and as much for concurrent writes.
     pub small: Duration,
     /// Time for commits of 1 MiB.
     pub large: Duration,
@@ -34,6 +37,8 @@ pub enum FlushStage {
     Writing,
     /// Measures commits of one block, for this long.
     Small(Duration),
+    /// Measures concurrent writes of one block, for this long.
+    Concurrent(Duration),
     /// Measures commits of 1 MiB, for this long.
     Large(Duration),
 }
@@ -49,6 +54,8 @@ pub struct FlushTimes {
     pub commits: Vec<Duration>,
     /// Bytes a second that the commits of 1 MiB made durable.
     pub bytes_per_second: u64,
+    /// Concurrent writes of one block in a second, without flushes. Vendors state this figure as IOPS.
+    pub writes_per_second: u64,
 }
 
 impl FlushTimes {
@@ -99,6 +106,9 @@ pub fn measure_flushes(dir: &Path, plan: FlushPlan, mut begins: impl FnMut(Flush
         }
     }
 
+    begins(FlushStage::Concurrent(plan.small));
+    let writes_per_second = measure_writes(&file, block_count, plan.small)?;
+
     begins(FlushStage::Large(plan.large));
     let begun = Instant::now();
     let mut large_commits = 0;
@@ -112,7 +122,29 @@ pub fn measure_flushes(dir: &Path, plan: FlushPlan, mut begins: impl FnMut(Flush
     for times in [&mut writes, &mut flushes, &mut commits] {
         times.sort_unstable();
     }
-    Ok(FlushTimes { writes, flushes, commits, bytes_per_second })
+    Ok(FlushTimes { writes, flushes, commits, bytes_per_second, writes_per_second })
+}
+
+/// Returns the writes a second of several threads. Each has its own part of the file, so that no writes are merged.
+fn measure_writes(file: &File, block_count: u64, time: Duration) -> io::Result<u64> {
+    let begun = Instant::now();
+    let part = block_count / WRITER_COUNT;
+    let write = |writer: u64| {
+        let block = AlignedBuf::zeroed(ALIGN);
+        let mut count = 0;
+        while count == 0 || begun.elapsed() < time {
+            file.write_all_at(&block, (writer * part + count % part) * ALIGN as u64)?;
+            count += 1;
+        }
+        Ok(count)
+    };
+
+    let count: io::Result<u64> = std::thread::scope(|scope| {
+        let start = |writer| std::thread::Builder::new().spawn_scoped(scope, move || write(writer));
+        let writers = Vec::from_iter((0..WRITER_COUNT).map(start));
+        writers.into_iter().map(|writer| writer?.join().expect("a writer does not panic")).sum()
+    });
+    Ok((count? as f64 / begun.elapsed().as_secs_f64()) as u64)
 }
 
 #[cfg(test)]
@@ -127,7 +159,10 @@ mod tests {
         let times =
             measure_flushes(dir.path(), plan, |stage| stages.push(stage)).expect("a file system with direct I/O");
         let zero = Duration::ZERO;
-        assert_eq!(stages, [FlushStage::Writing, FlushStage::Small(zero), FlushStage::Large(zero)]);
+        assert_eq!(
+            stages,
+            [FlushStage::Writing, FlushStage::Small(zero), FlushStage::Concurrent(zero), FlushStage::Large(zero)]
+        );
         assert_eq!((times.writes.len(), times.flushes.len(), times.commits.len()), (1, 1, 1));
         assert!(times.commits[0] >= times.flushes[0] && times.bytes_per_second > 0);
         assert_eq!(std::fs::read_dir(dir.path()).expect("readable").count(), 0);

@@ -9,7 +9,7 @@
 //!
 //! On a disk that serves writes in parallel (`journal/overlap.rs`), further tasks write commits while the loop's own
 //! synced write is in flight. Their writes sync themselves too. Commits take effect in their order, whichever ends
-//! first.
+//! first. On a device that throttles, the commits of all shards take turns instead (`throttling.rs`).
 
 mod sync_way;
 
@@ -31,6 +31,8 @@ use sync_way::SyncWay;
 
 /// Time after a commit for which entries that nobody waits for stay in the queue.
 const LINGER: Duration = Duration::from_millis(50);
+/// Size from which a commit does not wait for a turn on a device that throttles. It has no need to grow.
+const PACED_BYTES_MAX: usize = 256 * 1024;
 
 enum Step {
     Commit,
@@ -147,9 +149,12 @@ pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
             Step::Sync => sync(&core, &mut unsynced).await,
             Step::NextFile => prepare(&core, &flight, &mut unsynced).await,
             Step::Commit => {
-                let mut result = prepare(&core, &flight, &mut unsynced).await;
+                let mut result = wait_for_turn(&core, &mut unsynced).await;
                 if result.is_ok() {
-                    flight.is_open.set(commits_in_flight > 1);
+                    result = prepare(&core, &flight, &mut unsynced).await;
+                }
+                if result.is_ok() {
+                    flight.is_open.set(commits_in_flight > 1 && !core.pacer.is_pacing());
                     (result, image) = commit(&core, &flight, Writer::Loop, image, &mut unsynced).await;
                     flight.is_open.set(false);
                 }
@@ -249,6 +254,8 @@ async fn commit(
         core.poison(StorageError::io("journal write", &built.file.path, error));
     }
 
+    core.pacer.note_write(issued, core.shard.now(), built.bytes);
+
     flight.wait_landed(built.sequence - 1).await;
     assert_eq!(flight.landed.get() + 1, built.sequence, "commits land in order");
     flight.landed.set(built.sequence);
@@ -294,6 +301,21 @@ async fn commit(
     (Ok(()), image)
 }
 
+/// Waits for the turn of the next commit, if the device throttles. The commit grows meanwhile.
+async fn wait_for_turn(core: &Rc<Core>, unsynced: &mut UnsyncedEntries) -> Result<(), StorageError> {
+    if !core.pacer.is_pacing() || core.journal.queued_bytes() >= PACED_BYTES_MAX {
+        return Ok(());
+    }
+    let Some(turn) = core.pacer.take_turn(core.shard.now()) else { return Ok(()) };
+
+    // The flush interval of earlier commits may end before the turn.
+    if unsynced.sync_by.is_some_and(|deadline| unsynced.pace.spare(turn, deadline).is_zero()) {
+        sync(core, unsynced).await?;
+    }
+    core.shard.sleep_until(turn).await;
+    core.lifecycle.check_poison()
+}
+
 /// Makes the direct writes of the next commit. Takes the next journal file if the current one has no capacity for the
 /// commit, because a commit never spans two files.
 async fn prepare(core: &Rc<Core>, flight: &CommitOrder, unsynced: &mut UnsyncedEntries) -> Result<(), StorageError> {
@@ -331,6 +353,7 @@ async fn sync(core: &Rc<Core>, unsynced: &mut UnsyncedEntries) -> Result<(), Sto
         journal_file.file.fdatasync().await.during("journal fdatasync", &journal_file.path)?;
     }
 
+    core.pacer.note_sync(issued, core.shard.now());
     note_synced(core, unsynced, issued);
     Ok(())
 }

@@ -167,9 +167,10 @@ async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition, timing: Timi
 }
 
 /// Waits for the moment of the next write, and returns its largest size. One large write would delay several small
-/// commits. A majority does not hide that delay, because all replicas of a partition write back at the same time.
+/// commits. A majority does not hide that delay, because all replicas of a partition write back at the same time. But a
+/// device that throttles counts each write.
 async fn pace(core: &Core, partition: &SharedPartition) -> usize {
-    let is_pressed = allowed(core) > 1 || core.permits.has_waiting();
+    let is_pressed = allowed(core) > 1 || core.permits.has_waiting() || core.pacer.is_pacing();
     if is_pressed
         || !core.background.is_trickling()
         || partition.borrow().writable_bytes() <= TRICKLE_WRITE_BYTES as u64

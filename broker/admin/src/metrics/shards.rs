@@ -28,6 +28,7 @@ static VALUES: &[(&Metric, Value)] = &[
     (&table::PAYLOAD_BYTES, |shard| shard.stats.payload_bytes.to_string()),
     (&table::JOURNAL_BYTES, |shard| shard.stats.journal_bytes.to_string()),
     (&table::JOURNAL_COMMITS, |shard| shard.stats.journal_commits.to_string()),
+    (&table::COMMIT_LIMIT, |shard| shard.store.commit_limit.unwrap_or(0).to_string()),
     (&table::JOURNAL_SYNCS, |shard| shard.stats.fdatasyncs.to_string()),
     (&table::JOURNAL_USED, |shard| shard.stats.journal_used_bytes.to_string()),
     (&table::JOURNAL_LIMIT, |shard| shard.stats.journal_bytes_max.to_string()),

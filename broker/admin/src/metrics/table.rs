@@ -141,6 +141,7 @@ metrics! {
     PAYLOAD_BYTES = Counter "ouzel_payload_bytes_total" ["shard"] "Bytes of batches that became durable.";
     JOURNAL_BYTES = Counter "ouzel_journal_written_bytes_total" ["shard"] "Bytes written into the journal, padding included.";
     JOURNAL_COMMITS = Counter "ouzel_journal_commits_total" ["shard"] "Commits written.";
+    COMMIT_LIMIT = Gauge "ouzel_device_commit_limit" ["shard"] "Commits a second at which the device throttles, for all shards together; 0 if it does not. Commits are then paced below it.";
     COMMIT_BATCHES = CountHistogram "ouzel_journal_commit_batches" [] "Batches that one commit made durable together.";
     JOURNAL_WRITE = SecondsHistogram "ouzel_journal_write_seconds" [] "Time to build and write one commit. Most writes include their sync.";
     JOURNAL_SYNCS = Counter "ouzel_journal_syncs_total" ["shard"] "Syncs of the journal.";

@@ -16,6 +16,7 @@ mod report;
 mod security;
 mod sizes;
 mod space;
+mod throughput;
 mod verdict;
 
 use std::io;
@@ -37,12 +38,12 @@ use crate::config::args::SettingArgs;
 use crate::config::{EffectiveSettings, ExposedListeners};
 
 const MIB: u64 = 1024 * 1024;
-/// The measurement before a first start. Takes at most a second, unless the device stalls.
+/// The measurement before a first start. Takes about a second, unless the device stalls.
 const SHORT: FlushPlan =
     FlushPlan { file_bytes: 16 * MIB, small: Duration::from_millis(400), large: Duration::from_millis(400) };
 /// The measurement with `--long`. Its file is larger than the caches that make a device look faster than it is.
 const LONG: FlushPlan =
-    FlushPlan { file_bytes: 512 * MIB, small: Duration::from_secs(10), large: Duration::from_secs(20) };
+    FlushPlan { file_bytes: 512 * MIB, small: Duration::from_secs(5), large: Duration::from_secs(20) };
 /// The measurement takes at most 1/4 of the free space.
 const SPACE_SHARE: u64 = 4;
 
@@ -134,6 +135,7 @@ fn examine(
     if let Some(times) = &times {
         findings.push(flush::look(times, device.as_ref()));
         findings.push(guarantee.look(mount.as_ref(), device.as_ref()));
+        findings.push(throughput::look(times.writes_per_second, times.bytes_per_second, config.shards));
     }
     findings.extend(space::look(&dir, config));
     findings.push(sizes::look(config));

@@ -211,6 +211,7 @@ mod tests {
             flushes: vec![flush],
             commits: vec![flush + write],
             bytes_per_second: 1 << 28,
+            writes_per_second: 3_000,
         }
     }
 

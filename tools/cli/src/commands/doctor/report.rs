@@ -56,5 +56,6 @@ fn times(times: &FlushTimes) -> Value {
         "commit_p50_us": us(&times.commits, 0.5),
         "commits_per_second": commits_per_second(times),
         "bytes_per_second": times.bytes_per_second,
+        "writes_per_second": times.writes_per_second,
     })
 }

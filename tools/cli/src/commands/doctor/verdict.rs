@@ -88,6 +88,7 @@ mod tests {
             flushes: vec![Duration::from_micros(900)],
             commits: vec![Duration::from_millis(1)],
             bytes_per_second: 256 << 20,
+            writes_per_second: 3_000,
         };
         let good = [Finding::good("kernel", "Linux")];
         let verdict = Verdict::of(&good, Some(&times), FlushGuarantee::Plausible, None);
