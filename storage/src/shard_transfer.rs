@@ -26,7 +26,7 @@ use crate::write::checkpoint::{partition_checkpoint, write_checkpoint};
 use crate::write::removal::remove_replaced;
 use crate::write::settle::settle;
 use crate::write::sync::sync_where;
-use crate::write::write_back::write_back_partitions;
+use crate::write::write_back::{Timing, write_back_partitions};
 
 /// Write-backs in flight. Clients wait for a shard transfer.
 const WRITE_BACKS_IN_FLIGHT: usize = 16;
@@ -52,7 +52,7 @@ impl Store {
                 pending.push(partition.id);
             }
             self.flush().await?;
-            write_back_partitions(core, pending.clone(), WRITE_BACKS_IN_FLIGHT).await?;
+            write_back_partitions(core, pending.clone(), WRITE_BACKS_IN_FLIGHT, Timing::InTurn).await?;
             // A task of its own, because a sync must not be cancelled.
             pending.sort_unstable();
             let is_wanted = move |partition: &Partition| pending.binary_search(&partition.id).is_ok();

@@ -218,7 +218,7 @@ impl Partition {
             listed: 0,
             is_queued_clean: false,
             ranked: PartitionRanks::default(),
-            tail: Tail::new(ledger),
+            tail: Tail::new(id, ledger),
             coverage: VecDeque::new(),
             checksums: BlockChecksums::starting_at(POSITION_MIN),
             direct_writes: VecDeque::new(),

@@ -3,11 +3,16 @@
 //!
 //! A partition with enough bytes for a large write is queued at once. The others are ranked by their writable bytes,
 //! and queued under memory pressure.
+//!
+//! Partitions with equal traffic become due together, on all their replicas. At full speed, their writes would hold up
+//! the commits. So write-backs are *spread*: their rate is a multiple of the journal's.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
 
 use ouzel_protocol::PartitionId;
+use ouzel_runtime::Instant;
 use ouzel_runtime::sync::Notify;
 
 use crate::config::WRITE_BACK_BYTES_TARGET;
@@ -15,11 +20,21 @@ use crate::state::partition::Partition;
 use crate::state::partitions::Partitions;
 use crate::state::ranks::WriteBackRanks;
 
+/// The rate of spread write-backs: as a multiple of the journal's rate, and at least.
+const SPREAD_FACTOR: f64 = 3.0;
+const SPREAD_BYTES_PER_SECOND_MIN: f64 = 32e6;
+/// The longest pause between spread write-backs. The journal's rate is also averaged over this time.
+const SPREAD_PAUSE_MAX: Duration = Duration::from_millis(100);
+
 #[derive(Default)]
 pub(crate) struct WriteBackQueue {
     queue: RefCell<VecDeque<PartitionId>>,
     queued: RefCell<BTreeSet<PartitionId>>,
     ranks: WriteBackRanks,
+    /// The time of the last commit, and the journal's bytes a second then.
+    journal_rate: Cell<Option<(Instant, f64)>>,
+    /// The time at which the rate of spread write-backs covers all earlier ones.
+    spread_until: Cell<Option<Instant>>,
     /// Wakes the write-back tasks, so that they look at the queue again.
     pub(crate) work: Notify,
     /// Signals that a write-back or a compaction of some partition ended, that segments were synced, or that a
@@ -40,6 +55,23 @@ impl WriteBackQueue {
         let id = self.queue.borrow_mut().pop_front()?;
         self.queued.borrow_mut().remove(&id);
         Some(id)
+    }
+
+    /// Notes the size of a commit.
+    pub(crate) fn note_commit(&self, now: Instant, bytes: usize) {
+        let (before, rate) = self.journal_rate.get().unwrap_or((now, 0.0));
+        let kept = (1.0 - (now - before).div_duration_f64(SPREAD_PAUSE_MAX)).max(0.0);
+        self.journal_rate.set(Some((now, rate * kept + bytes as f64 / SPREAD_PAUSE_MAX.as_secs_f64())));
+    }
+
+    /// Notes a spread write-back. Returns the time from which its task may begin another one.
+    pub(crate) fn spread(&self, begun: Instant, bytes: u64) -> Instant {
+        let journal_rate = self.journal_rate.get().map_or(0.0, |(_, rate)| rate);
+        let seconds = bytes as f64 / (SPREAD_FACTOR * journal_rate).max(SPREAD_BYTES_PER_SECOND_MIN);
+        let from = self.spread_until.get().map_or(begun, |until| until.max(begun));
+        let until = (from + Duration::from_secs_f64(seconds)).min(begun + SPREAD_PAUSE_MAX);
+        self.spread_until.set(Some(until));
+        until
     }
 
     /// Queues or ranks a partition whose writable bytes have grown.
@@ -68,6 +100,23 @@ impl WriteBackQueue {
                 self.queue(&partition);
                 queued += writable;
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn write_backs_are_spread_by_the_rate_of_the_journal() {
+        let at = |ms: u64| Instant::from_nanos(ms * 1_000_000);
+        for (bytes_per_ms, expected_ms) in [(1_000, 1_500), (20_000, 800), (200_000, 80)] {
+            let queue = WriteBackQueue::default();
+            (0..1_000).for_each(|ms| queue.note_commit(at(ms), bytes_per_ms));
+
+            let ended = (0..100).fold(at(1_000), |begun, _| queue.spread(begun, 480_000));
+            assert!((ended - at(1_000)).as_millis().abs_diff(expected_ms) <= 1, "{bytes_per_ms}");
         }
     }
 }

@@ -285,6 +285,7 @@ async fn commit(
     unsynced.sync_by = Some(unsynced.sync_by.map_or(sync_by, |earlier| earlier.min(sync_by)));
     if let Some(last) = effects.last() {
         core.background.note_commit(now, built.bytes);
+        core.write_back.note_commit(now, built.bytes);
         core.journal.note_written(last.index);
     }
 

@@ -15,7 +15,7 @@ use crate::core::Core;
 use crate::error::StorageError;
 use crate::state::partitions::Condition;
 use crate::write::sync::sync_segments;
-use crate::write::write_back::write_back_partitions;
+use crate::write::write_back::{Timing, write_back_partitions};
 
 /// Write-backs in flight while memory is reclaimed.
 const WRITE_BACKS_IN_FLIGHT: usize = 4;
@@ -81,7 +81,7 @@ fn complete_blocks(core: &Core) -> Vec<PartitionId> {
 
 /// Writes the tails of partitions into their segments, and frees their memory.
 async fn release(core: &Rc<Core>, ids: Vec<PartitionId>) -> Result<(), StorageError> {
-    write_back_partitions(core, ids.clone(), WRITE_BACKS_IN_FLIGHT).await?;
+    write_back_partitions(core, ids.clone(), WRITE_BACKS_IN_FLIGHT, Timing::InTurn).await?;
     sync_segments(core).await?;
     for handle in ids.into_iter().filter_map(|id| core.partitions.find(id).ok()) {
         core.change(&mut handle.borrow_mut(), |partition| partition.tail.evict_one(partition.synced));
@@ -111,6 +111,6 @@ async fn reclaim(core: &Rc<Core>) -> Result<(), StorageError> {
         enough = enough.saturating_sub(bytes);
         write_back.push(id);
     }
-    write_back_partitions(core, write_back, WRITE_BACKS_IN_FLIGHT).await?;
+    write_back_partitions(core, write_back, WRITE_BACKS_IN_FLIGHT, Timing::InTurn).await?;
     sync_segments(core).await
 }

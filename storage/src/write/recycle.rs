@@ -23,7 +23,7 @@ use crate::state::partition::{Partition, Phase, SharedPartition};
 use crate::write::ack::Ack;
 use crate::write::checkpoint::write_checkpoint;
 use crate::write::sync::sync_where;
-use crate::write::write_back::write_back_partitions;
+use crate::write::write_back::{Timing, write_back_partitions};
 
 /// Write-backs in flight while files are being recycled.
 const WRITE_BACKS_IN_FLIGHT: usize = 4;
@@ -120,7 +120,7 @@ pub(crate) async fn recycle(core: &Rc<Core>, number: u64) -> Result<(), StorageE
         let since = || (core.shard.now() - begun).as_millis();
         let write_backs =
             if core.permits.has_waiting() { WRITE_BACKS_IN_FLIGHT_PRESSED } else { WRITE_BACKS_IN_FLIGHT };
-        write_back_partitions(core, plan.write_back, write_backs).await?;
+        write_back_partitions(core, plan.write_back, write_backs, Timing::Spread).await?;
         let written_ms = since();
         // The other partitions gather more bytes until their turn.
         sync_where(core, |partition| partition.is_pinned_by(number)).await?;

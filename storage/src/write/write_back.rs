@@ -31,9 +31,11 @@ const CROWD_IN_FLIGHT_MAX: usize = 32;
 
 /// The moment at which a write goes to the disk while the journal has capacity.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Timing {
+pub(crate) enum Timing {
     /// In its turn among all background work.
     InTurn,
+    /// The same, and a pause follows that spreads the write-backs of many partitions.
+    Spread,
     AtOnce,
 }
 
@@ -55,7 +57,7 @@ pub(crate) async fn write_back_task(core: Rc<Core>, rank: usize) {
             core.write_back.work.notified().await;
             continue;
         };
-        match write_back_partition(&core, id).await {
+        match write_back(&core, id, Timing::Spread).await {
             // Nothing was written: the partition was dropped, or its bytes are not durable yet. The next sync queues it
             // again.
             Ok(0) => {}
@@ -92,6 +94,7 @@ pub(crate) async fn write_back_partitions(
     core: &Rc<Core>,
     mut ids: Vec<PartitionId>,
     limit: usize,
+    timing: Timing,
 ) -> Result<(), StorageError> {
     let with = |timing| move |core, id| async move { write_back(&core, id, timing).await.map(drop) };
     let is_small = |id| core.partitions.find(id).is_ok_and(|found| found.borrow().writable_bytes() <= SMALL_BYTES_MAX);
@@ -103,7 +106,7 @@ pub(crate) async fn write_back_partitions(
         for_each_limited(core, small, in_flight, with(Timing::AtOnce)).await?;
         ids = large;
     }
-    for_each_limited(core, ids, limit, with(Timing::InTurn)).await
+    for_each_limited(core, ids, limit, with(timing)).await
 }
 
 async fn write_back(core: &Rc<Core>, id: PartitionId, timing: Timing) -> Result<u64, StorageError> {
@@ -113,10 +116,26 @@ async fn write_back(core: &Rc<Core>, id: PartitionId, timing: Timing) -> Result<
         core.lifecycle.check_poison()?;
     }
     partition.borrow_mut().is_writing_back = true;
+    let begun = core.shard.now();
     let result = write_pieces(core, &partition, timing).await;
     partition.borrow_mut().is_writing_back = false;
     core.write_back.ended.notify_all();
-    result
+
+    let bytes = result?;
+    if timing == Timing::Spread && may_spread(core) {
+        core.shard.sleep_until(core.write_back.spread(begun, bytes)).await;
+    }
+    Ok(bytes)
+}
+
+/// Returns whether somebody appends, and nobody waits for write-backs.
+fn may_spread(core: &Core) -> bool {
+    let is_awaited = is_pressed(core) || core.space.is_full() || core.journal.has_full_to_erase();
+    !is_awaited && core.lifecycle.is_running() && core.background.is_tail_busy()
+}
+
+fn is_pressed(core: &Core) -> bool {
+    allowed(core) > 1 || core.permits.has_waiting()
 }
 
 async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition, timing: Timing) -> Result<u64, StorageError> {
@@ -145,7 +164,7 @@ async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition, timing: Timi
                 let growth = if core.space.is_full() { Growth::Exact } else { Growth::Steps };
                 segment.write_blocks(piece.position, parts.clone(), growth).await
             };
-            let takes_turn = timing == Timing::InTurn && allowed(core) == 1;
+            let takes_turn = timing != Timing::AtOnce && allowed(core) == 1;
             let _turn = if takes_turn { Some(core.background.urgent_turn().await) } else { None };
             core.settled(core.with_space(write).await)?;
             core.background.spend_urgently(bytes);
@@ -170,8 +189,8 @@ async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition, timing: Timi
 /// commits. A majority does not hide that delay, because all replicas of a partition write back at the same time. But a
 /// device that throttles counts each write.
 async fn pace(core: &Core, partition: &SharedPartition) -> usize {
-    let is_pressed = allowed(core) > 1 || core.permits.has_waiting() || core.pacer.is_pacing();
-    if is_pressed
+    if is_pressed(core)
+        || core.pacer.is_pacing()
         || !core.background.is_trickling()
         || partition.borrow().writable_bytes() <= TRICKLE_WRITE_BYTES as u64
     {

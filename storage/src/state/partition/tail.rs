@@ -8,8 +8,8 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-use ouzel_protocol::Offset;
 use ouzel_protocol::batch::BatchHeader;
+use ouzel_protocol::{Offset, PartitionId};
 use ouzel_runtime::{ChunkLedger, SharedSlice, TailChunk, prefetch};
 use smallvec::SmallVec;
 
@@ -66,14 +66,19 @@ pub(crate) struct Tail {
     bytes: usize,
     /// Limit for the size of new chunks, in bytes; a power of two. Below a block, chunks leave almost no space unused.
     pub(crate) chunk_bytes_max: usize,
+    /// The sizes that the growing chunks take twice, as bits of a number of blocks. Partitions with equal traffic then
+    /// open their chunks at different times. Together, they would stall the shard while the kernel provides the memory.
+    repeated_sizes: u8,
     pub(super) batches: VecDeque<BatchRef>,
 }
 
 impl Tail {
-    pub(super) fn new(ledger: Arc<ChunkLedger>) -> Self {
+    pub(super) fn new(id: PartitionId, ledger: Arc<ChunkLedger>) -> Self {
         let chunks = VecDeque::new();
         let batches = VecDeque::new();
-        Self { chunks, ledger, bytes: 0, chunk_bytes_max: CHUNK_BYTES_MAX, batches }
+        // An odd factor spreads consecutive ids over all combinations.
+        let repeated_sizes = (id.0 as u8).wrapping_mul(39) % (CHUNK_BYTES_MAX / BLOCK) as u8;
+        Self { chunks, ledger, bytes: 0, chunk_bytes_max: CHUNK_BYTES_MAX, repeated_sizes, batches }
     }
 
     /// Prefetches the memory that an append of `bytes` will touch.
@@ -93,7 +98,10 @@ impl Tail {
                 self.replace_last(last.start, capacity_above(last.bytes.len() + bytes.len()));
             }
             Some(last) if last.bytes.remaining() > 0 => {}
-            _ => self.open(position, self.next_capacity(bytes.len())),
+            _ => {
+                let capacity = self.next_capacity(bytes.len());
+                self.open(position, capacity);
+            }
         }
         let chunk = &mut self.chunks.back_mut().expect("a chunk with room exists").bytes;
         let count = chunk.remaining().min(bytes.len());
@@ -103,10 +111,13 @@ impl Tail {
 
     /// Returns the size of a new chunk for which `bytes` wait. The allocator reuses memory whose size is a power of
     /// two.
-    fn next_capacity(&self, bytes: usize) -> usize {
+    fn next_capacity(&mut self, bytes: usize) -> usize {
         if self.chunk_bytes_max >= BLOCK {
             let last = self.chunks.back().map_or(0, |chunk| chunk.bytes.capacity());
-            bytes.max(last * 2).clamp(BLOCK, self.chunk_bytes_max).next_power_of_two()
+            let repeated = self.repeated_sizes & (last / BLOCK) as u8;
+            self.repeated_sizes &= !repeated;
+            let grown = if repeated == 0 { last * 2 } else { last };
+            bytes.max(grown).clamp(BLOCK, self.chunk_bytes_max).next_power_of_two()
         } else if bytes >= BLOCK {
             1 << bytes.min(CHUNK_BYTES_MAX).ilog2()
         } else {
@@ -299,9 +310,22 @@ mod tests {
     }
 
     #[test]
+    fn partitions_with_equal_traffic_take_their_memory_at_different_times() {
+        let ledger = Arc::new(ChunkLedger::new(0));
+        let mut tails = Vec::from_iter((0..64).map(|id| Tail::new(PartitionId(id), ledger.clone())));
+        let mut before = 0;
+        for position in (0..3 * CHUNK_BYTES_MAX as u64).step_by(BLOCK) {
+            tails.iter_mut().for_each(|tail| assert_eq!(tail.push(position, &[0; BLOCK]), BLOCK));
+            let bytes: usize = tails.iter().map(|tail| tail.bytes).sum();
+            assert!(bytes - before <= 2 * CHUNK_BYTES_MAX, "{} new bytes at {position}", bytes - before);
+            before = bytes;
+        }
+    }
+
+    #[test]
     fn a_crowded_tail_leaves_little_unused_and_keeps_whole_blocks_aligned() {
         let ledger = Arc::new(ChunkLedger::new(1 << 20));
-        let mut tail = Tail { chunk_bytes_max: BLOCK / 2, ..Tail::new(ledger.clone()) };
+        let mut tail = Tail { chunk_bytes_max: BLOCK / 2, ..Tail::new(PartitionId(0), ledger.clone()) };
         let mut log = Vec::new();
         for count in [100, 412, 1, 3_000, 582, 1, 5_000, 70_000, 61] {
             append(&mut tail, &mut log, count);
@@ -315,7 +339,7 @@ mod tests {
 
     #[test]
     fn an_idle_tail_keeps_only_its_remainder() {
-        let mut tail = Tail::new(Arc::new(ChunkLedger::new(1 << 20)));
+        let mut tail = Tail::new(PartitionId(0), Arc::new(ChunkLedger::new(1 << 20)));
         let mut log = Vec::new();
         append(&mut tail, &mut log, 9 * BLOCK + 100);
         let synced = 9 * BLOCK;
