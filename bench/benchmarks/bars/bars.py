@@ -6,7 +6,7 @@ import statistics
 from dataclasses import dataclass
 from typing import Callable
 
-from benchmarks.bars import backfill, cluster, slices
+from benchmarks.bars import backfill, cluster, slices, volume
 from benchmarks.bars import samples as take
 from benchmarks.compare import servers
 from benchmarks.compare import tables as comparison
@@ -32,7 +32,7 @@ class Bar:
     judge: Callable
 
 
-SAMPLES = take.SAMPLES | backfill.SAMPLES | cluster.SAMPLES
+SAMPLES = take.SAMPLES | backfill.SAMPLES | cluster.SAMPLES | volume.SAMPLES
 
 
 def median(rounds, pick):
@@ -109,6 +109,18 @@ def judge_crowd(rounds):
     return verdict(ratio <= 1.5 and rss <= 512 * 2**20, f"{ratio:.2f} x the CPU for each record, {rss / 2**20:.0f} MiB at most")
 
 
+def judge_volume_writes(rounds):
+    one, many = ({key: median(rounds, lambda s, name=name, key=key: s[name][key]) for key in ("writes_per_s", "p99_us")}
+                 for name in ("volume-1", "volume-16"))
+    text = "; ".join(f"{name}: {side['writes_per_s']:.0f}, p99 {side['p99_us'] / 1000:.1f} ms" for name, side in (("1 shard", one), ("16", many)))
+    return verdict(max(one["writes_per_s"], many["writes_per_s"]) <= 2700, text)
+
+
+def judge_volume_write_back(rounds):
+    p99_ms = median(rounds, lambda s: s["volume-even"]["p99_us"]) / 1000
+    return verdict(p99_ms <= 30, f"{p99_ms:.1f} ms")
+
+
 def judge_cluster_latency(rounds):
     """Does not judge the p99: with three nodes on two cores, it is that of the host's scheduler."""
     (three, three_p99), (one, one_p99) = ([slices.percentile(side, percent) / 1000 for percent in (50, 99)]
@@ -141,6 +153,8 @@ BARS = [
     Bar("start", "< 1 s, < 3 s after a kill, < 0.5 %", ("empty-broker", "restart"), judge_start),
     Bar("memory", f"<= {servers.MEMORY_MIB} MiB under each load", MEMORY_LOADS, judge_memory),
     Bar("partitions-100000", "<= 1.5 x CPU of 10,000, <= 512 MiB", ("crowd-10000", "crowd-100000"), judge_crowd),
+    Bar("volume-writes", "<= 2,700 of 3,000 writes a second", ("volume-1", "volume-16"), judge_volume_writes),
+    Bar("volume-write-back", "p99 <= 30 ms at 20 of 125 MB/s", ("volume-even",), judge_volume_write_back),
     Bar("cluster-latency", "p50 <= 3 x one node", ("cluster-latency",), judge_cluster_latency),
     Bar("cluster-partitions", "< 3 % idle, fail-over < 2 s", ("three-nodes-partitions",), judge_cluster_partitions),
     Bar("cluster-catch-up", "<= 4 x the outage, under full load", ("three-nodes-catch-up",), judge_cluster_catch_up),
