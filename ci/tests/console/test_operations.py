@@ -65,6 +65,7 @@ def test_the_first_page_names_a_busy_topic_and_its_client_on_another_node(consol
 
 def test_a_topic_is_emptied_unless_it_is_compacted(console, broker):
     empty(console, "scratch", "The topic was emptied.")
+    assert console.texts(".facts dd")[0] == "0", "the page counts no deleted records"
     assert broker.run("consume", "scratch", "--from", "earliest", "-e") == ""
     assert console.browser.run("return document.querySelector('#empty button').disabled"), "a second click deletes nothing"
 

@@ -33,6 +33,7 @@ export function topic(name) {
   };
   const deleteRecords = async () => {
     await change("DELETE", ["topics", name, "records"]);
+    await refresh();
     return notice("good", "The topic was emptied.");
   };
   return topicPage(name, "Partitions", refresh, shown, !isInternal(name) && [
