@@ -98,7 +98,7 @@ def test_a_quota_is_added_changed_and_deleted(console, browser, broker):
     browser.type("#quota-client", "batch")
     browser.type("#quota-produce", "fast" + ENTER)
     browser.see("is not a size", "dialog")
-    browser.type("#quota-produce", "1234567" + ENTER)
+    browser.type("#quota-produce", "1234.567 kB" + ENTER)
 
     browser.act("Change the quota of each user with client-id batch")
     browser.type("#quota-consume", "1.5 MiB" + ENTER)

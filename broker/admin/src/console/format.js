@@ -13,11 +13,13 @@ export function bytes(value) {
   return `${digits(value, unit === 0 ? 0 : 1)} ${UNITS[unit]}`;
 }
 
-/** Parses a size such as "10 MiB" or "10MiB/s". Throws unless it has at least one byte. */
+/** Parses a size such as "10 MiB", "10MB" or "10MiB/s". Throws unless it has at least one byte. */
 export function parseBytes(text) {
   const [, number, unit] = /^(\d+(?:\.\d+)?) *([a-z]*)(?:\/s)?$/i.exec(text) ?? [];
-  const power = UNITS.findIndex((name) => name.toLowerCase() === (unit || "B").toLowerCase());
-  const value = Math.round(number * 1024 ** power);
+  const isBinary = /i/i.test(unit ?? "");
+  const names = isBinary ? UNITS : UNITS.map((name) => name.replace("i", ""));
+  const power = names.findIndex((name) => name.toLowerCase() === (unit || "B").toLowerCase());
+  const value = Math.round(number * (isBinary ? 1024 : 1000) ** power);
   if (power < 0 || value < 1 || !Number.isSafeInteger(value)) throw new Error(`“${text}” is not a size above 0, such as 500KiB or 10MiB.`);
   return value;
 }
