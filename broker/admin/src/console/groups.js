@@ -83,16 +83,18 @@ function listOf({ groups: all, complete }, rows, none, example) {
 export function group(name) {
   const summary = pending(name);
   const plots = lagPlots();
+  const plotRow = el("div", { class: "plots", hidden: true }, plots.map((plot) => plot.node));
   const tables = el("div");
 
   const refresh = async () => {
     const [shown, history] = await Promise.all([get("groups", name), optional("groups", name, "history")]);
     fill(summary, summaryOf(shown));
     fill(tables, tablesOf(shown));
+    plotRow.hidden = false;
     plots.forEach((plot) => plot.show(history, fittingSpan(history)));
   };
 
-  const node = el("div", {}, summary, el("div", { class: "plots" }, plots.map((plot) => plot.node)), tables,
+  const node = el("div", {}, summary, plotRow, tables,
     mayHere("read") && resetPanel(name, refresh),
     mayHere("delete") && deletion("group", name, "All committed offsets of the group are deleted. Stop its members first."));
   return { title: name, path: [link("#/groups", "Groups"), ` / ${name}`], node, refresh, every_ms: EVERY_MS };
