@@ -49,7 +49,7 @@ function filterForm(partitions, query, ...more) {
     range.querySelector("input").focus();
   } }, "Time and offset …");
   const form = el("form", { id: "filter" }, el("div", { class: "bar" },
-    field("Search", el("input", { name: "search", type: "search", maxLength: 1000, autocomplete: "off", placeholder: "text in a key, a value or a header" })),
+    field("Search", el("input", { name: "search", type: "search", maxLength: 1000, autocomplete: "off", placeholder: "in keys, values, headers" })),
     field("Partition", select([["", "all"], ...partitions.map(({ partition }) => [partition])], { name: "partition" })),
     field("Order", select([["", "newest first"], ["oldest", "oldest first"]], { name: "order" })),
     field("Transactions", select([["", "only committed"], ["read_uncommitted", "also open and aborted"]], { name: "isolation" })),

@@ -33,7 +33,8 @@ function listOf(all) {
       { name: "Waiting", of: ({ queues }) => waiting(queues) },
       { name: "Journal", by: ({ journal }) => journal?.used_bytes, of: ({ journal }) => journal ? [
         el("progress", { max: 1, value: journal.occupancy, "aria-label": "Share of the journal in use" }),
-        ` ${bytes(journal.used_bytes)} of ${bytes(journal.bytes_max)}`] : "–" },
+        " ", el("span", { class: "unit" }, bytes(journal.used_bytes)),
+        " ", el("span", { class: "unit" }, `of ${bytes(journal.bytes_max)}`)] : "–" },
       { name: "Dirty", kind: "number", by: ({ memory }) => memory?.dirty_bytes, of: ({ memory }) => some(memory?.dirty_bytes, bytes) },
       { name: "Cache", kind: "number", by: ({ memory }) => memory?.cache_bytes, of: ({ memory }) => some(memory?.cache_bytes, bytes) },
       { name: "Read from memory", kind: "number", of: hitRate },
