@@ -22,6 +22,8 @@ const READ_BYTES_MIN: usize = 64 * 1024;
 const KEPT_COUNT_MAX: usize = 8_192;
 /// Batches in a row that are searched for one with records.
 const SEARCH_COUNT_MAX: usize = 16;
+/// The lead of a producer's clock up to which its batches count as new.
+const CLOCK_SKEW_MS_MAX: i64 = 5_000;
 
 /// A position in a log. After a rescue, an offset may have another record, but only in a new leader epoch.
 type Position = (PartitionId, LeaderEpoch, Offset);
@@ -63,10 +65,7 @@ impl Timestamps {
             let at = (partition.partition_id, state.topics.resolve(partition).leader_epoch, unread.start);
             match self.batch(state, at, deadline).await? {
                 Batch::Skipped { end } => unread.start = end,
-                Batch::Records { timestamp_ms } => {
-                    let now_ms = u64::try_from(state.shard.wall_ms()).ok()?;
-                    return Some(now_ms.saturating_sub(timestamp_ms.try_into().ok()?));
-                }
+                Batch::Records { timestamp_ms } => return age_at(state.shard.wall_ms(), timestamp_ms),
             }
         }
         None
@@ -120,9 +119,19 @@ impl Batch {
     }
 }
 
+/// Returns the age of a timestamp; `None` if it is absent or lies in the future.
+fn age_at(now_ms: i64, timestamp_ms: i64) -> Option<u64> {
+    (0..=now_ms + CLOCK_SKEW_MS_MAX).contains(&timestamp_ms).then(|| (now_ms - timestamp_ms).max(0) as u64)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_timestamp_in_the_future_has_no_age() {
+        assert_eq!([-1, 400, 1_500, 60_000].map(|at| age_at(1_000, at)), [None, Some(600), Some(0), None]);
+    }
 
     #[test]
     fn each_period_admits_a_limited_number_of_reads() {
