@@ -10,8 +10,8 @@ use super::{Findings, Survey, named};
 const LEADERLESS_ADVICE: &str = "start the nodes that are down; if they are lost, or too many have damaged disks, see \
                                  their logs, `ouzel cluster rescue` with the ids of the lost nodes, and \
                                  docs/guides/disaster-recovery.md";
-const METADATA_ADVICE: &str = "start the nodes that are down; if most nodes are lost for good, see `ouzel cluster \
-                               recover` and docs/guides/disaster-recovery.md";
+const METADATA_ADVICE: &str = "start the nodes that are down; if most nodes are lost for good, or all journals \
+                               are damaged, see `ouzel cluster recover` and docs/guides/disaster-recovery.md";
 
 /// All replica sets of a cluster.
 pub(super) struct Sets(BTreeMap<SetId, SetHealth>);

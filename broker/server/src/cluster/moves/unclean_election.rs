@@ -66,7 +66,8 @@ fn leaderless(state: &ShardState) -> PeerResponse<BTreeSet<ReplicaAssignment>> {
         return Ok(BTreeSet::new());
     }
     if !leaders.is_started || !leaders.is_informed || leaders.leader(SetId::METADATA).is_none() {
-        let remedy = "start a majority of the nodes; if that is lost, run `ouzel cluster recover` on the survivors";
+        let remedy = "start a majority of the nodes; if that is lost, or all journals are damaged, run \
+                      `ouzel cluster recover` on the survivors";
         return Err((ErrorCode::NotController, format!("the metadata has no leader: {remedy}")));
     }
     let of_partitions = image.partitions().filter_map(|(.., partition)| image.assignment(partition));
