@@ -113,10 +113,7 @@ def test_the_token_and_the_ca_are_replaced(testbed, new_cluster):
         assert steps.run_quoted(first, "ouzel token ca token").count("BEGIN") == 2
         use_token(testbed)
         cluster.application.restart()
-        if "its host has refused it" in steps.run(first, status=None):
-            # The page names this false alarm. A real refusal of librdkafka is in the audit log.
-            assert all('"result":"failed"' not in logins.text_of(node.log) for node in cluster.nodes)
-            steps.execute(first, "ouzel security replace-ca token " + steps.quote("--force"))
+        steps.run(first)
         spread_token(testbed, cluster)
 
         assert steps.run_quoted(first, "ouzel token ca token").count("BEGIN") == 1

@@ -120,7 +120,7 @@ async fn negotiate(security: &Arc<Security>, socket: Socket) -> io::Result<Negot
     if matches!(&*stream.session.borrow(), Connection::Server(session) if session.server_name() == Some(NODE_NAME))
         && let Some(unused) = shown_ca.take()
     {
-        unused.accept();
+        unused.discard();
     }
     let certificate = certificate_of(security, &stream);
     Ok(Negotiated { transport: Transport::tls(stream), first: None, certificate, shown_ca })

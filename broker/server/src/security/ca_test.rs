@@ -2,6 +2,10 @@
 //!
 //! TLS does not tell a server which CAs a client trusts. So during a test, the node shows the new CA. A host that
 //! refuses it gets the old one again.
+//!
+//! Node.js refuses without an alert, so *abandoned* connections, which end before their first request, count too. But
+//! when the test closes all connections of librdkafka, that client abandons their successors and bootstraps again. So
+//! each closed connection excuses an abandoned one, until its host has connected again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,16 +15,34 @@ use ouzel_protocol::peer::CaClient;
 
 /// Clients that a node notes one by one. As many more entries stand for all further clients of one principal each.
 const CA_CLIENT_COUNT_MAX: usize = 2048;
-/// Connections of a host that end before their first request, and then count as a refusal. Node.js sends no alert, and
-/// other clients sometimes abandon one connection.
-const ABANDONED_COUNT_MAX: u8 = 2;
+/// Abandoned connections of a host without an excuse that count as a refusal. Any client sometimes abandons one.
+const ABANDONED_COUNT_MAX: u32 = 2;
+/// Connections that a ready client may abandon for each closed one: its successor, and one of the bootstrap.
+const ABANDONED_PER_CLOSED: u32 = 2;
 
 #[derive(Debug, Default)]
 pub(super) struct CaTest {
     /// The end of the last test. It also tells the tests apart.
     pub(super) end: Option<Instant>,
-    abandoned: BTreeMap<IpAddr, u8>,
+    abandoned: BTreeMap<IpAddr, AbandonedConnections>,
+    /// Has at most one host for each connection that was open at the start of the test.
+    closed: BTreeMap<IpAddr, ClosedConnections>,
     clients: BTreeSet<CaClient>,
+}
+
+#[derive(Debug, Default)]
+struct AbandonedConnections {
+    count: u32,
+    is_refusal: bool,
+}
+
+/// The connections of one host that the test has closed.
+#[derive(Debug, Default)]
+struct ClosedConnections {
+    /// Those that the host has not replaced yet.
+    awaited_count: u32,
+    /// Abandoned connections that accepted ones may still cancel. Without a limit, a busy host could hide a refusal.
+    cancelable_count: u32,
 }
 
 impl CaTest {
@@ -32,25 +54,50 @@ impl CaTest {
         let earlier = kept.map(|client| CaClient { is_earlier: true, ..client });
         self.clients = earlier.map(|client| if is_crowded { unnamed(client) } else { client }).collect();
         self.abandoned.clear();
+        self.closed.clear();
         self.end = Some(end);
     }
 
     /// Forgets all clients, because the CA that they must trust is another one.
     pub(super) fn reset(&mut self) {
         self.abandoned.clear();
+        self.closed.clear();
         self.clients.clear();
     }
 
     pub(super) fn shows_new_ca(&self, host: IpAddr, now: Instant) -> bool {
         self.end.is_some_and(|end| now < end)
             && self.abandoned.len() < CA_CLIENT_COUNT_MAX
-            && self.abandoned.get(&host).is_none_or(|count| *count < ABANDONED_COUNT_MAX)
+            && self.abandoned.get(&host).is_none_or(|abandoned| !abandoned.is_refusal)
+    }
+
+    /// Notes a connection from before the test that the node closes.
+    pub(super) fn note_closed(&mut self, host: IpAddr) {
+        let closed = self.closed.entry(host).or_default();
+        closed.awaited_count += 1;
+        closed.cancelable_count += ABANDONED_PER_CLOSED;
+    }
+
+    /// Notes the first request of a connection with the new CA.
+    pub(super) fn note_accepted(&mut self, host: IpAddr) {
+        let Some(closed) = self.closed.get_mut(&host) else { return };
+        closed.awaited_count = closed.awaited_count.saturating_sub(1);
+
+        if let Some(abandoned) = self.abandoned.get_mut(&host)
+            && abandoned.count > 0
+            && closed.cancelable_count > 0
+        {
+            abandoned.count -= 1;
+            closed.cancelable_count -= 1;
+        }
     }
 
     /// Notes a connection with the new CA that has ended before its first request.
     pub(super) fn note_abandoned(&mut self, host: IpAddr, has_tls_error: bool) {
-        let count = self.abandoned.entry(host).or_default();
-        *count = count.saturating_add(if has_tls_error { ABANDONED_COUNT_MAX } else { 1 });
+        let excused_count = self.closed.get(&host).map_or(0, |closed| closed.awaited_count);
+        let abandoned = self.abandoned.entry(host).or_default();
+        abandoned.count = abandoned.count.saturating_add(1);
+        abandoned.is_refusal |= has_tls_error || abandoned.count >= excused_count + ABANDONED_COUNT_MAX;
     }
 
     pub(super) fn note_client(&mut self, client: CaClient) {
@@ -66,7 +113,7 @@ impl CaTest {
     }
 
     pub(super) fn refusing_hosts(&self) -> Vec<String> {
-        let refusing = self.abandoned.iter().filter(|(_, count)| **count >= ABANDONED_COUNT_MAX);
+        let refusing = self.abandoned.iter().filter(|(_, abandoned)| abandoned.is_refusal);
         refusing.map(|(host, _)| host.to_string()).collect()
     }
 }
@@ -97,6 +144,29 @@ mod tests {
         assert_eq!(hosts.map(|host| test.shows_new_ca(host, now)), [true, false, false]);
         assert_eq!(test.refusing_hosts(), ["10.0.0.2", "10.0.0.3"]);
         assert!(!test.shows_new_ca(hosts[0], end));
+    }
+
+    #[test]
+    fn a_closed_connection_excuses_an_abandoned_one_until_it_is_replaced() {
+        let host = IpAddr::from([10, 0, 0, 1]);
+        for (events, is_refusal) in [
+            ("close abandon close abandon close abandon accept accept accept", false),
+            ("close abandon abandon accept accept abandon", false),
+            ("close alert accept", true),
+            ("close abandon abandon abandon accept", true),
+            ("close close accept accept abandon abandon", true),
+            ("close abandon accept abandon accept abandon accept abandon", true),
+        ] {
+            let mut test = CaTest::default();
+            for event in events.split(' ') {
+                match event {
+                    "close" => test.note_closed(host),
+                    "accept" => test.note_accepted(host),
+                    _ => test.note_abandoned(host, event == "alert"),
+                }
+            }
+            assert_eq!(test.refusing_hosts().len(), usize::from(is_refusal), "{events}");
+        }
     }
 
     #[test]

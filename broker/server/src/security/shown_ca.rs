@@ -52,7 +52,16 @@ impl ShownCa {
 
     /// Notes that the client has accepted the certificate. Returns whether that is new.
     pub(crate) fn accept(&self) -> bool {
-        !self.is_accepted.replace(true)
+        let is_new = !self.is_accepted.replace(true);
+        if is_new && self.is_test {
+            self.security.ca_test.lock().note_accepted(self.host);
+        }
+        is_new
+    }
+
+    /// Leaves the connection out of the test, because the client has seen another certificate.
+    pub(crate) fn discard(&self) {
+        self.is_accepted.set(true);
     }
 
     /// Notes that the handshake has ended with an error of TLS.
@@ -68,7 +77,11 @@ impl ShownCa {
         let Some(keys) = self.security.keys().filter(|_| self.noted_generation.get() != generation) else { return };
         let mut test = self.security.ca_test.lock();
         let trusts_new_ca = self.fingerprint == keys.token_ca;
-        self.is_outdated.set(!trusts_new_ca && (self.fingerprint != keys.shown_ca || self.test_end != test.end));
+        let is_closed_by_test = !trusts_new_ca && self.test_end != test.end;
+        if is_closed_by_test && !self.is_outdated.get() {
+            test.note_closed(self.host);
+        }
+        self.is_outdated.set(is_closed_by_test || (!trusts_new_ca && self.fingerprint != keys.shown_ca));
         if !self.is_accepted.get() || client.identity().is_none() {
             return;
         }
