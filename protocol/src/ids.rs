@@ -73,8 +73,10 @@ impl FeatureLevel {
     pub const HISTORY: FeatureLevel = FeatureLevel(7);
     /// A node can be in maintenance.
     pub const MAINTENANCE: FeatureLevel = FeatureLevel(8);
+    /// Journals have sparse entries of replica sets.
+    pub const SPARSE_ENTRIES: FeatureLevel = FeatureLevel(9);
     /// The highest level that this binary supports.
-    pub const NEWEST: FeatureLevel = Self::MAINTENANCE;
+    pub const NEWEST: FeatureLevel = Self::SPARSE_ENTRIES;
 }
 
 impl SetId {
