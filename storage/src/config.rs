@@ -28,6 +28,8 @@ pub const SEGMENT_WRITE_BYTES_MAX: usize = 1024 * 1024;
 
 /// Largest tail chunk. The chunks of a busy partition grow from one block to this size.
 pub const CHUNK_BYTES_MAX: usize = 256 * 1024;
+/// Sizes of a batch in a replicated direct write. The smallest has a whole block at any position.
+pub(crate) const DIRECT_BATCH_BYTES: std::ops::RangeInclusive<usize> = 2 * BLOCK..=8 * 1024 * 1024;
 
 /// Step in which a chunk below a block grows. Such chunks are used when very many partitions have records in memory.
 pub(crate) const SMALL_CHUNK_STEP_BYTES: usize = 512;
@@ -184,10 +186,9 @@ impl StoreConfig {
         }
     }
 
-    /// Returns whether a batch of this size may become a replicated direct write if it is alone in its entry (rule
-    /// J15).
+    /// Returns whether adjacent batches of this total size may become replicated direct writes (rule J15).
     pub(crate) fn may_write_directly(&self, bytes: usize) -> bool {
-        bytes >= self.direct_write_bytes_min.max(2 * BLOCK)
+        bytes >= self.direct_write_bytes_min.max(*DIRECT_BATCH_BYTES.start())
     }
 
     /// Returns the size of the steps in which the reserve is released. The reserve holds as much again for the node's

@@ -59,6 +59,8 @@ pub(crate) struct Core {
     pub(crate) config: StoreConfig,
     /// See [`crate::Store::allow_padding`].
     pub(crate) allows_padding: Cell<bool>,
+    /// See [`crate::Store::allow_sparse_entries`].
+    pub(crate) allows_sparse_entries: Cell<bool>,
     pub(crate) lifecycle: Lifecycle,
     pub(crate) partitions: Partitions,
     pub(crate) producer_holders: RefCell<ProducerHolders>,
@@ -95,6 +97,7 @@ impl Core {
             shard: shard.clone(),
             shard_index,
             allows_padding: Cell::new(false),
+            allows_sparse_entries: Cell::new(false),
             lifecycle: Lifecycle::default(),
             partitions: Partitions::default(),
             producer_holders: RefCell::default(),

@@ -10,6 +10,7 @@ mod build;
 mod direct_writes;
 mod erasure;
 pub(crate) mod overlap;
+mod queued_batches;
 pub(crate) mod replicated_direct_writes;
 pub(crate) mod set_logs;
 pub(crate) mod witness;
@@ -33,7 +34,8 @@ use crate::state::entry::QueuedEntry;
 use crate::state::partition::SharedPartition;
 
 pub(crate) use build::LOOK_AHEAD;
-pub(crate) use direct_writes::{DirectWrite, LargeEntry};
+pub(crate) use direct_writes::DirectWrite;
+pub(crate) use queued_batches::{AppliedBatches, QueuedBatch};
 
 /// A file of the journal, open for writing.
 #[derive(Clone)]

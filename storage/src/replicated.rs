@@ -6,8 +6,8 @@
 //! 3. Once the entry is committed, every replica *applies* the batch: the partition takes its bytes, and readers see
 //!    them. The journal only gets a reference to the entry, with the next commit that is written anyway.
 //!
-//! So a partition has only committed bytes, and nothing is ever cut from it (rule G4). In step 2, most of a large batch
-//! goes straight into the segment, behind its valid bytes (`journal/replicated_direct_writes.rs`).
+//! So a partition has only committed bytes, and nothing is ever cut from it (rule G4). In step 2, most of a batch may
+//! go straight into the segment, behind its valid bytes (`journal/replicated_direct_writes.rs`).
 
 use std::ops::Range;
 
@@ -24,7 +24,7 @@ use crate::core::producer_pool::RoomRequest;
 use crate::error::StorageError;
 use crate::format::commit::EntryKind;
 use crate::format::sets::{BatchOrigin, StoredSets, encode_write};
-use crate::journal::replicated_direct_writes::ReplicatedDirectWrite;
+use crate::journal::replicated_direct_writes::{ReplicatedDirectWrite, Stage};
 use crate::read::digests::{DigestScope, digests};
 use crate::space::admission::Reservation;
 use crate::state::entry::QueuedEntry;
@@ -34,7 +34,7 @@ use crate::store::Store;
 use crate::write::ack::Ack;
 use crate::write::append::{PartitionHandle, admit_producer, append_to_tail, check_batch};
 use crate::write::checkpoint::write_checkpoint;
-use crate::write::settle::{is_needed, settle};
+use crate::write::settle::settle;
 
 /// A batch that a leader has accepted.
 #[derive(Clone, Copy, Debug)]
@@ -66,9 +66,7 @@ impl Store {
         let core = &self.0;
         let (header, payload) = encode_write(set, &write);
         let index = core.journal.enqueue(QueuedEntry::of_set(header, &payload, is_urgent), reservation);
-        if header.kind == EntryKind::SetEntry && core.config.may_write_directly(payload.bytes().len()) {
-            core.journal.hint_direct_write(index);
-        }
+        core.journal.hint_replicated_direct_write(&core.config);
         core.sets.note_queued(set, write, index, core.journal.current_number());
         core.admit_waiting();
         Ack { core: core.clone(), index, durability: Durability::Disk }
@@ -89,6 +87,12 @@ impl Store {
     /// Returns whether a batch of this size should be alone in its entry, so that replicas can write it only once.
     pub fn may_write_directly(&self, bytes: usize) -> bool {
         self.0.config.may_write_directly(bytes)
+    }
+
+    /// Lets adjacent batches share a replicated direct write from now on, also if their entries have other operations.
+    /// Older versions cannot read such [entries](crate::format::sparse_entry).
+    pub fn allow_sparse_entries(&self) {
+        self.0.allows_sparse_entries.set(true);
     }
 
     /// Gives a checked batch the next offset of a partition that this shard leads. Every committed batch must have
@@ -188,7 +192,7 @@ impl Store {
         let mut entry = append_to_tail(core, &handle, &mut partition, header.leader_epoch, header, batch);
         if let Some(Source { origin, file, direct }) = source {
             if let Some(direct) = direct {
-                core.sets.direct_writes.note_applied(direct.journal_index, entry.end);
+                core.sets.direct_writes.note_applied(direct.origin, entry.end);
             }
             partition.cover(file, entry.end);
             let body = Bytes::from(origin.encode());
@@ -375,7 +379,7 @@ struct Source {
 fn source_of(core: &Core, partition: &Partition, header: &BatchHeader, origin: Option<BatchOrigin>) -> Option<Source> {
     let file = core.sets.file_of(origin?)?;
     let origin = origin?;
-    let direct = core.sets.direct_writes.find(|direct| direct.is_of(origin, header));
+    let direct = core.sets.direct_writes.get(origin).filter(|direct| direct.batch == *header);
     let is_at_location = |direct: ReplicatedDirectWrite| {
         partition.location_after(0, header.total_bytes(), &core.config) == Some(direct.location)
     };
@@ -384,14 +388,13 @@ fn source_of(core: &Core, partition: &Partition, header: &BatchHeader, origin: O
 
 /// Returns whether the next batch of a partition would overwrite a replicated direct write that recovery needs.
 fn is_direct_write_in_the_way(core: &Core, id: PartitionId, header: &BatchHeader, origin: Option<BatchOrigin>) -> bool {
-    if core.sets.direct_writes.find(|direct| direct.location.partition == id).is_none() {
+    if core.sets.direct_writes.is_empty() {
         return false;
     }
     let Ok(handle) = core.partitions.find(id) else { return false };
     let partition = handle.borrow();
     let Some(location) = partition.location_after(0, header.total_bytes(), &core.config) else { return false };
-    let own =
-        source_of(core, &partition, header, origin).and_then(|source| source.direct).map(|direct| direct.journal_index);
-    header.base_offset == partition.end_offset
-        && is_needed(core, |direct| direct.location.overlaps(&location) && Some(direct.journal_index) != own)
+    let own = source_of(core, &partition, header, origin).and_then(|source| source.direct).map(|direct| direct.origin);
+    let is_needed = |direct: &ReplicatedDirectWrite| direct.stage < Stage::Settled && Some(direct.origin) != own;
+    header.base_offset == partition.end_offset && core.sets.direct_writes.find_at(location, is_needed).is_some()
 }

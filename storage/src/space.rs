@@ -72,7 +72,7 @@ pub(crate) struct ReserveDemand {
     /// Partitions with records in memory.
     pub(crate) partitions: u64,
     pub(crate) checkpoint_bytes: u64,
-    /// Bytes of replicated direct writes, which both checkpoint slots may have to hold in two copies.
+    /// Bytes of entries with replicated direct writes, which both checkpoint slots may have to hold in two copies.
     pub(crate) replicated_write_bytes: u64,
 }
 

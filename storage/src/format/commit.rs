@@ -8,7 +8,7 @@
 //! | Bytes | Header field | Why here |
 //! |---|---|---|
 //! | 0..4 | magic `OZJC` | tells a commit from blank or foreign bytes before any other field is read |
-//! | 4..6 | version = 1, 2 with a direct write, 3 with a replicated direct write | |
+//! | 4..6 | version = 1, 2 with a direct write, 3 with a replicated direct write, 4 with a sparse set entry | |
 //! | 6..8 | flags: bit 0 sync marker | set in a commit without entries, which only older versions wrote |
 //! | 8..16 | journal id | random per journal directory: old bytes of another journal never chain |
 //! | 16..24 | incarnation | raised at every start before the first write (J1) |
@@ -48,6 +48,7 @@ pub const COMMIT_VERSION: u16 = 1;
 /// it.
 const COMMIT_VERSION_WITH_DIRECT_WRITES: u16 = 2;
 const COMMIT_VERSION_WITH_REPLICATED_DIRECT_WRITES: u16 = 3;
+const COMMIT_VERSION_WITH_SPARSE_ENTRIES: u16 = 4;
 /// Size of the header of a commit.
 pub const COMMIT_HEADER_BYTES: usize = 64;
 /// Largest padded commit that a reader accepts. This limits the bytes that are read because of a damaged length.
@@ -190,6 +191,7 @@ impl<'a> CommitWriter<'a> {
         self.version = self.version.max(match header.kind {
             EntryKind::DirectWrite => COMMIT_VERSION_WITH_DIRECT_WRITES,
             EntryKind::ReplicatedDirectWrite => COMMIT_VERSION_WITH_REPLICATED_DIRECT_WRITES,
+            EntryKind::SparseSetEntry => COMMIT_VERSION_WITH_SPARSE_ENTRIES,
             _ => COMMIT_VERSION,
         });
         Ok(())
@@ -294,7 +296,7 @@ pub fn parse_commit(bytes: &[u8]) -> Result<Commit<'_>, CommitError> {
     FormatError::equal("checksum of commit", computed, header.checksum)?;
 
     let raw = HeaderBytes::read_from_bytes(first).map_err(|_| CommitError::NeedMore { bytes: BLOCK })?;
-    if !(COMMIT_VERSION..=COMMIT_VERSION_WITH_REPLICATED_DIRECT_WRITES).contains(&raw.version.get()) {
+    if !(COMMIT_VERSION..=COMMIT_VERSION_WITH_SPARSE_ENTRIES).contains(&raw.version.get()) {
         return Err(CommitError::UnknownVersion { got: raw.version.get() });
     }
     let fields = &header.fields;

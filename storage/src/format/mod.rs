@@ -21,6 +21,7 @@ pub mod replicated_direct_write;
 pub mod segment_times;
 pub mod sets;
 pub mod size_mark;
+pub mod sparse_entry;
 pub mod witness;
 
 /// Every structure that must be atomic or addressable on disk starts at a multiple of this many bytes.

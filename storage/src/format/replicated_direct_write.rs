@@ -1,5 +1,5 @@
-//! The payload of a *replicated direct write*: an entry of a replica set that consists of one large batch, whose inner
-//! blocks are durable in a segment already (rule J15). Any thread may call these functions.
+//! The reference to a *replicated direct write*: a batch in an entry of a replica set, whose inner blocks are durable
+//! in a segment already (rule J15). Any thread may call these functions.
 //!
 //! | Bytes | Field | Why here |
 //! |---|---|---|
@@ -7,9 +7,10 @@
 //! | 61 | header of the batch | replay rebuilds the index and the producers from it |
 //! | up to 4,095 | the bytes before the first block boundary | that block is shared with earlier batches |
 //! | 4 each | CRC-32C of each inner block | |
-//! | the rest | the bytes behind the last block boundary | that block is shared with later batches |
+//! | up to 4,095 | the bytes behind the last block boundary | that block is shared with later batches |
+//! | 0 or 4 | CRC-32C of the first shared block, if the write has covered it | it need not be written again |
 //!
-//! The header of the journal entry is that of a set entry (`sets.rs`).
+//! References are parts of a sparse entry (`sparse_entry.rs`).
 
 use std::ops::Range;
 
@@ -22,7 +23,8 @@ use super::check::SegmentId;
 use super::direct_write::DirectWriteRef;
 use super::{BLOCK, FormatError, SEGMENT_BYTES_LIMIT};
 
-const FIXED_BYTES: usize = 20 + BATCH_HEADER_BYTES;
+const LOCATION_BYTES: usize = 20;
+const FIXED_BYTES: usize = LOCATION_BYTES + BATCH_HEADER_BYTES;
 
 /// The location of a batch in a segment that was never compacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,9 +56,14 @@ impl BatchLocation {
         (self.inner().end - self.inner().start) as usize
     }
 
-    /// Returns the size of the reference to a batch at this location.
+    /// Returns the size of the reference to a batch at this location, without the checksum of a shared block.
     pub(crate) fn reference_bytes(&self) -> usize {
         FIXED_BYTES + self.bytes - self.inner_bytes() + 4 * (self.inner_bytes() / BLOCK)
+    }
+
+    /// Returns whether the batch begins at the end of `other`.
+    pub(crate) fn follows(&self, other: &Self) -> bool {
+        (self.partition, self.segment_base, self.position) == (other.partition, other.segment_base, other.end())
     }
 
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
@@ -87,17 +94,33 @@ pub struct ReplicatedDirectWriteRef {
     /// Checksums of the inner blocks. There is at least one.
     pub checksums: Vec<u32>,
     pub(crate) remainder: Vec<u8>,
+    /// The checksum of the block before the inner ones, if that block was written with the end of the previous batch.
+    pub shared_checksum: Option<u32>,
 }
 
 impl ReplicatedDirectWriteRef {
+    /// Returns the reference to the batch in `bytes`. `shared` is the block before its inner ones, if that is written.
+    pub(crate) fn new(location: BatchLocation, batch: BatchHeader, bytes: &[u8], shared: Option<&[u8]>) -> Self {
+        let [head, inner, remainder] = location.split(bytes);
+        let checksums = inner.chunks(BLOCK).map(crc::crc32c).collect();
+        let shared_checksum = shared.map(crc::crc32c);
+        Self { location, batch, head: head.to_vec(), checksums, remainder: remainder.to_vec(), shared_checksum }
+    }
+
+    /// Returns the header of the batch in an encoded reference.
+    pub(crate) fn batch_of(payload: &[u8]) -> Option<BatchHeader> {
+        parse_header(payload.get(LOCATION_BYTES..FIXED_BYTES)?).ok()
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(self.location.reference_bytes());
+        let mut out = Vec::with_capacity(self.location.reference_bytes() + size_of::<u32>());
         out.extend([self.location.partition.0, self.location.segment_base.0].map(u64::to_le_bytes).as_flattened());
         out.extend(u32::try_from(self.location.position).expect("segments are addressed by 32 bits").to_le_bytes());
         out.extend(self.batch.to_bytes());
         out.extend_from_slice(&self.head);
         out.extend(self.checksums.iter().flat_map(|checksum| checksum.to_le_bytes()));
         out.extend_from_slice(&self.remainder);
+        out.extend(self.shared_checksum.into_iter().flat_map(u32::to_le_bytes));
         out
     }
 
@@ -135,17 +158,24 @@ impl ReplicatedDirectWriteRef {
             location.inner_bytes() as u64,
         )?;
         let bytes = location.reference_bytes();
+        let (rest, shared) = rest.split_at_checked(bytes - FIXED_BYTES).ok_or(wrong(bytes))?;
+        let shared_checksum = match shared.try_into() {
+            Ok(checksum) if location.position < location.inner().start => Some(u32::from_le_bytes(checksum)),
+            _ if shared.is_empty() => None,
+            _ => return Err(wrong(bytes)),
+        };
+
         let parts = || {
             let (head, rest) = rest.split_at_checked((location.inner().start - location.position) as usize)?;
             Some((head, rest.split_at_checked(4 * (location.inner_bytes() / BLOCK))?))
         };
-        let (head, (checksums, remainder)) = parts().filter(|_| payload.len() == bytes).ok_or(wrong(bytes))?;
+        let (head, (checksums, remainder)) = parts().ok_or(wrong(bytes))?;
         let checksums = checksums.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
-        Ok(Self { location, batch, head: head.to_vec(), checksums, remainder: remainder.to_vec() })
+        Ok(Self { location, batch, head: head.to_vec(), checksums, remainder: remainder.to_vec(), shared_checksum })
     }
 
-    /// Returns the body of the entry; `None` if `inner` is not the content of the inner blocks.
-    pub(crate) fn body(&self, inner: &[u8]) -> Option<Vec<u8>> {
+    /// Returns the operation with the batch; `None` if `inner` is not the content of the inner blocks.
+    pub(crate) fn operation(&self, inner: &[u8]) -> Option<Vec<u8>> {
         let is_sound = inner.len() == self.location.inner_bytes()
             && inner.chunks(BLOCK).map(crc::crc32c).eq(self.checksums.iter().copied());
         is_sound.then(|| {
@@ -160,8 +190,15 @@ impl ReplicatedDirectWriteRef {
         })
     }
 
-    /// Returns the bytes before the inner blocks, and the rest as a direct write that begins with these blocks.
-    pub(crate) fn into_direct_write(self) -> (Vec<u8>, DirectWriteRef) {
+    /// Returns the first bytes of the batch that the segment lacks, and the rest as a direct write. `before` has the
+    /// partition's bytes in the batch's first block. The segment has that block only if they are the expected ones.
+    pub(crate) fn into_direct_write(mut self, before: &[u8]) -> (Vec<u8>, DirectWriteRef) {
+        if let Some(checksum) = self.shared_checksum
+            && checksum == crc::crc32c(&[before, &self.head].concat())
+        {
+            self.checksums.insert(0, checksum);
+            self.head.clear();
+        }
         (self.head, DirectWriteRef { batches: vec![self.batch], checksums: self.checksums, remainder: self.remainder })
     }
 }
@@ -184,15 +221,16 @@ mod tests {
         for position in [0, BLOCK - 10, 3 * BLOCK - bytes.len()].map(|position| position as u64) {
             let location =
                 BatchLocation { partition: PartitionId(3), segment_base: Offset(0), position, bytes: bytes.len() };
-            let [head, inner, remainder] = location.split(&bytes);
-            let checksums = inner.chunks(BLOCK).map(crc::crc32c).collect();
-            let reference =
-                ReplicatedDirectWriteRef { location, batch, head: head.into(), checksums, remainder: remainder.into() };
+            let [_, inner, _] = location.split(&bytes);
+            let reference = ReplicatedDirectWriteRef::new(location, batch, &bytes, None);
             let encoded = reference.encode();
             assert_eq!(encoded[..20], [&3u64.to_le_bytes()[..], &[0; 8], &(position as u32).to_le_bytes()].concat());
             assert_eq!(ReplicatedDirectWriteRef::decode(&encoded).as_ref(), Ok(&reference));
-            assert_eq!(reference.body(inner).as_ref(), Some(&body));
-            assert_eq!((reference.body(&inner[BLOCK..]), reference.body(&vec![0; inner.len()])), (None, None));
+            assert_eq!(reference.operation(inner).as_ref(), Some(&body));
+            assert_eq!(
+                (reference.operation(&inner[BLOCK..]), reference.operation(&vec![0; inner.len()])),
+                (None, None)
+            );
             assert!((0..encoded.len()).all(|cut| ReplicatedDirectWriteRef::decode(&encoded[..cut]).is_err()));
             for_every_flipped_bit(&encoded, |_, bytes| {
                 assert_ne!(ReplicatedDirectWriteRef::decode(bytes).as_ref(), Ok(&reference))

@@ -39,7 +39,7 @@ pub struct StoredSet {
 }
 
 /// The location of a batch in an entry of a replica set.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[expect(missing_docs, reason = "the names say it")]
 pub struct BatchOrigin {
     pub set: SetId,
@@ -150,8 +150,8 @@ pub(crate) fn decode_write(header: &EntryHeader, payload: Vec<u8>) -> Result<(Se
     let term = header.segment_base.0;
     let flag = header.position != 0;
     let write = match header.kind {
-        // The body of a replicated direct write is its reference, until replay has read the blocks.
-        EntryKind::SetEntry | EntryKind::ReplicatedDirectWrite => {
+        // The body of a sparse entry is its payload, until replay has read the blocks.
+        EntryKind::SetEntry | EntryKind::ReplicatedDirectWrite | EntryKind::SparseSetEntry => {
             Write::Entry { index, entry: LogEntry { term, is_membership: flag, body: Payload::new(payload) } }
         }
         _ => {

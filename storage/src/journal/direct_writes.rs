@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ouzel_protocol::{Offset, PartitionId};
 
-use super::{IndexedEntry, Journal};
+use super::{IndexedEntry, Journal, QueuedBatch};
 use crate::config::{BLOCK, StoreConfig};
-use crate::format::commit::{EntryHeader, EntryKind};
+use crate::format::commit::EntryKind;
 use crate::format::direct_write::DirectWriteRef;
 use crate::format::replicated_direct_write::ReplicatedDirectWriteRef;
-use crate::format::sets::BatchOrigin;
+use crate::format::sparse_entry;
 use crate::space::capacity::ENTRY_OVERHEAD;
 use crate::state::entry::QueuedEntry;
 use crate::state::partition::{SharedPartition, Slices};
@@ -44,14 +44,6 @@ impl DirectWrite {
     }
 }
 
-/// A queued entry of a replica set that is large enough for a direct write.
-#[derive(Clone)]
-pub(crate) struct LargeEntry {
-    pub(crate) journal_index: u64,
-    pub(crate) header: EntryHeader,
-    pub(crate) body: Bytes,
-}
-
 /// The progress of the search, as indexes of entries.
 #[derive(Default)]
 pub(super) struct DirectWriteSearch {
@@ -60,6 +52,8 @@ pub(super) struct DirectWriteSearch {
     searched: u64,
     /// Bytes that references have saved. They count as queued until all searched entries are in commits.
     saved_bytes: usize,
+    /// For each partition, the bytes of its batches in entries of replica sets since the queue was empty or searched.
+    set_batch_bytes: BTreeMap<PartitionId, usize>,
 }
 
 impl DirectWriteSearch {
@@ -71,6 +65,9 @@ impl DirectWriteSearch {
 
     /// Takes the saved bytes if the queue, which begins with `first`, has no searched entry any more.
     pub(super) fn release(&mut self, first: Option<&IndexedEntry>) -> usize {
+        if first.is_none() {
+            self.set_batch_bytes.clear();
+        }
         if first.is_some_and(|first| first.index <= self.searched) { 0 } else { std::mem::take(&mut self.saved_bytes) }
     }
 }
@@ -79,6 +76,19 @@ impl Journal {
     /// Notes that an entry may end a direct write. Without such an entry, the queue is not searched.
     pub(crate) fn hint_direct_write(&self, index: u64) {
         self.state.borrow_mut().search.hinted = index;
+    }
+
+    /// Counts the batches of the newest entry, which belongs to a replica set. Gives a hint only if one partition has
+    /// enough for a direct write, because no commits overlap between a hint and the search.
+    pub(crate) fn hint_replicated_direct_write(&self, config: &StoreConfig) {
+        let state = &mut *self.state.borrow_mut();
+        for batch in state.queue.back().expect("an entry was queued").set_batches() {
+            let bytes = state.search.set_batch_bytes.entry(batch.partition).or_default();
+            *bytes += batch.bytes.len();
+            if config.may_write_directly(*bytes) {
+                state.search.hinted = batch.journal_index;
+            }
+        }
     }
 
     /// Returns whether direct writes have added as many bytes as the journal can hold. The count then begins anew.
@@ -96,32 +106,28 @@ impl Journal {
         state.search.hinted > state.search.searched
     }
 
-    /// Searches the next part of the queue, and returns its direct writes and its large entries of replica sets. No
+    /// Searches the next part of the queue, and returns its direct writes and its batches of replica sets. No
     /// commit may be built until they are written or given up.
-    pub(crate) fn find_direct_writes(&self, config: &StoreConfig) -> (Vec<DirectWrite>, Vec<LargeEntry>) {
+    pub(crate) fn find_direct_writes(&self, config: &StoreConfig) -> (Vec<DirectWrite>, Vec<QueuedBatch>) {
         let state = &mut *self.state.borrow_mut();
         if state.search.saved_bytes > 0 {
             return (Vec::new(), Vec::new());
         }
-        let mut large = Vec::new();
+        let mut of_sets = Vec::new();
         let mut direct_writes = Vec::new();
         let mut open = BTreeMap::<PartitionId, DirectWrite>::new();
         let mut bytes = 0;
         let first = state.queue.partition_point(|indexed| indexed.index <= state.search.searched);
         state.search.searched = state.queued_index;
-        for IndexedEntry { index, entry, sent_bytes, .. } in state.queue.range(first..) {
+        state.search.set_batch_bytes.clear();
+        for indexed in state.queue.range(first..) {
+            let IndexedEntry { index, entry, sent_bytes, .. } = indexed;
             if bytes >= SEARCH_BYTES_MAX {
                 state.search.searched = index - 1;
                 break;
             }
             bytes += entry.payload_bytes;
-            if entry.header.kind == EntryKind::SetEntry
-                && *sent_bytes == 0
-                && config.may_write_directly(entry.payload_bytes)
-                && entry.payload_bytes <= SEARCH_BYTES_MAX
-            {
-                large.push(LargeEntry { journal_index: *index, header: entry.header, body: entry.body.clone() });
-            }
+            of_sets.extend(indexed.set_batches());
             let Some(partition) = &entry.partition else { continue };
             let id = entry.header.partition;
             let segment_base = entry.header.segment_base;
@@ -143,28 +149,26 @@ impl Journal {
         }
         direct_writes.extend(open.into_values());
         direct_writes.retain(|direct| direct.is_worthwhile(config));
-        (direct_writes, large)
+        (direct_writes, of_sets)
     }
 
-    /// Returns the header of the queued entry that applies a batch of a large entry, and the log position after it.
-    pub(crate) fn find_applied(&self, of: &LargeEntry, origin: BatchOrigin) -> Option<(EntryHeader, u64)> {
-        let state = self.state.borrow();
-        let origin = origin.encode();
-        let later = state.queue.range(state.queue.partition_point(|indexed| indexed.index <= of.journal_index)..);
-        let mut applied = later.map(|indexed| &indexed.entry).filter(|entry| entry.header.kind == EntryKind::Applied);
-        applied.find(|entry| entry.body == origin).map(|entry| (entry.header, entry.end))
-    }
+    /// Replaces batches in an entry of a replica set by their references. Each comes with its position in the body.
+    pub(crate) fn refer_to_replicated(
+        &self,
+        journal_index: u64,
+        mut references: Vec<(usize, ReplicatedDirectWriteRef)>,
+    ) {
+        references.sort_unstable_by_key(|(position, _)| *position);
+        let bytes: usize = references.iter().map(|(_, reference)| reference.location.bytes).sum();
+        self.direct_write_bytes.set(self.direct_write_bytes.get() + bytes as u64);
 
-    /// Replaces the body of a large entry by its reference.
-    pub(crate) fn refer_to_replicated(&self, journal_index: u64, reference: &ReplicatedDirectWriteRef) {
         let state = &mut *self.state.borrow_mut();
         let at = state.queue.partition_point(|indexed| indexed.index < journal_index);
         let entry = &mut state.queue[at].entry;
-        let body = Bytes::from(reference.encode());
+        let (kind, body) = sparse_entry::encode(&entry.body, &references);
         state.search.saved_bytes += entry.payload_bytes - body.len();
-        self.direct_write_bytes.set(self.direct_write_bytes.get() + reference.location.bytes as u64);
-        entry.header.kind = EntryKind::ReplicatedDirectWrite;
-        (entry.payload_bytes, entry.body, entry.checksum) = (body.len(), body, None);
+        entry.header.kind = kind;
+        (entry.payload_bytes, entry.body, entry.checksum) = (body.len(), body.into(), None);
     }
 
     /// Replaces the entries of direct writes by their references. Each reference takes the place of its direct write's

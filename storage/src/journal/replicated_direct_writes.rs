@@ -1,4 +1,4 @@
-//! The *replicated direct writes* of a shard: entries of replica sets whose batch has its inner blocks in a segment,
+//! The *replicated direct writes* of a shard: batches in entries of replica sets whose inner blocks are in a segment,
 //! and not in the journal (rule J15). Does no I/O. Lives on the owner shard.
 //!
 //! The blocks lie where the batch will be once it is applied. Until the entry is durably applied or replaced, recovery
@@ -6,21 +6,27 @@
 //! checkpoint takes the whole entry along (`write/settle.rs`).
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
-use ouzel_protocol::{BatchHeader, PartitionId, SetId};
+use ouzel_protocol::{BatchHeader, Offset, PartitionId, SetId};
 
 use crate::format::replicated_direct_write::BatchLocation;
 use crate::format::sets::BatchOrigin;
+use crate::state::partition::Partition;
 
 /// See the module.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReplicatedDirectWrite {
-    pub(crate) set: SetId,
-    pub(crate) index: u64,
+    pub(crate) origin: BatchOrigin,
     pub(crate) term: u64,
     pub(crate) journal_index: u64,
+    /// The size of the whole entry.
+    pub(crate) entry_bytes: usize,
     pub(crate) batch: BatchHeader,
     pub(crate) location: BatchLocation,
+    /// The checksum of the block before the inner ones, once the write has covered that block.
+    pub(crate) shared_checksum: Option<u32>,
     /// The log position after the batch, once the partition has it in `location`.
     pub(crate) applied_end: Option<u64>,
     pub(crate) stage: Stage,
@@ -36,18 +42,13 @@ pub(crate) enum Stage {
     Settled,
 }
 
-impl ReplicatedDirectWrite {
-    /// Returns whether this is the direct write of a committed batch.
-    pub(crate) fn is_of(&self, origin: BatchOrigin, batch: &BatchHeader) -> bool {
-        (self.set, self.index, &self.batch) == (origin.set, origin.index, batch)
-    }
-}
-
 /// The direct writes from their planning until their entry is durably gone. Rule G12 limits their number.
 #[derive(Default)]
 pub(crate) struct ReplicatedDirectWrites {
-    direct_writes: RefCell<Vec<ReplicatedDirectWrite>>,
-    /// Bytes of direct writes that the shard's reserve must cover: the most that were wanted at once.
+    direct_writes: RefCell<BTreeMap<BatchOrigin, ReplicatedDirectWrite>>,
+    /// The keys of `direct_writes` by the end of their locations. No two locations overlap.
+    by_end: RefCell<BTreeMap<(PartitionId, Offset, u64), BatchOrigin>>,
+    /// Bytes of entries that the shard's reserve must cover: the most that were wanted at once.
     reserved_bytes: Cell<u64>,
 }
 
@@ -58,7 +59,7 @@ impl ReplicatedDirectWrites {
 
     /// Makes the reserve responsible for the present direct writes and `more_bytes`.
     pub(crate) fn reserve(&self, more_bytes: u64) {
-        let bytes: u64 = self.direct_writes.borrow().iter().map(|direct| direct.location.bytes as u64).sum();
+        let bytes = entry_bytes(self.direct_writes.borrow().values().copied());
         self.reserved_bytes.set(self.reserved_bytes.get().max(bytes + more_bytes));
     }
 
@@ -68,45 +69,126 @@ impl ReplicatedDirectWrites {
         self.reserve(0);
     }
 
-    /// Adds a direct write, unless another one has its index or a part of its location. Returns whether it was added.
-    pub(crate) fn add(&self, direct: ReplicatedDirectWrite) -> bool {
-        let is_rival = |other: &ReplicatedDirectWrite| {
-            (other.set, other.index) == (direct.set, direct.index) || other.location.overlaps(&direct.location)
-        };
-        let is_free = self.find(is_rival).is_none();
-        self.direct_writes.borrow_mut().extend(is_free.then_some(direct));
-        is_free
+    /// Adds the direct writes of adjacent batches. Adds none if another direct write has a part of their locations, or
+    /// is in another entry with one of their indexes. Returns whether they were added.
+    pub(crate) fn add(&self, adjacent: impl Iterator<Item = ReplicatedDirectWrite> + Clone) -> bool {
+        for (added, direct) in adjacent.clone().enumerate() {
+            let BatchOrigin { set, index, .. } = direct.origin;
+            let is_index_taken = self
+                .find_in_entry(set, index, |_| true)
+                .is_some_and(|other| other.journal_index != direct.journal_index);
+            if is_index_taken || self.find_at(direct.location, |_| true).is_some() {
+                adjacent.take(added).for_each(|direct| self.remove(direct.origin));
+                return false;
+            }
+
+            self.by_end.borrow_mut().insert(end_of(direct.location), direct.origin);
+            let replaced = self.direct_writes.borrow_mut().insert(direct.origin, direct);
+            assert!(replaced.is_none(), "a batch is planned once");
+        }
+        true
     }
 
+    pub(crate) fn get(&self, origin: BatchOrigin) -> Option<ReplicatedDirectWrite> {
+        self.direct_writes.borrow().get(&origin).copied()
+    }
+
+    /// Returns a wanted direct write. Visits all of them.
     pub(crate) fn find(&self, is_wanted: impl Fn(&ReplicatedDirectWrite) -> bool) -> Option<ReplicatedDirectWrite> {
-        self.direct_writes.borrow().iter().copied().find(is_wanted)
+        self.direct_writes.borrow().values().copied().find(is_wanted)
     }
 
-    pub(crate) fn retain(&self, is_kept: impl Fn(&ReplicatedDirectWrite) -> bool) {
-        self.direct_writes.borrow_mut().retain(is_kept);
+    pub(crate) fn find_in_entry(
+        &self,
+        set: SetId,
+        index: u64,
+        is_wanted: impl Fn(&ReplicatedDirectWrite) -> bool,
+    ) -> Option<ReplicatedDirectWrite> {
+        self.direct_writes.borrow().range(origins(set, index..=index)).map(|(_, direct)| *direct).find(is_wanted)
+    }
+
+    /// Returns a wanted direct write that overlaps a location.
+    pub(crate) fn find_at(
+        &self,
+        location: BatchLocation,
+        is_wanted: impl Fn(&ReplicatedDirectWrite) -> bool,
+    ) -> Option<ReplicatedDirectWrite> {
+        let direct_writes = self.direct_writes.borrow();
+        let by_end = self.by_end.borrow();
+        by_end
+            .range((location.partition, location.segment_base, location.position + 1)..)
+            .map(|(_, origin)| direct_writes[origin])
+            .take_while(|direct| direct.location.overlaps(&location))
+            .find(is_wanted)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.direct_writes.borrow().is_empty()
+    }
+
+    pub(crate) fn remove(&self, origin: BatchOrigin) {
+        let removed = self.direct_writes.borrow_mut().remove(&origin).expect("the direct write was added");
+        self.by_end.borrow_mut().remove(&end_of(removed.location));
+    }
+
+    /// Removes the direct writes of a set that have one of the `indexes` and are gone.
+    pub(crate) fn remove_gone(
+        &self,
+        set: SetId,
+        indexes: RangeInclusive<u64>,
+        is_gone: impl Fn(&ReplicatedDirectWrite) -> bool,
+    ) {
+        let mut direct_writes = self.direct_writes.borrow_mut();
+        for (_, removed) in direct_writes.extract_if(origins(set, indexes), |_, direct| is_gone(direct)) {
+            self.by_end.borrow_mut().remove(&end_of(removed.location));
+        }
+    }
+
+    /// Notes that the blocks of a direct write are durable.
+    pub(crate) fn note_written(&self, origin: BatchOrigin, shared_checksum: Option<u32>) {
+        let mut direct_writes = self.direct_writes.borrow_mut();
+        direct_writes.get_mut(&origin).expect("a direct write stays while its entry is queued").shared_checksum =
+            shared_checksum;
     }
 
     /// Notes that the partition has taken the batch of a direct write at its location, up to log position `end`.
-    pub(crate) fn note_applied(&self, journal_index: u64, end: u64) {
-        let mut direct_writes = self.direct_writes.borrow_mut();
-        direct_writes
-            .iter_mut()
-            .filter(|direct| direct.journal_index == journal_index)
-            .for_each(|direct| direct.applied_end = Some(end));
+    pub(crate) fn note_applied(&self, origin: BatchOrigin, end: u64) {
+        self.direct_writes.borrow_mut().get_mut(&origin).expect("the caller has found it").applied_end = Some(end);
     }
 
-    /// Returns the location of the direct write whose applied batch ends at a log position.
-    pub(crate) fn applied_up_to(&self, partition: PartitionId, end: u64) -> Option<BatchLocation> {
-        self.find(|direct| direct.location.partition == partition && direct.applied_end == Some(end))
-            .map(|direct| direct.location)
+    /// Returns the direct write whose applied batch ends at a log position.
+    pub(crate) fn applied_up_to(&self, partition: &Partition, end: u64) -> Option<ReplicatedDirectWrite> {
+        if self.is_empty() {
+            return None;
+        }
+
+        let segment = partition.segments.iter().rfind(|segment| segment.start < end)?;
+        let origin = *self.by_end.borrow().get(&(partition.id, segment.base, end - segment.start))?;
+        self.get(origin).filter(|direct| direct.applied_end == Some(end))
     }
 
     /// Moves the wanted direct writes on to a stage.
     pub(crate) fn raise(&self, stage: Stage, is_wanted: impl Fn(&ReplicatedDirectWrite) -> bool) {
         let mut direct_writes = self.direct_writes.borrow_mut();
         direct_writes
-            .iter_mut()
+            .values_mut()
             .filter(|direct| is_wanted(direct))
             .for_each(|direct| direct.stage = direct.stage.max(stage));
     }
+}
+
+/// Returns the size of the entries that have these direct writes. A checkpoint can only hold whole entries.
+pub(crate) fn entry_bytes(direct_writes: impl Iterator<Item = ReplicatedDirectWrite>) -> u64 {
+    let entries = BTreeMap::from_iter(direct_writes.map(|direct| (direct.journal_index, direct.entry_bytes as u64)));
+    entries.values().sum()
+}
+
+fn end_of(location: BatchLocation) -> (PartitionId, Offset, u64) {
+    (location.partition, location.segment_base, location.end())
+}
+
+/// Returns the range of all origins in some entries of a set.
+fn origins(set: SetId, indexes: RangeInclusive<u64>) -> RangeInclusive<BatchOrigin> {
+    let at = |index, position| BatchOrigin { set, index, position, bytes: 0 };
+    at(*indexes.start(), 0)..=at(*indexes.end(), usize::MAX)
 }

@@ -4,11 +4,12 @@
 //! So a set without a majority cannot stop the journal, and recycling needs no capacity for it (rule J8).
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use ouzel_protocol::peer::{Operation, Write, operations};
 use ouzel_protocol::{Offset, PartitionId, SetId};
 
+use crate::config::DIRECT_BATCH_BYTES;
 use crate::format::sets::{BatchOrigin, StoredSets};
 use crate::journal::replicated_direct_writes::{ReplicatedDirectWrites, Stage};
 
@@ -51,30 +52,45 @@ impl SetLogs {
         let (set, write) = self.in_flight.borrow_mut().pop_front().expect("the write was queued");
         let mut durable = self.durable.borrow_mut();
         let log = durable.entry(set).or_default();
+        let removable = match &write {
+            Write::Entry { index, .. } => *index..=log.last_entry().index.max(*index),
+            Write::State { is_snapshot: true, .. } => 0..=u64::MAX,
+            Write::State { state, .. } => 0..=state.applied,
+        };
+
         log.apply(write, file);
-        self.direct_writes.retain(|direct| {
-            direct.set != set || direct.journal_index > journal_index || log.entry(direct.index, direct.term).is_some()
+        self.direct_writes.remove_gone(set, removable, |direct| {
+            direct.journal_index <= journal_index && log.entry(direct.origin.index, direct.term).is_none()
         });
     }
 
-    /// Returns whether no queued write has removed an entry.
-    pub(crate) fn has(&self, set: SetId, index: u64, term: u64) -> bool {
-        self.queued.borrow().get(&set).is_some_and(|log| log.entry(index, term).is_some())
-    }
-
-    /// Returns the bytes that the entries before `index` add to a partition that ends at `end`, and its end after them.
-    pub(crate) fn growth_before(&self, set: SetId, index: u64, partition: PartitionId, end: Offset) -> (u64, Offset) {
+    /// Follows the batches that continue a partition from `end` on. For the term and origin of each one with the size
+    /// for a direct write, returns the bytes of those before it.
+    pub(crate) fn growth_before(
+        &self,
+        set: SetId,
+        partition: PartitionId,
+        mut end: Offset,
+    ) -> BTreeMap<(u64, BatchOrigin), u64> {
         let queued = self.queued.borrow();
-        let entries = queued.get(&set).into_iter().flat_map(|log| log.entries.range(..index));
-        let bodies = entries.filter(|(_, (_, entry))| !entry.is_membership).map(|(_, (_, entry))| entry.body.bytes());
-        bodies.flat_map(|body| operations(body).map_while(Result::ok)).fold((0, end), |(grown, end), operation| {
-            match operation {
-                (id, Operation::Batch { header, bytes, .. }) if id == partition && header.base_offset == end => {
-                    (grown + bytes.len() as u64, header.end_offset())
+        let entries = queued.get(&set).into_iter().flat_map(|log| &log.entries);
+        let mut growth_before = BTreeMap::new();
+        let mut grown = 0;
+        for (&index, (_, entry)) in entries.filter(|(_, (_, entry))| !entry.is_membership) {
+            for (id, operation) in operations(entry.body.bytes()).map_while(Result::ok) {
+                let Operation::Batch { header, bytes, position } = operation else { continue };
+                if id != partition || header.base_offset != end {
+                    continue;
                 }
-                _ => (grown, end),
+
+                if DIRECT_BATCH_BYTES.contains(&bytes.len()) {
+                    growth_before.insert((entry.term, BatchOrigin { set, index, position, bytes: bytes.len() }), grown);
+                }
+                grown += bytes.len() as u64;
+                end = header.end_offset();
             }
-        })
+        }
+        growth_before
     }
 
     /// Returns the file that a partition must pin to refer to a batch; `None` if it is too late for that.
@@ -94,10 +110,8 @@ impl SetLogs {
     pub(crate) fn for_checkpoint(&self, number: u64) -> StoredSets {
         let mut sets = self.durable();
         for (id, set) in &mut sets {
-            let settled_write = |index| {
-                self.direct_writes
-                    .find(|direct| (direct.set, direct.index) == (*id, index) && direct.stage > Stage::Needed)
-            };
+            let settled_write =
+                |index| self.direct_writes.find_in_entry(*id, index, |direct| direct.stage > Stage::Needed);
             set.entries.retain(|index, (file, _)| *file <= number || settled_write(*index).is_some());
         }
         sets

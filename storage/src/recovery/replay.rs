@@ -239,13 +239,14 @@ async fn apply(
             Err(_) => Ok(Some("payload is not a direct write")),
         },
         EntryKind::ReplicatedDirectWrite => {
-            // Row p: an applied batch whose entry is a replicated direct write.
+            // Row p: an applied batch that is a replicated direct write.
             let location = (header.partition, header.segment_base, header.position);
             let reference = ReplicatedDirectWriteRef::decode(payload).ok();
             let at_location = reference.filter(|direct| {
                 (direct.location.partition, direct.location.segment_base, direct.location.position) == location
             });
-            let Some((head, direct)) = at_location.map(ReplicatedDirectWriteRef::into_direct_write) else {
+            let (_, before) = partition.state.tail.as_chunks::<BLOCK>();
+            let Some((head, direct)) = at_location.map(|reference| reference.into_direct_write(before)) else {
                 return Ok(Some("the batch is not at the location of its replicated direct write"));
             };
             apply_direct_write(files, partition, header, &head, direct).await
@@ -262,7 +263,11 @@ async fn apply(
             }
             Ok(None)
         }
-        EntryKind::Drop | EntryKind::SetEntry | EntryKind::SetState | EntryKind::Applied => Ok(None),
+        EntryKind::Drop
+        | EntryKind::SetEntry
+        | EntryKind::SparseSetEntry
+        | EntryKind::SetState
+        | EntryKind::Applied => Ok(None),
     }
 }
 

@@ -381,10 +381,11 @@ fn apply(core: &Rc<Core>, effect: Effect) {
                 core.metrics.count(|stats| stats.payload_bytes += effect.payload_bytes as u64);
             }
             EntryKind::Applied => {
-                if let Some(location) = core.sets.direct_writes.applied_up_to(partition.id, effect.end) {
-                    let start = effect.end - location.end();
-                    partition.note_written_ahead(
-                        start + location.inner().start..start + location.inner().end,
+                if let Some(direct) = core.sets.direct_writes.applied_up_to(&partition, effect.end) {
+                    partition.note_replicated_write(
+                        direct.location,
+                        direct.shared_checksum,
+                        effect.end,
                         core.shard.now(),
                     );
                 }
@@ -403,7 +404,10 @@ fn apply(core: &Rc<Core>, effect: Effect) {
             }
             // No checkpoint that covers this commit has the assignment epoch (rule J6).
             EntryKind::Drop => core.partitions.remove(partition.id),
-            EntryKind::SetEntry | EntryKind::SetState | EntryKind::ReplicatedDirectWrite => {}
+            EntryKind::SetEntry
+            | EntryKind::SetState
+            | EntryKind::ReplicatedDirectWrite
+            | EntryKind::SparseSetEntry => {}
         }
 
         core.partitions.note(Condition::Writable, &mut partition);

@@ -5,31 +5,26 @@
 //! durable yet. They count as part of the segment only after the reference is durable and a write-back task has noted
 //! their checksums.
 //!
-//! A replica journals a batch before its partition takes it. Its *replicated direct write* therefore goes to the
-//! location that the batch is expected to get, and covers only blocks that the batch shares with no other (rule J15,
-//! `journal/replicated_direct_writes.rs`).
+//! `replicated.rs` plans the direct writes of replicas, whose batches are not in their partitions yet.
+
+mod replicated;
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use bytes::Bytes;
-use ouzel_protocol::SetId;
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::{Operation, operations};
-use ouzel_runtime::TailChunk;
 
-use crate::config::{BLOCK, CHUNK_BYTES_MAX};
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
-use crate::format::replicated_direct_write::{BatchLocation, ReplicatedDirectWriteRef};
-use crate::format::sets::BatchOrigin;
-use crate::journal::replicated_direct_writes::{ReplicatedDirectWrite, Stage};
-use crate::journal::{DirectWrite, LargeEntry};
+use crate::format::replicated_direct_write::ReplicatedDirectWriteRef;
+use crate::journal::DirectWrite;
+use crate::journal::replicated_direct_writes::entry_bytes;
 use crate::segment::Growth;
-use crate::state::block_checksums;
 use crate::state::partition::{Phase, Slices, align_down};
 use crate::write::sync::for_each_limited;
+use replicated::AdjacentBatches;
 
 /// Direct writes in flight. Their syncs then share flushes of the device's cache.
 const DIRECT_WRITES_IN_FLIGHT: usize = 16;
@@ -38,22 +33,24 @@ const DIRECT_WRITES_IN_FLIGHT: usize = 16;
 #[derive(Clone)]
 pub(crate) enum PlannedWrite {
     OfPartition(DirectWrite),
-    /// With the bytes of its batch.
-    OfSet(ReplicatedDirectWrite, Bytes),
+    OfSet(AdjacentBatches),
 }
 
 /// Returns the direct writes at the front of the queue, if they are worth a second sync. [`write_directly`] must follow
 /// before the next commit.
 pub(crate) fn plan_direct_writes(core: &Core) -> Vec<PlannedWrite> {
-    let (direct_writes, large) = core.journal.find_direct_writes(&core.config);
-    let mut of_sets: Vec<_> = large.iter().filter_map(|entry| plan_replicated(core, entry)).collect();
+    let (direct_writes, queued) = core.journal.find_direct_writes(&core.config);
+    let mut of_sets = AdjacentBatches::find(core, queued);
     if !of_sets.is_empty()
-        && !core.reserve_for_replicated_writes(of_sets.iter().map(|(_, batch)| batch.len() as u64).sum())
+        && !core.reserve_for_replicated_writes(entry_bytes(of_sets.iter().flat_map(AdjacentBatches::direct_writes)))
     {
         of_sets.clear();
     }
-    let bytes: usize =
-        direct_writes.iter().map(DirectWrite::bytes).chain(of_sets.iter().map(|(_, batch)| batch.len())).sum();
+    let bytes: usize = direct_writes
+        .iter()
+        .map(DirectWrite::bytes)
+        .chain(of_sets.iter().map(|batches| batches.location().bytes))
+        .sum();
     // A slot for another open segment would take a sync of many others.
     if bytes / 2 < core.config.direct_write_bytes_min
         || core.space.is_full()
@@ -61,67 +58,15 @@ pub(crate) fn plan_direct_writes(core: &Core) -> Vec<PlannedWrite> {
     {
         return Vec::new();
     }
-    let of_sets = of_sets.into_iter().filter(|(direct, _)| core.sets.direct_writes.add(*direct));
-    direct_writes
-        .into_iter()
-        .map(PlannedWrite::OfPartition)
-        .chain(of_sets.map(|(direct, batch)| PlannedWrite::OfSet(direct, batch)))
-        .collect()
-}
-
-/// Returns the direct write of an entry, if the entry is one batch whose location is known or can be predicted.
-fn plan_replicated(core: &Core, entry: &LargeEntry) -> Option<(ReplicatedDirectWrite, Bytes)> {
-    let set = SetId(entry.header.partition.0 as u32);
-    let index = entry.header.base_offset.0;
-    let term = entry.header.segment_base.0;
-    if set == SetId::METADATA || entry.header.position != 0 {
-        return None;
-    }
-    let (id, Operation::Batch { header: batch, bytes, position }) = operations(&entry.body).next()?.ok()? else {
-        return None;
-    };
-    let origin = BatchOrigin { set, index, position, bytes: bytes.len() };
-    let handle = core.partitions.find(id).ok()?;
-    let partition = handle.borrow();
-    if position + bytes.len() != entry.body.len() || partition.phase != Phase::Open {
-        return None;
-    }
-    let (location, applied_end) = if batch.base_offset < partition.end_offset {
-        // The other replicas were faster. A new leader may have put another batch at this index.
-        let (applied, end) = core.journal.find_applied(entry, origin)?;
-        if (applied.partition, applied.base_offset, applied.leader_epoch) != (id, batch.base_offset, batch.leader_epoch)
-        {
-            return None;
-        }
-        assert!(end - bytes.len() as u64 >= partition.durable, "a direct write precedes its commit");
-        let segment_base = applied.segment_base;
-        let position = applied.position;
-        (BatchLocation { partition: id, segment_base, position, bytes: bytes.len() }, Some(end))
-    } else if core.sets.has(set, index, term) {
-        let (before, end_offset) = core.sets.growth_before(set, index, id, partition.end_offset);
-        (partition.location_after(before, bytes.len(), &core.config).filter(|_| end_offset == batch.base_offset)?, None)
-    } else {
-        return None;
-    };
-    let journal_index = entry.journal_index;
-    let direct =
-        ReplicatedDirectWrite { set, index, term, journal_index, batch, location, applied_end, stage: Stage::Needed };
-    // The reference must also save the capacity of one more commit (rule J8).
-    (bytes.len() >= 2 * location.reference_bytes() + BLOCK).then(|| (direct, entry.body.slice(position..)))
+    let of_sets = of_sets.into_iter().filter(|batches| core.sets.direct_writes.add(batches.direct_writes()));
+    direct_writes.into_iter().map(PlannedWrite::OfPartition).chain(of_sets.map(PlannedWrite::OfSet)).collect()
 }
 
 /// Makes and syncs the planned direct writes. If one fails, the journal takes its batches. Fails only if the log
 /// is poisoned.
 pub(crate) async fn write_directly(core: &Rc<Core>, direct_writes: Vec<PlannedWrite>) -> Result<(), StorageError> {
     let written = Rc::new(RefCell::new(Vec::new()));
-    let written_of_sets = Rc::new(RefCell::new(Vec::new()));
-    let mut unwritten_of_sets: Vec<u64> = direct_writes
-        .iter()
-        .filter_map(|direct| match direct {
-            PlannedWrite::OfSet(direct, _) => Some(direct.journal_index),
-            PlannedWrite::OfPartition(_) => None,
-        })
-        .collect();
+    let written_of_sets = Rc::new(RefCell::new(BTreeMap::<u64, Vec<_>>::new()));
     let write = |core: Rc<Core>, direct: PlannedWrite| {
         let written = written.clone();
         let written_of_sets = written_of_sets.clone();
@@ -133,9 +78,17 @@ pub(crate) async fn write_directly(core: &Rc<Core>, direct_writes: Vec<PlannedWr
                         direct.partition.borrow_mut().note_direct_write(direct.start..direct.end, core.shard.now());
                     written.borrow_mut().push((direct, reference));
                 }
-                PlannedWrite::OfSet(direct, batch) => {
-                    let reference = write_for_set(&core, &direct, &batch).await?;
-                    written_of_sets.borrow_mut().push((direct.journal_index, reference));
+                PlannedWrite::OfSet(batches) => {
+                    let table = &core.sets.direct_writes;
+                    let references = write_for_set(&core, &batches)
+                        .await
+                        .inspect_err(|_| batches.direct_writes().for_each(|direct| table.remove(direct.origin)))?;
+
+                    let mut written = written_of_sets.borrow_mut();
+                    for (direct, reference) in batches.direct_writes().zip(references) {
+                        table.note_written(direct.origin, reference.shared_checksum);
+                        written.entry(direct.journal_index).or_default().push((direct.origin.position, reference));
+                    }
                 }
             }
             Ok(())
@@ -145,11 +98,9 @@ pub(crate) async fn write_directly(core: &Rc<Core>, direct_writes: Vec<PlannedWr
         tracing::debug!(shard = core.shard_index, %error, "a direct write failed: its batches go through the journal");
     }
     core.lifecycle.check_poison()?;
-    for (journal_index, reference) in written_of_sets.take() {
-        core.journal.refer_to_replicated(journal_index, &reference);
-        unwritten_of_sets.retain(|index| *index != journal_index);
+    for (journal_index, references) in written_of_sets.take() {
+        core.journal.refer_to_replicated(journal_index, references);
     }
-    core.sets.direct_writes.retain(|direct| !unwritten_of_sets.contains(&direct.journal_index));
     core.journal.refer_to(written.take());
     Ok(())
 }
@@ -174,33 +125,19 @@ async fn write_for_partition(core: &Core, direct: &DirectWrite) -> Result<(), St
     Ok(())
 }
 
-async fn write_for_set(
-    core: &Core,
-    direct: &ReplicatedDirectWrite,
-    batch: &[u8],
-) -> Result<ReplicatedDirectWriteRef, StorageError> {
-    let location = direct.location;
-    let [head, inner, remainder] = direct.location.split(batch);
-    let mut parts = Slices::new();
-    let mut checksums = Vec::new();
-    // Direct I/O needs aligned memory. This copy takes the place of the one into the commit.
-    for piece in inner.chunks(CHUNK_BYTES_MAX) {
-        let mut chunk = TailChunk::counted_in(piece.len().next_power_of_two(), &core.cache.ledger());
-        chunk.append(piece);
-        parts.push(chunk.slice(0..piece.len()));
-        checksums.extend(block_checksums::of_bytes(piece));
-    }
+async fn write_for_set(core: &Core, batches: &AdjacentBatches) -> Result<Vec<ReplicatedDirectWriteRef>, StorageError> {
+    let location = batches.location();
+    let (blocks, references) = batches.split(core).await;
     let segment = location.segment(core.partitions.find(location.partition)?.borrow().assignment_epoch.arrival());
-    core.settled(write_synced(core, segment, location.inner().start, parts).await)?;
-    tracing::debug!(set = direct.set.0, index = direct.index, "wrote a batch of a replica set directly");
-    core.metrics.count(|stats| stats.direct_write_bytes += batch.len() as u64);
-    Ok(ReplicatedDirectWriteRef {
-        location,
-        batch: direct.batch,
-        head: head.to_vec(),
-        checksums,
-        remainder: remainder.to_vec(),
-    })
+    core.settled(write_synced(core, segment, location.inner().start, blocks).await)?;
+
+    let partition = location.partition.0;
+    match references.len() {
+        1 => tracing::debug!(partition, "wrote a batch of a replica set directly"),
+        count => tracing::debug!(partition, count, "wrote adjacent batches of a replica set directly"),
+    }
+    core.metrics.count(|stats| stats.direct_write_bytes += location.bytes as u64);
+    Ok(references)
 }
 
 /// Makes whole blocks durable in a segment, and the name of its file too.

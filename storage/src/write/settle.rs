@@ -13,7 +13,7 @@ use crate::write::ack::Ack;
 use crate::write::checkpoint::write_checkpoint;
 
 /// Returns whether a wanted direct write is not settled.
-pub(crate) fn is_needed(core: &Core, is_wanted: impl Fn(&ReplicatedDirectWrite) -> bool) -> bool {
+fn is_needed(core: &Core, is_wanted: impl Fn(&ReplicatedDirectWrite) -> bool) -> bool {
     core.sets.direct_writes.find(|direct| direct.stage < Stage::Settled && is_wanted(direct)).is_some()
 }
 

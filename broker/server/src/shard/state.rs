@@ -346,6 +346,9 @@ impl ShardState {
         if self.topics.image().level() >= FeatureLevel::PADDING {
             self.store.allow_padding();
         }
+        if self.topics.image().level() >= FeatureLevel::SPARSE_ENTRIES {
+            self.store.allow_sparse_entries();
+        }
         if self.index == ShardIndex(0) {
             self.state_memory.follow(&self.topics.image(), self.node);
         }

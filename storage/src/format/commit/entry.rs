@@ -5,7 +5,7 @@
 //!
 //! | Bytes | Entry field | Why here |
 //! |---|---|---|
-//! | 0 | kind: 1 data, 2 carry, 4 log start, 5 drop, 7 to 9 of replica sets, 10 direct write, 11 replicated direct write | 3 and 6 are reserved; see `format/sets.rs`, `direct_write.rs`, `replicated_direct_write.rs` |
+//! | 0 | kind: 1 data, 2 carry, 4 log start, 5 drop, 7 to 9 of replica sets, 10 direct write, 11 replicated direct write, 12 sparse set entry | 3 and 6 are reserved; see `format/sets.rs`, `direct_write.rs`, `replicated_direct_write.rs` |
 //! | 1 | flags: bit 0 first, bit 1 last fragment | a batch exists only when its last fragment does (J14) |
 //! | 2..4 | zero | |
 //! | 4..8 | length of the payload | then zeros to a multiple of 8 |
@@ -56,6 +56,8 @@ pub enum EntryKind {
     DirectWrite = 10,
     /// A [`EntryKind::SetEntry`] with one batch, whose inner blocks are in a segment already (J15).
     ReplicatedDirectWrite = 11,
+    /// A [`EntryKind::SetEntry`] with any operations, in which some batches are replicated direct writes (J15).
+    SparseSetEntry = 12,
 }
 
 impl EntryKind {
@@ -66,7 +68,12 @@ impl EntryKind {
 
     /// Returns whether the entry names a replica set in place of a partition.
     pub fn is_of_set(self) -> bool {
-        matches!(self, Self::SetEntry | Self::SetState | Self::ReplicatedDirectWrite)
+        matches!(self, Self::SetEntry | Self::SetState) || self.is_sparse()
+    }
+
+    /// Returns whether the payload is one of the two forms of a [sparse entry](crate::format::sparse_entry).
+    pub fn is_sparse(self) -> bool {
+        matches!(self, Self::ReplicatedDirectWrite | Self::SparseSetEntry)
     }
 
     fn from_byte(byte: u8) -> Result<Self, FormatError> {
@@ -80,8 +87,9 @@ impl EntryKind {
             9 => Self::Applied,
             10 => Self::DirectWrite,
             11 => Self::ReplicatedDirectWrite,
+            12 => Self::SparseSetEntry,
             3 | 6 => return Err(FormatError::new("kind of journal entry (not reserved)", 1u8, byte)),
-            other => return Err(FormatError::new("kind of journal entry (at most)", 11u8, other)),
+            other => return Err(FormatError::new("kind of journal entry (at most)", 12u8, other)),
         })
     }
 }

@@ -142,10 +142,10 @@ fn blank_and_foreign_blocks_are_distinguished() {
 #[test]
 fn an_unknown_version_is_named_only_when_the_checksum_holds() {
     let mut bytes = sample();
-    bytes[4] = 4;
+    bytes[4] = 5;
     assert!(matches!(parse_commit(&bytes).unwrap_err(), CommitError::Damaged(_)));
     reseal(&mut bytes);
-    assert_eq!(parse_commit(&bytes).unwrap_err(), CommitError::UnknownVersion { got: 4 });
+    assert_eq!(parse_commit(&bytes).unwrap_err(), CommitError::UnknownVersion { got: 5 });
 }
 
 #[test]
@@ -164,7 +164,7 @@ fn every_rule_behind_the_checksum_is_checked() {
         (64, 0, "entry kind 0"),
         (64, 3, "reserved entry kind 3"),
         (64, 6, "reserved entry kind 6"),
-        (64, 12, "entry kind 12"),
+        (64, 13, "entry kind 13"),
         (65, 4, "unknown fragment flag"),
         (66, 1, "reserved byte of entry"),
         (67, 1, "reserved byte of entry"),

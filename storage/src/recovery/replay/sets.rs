@@ -1,7 +1,7 @@
-//! The logs of the replica sets during replay. The entry of a replicated direct write holds its reference in place of
-//! its body. Nearly all are applied and dropped again. Only the others are read from their segments, at the end.
+//! The logs of the replica sets during replay. A sparse entry holds its payload in place of its body.
+//! Nearly all are applied and dropped again. Only the others are read from their segments, at the end.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use ouzel_protocol::SetId;
@@ -16,6 +16,7 @@ use crate::error::{IoContext, StorageError};
 use crate::format::commit::{EntryHeader, EntryKind};
 use crate::format::replicated_direct_write::ReplicatedDirectWriteRef;
 use crate::format::sets::{BatchOrigin, StoredSets, decode_write};
+use crate::format::sparse_entry::{self, Part};
 use crate::recovery::scan::LossPolicy;
 use crate::segment::segment_path;
 
@@ -23,8 +24,8 @@ pub(super) struct ReplayedSets {
     sets: StoredSets,
     /// The sets of the checkpoint. They have the bodies of settled direct writes.
     checkpointed: StoredSets,
-    /// Set and index of each entry that was last written as a reference.
-    references: BTreeSet<(SetId, u64)>,
+    /// Set, index and kind of each entry that was last written as a sparse one.
+    sparse: BTreeMap<(SetId, u64), EntryKind>,
     /// An entry whose last fragment has not been read yet.
     open: Option<(EntryHeader, Vec<u8>)>,
     /// The sets that have writes behind a gap; `None` before the first gap.
@@ -36,7 +37,7 @@ impl ReplayedSets {
         Self {
             sets: checkpointed.clone(),
             checkpointed: checkpointed.clone(),
-            references: BTreeSet::new(),
+            sparse: BTreeMap::new(),
             open: None,
             continued: None,
         }
@@ -59,11 +60,11 @@ impl ReplayedSets {
             continued.insert(set);
         }
         if let Write::Entry { index, entry } = &mut write {
-            self.references.remove(&(set, *index));
-            if header.kind == EntryKind::ReplicatedDirectWrite {
+            self.sparse.remove(&(set, *index));
+            if header.kind.is_sparse() {
                 match self.checkpointed.get(&set).and_then(|log| log.entry(*index, entry.term)) {
                     Some(settled) => entry.clone_from(settled),
-                    None => drop(self.references.insert((set, *index))),
+                    None => drop(self.sparse.insert((set, *index), header.kind)),
                 }
             }
         }
@@ -79,19 +80,20 @@ impl ReplayedSets {
         }
         header.kind = EntryKind::Data;
         let origin = BatchOrigin::decode(payload).map_err(|_| u32::MAX as usize)?;
-        let is_reference = self.references.contains(&(origin.set, origin.index));
-        let (bytes, batch) = if is_reference {
-            let reference = origin.body(&self.sets).ok_or(origin.bytes)?;
-            (reference, ReplicatedDirectWriteRef::decode(reference).ok().map(|reference| reference.batch))
-        } else {
-            let batch = origin.find(&self.sets).ok_or(origin.bytes)?;
-            (batch, parse_header(batch).ok())
+        let part = match self.sparse.get(&(origin.set, origin.index)) {
+            Some(kind) => origin.body(&self.sets).and_then(|payload| sparse_entry::find_batch(*kind, payload, origin)),
+            None => origin.find(&self.sets).map(Part::Verbatim),
         };
+        let (kind, bytes, batch) = match part.ok_or(origin.bytes)? {
+            Part::Verbatim(bytes) => (EntryKind::Data, bytes, parse_header(bytes).ok()),
+            Part::Reference(bytes) => {
+                (EntryKind::ReplicatedDirectWrite, bytes, ReplicatedDirectWriteRef::batch_of(bytes))
+            }
+        };
+
         // If a commit was given up, the index may still have the entry of an earlier leader.
         batch.filter(|batch| batch.leader_epoch == header.leader_epoch).ok_or(origin.bytes)?;
-        if is_reference {
-            header.kind = EntryKind::ReplicatedDirectWrite;
-        }
+        header.kind = kind;
         Ok(bytes)
     }
 
@@ -104,10 +106,10 @@ impl ReplayedSets {
         assignment_epochs: &AssignmentEpochs,
         losses: LossPolicy,
     ) -> Result<StoredSets, StorageError> {
-        for (id, index) in self.references {
+        for ((id, index), kind) in self.sparse {
             let Some(set) = self.sets.get_mut(&id) else { continue };
             let Some((_, entry)) = set.entries.get_mut(&index) else { continue };
-            let read = read_body(fs, data_dir, assignment_epochs, entry.body.bytes()).await;
+            let read = read_body(fs, data_dir, assignment_epochs, kind, entry.body.bytes()).await;
             if let Some(body) = if losses == LossPolicy::Refuse { read? } else { read.ok().flatten() } {
                 tracing::debug!(set = id.0, index, "read an entry of a replica set from its segment");
                 entry.body = Payload::new(body);
@@ -121,8 +123,30 @@ impl ReplayedSets {
     }
 }
 
-/// Returns the body of the entry that a replicated direct write refers to; `None` if its blocks are damaged or missing.
+/// Returns the body of a sparse entry; `None` if the blocks of one of its batches are damaged or missing.
 async fn read_body(
+    fs: &Fs,
+    data_dir: &Path,
+    assignment_epochs: &AssignmentEpochs,
+    kind: EntryKind,
+    payload: &[u8],
+) -> Result<Option<Vec<u8>>, StorageError> {
+    let Ok(parts) = sparse_entry::parts(kind, payload) else { return Ok(None) };
+    let mut body = Vec::new();
+    for part in parts {
+        match part {
+            Part::Verbatim(bytes) => body.extend_from_slice(bytes),
+            Part::Reference(reference) => match read_operation(fs, data_dir, assignment_epochs, reference).await? {
+                Some(operation) => body.extend(operation),
+                None => return Ok(None),
+            },
+        }
+    }
+    Ok(Some(body))
+}
+
+/// Returns the operation that a reference stands for; `None` if its blocks are damaged or missing.
+async fn read_operation(
     fs: &Fs,
     data_dir: &Path,
     assignment_epochs: &AssignmentEpochs,
@@ -140,5 +164,5 @@ async fn read_body(
     }
     let (read, inner) =
         file.read_at(AlignedBuf::zeroed(location.inner_bytes()), location.inner_bytes(), location.inner().start).await;
-    Ok(reference.body(&inner[..read.during("read segment", &path)?]))
+    Ok(reference.operation(&inner[..read.during("read segment", &path)?]))
 }

@@ -67,10 +67,20 @@ impl Partition {
         (position == 0 || location.end() <= self.segment_bytes(config)).then_some(location)
     }
 
-    /// Notes that the segment file has a range of blocks, so that no write-back writes them.
-    pub(crate) fn note_written_ahead(&mut self, blocks: Range<u64>, now: Instant) {
-        self.direct_writes.insert(self.direct_writes.partition_point(|other| other.start < blocks.start), blocks);
-        self.direct_write_at = Some(now);
+    /// Notes that the segment file has the inner blocks of the batch that ends at log position `end`. The block before
+    /// them counts too, if it was written with the bytes that the partition has there. Replay decides in the same way.
+    pub(crate) fn note_replicated_write(
+        &mut self,
+        location: BatchLocation,
+        shared_checksum: Option<u32>,
+        end: u64,
+        now: Instant,
+    ) {
+        let start = end - location.bytes as u64;
+        let has_shared =
+            shared_checksum.is_some_and(|written| self.checksums.of(align_down(start), align_up(start)) == [written]);
+        let from = if has_shared { align_down(start) } else { align_up(start) };
+        self.note_written_ahead(from..align_down(end), now);
     }
 
     /// Notes that the segment file has the blocks that the batches in a range of log positions complete. Returns the
@@ -89,5 +99,15 @@ impl Partition {
         self.tail.copy_to(to, &mut remainder);
         let checksums = self.checksums.of(from, to);
         DirectWriteRef { batches: self.tail.batches_in(direct).map(header).collect(), checksums, remainder }
+    }
+
+    /// Notes that the segment file has a range of blocks, so that no write-back writes them.
+    fn note_written_ahead(&mut self, blocks: Range<u64>, now: Instant) {
+        let at = self.direct_writes.partition_point(|other| other.start < blocks.start);
+        match self.direct_writes.range_mut(..at).next_back() {
+            Some(before) if before.end == blocks.start => before.end = blocks.end,
+            _ => self.direct_writes.insert(at, blocks),
+        }
+        self.direct_write_at = Some(now);
     }
 }

@@ -1,12 +1,14 @@
 //! A replica writes a large batch once, and has its entry after a power cut, even if the segment has changed.
 
+mod adjacent;
+
 use ouzel_protocol::SetId;
 use ouzel_protocol::peer::{LogEntry, Members, Operation, Payload, ReplicaState, Write, operations, write_batch};
 
 use super::*;
 use crate::Proof;
 use crate::cleanup::retention::Retention;
-use crate::format::sets::{BatchOrigin, StoredSet};
+use crate::format::sets::{BatchOrigin, StoredSet, StoredSets};
 
 const SET: SetId = SetId(7);
 
@@ -71,14 +73,17 @@ async fn leave_two_direct_writes(store: &Store) {
     assert!(store.stats().journal_bytes < before + 30_000, "{:?}", store.stats());
 }
 
-fn recovered_set(disk: &SimDisk) -> StoredSet {
-    let outcome = run_sim(2, disk.clone(), async |shard| {
+fn recover_sets(disk: &SimDisk) -> SimOutcome<StoredSets> {
+    run_sim(2, disk.clone(), async |shard| {
         let committed = Some(CommittedStart { incarnation: Incarnation(1), shards: 1 });
         let live = [(ID, PartitionConfig::default())].into();
         let assigned = AssignedIds { next: PartitionId(1) };
         crate::recover(&shard, Path::new("/data"), &config(), committed, &live, assigned).await.expect("recovered").sets
-    });
-    let SimOutcome::Done(mut sets) = outcome else { panic!("recovery did not end") };
+    })
+}
+
+fn recovered_set(disk: &SimDisk) -> StoredSet {
+    let SimOutcome::Done(mut sets) = recover_sets(disk) else { panic!("recovery did not end") };
     sets.remove(&SET).expect("the set is known")
 }
 

@@ -26,6 +26,7 @@ pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
             [encoded(&checkpoint(vec![partition(0)])), vec![0; BLOCK]].concat(),
             [encoded(&checkpoint_with_sets()), commit(1, 0, &set_entries()).0].concat(),
             [encoded(&checkpoint_with_sets()), commit(1, 0, &replicated_direct_write_entries()).0].concat(),
+            [encoded(&checkpoint_with_sets()), commit(1, 0, &sparse_entries()).0].concat(),
         ],
         "checkpoint" => vec![
             encoded(&checkpoint(Vec::new())),
@@ -97,6 +98,15 @@ fn replicated_direct_write_entries() -> Vec<(EntryHeader, Vec<u8>)> {
         (entry(EntryKind::ReplicatedDirectWrite, 1, 6, 6, 0), reference),
         (EntryHeader { segment_base: Offset(10), ..entry(EntryKind::Applied, 2, 20, 21, 4096) }, origin),
     ]
+}
+
+/// Returns the same with the reference as a part of a sparse set entry.
+fn sparse_entries() -> Vec<(EntryHeader, Vec<u8>)> {
+    let mut entries = replicated_direct_write_entries();
+    let (header, payload) = &mut entries[0];
+    header.kind = EntryKind::SparseSetEntry;
+    *payload = [&[1][..], &(payload.len() as u32).to_le_bytes(), payload].concat();
+    entries
 }
 
 fn partition(id: u64) -> PartitionCheckpoint {

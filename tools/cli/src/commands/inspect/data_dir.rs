@@ -15,6 +15,7 @@ use ouzel_storage::format::direct_write::DirectWriteRef;
 use ouzel_storage::format::node_state::NodeState;
 use ouzel_storage::format::producers::ProducerSnapshot;
 use ouzel_storage::format::replicated_direct_write::ReplicatedDirectWriteRef;
+use ouzel_storage::format::sparse_entry::{self, Part};
 use serde_json::{Value, json};
 
 use super::findings::{Findings, Section, hex_name, list};
@@ -276,11 +277,15 @@ fn verify_direct_writes(
         let is_new =
             sequence >= replay_sequence && covered.get(&entry.partition).is_none_or(|end| entry.end_offset > *end);
         let blocks = match entry.kind {
-            EntryKind::ReplicatedDirectWrite => {
-                let direct = ReplicatedDirectWriteRef::decode(&payload).ok();
-                of_sets.extend(direct.map(|direct| {
-                    ((direct.location.partition, direct.batch.base_offset, direct.batch.leader_epoch), direct)
-                }));
+            kind if kind.is_sparse() => {
+                for part in sparse_entry::parts(kind, &payload).unwrap_or_default() {
+                    if let Part::Reference(bytes) = part
+                        && let Ok(direct) = ReplicatedDirectWriteRef::decode(bytes)
+                    {
+                        let key = (direct.location.partition, direct.batch.base_offset, direct.batch.leader_epoch);
+                        of_sets.insert(key, direct);
+                    }
+                }
                 None
             }
             // The blocks of a replicated direct write belong to the partition once its batch is applied.
@@ -289,7 +294,10 @@ fn verify_direct_writes(
                 .filter(|direct| {
                     (direct.location.segment_base, direct.location.position) == (entry.segment_base, entry.position)
                 })
-                .map(|direct| (direct.location.inner().start, direct.checksums)),
+                .map(|direct| match direct.shared_checksum {
+                    Some(shared) => (entry.position, [vec![shared], direct.checksums].concat()),
+                    None => (direct.location.inner().start, direct.checksums),
+                }),
             _ => DirectWriteRef::decode(&payload, entry.position).ok().map(|direct| (entry.position, direct.checksums)),
         };
         if let Some((position, checksums)) = blocks.filter(|_| is_kept && is_new) {

@@ -47,8 +47,7 @@ impl FoundCommit {
         self.ends.retain(|(partition, _)| !is_dropped(*partition));
         self.log_starts.retain(|(partition, _)| !is_dropped(*partition));
         // The entry of a replica set counts only with the one that applies it.
-        self.direct_writes
-            .retain(|(entry, _)| entry.kind == EntryKind::ReplicatedDirectWrite || !is_dropped(entry.partition));
+        self.direct_writes.retain(|(entry, _)| entry.kind.is_sparse() || !is_dropped(entry.partition));
     }
 }
 
@@ -195,7 +194,7 @@ fn found_commit(path: &Path, position: u64, commit: &Commit<'_>) -> FoundCommit 
         drops: Vec::new(),
     };
     for (entry, payload) in commit.entries().flatten() {
-        if matches!(entry.kind, EntryKind::DirectWrite | EntryKind::ReplicatedDirectWrite | EntryKind::Applied) {
+        if entry.kind.is_sparse() || matches!(entry.kind, EntryKind::DirectWrite | EntryKind::Applied) {
             found.direct_writes.push((entry, payload.to_vec()));
         }
         if entry.kind == EntryKind::Drop {
@@ -205,8 +204,7 @@ fn found_commit(path: &Path, position: u64, commit: &Commit<'_>) -> FoundCommit 
         if entry.kind == EntryKind::LogStart {
             found.log_starts.push((entry.partition, entry.base_offset));
         }
-        if entry.kind.carries_batches() || matches!(entry.kind, EntryKind::SetEntry | EntryKind::ReplicatedDirectWrite)
-        {
+        if entry.kind.carries_batches() || entry.kind.is_sparse() || entry.kind == EntryKind::SetEntry {
             found.data_bytes += payload.len() as u64;
         }
         // A batch in an entry of a replica set belongs to its partition only once it is applied.

@@ -10,6 +10,7 @@ use ouzel_protocol::records::{DecodeLimits, DecodedBatch};
 use ouzel_protocol::{BATCH_HEADER_BYTES, LeaderEpoch, Offset, PartitionId, SetId, check_batch, parse_header};
 use ouzel_storage::format::commit::{EntryKind, parse_commit, split_carried};
 use ouzel_storage::format::padding;
+use ouzel_storage::format::sparse_entry::{self, Part};
 
 use super::findings::Window;
 use super::{journal, segment};
@@ -93,6 +94,13 @@ fn batches_of(kind: EntryKind, id: PartitionId, payload: &[u8]) -> Vec<(Partitio
                 _ => None,
             })
             .collect(),
+        EntryKind::SparseSetEntry => {
+            let whole_batches = |part| match part {
+                Part::Verbatim(operations) => batches_of(EntryKind::SetEntry, id, operations),
+                Part::Reference(_) => Vec::new(),
+            };
+            sparse_entry::parts(kind, payload).into_iter().flatten().flat_map(whole_batches).collect()
+        }
         _ => Vec::new(),
     }
 }

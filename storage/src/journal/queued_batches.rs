@@ -1,0 +1,83 @@
+//! The batches in queued entries of replica sets, as candidates for replicated direct writes (rule J15). Does no I/O.
+//! Lives on the owner shard.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use ouzel_protocol::peer::{Operation, operations};
+use ouzel_protocol::{BatchHeader, PartitionId, SetId};
+
+use super::{IndexedEntry, Journal};
+use crate::config::DIRECT_BATCH_BYTES;
+use crate::format::commit::{EntryHeader, EntryKind};
+use crate::format::replicated_direct_write::BatchLocation;
+use crate::format::sets::BatchOrigin;
+
+/// A batch in a queued entry of a replica set.
+pub(crate) struct QueuedBatch {
+    pub(crate) origin: BatchOrigin,
+    pub(crate) term: u64,
+    pub(crate) journal_index: u64,
+    pub(crate) entry_bytes: usize,
+    pub(crate) partition: PartitionId,
+    pub(crate) header: BatchHeader,
+    pub(crate) bytes: Bytes,
+}
+
+/// The queued entries that apply batches: for each origin the entry's index, its header, and the log position after it.
+pub(crate) struct AppliedBatches(BTreeMap<BatchOrigin, (u64, EntryHeader, u64)>);
+
+impl AppliedBatches {
+    /// Returns the location at which a batch was applied, and the log position after it.
+    pub(crate) fn find(&self, batch: &QueuedBatch) -> Option<(BatchLocation, u64)> {
+        let (journal_index, header, end) = *self.0.get(&batch.origin)?;
+        let EntryHeader { partition, segment_base, position, base_offset, leader_epoch, .. } = header;
+        // A new leader may have put another batch at this origin.
+        let is_same = (partition, base_offset, leader_epoch)
+            == (batch.partition, batch.header.base_offset, batch.header.leader_epoch);
+        let location = BatchLocation { partition, segment_base, position, bytes: batch.bytes.len() };
+        (is_same && journal_index > batch.journal_index).then_some((location, end))
+    }
+}
+
+impl Journal {
+    /// Returns the queued entries that apply batches with the size for a direct write.
+    pub(crate) fn applied_batches(&self) -> AppliedBatches {
+        let mut applied = BTreeMap::new();
+        for IndexedEntry { index, entry, .. } in &self.state.borrow().queue {
+            if entry.header.kind == EntryKind::Applied
+                && let Ok(origin) = BatchOrigin::decode(&entry.body)
+                && DIRECT_BATCH_BYTES.contains(&origin.bytes)
+            {
+                applied.insert(origin, (*index, entry.header, entry.end));
+            }
+        }
+        AppliedBatches(applied)
+    }
+}
+
+impl IndexedEntry {
+    /// Returns the batches with the size for a direct write, if this is an entry of a replica set that no commit has
+    /// begun.
+    pub(super) fn set_batches(&self) -> impl Iterator<Item = QueuedBatch> {
+        let body = &self.entry.body;
+        let header = self.entry.header;
+        let set = SetId(header.partition.0 as u32);
+        let has_operations = header.kind == EntryKind::SetEntry && set != SetId::METADATA && header.position == 0;
+        let is_searched = has_operations && self.sent_bytes == 0 && DIRECT_BATCH_BYTES.contains(&body.len());
+
+        let parsed = operations(if is_searched { body } else { &[] }).map_while(Result::ok);
+        parsed.filter_map(move |(partition, operation)| {
+            let Operation::Batch { header: batch, bytes, position } = operation else { return None };
+            DIRECT_BATCH_BYTES.contains(&bytes.len()).then(|| QueuedBatch {
+                origin: BatchOrigin { set, index: header.base_offset.0, position, bytes: bytes.len() },
+                term: header.segment_base.0,
+                journal_index: self.index,
+                entry_bytes: body.len(),
+                partition,
+                header: batch,
+                bytes: body.slice_ref(bytes),
+            })
+        })
+    }
+}

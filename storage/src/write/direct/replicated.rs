@@ -1,0 +1,134 @@
+//! Plans replicated direct writes (rule J15, `journal/replicated_direct_writes.rs`). Lives on the owner shard.
+//!
+//! A replica journals a batch before its partition takes it, so the batch goes to the location that it is expected to
+//! get. Adjacent batches share one write, which also covers the blocks between them. The journal has the bytes of these
+//! *shared blocks* too, because a new leader may keep one batch and replace the next.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use ouzel_protocol::{PartitionId, SetId};
+use ouzel_runtime::TailChunk;
+
+use crate::config::{BLOCK, CHUNK_BYTES_MAX, SEGMENT_WRITE_BYTES_MAX, StoreConfig};
+use crate::core::Core;
+use crate::format::replicated_direct_write::{BatchLocation, ReplicatedDirectWriteRef};
+use crate::format::sparse_entry::BATCH_PREFIX_BYTES;
+use crate::journal::replicated_direct_writes::{ReplicatedDirectWrite, Stage};
+use crate::journal::{AppliedBatches, QueuedBatch};
+use crate::state::partition::{Phase, Slices};
+
+/// Batches that follow each other in one segment, each with its bytes. There is at least one.
+#[derive(Clone)]
+pub(crate) struct AdjacentBatches(Vec<(ReplicatedDirectWrite, Bytes)>);
+
+impl AdjacentBatches {
+    /// Returns the groups of queued batches that are worth a direct write.
+    pub(super) fn find(core: &Core, queued: Vec<QueuedBatch>) -> Vec<Self> {
+        let may_share = core.allows_sparse_entries.get();
+        let mut by_partition = BTreeMap::<_, Vec<_>>::new();
+        for batch in queued {
+            if may_share || batch.entry_bytes == BATCH_PREFIX_BYTES + batch.bytes.len() {
+                by_partition.entry((batch.origin.set, batch.partition)).or_default().push(batch);
+            }
+        }
+        by_partition.retain(|_, batches| core.config.may_write_directly(batches.iter().map(|of| of.bytes.len()).sum()));
+        if by_partition.is_empty() {
+            return Vec::new();
+        }
+
+        let applied = core.journal.applied_batches();
+        let mut found = Vec::new();
+        for ((set, id), batches) in by_partition {
+            let located = locate(core, set, id, batches, &applied);
+            let groups = located.chunk_by(|(one, _), (next, _)| may_share && next.location.follows(&one.location));
+            found.extend(groups.map(|group| Self(group.to_vec())).filter(|group| group.is_worthwhile(&core.config)));
+        }
+        found
+    }
+
+    pub(super) fn direct_writes(&self) -> impl Iterator<Item = ReplicatedDirectWrite> + Clone {
+        self.0.iter().map(|(direct, _)| *direct)
+    }
+
+    /// Returns the location of all batches together.
+    pub(super) fn location(&self) -> BatchLocation {
+        BatchLocation { bytes: self.0.iter().map(|(_, bytes)| bytes.len()).sum(), ..self.0[0].0.location }
+    }
+
+    /// Returns the inner blocks of [`Self::location`] in aligned memory, and the reference to each batch. This copy
+    /// takes the place of the one into the commit.
+    pub(super) async fn split(&self, core: &Core) -> (Slices, Vec<ReplicatedDirectWriteRef>) {
+        let mut blocks = Slices::new();
+        let mut references = Vec::<ReplicatedDirectWriteRef>::new();
+        let mut bytes_in_turn = 0;
+        for (direct, batch) in &self.0 {
+            if bytes_in_turn >= SEGMENT_WRITE_BYTES_MAX {
+                bytes_in_turn = 0;
+                core.shard.yield_now().await;
+            }
+            bytes_in_turn += batch.len();
+
+            let [head, inner, _] = direct.location.split(batch);
+            let before = references.last().filter(|_| !head.is_empty());
+            let shared = before.map(|before| [&before.remainder, head].concat());
+            for piece in shared.as_deref().into_iter().chain(inner.chunks(CHUNK_BYTES_MAX)) {
+                let mut chunk = TailChunk::counted_in(piece.len().next_power_of_two(), &core.cache.ledger());
+                chunk.append(piece);
+                blocks.push(chunk.slice(0..piece.len()));
+            }
+            references.push(ReplicatedDirectWriteRef::new(direct.location, direct.batch, batch, shared.as_deref()));
+        }
+        (blocks, references)
+    }
+
+    /// Returns whether the batches are large enough for a direct write. Their references must also save the capacity of
+    /// one more commit (rule J8).
+    fn is_worthwhile(&self, config: &StoreConfig) -> bool {
+        let reference_bytes: usize = self.direct_writes().map(|direct| direct.location.reference_bytes()).sum();
+        self.location().bytes >= config.direct_write_bytes_min.max(2 * reference_bytes + BLOCK)
+    }
+}
+
+/// Returns the direct writes of those batches of a partition whose location is known or can be predicted.
+fn locate(
+    core: &Core,
+    set: SetId,
+    id: PartitionId,
+    batches: Vec<QueuedBatch>,
+    applied: &AppliedBatches,
+) -> Vec<(ReplicatedDirectWrite, Bytes)> {
+    let Ok(handle) = core.partitions.find(id) else { return Vec::new() };
+    let partition = handle.borrow();
+    if partition.phase != Phase::Open {
+        return Vec::new();
+    }
+
+    let growth_before = core.sets.growth_before(set, id, partition.end_offset);
+    let locate_one = |queued: QueuedBatch| {
+        let QueuedBatch { origin, term, journal_index, entry_bytes, header: batch, .. } = queued;
+        let (location, applied_end) = if batch.base_offset < partition.end_offset {
+            // The other replicas were faster.
+            let (location, end) = applied.find(&queued)?;
+            assert!(end - origin.bytes as u64 >= partition.durable, "a direct write precedes its commit");
+            (location, Some(end))
+        } else {
+            let before = growth_before.get(&(term, origin))?;
+            (partition.location_after(*before, origin.bytes, &core.config)?, None)
+        };
+
+        let direct = ReplicatedDirectWrite {
+            origin,
+            term,
+            journal_index,
+            entry_bytes,
+            batch,
+            location,
+            shared_checksum: None,
+            applied_end,
+            stage: Stage::Needed,
+        };
+        Some((direct, queued.bytes))
+    };
+    batches.into_iter().filter_map(locate_one).collect()
+}
