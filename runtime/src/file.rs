@@ -4,6 +4,7 @@
 use std::cell::Cell;
 use std::fmt;
 use std::io;
+use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -150,6 +151,16 @@ impl File {
     pub async fn read_new(&self, bytes: usize, offset: u64) -> io::Result<(usize, AlignedBuf)> {
         let (result, buf) = self.inner.read(ReadBuf::new(bytes), bytes, offset).await;
         Ok((result?, buf.into_aligned()))
+    }
+
+    /// Returns whether the page cache has all bytes of a range, or false if the host does not tell. Starts no read.
+    /// This is only a hint: the kernel may evict a page at any time.
+    #[must_use]
+    pub fn is_resident(&self, range: Range<u64>) -> bool {
+        match (&self.inner.handle, &self.inner.core.driver) {
+            (Handle::Sim(file), Driver::Sim(sim)) => sim.is_resident(*file, range),
+            _ => sys::is_resident(self.inner.as_fd(), range).unwrap_or(false),
+        }
     }
 
     /// Makes the length and all data of completed writes durable. Writes in flight may be missed.

@@ -4,6 +4,7 @@ use std::ffi::CString;
 use std::io;
 use std::mem;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -233,6 +234,29 @@ pub(crate) fn allocate(fd: BorrowedFd<'_>, offset: u64, bytes: u64) -> io::Resul
             result => return result.map(drop),
         }
     }
+}
+
+/// Returns whether the page cache has all of a range of a file. Starts no read, which `RWF_NOWAIT` does not promise.
+pub(crate) fn is_resident(fd: BorrowedFd<'_>, range: Range<u64>) -> io::Result<bool> {
+    // SAFETY: no memory is passed.
+    let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
+    let start = range.start - range.start % page_bytes as u64;
+    let bytes = range.end.saturating_sub(start) as usize;
+    let offset = libc::off_t::try_from(start).map_err(|_| io::ErrorKind::InvalidInput)?;
+
+    // SAFETY: a new mapping at an address that the kernel chooses overlaps nothing. Nobody accesses it.
+    let ptr =
+        unsafe { libc::mmap(std::ptr::null_mut(), bytes, libc::PROT_NONE, libc::MAP_SHARED, fd.as_raw_fd(), offset) };
+    if ptr == libc::MAP_FAILED {
+        return Err(io::Error::last_os_error());
+    }
+
+    let mut pages = vec![0; bytes.div_ceil(page_bytes)];
+    // SAFETY: `pages` has one byte for each page of the mapping.
+    let result = checked(unsafe { libc::mincore(ptr, bytes, pages.as_mut_ptr()) });
+    // SAFETY: this is exactly the mapping from above, and nothing refers to it.
+    unsafe { libc::munmap(ptr, bytes) };
+    result.map(|_| pages.iter().all(|page| page & 1 == 1))
 }
 
 /// Returns the bytes that an unprivileged user can still write to the file system of `path`.

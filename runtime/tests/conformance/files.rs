@@ -45,6 +45,26 @@ fn a_read_through_the_page_cache_sees_a_direct_write_of_cached_blocks() {
 }
 
 #[test]
+fn a_range_is_resident_from_a_read_through_the_page_cache_until_a_direct_write() {
+    const BYTES: usize = 64 * ALIGN;
+    const END: u64 = BYTES as u64;
+    on_shard(|shard, dir| async move {
+        let path = dir.join("a");
+        let file = shard.fs().open(&path, OpenMode::Create).await.expect("created");
+        file.write_synced_at(patterned(BYTES, 1), 0).await.0.expect("written");
+        let cached = shard.fs().open(&path, OpenMode::ReadCached).await.expect("opened");
+        assert!(!cached.is_resident(0..1));
+
+        cached.read_new(BYTES, 0).await.expect("read");
+        assert!(cached.is_resident(5_000..END));
+        assert!(!cached.is_resident(5_000..100 * END));
+
+        file.write_synced_at(patterned(ALIGN, 2), END / 2).await.0.expect("written");
+        assert!(!cached.is_resident(5_000..END));
+    });
+}
+
+#[test]
 fn written_and_synced_bytes_are_read_back() {
     on_shard(|shard, dir| async move {
         let path = dir.join("a");
