@@ -8,6 +8,8 @@
 //! for most disks. If the journal has gaps between its commits, a pause ends at the start of a gap: no commit is in
 //! flight then.
 //!
+//! A read of bytes that the page cache has takes no turn and no budget.
+//!
 //! An operator who knows the disk can also limit the queue's bytes per second. Compaction, scrubbing and reads wait for
 //! that budget. Writes into segments use it first and never wait for it, because producers wait for them.
 
@@ -131,6 +133,8 @@ pub(crate) struct BackgroundQueue {
     backoff: Cell<Backoff>,
     /// Held by the next read of a consumer beside the tail.
     reading: Semaphore,
+    /// Held by a read that needs no disk.
+    copying: Semaphore,
 }
 
 impl BackgroundQueue {
@@ -148,6 +152,7 @@ impl BackgroundQueue {
             budget: Semaphore::new(1),
             backoff: Cell::new(Backoff { fast: STALL_MIN, factor: 0.0, read_at: shard.now() }),
             reading: Semaphore::new(1),
+            copying: Semaphore::new(1),
         }
     }
 
@@ -228,6 +233,12 @@ impl BackgroundQueue {
             self.backoff.set(self.backoff.get().after_read(ended - begun, ended));
         }
         output
+    }
+
+    /// Waits for the permit of a read that needs no disk. The ring copies the bytes of such a read on the shard's
+    /// thread, so many of them at once would be a stall.
+    pub(crate) async fn copy_permit(&self) -> Permit {
+        self.copying.acquire(1).await
     }
 
     /// Waits for the budget and for a turn. A task with a turn must not wait for another one.

@@ -301,12 +301,10 @@ impl Core {
         if self.has_remainder_excess() {
             self.cache.work.notify_all();
         }
+        while self.reads.bytes() > self.cache.read_share() && self.reads.evict_one() {}
         while self.wants_memory() {
-            if self.reads.bytes() > self.cache.read_share() && self.reads.evict_one(self.shard.random() as u64) {
-                continue;
-            }
             let Some(id) = self.cache.next_clean() else {
-                if self.lacks_memory() && self.reads.evict_one(self.shard.random() as u64) {
+                if self.lacks_memory() && self.reads.evict_one() {
                     continue;
                 }
                 return self.cache.work.notify_all();

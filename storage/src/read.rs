@@ -50,8 +50,6 @@ enum PlanKind {
 #[derive(Debug)]
 pub(crate) struct DiskPlan {
     pub(crate) segment: SegmentId,
-    /// Bytes from the start of the segment to the end of the log.
-    pub(crate) log_bytes: u64,
     pub(crate) request: ReadRequest,
 }
 
@@ -141,8 +139,7 @@ fn plan_with_cache_from(
         straddle_end,
         leader_epoch: partition.leader_epoch,
     };
-    let log_bytes = partition.appended - segment.start;
-    Ok(ReadPlan(PlanKind::Disk(DiskPlan { segment: segment.id(partition.id), log_bytes, request })))
+    Ok(ReadPlan(PlanKind::Disk(DiskPlan { segment: segment.id(partition.id), request })))
 }
 
 /// See [`crate::Store::read`].

@@ -98,7 +98,7 @@ pub(crate) struct OpenSegment {
     pub(crate) id: SegmentId,
     pub(crate) path: PathBuf,
     pub(crate) data: File,
-    /// The data file, opened for the page cache once a consumer reads an extent.
+    /// The data file, opened for the page cache once a consumer reads it.
     cached: OnceCell<File>,
     pub(crate) check: RefCell<CheckMap>,
     pub(crate) index: RefCell<IndexMap>,
@@ -315,16 +315,14 @@ impl OpenSegment {
         self.read_through(&self.data, from, to).await
     }
 
-    /// Returns the data file for reads through the host's page cache, which say nothing about the disk. Returns the
-    /// handle for direct reads if no other can be opened now.
-    pub(crate) async fn cached(&self, fs: &Fs) -> &File {
-        match self.cached.get() {
-            Some(file) => file,
-            None => match fs.open(&self.path, OpenMode::ReadCached).await {
-                Ok(file) => self.cached.get_or_init(|| file),
-                Err(_) => &self.data,
-            },
+    /// Returns the data file for reads through the host's page cache, which say nothing about the disk. Returns `None`
+    /// if it cannot be opened now.
+    pub(crate) async fn cached(&self, fs: &Fs) -> Option<&File> {
+        if let Some(file) = self.cached.get() {
+            return Some(file);
         }
+        let file = fs.open(&self.path, OpenMode::ReadCached).await.ok()?;
+        Some(self.cached.get_or_init(|| file))
     }
 
     /// Does the same as [`read`](Self::read), with one of the two handles of the data file.

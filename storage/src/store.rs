@@ -345,8 +345,8 @@ impl Store {
         read::execute(&self.0, plan).await
     }
 
-    /// Plans and reads for a consumer that is behind. Waits for a turn among the background work, shares the bytes
-    /// with other consumers, and reads ahead. Returns little at a time while somebody appends. Cancel-safe.
+    /// Plans and reads for a consumer that is behind. A read from the disk waits for a turn among the background work,
+    /// is shared with other consumers, and is small while somebody appends. Reads ahead. Cancel-safe.
     ///
     /// # Errors
     /// The errors of [`Store::read`].

@@ -181,7 +181,7 @@ impl Core {
 
     /// Returns whether chunks take too much memory, or more than the first waiting producer leaves them.
     pub(crate) fn wants_memory(&self) -> bool {
-        self.cache.is_tight(self.reads.bytes()) || self.lacks_memory()
+        self.cache.is_tight() || self.lacks_memory()
     }
 
     /// Returns whether the first waiting producer waits for memory.

@@ -1,5 +1,7 @@
-//! Reads for consumers that are behind: through the shared cache (`state/read_cache.rs`), and ahead of a sequential
-//! reader. The host's page cache is a second level below it. Lives on the owner shard.
+//! Reads for consumers that are behind, through the host's page cache. Lives on the owner shard.
+//!
+//! A *resident* extent needs no disk: the fetch reads it at once, and only the response keeps it. Other extents wait
+//! for a turn, are read ahead, and are shared (`state/read_cache.rs`). Every read is checked, resident or not.
 //!
 //! The index tells where batches begin, so an extent is read once and has only whole batches. All special cases take
 //! the plain, direct read of `read.rs`: the end of a segment, damage, a lack of memory.
@@ -9,6 +11,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use ouzel_protocol::{Offset, PartitionId};
+use ouzel_runtime::{AlignedBuf, File};
 
 use crate::config::INDEX_INTERVAL_BYTES;
 use crate::core::Core;
@@ -19,12 +22,16 @@ use crate::read::{self, DiskPlan};
 use crate::segment::OpenSegment;
 use crate::state::read_cache::{CacheLookup, SegmentVersion};
 
-/// Largest read from a segment, unless one batch is larger.
+/// Largest read from the disk, unless one batch is larger.
 const EXTENT_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Bytes that are read ahead of a sequential reader.
 const AHEAD_BYTES: u64 = 2 * EXTENT_BYTES_MAX as u64;
 /// Bytes that one fetch returns for a partition, unless one batch is larger.
 const FETCH_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The same for a resident extent while somebody appends. Larger copies would hold up the clients at the tail.
+const RESIDENT_BESIDE_TAIL_BYTES_MAX: usize = 1024 * 1024;
+/// A distance that the kernel's read-ahead does not reach. It spans up to twice `read_ahead_kb`.
+const BEYOND_READ_AHEAD_BYTES: u64 = 32 * 1024 * 1024;
 
 /// See [`crate::Store::fetch`].
 pub(crate) async fn fetch(
@@ -35,13 +42,12 @@ pub(crate) async fn fetch(
     at_least_one: bool,
 ) -> Result<Vec<Bytes>, StorageError> {
     let plan = |bytes_max| read::plan(&core.partitions.find(id)?.borrow(), from, bytes_max, at_least_one);
-    // Large responses would hold up the clients at the tail, even if they come from memory.
-    let bytes_max = bytes_max.min(core.background.read_bytes(FETCH_BYTES_MAX));
+    let bytes_max = bytes_max.min(FETCH_BYTES_MAX);
     let first = plan(bytes_max)?;
     let Some(disk) = first.disk() else { return read::execute(core, first).await };
 
     if let Some(reader) = Reader::open(core, disk).await
-        && let Some(parts) = reader.collect().await
+        && let Some(parts) = reader.read().await
     {
         // The partition may have been dropped meanwhile.
         core.partitions.find(id)?;
@@ -50,13 +56,13 @@ pub(crate) async fn fetch(
 
     drop(first);
     let turn = core.background.turn().await;
-    read::execute(core, plan(turn.bytes(bytes_max))?).await
+    read::execute(core, plan(turn.bytes(core.background.read_bytes(bytes_max)))?).await
 }
 
 /// See [`crate::Store::prefetch`].
 pub(crate) fn prefetch(core: &Rc<Core>, id: PartitionId, from: Offset, bytes_max: usize) {
     let Ok(handle) = core.partitions.find(id) else { return };
-    let Ok(plan) = read::plan(&handle.borrow(), from, bytes_max, true) else { return };
+    let Ok(plan) = read::plan(&handle.borrow(), from, bytes_max.min(FETCH_BYTES_MAX), true) else { return };
     if !plan.needs_disk() || !may_read_ahead(core) {
         return;
     }
@@ -65,6 +71,7 @@ pub(crate) fn prefetch(core: &Rc<Core>, id: PartitionId, from: Offset, bytes_max
     core.shard.clone().spawn(async move {
         if let Some(disk) = plan.disk()
             && let Some(reader) = Reader::open(&core, disk).await
+            && reader.resident_extent().await.is_none()
         {
             reader.read_ahead(reader.start..reader.start + 1, bytes_max);
         }
@@ -99,15 +106,69 @@ impl<'a> Reader<'a> {
         Some(Self { core, plan, segment, content, start })
     }
 
-    /// Returns the wanted batches, or `None` if the cache cannot have the first one.
-    async fn collect(&self) -> Option<Vec<Bytes>> {
-        let reads = &self.core.reads;
-        let request = &self.plan.request;
-        let behind_bytes = self.plan.log_bytes.saturating_sub(self.start);
-        reads.note_fetch(self.content, self.start, behind_bytes, self.core.shard.now());
+    /// Returns the wanted batches, or `None` if the first one needs the plain read.
+    async fn read(&self) -> Option<Vec<Bytes>> {
+        match self.read_resident().await {
+            Some(parts) => Some(parts),
+            None => self.read_shared().await,
+        }
+    }
 
-        let before = reads.find(self.content, self.start.saturating_sub(1));
-        if matches!(before, CacheLookup::Ready(_)) {
+    /// Returns the wanted batches if the page cache has them, and they match their checksums.
+    async fn read_resident(&self) -> Option<Vec<Bytes>> {
+        let (file, range) = self.resident_extent().await?;
+        let _permit = self.core.background.copy_permit().await;
+        let (buf, within) = read_checked(&self.segment, file, &range).await?;
+        let memory = buf.len();
+        self.core.metrics.count(|stats| stats.read_bytes += memory as u64);
+
+        let bytes = Bytes::from(buf).slice(within);
+        let (selection, end) = self.select(&bytes, 0, self.plan.request.bytes_max)?;
+        if selection.bytes() == 0 && end == bytes.len() {
+            return None;
+        }
+        self.core.metrics.read_disk();
+
+        // A response pays only for its records, so a few of them must not keep the whole buffer alive.
+        if selection.bytes() < memory / 4 * 3 {
+            return Some(selection.parts(&bytes).map(|part| Bytes::copy_from_slice(&part)).collect());
+        }
+        Some(selection.parts(&bytes).collect())
+    }
+
+    /// Returns the file and the extent for this fetch, if reading them will cause no work for the disk.
+    async fn resident_extent(&self) -> Option<(&File, Range<u64>)> {
+        let request = &self.plan.request;
+        let most = if self.core.background.is_tail_busy() { RESIDENT_BESIDE_TAIL_BYTES_MAX } else { FETCH_BYTES_MAX };
+        let range = self.extent(self.start, request.bytes_max.min(most), request.valid)?;
+        if range.end - range.start > FETCH_BYTES_MAX as u64 || !self.may_fit(&range, 0, request.bytes_max) {
+            return None;
+        }
+
+        // A read of pages that the kernel has read ahead makes it read further, so a first reader would never be paced.
+        // A page far ahead shows that another reader was there. Near the end of the segment, there is no such page, and
+        // a consumer that has needed the disk stays paced.
+        let far = range.end + BEYOND_READ_AHEAD_BYTES;
+        let last = self.segment.index.borrow().last_start_within(request.valid)?;
+        if far > last && self.is_sequential() {
+            return None;
+        }
+
+        let far = far.min(last);
+        let file = self.segment.cached(&self.core.shard.fs()).await?;
+        (file.is_resident(far - 1..far) && file.is_resident(range.clone())).then_some((file, range))
+    }
+
+    /// Returns whether the fetch continues an extent of the read cache.
+    fn is_sequential(&self) -> bool {
+        matches!(self.core.reads.find(self.content, self.start.saturating_sub(1)), CacheLookup::Ready(_))
+    }
+
+    /// Returns the wanted batches from the read cache, or `None` if it cannot have the first one.
+    async fn read_shared(&self) -> Option<Vec<Bytes>> {
+        let reads = &self.core.reads;
+        let bytes_max = self.core.background.read_bytes(self.plan.request.bytes_max);
+        if self.is_sequential() {
             self.read_ahead(self.start..self.start + AHEAD_BYTES, EXTENT_BYTES_MAX);
         }
 
@@ -115,36 +176,29 @@ impl<'a> Reader<'a> {
         let mut position = self.start;
         let mut taken = 0;
         let mut loaded = None;
-        let mut awaited = None;
+        let mut has_waited = false;
         let is_full = loop {
             match reads.find(self.content, position) {
                 CacheLookup::Ready(bytes) => {
-                    let (selection, end) = self.select(&bytes, taken)?;
+                    let (selection, end) = self.select(&bytes, taken, bytes_max)?;
                     (position, taken) = (position + bytes.len() as u64, taken + selection.bytes());
-                    reads.note_served(self.content, position, selection.bytes());
+                    reads.note_served(self.content, position);
                     parts.extend(selection.parts(&bytes));
                     if end < bytes.len() {
                         break true;
                     }
-                    reads.note_passed(self.content, position, self.core.cache.budget());
                 }
                 // A response that is half full does not wait for the disk.
-                _ if taken > request.bytes_max / 2 => break true,
-                CacheLookup::Loading { end } => {
-                    if awaited.replace(end) != Some(end) {
-                        reads.note_awaited(self.content, end);
-                    }
+                _ if taken > bytes_max / 2 => break true,
+                CacheLookup::Loading { .. } => {
+                    has_waited = true;
                     reads.loaded.notified().await;
                 }
                 // The read has failed, or its extent is evicted already.
                 CacheLookup::Absent { .. } if loaded == Some(position) => break false,
                 CacheLookup::Absent { next } => {
-                    let left = request.bytes_max - taken;
-                    let may_fit = |range: &Range<u64>| {
-                        (taken == 0 && request.at_least_one)
-                            || range.end - range.start <= left as u64 + 2 * INDEX_INTERVAL_BYTES
-                    };
-                    let Some(range) = self.extent(position, left, next).filter(may_fit) else { break false };
+                    let range = self.shared_extent(position, bytes_max - taken, next);
+                    let Some(range) = range.filter(|range| self.may_fit(range, taken, bytes_max)) else { break false };
                     self.load(range);
                     loaded = Some(position);
                 }
@@ -155,7 +209,7 @@ impl<'a> Reader<'a> {
             return None;
         }
 
-        if awaited.is_some() {
+        if has_waited {
             self.core.metrics.read_disk()
         } else {
             self.core.metrics.read_memory()
@@ -163,9 +217,15 @@ impl<'a> Reader<'a> {
         Some(parts)
     }
 
+    /// Returns whether an extent may have a batch that fits beside `taken` bytes.
+    fn may_fit(&self, range: &Range<u64>, taken: usize, bytes_max: usize) -> bool {
+        (taken == 0 && self.plan.request.at_least_one)
+            || range.end - range.start <= (bytes_max - taken) as u64 + 2 * INDEX_INTERVAL_BYTES
+    }
+
     /// Returns the wanted batches that fit beside `taken` bytes, and the position at which the search has ended.
     /// Returns `None` if the bytes are no batches.
-    fn select(&self, bytes: &[u8], taken: usize) -> Option<(Selection, usize)> {
+    fn select(&self, bytes: &[u8], taken: usize, bytes_max: usize) -> Option<(Selection, usize)> {
         let request = &self.plan.request;
         let mut selection = Selection::default();
         for found in padding::batches(bytes) {
@@ -175,7 +235,7 @@ impl<'a> Reader<'a> {
             }
 
             let before = taken + selection.bytes();
-            let fits = before + header.total_bytes() <= request.bytes_max || (before == 0 && request.at_least_one);
+            let fits = before + header.total_bytes() <= bytes_max || (before == 0 && request.at_least_one);
             if !fits || header.base_offset >= request.end_offset {
                 return Some((selection, at));
             }
@@ -191,7 +251,7 @@ impl<'a> Reader<'a> {
                 CacheLookup::Ready(bytes) => start + bytes.len() as u64,
                 CacheLookup::Loading { end } => end,
                 CacheLookup::Absent { next } => {
-                    let Some(range) = self.extent(start, bytes, next) else { return };
+                    let Some(range) = self.shared_extent(start, bytes, next) else { return };
                     self.load(range.clone());
                     range.end
                 }
@@ -199,18 +259,25 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns the extent from `start` to the last indexed batch within `bytes`, or else to the next indexed batch.
-    /// Returns `None` if that is beyond `limit` or the synced bytes, or if the cache has no memory for it.
-    fn extent(&self, start: u64, bytes: usize, limit: u64) -> Option<Range<u64>> {
-        let index = self.segment.index.borrow();
-        let share = self.core.cache.read_share();
-        let limit = limit.min(self.plan.request.valid);
-        let wish = limit.min(start + bytes.min(EXTENT_BYTES_MAX).min(share / 8) as u64);
-        let end = index.last_start_within(wish).filter(|end| *end > start).or(index.next_start_after(start))?;
+    /// Returns an [`extent`](Self::extent) for the read cache, or `None` if the cache has no memory for it.
+    fn shared_extent(&self, start: u64, bytes: usize, limit: u64) -> Option<Range<u64>> {
+        let cache = &self.core.cache;
+        let range = self.extent(start, bytes.min(EXTENT_BYTES_MAX).min(cache.read_share() / 8), limit)?;
+        let bytes = (range.end - range.start) as usize;
 
         // Slow clients keep whole extents alive with small parts of them. That memory must not block producers.
-        let has_memory = self.core.evicted_bytes() + (end - start) as usize <= share / 2;
-        (end <= limit && has_memory).then_some(start..end)
+        let has_memory = bytes <= cache.read_share() / 2 && self.core.evicted_bytes() + bytes <= cache.budget() / 8;
+        has_memory.then_some(range)
+    }
+
+    /// Returns the extent from `start` to the last indexed batch within `bytes`, or else to the next indexed batch.
+    /// Returns `None` if that is beyond `limit` or the synced bytes.
+    fn extent(&self, start: u64, bytes: usize, limit: u64) -> Option<Range<u64>> {
+        let index = self.segment.index.borrow();
+        let limit = limit.min(self.plan.request.valid);
+        let wish = limit.min(start + bytes as u64);
+        let end = index.last_start_within(wish).filter(|end| *end > start).or(index.next_start_after(start))?;
+        (end <= limit).then_some(start..end)
     }
 
     /// Reads an extent in a task of its own, because other fetches may wait for it after this one is dropped.
@@ -228,14 +295,18 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Returns the checked bytes of an extent and the size of their buffer, or `None` after an error. The plain read
-/// reports errors.
+/// Reads an extent for the read cache, in a turn. Returns its bytes and the size of their buffer.
 async fn read_extent(core: &Core, segment: &OpenSegment, range: &Range<u64>) -> Option<(Bytes, usize)> {
-    let file = segment.cached(&core.shard.fs()).await;
-    let (buf, start, bytes) = core.background.read(segment.read_through(file, range.start, range.end)).await.ok()?;
-    core.note_read(bytes);
-
+    let file = segment.cached(&core.shard.fs()).await.unwrap_or(&segment.data);
+    let (buf, within) = core.background.read(read_checked(segment, file, range)).await?;
     let memory = buf.len();
+    core.note_read(memory);
+    Some((Bytes::from(core.cache.adopt(buf).slice(within)), memory))
+}
+
+/// Returns a checked buffer and the place of an extent in it, or `None` after an error. The plain read reports errors.
+async fn read_checked(segment: &OpenSegment, file: &File, range: &Range<u64>) -> Option<(AlignedBuf, Range<usize>)> {
+    let (buf, start, bytes) = segment.read_through(file, range.start, range.end).await.ok()?;
     let within = range.start.checked_sub(start)? as usize..(range.end - start) as usize;
-    (within.end <= bytes).then(|| (Bytes::from(core.cache.adopt(buf).slice(within)), memory))
+    (within.end <= bytes).then_some((buf, within))
 }

@@ -16,6 +16,8 @@ use crate::state::partitions::Sizes;
 
 /// Eviction begins at this many quarters of the budget. Producers fill the last quarter while a sync is in progress.
 const TIGHT_QUARTERS: usize = 3;
+/// Largest read cache. The page cache has the same bytes, and fresh memory costs more CPU than a copy from there.
+const READ_CACHE_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 pub(crate) struct Cache {
     unscaled_bytes_max: usize,
@@ -67,9 +69,9 @@ impl Cache {
         self.ledger.budget()
     }
 
-    /// Returns the bytes that the read cache keeps however much the tails want. It may also use memory that is free.
+    /// Returns the bytes that the read cache may take, however much the tails want.
     pub(crate) fn read_share(&self) -> usize {
-        self.ledger.budget() / 4
+        (self.ledger.budget() / 4).min(READ_CACHE_BYTES_MAX)
     }
 
     /// Returns the memory of all chunks, in bytes.
@@ -109,13 +111,11 @@ impl Cache {
         self.remainder_bytes.get() > bytes / 100 * percent_max
     }
 
-    /// Returns whether chunks and extents take more memory than they should in the long run. Extents beyond their share
-    /// may use most of the last quarter, because evicting them needs no sync. No write-back frees a remainder, so an
-    /// eighth of the budget is left beside the remainders.
-    pub(crate) fn is_tight(&self, extent_bytes: usize) -> bool {
+    /// Returns whether chunks and extents take more memory than they should in the long run. No write-back frees a
+    /// remainder, so an eighth of the budget is left beside the remainders.
+    pub(crate) fn is_tight(&self) -> bool {
         let quarter = self.ledger.budget() / 4;
-        let lent = extent_bytes.saturating_sub(self.read_share()).min(quarter / 4 * 3);
-        self.ledger.live_bytes() > (quarter * TIGHT_QUARTERS + lent).max(self.remainder_bytes.get() + quarter / 2)
+        self.ledger.live_bytes() > (quarter * TIGHT_QUARTERS).max(self.remainder_bytes.get() + quarter / 2)
     }
 
     /// Returns whether a permit for `bytes` more fits beside the chunks and the `reserved` bytes of other permits.

@@ -1,10 +1,8 @@
 //! The *extents* that were read from segments for consumers: checked bytes that begin and end at a batch. Owns their
 //! order of eviction. Does no I/O: `read/fetch.rs` fills it. Lives on the owner shard.
 //!
-//! An extent is *protected* once more than its size was served from it, so a second reader has used it. Protected
-//! extents keep half of the cache, however much a single consumer reads.
-
-mod scans;
+//! The cache is small: it holds the read-ahead, and lets consumers that are close together share a read from the disk.
+//! Later consumers find the bytes in the host's page cache.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -12,10 +10,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use ouzel_protocol::{Offset, PartitionId};
-use ouzel_runtime::Instant;
 use ouzel_runtime::sync::Notify;
-
-use scans::Scans;
 
 /// One content of a segment. Compaction changes it, so that older extents are never found again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,27 +43,20 @@ struct Extent {
     bytes: Option<Bytes>,
     /// Size of the buffer, in bytes.
     memory: usize,
-    served_bytes: u64,
-    is_protected: bool,
+    has_served: bool,
     used_at: u64,
-}
-
-/// Extents by the time of their last use, and their memory in bytes.
-#[derive(Default)]
-struct Queue {
-    keys: BTreeMap<u64, Key>,
-    memory: usize,
 }
 
 #[derive(Default)]
 struct State {
     extents: BTreeMap<Key, Extent>,
-    unprotected: Queue,
-    protected: Queue,
+    /// The extents that have their bytes, by the time of their last use.
+    by_use: BTreeMap<u64, Key>,
+    /// Size of all buffers, in bytes.
+    memory: usize,
     /// Bytes of the extents that have served nobody yet.
     unread_bytes: u64,
     clock: u64,
-    scans: Scans,
 }
 
 #[derive(Default)]
@@ -107,52 +95,23 @@ impl ReadCache {
         self.loaded.notify_all();
     }
 
-    /// Counts bytes that were served from the extent that ends at `end`.
-    pub(crate) fn note_served(&self, content: SegmentVersion, end: u64, bytes: usize) {
+    /// Notes that a fetch has used the extent that ends at `end`.
+    pub(crate) fn note_served(&self, content: SegmentVersion, end: u64) {
         let mut state = self.state.borrow_mut();
-        let Some(mut extent) = state.take((content, end)) else { return };
-        extent.served_bytes += bytes as u64;
-        extent.is_protected = extent.served_bytes > end - extent.start;
-        state.put((content, end), extent);
+        let Some(extent) = state.take((content, end)) else { return };
+        state.put((content, end), Extent { has_served: true, ..extent });
     }
 
-    /// Notes a fetch that begins at `position`, `behind_bytes` before the end of its log.
-    pub(crate) fn note_fetch(&self, content: SegmentVersion, position: u64, behind_bytes: u64, now: Instant) {
-        self.state.borrow_mut().scans.note_fetch((content, position), behind_bytes, now);
-    }
-
-    /// Notes that one more fetch waits for the extent that ends at `end`.
-    pub(crate) fn note_awaited(&self, content: SegmentVersion, end: u64) {
-        self.state.borrow_mut().scans.note_awaited((content, end));
-    }
-
-    /// Notes that a consumer has passed the extent that ends at `end`. A scan leaves only protected ones behind.
-    pub(crate) fn note_passed(&self, content: SegmentVersion, end: u64, cache_bytes: usize) {
+    /// Drops the least recently used extent. Returns false if the cache is empty.
+    pub(crate) fn evict_one(&self) -> bool {
         let mut state = self.state.borrow_mut();
-        if let Some(behind) = state.scans.pass((content, end), cache_bytes as u64)
-            && state.extents.get(&behind).is_some_and(|extent| !extent.is_protected)
-        {
-            state.take(behind);
-        }
-    }
-
-    /// Drops any of the older extents. In strict order, a range slightly larger than the cache would never hit. Returns
-    /// false if the cache is empty.
-    pub(crate) fn evict_one(&self, random: u64) -> bool {
-        let mut state = self.state.borrow_mut();
-        let queue =
-            if state.protected.memory > state.unprotected.memory { &state.protected } else { &state.unprotected };
-        let (Some(oldest), Some(newest)) = (queue.keys.keys().next(), queue.keys.keys().next_back()) else {
-            return false;
-        };
-        let older = queue.keys.range(..=oldest + random % ((newest - oldest) / 2 + 1)).next_back();
-        older.map(|(_, key)| *key).and_then(|key| state.take(key)).is_some()
+        let oldest = state.by_use.values().next().copied();
+        oldest.and_then(|key| state.take(key)).is_some()
     }
 
     /// Drops the extents of a partition.
     pub(crate) fn forget(&self, partition: PartitionId) {
         let mut state = self.state.borrow_mut();
-        state.scans.forget(partition);
         let first = (SegmentVersion { partition, base: Offset::ZERO, generation: 0 }, 0);
         while let Some((&key, _)) = state.extents.range(first..).next().filter(|((of, _), _)| of.partition == partition)
         {
@@ -162,8 +121,7 @@ impl ReadCache {
 
     /// Returns the memory of all extents, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        let state = self.state.borrow();
-        state.unprotected.memory + state.protected.memory
+        self.state.borrow().memory
     }
 
     /// Returns the bytes that were read, or are being read, and have served nobody yet.
@@ -176,29 +134,23 @@ impl State {
     fn put(&mut self, key: Key, mut extent: Extent) {
         self.clock += 1;
         extent.used_at = self.clock;
-        if extent.served_bytes == 0 {
+        if !extent.has_served {
             self.unread_bytes += key.1 - extent.start;
         }
         if extent.bytes.is_some() {
-            let queue = self.queue_of(&extent);
-            queue.keys.insert(extent.used_at, key);
-            queue.memory += extent.memory;
+            self.by_use.insert(extent.used_at, key);
+            self.memory += extent.memory;
         }
         self.extents.insert(key, extent);
     }
 
     fn take(&mut self, key: Key) -> Option<Extent> {
         let extent = self.extents.remove(&key)?;
-        if extent.served_bytes == 0 {
+        if !extent.has_served {
             self.unread_bytes -= key.1 - extent.start;
         }
-        let queue = self.queue_of(&extent);
-        queue.keys.remove(&extent.used_at);
-        queue.memory -= extent.memory;
+        self.by_use.remove(&extent.used_at);
+        self.memory -= extent.memory;
         Some(extent)
-    }
-
-    fn queue_of(&mut self, extent: &Extent) -> &mut Queue {
-        if extent.is_protected { &mut self.protected } else { &mut self.unprotected }
     }
 }

@@ -2,6 +2,7 @@
 //! overlap.
 
 mod replicated_direct_writes;
+mod resident_reads;
 
 use std::pin::pin;
 use std::time::Duration;
@@ -91,7 +92,7 @@ async fn consume(store: &Store, mut offsets: std::ops::Range<u64>) {
 }
 
 #[test]
-fn direct_writes_are_written_once_and_readers_share_reads_that_a_scan_does_not_evict() {
+fn direct_writes_are_written_once_and_readers_share_reads() {
     let disk = SimDisk::new(1);
     with_store(&disk, 1, config(), async |store| {
         // Until the journal has its files, a lack of capacity splits the commits.
@@ -108,8 +109,6 @@ fn direct_writes_are_written_once_and_readers_share_reads_that_a_scan_does_not_e
         let read_bytes = store.stats().read_bytes;
         assert!(read_bytes < 46_000_000, "{read_bytes}");
         assert!(store.0.cache.live_bytes() <= config().cache_bytes_max);
-        consume(store, 0..10).await;
-        assert_eq!(store.stats().read_bytes, read_bytes);
     });
 }
 
@@ -170,43 +169,6 @@ fn a_replica_gets_its_reservation_before_producers_that_have_waited_longer() {
         assert!(producer.as_mut().now_or_never().is_none() && replica.as_mut().now_or_never().is_none());
         permits.truncate(permits.len() - 2);
         assert!(matches!(replica.now_or_never(), Some(Ok(()))) && producer.now_or_never().is_none());
-    });
-}
-
-#[test]
-fn extents_use_nearly_all_memory_and_yield_it_to_producers() {
-    let disk = SimDisk::new(1);
-    with_store(&disk, 1, config(), async |store| fill(store, 30).await);
-    with_store(&disk, 2, config(), async |store| {
-        store.0.shard.sleep(Duration::from_secs(1)).await;
-        let budget = config().cache_bytes_max;
-        consume(store, 0..50).await;
-        consume(store, 0..300).await;
-        assert!((budget / 5 * 4..budget).contains(&store.0.reads.bytes()), "{}", store.0.reads.bytes());
-        fill(store, 20).await;
-        assert!(store.0.reads.bytes() <= store.0.cache.read_share() && store.0.cache.live_bytes() <= budget);
-    });
-}
-
-#[test]
-fn a_single_consumer_fills_the_cache_only_if_its_records_fit() {
-    let disk = SimDisk::new(1);
-    with_store(&disk, 1, config(), async |store| fill(store, 40).await);
-    with_store(&disk, 2, config(), async |store| {
-        store.0.shard.sleep(Duration::from_secs(1)).await;
-        consume(store, 0..400).await;
-        let kept = store.0.reads.bytes();
-        let read = store.stats().read_bytes;
-        assert!(kept < 3 * MIB && read < 46_000_000, "{kept} kept, {read} read");
-        store.0.shard.sleep(Duration::from_secs(11)).await;
-        consume(store, 280..400).await;
-        assert!(store.0.reads.bytes() > 10 * MIB, "{}", store.0.reads.bytes());
-        consume(store, 280..330).await;
-        store.0.shard.sleep(Duration::from_secs(11)).await;
-        consume(store, 0..400).await;
-        let read = store.stats().read_bytes;
-        consume(store, 290..320).await;
-        assert_eq!(store.stats().read_bytes, read, "a scan leaves the extents that two consumers have used");
     });
 }
 

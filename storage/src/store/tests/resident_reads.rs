@@ -1,0 +1,77 @@
+//! Tests the reads of records that the page cache has: they are checked, but neither paced nor cached again.
+
+use std::num::NonZeroU64;
+
+use super::*;
+
+/// Runs `work` on a store with one segment of 50 MB, of which no cache has a byte.
+fn with_old_records(config: StoreConfig, work: impl AsyncFnOnce(&Store, &SimDisk)) {
+    let disk = SimDisk::new(1);
+    with_store(&disk, 1, super::config(), async |store| {
+        store.set_config(ID, PartitionConfig { segment_bytes: 64 * MIB as u64, ..Default::default() }).expect("open");
+        fill(store, 50).await;
+    });
+    with_store(&disk, 2, config, async |store| {
+        store.0.shard.sleep(Duration::from_secs(1)).await;
+        work(store, &disk).await;
+    });
+}
+
+#[test]
+fn no_reader_fills_a_large_cache_with_the_bytes_of_the_page_cache() {
+    with_old_records(StoreConfig::for_shard(8 * MIB as u64, 512 * MIB), async |store, _| {
+        consume(store, 0..500).await;
+        assert!(store.0.reads.bytes() < 35 * MIB, "{}", store.0.reads.bytes());
+
+        store.0.reads.forget(ID);
+        store.prefetch(ID, Offset::ZERO, MIB);
+        consume(store, 0..500).await;
+        assert_eq!(store.0.reads.bytes(), 0);
+    });
+}
+
+#[test]
+fn only_the_first_reader_waits_for_the_budget_and_the_read_ahead_of_the_kernel_does_not_free_it() {
+    let config = StoreConfig { background_bytes_per_second_max: NonZeroU64::new(1_000_000), ..config() };
+    with_old_records(config, async |store, _| {
+        let seconds_for = async |offsets| {
+            let begun = store.0.shard.now();
+            consume(store, offsets).await;
+            (store.0.shard.now() - begun).as_secs_f64()
+        };
+        for start in (0..500).step_by(10) {
+            assert!(seconds_for(start..start + 10).await > 0.9, "the megabyte at offset {start}");
+        }
+        assert!(seconds_for(0..400).await < 4.0);
+    });
+}
+
+#[test]
+fn beside_appends_only_a_read_from_the_disk_is_small_and_takes_a_turn() {
+    with_old_records(config(), async |store, _| {
+        let fetch_batch_count =
+            async || batches(&store.fetch(ID, Offset::ZERO, 4 * MIB, true).await.expect("readable").concat()).count();
+        store.0.background.set_committing(true);
+        assert_eq!(fetch_batch_count().await, 1);
+
+        consume(store, 0..500).await;
+        let _turn = store.0.background.turn().await;
+        let deadline = store.0.shard.now() + Duration::from_secs(1);
+        assert_eq!(ouzel_runtime::timeout_at(&store.0.shard, deadline, fetch_batch_count()).await.ok(), Some(10));
+    });
+}
+
+#[test]
+fn a_resident_page_that_changes_after_its_check_is_not_served() {
+    with_old_records(config(), async |store, disk| {
+        consume(store, 0..500).await;
+        consume(store, 0..10).await;
+
+        let path = partition_dir(store.data_dir(), ID, Arrival::FIRST).join("0000000000000000.segment");
+        disk.corrupt(&path, 550_000, 1).expect("there");
+        consume(store, 0..5).await;
+        let error = store.fetch(ID, Offset(5), MIB, true).await.expect_err("damaged");
+        assert!(matches!(error, StorageError::DamagedRecords { from: Offset(5), end: Offset(6), .. }), "{error}");
+        consume(store, 6..20).await;
+    });
+}
