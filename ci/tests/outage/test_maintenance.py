@@ -71,7 +71,7 @@ def test_maintenance_lasts_and_names_its_limits(cluster, ouzel):
     assert "node 2 is down" in ouzel("cluster maintenance 1 --timeout 0", status=1).stderr
 
 
-def test_a_partition_loses_replicas_only_on_request_and_the_status_names_it(ouzel):
+def test_a_partition_loses_replicas_only_on_request_and_the_status_names_it(cluster, ouzel):
     ouzel("topic create orders -p 3")
     assert "--fewer-replicas" in ouzel("topic reassign orders -p 1 --nodes 2", status=1).stderr
 
