@@ -24,7 +24,7 @@ With --mistakes, each round has a mistake of an operator in place of a wiped or 
   removed, rescue           a removed node returns; the partitions of a node that only reboots are rescued
 
 With --serial, one fault follows the other, so progress is judged during each. The next three options imply it.
-With --moves, partitions move during each fault: a node joins, is drained or is removed, or a topic is reassigned.
+With --moves, each fault meets a change: a node joins, is drained, removed or in maintenance, or a topic is reassigned.
 With --upgrade, the nodes begin with an older binary. Before each fault one gets this binary, and at last the level rises.
 With --transactions, Java, librdkafka, franz-go and the native client also commit and abort, read with read_committed,
 and copy a topic exactly once. Their processes are killed, or paused and replaced. Partitions move as with --moves.
@@ -75,7 +75,7 @@ def arguments():
     parser.add_argument("--faults", type=lambda text: text.split(","), metavar="LIST", help="only these faults and mistakes")
     parser.add_argument("--mistakes", action="store_true", help="add all mistakes of an operator, and search the files for records")
     parser.add_argument("--aged", action="store_true", help="fill the tables of the nodes before the first fault")
-    parser.add_argument("--moves", action="store_true", help="begin a move of partitions before each fault")
+    parser.add_argument("--moves", action="store_true", help="begin a move of partitions or leaders before each fault")
     parser.add_argument("--upgrade", action="store_true", help="begin with an older binary, and upgrade between faults")
     parser.add_argument("--older", metavar="BINARY|REVISION", help="that binary, as for ci/pytest")
     parser.add_argument("--secure", action="store_true", help="give the nodes a token; clients use TLS and log in")

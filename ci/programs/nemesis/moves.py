@@ -1,5 +1,5 @@
-"""The changes of an operator. One begins just before each fault, so that partitions move during the fault. It
-must end without help once the fault is over.
+"""The changes of an operator. One begins just before each fault, so that partitions or leaders move during the
+fault. It must end without help once the fault is over.
 
 Each change is a context that takes the cluster and the chance, and yields its description and a function. That function
 returns the reason why the change has not ended, or None.
@@ -14,11 +14,12 @@ from programs.nemesis import load, probes
 TOPICS = [probes.TOPIC, probes.OFFSETS_TOPIC, load.BULK, load.KEYS, load.LIBRDKAFKA]
 
 
-def draw(cluster, counts, topics, chance):
-    """Returns a change after which the number of nodes is among `counts`."""
+def draw(cluster, counts, topics, is_old, chance):
+    """Returns a change after which the number of nodes is among `counts`. `is_old` says that the feature level is old."""
     growing = [join, join] if len(cluster.nodes) + 1 in counts else []
     shrinking = [drain, remove] if len(cluster.nodes) - 1 in counts else []
-    return chance.choice([*growing, *shrinking, functools.partial(reassign, topics)])
+    maintaining = [] if is_old else [maintain]
+    return chance.choice([*growing, *shrinking, *maintaining, functools.partial(reassign, topics)])
 
 
 @contextlib.contextmanager
@@ -51,6 +52,19 @@ def drain(cluster, chance):
     cluster.order("drain", node.id, "--no-wait")
     yield f"node {node.id} is drained", lack
     cluster.order("drain", node.id, "--cancel")
+
+
+@contextlib.contextmanager
+def maintain(cluster, chance):
+    """Puts a node in maintenance. After the fault, it must still be in maintenance, and able to stop."""
+    node = chance.choice(cluster.nodes)
+
+    def lack():
+        progress = cluster.nodes[0].api(f"cluster/nodes/{node.id}/maintenance")
+        return None if progress["done"] else f"its progress is {progress}"
+    cluster.order("maintenance", node.id, "--no-wait")
+    yield f"node {node.id} is in maintenance", lack
+    cluster.order("maintenance", node.id, "--end")
 
 
 @contextlib.contextmanager
