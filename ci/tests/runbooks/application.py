@@ -8,6 +8,7 @@ import confluent_kafka
 
 from harness import logins
 from harness.results import until
+from tests.runbooks.loss import Loss
 
 TOPIC = "sales"
 USER = "till"
@@ -26,6 +27,9 @@ class Application:
         self.sent = [0 for _ in PARTITIONS]
         self.group = "tills"
         self.faults = []
+        self.loss = None
+        # The values of each partition at the restart after a loss. They have gaps.
+        self.restored = [[] for _ in PARTITIONS]
         self.thread = None
         self.ending = threading.Event()
         self.sending = threading.Lock()
@@ -59,10 +63,25 @@ class Application:
         self.drain()
         self.start()
 
-    def start_after_loss(self, kept):
-        """Checks that each partition has at least its count in `kept`, and goes on from its end with a new group."""
-        self.sent = self.stored()
-        assert all(found >= count for found, count in zip(self.sent, kept)), f"the partitions end at {self.sent}, before {kept}"
+    def expect_loss(self):
+        """Leaves the clients up, and lets a `Loss` judge them. Call it while all nodes are down."""
+        assert not self.faults
+        with self.sending:
+            self.loss = Loss(self.sent.copy())
+
+    def restart_after_loss(self, kept):
+        """Judges the clients that have stayed up. Each partition must have its count in `kept`. Then restarts the
+        clients with a new group, as the runbooks say.
+        """
+        assert until(True, self.loss.has_outcome), "the producer neither goes on nor reports a fatal error"
+        with self.sending:
+            assert until(True, lambda: self.loss.is_fatal() or len(self.producer) == 0), "the producer delivers its last records"
+            self.stop()
+
+        self.restored = self.values()
+        self.loss.judge(self.restored, kept)
+        self.loss = None
+        self.sent = list(map(len, self.restored))
         self.group += "-anew"
         self.start()
 
@@ -106,20 +125,29 @@ class Application:
             self.consumer.close()
 
     def stored(self):
+        found = self.values()
+        for index, (values, restored) in enumerate(zip(found, self.restored)):
+            assert values == [*restored, *range(len(restored), len(values))], f"partition {index}"
+        return list(map(len, found))
+
+    def values(self):
         found = self.cluster.client().messages(TOPIC)
-        for index, messages in found.items():
-            assert [int(message.value()) for message in messages] == list(range(len(messages))), f"partition {index}"
-        return [len(found[index]) for index in PARTITIONS]
+        return [[int(message.value()) for message in found[index]] for index in PARTITIONS]
 
     def work(self):
         while not self.ending.wait(TURN_S):
             if self.sending.acquire(blocking=False):
                 try:
                     self.send()
+                except confluent_kafka.KafkaException as error:
+                    self.note_error(error.args[0])
                 finally:
                     self.sending.release()
 
-            self.producer.poll(0)
+            try:
+                self.producer.poll(0)
+            except confluent_kafka.KafkaException as error:
+                self.note_error(error.args[0])
             for message in self.consumer.consume(10_000, 0):
                 self.receive(message)
 
@@ -130,16 +158,29 @@ class Application:
 
     def acknowledge(self, error, message):
         if error:
-            self.faults.append(f"the producer gets {error}")
+            self.note_error(error)
+        elif self.loss:
+            self.loss.acknowledged.append(message)
         else:
             self.acknowledged[message.partition()] += 1
+
+    def note_error(self, error):
+        if self.loss:
+            self.loss.errors.append(error)
+        else:
+            self.faults.append(f"the producer gets {error}")
 
     def receive(self, message):
         """Counts a record. After a rebalance, a consumer may get a record again."""
         index = message.partition()
         if message.error():
             self.faults.append(f"the consumer gets {message.error()}")
-        elif int(message.value()) != message.offset() or message.offset() > self.received[index]:
+        elif self.loss:
+            self.loss.received.append(message)
+        elif int(message.value()) != self.value_at(index, message.offset()) or message.offset() > self.received[index]:
             self.faults.append(f"partition {index} has {message.value()} at {message.offset()}, after {self.received[index]} records")
         else:
             self.received[index] = max(self.received[index], message.offset() + 1)
+
+    def value_at(self, index, offset):
+        return self.restored[index][offset] if offset < len(self.restored[index]) else offset

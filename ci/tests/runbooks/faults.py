@@ -38,12 +38,6 @@ def erase_in_journals(node, content):
         overwrite(path, position - position % BLOCK_BYTES, bytes(BLOCK_BYTES))
 
 
-def erase_behind(node, content, block_count):
-    """Overwrites the blocks behind the one with this content in a journal with zeroes."""
-    for path, position in places_of(node, "journals/*/*.journal", content):
-        overwrite(path, position - position % BLOCK_BYTES + BLOCK_BYTES, bytes(block_count * BLOCK_BYTES))
-
-
 def replace_by_copy(node):
     """Stops a node, and puts a copy in the place of its data directory."""
     node.end(is_clean=True)

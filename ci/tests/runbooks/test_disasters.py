@@ -6,9 +6,9 @@ import pytest
 
 from harness.results import until
 from harness.runbook import BACKUP, Section
-from tests.runbooks import faults
+from tests.runbooks import faults, journals
 from tests.runbooks.billing import Billing
-from tests.runbooks.records import PARTITIONS, Topic
+from tests.runbooks.records import Topic
 
 pytestmark = pytest.mark.full
 
@@ -18,6 +18,7 @@ GROUP = "readers"
 LOST_IDS = (4, 5)
 # The page has these words as examples.
 PLAN, INVENTORIES = "1a2b3c4d", "/tmp/survivors"
+CRASH_COUNT_MAX = 5
 
 
 def test_the_backups_of_all_nodes_restore_the_cluster(cluster):
@@ -28,7 +29,7 @@ def test_the_backups_of_all_nodes_restore_the_cluster(cluster):
 
     restore(cluster, cluster.nodes)
     cluster.start()
-    cluster.application.start_after_loss(kept)
+    cluster.application.restart_after_loss(kept)
     orders.expect_whole()
 
 
@@ -44,7 +45,7 @@ def test_the_backup_of_one_node_becomes_a_cluster(cluster):
     orders.write()
     restore(cluster, [node])
     recover(cluster, node)
-    cluster.application.start_after_loss(kept)
+    cluster.application.restart_after_loss(kept)
     orders.written = saved
     orders.expect_whole()
     assert orders.client().committed(GROUP) == committed, "the group has its offsets"
@@ -59,10 +60,10 @@ def back_up(cluster, node):
 
 
 def restore(cluster, saved_nodes):
-    cluster.application.finish()
     for node in cluster.nodes:
         node.end()
         shutil.rmtree(node.data)
+    cluster.application.expect_loss()
 
     for node in saved_nodes:
         with Section(PAGE, "Restore a backup") as steps:
@@ -72,16 +73,16 @@ def restore(cluster, saved_nodes):
 def test_one_survivor_becomes_a_cluster_and_refuses_an_old_member(cluster):
     orders = Topic(cluster, "orders")
     first, *lost, survivor = cluster.nodes
-    cluster.application.finish()
     kept = cluster.application.counts_on([survivor])
     orders.written = orders.records_on([survivor])
     for node in cluster.nodes:
         node.end()
+    cluster.application.expect_loss()
     for node in lost:
         shutil.rmtree(node.data)
     os.rename(first.data, aside := f"{first.data}.old")
     recover(cluster, survivor)
-    cluster.application.start_after_loss(kept)
+    cluster.application.restart_after_loss(kept)
     orders.expect_whole()
 
     first.end(is_clean=True)
@@ -110,7 +111,6 @@ def test_two_survivors_keep_every_partition_that_either_has(cluster):
     billing = Billing(cluster, LOST_IDS)
     survivors = [billing.behind, billing.healthy]
     orders.written = orders.records_on(survivors)
-    cluster.application.finish()
     kept = cluster.application.counts_on(survivors)
     billing.go_ahead()
     for node in cluster.nodes:
@@ -118,9 +118,10 @@ def test_two_survivors_keep_every_partition_that_either_has(cluster):
         if node not in survivors:
             shutil.rmtree(node.data)
         node.join(cluster.nodes)
+    cluster.application.expect_loss()
 
     recover_from_several(cluster, survivors)
-    cluster.application.start_after_loss(kept)
+    cluster.application.restart_after_loss(kept)
     orders.expect_whole()
     assert set(map(len, cluster.replicas_of("orders"))) == {3}, "numbers of copies"
     billing.expect_working()
@@ -175,17 +176,13 @@ def test_partitions_that_have_lost_their_majority_are_rescued(cluster):
 
 def test_a_rescue_keeps_the_records_before_damage_in_all_journals(cluster):
     orders = Topic(cluster, "orders")
-    sound_count = len(orders.written[0])
     with cluster.application.paused():
-        # A new producer id may change the metadata, and a rescue needs a whole log of that.
-        orders.write(size=100, is_idempotent=False)
-        # Later commits prove that the damaged ones were durable.
-        orders.write(is_idempotent=False)
-        cluster.crash()
+        sound_count = crash_after_writes(cluster, orders)
     for node in cluster.nodes:
         faults.erase_in_journals(node, orders.written[0][sound_count][1])
         node.spawn()
-    until(True, lambda: cluster.nodes[0].ask("rescue", within_s=30)[1].count("\n orders ") == len(orders.written))
+    # The table of a plan has only its first rows.
+    until(True, lambda: cluster.nodes[0].ask("rescue", "--json", within_s=30)[1].count('"orders"') == len(orders.written))
     with Section("guides/repair.md", "Damage that is not repaired"):
         cluster.rescue()
     cluster.order("status", "--wait", 60)
@@ -197,26 +194,52 @@ def test_a_rescue_keeps_the_records_before_damage_in_all_journals(cluster):
     orders.expect_whole()
 
 
-def test_a_recovery_from_all_directories_ends_damage_in_all_journals(cluster):
-    orders = Topic(cluster, "orders")
-    Topic(cluster, "later")
-    cluster.application.finish()
-    kept = cluster.application.counts_on(cluster.nodes)
-    cluster.run("user", "create", "last-change")
-    client = cluster.client()
-    for _ in range(10):
-        client.produce("later", [{"value": b"tea", "partition": index} for index in range(PARTITIONS)])
-    cluster.crash()
+def crash_after_writes(cluster, topic):
+    """Kills all nodes after writes during which the metadata has not changed, so that damage to these writes leaves its
+    log whole. Returns the number of earlier records in each partition.
+    """
+    for _ in range(CRASH_COUNT_MAX):
+        count = len(topic.written[0])
+        changes = list(map(journals.last_change, cluster.nodes))
+        # A new producer id may change the metadata.
+        topic.write(size=100, is_idempotent=False)
+        # Later commits prove that the damaged ones were durable.
+        topic.write(is_idempotent=False)
+        cluster.crash()
+        if list(map(journals.last_change, cluster.nodes)) == changes:
+            return count
 
-    # The metadata may keep its leader. The recovery does not depend on that.
+        print("the cluster has changed its metadata during the writes")
+        for node in cluster.nodes:
+            node.spawn()
+        cluster.wait_until_healthy()
+    raise RuntimeError("the metadata never rests")
+
+
+def test_a_recovery_from_all_directories_ends_damage_that_leaves_the_metadata_leaderless(cluster):
+    orders = Topic(cluster, "orders")
+    kept = cluster.application.counts_on(cluster.nodes)
+    later = Topic(cluster, "later")
+    cluster.run("user", "create", "last-change")
+    later.write(is_idempotent=False)
+    cluster.application.expect_progress(5)
+    cluster.crash()
+    cluster.application.expect_loss()
+
     for node in cluster.nodes:
-        faults.erase_behind(node, b"last-change", 4)
+        journals.erase_around_last_change(node)
         node.spawn()
     for node in cluster.nodes:
         node.wait_until_ready()
+    first = cluster.node(1)
+    _, shown = first.ask("status", "--wait", "10", within_s=60)
+    assert "the metadata has no leader" in shown and "all journals are damaged, see `ouzel cluster recover`" in shown
+    status, output = first.ask("rescue", within_s=60)
+    assert status == 1 and "no majority of the nodes confirms" in output
 
     with Section("guides/repair.md", "Damage that is not repaired"):
         assert cluster.stop()
         recover_from_several(cluster, cluster.nodes)
-    cluster.application.start_after_loss(kept)
+    cluster.application.restart_after_loss(kept)
     orders.expect_whole()
+    assert "last-change" in cluster.run("user", "list")
