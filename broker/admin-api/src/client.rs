@@ -22,8 +22,10 @@ use tokio::task::JoinSet;
 use crate::cluster::{ClusterStatus, NodeStatus};
 use crate::error::ErrorBody;
 
-/// Timeout of one request, in milliseconds. The broker itself gives up after ten seconds, but a person does so sooner.
+/// Timeout of one query, in milliseconds. The broker itself gives up after ten seconds, but a person does so sooner.
 const RESPONSE_MS_MAX: u64 = 5_000;
+/// Timeout of a change, in milliseconds. It outlasts the broker's own limit, so that the outcome is known.
+const CHANGE_RESPONSE_MS_MAX: u64 = 11_000;
 /// Time without a response after which one more address is probed.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(500);
 /// Largest response, in bytes: several times the limits of the admin server.
@@ -36,8 +38,8 @@ pub enum HttpError {
     #[error("cannot reach the admin port of a broker at {address}")]
     Connect { address: String, source: std::io::Error },
     /// The server accepts the connection, but does not respond in time.
-    #[error("{address} did not respond within {} s", RESPONSE_MS_MAX / 1_000)]
-    Late { address: String },
+    #[error("{address} did not respond within {seconds} s")]
+    Late { address: String, seconds: u64 },
     /// The connection ended, or the response is not HTTP.
     #[error("{address} closed the connection ({source}); check that it is the admin port")]
     Broken { address: String, source: Box<dyn std::error::Error + Send + Sync> },
@@ -216,9 +218,10 @@ impl Http {
         // After a timeout, the late response may still arrive and would be taken for the next one. So a connection is
         // kept only if its request succeeds.
         let mut kept = self.connection.take();
-        let within = Duration::from_millis(RESPONSE_MS_MAX);
+        let is_change = *request.method() == Method::POST;
+        let within = Duration::from_millis(if is_change { CHANGE_RESPONSE_MS_MAX } else { RESPONSE_MS_MAX });
         let response = tokio::time::timeout(within, self.respond(&mut kept, request)).await;
-        let (status, body) = response.map_err(|_| HttpError::Late { address: self.address.clone() })??;
+        let (status, body) = response.map_err(|_| HttpError::Late { address: self.address.clone(), seconds: within.as_secs() })??;
         self.connection = kept;
         if status == StatusCode::OK { Ok(body) } else { Err(self.refusal(&request.uri().to_string(), status, &body)) }
     }
