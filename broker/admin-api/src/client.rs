@@ -221,7 +221,8 @@ impl Http {
         let is_change = *request.method() == Method::POST;
         let within = Duration::from_millis(if is_change { CHANGE_RESPONSE_MS_MAX } else { RESPONSE_MS_MAX });
         let response = tokio::time::timeout(within, self.respond(&mut kept, request)).await;
-        let (status, body) = response.map_err(|_| HttpError::Late { address: self.address.clone(), seconds: within.as_secs() })??;
+        let (status, body) =
+            response.map_err(|_| HttpError::Late { address: self.address.clone(), seconds: within.as_secs() })??;
         self.connection = kept;
         if status == StatusCode::OK { Ok(body) } else { Err(self.refusal(&request.uri().to_string(), status, &body)) }
     }
