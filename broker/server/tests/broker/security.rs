@@ -3,8 +3,8 @@
 
 mod sharing;
 
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::io::Write;
+use std::net::SocketAddr;
 use std::path::Path;
 
 use ouzel_broker::{BrokerConfig, RunningBroker, SecurityConfig, StartError, TokenSource};
@@ -12,16 +12,14 @@ use ouzel_protocol::Codec;
 use ouzel_protocol::access::{AclBinding, AclBindingFilter, Operation, ResourceType, ScramMechanism};
 use ouzel_protocol::kafka::sample::{Flood, Sampler};
 use ouzel_protocol::kafka::*;
-use ouzel_security::rustls::{ClientConnection, StreamOwned};
-use ouzel_security::sasl::{ClientExchange, Mechanism};
+use ouzel_security::Keyring;
 use ouzel_security::scram::SaltedPassword;
-use ouzel_security::server::ca::token_client_config;
-use ouzel_security::{Keyring, Secret};
 
 use crate::support::kafka::{
-    RawResponse, address, as_sent, batch, fetch_request, fetch_result, produce_request, produce_result,
+    RawResponse, as_sent, batch, fetch_request, fetch_result, produce_request, produce_result,
 };
-use crate::support::{config, directory, raw, try_start};
+use crate::support::tls::TlsClient;
+use crate::support::{config, directory, try_start};
 
 struct Node {
     broker: RunningBroker,
@@ -50,9 +48,7 @@ impl Node {
     }
 
     fn stranger(&self) -> TlsClient {
-        let name = "localhost".try_into().expect("a name");
-        let session = ClientConnection::new(token_client_config(&self.keyring), name).expect("valid settings");
-        TlsClient(StreamOwned::new(session, raw(address(&self.broker))))
+        TlsClient::connect(&self.broker, &self.keyring)
     }
 
     fn admin(&self) -> TlsClient {
@@ -76,43 +72,7 @@ impl Node {
     }
 }
 
-struct TlsClient(StreamOwned<ClientConnection, TcpStream>);
-
 impl TlsClient {
-    fn send<'a>(&mut self, version: i16, request: &impl Message<'a>) {
-        let mut frame = Vec::new();
-        append_request(&mut frame, version, 1, Some("test"), request).expect("the version carries it");
-        self.0.write_all(&frame).expect("the broker reads");
-    }
-
-    /// Returns `None` if the broker has closed the connection.
-    fn receive(&mut self, api: ApiKey, version: i16) -> Option<RawResponse> {
-        let mut length = [0; 4];
-        let read = self.0.read_exact(&mut length);
-        read.inspect_err(|error| assert_ne!(error.kind(), std::io::ErrorKind::WouldBlock, "no response")).ok()?;
-        let mut frame = vec![0; u32::from_be_bytes(length) as usize];
-        self.0.read_exact(&mut frame).expect("a whole frame");
-        Some(RawResponse { api, version, frame })
-    }
-
-    fn ask<'a, M: Message<'a>>(&mut self, version: i16, request: &M) -> RawResponse {
-        self.send(version, request);
-        self.receive(M::API, version).expect("a response")
-    }
-
-    fn logged_in(mut self, user: &str, password: &Secret) -> Self {
-        self.ask(1, &SaslHandshakeRequest { mechanism: Mechanism::default().name() });
-        let (mut exchange, first) = ClientExchange::begin(Mechanism::default(), user, password);
-        let mut next = Some(first);
-        while let Some(message) = next {
-            let response = self.ask(2, &SaslAuthenticateRequest { auth_bytes: &message });
-            next = exchange
-                .step(response.decode::<SaslAuthenticateResponse<'_>>().auth_bytes)
-                .expect("the login succeeds");
-        }
-        self
-    }
-
     /// Sends a request with one row at each level. Returns the response as text.
     fn ask_sample(&mut self, api: ApiKey, version: i16, seed: u64) -> Option<String> {
         let mut frame = Vec::new();

@@ -7,6 +7,7 @@ pub mod fixture;
 pub mod http;
 pub mod kafka;
 pub mod log;
+pub mod tls;
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
