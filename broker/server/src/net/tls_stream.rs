@@ -9,7 +9,7 @@ use std::io::{self, BufRead, IoSlice, Write};
 
 use bytes::{BufMut, BytesMut};
 use ouzel_runtime::sync::Semaphore;
-use ouzel_runtime::{Outgoing, PoolBuf, Socket};
+use ouzel_runtime::{Outgoing, PoolBuf, Socket, counting};
 use ouzel_security::rustls::{self, Connection};
 
 use crate::security::node_security::Security;
@@ -19,8 +19,6 @@ const RECORD_BYTES: usize = 16 * 1024;
 const RECORD_OVERHEAD_BYTES: usize = 22;
 /// Plain bytes of one send. A connection holds as much ciphertext while it sends.
 const SEND_BYTES_MAX: usize = 8 * RECORD_BYTES;
-/// Bytes that rustls takes at once.
-const READ_BYTES_MAX: u64 = 4096;
 
 /// A connection whose handshake is complete.
 pub(crate) struct TlsStream {
@@ -169,6 +167,7 @@ impl TlsStream {
                 Ok(plain) => {
                     let count = plain.len().min(bytes_max);
                     take(&plain[..count]);
+                    counting::copied(count);
                     reader.consume(count);
                     self.surplus.set(self.surplus.get() - count as u64);
                     return Ok(Some(true));
@@ -187,8 +186,8 @@ impl TlsStream {
             let plain_bytes = session.process_new_packets().map_err(invalid)?.plaintext_bytes_to_read() as u64;
             if plain_bytes > 0 {
                 // The last read may have brought the beginning of the next record.
-                self.overhead
-                    .set(self.overhead.get().max(self.surplus.get().saturating_sub(plain_bytes + READ_BYTES_MAX)));
+                let overhead = self.surplus.get().saturating_sub(plain_bytes + taken as u64);
+                self.overhead.set(self.overhead.get().max(overhead));
             }
         }
     }
@@ -235,3 +234,6 @@ impl TlsStream {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests;
