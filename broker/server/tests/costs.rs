@@ -6,20 +6,26 @@
 mod support;
 
 use std::alloc::System;
+use std::io::Write;
 use std::net::SocketAddr;
+use std::sync::Mutex;
 
 use bytes::Bytes;
-use ouzel_broker::BrokerConfig;
-use ouzel_protocol::kafka::KafkaError;
+use ouzel_broker::{BrokerConfig, SecurityConfig, TokenSource};
+use ouzel_protocol::kafka::{ApiKey, CreatableTopic, CreateTopicsRequest, KafkaError, append_request};
 use ouzel_protocol::native::{Api, FetchPartition, FetchRequest, ProducePartition, ProduceRequest, request_frame};
 use ouzel_protocol::{BatchBuilder, Codec, CorrelationId, Dialect, IsolationLevel, Offset, PartitionIndex, TopicId};
 use ouzel_runtime::ExecutorKind;
 use ouzel_runtime::counting::{CountingAllocator, Counts, counts, exempt_this_thread};
+use ouzel_security::Keyring;
 use support::kafka::{self, KafkaClient, session_request};
+use support::tls::TlsClient;
 use support::{Client, config, directory, try_start};
 
 #[global_allocator]
 static ALLOCATOR: CountingAllocator<System> = CountingAllocator(System);
+/// The counters belong to the process, so one test runs at a time.
+static TURN: Mutex<()> = Mutex::new(());
 
 /// Number of requests before the measurement. In this time buffers grow to their sizes and the journal wraps.
 const WARM_COUNT: u64 = 600;
@@ -109,6 +115,7 @@ fn exchange(client: &mut Client, frame: &[u8], payload_bytes: u64, check: impl F
 #[test]
 fn the_steady_paths_neither_allocate_for_records_nor_copy_more_than_they_must() {
     exempt_this_thread();
+    let _turn = TURN.lock();
     let dir = directory();
     // The journal is large enough that its files are recycled only a few times during the test. In a tiny journal they
     // are recycled after every few requests, and carried records would be a large share of all copies.
@@ -192,4 +199,41 @@ fn the_steady_paths_neither_allocate_for_records_nor_copy_more_than_they_must() 
     let system_calls = [small, produced_by_kafka, fetched, fetched_by_kafka].map(|cost| cost.system_calls);
     assert!(system_calls.iter().zip([6.0, 6.0, 4.0, 4.0]).all(|(got, most)| *got <= most), "{system_calls:?}");
     assert!(fetched.copies <= 0.0 && across.copies <= 1.0, "{fetched:?} {across:?}");
+}
+
+#[test]
+fn a_request_in_several_tls_records_is_copied_out_of_rustls_once() {
+    exempt_this_thread();
+    let _turn = TURN.lock();
+    let dir = directory();
+    let config = BrokerConfig {
+        executor: ExecutorKind::Own,
+        journal_bytes_max: 64 * 1024 * 1024,
+        kafka: Some(SocketAddr::from(([127, 0, 0, 1], 0))),
+        security: SecurityConfig { token: Some(TokenSource::Generated), ..SecurityConfig::default() },
+        ..config(dir.path(), 1)
+    };
+    let broker = try_start(config).expect("the broker starts");
+    let keyring = Keyring::read(&dir.path().join("token.link")).expect("the node links its token");
+    let mut client = TlsClient::connect(&broker, &keyring).logged_in("admin", &keyring.oldest().admin_password());
+    client.0.sock.set_nodelay(true).expect("an open socket");
+    let topic = CreatableTopic { name: "costs", num_partitions: 1, replication_factor: 1, ..Default::default() };
+    client.ask(7, &CreateTopicsRequest { topics: [topic].into(), ..Default::default() });
+
+    let batch = kafka::batch(Codec::None, &["v".repeat(15 * 1024).as_str()]);
+    let mut frame = Vec::new();
+    append_request(&mut frame, 8, 1, None, &kafka::produce_request("costs", 0, &batch, -1)).expect("a legal request");
+    let (head, records) = frame.split_at(frame.len() - batch.len());
+    let cost = by_kafka(batch.len(), || {
+        for part in [head, records] {
+            client.0.write_all(part).expect("the broker reads");
+        }
+        let response = client.receive(ApiKey::Produce, 8).expect("a response");
+        assert_eq!(kafka::produce_result(&response).error_code, KafkaError::NONE);
+    });
+    broker.stop().expect("a clean stop");
+
+    // Storage makes two of the copies. The copies inside rustls are not counted.
+    println!("over TLS {cost:?}");
+    assert!(cost.copies <= 3.05, "{cost:?}");
 }

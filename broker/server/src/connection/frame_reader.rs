@@ -21,6 +21,9 @@ use crate::net::transport::Transport;
 /// Smallest frame that is received past the buffers of the ring. That takes two receives for each frame, while one
 /// receive into a buffer brings several smaller frames.
 const LARGE_BYTES_MIN: usize = RECV_BUFFER_BYTES_MIN as usize / 2;
+/// Smallest frame that is copied from rustls directly into its body. That takes no further receive. A smaller frame is
+/// often whole in one record, and then needs no memory.
+const TLS_LARGE_BYTES_MIN: usize = 4 * 1024;
 
 /// Reads the frames of one connection in order.
 pub(crate) struct FrameReader {
@@ -172,9 +175,10 @@ impl FrameReader {
     /// buffers cannot hold this one up: a receive then uses other memory.
     pub(crate) async fn body(&mut self, mut body: BytesMut, body_bytes: usize) -> Result<BytesMut, ConnectionError> {
         assert!(body.len() <= body_bytes, "the buffer has no bytes of the next frame");
+        let large_bytes_min = if self.transport.has_tls() { TLS_LARGE_BYTES_MIN } else { LARGE_BYTES_MIN };
 
         // The receive that brings the rest of a small frame also brings the next frames.
-        while body.len() < body_bytes && (self.chunk.is_some() || body_bytes < LARGE_BYTES_MIN) {
+        while body.len() < body_bytes && (self.chunk.is_some() || body_bytes < large_bytes_min) {
             let chunk = self.chunk().await?.ok_or(ConnectionError::Cut { expected: body_bytes, got: body.len() })?;
             let taken = chunk.len().min(body_bytes - body.len());
             body.extend_from_slice(chunk.get(..taken).unwrap_or_default());
@@ -183,7 +187,7 @@ impl FrameReader {
         }
 
         let missing = body_bytes - body.len();
-        self.is_steady = self.chunk.is_none() && body_bytes >= LARGE_BYTES_MIN;
+        self.is_steady = self.chunk.is_none() && body_bytes >= large_bytes_min;
         if missing > 0 {
             let got = body.len();
             body = self.transport.recv_exact(body, missing).await.map_err(|error| match error.kind() {
