@@ -18,7 +18,10 @@ use crate::security::node_security::Security;
 const RECORD_BYTES: usize = 16 * 1024;
 const RECORD_OVERHEAD_BYTES: usize = 22;
 /// Plain bytes of one send. A connection holds as much ciphertext while it sends.
-const SEND_BYTES_MAX: usize = 8 * RECORD_BYTES;
+const SEND_BYTES_MAX: usize = 7 * RECORD_BYTES;
+/// Bytes that fit into one packet of the kernel's segmentation offload, also with jumbo frames.
+const PACKET_BYTES: usize = 60 * 1024;
+const _: () = assert!(TlsStream::wire_bytes(SEND_BYTES_MAX) <= 2 * PACKET_BYTES, "a send needs no third packet");
 
 /// A connection whose handshake is complete.
 pub(crate) struct TlsStream {
@@ -104,7 +107,7 @@ impl TlsStream {
     }
 
     /// Returns the bytes that one message of `bytes` takes in TLS 1.3.
-    pub(crate) fn wire_bytes(bytes: usize) -> usize {
+    pub(crate) const fn wire_bytes(bytes: usize) -> usize {
         bytes + bytes.div_ceil(RECORD_BYTES) * RECORD_OVERHEAD_BYTES
     }
 
@@ -200,8 +203,10 @@ impl TlsStream {
         let mut left = outgoing.len();
         let mut slices = Vec::new();
         let mut ciphertext = Outgoing::new();
+        ciphertext.write(|out| out.reserve(Self::wire_bytes(left.min(SEND_BYTES_MAX))));
         while left > 0 {
-            let bytes = left.min(SEND_BYTES_MAX);
+            // With one record at a time, rustls reuses one block of memory, which stays in the CPU's cache.
+            let bytes = left.min(RECORD_BYTES);
             left -= bytes;
             slices.clear();
             let mut missing = bytes;
@@ -214,10 +219,13 @@ impl TlsStream {
                 slices.push(IoSlice::new(slice));
             }
             self.encrypt(&slices, bytes, &mut ciphertext)?;
-            let sent;
-            (sent, ciphertext) = self.socket.send_outgoing(ciphertext).await;
-            sent?;
-            ciphertext.clear(usize::MAX);
+
+            if left == 0 || ciphertext.len() >= SEND_BYTES_MAX {
+                let sent;
+                (sent, ciphertext) = self.socket.send_outgoing(ciphertext).await;
+                sent?;
+                ciphertext.clear(usize::MAX);
+            }
         }
         Ok(())
     }
@@ -227,10 +235,7 @@ impl TlsStream {
         if session.writer().write_vectored(slices)? < bytes {
             return Err(io::ErrorKind::WriteZero.into());
         }
-        ciphertext.write(|out| {
-            out.reserve(Self::wire_bytes(bytes));
-            take_ciphertext(&mut session, out);
-        });
+        ciphertext.write(|out| take_ciphertext(&mut session, out));
         Ok(())
     }
 }
