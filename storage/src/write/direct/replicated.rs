@@ -59,7 +59,7 @@ impl AdjacentBatches {
     /// Returns the inner blocks of [`Self::location`] in aligned memory, and the reference to each batch. This copy
     /// takes the place of the one into the commit.
     pub(super) async fn split(&self, core: &Core) -> (Slices, Vec<ReplicatedDirectWriteRef>) {
-        let mut blocks = Slices::new();
+        let mut blocks = AlignedCopy { chunks: Vec::new(), bytes_left: self.location().inner_bytes() };
         let mut references = Vec::<ReplicatedDirectWriteRef>::new();
         let mut bytes_in_turn = 0;
         for (direct, batch) in &self.0 {
@@ -72,14 +72,11 @@ impl AdjacentBatches {
             let [head, inner, _] = direct.location.split(batch);
             let before = references.last().filter(|_| !head.is_empty());
             let shared = before.map(|before| [&before.remainder, head].concat());
-            for piece in shared.as_deref().into_iter().chain(inner.chunks(CHUNK_BYTES_MAX)) {
-                let mut chunk = TailChunk::counted_in(piece.len().next_power_of_two(), &core.cache.ledger());
-                chunk.append(piece);
-                blocks.push(chunk.slice(0..piece.len()));
-            }
+            blocks.append(shared.as_deref().unwrap_or_default(), core);
+            blocks.append(inner, core);
             references.push(ReplicatedDirectWriteRef::new(direct.location, direct.batch, batch, shared.as_deref()));
         }
-        (blocks, references)
+        (blocks.chunks.iter().map(|chunk| chunk.slice(0..chunk.len())).collect(), references)
     }
 
     /// Returns whether the batches are large enough for a direct write. Their references must also save the capacity of
@@ -87,6 +84,29 @@ impl AdjacentBatches {
     fn is_worthwhile(&self, config: &StoreConfig) -> bool {
         let reference_bytes: usize = self.direct_writes().map(|direct| direct.location.reference_bytes()).sum();
         self.location().bytes >= config.direct_write_bytes_min.max(2 * reference_bytes + BLOCK)
+    }
+}
+
+/// Blocks in few large chunks, because some executors write each chunk on its own.
+struct AlignedCopy {
+    chunks: Vec<TailChunk>,
+    bytes_left: usize,
+}
+
+impl AlignedCopy {
+    fn append(&mut self, mut bytes: &[u8], core: &Core) {
+        while !bytes.is_empty() {
+            if self.chunks.last().is_none_or(|chunk| chunk.remaining() == 0) {
+                let capacity = self.bytes_left.next_power_of_two().min(CHUNK_BYTES_MAX);
+                self.chunks.push(TailChunk::counted_in(capacity, &core.cache.ledger()));
+            }
+
+            let chunk = self.chunks.last_mut().expect("a chunk has room");
+            let (now, later) = bytes.split_at(chunk.remaining().min(bytes.len()));
+            chunk.append(now);
+            self.bytes_left -= now.len();
+            bytes = later;
+        }
     }
 }
 

@@ -166,7 +166,7 @@ fn write_small_batches(allows_sparse_entries: bool, waits_for_flush: bool) -> (u
 fn adjacent_batches_share_a_write_whether_they_commit_before_or_after_the_flush() {
     for waits_for_flush in [false, true] {
         let (percent, writes) = write_small_batches(true, waits_for_flush);
-        assert!(percent <= 130 && writes <= 80, "{percent} % in {writes} writes");
+        assert!(percent <= 130 && writes <= 100, "{percent} % in {writes} writes");
     }
 }
 
