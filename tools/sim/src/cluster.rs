@@ -11,6 +11,7 @@ mod comparisons;
 mod connection;
 mod damaged_start;
 mod deadlines;
+mod direct_writes;
 mod events;
 mod files;
 #[cfg(test)]
@@ -38,7 +39,7 @@ use ouzel_protocol::mutation::{self, Mutation};
 use crate::mutations::Simulator;
 use events::Counts;
 
-/// The seed of `--catch-up`, `--busy` and `--deadlines` that every run plays.
+/// The seed of `--catch-up`, `--busy`, `--deadlines` and `--direct-writes` that every run plays.
 const SCENARIO_SEED: u64 = 1;
 /// The partitions of `--busy` in that seed.
 const BUSY_PARTITIONS: u32 = 60;
@@ -82,6 +83,9 @@ pub(crate) struct Options {
     /// End each seed with a mistake of an operator, and search the files for the records.
     #[arg(long, conflicts_with_all = ["catch_up", "deadlines", "busy", "moves", "transactions"])]
     mistakes: bool,
+    /// Aim the faults at direct writes of adjacent small batches.
+    #[arg(long, conflicts_with_all = ["catch_up", "deadlines", "busy", "moves", "transactions", "mistakes"])]
+    direct_writes: bool,
     /// Break each rule in turn; passes only if every fault is caught.
     #[arg(long, conflicts_with_all = ["seed", "seeds", "seconds", "catch_up", "deadlines", "busy", "moves"])]
     mutations: bool,
@@ -109,6 +113,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<bool> {
     let totals = Mutex::new((0_u64, 0, Counts::new()));
     let is_random =
         !(options.catch_up || options.deadlines || options.moves || options.transactions || options.mistakes)
+            && !options.direct_writes
             && options.busy.is_none();
     let count = options.seconds.map_or(options.seeds, |_| u64::MAX);
     let range = options.first..options.first.saturating_add(count);
@@ -133,6 +138,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<bool> {
         ("--catch-up", Options { catch_up: true, ..options.clone() }),
         ("--busy 60", Options { busy: Some(BUSY_PARTITIONS), ..options.clone() }),
         ("--deadlines", Options { deadlines: true, ..options.clone() }),
+        ("--direct-writes", Options { direct_writes: true, ..options.clone() }),
     ] {
         if options.seed.is_none() && is_random && play(SCENARIO_SEED, None, &scenario).is_none() {
             println!("that was a seed of {flag}");
@@ -178,11 +184,12 @@ fn play_checked(seed: u64, options: &Options) -> Option<Counts> {
 
 /// Returns the hash of the trace and the counts of events; `None` after a panic.
 fn play(seed: u64, fault: Option<Mutation>, options: &Options) -> Option<(u64, Counts)> {
-    let Options { catch_up, deadlines, busy, moves, transactions, mistakes, .. } = *options;
+    let Options { catch_up, deadlines, busy, moves, transactions, mistakes, direct_writes, .. } = *options;
     let scenario = move |seed| match busy {
         Some(partitions) => busy::play(seed, partitions),
         None if catch_up => catch_up::play(seed),
         None if deadlines => deadlines::play(seed),
+        None if direct_writes => direct_writes::play(seed),
         None if transactions => transactions::play(seed, moves),
         None if moves => moves::play(seed),
         None => round::play(seed, mistakes),

@@ -2,7 +2,6 @@
 //! random seeds have found. A scenario of a rule also runs with the mutation that breaks the rule, and must fail then.
 
 mod damaged_starts;
-mod direct_writes;
 mod history;
 mod links;
 mod repair;
