@@ -3,7 +3,7 @@ import collections
 import contextlib
 import os
 
-from harness import brokers, command, hosts, install, nodes, vdisk, verdict
+from harness import brokers, command, hosts, install, nodes, vdisk, verdict, volumes
 
 
 class Testbed(contextlib.ExitStack):
@@ -58,6 +58,13 @@ class Testbed(contextlib.ExitStack):
             verdict.excuse(why)
         program = command.built("ouzel-vdisk", "ouzel-vdisk", self.options.profile)
         return self.enter_context(vdisk.Disk(program, self.mkdir("disk"), *flags))
+
+    def volume(self, size_bytes, **arguments):
+        """Mounts a `volumes.Volume`. Skips the test if the machine lacks a privilege or a feature for that."""
+        try:
+            return self.enter_context(volumes.Volume(self.mkdir("volume"), size_bytes, **arguments))
+        except volumes.Unavailable as why:
+            verdict.excuse(str(why))
 
     def example(self, package, name):
         """Returns the path of an example program of the workspace."""

@@ -34,13 +34,15 @@ class Volume:
     that use a volume inside the block.
     """
 
-    def __init__(self, mount, size_bytes, limits=None, file_system="ext4"):
+    def __init__(self, mount, size_bytes, limits=None, file_system="ext4", mkfs_flags=()):
         self.mount, self.size_bytes, self.limits, self.file_system = str(mount), size_bytes, limits, file_system
+        self.mkfs_flags = [*MKFS[file_system][1], *mkfs_flags]
 
     def __enter__(self):
         require(self.file_system)
         with contextlib.ExitStack() as stack:
             self.device = Path("/sys/block", self.attach())
+            # A private mount namespace would keep the disks of other tests busy, with its copies of their mounts.
             # The unmount is lazy, because the ring of a killed broker holds its files a moment longer.
             stack.enter_context(finally_run('umount --lazy "$0"', self.mount))
             if self.limits:
@@ -66,7 +68,7 @@ class Volume:
             image.unlink(missing_ok=True)
 
         try:
-            run(f"mkfs.{self.file_system}", "-q", *MKFS[self.file_system][1], device)
+            run(f"mkfs.{self.file_system}", "-q", *self.mkfs_flags, device)
             run("mount", device, self.mount)
         finally:
             run("losetup", "--detach", device)

@@ -6,6 +6,8 @@ import time
 from harness import brokers, wire
 from harness.results import until
 
+RECORD_BYTES = 200_000
+
 
 @functools.cache
 def batch_of(size):
@@ -50,6 +52,11 @@ class Node(brokers.Ouzel):
         """Deletes all records of the partitions. Returns the set of error codes."""
         with wire.Client(self.bootstrap) as client:
             return client.delete_records(topic, range(partitions), -1)
+
+
+def produce_until_refused(node, topic, partitions):
+    while node.errors(topic, partitions, RECORD_BYTES) == {0}:
+        pass
 
 
 def errors(client, topic, partitions, record_bytes):

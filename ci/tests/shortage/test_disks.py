@@ -6,14 +6,13 @@ import subprocess
 import tempfile
 import time
 
-from harness import vdisk, verdict, wire
+from harness import wire
 from harness.full_disk import fill, until_full
 from harness.results import until
 
-from .node import Node
+from .node import RECORD_BYTES, Node, produce_until_refused
 from .shards import with_shards
 
-RECORD_BYTES = 200_000
 SESSION_MS = 6_000
 
 
@@ -146,15 +145,7 @@ class Disk:
     """A file system in a file, with a running broker on it. Another program's files are in `other`."""
 
     def __init__(self, testbed, shards, *flags):
-        if why := vdisk.missing():
-            verdict.excuse(why)
-
-        point = testbed.mkdir("disk")
-        image = f"{point}.image"
-        subprocess.run(["mkfs.ext4", "-q", "-m0", "-b4096", *flags, image, f"{64 + 32 * shards}M"], check=True, capture_output=True)
-        testbed.callback(os.remove, image)
-        mount(testbed, image, point)
-
+        point = testbed.volume((64 + 32 * shards) << 20, mkfs_flags=flags).mount
         self.other = os.path.join(point, "other")
         os.mkdir(self.other)
         self.node = Node(testbed, shards)
@@ -169,22 +160,3 @@ class Disk:
         with until_full():
             while True:
                 os.close(tempfile.mkstemp(dir=self.other)[0])
-
-
-def mount(testbed, image, point):
-    """Mounts an image until the test ends or this process is killed. A private mount namespace would do the same,
-    but its copies of the mounts of other tests would keep their disks busy.
-    """
-    # A new namespace needs the same capability as a mount.
-    if subprocess.run(["unshare", "--uts", "true"]).returncode:
-        verdict.excuse("this needs the privilege to mount file systems")
-
-    subprocess.run(["mount", "-o", "loop", image, point], check=True)
-    # The unmount is lazy, because the ring of a killed broker holds its files a moment longer.
-    guard = subprocess.Popen(["sh", "-c", 'read -r _; umount --lazy "$0"', point], stdin=subprocess.PIPE, start_new_session=True)
-    testbed.enter_context(guard)
-
-
-def produce_until_refused(node, topic, partitions):
-    while node.errors(topic, partitions, RECORD_BYTES) == {0}:
-        pass
