@@ -75,12 +75,6 @@ class Broker(Child):
         self.kill()
         return self.start()
 
-    def cpu_s(self):
-        """Returns the user and system time of all threads."""
-        with open(f"/proc/{self.process.pid}/stat") as stat:
-            fields = stat.read().rpartition(")")[2].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
     def memory_bytes(self, field="VmRSS"):
         """Returns a field of /proc/PID/status."""
         with open(f"/proc/{self.process.pid}/status") as status:
@@ -164,9 +158,11 @@ class Kafka(Broker):
 
     name = "Apache Kafka"
 
-    def __init__(self, jars, directory, heap="1G", settings=None, node_id=1, **rest):
+    def __init__(self, jars, directory, heap="1G", settings=None, node_id=1, cluster_id=None, disk=None, **rest):
         super().__init__(directory, **rest)
         self.jars, self.heap, self.controller = jars, heap, free_ports()
+        if disk:
+            self.data = os.path.join(disk.mount, "data")
         self.config = os.path.join(directory, "server.properties")
         if os.path.exists(self.config):
             return
@@ -186,7 +182,7 @@ share.coordinator.state.topic.replication.factor=1
 share.coordinator.state.topic.min.isr=1
 """)
             config.writelines(f"{name}={value}\n" for name, value in (settings or {}).items())
-        subprocess.run([*self.java("128M"), "kafka.tools.StorageTool", "format", "-t", kafka_uuid(), "-c", self.config], check=True,
+        subprocess.run([*self.java("128M"), "kafka.tools.StorageTool", "format", "-t", cluster_id or kafka_uuid(), "-c", self.config], check=True,
                        stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
     def java(self, heap):

@@ -1,4 +1,5 @@
 """Programs that a suite starts and ends."""
+import os
 import subprocess
 
 from harness.command import ROOT
@@ -19,6 +20,12 @@ class Child:
 
     def runs(self):
         return self.process is not None and self.process.poll() is None
+
+    def cpu_s(self):
+        """Returns the user and system time of all threads."""
+        with open(f"/proc/{self.process.pid}/stat") as stat:
+            fields = stat.read().rpartition(")")[2].split()
+        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
     def kill(self):
         """Sends SIGKILL and waits for the end."""

@@ -5,10 +5,10 @@ import collections
 import contextlib
 import os
 import statistics
-import subprocess
 import time
 
-from harness import brokers, command, install, wire
+from harness import command, install, wire
+from harness.kafka_cluster import KafkaCluster
 from harness.program import Jvm
 from harness.results import Results, table
 from harness.transactions import frames, launch
@@ -48,8 +48,10 @@ def run(results, binary, directory, asked):
         with contextlib.ExitStack() as stack:
             ouzel = launch.started(binary, os.path.join(directory, f"ouzel-{count}"), count, asked.shards)
             ours = stack.enter_context(ouzel).bootstrap
-            theirs = start_kafka(stack, installed.jars(), os.path.join(directory, f"kafka-{count}"), count)
-            sides = [Side(stack, bootstrap, class_path, directory, plan.seconds) for bootstrap in (ours, theirs)]
+            kafka = KafkaCluster(installed.jars(), os.path.join(directory, f"kafka-{count}"), count)
+            stack.callback(kafka.kill)
+            kafka.start()
+            sides = [Side(stack, bootstrap, class_path, directory, plan.seconds) for bootstrap in (ours, kafka.bootstrap)]
             for number in range(plan.warm_up + plan.rounds):
                 for side in sides[::1 if number % 2 else -1]:
                     side.round()
@@ -111,34 +113,3 @@ class Side:
 
     def stored(self):
         return len(self.client.settled(self.topic))
-
-
-def start_kafka(stack, jars, directory, count):
-    """Starts nodes that are brokers and controllers, with a copy of each partition on each. Returns their addresses."""
-    ports = [(brokers.free_ports(), brokers.free_ports()) for _ in range(count)]
-    voters = ",".join(f"{node}@127.0.0.1:{controller}" for node, (_, controller) in enumerate(ports, 1))
-    cluster_id, started = brokers.kafka_uuid(), []
-    for node, (port, controller) in enumerate(ports, 1):
-        settings = {
-            "process.roles": "broker,controller", "node.id": node, "controller.quorum.voters": voters,
-            "listeners": f"PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}",
-            "controller.listener.names": "CONTROLLER", "log.dirs": os.path.join(directory, str(node), "data"),
-            **{f"{topic}.replication.factor": count for topic in ("default", "offsets.topic", "transaction.state.log")},
-            **dict.fromkeys(["min.insync.replicas", "transaction.state.log.min.isr"], count // 2 + 1),
-        }
-        os.makedirs(os.path.join(directory, str(node)))
-        with open(os.path.join(directory, str(node), "server.properties"), "w") as config:
-            config.writelines(f"{name}={value}\n" for name, value in settings.items())
-        broker = brokers.Kafka(jars, os.path.join(directory, str(node)), port=port)
-        subprocess.run(
-            [*broker.java("128M"), "kafka.tools.StorageTool", "format", "-t", cluster_id, "-c", broker.config],
-            check=True,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-        )
-        stack.callback(broker.kill)
-        started.append(broker)
-    for step in (brokers.Kafka.spawn, brokers.Kafka.wait_until_ready):
-        for broker in started:
-            step(broker)
-    return ",".join(broker.bootstrap for broker in started)
