@@ -1,4 +1,4 @@
-"""Tools of bench/bars, bench/compare and bench/steady: runs of `ouzel bench` and fio, our own broker, and figures from
+"""Tools of bench/bars and bench/compare: runs of `ouzel bench` and fio, our own broker, and figures from
 /proc and /sys. Ends every process that it starts, and judges nothing."""
 
 import argparse
@@ -13,7 +13,7 @@ import subprocess
 import tempfile
 import time
 
-from harness import brokers, command, install
+from harness import brokers, command, volumes
 
 BROKER_CORE = 0
 GENERATOR_CORE = 1
@@ -38,14 +38,9 @@ def parser(name, text):
     made.add_argument("--rounds", type=int, choices=range(1, 100), metavar="N", default=3, help="rounds of which medians are taken (default: 3)")
     made.add_argument("--quick", action="store_true", help="short windows, a small journal, less data: to see that it runs, not to judge by")
     made.add_argument("--json", action="store_true", help="one object of JSON with every sample instead of the table")
-    add_places(made)
-    return made
-
-
-def add_places(made):
-    """Adds the options for the directory and the binary."""
     made.add_argument("--dir", type=os.path.abspath, default="/var/tmp", help="where data are kept while it runs; on a real disk (default: /var/tmp)")
     made.add_argument("--ouzel", type=os.path.abspath, metavar="BIN", help="measure this binary instead of the release build")
+    return made
 
 
 def names_of(known):
@@ -104,15 +99,18 @@ def run(program, core=None, **kwargs):
 def kernel_workers():
     """Returns a function that returns the CPU seconds of the kernel's workers since this call. They complete the writes
     that sync themselves, and no process is charged for that."""
-    def read():
-        times = {}
-        for directory in glob.glob("/proc/[0-9]*"):
-            with contextlib.suppress(OSError), open(f"{directory}/comm") as name, open(f"{directory}/schedstat") as stat:
-                if name.read().startswith("kworker/"):
-                    times[directory] = int(stat.read().split()[0]) / 1e9
-        return times
-    before = read()
-    return lambda: sum(seconds - before.get(worker, 0) for worker, seconds in read().items())
+    before = kernel_worker_times()
+    return lambda: sum(seconds - before.get(worker, 0) for worker, seconds in kernel_worker_times().items())
+
+
+def kernel_worker_times():
+    """Returns the CPU seconds of each of the kernel's workers."""
+    times = {}
+    for directory in glob.glob("/proc/[0-9]*"):
+        with contextlib.suppress(OSError), open(f"{directory}/comm") as name, open(f"{directory}/schedstat") as stat:
+            if name.read().startswith("kworker/"):
+                times[directory] = int(stat.read().split()[0]) / 1e9
+    return times
 
 
 def drop_pages(directory):
@@ -148,8 +146,8 @@ class Machine:
         if not os.path.exists(path):
             return None
         # The kernel counts flushes only for whole disks.
-        fields = install.contents(f"{path}/../stat" if os.path.exists(f"{path}/partition") else f"{path}/stat").split()
-        return Device(512 * int(fields[2]), 512 * int(fields[6]), int(fields[15]))
+        counters = volumes.counters(f"{path}/.." if os.path.exists(f"{path}/partition") else path)
+        return Device(counters.read_bytes, counters.written_bytes, counters.flushes)
 
     def settle(self, *servers):
         """Writes the page cache back, and waits until the servers are idle and the disk gets no more free space."""
