@@ -80,7 +80,7 @@ pub struct VerifyArgs {
     #[arg(long, value_name = "PROGRAM")]
     pub(crate) vdisk: Option<PathBuf>,
     /// File system on that disk
-    #[arg(long, value_name = "KIND", default_value = "ext4", value_parser = ["ext4", "xfs"], requires = "vdisk")]
+    #[arg(long, value_name = "KIND", default_value = "ext4", value_parser = ["ext4", "xfs", "btrfs"], requires = "vdisk")]
     pub(crate) file_system: String,
     /// Inject a failed flush or a full disk instead of a power cut: one scenario per round, in turn
     #[arg(long, requires = "vdisk")]

@@ -9,7 +9,7 @@ from harness.program import Child
 # Settings with which a broker fits on such a disk.
 SETTINGS = {"journal.bytes.max": "64MiB"}
 # The package with the `mkfs` of each file system.
-PACKAGES = {"ext4": "e2fsprogs", "xfs": "xfsprogs"}
+PACKAGES = {"ext4": "e2fsprogs", "xfs": "xfsprogs", "btrfs": "btrfs-progs"}
 
 
 class Disk(Child):

@@ -3,8 +3,8 @@ Real: a whole broker under load, whose data is on a disk of our own (tools/vdisk
 reorder writes that were not synced. No record that was acknowledged at `disk` may be missing.
 
 --rounds counts the simulated rounds, and there is a real round for each five of them. `-k real` and `-k simulat` select
-one way. Real rounds need root, /dev/fuse, loop devices and a kernel with ext4 and XFS. `-k xfs` selects that file
-system, and ci/test has only ext4.
+one way. Real rounds need root, /dev/fuse, loop devices and a kernel with ext4, XFS and btrfs. `-k xfs` selects that
+file system, and ci/test has only ext4.
 
 Real rounds are timed, because their checker also limits the age of a lost record of level `written`.
 """

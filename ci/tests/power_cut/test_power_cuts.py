@@ -6,7 +6,7 @@ import pytest
 from harness import verify
 from harness.options import only_if
 
-on_each_file_system = pytest.mark.parametrize("file_system", ["ext4", pytest.param("xfs", marks=pytest.mark.slow)])
+on_each_file_system = pytest.mark.parametrize("file_system", ["ext4", *(pytest.param(name, marks=pytest.mark.slow) for name in ("xfs", "btrfs"))])
 
 
 # This test runs with --mutations as well: a caught mutation means nothing unless the code passes without it.

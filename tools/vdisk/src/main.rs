@@ -33,7 +33,7 @@ const FUSE_THREADS: usize = 4;
 const DISK_BYTES_MIN: u64 = 16 * 1024 * 1024;
 
 const EXAMPLES: &str = "\
-Needs root, /dev/fuse, loop devices, losetup, and mkfs.ext4 or mkfs.xfs. No kernel module, no libfuse.
+Needs root, /dev/fuse, loop devices, losetup, and the mkfs of the file system. No kernel module, no libfuse.
 
 Examples:
   ouzel-vdisk run --dir /tmp/disk --size 1GiB &       # prints: ouzel-vdisk ready mount=/tmp/disk/mnt ...
@@ -54,7 +54,7 @@ A killed `run` leaves nothing behind: a guard process unmounts its file systems.
 #[derive(Parser)]
 #[command(
     name = "ouzel-vdisk",
-    about = "A disk with ext4 or XFS on it whose power can be cut under a real process",
+    about = "A disk with ext4, XFS or btrfs on it whose power can be cut under a real process",
     version,
     after_help = EXAMPLES
 )]

@@ -25,6 +25,7 @@ pub(crate) enum FileSystemKind {
     Ext4,
     /// Needs a disk of 300 MiB or more
     Xfs,
+    Btrfs,
 }
 
 /// The paths of one disk.
@@ -68,10 +69,9 @@ impl DiskPaths {
 
 /// Runs a program to its end, and returns its output.
 fn run(program: &str, arguments: &[&str]) -> Result<String> {
-    let output = Command::new(program)
-        .args(arguments)
-        .output()
-        .with_context(|| format!("cannot run {program}; is it installed (Debian: e2fsprogs, xfsprogs, util-linux)?"))?;
+    let output = Command::new(program).args(arguments).output().with_context(|| {
+        format!("cannot run {program}; is it installed (Debian: e2fsprogs, xfsprogs, btrfs-progs, util-linux)?")
+    })?;
     if !output.status.success() {
         bail!("{program} {} failed: {}", arguments.join(" "), String::from_utf8_lossy(&output.stderr).trim());
     }
@@ -109,16 +109,27 @@ pub(crate) fn make_file_system(device: &Path, kind: FileSystemKind) -> Result<()
             run("mkfs.ext4", &["-q", "-F", "-b", "4096", "-m", "0", "-E", options, device]).map(drop)
         }
         FileSystemKind::Xfs => run("mkfs.xfs", &["-q", "-f", "-K", device]).map(drop),
+        FileSystemKind::Btrfs => run("mkfs.btrfs", &["-q", "-f", "-K", device]).map(drop),
     }
 }
 
 /// Mounts the file system of `device`. The kernel replays its journal if the power was cut.
 pub(crate) fn mount(paths: &DiskPaths, device: &Path) -> Result<()> {
-    let mut magic = [0; 4];
+    // The magic of XFS is at the start, and that of btrfs at this offset.
+    const BTRFS_MAGIC_AT: usize = 0x1_0040;
+    const BTRFS_MAGIC: &[u8] = b"_BHRfS_M";
+
+    let mut start = vec![0; BTRFS_MAGIC_AT + BTRFS_MAGIC.len()];
     fs::File::open(device)
-        .and_then(|mut file| file.read_exact(&mut magic))
+        .and_then(|mut file| file.read_exact(&mut start))
         .with_context(|| format!("cannot read {}", device.display()))?;
-    let kind = if magic == *b"XFSB" { "xfs" } else { "ext4" };
+    let kind = if start.starts_with(b"XFSB") {
+        "xfs"
+    } else if start.ends_with(BTRFS_MAGIC) {
+        "btrfs"
+    } else {
+        "ext4"
+    };
     rustix::mount::mount(device, paths.mount(), kind, MountFlags::NOATIME | MountFlags::NODEV, None)
         .with_context(|| format!("cannot mount {} on {}", device.display(), paths.mount().display()))
 }
