@@ -132,6 +132,7 @@ TIMED = [
     on_release("catch-up", 70, "ci/pytest ci/tests/test_catch_up.py", Load.TIMED),
     on_release("disk-faults", 40, "ci/pytest ci/tests/power_cut --long -m timed -k ext4 --rounds 10", Load.TIMED),
     on_release("power-cut-xfs", 80, "ci/pytest ci/tests/power_cut --long -m timed -k xfs --rounds 50", Load.TIMED),
+    on_release("power-cut-btrfs", 50, "ci/pytest ci/tests/power_cut --long -m timed -k btrfs --rounds 25", Load.TIMED),
     # Its JVMs leave no CPU for another suite.
     on_release("compare", 120, "ci/pytest ci/harness/test_volumes.py ci/tests/compare", Load.TIMED),
     on_release("cluster-timed", 30, f"ci/pytest ci/tests/cluster {NODE_FAULTS} -m timed", Load.TIMED),

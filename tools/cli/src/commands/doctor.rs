@@ -2,6 +2,7 @@
 //! problem. This module owns the order of the checks and the exit code; each file below makes one check. Changes
 //! nothing on the host. Runs on the CLI's main thread.
 
+mod btrfs;
 mod clock;
 mod cores;
 mod data_dir;
@@ -27,6 +28,7 @@ use clap::Args;
 use ouzel_broker::BrokerConfig;
 use ouzel_runtime::host::{FlushPlan, FlushTimes, measure_flushes};
 
+use self::btrfs::BtrfsDir;
 use self::data_dir::DataDir;
 use self::device::Device;
 use self::finding::{Finding, State};
@@ -99,6 +101,13 @@ pub(crate) fn mount_in_memory(data_dir: &Path) -> Option<PathBuf> {
     Mount::of(&DataDir::find(data_dir).measured).filter(Mount::is_in_memory).map(|mount| mount.point)
 }
 
+/// Returns whether the data directory is new, and on a btrfs that loses no redundancy without copy-on-write.
+pub(crate) fn needs_nocow(data_dir: &Path) -> bool {
+    let dir = DataDir::find(data_dir);
+    let btrfs = Mount::of(&dir.measured).and_then(|mount| BtrfsDir::of(&dir.data_dir, &mount));
+    btrfs.is_some_and(|btrfs| btrfs.needs_nocow())
+}
+
 /// Fails if `/etc/fstab` puts the data directory on a file system that is not mounted.
 pub(crate) fn check_mounted(data_dir: &Path) -> Result<()> {
     match mount::look_for_missing(&DataDir::find(data_dir).resolved()) {
@@ -122,6 +131,8 @@ fn examine(
     // If a problem is known to block, the remaining checks of the disk would only report it again.
     let mut times = None;
     if is_usable(&findings) {
+        let btrfs = mount.as_ref().and_then(|mount| BtrfsDir::of(&dir.data_dir, mount));
+        findings.extend(btrfs.map(|btrfs| btrfs.look(&dir.data_dir)));
         findings.push(dir.look_at_direct_io());
         if is_usable(&findings) {
             match measure(&dir, plan, progress) {

@@ -12,13 +12,15 @@ use anyhow::{Result, anyhow, ensure};
 use clap::Args;
 use ouzel_admin::AdminServer;
 use ouzel_broker::{Addresses, BrokerConfig, RecoveryProgress, RunningBroker, ServeError, StartError, serve};
+use ouzel_runtime::private;
 use ouzel_storage::StorageError;
+use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 use rustix::process::{Signal, getpid, kill_process, set_parent_process_death_signal};
 use serde_json::{Value, json};
 
 use self::data_dir_marker::DataDirMarker;
 use self::notify::notify;
-use crate::commands::doctor::{check_mounted, mount_in_memory};
+use crate::commands::doctor::{check_mounted, mount_in_memory, needs_nocow};
 use crate::config::args::SettingArgs;
 use crate::config::{EffectiveSettings, check_remains_of_kafka, is_in_container};
 use crate::output::{print_json, print_line};
@@ -101,6 +103,11 @@ pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
     check_mounted(&data_dir)?;
     check_remains_of_kafka(&data_dir)?;
     let marker = args.data_dir_marker.as_ref().map(|file| DataDirMarker::check(file, &data_dir)).transpose()?;
+    if needs_nocow(&data_dir)
+        && let Err(error) = create_with_nocow(&data_dir)
+    {
+        tracing::warn!(%error, "cannot turn off copy-on-write for the data directory; `ouzel doctor` names the cost");
+    }
     warn_of_data_in_memory(&data_dir);
     warn_of_unreachable_addresses(&config);
     for warning in config.settings.iter().filter_map(|shown| shown.warning.as_ref()) {
@@ -127,6 +134,15 @@ pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
     );
     served.map_err(|error| with_next_step(error, &data_dir))?;
     tracing::info!("stopped");
+    Ok(())
+}
+
+/// Creates the data directory if it is missing, and sets the attribute of `chattr +C`, which its files inherit.
+fn create_with_nocow(data_dir: &Path) -> std::io::Result<()> {
+    private::create_dir_all(data_dir)?;
+    let dir = std::fs::File::open(data_dir)?;
+    ioctl_setflags(&dir, ioctl_getflags(&dir)? | IFlags::NOCOW)?;
+    tracing::info!("the new data directory is on btrfs; copy-on-write is now off for its files (NOCOW)");
     Ok(())
 }
 

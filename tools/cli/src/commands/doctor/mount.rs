@@ -6,7 +6,7 @@ use super::finding::{Finding, shell_word};
 
 /// File systems that lose everything when the power fails.
 const IN_MEMORY: &[&str] = &["tmpfs", "ramfs", "hugetlbfs"];
-/// File systems that the broker is tested on.
+/// The recommended file systems.
 const KNOWN: &[&str] = &["ext4", "xfs"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,8 +61,8 @@ impl Mount {
         self.options.iter().map(String::as_str).find(|option| matches!(*option, "nobarrier" | "barrier=0"))
     }
 
-    fn is_read_only(&self) -> bool {
-        self.options.iter().any(|option| option == "ro")
+    pub(super) fn has_option(&self, name: &str) -> bool {
+        self.options.iter().any(|option| option == name)
     }
 }
 
@@ -98,7 +98,7 @@ pub(super) fn look(mount: &Mount, data_dir: &Path) -> Finding {
     let point = mount.point.display();
     let kind = &mount.kind;
     let seen = format!("{kind} on {} at {point}", mount.source);
-    if mount.is_read_only() {
+    if mount.has_option("ro") {
         let point = shell_word(&point.to_string());
         let remedy =
             format!("mount -o remount,rw {point}; to make it permanent, remove ro from its line in /etc/fstab");
@@ -114,9 +114,14 @@ pub(super) fn look(mount: &Mount, data_dir: &Path) -> Finding {
     if !KNOWN.contains(&kind.as_str()) {
         let data_dir = data_dir.display().to_string();
         let dir = shell_word(&data_dir);
+        let drawback = if kind == "btrfs" {
+            "each sync also writes the log of btrfs, so ext4 and XFS are faster"
+        } else {
+            "the broker is tested on ext4 and XFS"
+        };
         return Finding::wanting(
             check,
-            format!("{seen}: the broker is tested on ext4 and XFS"),
+            format!("{seen}: {drawback}"),
             format!(
                 "give the data an empty disk, here /dev/DISK: mkfs.xfs /dev/DISK && mkdir -p {dir} && mount /dev/DISK \
                  {dir}; to make it permanent, in /etc/fstab: /dev/DISK {} xfs defaults 0 2",
