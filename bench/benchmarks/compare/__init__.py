@@ -7,7 +7,7 @@ Uses cores 0 (servers, fio) and 1 (generator), and 15 GB of disk. Installs Kafka
 later), and Redis, librdkafka and fio with apt-get.
 
 With --cluster, compares ouzel and Kafka as they are really run: three nodes with TLS, under a steady load for ten
-minutes each. That takes 30 to 45 minutes, all cores and 20 GB of disk. It exits 1 if a record was lost or repeated.
+minutes each. That takes 30 to 45 minutes, all cores and 24 GB of disk. It exits 1 if a record was lost or repeated.
 
 Examples:
   bench/compare glommio,kafka,nats,redis --rounds 3

@@ -29,8 +29,9 @@ def retention_bytes(setup):
 
 
 def node_bytes(machine, setup):
-    """Returns the disk space for a node: three segments of each partition, and a journal with its reserve."""
-    return 3 * PARTITIONS * retention_bytes(setup) + ((2 * machine.journal_mib + 90 * setup.shards) << 20)
+    """Returns the disk space for a node: two segments of each partition, and a journal with its reserve."""
+    # A segment's file grows by doubling, so it may take twice its size.
+    return 2 * 2 * PARTITIONS * retention_bytes(setup) + ((2 * machine.journal_mib + 90 * setup.shards) << 20)
 
 
 def class_path():
