@@ -64,14 +64,18 @@ impl WriteBackQueue {
         self.journal_rate.set(Some((now, rate * kept + bytes as f64 / SPREAD_PAUSE_MAX.as_secs_f64())));
     }
 
-    /// Notes a spread write-back. Returns the time from which its task may begin another one.
-    pub(crate) fn spread(&self, begun: Instant, bytes: u64) -> Instant {
+    /// Notes a write into a segment.
+    pub(crate) fn note_write(&self, begun: Instant, bytes: u64) {
         let journal_rate = self.journal_rate.get().map_or(0.0, |(_, rate)| rate);
         let seconds = bytes as f64 / (SPREAD_FACTOR * journal_rate).max(SPREAD_BYTES_PER_SECOND_MIN);
         let from = self.spread_until.get().map_or(begun, |until| until.max(begun));
         let until = (from + Duration::from_secs_f64(seconds)).min(begun + SPREAD_PAUSE_MAX);
         self.spread_until.set(Some(until));
-        until
+    }
+
+    /// Returns the time of the next spread write-back, if it must wait.
+    pub(crate) fn pause_end(&self, now: Instant) -> Option<Instant> {
+        self.spread_until.get().filter(|until| *until > now)
     }
 
     /// Queues or ranks a partition whose writable bytes have grown.
@@ -115,7 +119,10 @@ mod tests {
             let queue = WriteBackQueue::default();
             (0..1_000).for_each(|ms| queue.note_commit(at(ms), bytes_per_ms));
 
-            let ended = (0..100).fold(at(1_000), |begun, _| queue.spread(begun, 480_000));
+            let ended = (0..100).fold(at(1_000), |begun, _| {
+                queue.note_write(begun, 480_000);
+                queue.pause_end(begun).expect("a pause")
+            });
             assert!((ended - at(1_000)).as_millis().abs_diff(expected_ms) <= 1, "{bytes_per_ms}");
         }
     }

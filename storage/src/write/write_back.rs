@@ -116,14 +116,16 @@ async fn write_back(core: &Rc<Core>, id: PartitionId, timing: Timing) -> Result<
         core.lifecycle.check_poison()?;
     }
     partition.borrow_mut().is_writing_back = true;
-    let begun = core.shard.now();
     let result = write_pieces(core, &partition, timing).await;
     partition.borrow_mut().is_writing_back = false;
     core.write_back.ended.notify_all();
 
     let bytes = result?;
-    if timing == Timing::Spread && may_spread(core) {
-        core.shard.sleep_until(core.write_back.spread(begun, bytes)).await;
+    if timing == Timing::Spread
+        && may_spread(core)
+        && let Some(end) = core.write_back.pause_end(core.shard.now())
+    {
+        core.shard.sleep_until(end).await;
     }
     Ok(bytes)
 }
@@ -164,6 +166,7 @@ async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition, timing: Timi
                 let growth = if core.space.is_full() { Growth::Exact } else { Growth::Steps };
                 segment.write_blocks(piece.position, parts.clone(), growth).await
             };
+            core.write_back.note_write(core.shard.now(), bytes);
             let takes_turn = timing != Timing::AtOnce && allowed(core) == 1;
             let _turn = if takes_turn { Some(core.background.urgent_turn().await) } else { None };
             core.settled(core.with_space(write).await)?;
