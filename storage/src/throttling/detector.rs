@@ -16,7 +16,7 @@ const STALL_COUNT_MIN: u32 = 5;
 const LIMIT_MIN: u32 = 200;
 /// The largest mean size of commits whose number matters. Larger ones reach a volume's limit of bytes first.
 const COMMIT_BYTES_MAX: u64 = 32 * 1024;
-/// Time for which the result of a trial holds. It grows fourfold with each equal result.
+/// Time for which the result of a trial holds. It grows eightfold with each equal result.
 const HOLD_MIN: Duration = Duration::from_secs(8);
 const HOLD_MAX: Duration = Duration::from_secs(512);
 
@@ -46,8 +46,8 @@ enum State {
     Calm,
     /// Commits have stalled at this rate.
     Suspicious { rate: u32 },
-    /// Commits are paced for one window. Before, a record met an operation of `delay_s` seconds.
-    Trial { limit: u32, delay_s: f64 },
+    /// Commits are paced for one window. `cost` is that of the window before.
+    Trial { limit: u32, cost: f64 },
     /// The trial has confirmed a limit, or none.
     Decided { limit: Option<u32>, until: Instant },
 }
@@ -82,11 +82,9 @@ impl Detector {
         self.state = match (self.state, window.stalled_rate(elapsed)) {
             (State::Decided { until, .. }, _) if now < until => self.state,
             (State::Decided { limit, .. }, _) => limit.map_or(State::Calm, |rate| State::Suspicious { rate }),
-            (State::Trial { limit, delay_s }, _) => {
-                self.decide(now, (window.delay_s() < delay_s / 2.0).then_some(limit))
-            }
+            (State::Trial { limit, cost }, _) => self.decide(now, (window.cost() < cost / 4.0).then_some(limit)),
             (State::Suspicious { rate: before }, Some(rate)) if is_alike(before, rate) => {
-                State::Trial { limit: before.midpoint(rate), delay_s: window.delay_s() }
+                State::Trial { limit: before.midpoint(rate), cost: window.cost() }
             }
             (_, Some(rate)) => State::Suspicious { rate },
             (_, None) => {
@@ -99,7 +97,7 @@ impl Detector {
 
     fn decide(&mut self, now: Instant, limit: Option<u32>) -> State {
         let equal = self.last_trial.filter(|(before, _)| before.is_some() == limit.is_some());
-        let hold = equal.map_or(HOLD_MIN, |(_, hold)| HOLD_MAX.min(4 * hold));
+        let hold = equal.map_or(HOLD_MIN, |(_, hold)| HOLD_MAX.min(8 * hold));
         self.last_trial = Some((limit, hold));
         State::Decided { limit, until: now + hold }
     }
@@ -132,6 +130,11 @@ impl CommitTimes {
         let is_small = self.bytes <= u64::from(self.commit_count) * COMMIT_BYTES_MAX;
         let has_stalled = self.stall_count >= STALL_COUNT_MIN && self.delay_s() >= STALL_MIN.as_secs_f64() / 2.0;
         (is_busy && is_small && has_stalled).then_some(rate)
+    }
+
+    /// Returns the squared seconds for each commit. The waits of all records behind an operation grow with that square.
+    fn cost(self) -> f64 {
+        self.squared_seconds / f64::from(self.commit_count.max(1))
     }
 
     /// Returns the mean duration of the operation that an arriving record meets. More records meet a long one.

@@ -20,7 +20,7 @@ pub(super) fn look(writes_per_second: u64, bytes_per_second: u64, shards: u16) -
     let alternative = if shards > 1 { format!(", or start with --shards {fewer}") } else { String::new() };
     Finding::wanting(
         check,
-        format!("{seen}, for {}: small batches will wait for their commits", counted(shards.into(), "shard")),
+        format!("{seen}, for {}: small batches will wait for their commits", counted(shards, "shard")),
         format!("give the volume {wanted} operations a second (IOPS){alternative}"),
     )
 }
