@@ -197,8 +197,10 @@ impl<'a> Reader<'a> {
                 // The read has failed, or its extent is evicted already.
                 CacheLookup::Absent { .. } if loaded == Some(position) => break false,
                 CacheLookup::Absent { next } => {
-                    let range = self.shared_extent(position, bytes_max - taken, next);
-                    let Some(range) = range.filter(|range| self.may_fit(range, taken, bytes_max)) else { break false };
+                    let Some(range) = self.shared_extent(position, bytes_max - taken, next) else { break false };
+                    if !self.may_fit(&range, taken, bytes_max) {
+                        break true;
+                    }
                     self.load(range);
                     loaded = Some(position);
                 }
@@ -217,7 +219,8 @@ impl<'a> Reader<'a> {
         Some(parts)
     }
 
-    /// Returns whether an extent may have a batch that fits beside `taken` bytes.
+    /// Returns whether an extent may fit beside `taken` bytes. If not, it has a batch that is too large. The few
+    /// small batches before that one are not worth a read, and wait for the same later fetch.
     fn may_fit(&self, range: &Range<u64>, taken: usize, bytes_max: usize) -> bool {
         (taken == 0 && self.plan.request.at_least_one)
             || range.end - range.start <= (bytes_max - taken) as u64 + 2 * INDEX_INTERVAL_BYTES

@@ -65,6 +65,11 @@ pub(crate) async fn read(
             bytes_max = 0;
         }
 
+        // The response has no room for this partition's batch. Each further partition would cost a read to learn that.
+        if outcome.is_from_disk && outcome.records.is_empty() && left < request.bytes_max.min(used) {
+            bytes_max = 0;
+        }
+
         if outcome.is_from_disk && outcomes.len() >= prefetched {
             let later = outcomes.len() + 1;
             prefetched = later + prefetch(state, &requests[later..], bytes_max.saturating_sub(used));

@@ -62,6 +62,14 @@ fn beside_appends_only_a_read_from_the_disk_is_small_and_takes_a_turn() {
 }
 
 #[test]
+fn a_fetch_without_room_for_a_large_batch_reads_nothing() {
+    with_old_records(config(), async |store, _| {
+        assert!(store.fetch(ID, Offset(7), 20_000, false).await.expect("readable").is_empty());
+        assert_eq!(store.stats().read_bytes, 0);
+    });
+}
+
+#[test]
 fn a_resident_page_that_changes_after_its_check_is_not_served() {
     with_old_records(config(), async |store, disk| {
         consume(store, 0..500).await;
