@@ -67,6 +67,7 @@ COMPUTING = [
     simulator("sim-mistakes", 100, "cluster --mistakes --seeds 100"),
     simulator("sim-transactions", 180, "cluster --transactions --first 61 --seeds 200"),
     simulator("sim-transactions-moves", 150, "cluster --transactions --moves --seeds 100"),
+    simulator("sim-direct-writes", 60, "cluster --direct-writes --seeds 40"),
     simulator("sim-busy", 120, "cluster --busy 10000 --seeds 1"),
     compaction_power_cuts("sim-compaction", 60, 50),
     *MUTATIONS,

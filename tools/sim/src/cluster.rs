@@ -111,10 +111,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<bool> {
     }
     let begun = Instant::now();
     let totals = Mutex::new((0_u64, 0, Counts::new()));
-    let is_random =
-        !(options.catch_up || options.deadlines || options.moves || options.transactions || options.mistakes)
-            && !options.direct_writes
-            && options.busy.is_none();
+    let Options { catch_up, deadlines, busy, moves, transactions, mistakes, direct_writes, .. } = *options;
+    let is_random = !(catch_up || deadlines || moves || transactions || mistakes || direct_writes || busy.is_some());
     let count = options.seconds.map_or(options.seeds, |_| u64::MAX);
     let range = options.first..options.first.saturating_add(count);
     let seeds = Mutex::new(options.seed.into_iter().chain(range.take_while(|_| options.seed.is_none())));
