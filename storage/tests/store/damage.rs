@@ -366,7 +366,7 @@ fn a_commit_of_another_version_is_refused_and_never_cut() {
     let fixture = fixture(History::Short, &[(0, 1_000)]);
     let (path, range) = &fixture.last;
     let mut commit = fixture.disk.read_file(path).expect("there")[range.clone()].to_vec();
-    commit[4] = 4;
+    commit[4] = 5;
     commit[44..48].fill(0);
     let checksum = ouzel_protocol::crc::crc32c(&commit).to_le_bytes();
     commit[44..48].copy_from_slice(&checksum);
@@ -378,7 +378,7 @@ fn a_commit_of_another_version_is_refused_and_never_cut() {
     match run(&disk, async |shard| recovered(shard).await) {
         Err(StorageError::Corrupt { path: named, position, detail, .. }) => {
             assert_eq!((&named, position as usize), (path, range.start));
-            assert!(detail.contains("version 4"), "{detail}");
+            assert!(detail.contains("version 5"), "{detail}");
         }
         other => panic!("{other:?}"),
     }
