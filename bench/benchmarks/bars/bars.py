@@ -149,6 +149,7 @@ BARS = [
     peer_bar("single-records", "single-records", "Kafka", 3, "p50_ms"),
     peer_bar("catch-up", "catch-up", "Kafka", 0.35),
     Bar("second-reader", "<= 0.05 device bytes per byte", ("second-reader-large",), judge_second_reader),
+    peer_bar("second-reader-rate", "second-reader-large", "Kafka", 0.65),
     Bar("backfill", "tail p99 <= 2 x without", ("tail-under-backfill",), judge_backfill),
     Bar("start", "< 1 s, < 3 s after a kill, < 0.5 %", ("empty-broker", "restart"), judge_start),
     Bar("memory", f"<= {servers.MEMORY_MIB} MiB under each load", MEMORY_LOADS, judge_memory),
