@@ -1,7 +1,7 @@
 //! Reads for consumers that are behind, through the host's page cache. Lives on the owner shard.
 //!
-//! A *resident* extent needs no disk: the fetch reads it at once, and only the response keeps it. Other extents wait
-//! for a turn, are read ahead, and are shared (`state/read_cache.rs`). Every read is checked, resident or not.
+//! A *resident* extent needs no disk: the fetch reads it at once, and shares it only if another consumer is close.
+//! Other extents wait for a turn, are read ahead, and are shared (`state/read_cache.rs`). Every read is checked.
 //!
 //! The index tells where batches begin, so an extent is read once and has only whole batches. All special cases take
 //! the plain, direct read of `read.rs`: the end of a segment, damage, a lack of memory.
@@ -20,6 +20,7 @@ use crate::format::padding;
 use crate::read::selection::Selection;
 use crate::read::{self, DiskPlan};
 use crate::segment::OpenSegment;
+use crate::state::partition::{Phase, SharedPartition};
 use crate::state::read_cache::{CacheLookup, SegmentVersion};
 
 /// Largest read from the disk, unless one batch is larger.
@@ -87,6 +88,7 @@ fn may_read_ahead(core: &Core) -> bool {
 struct Reader<'a> {
     core: &'a Rc<Core>,
     plan: &'a DiskPlan,
+    partition: SharedPartition,
     segment: Rc<OpenSegment>,
     content: SegmentVersion,
     /// Position of the last indexed batch at or before the first wanted one.
@@ -100,10 +102,11 @@ impl<'a> Reader<'a> {
         }
 
         let id = plan.segment;
+        let partition = core.partitions.find(id.partition).ok()?;
         let segment = core.open_segment(plan.segment).await.ok()?;
         let content = SegmentVersion { partition: id.partition, base: id.base, generation: id.generation };
         let start = segment.index.borrow().floor_by_offset(plan.request.from).map_or(0, |slot| slot.position);
-        Some(Self { core, plan, segment, content, start })
+        Some(Self { core, plan, partition, segment, content, start })
     }
 
     /// Returns the wanted batches, or `None` if the first one needs the plain read.
@@ -118,22 +121,43 @@ impl<'a> Reader<'a> {
     async fn read_resident(&self) -> Option<Vec<Bytes>> {
         let (file, range) = self.resident_extent().await?;
         let _permit = self.core.background.copy_permit().await;
-        let (buf, within) = read_checked(&self.segment, file, &range).await?;
-        let memory = buf.len();
-        self.core.metrics.count(|stats| stats.read_bytes += memory as u64);
+        let (bytes, private_memory) = match self.core.reads.find(self.content, self.start) {
+            CacheLookup::Ready(bytes) => {
+                self.core.reads.note_served(self.content, self.start + bytes.len() as u64);
+                self.core.metrics.read_memory();
+                (bytes, 0)
+            }
+            _ => self.copy_resident(file, &range).await?,
+        };
 
-        let bytes = Bytes::from(buf).slice(within);
         let (selection, end) = self.select(&bytes, 0, self.plan.request.bytes_max)?;
         if selection.bytes() == 0 && end == bytes.len() {
             return None;
         }
-        self.core.metrics.read_disk();
 
         // A response pays only for its records, so a few of them must not keep the whole buffer alive.
-        if selection.bytes() < memory / 4 * 3 {
+        if selection.bytes() < private_memory / 4 * 3 {
             return Some(selection.parts(&bytes).map(|part| Bytes::copy_from_slice(&part)).collect());
         }
         Some(selection.parts(&bytes).collect())
+    }
+
+    /// Reads and checks a resident extent. Returns its bytes, and the memory of them that no cache counts.
+    async fn copy_resident(&self, file: &File, range: &Range<u64>) -> Option<(Bytes, usize)> {
+        let core = self.core;
+        let (buf, within) = read_checked(&self.segment, file, range).await?;
+        let memory = buf.len();
+        core.metrics.count(|stats| stats.read_bytes += memory as u64);
+        core.metrics.read_disk();
+
+        if !(core.reads.note_resident_read(self.content, range) && self.may_cache(memory)) {
+            return Some((Bytes::from(buf).slice(within), memory));
+        }
+
+        let bytes = Bytes::from(core.cache.adopt(buf).slice(within));
+        core.reads.keep_resident(self.content, range.start, bytes.clone(), memory);
+        core.evict();
+        Some((bytes, 0))
     }
 
     /// Returns the file and the extent for this fetch, if reading them will cause no work for the disk.
@@ -159,9 +183,9 @@ impl<'a> Reader<'a> {
         (file.is_resident(far - 1..far) && file.is_resident(range.clone())).then_some((file, range))
     }
 
-    /// Returns whether the fetch continues an extent of the read cache.
+    /// Returns whether the fetch continues an extent that came from the disk.
     fn is_sequential(&self) -> bool {
-        matches!(self.core.reads.find(self.content, self.start.saturating_sub(1)), CacheLookup::Ready(_))
+        self.core.reads.has_from_disk(self.content, self.start.saturating_sub(1))
     }
 
     /// Returns the wanted batches from the read cache, or `None` if it cannot have the first one.
@@ -262,15 +286,22 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns an [`extent`](Self::extent) for the read cache, or `None` if the cache has no memory for it.
+    /// Returns an [`extent`](Self::extent) for the read cache, or `None` if the cache may not take it.
     fn shared_extent(&self, start: u64, bytes: usize, limit: u64) -> Option<Range<u64>> {
-        let cache = &self.core.cache;
-        let range = self.extent(start, bytes.min(EXTENT_BYTES_MAX).min(cache.read_share() / 8), limit)?;
-        let bytes = (range.end - range.start) as usize;
+        let range = self.extent(start, bytes.min(EXTENT_BYTES_MAX).min(self.core.cache.read_share() / 8), limit)?;
+        self.may_cache((range.end - range.start) as usize).then_some(range)
+    }
 
+    /// Returns whether the read cache may take an extent.
+    fn may_cache(&self, bytes: usize) -> bool {
+        // A later copy of a dropped partition has other bytes under the same key.
+        if self.partition.borrow().phase == Phase::Closed {
+            return false;
+        }
+
+        let cache = &self.core.cache;
         // Slow clients keep whole extents alive with small parts of them. That memory must not block producers.
-        let has_memory = bytes <= cache.read_share() / 2 && self.core.evicted_bytes() + bytes <= cache.budget() / 8;
-        has_memory.then_some(range)
+        bytes <= cache.read_share() / 2 && self.core.evicted_bytes() + bytes <= cache.budget() / 8
     }
 
     /// Returns the extent from `start` to the last indexed batch within `bytes`, or else to the next indexed batch.

@@ -1,16 +1,19 @@
 //! The *extents* that were read from segments for consumers: checked bytes that begin and end at a batch. Owns their
 //! order of eviction. Does no I/O: `read/fetch.rs` fills it. Lives on the owner shard.
 //!
-//! The cache is small: it holds the read-ahead, and lets consumers that are close together share a read from the disk.
+//! The cache is small: it holds the read-ahead, and lets consumers that are close together share a read and its check.
 //! Later consumers find the bytes in the host's page cache.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
 use ouzel_protocol::{Offset, PartitionId};
 use ouzel_runtime::sync::Notify;
+
+/// Reads of resident extents whose ranges are remembered. They show that consumers are close together.
+const RESIDENT_READ_COUNT_MAX: usize = 64;
 
 /// One content of a segment. Compaction changes it, so that older extents are never found again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,6 +47,8 @@ struct Extent {
     /// Size of the buffer, in bytes.
     memory: usize,
     has_served: bool,
+    /// Whether its read needed no disk.
+    was_resident: bool,
     used_at: u64,
 }
 
@@ -57,6 +62,8 @@ struct State {
     /// Bytes of the extents that have served nobody yet.
     unread_bytes: u64,
     clock: u64,
+    /// The latest reads of resident extents, the newest first.
+    resident_reads: VecDeque<(SegmentVersion, Range<u64>)>,
 }
 
 #[derive(Default)]
@@ -68,7 +75,7 @@ pub(crate) struct ReadCache {
 
 impl ReadCache {
     pub(crate) fn find(&self, content: SegmentVersion, position: u64) -> CacheLookup {
-        match self.state.borrow().extents.range((content, position + 1)..(content, u64::MAX)).next() {
+        match self.state.borrow().first_after(content, position) {
             None => CacheLookup::Absent { next: u64::MAX },
             Some((_, extent)) if extent.start > position => CacheLookup::Absent { next: extent.start },
             Some((_, Extent { bytes: Some(bytes), start, .. })) => {
@@ -76,6 +83,32 @@ impl ReadCache {
             }
             Some(((_, end), _)) => CacheLookup::Loading { end: *end },
         }
+    }
+
+    /// Returns whether the cache has a position from a read that may have needed the disk.
+    pub(crate) fn has_from_disk(&self, content: SegmentVersion, position: u64) -> bool {
+        let state = self.state.borrow();
+        let found = state.first_after(content, position);
+        found.is_some_and(|(_, extent)| extent.start <= position && extent.bytes.is_some() && !extent.was_resident)
+    }
+
+    /// Notes the read of a resident extent. Returns whether it is absent, and worth keeping: a recent read had its
+    /// start too.
+    pub(crate) fn note_resident_read(&self, content: SegmentVersion, range: &Range<u64>) -> bool {
+        let is_absent = matches!(self.find(content, range.start), CacheLookup::Absent { next } if next >= range.end);
+        let reads = &mut self.state.borrow_mut().resident_reads;
+        let is_repeated = reads.iter().any(|(of, earlier)| *of == content && earlier.contains(&range.start));
+
+        reads.truncate(RESIDENT_READ_COUNT_MAX - 1);
+        reads.push_front((content, range.clone()));
+        is_absent && is_repeated
+    }
+
+    /// Adds an absent, resident extent with the size of its buffer.
+    pub(crate) fn keep_resident(&self, content: SegmentVersion, start: u64, bytes: Bytes, memory: usize) {
+        let key = (content, start + bytes.len() as u64);
+        let extent = Extent { start, bytes: Some(bytes), memory, has_served: true, was_resident: true, used_at: 0 };
+        self.state.borrow_mut().put(key, extent);
     }
 
     /// Notes that an absent range is being read.
@@ -131,6 +164,11 @@ impl ReadCache {
 }
 
 impl State {
+    /// Returns the first extent that ends after a position.
+    fn first_after(&self, content: SegmentVersion, position: u64) -> Option<(&Key, &Extent)> {
+        self.extents.range((content, position + 1)..(content, u64::MAX)).next()
+    }
+
     fn put(&mut self, key: Key, mut extent: Extent) {
         self.clock += 1;
         extent.used_at = self.clock;

@@ -31,6 +31,20 @@ fn no_reader_fills_a_large_cache_with_the_bytes_of_the_page_cache() {
 }
 
 #[test]
+fn readers_that_are_close_together_share_a_copy_and_its_check() {
+    with_old_records(StoreConfig::for_shard(8 * MIB as u64, 512 * MIB), async |store, _| {
+        consume(store, 0..500).await;
+        store.0.reads.forget(ID);
+
+        let before = store.stats().read_bytes;
+        futures_util::future::join_all((0..10).map(|_| consume(store, 0..400))).await;
+        let read_bytes = store.stats().read_bytes - before;
+        assert!(read_bytes < 90_000_000, "{read_bytes}");
+        assert!(store.0.reads.bytes() < 35 * MIB, "{}", store.0.reads.bytes());
+    });
+}
+
+#[test]
 fn only_the_first_reader_waits_for_the_budget_and_the_read_ahead_of_the_kernel_does_not_free_it() {
     let config = StoreConfig { background_bytes_per_second_max: NonZeroU64::new(1_000_000), ..config() };
     with_old_records(config, async |store, _| {
