@@ -80,6 +80,8 @@ impl Detector {
         self.window_start = Some(now);
         let window = std::mem::take(&mut self.window);
         self.state = match (self.state, window.stalled_rate(elapsed)) {
+            // The limit has fallen, for example with the last burst credit of a volume.
+            (State::Decided { limit: Some(limit), .. }, Some(rate)) if rate < limit / 2 => State::Suspicious { rate },
             (State::Decided { until, .. }, _) if now < until => self.state,
             (State::Decided { limit, .. }, _) => limit.map_or(State::Calm, |rate| State::Suspicious { rate }),
             (State::Trial { limit, cost }, _) => self.decide(now, (window.cost() < cost / 4.0).then_some(limit)),

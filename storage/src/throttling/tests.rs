@@ -31,9 +31,9 @@ fn run(shard_count: usize, mut device: impl FnMut(u64) -> u64) -> Outcome {
     Outcome { writes_us, limit: pacers[0].confirmed_limit(at(SECONDS * 1_000_000)) }
 }
 
-/// Returns a device that grants [`LIMIT`] in slices: long ones as a cgroup, or short ones as a cloud volume.
-fn throttled(slice_us: u64) -> impl FnMut(u64) -> u64 {
-    let quota = LIMIT * slice_us / 1_000_000;
+/// Returns a device that grants a limit in slices: long ones as a cgroup, or short ones as a cloud volume.
+fn throttled(limit: u64, slice_us: u64) -> impl FnMut(u64) -> u64 {
+    let quota = limit * slice_us / 1_000_000;
     let mut granted = 0;
     move |now_us| {
         granted = (granted + 1).max(now_us / slice_us * quota);
@@ -44,7 +44,7 @@ fn throttled(slice_us: u64) -> impl FnMut(u64) -> u64 {
 #[test]
 fn commits_leave_a_share_of_a_throttled_device_and_no_longer_stall() {
     for (shard_count, slice_us) in [(1, 100_000), (16, 100_000), (4, 20_000), (16, 1_000)] {
-        let Outcome { writes_us, limit } = run(shard_count, throttled(slice_us));
+        let Outcome { writes_us, limit } = run(shard_count, throttled(LIMIT, slice_us));
         let case = format!("{shard_count} shards, slices of {slice_us} us");
         assert!(limit.is_some_and(|limit| u64::from(limit).abs_diff(LIMIT) < LIMIT / 10), "{case}: {limit:?}");
         assert!((70..82).contains(&(100 * writes_us.len() as u64 / SECONDS / LIMIT)), "{case}");
@@ -71,7 +71,16 @@ fn a_device_without_a_limit_keeps_its_rate() {
 }
 
 #[test]
+fn a_limit_that_falls_is_found_within_seconds() {
+    let mut high = throttled(LIMIT, 100_000);
+    let mut low = throttled(500, 100_000);
+    let Outcome { limit, .. } =
+        run(4, |now_us| if now_us < (SECONDS - 7) * 1_000_000 { high(now_us) } else { low(now_us) });
+    assert!(limit.is_some_and(|limit| limit.abs_diff(500) < 50), "{limit:?}");
+}
+
+#[test]
 fn a_limit_that_was_lifted_is_forgotten() {
-    let mut limited = throttled(100_000);
+    let mut limited = throttled(LIMIT, 100_000);
     assert_eq!(run(1, |now_us| if now_us < 60_000_000 { limited(now_us) } else { now_us + 150 }).limit, None);
 }
