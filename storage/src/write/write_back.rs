@@ -6,6 +6,7 @@
 //! p99 of 56 ms, one costs 2.2 ms). If the disk is full, write-backs use the reserve (`core/full_disk.rs`).
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use ouzel_protocol::PartitionId;
 
@@ -28,6 +29,8 @@ const CROWD_COUNT_MIN: usize = 256;
 /// Write-backs of a crowd in flight. They share the wake-ups of the thread that opens files, and together they are
 /// smaller than one large write.
 const CROWD_IN_FLIGHT_MAX: usize = 32;
+/// Time after which a pause checks again whether somebody waits.
+const PAUSE_STEP: Duration = Duration::from_millis(10);
 
 /// The moment at which a write goes to the disk while the journal has capacity.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -121,13 +124,18 @@ async fn write_back(core: &Rc<Core>, id: PartitionId, timing: Timing) -> Result<
     core.write_back.ended.notify_all();
 
     let bytes = result?;
-    if timing == Timing::Spread
-        && may_spread(core)
-        && let Some(end) = core.write_back.pause_end(core.shard.now())
-    {
-        core.shard.sleep_until(end).await;
+    if timing == Timing::Spread {
+        pause(core).await;
     }
     Ok(bytes)
+}
+
+/// Waits for the time of the next spread write-back, or until somebody waits for write-backs.
+async fn pause(core: &Core) {
+    let Some(end) = core.write_back.pause_end(core.shard.now()) else { return };
+    while may_spread(core) && core.shard.now() < end {
+        core.shard.sleep_until(end.min(core.shard.now() + PAUSE_STEP)).await;
+    }
 }
 
 /// Returns whether somebody appends, and nobody waits for write-backs.
