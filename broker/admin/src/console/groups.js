@@ -14,7 +14,7 @@ import { TOPIC_COLUMN, topicHash, topicPage } from "./topics.js";
 export const GROUP_COLUMN = { name: "Group", of: ({ group: name }) => link(groupHash(name), name) };
 export const LAG_COLUMNS = [
   measure("Lag", "lag", (value, { uncommitted_partitions }) => `${uncommitted_partitions > 0 ? "at least " : ""}${count(value)}`),
-  measure("Behind by", "lag_seconds", (value, { untimed_partitions }) => (untimed_partitions > 0 ? atLeast(value, seconds) : seconds(value))),
+  measure("Behind by", "lag_seconds", (value, lag) => (lag.untimed_partitions + lag.uncommitted_partitions > 0 ? atLeast(value, seconds) : seconds(value))),
 ];
 
 /** Returns the plots of the lag in records and in time. */
