@@ -6,7 +6,7 @@ import statistics
 from dataclasses import dataclass
 from typing import Callable
 
-from benchmarks.bars import backfill, cluster, slices, volume
+from benchmarks.bars import backfill, cluster, slices, tls, volume
 from benchmarks.bars import samples as take
 from benchmarks.compare import servers
 from benchmarks.compare import tables as comparison
@@ -32,7 +32,7 @@ class Bar:
     judge: Callable
 
 
-SAMPLES = take.SAMPLES | backfill.SAMPLES | cluster.SAMPLES | volume.SAMPLES
+SAMPLES = take.SAMPLES | backfill.SAMPLES | cluster.SAMPLES | tls.SAMPLES | volume.SAMPLES
 
 
 def median(rounds, pick):
@@ -121,6 +121,11 @@ def judge_volume_write_back(rounds):
     return verdict(p99_ms <= 30, f"{p99_ms:.1f} ms")
 
 
+def judge_tls(rounds):
+    produce, fetch = (median(rounds, lambda s, at=at: s["tls"]["TLS"][at] / s["tls"]["plain"][at]) for at in ("produce", "fetch"))
+    return verdict(produce <= 3 and fetch <= 2, f"produce {produce:.2f} x, fetch {fetch:.2f} x")
+
+
 def judge_cluster_latency(rounds):
     """Does not judge the p99: with three nodes on two cores, it is that of the host's scheduler."""
     (three, three_p99), (one, one_p99) = ([slices.percentile(side, percent) / 1000 for percent in (50, 99)]
@@ -150,12 +155,14 @@ BARS = [
     peer_bar("catch-up", "catch-up", "Kafka", 0.35),
     Bar("second-reader", "<= 0.05 device bytes per byte", ("second-reader-large",), judge_second_reader),
     peer_bar("second-reader-rate", "second-reader-large", "Kafka", 0.65),
+    peer_bar("ten-readers", "ten-readers", "Kafka", 0.65),
     Bar("backfill", "tail p99 <= 2 x without", ("tail-under-backfill",), judge_backfill),
     Bar("start", "< 1 s, < 3 s after a kill, < 0.5 %", ("empty-broker", "restart"), judge_start),
     Bar("memory", f"<= {servers.MEMORY_MIB} MiB under each load", MEMORY_LOADS, judge_memory),
     Bar("partitions-100000", "<= 1.5 x CPU of 10,000, <= 512 MiB", ("crowd-10000", "crowd-100000"), judge_crowd),
     Bar("volume-writes", "<= 2,700 of 3,000 writes a second", ("volume-1", "volume-16"), judge_volume_writes),
     Bar("volume-write-back", "p99 <= 30 ms at 20 of 125 MB/s", ("volume-even",), judge_volume_write_back),
+    Bar("tls", "CPU <= 3 x plain, 2 x for a fetch", ("tls",), judge_tls),
     Bar("cluster-latency", "p50 <= 3 x one node", ("cluster-latency",), judge_cluster_latency),
     Bar("cluster-partitions", "< 3 % idle, fail-over < 2 s", ("three-nodes-partitions",), judge_cluster_partitions),
     Bar("cluster-catch-up", "<= 4 x the outage, under full load", ("three-nodes-catch-up",), judge_cluster_catch_up),
