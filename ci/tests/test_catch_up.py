@@ -1,4 +1,5 @@
-"""A node of three returns while producers write, with the smallest memory, and so the smallest window, of a shard."""
+"""A node of three falls behind while producers write: with the smallest memory and window of a shard, or with a slow disk."""
+import glob
 import itertools
 import os
 import threading
@@ -6,7 +7,7 @@ import time
 
 import pytest
 
-from harness import nodes, wire
+from harness import nodes, volumes, wire
 from harness.results import some, until
 
 pytestmark = [pytest.mark.full, pytest.mark.timed]
@@ -108,6 +109,28 @@ def test_a_node_gets_in_sync_and_stays_so_while_all_partitions_get_records(clust
             f"in sync after {whole_s:.1f} s, and then in {sum(looks)} of {len(looks)} looks, at {rate:.0f} batches a second"
         assert load.wait_for_all() == 0, "idle partitions when the node leads again"
     assert not load.faults, some(load.faults)
+
+
+def test_a_follower_with_a_slow_disk_applies_its_entries_before_it_writes_more(testbed):
+    slow = testbed.volume(1 << 30, limits=volumes.Limits(20_000_000, 3000))
+    with nodes.Cluster(testbed.binary, testbed.directory, 3, [slow], settings={"journal.bytes.max": "64MiB"}) as cluster:
+        follower, leader, _ = cluster.nodes
+        cluster.run("topic", "create", TOPIC, "--partitions", 3)
+        cluster.wait_until_whole()
+        assert until(3, lambda: len(set(leader.leaders(TOPIC).values()) - {-1}), nodes.WHOLE_WITHIN_S) == 3
+        led = [partition for partition, node in leader.leaders(TOPIC).items() if node == leader.id]
+
+        with wire.Client(leader.bootstrap) as client:
+            # The disk can take these 15 MB/s into its journal, but not into the segments too.
+            records, begun = wire.batch(b"x" * 100_000, timestamp=int(time.time() * 1000)), time.monotonic()
+            for number in range(3000):
+                assert [error for _, error, _ in client.produce_to_each(TOPIC, led, records)] == [0]
+                time.sleep(max(0, begun + number / 150 - time.monotonic()))
+
+        # A checkpoint holds two copies of the entries that were not applied.
+        largest = max(map(os.path.getsize, glob.glob(f"{follower.data}/journals/**/checkpoint.*", recursive=True)))
+        assert largest < 20 * MIB
+        cluster.wait_until_whole()
 
 
 def test_nodes_with_1_and_with_64_shards_take_the_same_batches(cluster):

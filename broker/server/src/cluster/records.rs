@@ -32,12 +32,14 @@ struct Records {
     puller: Rc<Puller>,
     /// The token of the last manifest, if the partitions have all of its records.
     copied: Cell<Option<u64>>,
+    waits_for_store: Cell<bool>,
 }
 
 pub(super) fn machine(member: &ShardPeers, set: SetId, puller: &Rc<Puller>) -> Rc<dyn Machine> {
     let state = Rc::clone(&member.state);
     let changes = Rc::clone(&member.changes);
-    Rc::new(Records { state, set, changes, puller: Rc::clone(puller), copied: Cell::new(None) })
+    let puller = Rc::clone(puller);
+    Rc::new(Records { state, set, changes, puller, copied: Cell::new(None), waits_for_store: Cell::new(false) })
 }
 
 impl Machine for Records {
@@ -48,6 +50,10 @@ impl Machine for Records {
             self.changes.note_applied(&self.state, self.set, body);
             Ok(())
         })
+    }
+
+    fn waits_for_store(&self) -> bool {
+        self.waits_for_store.get()
     }
 
     fn snapshot(&self) -> Vec<u8> {
@@ -119,7 +125,10 @@ impl Records {
                         header.base_offset = state.store.end_offset(id).unwrap_or(header.base_offset);
                     }
                     let origin = BatchOrigin { set: self.set, index, position, bytes: bytes.len() };
-                    unless_deleted(state.store.apply(id, &header, bytes, Some(origin)).await)?;
+                    self.waits_for_store.set(true);
+                    let applied = state.store.apply(id, &header, bytes, Some(origin)).await;
+                    self.waits_for_store.set(false);
+                    unless_deleted(applied)?;
                 }
                 Operation::Deletion(offset, _) | Operation::LogStart(offset) => log_starts.push((id, offset)),
                 Operation::Barrier(_) if Mutation::FenceDoesNotWait.is_active() => {}

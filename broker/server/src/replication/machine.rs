@@ -17,6 +17,11 @@ pub(crate) trait Machine {
     /// durable, or queued in the shard's journal.
     fn apply<'a>(&'a self, index: u64, body: &'a Bytes) -> LocalBoxFuture<'a, Result<(), ApplyError>>;
 
+    /// Returns whether [`apply`](Self::apply) waits for capacity in the shard's store, and for no other node.
+    fn waits_for_store(&self) -> bool {
+        false
+    }
+
     /// Returns the content of a snapshot with at least all applied entries.
     fn snapshot(&self) -> Vec<u8>;
 

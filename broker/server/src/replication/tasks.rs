@@ -53,6 +53,11 @@ async fn write(local: Rc<LocalReplica>, machine: Rc<dyn Machine>, flushes: Rc<Fl
             local.has_writes.notified().await;
             continue;
         };
+        if is_applying_first(&local, &*machine) {
+            local.moved.notified().await;
+            continue;
+        }
+
         let reservation = match local.store.reserve_for_set(bytes).await {
             // A newer state may have replaced the write during the wait.
             Ok(_) if next_bytes() != Some(bytes) => continue,
@@ -69,6 +74,12 @@ async fn write(local: Rc<LocalReplica>, machine: Rc<dyn Machine>, flushes: Rc<Fl
             flushes.filled.notify_all();
         }
     }
+}
+
+/// Returns whether a replica above its limit must apply before it writes more (rule G12). New entries would otherwise
+/// take all capacity of a full journal, and each checkpoint would have to hold all of them.
+fn is_applying_first(local: &LocalReplica, machine: &dyn Machine) -> bool {
+    machine.waits_for_store() && !local.state().has_capacity(0) && !local.store.refuses_appends()
 }
 
 async fn await_flushes(local: Rc<LocalReplica>, flushes: Rc<Flushes>) {
