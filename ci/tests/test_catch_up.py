@@ -115,20 +115,21 @@ def test_a_follower_with_a_slow_disk_applies_its_entries_before_it_writes_more(t
     slow = testbed.volume(1 << 30, limits=volumes.Limits(20_000_000, 3000))
     with nodes.Cluster(testbed.binary, testbed.directory, 3, [slow], settings={"journal.bytes.max": "64MiB"}) as cluster:
         follower, leader, _ = cluster.nodes
-        cluster.run("topic", "create", TOPIC, "--partitions", 3)
+        cluster.run("topic", "create", TOPIC, "--partitions", 90)
         cluster.wait_until_whole()
-        assert until(3, lambda: len(set(leader.leaders(TOPIC).values()) - {-1}), nodes.WHOLE_WITHIN_S) == 3
-        led = [partition for partition, node in leader.leaders(TOPIC).items() if node == leader.id]
+        cluster.wait_for_preferred_leaders()
+        led = [partition for partition, node in leader.leaders(TOPIC).items() if node == leader.id][:25]
 
         with wire.Client(leader.bootstrap) as client:
             # The disk can take these 15 MB/s into its journal, but not into the segments too.
-            records, begun = wire.batch(b"x" * 100_000, timestamp=int(time.time() * 1000)), time.monotonic()
+            records, begun = wire.batch(b"x" * 4000, timestamp=int(time.time() * 1000)), time.monotonic()
             for number in range(3000):
-                assert [error for _, error, _ in client.produce_to_each(TOPIC, led, records)] == [0]
+                assert {error for _, error, _ in client.produce_to_each(TOPIC, led, records)} == {0}
                 time.sleep(max(0, begun + number / 150 - time.monotonic()))
 
         # A checkpoint holds two copies of the entries that were not applied.
         largest = max(map(os.path.getsize, glob.glob(f"{follower.data}/journals/**/checkpoint.*", recursive=True)))
+        print(f"the largest checkpoint has {largest} bytes")
         assert largest < 20 * MIB
         cluster.wait_until_whole()
 
