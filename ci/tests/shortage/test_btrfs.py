@@ -1,5 +1,6 @@
 """Data directories on btrfs, where an overwrite needs free space unless the file has the attribute NOCOW."""
 import json
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -41,7 +42,9 @@ def test_mirrored_data_keep_the_checksums_of_btrfs(testbed):
     assert not journal_is_nocow(node)
     assert "the profile dup needs the checksums" in finding(node)["seen"]
 
-    execute("chattr", "+C", node.data / "journals")
+    node.stop()
+    shutil.rmtree(node.data)
+    execute("chattr", "+C", node.data.parent)
     assert "no checksums to find the good copy" in finding(node)["seen"]
 
 
@@ -52,9 +55,18 @@ def test_a_directory_with_files_changes_only_by_the_remedy(testbed):
     testbed.start(node)
     assert not journal_is_nocow(node)
 
+    node.create("t", 1)
     node.stop()
-    execute("sh", "-c", finding(node)["remedy"].partition(": ")[2])
+    execute("find", node.data, "-type", "d", "-exec", "chattr", "+C", "{}", "+")
+    assert finding(node)["state"] == "wanting", "the metadata log still has copy-on-write"
+
+    copy = node.data.with_name("copy")
+    execute("sh", "-c", finding(node)["remedy"].partition(": ")[2].replace("NEW", str(copy)))
+    shutil.rmtree(node.data)
+    copy.rename(node.data)
+    node.extra = ["--moved"]
     node.start()
+    assert node.takes_records("t", 1)
     assert journal_is_nocow(node)
     assert finding(node)["state"] == "good"
 

@@ -34,7 +34,7 @@ impl BtrfsDir {
     pub(super) fn of(data_dir: &Path, mount: &Mount) -> Option<Self> {
         (mount.kind == "btrfs").then(|| Self {
             is_new: !data_dir.exists() || data_dir.read_dir().is_ok_and(|mut entries| entries.next().is_none()),
-            is_nocow: mount.has_option("nodatacow") || new_files_are_nocow(&data_dir.join("journals")),
+            is_nocow: mount.has_option("nodatacow") || logs_are_nocow(data_dir),
             redundancy: redundancy(Path::new("/sys/fs/btrfs"), Path::new(&mount.source)),
         })
     }
@@ -70,16 +70,25 @@ impl BtrfsDir {
             (false, Redundancy::OneCopy) => Finding::wanting(
                 check,
                 format!("on, because the directory has files already: {COST}"),
-                format!("turn it off for later files, and then restart: find {dir} -type d -exec chattr +C {{}} +"),
+                format!(
+                    "stop the node, and copy its data to a new directory, here NEW; use that as --data-dir, with \
+                     --moved at the first start: mkdir NEW && chattr +C NEW && cp -a --reflink=never {dir}/. NEW \
+                     && sync"
+                ),
             ),
         }
     }
 }
 
-/// Returns whether `dir` has the attribute. A missing directory would inherit that of its nearest ancestor.
-fn new_files_are_nocow(dir: &Path) -> bool {
-    let nearest = dir.ancestors().find_map(|dir| File::open(dir).ok());
-    nearest.is_some_and(|dir| ioctl_getflags(dir).is_ok_and(|flags| flags.contains(IFlags::NOCOW)))
+/// Returns whether the next journals get the attribute, and the metadata log has it. That log outlives a restart.
+fn logs_are_nocow(data_dir: &Path) -> bool {
+    is_nocow(&data_dir.join("journals")) && entries(&data_dir.join("metadata")).all(|file| is_nocow(&file))
+}
+
+/// Returns whether `path` has the attribute. A missing one would inherit that of its nearest ancestor.
+fn is_nocow(path: &Path) -> bool {
+    let nearest = path.ancestors().find_map(|path| File::open(path).ok());
+    nearest.is_some_and(|file| ioctl_getflags(file).is_ok_and(|flags| flags.contains(IFlags::NOCOW)))
 }
 
 /// Returns the redundancy of the data in the file system that has the device `source`.

@@ -123,8 +123,9 @@ pub(super) fn look(mount: &Mount, data_dir: &Path) -> Finding {
             check,
             format!("{seen}: {drawback}"),
             format!(
-                "give the data an empty disk, here /dev/DISK: mkfs.xfs /dev/DISK && mkdir -p {dir} && mount /dev/DISK \
-                 {dir}; to make it permanent, in /etc/fstab: /dev/DISK {} xfs defaults 0 2",
+                "give the data an empty disk, here /dev/DISK; the mount hides existing data, so stop the node first, \
+                 copy them to the disk, and start once with --moved: mkfs.xfs /dev/DISK && mkdir -p {dir} && mount \
+                 /dev/DISK {dir}; to make it permanent, in /etc/fstab: /dev/DISK {} xfs defaults 0 2",
                 data_dir.replace(' ', "\\040")
             ),
         );
