@@ -82,9 +82,10 @@ pub(super) fn within<T: 'static>(
     flaw: String,
     client: impl AsyncFnOnce(Rc<TransactionCluster>) -> T + 'static,
 ) -> T {
+    let limit = HANGING + test_cluster.stray_timeout.get();
     let result = Rc::new(RefCell::new(None));
     let (test_cluster, shared) = (Rc::clone(test_cluster), Rc::clone(&result));
     cluster.clients.spawn(async move |_| drop(shared.replace(Some(client(test_cluster).await))));
-    cluster.expect_within(HANGING, |_| result.borrow().is_none().then(|| format!("hanging: {flaw}")));
+    cluster.expect_within(limit, |_| result.borrow().is_none().then(|| format!("hanging: {flaw}")));
     result.take().expect("the wait has ended")
 }

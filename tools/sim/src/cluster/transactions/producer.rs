@@ -341,10 +341,16 @@ impl Producer {
         let Some(mut connection) = self.connection(receiver).split_off().await else { return };
         let requests = requests.to_vec();
         events::count("transactions: request delayed", 1);
+        let may_stray = self.style == Style::Protocol1 && receiver != Receiver::Coordinator;
+        let timeout = self.timeout;
+        let test_cluster = Rc::clone(&self.test_cluster);
         self.test_cluster.clients.spawn(async move |clients| {
             clients.pause([2, 30, DELAY_MS_MAX][clients.draw(3) as usize]).await;
             let responses = exchange(&mut connection, &requests).await;
             tracing::debug!(?receiver, node = connection.node, ?responses, "delayed attempt ended");
+            if may_stray && clients.is_ending.get() && responses.iter().any(|response| response.error.is_none()) {
+                test_cluster.stray_timeout.update(|longest| longest.max(timeout));
+            }
         });
     }
 

@@ -1,7 +1,8 @@
 //! The state that the transactional clients of one cluster share: its partitions and its history.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::time::Duration;
 
 use ouzel_broker_core::coordination::partition_for;
 use ouzel_broker_core::metadata::internal::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
@@ -33,12 +34,15 @@ pub(super) struct TransactionCluster {
     /// Other types name a place by its index in this list.
     pub(super) places: Vec<Place>,
     pub(super) history: RefCell<History>,
+    /// The longest timeout of a producer whose delayed batch or offset was accepted at the end. In protocol 1, that may
+    /// be in a transaction which a delayed addition has opened, and which only its timeout ends.
+    pub(super) stray_timeout: Cell<Duration>,
 }
 
 impl TransactionCluster {
     pub(super) fn new(clients: &Rc<Clients>, places: Vec<Place>) -> Rc<Self> {
         let history = RefCell::new(History::new(places.iter().map(|place| place.kind)));
-        Rc::new(Self { clients: Rc::clone(clients), places, history })
+        Rc::new(Self { clients: Rc::clone(clients), places, history, stray_timeout: Cell::default() })
     }
 
     /// Returns a connection in Kafka's protocol or in the native one.
