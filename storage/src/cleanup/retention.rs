@@ -91,7 +91,8 @@ fn plan(partition: &Partition, keep: Retention, now_ms: i64) -> Plan {
     let mut bytes_left = partition.stored_bytes();
     let ended_count = segments.len() - usize::from(!plan.ends_segment && !segments.is_empty());
     for (index, segment) in segments.iter().enumerate().take(ended_count) {
-        let bytes = segment.end - segment.start;
+        // The stored bytes include the padding behind a segment.
+        let bytes = segments.get(index + 1).map_or(segment.end, |next| next.start) - segment.start;
         let is_beyond = keep.bytes_max.is_some_and(|most| bytes_left.saturating_sub(bytes) >= most);
         if !(is_beyond || keep.has_expired(segment, now_ms)) || segment.end_offset > partition.high_watermark() {
             break;
@@ -246,6 +247,13 @@ pub(crate) mod tests {
         }
         let none = plan(&partition, Retention { bytes_max: Some(0), ..KEEP_ALL }, 2);
         assert_eq!((none.log_start, none.ends_segment), (Some(Offset(30)), false), "the active segment stays");
+    }
+
+    #[test]
+    fn the_padding_of_deleted_segments_does_not_count_as_kept() {
+        let mut partition = partition(&[1, 1, 1, 1]);
+        partition.segments.iter_mut().take(3).for_each(|segment| segment.end -= 4000);
+        assert_eq!(log_start(&partition, Retention { bytes_max: Some(MIB + 1), ..KEEP_ALL }, 2), Some(20));
     }
 
     #[test]
